@@ -80,6 +80,12 @@ impl Hierarchies {
         below(&fs::read_to_string(format!("/proc/{init}/cgroup")).ok()?, path)
     }
 
+    /// Whether a process is in the cgroup, or in one below it.
+    pub(crate) fn has_processes(&self, path: &str) -> bool {
+        let events = fs::read_to_string(self.v2_node(path).join("cgroup.events"));
+        events.is_ok_and(|events| events.lines().any(|line| line == "populated 1"))
+    }
+
     /// Kills all processes in the cgroup.
     pub(crate) fn kill(&self, path: &str) {
         // The file does not exist before Linux 5.14, or if the cgroup is already removed. Both are

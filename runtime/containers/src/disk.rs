@@ -53,6 +53,11 @@ impl Dirs {
     fn exit_in_memory(&self) -> PathBuf {
         self.bundle.join("exit.json")
     }
+    /// The exit status as soon as it is known, while output is still being delivered. It counts
+    /// only if the shim is killed before it writes the final one.
+    pub(crate) fn early_exit(&self) -> PathBuf {
+        self.bundle.join("early-exit.json")
+    }
     pub(crate) fn log(&self, id: &str) -> PathBuf {
         self.data.join(format!("{id}-json.log"))
     }
@@ -90,7 +95,7 @@ impl Dirs {
 
     /// Deletes the start record and exit status of the previous run.
     pub(crate) fn delete_last_run(&self) -> Result<(), RuntimeError> {
-        [self.started(), self.exit(), self.exit_in_memory()]
+        [self.started(), self.exit(), self.exit_in_memory(), self.early_exit()]
             .iter()
             .try_for_each(|path| remove_file(path))
     }

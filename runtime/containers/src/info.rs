@@ -23,7 +23,7 @@ pub enum Stream {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitStatus {
     /// Exit code: 128 + signal if a signal ended the container, 125–127 if it never started, 255 if
-    /// its shim was lost.
+    /// it ended after its shim.
     pub code: i32,
     /// The signal that ended it.
     pub signal: Option<i32>,

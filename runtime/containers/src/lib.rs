@@ -46,6 +46,7 @@ mod limits;
 mod lock;
 mod logfile;
 mod logs;
+mod lost_shim;
 mod memory;
 mod monitor;
 mod mount;

@@ -7,7 +7,6 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chrono::Utc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::Instant;
@@ -16,8 +15,9 @@ use crate::disk::read_json;
 use crate::error::RuntimeError;
 use crate::health::Health;
 use crate::image_mounts;
-use crate::info::{ContainerState, ExitStatus, Started};
+use crate::info::{ContainerState, Started};
 use crate::lifecycle::Recovered;
+use crate::lost_shim;
 use crate::memory;
 use crate::pause::is_frozen;
 use crate::probe;
@@ -176,15 +176,7 @@ pub(crate) fn recover(shared: &Shared, container: &Container) -> Result<Recovere
         Some(status) => ContainerState::Exited(status),
         None if !has_started => ContainerState::Created,
         None => {
-            // The container's processes may still run, but there is no shim to read their output
-            // and exit status.
-            let status = ExitStatus {
-                code: 255,
-                signal: None,
-                oom: shared.cgroups.oom_kills(&container.cgroup) > 0,
-                error: Some("shim lost: it was killed, or the host went down".to_owned()),
-                finished_at: Utc::now(),
-            };
+            let status = lost_shim::exit_status(dirs, &shared.cgroups, &container.cgroup);
             if let Err(error) = dirs.write_exit(&status) {
                 tracing::warn!(container = id, %error, "cannot save a container's exit status");
             }

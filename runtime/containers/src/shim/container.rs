@@ -8,7 +8,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 
-use libcontainer::container::Container;
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -135,15 +134,12 @@ pub(super) fn start(config: &ShimConfig, cgroups: &Hierarchies) -> Result<Runnin
 }
 
 /// Deletes libcontainer's state of an ended container, and its cgroups.
+///
+/// libcontainer's own `delete` does no more than that for a container without hooks. But it fails
+/// if the container has created cgroups, and reads the mount table once for each controller.
 pub(super) fn delete(config: &ShimConfig, cgroups: &Hierarchies) {
-    // Before libcontainer, which fails if the container has created cgroups below its own.
     cgroups.kill(&config.cgroup);
     cgroups.remove(&config.cgroup);
-    if let Ok(mut container) = Container::load(Path::new(STATE).join(&config.id))
-        && let Err(e) = container.delete(true)
-    {
-        note("delete", chain(&e));
-    }
     if let Err(e) = remove_state() {
         note("delete libcontainer's state", e);
     }

@@ -158,15 +158,19 @@ impl Session {
         let status = wait_for(self.init);
         // A log server that does not answer delays the rest by seconds.
         let finished_at = Utc::now();
+        // Read before the cgroup is deleted, since it has the counter.
+        let oom = cgroups.oom_kills(&config.cgroup) > 0;
+        let (code, signal) = exit_code(status);
+        let status = ExitStatus { code, signal, oom, error: None, finished_at };
+        if let Err(e) = write_json(&dirs.early_exit(), &status) {
+            note("early exit status", e);
+        }
         if config.shares_pids {
             cgroups.kill(&config.cgroup);
         }
         drop(self.running);
         self.outputs.finish();
-        // Read before the cgroup is deleted, since it has the counter.
-        let oom = cgroups.oom_kills(&config.cgroup) > 0;
-        let (code, signal) = exit_code(status);
-        end(config, dirs, &ExitStatus { code, signal, oom, error: None, finished_at });
+        end(config, dirs, &status);
         container::delete(config, cgroups);
         drop(self.end);
         self.clients.finish();

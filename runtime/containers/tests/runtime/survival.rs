@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use crate::common::{Home, exec, logged, run, script, shell};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use rustix::process::{Pid, Signal, kill_process};
-use shoal_containers::{ContainerSpec, ContainerState, ExecSpec, Runtime, RuntimeConfig, Stream};
+use shoal_containers::{
+    ContainerSpec, ContainerState, ExecSpec, LogConfig, Runtime, RuntimeConfig, Stream,
+};
 
 /// Runs `work` as a daemon, and then aborts all its tasks.
 fn daemon<T>(work: impl Future<Output = T>) -> T {
@@ -121,11 +123,40 @@ async fn a_killed_shim_ends_its_container_and_is_recorded_as_lost() {
     kill_process(shim_of(&runtime, &id), Signal::KILL).unwrap();
     let wait = tokio::time::timeout(Duration::from_secs(20), runtime.wait(&id)).await;
     let status = wait.unwrap().unwrap();
-    assert_eq!(status.code, 255);
+    assert_eq!((status.code, status.signal), (137, Some(9)));
     assert!(status.error.unwrap().contains("shim lost"));
     assert!(!home.v2_node(&id).exists(), "none of its processes remains");
     // The container can be started again.
     runtime.start(&id).await.unwrap();
+    runtime.remove(&id, true).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shim_that_is_killed_while_it_delivers_the_last_output_leaves_the_exit_code() {
+    let home = Home::new();
+    let runtime = home.runtime().await;
+    // Nothing listens here, so the shim tries for seconds to deliver the container's line.
+    let address = format!("unix://{}", home.dir.path().join("no-server").display());
+    let log = LogConfig::parse("syslog", [("syslog-address".to_owned(), address)].into()).unwrap();
+    let polite = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.05; done";
+    let id = run(&runtime, ContainerSpec { log, ..script("late", polite) }).await;
+    logged(&runtime, &id, "ready").await;
+    let (shim, init) = (shim_of(&runtime, &id), runtime.inspect(&id).unwrap().pid.unwrap());
+    kill_process(Pid::from_raw(init).unwrap(), Signal::TERM).unwrap();
+    let ended = async {
+        while !home.bundle(&id).join("early-exit.json").exists() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), ended).await.unwrap();
+    assert_eq!(runtime.inspect(&id).unwrap().state, ContainerState::Running, "not reported yet");
+    kill_process(shim, Signal::KILL).unwrap();
+    let status = runtime.wait(&id).await.unwrap();
+    assert_eq!((status.code, status.error), (7, None));
+    // The next run does not inherit that code.
+    runtime.start(&id).await.unwrap();
+    kill_process(shim_of(&runtime, &id), Signal::KILL).unwrap();
+    assert_eq!(runtime.wait(&id).await.unwrap().code, 137);
     runtime.remove(&id, true).await.unwrap();
 }
 
@@ -214,10 +245,10 @@ async fn the_exit_status_is_recorded_even_if_the_disk_is_full() {
         let wait = tokio::time::timeout(Duration::from_secs(9), runtime.wait(id)).await;
         wait.expect("it takes too long").unwrap().code
     };
-    assert_eq!((code(&runtime, &ended).await, code(&runtime, &lost).await), (7, 255));
+    assert_eq!((code(&runtime, &ended).await, code(&runtime, &lost).await), (7, 137));
     drop(runtime);
     let runtime = home.runtime().await;
-    assert_eq!((code(&runtime, &ended).await, code(&runtime, &lost).await), (7, 255));
+    assert_eq!((code(&runtime, &ended).await, code(&runtime, &lost).await), (7, 137));
     runtime.remove(&ended, false).await.unwrap();
     runtime.remove(&lost, false).await.unwrap();
 }
