@@ -76,6 +76,8 @@ pub struct NetArguments {
     pub cipher: CipherChoice,
     /// Kernel offloads that are not to be used.
     pub without_offloads: Vec<Offload>,
+    /// Whether the overlay's threads always sleep while they wait for a packet.
+    pub without_polling: bool,
     /// Take over from the process that listens at the socket, if there is one.
     pub replace: bool,
 }
@@ -186,6 +188,7 @@ pub async fn run(arguments: NetArguments) -> Result<(), NetError> {
         workers: None,
         accepts_aes: arguments.cipher.allows_aes(),
         disabled_offloads: arguments.without_offloads,
+        polls: !arguments.without_polling,
         responsiveness_changed: Some(Arc::new(move || peer_changes_sender.send_replace(()))),
     };
     let (engine, lock, servers, previous) = match resources {

@@ -131,6 +131,10 @@ pub(crate) struct DaemonArguments {
     /// Disable an offload that fails with this host's kernel or driver: udp-gso, udp-gro, tun-gso, tun-gro. Slower
     #[arg(long = "overlay-without-offload", value_name = "OFFLOAD")]
     pub(crate) overlay_without_offloads: Vec<Offload>,
+    /// Never poll for a packet that is expected from another node or a container. Saves idle CPU time, and makes round
+    /// trips between nodes longer
+    #[arg(long)]
+    pub(crate) overlay_without_polling: bool,
     /// Attach an XDP program to the uplink: it drops malformed and spoofed packets early, and sends traffic of services
     /// with label shoal.lb.transport=direct between nodes without the tunnel
     #[arg(long)]
@@ -426,6 +430,9 @@ pub(crate) struct NetCommand {
     /// Do not use this offload
     #[arg(long = "without-offload")]
     without_offloads: Vec<Offload>,
+    /// Do not poll for packets
+    #[arg(long)]
+    without_polling: bool,
     /// Take over from the process that listens on the socket, without interrupting traffic
     #[arg(long)]
     replace: bool,
@@ -446,6 +453,7 @@ impl From<NetCommand> for NetArguments {
             engine: command.engine,
             cipher: command.cipher,
             without_offloads: command.without_offloads,
+            without_polling: command.without_polling,
             replace: command.replace,
         }
     }

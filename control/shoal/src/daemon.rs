@@ -123,6 +123,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
             arguments.overlay_engine,
             arguments.overlay_cipher,
             &arguments.overlay_without_offloads,
+            arguments.overlay_without_polling,
         ),
         resolvers: arguments.dns.iter().map(|ip| SocketAddr::new(*ip, DNS_PORT)).collect(),
         domain_resolvers: arguments.dns_forwards,
@@ -214,6 +215,7 @@ fn net_program(
     engine: EngineChoice,
     cipher: CipherChoice,
     without_offloads: &[Offload],
+    without_polling: bool,
 ) -> Vec<OsString> {
     let (engine, cipher) = (engine.to_string(), cipher.to_string());
     let program = ["/proc/self/exe", "net", "--engine", &engine, "--cipher", &cipher];
@@ -221,6 +223,7 @@ fn net_program(
     for offload in without_offloads {
         program.extend(["--without-offload".into(), offload.to_string().into()]);
     }
+    program.extend(without_polling.then(|| "--without-polling".into()));
     program
 }
 

@@ -86,6 +86,9 @@ pub struct EngineConfig {
     /// Offloads that are not to be used. Offloads that are known to be faulty in the running kernel
     /// are never used.
     pub disabled_offloads: Vec<Offload>,
+    /// Whether a thread polls for a packet that it expects at once, instead of sleeping. That uses
+    /// idle CPU time to shorten round trips.
+    pub polls: bool,
     /// Called by one of the engine's threads after a peer became unresponsive or responds again. It
     /// must not block.
     pub responsiveness_changed: Option<Arc<dyn Fn() + Send + Sync>>,
@@ -242,6 +245,7 @@ impl UserspaceEngine {
                 label_key,
                 responsiveness_changed: responsiveness_changed.clone(),
                 merges: !disabled.contains(&Offload::TunGro),
+                polls: config.polls,
                 relay_state: relay_state.clone(),
             });
             let worker = worker.map_err(|e| OverlayError::Thread(engine.device().into(), e))?;

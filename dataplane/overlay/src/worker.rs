@@ -6,6 +6,7 @@
 pub(crate) mod batch;
 pub(crate) mod channel;
 mod data_path;
+mod polling;
 pub(crate) mod steering;
 mod timer;
 pub(crate) mod tun;
@@ -22,15 +23,16 @@ use crate::{
 use batch::Batch;
 use channel::{MessageReceiver, MessageSender};
 use data_path::DataPath;
+use polling::{Direction, MAX_POLL, Polling};
 use rustix::{
-    event::epoll,
+    event::{Timespec, epoll},
     fd::{AsFd as _, OwnedFd},
 };
 use shoal_maps::{worker_byte_offset, worker_of_index};
 use std::{
-    io,
-    mem::MaybeUninit,
+    io, mem,
     sync::Arc,
+    thread,
     time::{Duration, Instant},
 };
 use timer::Timer;
@@ -80,6 +82,8 @@ pub(crate) struct WorkerContext {
     pub(crate) responsiveness_changed: Option<Arc<dyn Fn() + Send + Sync>>,
     /// Whether packets of a connection are merged before they are written to the kernel.
     pub(crate) merges: bool,
+    /// Whether the worker may poll for packets that it expects at once.
+    pub(crate) polls: bool,
     pub(crate) relay_state: RelayState,
 }
 
@@ -91,6 +95,7 @@ pub(crate) struct Worker {
     /// The epoll(7) instance.
     events: OwnedFd,
     timer: Timer,
+    polling: Polling,
     /// One packet from the kernel, with its virtio header, behind [`HEADROOM`] free bytes.
     packet: Vec<u8>,
     received: ReceiveBuffer,
@@ -115,6 +120,9 @@ impl Event {
         epoll::EventData::new_u64(self as u64)
     }
 }
+
+const NO_EVENT: epoll::Event =
+    epoll::Event { flags: epoll::EventFlags::empty(), data: epoll::EventData::new_u64(0) };
 
 /// Which sources may have something to read.
 #[derive(Clone, Copy)]
@@ -159,6 +167,7 @@ impl Worker {
             next_liveness_check: None,
             events,
             timer,
+            polling: Polling::new(Instant::now()),
             packet: vec![0; HEADROOM + MAX_PACKET + context.tun.vnet_len()],
             received: ReceiveBuffer::new(),
             data_path: DataPath::new(),
@@ -354,7 +363,7 @@ impl Worker {
     /// Sends one batch from the TUN device to the network. After a pause, a short first packet is
     /// sent alone.
     fn transmit(&mut self, now: Instant, after_pause: bool) -> Moved {
-        let Worker { context, data_path, packet, .. } = self;
+        let Worker { context, data_path, packet, polling, .. } = self;
         let (mut bytes, mut packets) = (0, 0);
         while bytes < MAX_PASS_BYTES && packets < MAX_PASS_PACKETS {
             let Some(len) = context.tun.read(&mut packet[HEADROOM..]) else { break };
@@ -365,6 +374,7 @@ impl Worker {
             }
         }
         context.socket.send(&mut data_path.out, &context.drops);
+        polling.handle_packets(Direction::ToPeer, packets, bytes, now);
         for peer in context.peers.take_needed() {
             let message = HandshakeThreadMessage::CreateSession(peer, context.number);
             if !context.threads.handshakes.try_send(message) {
@@ -378,7 +388,7 @@ impl Worker {
     /// Receives one batch from the network. After a pause, one message is received without a check
     /// for more.
     fn receive(&mut self, now: Instant, after_pause: bool) -> Moved {
-        let Worker { context, data_path, received, .. } = self;
+        let Worker { context, data_path, received, polling, .. } = self;
         let count = if after_pause { 1 } else { received.next_count() };
         if !context.socket.receive(received, count) {
             return Moved::None;
@@ -386,7 +396,9 @@ impl Worker {
         let mut datagrams = 0;
         let (buf, messages) = received.messages();
         for GroMessage { from, at, size } in messages {
-            datagrams += at.len().div_ceil(size);
+            let count = at.len().div_ceil(size);
+            datagrams += count;
+            polling.handle_packets(Direction::FromPeer, count, at.len(), now);
             for start in at.clone().step_by(size) {
                 let datagram = start..at.end.min(start + size);
                 if !relay_to_other_engine(context, from, &buf[datagram.clone()]) {
@@ -425,15 +437,16 @@ impl Worker {
         // The wait alone is measured, not the whole pass. Otherwise a stream of short packets would
         // look like single packets after pauses.
         let start = Instant::now();
-        let mut room = [MaybeUninit::uninit(); Event::COUNT];
-        let found = epoll::wait(&self.events, &mut room, None);
+        let mut room = [NO_EVENT; Event::COUNT];
+        let found = self.poll_or_sleep(&mut room, start);
         *now = Instant::now();
+        self.polling.handle_wait(*now - start);
         // After a signal there are no events: check all sources.
-        let Ok((found, _)) = found else { return Some(Ready::ANY) };
+        let Ok(found) = found else { return Some(Ready::ANY) };
         let after_pause = *now - start > MIN_PAUSE;
         let mut ready = Ready { messages: false, socket: false, tun: false, after_pause };
         let mut is_due = false;
-        for event in found {
+        for event in &room[..found] {
             let (flags, data) = (event.flags, event.data.u64());
             if data == Event::Message as u64 {
                 self.context.messages.clear_wakeup();
@@ -457,6 +470,22 @@ impl Worker {
         }
         // A response may arrive just before the liveness check: read it first.
         Some(if is_due { Ready::ANY } else { ready })
+    }
+
+    /// Returns the number of events that it has put into `room`.
+    fn poll_or_sleep(&mut self, room: &mut [epoll::Event], start: Instant) -> io::Result<usize> {
+        let mut now = start;
+        while self.context.polls && now - start < MAX_POLL && self.polling.may_poll(now) {
+            // The receiver of the last packet may wait for this CPU.
+            thread::yield_now();
+            let found = epoll::wait(&self.events, &mut *room, Some(&Timespec::default()))?;
+            let before = mem::replace(&mut now, Instant::now());
+            self.polling.handle_poll(before, now);
+            if found > 0 {
+                return Ok(found);
+            }
+        }
+        Ok(epoll::wait(&self.events, room, None)?)
     }
 }
 

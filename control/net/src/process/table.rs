@@ -189,6 +189,7 @@ mod tests {
             workers: Some(1),
             accepts_aes: false,
             disabled_offloads: Vec::new(),
+            polls: true,
             responsiveness_changed: None,
         };
         Process {

@@ -125,6 +125,7 @@ pub(crate) fn config(key: &PrivateKey) -> EngineConfig {
         workers: Some(WORKERS),
         accepts_aes: true,
         disabled_offloads: Vec::new(),
+        polls: true,
         responsiveness_changed: None,
     }
 }

@@ -105,12 +105,8 @@ enum Bench {
         endpoint: SocketAddr,
         own: Ipv4Addr,
         theirs: Ipv4Addr,
-        #[arg(long)]
-        mtu: u32,
-        #[arg(long)]
-        workers: Option<u8>,
-        #[arg(long)]
-        aes: bool,
+        #[command(flatten)]
+        settings: overlay::Settings,
     },
     /// Serve a thousand peers; print nothing
     #[command(hide = true)]
@@ -125,7 +121,13 @@ enum Bench {
     /// Send requests of this many bytes on one connection to each address in turn; print requests
     /// per second
     #[command(hide = true)]
-    Ask { seconds: u64, bytes: usize, to: Vec<SocketAddr> },
+    Ask {
+        seconds: u64,
+        bytes: usize,
+        to: Vec<SocketAddr>,
+        #[command(flatten)]
+        turn: traffic::Turn,
+    },
 }
 
 fn main() -> ExitCode {
@@ -165,8 +167,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::Accept { port } => return traffic::accept(port),
         Bench::Connect { seconds, to } => return traffic::connect(seconds, &to),
         Bench::Answer { port, bytes } => return traffic::answer(port, bytes),
-        Bench::Carry { device, key, peer, endpoint, own, theirs, mtu, workers, aes } => {
-            let settings = (mtu, workers, aes);
+        Bench::Carry { device, key, peer, endpoint, own, theirs, settings } => {
             return overlay::carry(device, &key, &peer, endpoint, [own, theirs], settings);
         }
         Bench::Crowd { key } => return overlay::serve(&key),
@@ -174,7 +175,7 @@ fn run(options: Options) -> anyhow::Result<()> {
             return overlay::play(&engine, endpoint, seconds);
         }
         Bench::Bundle { runner, cgroup } => return runtime::run_bundle(runner, &cgroup),
-        Bench::Ask { seconds, bytes, to } => return traffic::ask(seconds, bytes, &to),
+        Bench::Ask { seconds, bytes, to, turn } => return traffic::ask(seconds, bytes, &to, turn),
     };
     report::print(&rows)?;
     if let Some(path) = options.json {

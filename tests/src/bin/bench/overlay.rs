@@ -12,8 +12,8 @@ use anyhow::Context as _;
 pub(crate) use crowd::serve;
 pub(crate) use players::play;
 use std::collections::BTreeMap;
-pub(crate) use tunnel::carry;
 use tunnel::{Carrier, Tunnel, requests};
+pub(crate) use tunnel::{Settings, carry};
 use wire::{Link, Wire};
 
 /// Results of one tunnel in one run.
@@ -32,9 +32,10 @@ const STREAMS: [usize; 3] = [1, 4, 8];
 /// Minimum ratios to other implementations: TCP with 1, 4 and 8 streams, and the datagram flood.
 const AIMS: [(Carrier, [f64; STREAMS.len()], Option<f64>); 3] = [
     (Carrier::Boringtun, [8.0, 8.0, 8.0], Some(3.0)),
-    (Carrier::WireguardGo, [2.6, 2.9, 3.2], Some(4.5)),
+    (Carrier::WireguardGo, WIREGUARD_GO_AIMS, Some(4.5)),
     (Carrier::Gotatun, [5.0, 5.0, 5.0], None),
 ];
+const WIREGUARD_GO_AIMS: [f64; STREAMS.len()] = [2.6, 2.9, 3.2];
 /// The same for TCP with jumbo frames, and without offloads.
 const LINK_AIMS: [(Carrier, f64); 3] =
     [(Carrier::Boringtun, 8.0), (Carrier::WireguardGo, 2.5), (Carrier::Gotatun, 5.0)];
@@ -77,7 +78,7 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
         rows.extend(on_other_links(runs, seconds)?);
     }
     if wanted(Part::Latency) {
-        rows.push(round_trip(runs, seconds)?);
+        rows.extend(round_trips(runs, seconds)?);
     }
     if wanted(Part::Peers) {
         rows.extend(crowd::rows(quick)?);
@@ -118,6 +119,13 @@ fn throughput(runs: usize, seconds: u64) -> anyhow::Result<Vec<Row>> {
     }
     for (position, count) in STREAMS.into_iter().enumerate() {
         let figure = |run: &Run| run.streams[position][0];
+        let peer = Carrier::WireguardGo;
+        rows.push(Row {
+            what: format!("TCP, {count} streams, AES-256-GCM, against {}", peer.name()),
+            unit: "Gbit/s",
+            ours: of(Carrier::ShoalAes, &figure)?,
+            aim: Aim::Ratio { peer: of(peer, &figure)?, least: WIREGUARD_GO_AIMS[position] },
+        });
         rows.push(Row {
             what: format!("TCP, {count} streams, AES-256-GCM against ChaCha20-Poly1305"),
             unit: "Gbit/s",
@@ -160,7 +168,9 @@ fn on_other_links(runs: usize, seconds: u64) -> anyhow::Result<Vec<Row>> {
             .collect();
         let mut seen: BTreeMap<Carrier, [Vec<f64>; COUNTS.len()]> = BTreeMap::new();
         for number in 1..=runs {
-            for carrier in [OURS].into_iter().chain(peers.iter().map(|(peer, _)| *peer)) {
+            for carrier in
+                [OURS, Carrier::ShoalAes].into_iter().chain(peers.iter().map(|(peer, _)| *peer))
+            {
                 let failed = || format!("{}, {name}, run {number}", carrier.name());
                 let tunnel = Tunnel::start(&wire, carrier, 0).with_context(failed)?;
                 for (results, count) in seen.entry(carrier).or_default().iter_mut().zip(COUNTS) {
@@ -171,12 +181,17 @@ fn on_other_links(runs: usize, seconds: u64) -> anyhow::Result<Vec<Row>> {
         for (peer, least) in peers {
             for (position, count) in COUNTS.into_iter().enumerate() {
                 let of = |carrier| median(seen[&carrier][position].clone());
-                rows.push(Row {
-                    what: format!("TCP, {count} streams, {name}, against {}", peer.name()),
-                    unit: "Gbit/s",
-                    ours: of(OURS)?,
-                    aim: Aim::Ratio { peer: of(*peer)?, least: *least },
-                });
+                for (ours, cipher) in [(OURS, ""), (Carrier::ShoalAes, ", AES-256-GCM")] {
+                    rows.push(Row {
+                        what: format!(
+                            "TCP, {count} streams, {name}{cipher}, against {}",
+                            peer.name()
+                        ),
+                        unit: "Gbit/s",
+                        ours: of(ours)?,
+                        aim: Aim::Ratio { peer: of(*peer)?, least: *least },
+                    });
+                }
             }
         }
     }
@@ -195,19 +210,29 @@ fn one(wire: &Wire, carrier: Carrier, seconds: u64) -> anyhow::Result<Run> {
 }
 
 /// Measures the round-trip time of a request on an otherwise idle tunnel.
-fn round_trip(runs: usize, seconds: u64) -> anyhow::Result<Row> {
+fn round_trips(runs: usize, seconds: u64) -> anyhow::Result<Vec<Row>> {
     let wire = Wire::new(Link::Plain)?;
-    let run = |_| {
-        // Each run starts new processes, as the kernel then chooses anew which threads share a CPU.
-        let (ours, peer) =
-            (Tunnel::start(&wire, OURS, 0)?, Tunnel::start(&wire, Carrier::Boringtun, 1)?);
-        Ok(requests([&ours, &peer], seconds)?.map(|rate| 1e6 / rate))
+    let row = |(carrier, pause, kind): (Carrier, u64, &str)| {
+        let run = |_| {
+            // Each run starts new processes, as the kernel then chooses anew which threads share a
+            // CPU.
+            let ours = Tunnel::start(&wire, carrier, 0)?;
+            let peer = Tunnel::start(&wire, Carrier::Boringtun, 1)?;
+            Ok(requests([&ours, &peer], pause, seconds)?.map(|rate| 1e6 / rate))
+        };
+        let [ours, peer] = middle((0..runs).map(run).collect::<anyhow::Result<_>>()?)?;
+        let aim = match carrier {
+            Carrier::ShoalSleeping => Aim::Shown { peer: Some(peer) },
+            _ => Aim::RatioAtMost { peer, most: REQUEST_AIM },
+        };
+        let what =
+            format!("a request and its answer, {kind}, against {}", Carrier::Boringtun.name());
+        Ok(Row { what, unit: "µs", ours, aim })
     };
-    let [ours, peer] = middle((0..2 * runs).map(run).collect::<anyhow::Result<_>>()?)?;
-    Ok(Row {
-        what: format!("a request and its answer, against {}", Carrier::Boringtun.name()),
-        unit: "µs",
-        ours,
-        aim: Aim::RatioAtMost { peer, most: REQUEST_AIM },
-    })
+    let kinds = [
+        (OURS, 0, "one after another"),
+        (OURS, 1_000, "1 ms apart"),
+        (Carrier::ShoalSleeping, 0, "one after another, without polling"),
+    ];
+    kinds.into_iter().map(row).collect()
 }

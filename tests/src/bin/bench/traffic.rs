@@ -29,6 +29,17 @@ impl Connections {
     }
 }
 
+/// What a target gets when it is its turn.
+#[derive(Clone, Copy, clap::Args)]
+pub(crate) struct Turn {
+    /// Number of calls
+    #[arg(long, default_value_t = 1)]
+    calls: usize,
+    /// Microseconds before each call, which are not measured
+    #[arg(long, default_value_t = 0)]
+    pause: u64,
+}
+
 /// Accepts and closes connections for ever. The server closes first, so that TIME_WAIT stays here
 /// and the client's ports remain free.
 pub(crate) fn accept(port: u16) -> anyhow::Result<()> {
@@ -43,7 +54,7 @@ pub(crate) fn accept(port: u16) -> anyhow::Result<()> {
 /// percentile of `connect()`, µs.
 pub(crate) fn connect(seconds: u64, to: &[SocketAddr]) -> anyhow::Result<()> {
     let mut times = vec![vec![]; to.len()];
-    let spent = in_turn(seconds, to.len(), |index| {
+    let spent = in_turn(seconds, to.len(), Turn { calls: 1, pause: 0 }, |index| {
         let to = to[index];
         let count = times[index].len();
         let call_start = Instant::now();
@@ -73,6 +84,7 @@ pub(crate) fn connect(seconds: u64, to: &[SocketAddr]) -> anyhow::Result<()> {
 fn in_turn(
     seconds: u64,
     count: usize,
+    turn: Turn,
     mut act: impl FnMut(usize) -> anyhow::Result<()>,
 ) -> anyhow::Result<Vec<f64>> {
     let (start, length) = (Instant::now(), Duration::from_secs(seconds));
@@ -83,9 +95,12 @@ fn in_turn(
             // The order is reversed in every other round, so that no target always follows the same
             // one.
             let index = if rounds.is_multiple_of(2) { position } else { count - 1 - position };
-            let call_start = Instant::now();
-            act(index)?;
-            spent[index].push(call_start.elapsed().as_secs_f64());
+            for _ in 0..turn.calls {
+                thread::sleep(Duration::from_micros(turn.pause));
+                let call_start = Instant::now();
+                act(index)?;
+                spent[index].push(call_start.elapsed().as_secs_f64());
+            }
         }
         rounds += 1;
     }
@@ -112,14 +127,14 @@ pub(crate) fn answer(port: u16, bytes: usize) -> anyhow::Result<()> {
 
 /// Sends requests of `bytes` bytes on one connection to each address in turn, and waits for each
 /// answer. Prints a line for each address: the requests per second with this address alone.
-pub(crate) fn ask(seconds: u64, bytes: usize, to: &[SocketAddr]) -> anyhow::Result<()> {
+pub(crate) fn ask(seconds: u64, bytes: usize, to: &[SocketAddr], turn: Turn) -> anyhow::Result<()> {
     let connect = |to: &SocketAddr| TcpStream::connect(to).with_context(|| to.to_string());
     let mut streams = to.iter().map(connect).collect::<anyhow::Result<Vec<_>>>()?;
     for stream in &streams {
         stream.set_nodelay(true)?;
     }
     let request = vec![1; bytes];
-    let rates = in_turn(seconds, to.len(), |index| {
+    let rates = in_turn(seconds, to.len(), turn, |index| {
         streams[index].write_all(&request)?;
         Ok(streams[index].read_exact(&mut [0; 1])?)
     })?;

@@ -129,6 +129,7 @@ pub(crate) fn serve(key: &Path) -> anyhow::Result<()> {
         workers: None,
         accepts_aes: false,
         disabled_offloads: Vec::new(),
+        polls: true,
         responsiveness_changed: None,
     })?;
     let peer = |number: u16| Peer {

@@ -29,6 +29,8 @@ pub(super) enum Carrier {
     Shoal(Option<u8>),
     /// The same with AES-256-GCM.
     ShoalAes,
+    /// The same with WireGuard's cipher and without polling.
+    ShoalSleeping,
     Boringtun,
     WireguardGo,
     Gotatun,
@@ -39,6 +41,7 @@ impl Carrier {
         match self {
             Carrier::Shoal(_) => "shoal",
             Carrier::ShoalAes => "shoal with AES-256-GCM",
+            Carrier::ShoalSleeping => "shoal without polling",
             Carrier::Boringtun => "boringtun-cli",
             Carrier::WireguardGo => "wireguard-go",
             Carrier::Gotatun => "gotatun",
@@ -50,13 +53,14 @@ impl Carrier {
         match self {
             Carrier::Shoal(workers) => workers.map(|workers| format!("--workers={workers}")),
             Carrier::ShoalAes => Some("--aes".to_owned()),
+            Carrier::ShoalSleeping => Some("--without-polling".to_owned()),
             _ => None,
         }
     }
 
     fn program(self) -> anyhow::Result<PathBuf> {
         Ok(match self {
-            Carrier::Shoal(_) | Carrier::ShoalAes => env::current_exe()?,
+            Carrier::Shoal(_) | Carrier::ShoalAes | Carrier::ShoalSleeping => env::current_exe()?,
             // The newest version, unpacked separately. An installed one may be older.
             Carrier::WireguardGo => directory()?.join("usr/bin/wireguard-go"),
             Carrier::Boringtun | Carrier::Gotatun => self.name().into(),
@@ -136,7 +140,7 @@ impl Tunnel<'_> {
         }
         let mut command = wire.command(end, &program);
         match carrier {
-            Carrier::Shoal(_) | Carrier::ShoalAes => command
+            Carrier::Shoal(_) | Carrier::ShoalAes | Carrier::ShoalSleeping => command
                 .args(["carry", &device, &format!("--mtu={}", wire.link.mtu())])
                 .args(carrier.arguments())
                 .arg(key)
@@ -151,7 +155,7 @@ impl Tunnel<'_> {
         self.engines.push(command.spawn().with_context(|| format!("cannot start {program}"))?);
         let there = format!("ip link show {device}");
         wait_for("the device", patiently(), || wire.run(end, &there))?;
-        if !matches!(carrier, Carrier::Shoal(_) | Carrier::ShoalAes) {
+        if !matches!(carrier, Carrier::Shoal(_) | Carrier::ShoalAes | Carrier::ShoalSleeping) {
             let set = format!(
                 "wg set {device} private-key {} listen-port {port} peer {peer} endpoint {endpoint} \
                  allowed-ips {peer_address}/32",
@@ -217,12 +221,19 @@ impl Tunnel<'_> {
 }
 
 /// Returns the sequential requests per second on a connection through each of two tunnels. The
-/// tunnels alternate, so that other load on the machine affects both.
-pub(super) fn requests([ours, peer]: [&Tunnel<'_>; 2], seconds: u64) -> anyhow::Result<[f64; 2]> {
+/// tunnels alternate, so that other load on the machine affects both. There are `pause` microseconds
+/// between a response and the next request.
+pub(super) fn requests(
+    [ours, peer]: [&Tunnel<'_>; 2],
+    pause: u64,
+    seconds: u64,
+) -> anyhow::Result<[f64; 2]> {
     let (wire, me) = (ours.wire, env::current_exe()?.display().to_string());
     let mut server = wire.command(1, &me).args(["answer", "5202", "1"]).spawn()?;
     let to = [ours, peer].map(|tunnel| format!("{}:5202", inside(tunnel.index, 1))).join(" ");
-    let ask = |seconds| wire.run(0, &format!("{me} ask {seconds} 1 {to}"));
+    // A turn has many requests, so that the polling of one tunnel hardly overlaps with the other's.
+    let turn = format!("--calls=100 --pause={pause}");
+    let ask = |seconds| wire.run(0, &format!("{me} ask {turn} {seconds} 1 {to}"));
     let rates = wait_for("an answer", patiently(), || ask(1)).and_then(|_| ask(seconds));
     server.kill()?;
     server.wait()?;
@@ -247,6 +258,19 @@ impl Drop for Tunnel<'_> {
     }
 }
 
+/// Settings of Shoal's engine.
+#[derive(clap::Args)]
+pub(crate) struct Settings {
+    #[arg(long)]
+    mtu: u32,
+    #[arg(long)]
+    workers: Option<u8>,
+    #[arg(long)]
+    aes: bool,
+    #[arg(long)]
+    without_polling: bool,
+}
+
 /// Runs Shoal's engine with one peer, until it is killed.
 pub(crate) fn carry(
     device: String,
@@ -254,7 +278,7 @@ pub(crate) fn carry(
     peer: &str,
     endpoint: SocketAddr,
     [own, peer_address]: [Ipv4Addr; 2],
-    (mtu, workers, aes): (u32, Option<u8>, bool),
+    Settings { mtu, workers, aes, without_polling }: Settings,
 ) -> anyhow::Result<()> {
     let engine = UserspaceEngine::start(EngineConfig {
         device,
@@ -264,6 +288,7 @@ pub(crate) fn carry(
         workers,
         accepts_aes: aes,
         disabled_offloads: Vec::new(),
+        polls: !without_polling,
         responsiveness_changed: None,
     })?;
     engine.set_peers(vec![Peer {
