@@ -7,8 +7,6 @@ use shoal_tests::{Cluster, Outcome, Segment, address, patiently, start_logging, 
 use std::{fs, path::PathBuf};
 
 const PORT: u16 = 5000;
-/// Rate of [`Registry::slow_down`], as `tc` spells it.
-pub(super) const UPLINK: &str = "1gbit";
 
 /// A registry without TLS.
 pub(super) struct Registry {
@@ -59,9 +57,10 @@ impl Registry {
         Ok(())
     }
 
-    /// Gives the registry's host a link of [`UPLINK`], as a site has to the registries outside.
-    pub(super) fn slow_down(cluster: &Cluster) -> anyhow::Result<()> {
-        let queue = ["tc", "qdisc", "replace", "dev", "eth0", "root", "tbf", "rate", UPLINK];
+    /// Gives the registry's host a link of this speed, as a site has to the registries outside.
+    pub(super) fn slow_down(cluster: &Cluster, mbit: u32) -> anyhow::Result<()> {
+        let rate = format!("{mbit}mbit");
+        let queue = ["tc", "qdisc", "replace", "dev", "eth0", "root", "tbf", "rate", &rate];
         // A token bucket sends at the full rate only if it holds what comes between two ticks.
         let sizes = ["burst", "1mb", "latency", "50ms"];
         cluster.client(0).run(&[&queue[..], &sizes].concat())?.ok()?;

@@ -1,7 +1,7 @@
 //! A service on ten nodes that lack its image, compared with ten nodes that pull the image
 //! themselves. The registry is outside: all nodes reach it through one link.
 
-use super::registry::{Registry, UPLINK};
+use super::registry::Registry;
 use crate::{
     control::until,
     report::{Aim, Row, median},
@@ -12,31 +12,47 @@ use std::{collections::BTreeSet, thread, time::Instant};
 
 const NODES: usize = 10;
 const AIM: f64 = 0.4;
+/// Speeds of the registry's link. On a machine with two cores a node has a fifth of one, and the CPUs
+/// are the bound at the first speed. The second is a fifth of it.
+const LINKS_MBIT: [u32; 2] = [1_000, 200];
 const SERVICE: &str = "spread";
 
 pub(super) fn rows(runs: usize) -> anyhow::Result<Vec<Row>> {
     let cluster = Cluster::builder().nodes(NODES).clients(1).swarm().start()?;
     let registry = Registry::start(&cluster)?;
     registry.allow(&cluster)?;
-    Registry::slow_down(&cluster)?;
-    let (mut ours, mut pulls, mut downloads) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..runs {
-        let before = registry.given()?;
-        ours.push(serve(&cluster, &registry)?);
-        let served = registry.given()?;
-        forget(&cluster)?;
-        pulls.push(pull(&cluster, &registry)?);
-        let pulled = registry.given()?;
-        forget(&cluster)?;
-        let image = (pulled - served) as f64 / NODES as f64;
-        downloads.push((served - before) as f64 / image);
+    let mut rows = Vec::new();
+    for mbit in LINKS_MBIT {
+        Registry::slow_down(&cluster, mbit)?;
+        rows.extend(compare(&cluster, &registry, mbit, runs)?);
     }
     let left = cluster.remove();
     ensure!(left.0.is_empty(), "not removed: {}", left.0.join(", "));
-    Ok(vec![
+    Ok(rows)
+}
+
+fn compare(
+    cluster: &Cluster,
+    registry: &Registry,
+    mbit: u32,
+    runs: usize,
+) -> anyhow::Result<[Row; 2]> {
+    let (mut ours, mut pulls, mut downloads) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..runs {
+        let before = registry.given()?;
+        ours.push(serve(cluster, registry)?);
+        let served = registry.given()?;
+        forget(cluster)?;
+        pulls.push(pull(cluster, registry)?);
+        let pulled = registry.given()?;
+        forget(cluster)?;
+        let image = (pulled - served) as f64 / NODES as f64;
+        downloads.push((served - before) as f64 / image);
+    }
+    Ok([
         Row {
             what: format!(
-                "the same image on {NODES} nodes, registry at {UPLINK}/s, request → all running \
+                "the same image on {NODES} nodes, registry at {mbit} Mbit/s, request → all running \
                  (peer: {NODES} pulls)"
             ),
             unit: "s",
@@ -59,8 +75,11 @@ fn serve(cluster: &Cluster, registry: &Registry) -> anyhow::Result<f64> {
     let fixed = ["service", "create", "-d", "--mode", "global", "--name", SERVICE];
     first.docker(&[&fixed[..], &[&registry.image]].concat())?.ok()?;
     until("a task on every node", start, || {
-        let counts = first.docker(&["service", "ls", "--format", "{{.Replicas}}"])?.ok()?;
-        ensure!(counts == format!("{NODES}/{NODES}"), "{counts}");
+        // Starting the docker client again and again would take CPU time from the nodes.
+        let services = first.api("GET", "/services?status=true", "")?.body;
+        let services: serde_json::Value = serde_json::from_str(&services)?;
+        let running = &services[0]["ServiceStatus"]["RunningTasks"];
+        ensure!(*running == NODES, "{running} tasks run");
         Ok(())
     })
 }
