@@ -58,22 +58,7 @@ enum Task {
         stop: bool,
     },
     /// Run every check: format, lints, dependencies, unit tests, multi-node tests
-    Test {
-        /// Run only the tests whose name contains this, and no other check
-        #[arg(long, value_name = "NAME")]
-        filter: Option<String>,
-        /// Run randomised tests with a new seed, which the run prints
-        #[arg(long)]
-        fresh: bool,
-        /// Also test upgrades, from the last release or from this commit or program
-        #[arg(
-            long,
-            value_name = "REV|FILE",
-            num_args = 0..=1,
-            default_missing_value = earlier::LAST_RELEASE
-        )]
-        earlier: Option<String>,
-    },
+    Test(test::Options),
     /// Run the tests that depend on the kernel, or the demo, on another kernel in a virtual machine
     Vm {
         /// Version of one of Debian's cloud kernels
@@ -148,9 +133,7 @@ fn run(task: Task) -> anyhow::Result<()> {
             if check { packer.check(earlier.as_deref()) } else { Ok(()) }
         }
         Task::Demo { keep, stop } => demo::demo(keep, stop),
-        Task::Test { filter, fresh, earlier } => {
-            test::run(filter.as_deref(), fresh, earlier.as_deref())
-        }
+        Task::Test(options) => test::run(&options),
         Task::Vm { kernel, demo, overlay_engine, filter } => {
             let engine = overlay_engine.as_deref().unwrap_or("auto");
             vm::run(&kernel, demo.then_some(engine), filter.as_deref())

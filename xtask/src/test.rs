@@ -11,6 +11,7 @@ use anyhow::{Context as _, bail};
 use std::{
     env, fs,
     io::{BufRead as _, BufReader},
+    num::NonZeroU32,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     thread,
@@ -38,10 +39,31 @@ pub(crate) struct TestProgram {
     pub(crate) multi_node: bool,
 }
 
-/// Runs the tests whose names contain `filter`. Without a filter, runs all tests and all other
-/// checks. With `fresh`, randomised tests use a new seed. Upgrades are tested only with `earlier`,
-/// the commit or the program of an earlier version.
-pub(crate) fn run(filter: Option<&str>, fresh: bool, earlier: Option<&str>) -> anyhow::Result<()> {
+/// What a run includes.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Run only the tests whose name contains this, and no other check
+    #[arg(long, value_name = "NAME")]
+    filter: Option<String>,
+    /// Run only the tests that need a cluster, this many times in a row, and no other check
+    #[arg(long, value_name = "TIMES")]
+    clusters: Option<NonZeroU32>,
+    /// Run randomised tests with a new seed, which the run prints
+    #[arg(long)]
+    fresh: bool,
+    /// Also test upgrades, from the last release or from this commit or program
+    #[arg(
+        long,
+        value_name = "REV|FILE",
+        num_args = 0..=1,
+        default_missing_value = earlier::LAST_RELEASE
+    )]
+    earlier: Option<String>,
+}
+
+/// Runs the selected tests. Without a selection, runs all tests and all other checks.
+pub(crate) fn run(Options { filter, clusters, fresh, earlier }: &Options) -> anyhow::Result<()> {
+    let is_whole = filter.is_none() && clusters.is_none();
     let mut tally = Tally::default();
     let began = Instant::now();
     setup::run(setup::Purpose::Tests)?;
@@ -52,15 +74,15 @@ pub(crate) fn run(filter: Option<&str>, fresh: bool, earlier: Option<&str>) -> a
     let (built, provided, checked) = thread::scope(|scope| {
         // Downloads wait, and most checks use one core.
         let provided = scope.spawn(programs_of_tests);
-        let checked = scope.spawn(|| checks(filter));
+        let checked = scope.spawn(|| checks(is_whole));
         let built = build_tests(&["--workspace", "--all-targets"]);
         let join = "it does not panic";
         (built, provided.join().expect(join), checked.join().expect(join))
     });
-    let Built { programs, warnings } = built?;
+    let Built { mut programs, warnings } = built?;
     tally.took(start, "building");
     tally.merge(checked?);
-    if filter.is_none() {
+    if is_whole {
         tally_lints(warnings, &mut tally);
     }
     let skips = env::temp_dir().join(format!("shoal-skips-{}", std::process::id()));
@@ -78,9 +100,12 @@ pub(crate) fn run(filter: Option<&str>, fresh: bool, earlier: Option<&str>) -> a
         environment.push((EARLIER, earlier::program(given)?.display().to_string()));
         tally.took(start, "the earlier program");
     }
-    environment.extend(seeds(fresh)?);
-    test_runs::run(&programs, filter, &environment, &mut tally)?;
-    if filter.is_none() && examples::are_in(&programs)? {
+    environment.extend(seeds(*fresh)?);
+    programs.retain(|program| program.multi_node || clusters.is_none());
+    for _ in 0..clusters.map_or(1, NonZeroU32::get) {
+        test_runs::run(&programs, filter.as_deref(), &environment, &mut tally)?;
+    }
+    if is_whole && examples::are_in(&programs)? {
         heading("examples in the documentation");
         let mut cargo = linting(&["test", "--quiet", "--workspace", "--doc"]);
         test_runs::stream(&mut cargo, "examples in the documentation", &mut tally)?;
@@ -142,14 +167,14 @@ fn seeds(fresh: bool) -> anyhow::Result<Vec<(&'static str, String)>> {
     Ok(vec![("PROPTEST_RNG_SEED", seed.clone()), ("SHOAL_SEED", seed)])
 }
 
-/// Runs the checks that need no test program, unless there is a filter.
-fn checks(filter: Option<&str>) -> anyhow::Result<Tally> {
+/// Runs the checks that need no test program, if the run is a whole one.
+fn checks(is_whole: bool) -> anyhow::Result<Tally> {
     let mut tally = Tally::default();
-    if filter.is_none() {
+    if is_whole {
         ebpf_objects(&mut tally)?;
         static_checks(&mut tally)?;
     } else {
-        tally.skipped.push("format, lints, dependencies: --filter is given".to_owned());
+        tally.skipped.push("format, lints, dependencies: only some tests are selected".to_owned());
     }
     Ok(tally)
 }
