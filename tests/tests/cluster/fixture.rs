@@ -111,6 +111,18 @@ impl<'a> Scene<'a> {
         self.cluster.wait_for_tasks(service, count, patiently()).unwrap()
     }
 
+    /// Waits until each task answers the probe. Nodes get their tables at different times, and a SYN
+    /// to a node that does not know its sender yet is lost.
+    pub(crate) fn wait_for_paths(&self, probe: &RunningTask, tasks: &[RunningTask], network: &str) {
+        let network = self.cluster.network_id(network).unwrap();
+        for task in tasks {
+            let address = task.address_on(&network).unwrap();
+            let ask = format!("timeout 5 wget -q -O /dev/null http://{address}/");
+            wait_for("a task's answer", patiently(), || self.cluster.exec(probe, &ask)?.ok())
+                .unwrap();
+        }
+    }
+
     /// Also removes a service that was created by other means.
     pub(crate) fn remove_at_end(&mut self, service: &str) {
         self.services.push(service.to_owned());

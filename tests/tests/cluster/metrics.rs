@@ -27,7 +27,7 @@ fn connections_bytes_tasks_and_the_overlay_are_counted() {
     scene.network("met-app", &[]);
     scene.begin("met-web", 3, &["--network", "met-app"], &[]);
     let probe = scene.probe("met-probe", "met-app");
-    scene.tasks("met-web", 3);
+    scene.wait_for_paths(&probe, &scene.tasks("met-web", 3), "met-app");
     let ask = "timeout 5 wget -q -O /dev/null http://met-web/";
     wait_for("an answer", patiently(), || cluster.exec(&probe, ask)?.ok()).unwrap();
     let any = |name: &str, labels: &[(&str, &str)]| {

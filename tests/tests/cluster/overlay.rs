@@ -199,6 +199,7 @@ fn answers_within(limit: Duration, name: &str, port: u16, act: impl FnOnce(&Clus
     scene.begin(&web, 3, &["--network", &network, "-p", &publish], &[]);
     let probe = scene.probe(&format!("{name}-probe"), &network);
     let before = cluster.wait_for_tasks(&web, 3, patiently()).unwrap();
+    scene.wait_for_paths(&probe, &before, &network);
     let ask = format!("timeout 5 wget -q -O /dev/null http://{web}/");
     wait_for("an answer", patiently(), || cluster.exec(&probe, &ask)?.ok()).unwrap();
     let url = |node: &Node| format!("http://{}:{port}/", node.addr());
