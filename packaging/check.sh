@@ -1,7 +1,8 @@
 #!/bin/bash
 # Installs the Debian package in a bare Debian, as a new user would: first stack, upgrade under load, removal, purge.
+# Then installs the tarball.
 #
-#   check.sh ROOT.tar OLD.deb NEW.deb DOCKER        (absolute paths)
+#   check.sh ROOT.tar OLD.deb NEW.deb NEW.tar.xz DOCKER        (absolute paths)
 #
 # systemd runs in namespaces of its own, with a root file system in memory. This script is the host outside. All of it
 # ends with the script.
@@ -81,7 +82,7 @@ if [ "${1-}" != outside ]; then
     exit $status
 fi
 shift
-export root=$1 old=$2 new=$3 docker=$4
+export root=$1 old=$2 new=$3 tarball=$4 docker=$5
 
 # Runs a command on the node.
 node() {
@@ -169,6 +170,17 @@ same() {
     diff "$work/$1.before" "$work/$1.now" >&2 || fail "$2"
 }
 
+# Deploys a stack on a node that was installed when SECONDS was 0.
+first_stack() {
+    node systemctl is-active --quiet shoal || fail "the daemon does not run after the installation"
+    node docker load --quiet --input /image.tar >/dev/null
+    node docker swarm init --advertise-addr $NODE >/dev/null
+    printf 'services:\n  web:\n    image: web:1\n    ports: ["8080:80"]\n    deploy: { replicas: 2 }\n' |
+        node docker stack deploy --detach=true --compose-file - shop >/dev/null
+    wait_for answers
+    [ $SECONDS -lt 60 ] || fail "the first stack needs more than a minute"
+}
+
 # --- The check ------------------------------------------------------------------------------------------------------
 
 began=$(date +%s%N)
@@ -208,13 +220,7 @@ step "$(node sed -n 's/^PRETTY_NAME="\(.*\)"/\1/p' /etc/os-release) runs"
 
 SECONDS=0
 apt install /old.deb
-node systemctl is-active --quiet shoal || fail "the daemon does not run after the installation"
-node docker load --quiet --input /image.tar >/dev/null
-node docker swarm init --advertise-addr $NODE >/dev/null
-printf 'services:\n  web:\n    image: web:1\n    ports: ["8080:80"]\n    deploy: { replicas: 2 }\n' |
-    node docker stack deploy --detach=true --compose-file - shop >/dev/null
-wait_for answers
-[ $SECONDS -lt 60 ] || fail "the first stack needs more than a minute"
+first_stack
 node docker run --detach --name single --restart always web:1 >/dev/null
 step "installed, and the first stack answers"
 
@@ -249,3 +255,9 @@ apt purge shoal
 same kernel "the removal has left something"
 same files "the purge has left files"
 step "purged; no file is left"
+
+SECONDS=0
+xz --decompress --stdout "$tarball" | node tar -xf - -C /
+node systemctl enable --quiet --now shoal
+first_stack
+step "tarball unpacked, and the first stack answers"

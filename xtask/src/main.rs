@@ -38,9 +38,8 @@ enum Task {
     },
     /// Make a Debian package, a tarball and a bill of materials below `target/package`
     Package {
-        /// Pack this program instead of building one
-        #[arg(long, value_name = "FILE")]
-        program: Option<PathBuf>,
+        #[command(flatten)]
+        given: package::Given,
         /// Then install it in bare Debian roots, upgrade and remove it: some minutes
         #[arg(long)]
         check: bool,
@@ -128,8 +127,8 @@ fn run(task: Task) -> anyhow::Result<()> {
             Ok(())
         }
         Task::Build { release } => setup::build(setup::Purpose::Build, release),
-        Task::Package { program, check, earlier } => {
-            let packer = package::run(program.as_deref())?;
+        Task::Package { given, check, earlier } => {
+            let packer = package::run(&given)?;
             if check { packer.check(earlier.as_deref()) } else { Ok(()) }
         }
         Task::Demo { keep, stop } => demo::demo(keep, stop),

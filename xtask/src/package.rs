@@ -1,18 +1,20 @@
-//! `cargo xtask package`: a Debian package, a tarball with the same files, a package with the
-//! program's symbols, and a bill of materials.
+//! `cargo xtask package`: a Debian package, a package with the program's symbols, a tarball with
+//! the same files and a static program, and a bill of materials.
 //!
 //! The result depends only on the sources, on the compiler and on Debian's tools: paths of this
 //! machine are replaced, and all files have the time of the last commit.
 
 mod inventory;
+mod program;
 
 use crate::{
-    docker, object,
+    docker,
     packages::{self, Package},
-    process, setup, workspace,
+    process, workspace,
 };
 use anyhow::{Context as _, ensure};
 use inventory::Inventory;
+use program::Linking;
 use std::{
     env, fs,
     path::{Path, PathBuf},
@@ -49,78 +51,51 @@ const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 /// Debian releases in which the package is checked.
 const RELEASES: [&str; 2] = ["bookworm", "trixie"];
 
-/// Makes everything below `target/package`. Without `program` it builds one.
-pub(crate) fn run(program: Option<&Path>) -> anyhow::Result<Packer> {
+/// Programs that are packed instead of newly built ones.
+#[derive(clap::Args)]
+pub(crate) struct Given {
+    /// Pack this program instead of building one
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
+    /// Pack this one into the tarball [default: that of --program]
+    #[arg(long, value_name = "FILE", requires = "program")]
+    static_program: Option<PathBuf>,
+}
+
+/// Makes everything below `target/package`.
+pub(crate) fn run(given: &Given) -> anyhow::Result<Packer> {
     packages::install(&[
         Package::new("dpkg-dev", "finds the libraries that the package depends on"),
         Package::new("xz-utils", "compresses the packages"),
     ])?;
     let packer = Packer::new()?;
-    let (tree, symbols) = (packer.empty("tree")?, packer.empty("symbols")?);
-    let size = match program {
-        Some(program) => split(program, &tree, &symbols)?,
-        None => split(&build(&packer.directory)?, &tree, &symbols)?,
-    };
-    println!("The program has {} MB without symbols.", size / 1_000_000);
-    ensure!(
-        program.is_some() || size <= MAX_PROGRAM,
-        "that is more than {} MB: find out what has grown",
-        MAX_PROGRAM / 1_000_000
-    );
     let inventory = Inventory::read()?;
-    lay_out(&tree, &inventory)?;
     write(&packer.directory.join("shoal.cdx.json"), &inventory.bill()?)?;
-    for made in [
-        packer.pack_tarball(&tree)?,
-        packer.pack(&tree, &packer.version, "xz")?,
-        packer.pack_symbols(&symbols)?,
-    ] {
-        println!("{}", made.display());
-    }
-    Ok(packer)
-}
-
-/// Builds the program in a target directory of its own, as other paths in it would make cargo
-/// compile everything again.
-fn build(directory: &Path) -> anyhow::Result<PathBuf> {
-    setup::run(setup::Purpose::Build)?;
-    object::provide()?;
-    let mut sysroot = Command::new("rustc");
-    sysroot.current_dir(workspace::root()).args(["--print", "sysroot"]);
-    let sysroot = process::output(&mut sysroot)?;
-    let target = directory.join("build");
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo
-        .current_dir(workspace::root())
-        .args(["build", "--release", "--locked", "--package", "shoal", "--bin", "shoal"])
-        .arg("--target-dir")
-        .arg(&target)
-        .arg("--config")
-        .arg(workspace::remap_paths(Path::new(sysroot.trim()))?)
-        // They would replace the flags above.
-        .env_remove("RUSTFLAGS")
-        .env_remove("CARGO_ENCODED_RUSTFLAGS");
-    process::run(&mut cargo)?;
-    Ok(target.join("release/shoal"))
-}
-
-/// Puts the program without symbols into one tree, and its symbols into another, where debuggers
-/// and profilers look for them. Returns the program's size.
-fn split(program: &Path, tree: &Path, symbols: &Path) -> anyhow::Result<u64> {
-    let notes = process::output(Command::new("readelf").arg("--notes").arg(program))?;
-    let id = notes.lines().find_map(|line| line.trim().strip_prefix("Build ID: "));
-    let (first, rest) = id.context("the linker gave the program no build id")?.split_at(2);
-    let symbols = symbols.join(format!("usr/lib/debug/.build-id/{first}/{rest}.debug"));
-    let stripped = tree.join("usr/bin/shoal");
-    for file in [&symbols, &stripped] {
-        fs::create_dir_all(file.parent().context("a file is in a directory")?)?;
-    }
-    let objcopy = |mode: &str, to: &Path| {
-        process::run(Command::new("objcopy").arg(mode).arg(program).arg(to))
+    let fill = |tree: &Path, given: Option<&PathBuf>, linking: Linking| {
+        let program = match given {
+            Some(program) => program.clone(),
+            None => program::build(&packer.directory, linking)?,
+        };
+        let size = program::strip(&program, tree)?;
+        println!("The program has {} MB without symbols.", size / 1_000_000);
+        ensure!(
+            given.is_some() || size <= MAX_PROGRAM,
+            "that is more than {} MB: find out what has grown",
+            MAX_PROGRAM / 1_000_000
+        );
+        lay_out(tree, &inventory)?;
+        Ok(program)
     };
-    objcopy("--only-keep-debug", &symbols)?;
-    objcopy("--strip-all", &stripped)?;
-    Ok(stripped.metadata()?.len())
+    let (tree, symbols) = (packer.empty("tree")?, packer.empty("symbols")?);
+    program::keep_symbols(&fill(&tree, given.program.as_ref(), Linking::Dynamic)?, &symbols)?;
+    println!("{}", packer.pack(&tree, &packer.version, "xz")?.display());
+    println!("{}", packer.pack_symbols(&symbols)?.display());
+    let tree = packer.empty("static-tree")?;
+    fill(&tree, given.static_program.as_ref().or(given.program.as_ref()), Linking::Static)?;
+    let licences = tree.join(DOCUMENTATION).join("licences-of-libraries");
+    write(&licences, &program::licences_of_static_libraries()?)?;
+    println!("{}", packer.pack_tarball(&tree)?.display());
+    Ok(packer)
 }
 
 /// Puts all other files into the tree. The program makes its completions and manual pages.
@@ -190,11 +165,14 @@ impl Packer {
         Ok(directory)
     }
 
+    fn tarball(&self) -> PathBuf {
+        self.directory.join(format!("shoal_{}_{}.tar.xz", self.version, self.architecture))
+    }
+
     /// Packs the files for hosts without dpkg. It contains no directories, so that unpacking it at
     /// `/` does not change any.
     fn pack_tarball(&self, tree: &Path) -> anyhow::Result<PathBuf> {
-        let name = format!("shoal_{}_{}.tar.xz", self.version, self.architecture);
-        let tarball = self.directory.join(name);
+        let tarball = self.tarball();
         set_modes(tree)?;
         let mut tar = Command::new("tar");
         tar.current_dir(tree)
@@ -286,7 +264,8 @@ impl Packer {
     }
 
     /// Installs the package that was made in bare Debian roots, upgrades it from `earlier`, and
-    /// removes it. Without `earlier` the same files are first packed as an older version.
+    /// removes it. Then installs the tarball. Without `earlier` the same files are first packed as
+    /// an older version.
     pub(crate) fn check(&self, earlier: Option<&Path>) -> anyhow::Result<()> {
         packages::install(&[
             Package::new("mmdebstrap", "makes bare Debian roots"),
@@ -314,7 +293,8 @@ impl Packer {
             }
             let mut check = process::as_root(Path::new("/bin/bash"), &[])?;
             check.arg(source("check.sh")).arg(root).arg(&earlier);
-            process::run(check.arg(self.directory.join(&package)).arg(&docker))?;
+            check.arg(self.directory.join(&package)).arg(self.tarball());
+            process::run(check.arg(&docker))?;
         }
         Ok(())
     }

@@ -18,6 +18,8 @@ mod logging;
 mod manual;
 mod membership;
 mod metrics;
+#[cfg(target_env = "gnu")]
+mod name_services;
 mod record;
 mod reference;
 mod reload;
@@ -64,6 +66,10 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    #[cfg(target_env = "gnu")]
+    if cfg!(target_feature = "crt-static") {
+        name_services::use_only_built_in();
+    }
     // Before any thread exists: the shim must not have threads.
     let mut args = std::env::args_os().skip(1);
     match args.next().as_deref().and_then(OsStr::to_str) {
