@@ -19,6 +19,8 @@ use std::{
 pub(crate) const BUILT: &str = "ebpf/objects/built";
 /// Objects that Shoal loads. `baseline` is only for benchmarks and stays in the target directory.
 const SHIPPED: [&str; 4] = ["shoal", "xdp", "workers", "names"];
+/// File descriptor by which the compiler reaches the clone. Another number may give other code.
+const ROOT_DESCRIPTOR: u8 = 6;
 /// The section with the types.
 const BTF: &str = ".BTF";
 /// Files and directories that the objects are built from.
@@ -171,16 +173,24 @@ fn without_disambiguator(name: &[u8]) -> Vec<u8> {
 pub(crate) fn build(toolchain: &Toolchain) -> anyhow::Result<Vec<(String, PathBuf)>> {
     let root = workspace::root();
     let target = root.join("target/bpf");
-    let mut cargo = Command::new(toolchain.cargo());
+    // `ebpf/maps` is outside the programs' workspace, so its absolute path is part of its crate's
+    // hash, and the hash has an effect on the generated code. Through an open directory, the path is
+    // the same wherever the clone is.
+    let same_root = PathBuf::from(format!("/proc/self/fd/{ROOT_DESCRIPTOR}"));
+    let mut cargo = Command::new("sh");
     cargo
+        .arg("-c")
+        .arg(format!(r#"exec "$@" {ROOT_DESCRIPTOR}<"$0""#))
+        .args([root, &toolchain.cargo()])
         // That directory's .cargo/config.toml sets target and flags.
         .current_dir(root.join("ebpf/programs"))
-        .args(["build", "--release"])
+        .args(["build", "--release", "--manifest-path"])
+        .arg(same_root.join("ebpf/programs/Cargo.toml"))
         .args(["--message-format", "json-render-diagnostics", "--target-dir"])
         .arg(&target)
         .arg("--config")
         // BTF contains the paths of source files.
-        .arg(workspace::remap_paths(toolchain.sysroot())?)
+        .arg(workspace::remap_paths(toolchain.sysroot(), &[root, &same_root])?)
         // Lets a packaged stable compiler accept -Z. A nightly compiler ignores it.
         .env("RUSTC_BOOTSTRAP", "1")
         .env("RUSTC", toolchain.rustc())

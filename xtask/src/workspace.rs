@@ -48,14 +48,14 @@ pub(crate) fn collect(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
 }
 
 /// Returns a setting for cargo's `--config`, which replaces this machine's directories in whatever
-/// is compiled. So the result is the same on every machine, wherever the clone is.
-pub(crate) fn remap_paths(sysroot: &Path) -> anyhow::Result<String> {
+/// is compiled. So the result is the same on every machine, wherever the clone is. `roots` are its paths.
+pub(crate) fn remap_paths(sysroot: &Path, roots: &[&Path]) -> anyhow::Result<String> {
     let home = match env::var_os("CARGO_HOME") {
         Some(home) => PathBuf::from(home),
         None => PathBuf::from(env::var_os("HOME").context("HOME is not set")?).join(".cargo"),
     };
-    let mut prefixes =
-        vec![(sysroot.join("lib/rustlib/src/rust"), "rust"), (root().to_owned(), "shoal")];
+    let mut prefixes = vec![(sysroot.join("lib/rustlib/src/rust"), "rust")];
+    prefixes.extend(roots.iter().map(|root| (root.to_path_buf(), "shoal")));
     // Each registry has a directory, named after its address.
     for registry in fs::read_dir(home.join("registry/src")).into_iter().flatten() {
         prefixes.push((registry?.path(), "registry"));

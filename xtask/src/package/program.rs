@@ -38,7 +38,7 @@ pub(super) fn build(directory: &Path, linking: Linking) -> anyhow::Result<PathBu
         .arg("--target-dir")
         .arg(&target)
         .arg("--config")
-        .arg(workspace::remap_paths(Path::new(sysroot.trim()))?)
+        .arg(workspace::remap_paths(Path::new(sysroot.trim()), &[workspace::root()])?)
         // They would replace the flags above.
         .env_remove("RUSTFLAGS")
         .env_remove("CARGO_ENCODED_RUSTFLAGS");
