@@ -277,7 +277,7 @@ async fn an_exec_works_even_if_the_run_time_directory_is_full() {
 async fn a_damaged_container_does_not_prevent_others_from_being_loaded() {
     let home = Home::new();
     let runtime = home.runtime().await;
-    let damaged = run(&runtime, script("damaged", "true")).await;
+    let damaged = run(&runtime, script("damaged", "exit 3")).await;
     runtime.wait(&damaged).await.unwrap();
     let well = run(&runtime, script("well", "exec sleep 100")).await;
     drop(runtime);
@@ -290,7 +290,7 @@ async fn a_damaged_container_does_not_prevent_others_from_being_loaded() {
     let disk = Disk::new(&stuck.join("disk"));
     let runtime = home.runtime().await;
     assert_eq!(runtime.inspect(&well).unwrap().state, ContainerState::Running);
-    assert_eq!(runtime.wait(&damaged).await.unwrap().code, 255);
+    assert_eq!(runtime.wait(&damaged).await.unwrap().code, 3, "as the shim noted it early");
     drop(disk);
     runtime.remove(&damaged, false).await.unwrap();
     runtime.remove(&well, true).await.unwrap();
