@@ -354,6 +354,18 @@ mod tests {
         kill_process(Pid::from_raw(process.try_into().unwrap()).unwrap(), signal).unwrap();
     }
 
+    /// Stops a process. Its threads may still answer for a moment after the signal was sent.
+    async fn freeze(pid: u32) {
+        signal(pid, Signal::STOP);
+        let is_stopped = |thread: fs::DirEntry| {
+            let status = fs::read_to_string(thread.path().join("status"));
+            status.is_ok_and(|status| status.contains("State:\tT"))
+        };
+        while !fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten().all(is_stopped) {
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+
     #[tokio::test]
     async fn a_process_that_hangs_is_replaced_also_by_the_next_daemon() {
         let socket = socket(std::process::id());
@@ -375,7 +387,7 @@ mod tests {
         let watched = async {
             // The supervisor has begun to ping it by then.
             sleep(PING_INTERVAL / 2).await;
-            signal(first, Signal::STOP);
+            freeze(first).await;
             let stopped = Instant::now();
             let next = supervisor.status().await.unwrap().pid;
             (next, stopped.elapsed())
@@ -387,7 +399,7 @@ mod tests {
         assert_ne!(second, first);
         assert!(after < limit, "{after:?}, not {limit:?}");
 
-        signal(second, Signal::STOP);
+        freeze(second).await;
         let third = NetSupervisor::new(command.clone()).status().await.unwrap().pid;
         assert_ne!(third, second);
         signal(third, Signal::KILL);
