@@ -3,6 +3,9 @@
 //! Sums are kept in the machine's byte order, which one's complement arithmetic allows (RFC 1071,
 //! section 2 B): fold them and store them with `to_ne_bytes`.
 
+#[cfg(target_arch = "x86_64")]
+mod avx2;
+
 /// IP protocol number of TCP.
 pub(crate) const TCP: u8 = 6;
 /// IP protocol number of UDP.
@@ -11,8 +14,15 @@ pub(crate) const UDP: u8 = 17;
 /// Sum of the 16-bit words of `bytes`, an odd last byte padded with zero; not folded. Sums over
 /// parts may be added if all parts but the last have an even length.
 pub(crate) fn sum(bytes: &[u8]) -> u64 {
-    // Adds 64-bit words, with their carries, in two sums. This takes two thirds of the time of the
-    // compiler's own choice of vectors, and nothing is faster for short headers.
+    #[cfg(target_arch = "x86_64")]
+    if let Some((total, rest)) = avx2::sum(bytes) {
+        return total + portable_sum(rest);
+    }
+    portable_sum(bytes)
+}
+
+/// Adds 64-bit words, with their carries, in two sums. Nothing is faster for short headers.
+fn portable_sum(bytes: &[u8]) -> u64 {
     let (mut low, mut high) = (0_u128, 0_u128);
     let (blocks, rest) = bytes.as_chunks::<16>();
     for block in blocks {
@@ -89,10 +99,23 @@ mod tests {
         assert_eq!(fold(sum(&bytes)).to_ne_bytes(), [0xdd, 0xf2]);
     }
 
+    #[test]
+    fn no_carry_is_lost_in_the_longest_inputs() {
+        for length in [65_535, 65_600, 1 << 18, (1 << 18) + 33, 1 << 20] {
+            for byte in [0xfe, 0xff] {
+                let bytes = vec![byte; length];
+                let quick = u16::from_be_bytes(fold(sum(&bytes)).to_ne_bytes());
+                assert_eq!(quick, plain_sum(&bytes), "{length} times {byte}");
+            }
+        }
+    }
+
     proptest! {
         #[test]
-        fn the_quick_sum_equals_the_plain_one(bytes in prop::collection::vec(any::<u8>(), 1..300)) {
-            prop_assert_eq!(u16::from_be_bytes(fold(sum(&bytes)).to_ne_bytes()), plain_sum(&bytes));
+        fn the_quick_sum_equals_the_plain_one(bytes in prop::collection::vec(any::<u8>(), 1..1500)) {
+            for sum in [sum(&bytes), portable_sum(&bytes)] {
+                prop_assert_eq!(u16::from_be_bytes(fold(sum).to_ne_bytes()), plain_sum(&bytes));
+            }
         }
     }
 }

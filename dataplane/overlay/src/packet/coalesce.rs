@@ -125,7 +125,7 @@ impl Layout {
         };
         let headers = transport + length;
         // The kernel computes a new checksum for a merged packet, which would hide a wrong one. So
-        // the sender's is verified first (some 40 ns for 1,420 bytes).
+        // the sender's is verified first (some 20 ns for 1,420 bytes).
         let l4 = packet.len() - transport;
         let intact = headers < packet.len()
             && fold(sum(&packet[transport..]) + pseudo_header(packet, protocol, l4)) == 0xffff
