@@ -8,7 +8,7 @@ use aya::{
 };
 use shoal_maps::{DROP_REASONS, DropReason};
 
-use crate::{Frame, Kind, Tables, ip, local_mac, system};
+use crate::{Frame, Kind, Tables, ip, isolated, local_mac, system};
 
 /// The program left the packet to those after it (`TCX_NEXT`).
 pub const PASS: i32 = -1;
@@ -226,11 +226,14 @@ impl SharedBench {
     /// # Panics
     ///
     /// As [`Bench::new`].
-    pub fn new(program: &'static str, fill: impl FnOnce(&mut Bench)) -> SharedBench {
-        let namespace = File::open("/proc/thread-self/ns/net").expect("this thread's namespace");
-        let mut bench = Bench::new(program);
-        fill(&mut bench);
-        SharedBench { namespace, bench: Mutex::new(bench) }
+    pub fn new(program: &'static str, fill: impl FnOnce(&mut Bench) + Send) -> SharedBench {
+        // The calling thread may be in the namespace of another bench.
+        isolated(|| {
+            let namespace = File::open("/proc/thread-self/ns/net").expect("its own namespace");
+            let mut bench = Bench::new(program);
+            fill(&mut bench);
+            SharedBench { namespace, bench: Mutex::new(bench) }
+        })
     }
 
     /// The bench, with the calling thread moved to its namespace.
