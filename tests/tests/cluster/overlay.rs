@@ -5,7 +5,7 @@ use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
 use shoal_tests::{Cluster, Node, Page, RequestLoop, in_network_of, patiently, wait_for};
 use std::{
-    env,
+    env, fs,
     net::UdpSocket,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     path::Path,
@@ -306,6 +306,22 @@ fn nothing_is_interrupted_while_a_node_changes_its_cipher() {
         .unwrap();
         node.restart_daemon().unwrap();
     });
+}
+
+#[test]
+fn the_overlay_process_follows_the_daemon_s_setting_for_polling() {
+    let cluster = cluster();
+    let node = cluster.node(1);
+    for (arguments, polls) in [(&["--overlay-without-polling"][..], false), (&[], true)] {
+        node.restart_daemon_with(arguments).unwrap();
+        wait_for("a process with the setting", patiently(), || {
+            let line = fs::read_to_string(format!("/proc/{}/cmdline", node.net_pid()?))?;
+            ensure!(line.contains("\0--without-polling\0") != polls, "{line}");
+            Ok(())
+        })
+        .unwrap();
+        cluster.wait_until_ready(MEMBERS).unwrap();
+    }
 }
 
 #[test]
