@@ -57,9 +57,12 @@ pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
     let pid = docker_cluster.node(0).daemon_pid().context("dockerd does not run")?;
     let docker = Server { pid, client, address };
     let (mut to_docker, mut to_unbound, mut medians) = (Vec::new(), Vec::new(), Vec::new());
+    let mut limits = Vec::new();
     for _ in 0..runs {
         let ours = shoal.answers(length)?;
-        to_docker.push([ours, docker.answers(length)?]);
+        let of_docker = docker.answers(length)?;
+        to_docker.push([ours, of_docker]);
+        limits.push([without_server(shoal.client, length)?, of_docker]);
         to_unbound.push([ours, unbound.answers(length)?]);
         medians.push([shoal.median(length)?, docker.median(length)?]);
     }
@@ -75,6 +78,9 @@ pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
     Ok(vec![
         row("answers for a second of CPU time (peer: Docker)", "1/s", to_docker, |peer| {
             Aim::Ratio { peer, least: DOCKER_AIM }
+        })?,
+        row("the same for a socket that sends to itself (peer: Docker)", "1/s", limits, |peer| {
+            Aim::Shown { peer: Some(peer) }
         })?,
         row("median of a query and its answer (peer: Docker)", "µs", medians, |peer| {
             Aim::RatioAtMost { peer, most: MEDIAN_AIM }
@@ -117,6 +123,38 @@ fn unbound(cluster: &Cluster, client: u32) -> anyhow::Result<Child> {
     command.spawn().context("cannot start unbound")
 }
 
+/// Returns what the client alone allows: the rate of a socket that receives its own queries.
+fn without_server(client: u32, length: Duration) -> anyhow::Result<f64> {
+    in_network_of(client, move || {
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+        socket.connect(socket.local_addr()?)?;
+        socket.set_read_timeout(Some(LOST))?;
+        rate(&socket, length, || cpu_seconds(process::id()))
+    })?
+}
+
+/// Sends queries for some time. Returns the answers for a second of the CPU time that `taken` counts.
+fn rate(
+    socket: &UdpSocket,
+    length: Duration,
+    taken: impl Fn() -> anyhow::Result<f64>,
+) -> anyhow::Result<f64> {
+    let (before, end) = (taken()?, Instant::now() + length);
+    let (mut answers, mut response) = (0_u32, [0; 512]);
+    (0..WINDOW).try_for_each(|_| socket.send(QUERY).map(drop))?;
+    while Instant::now() < end {
+        match socket.recv(&mut response) {
+            Ok(_) => answers += 1,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error.into()),
+        }
+        socket.send(QUERY)?;
+    }
+    let taken = taken()? - before;
+    ensure!(taken > 0.0, "{answers} answers took no time");
+    Ok(f64::from(answers) / taken)
+}
+
 /// A process that ends with this value.
 struct Process(Child);
 
@@ -157,20 +195,7 @@ impl Server {
         let pid = self.pid;
         self.query(move |socket| {
             let taken = || anyhow::Ok(cpu_seconds(pid)? + cpu_seconds(process::id())?);
-            let (before, end) = (taken()?, Instant::now() + length);
-            let (mut answers, mut response) = (0_u32, [0; 512]);
-            (0..WINDOW).try_for_each(|_| socket.send(QUERY).map(drop))?;
-            while Instant::now() < end {
-                match socket.recv(&mut response) {
-                    Ok(_) => answers += 1,
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    Err(error) => return Err(error.into()),
-                }
-                socket.send(QUERY)?;
-            }
-            let taken = taken()? - before;
-            ensure!(taken > 0.0, "{answers} answers took no time");
-            Ok(f64::from(answers) / taken)
+            rate(socket, length, taken)
         })
     }
 
