@@ -1,6 +1,7 @@
 //! Benchmarks. Most compare Shoal with a peer in the same run, in turn, by medians and ratios.
 //! Others compare Shoal with an aim.
 
+mod congestion;
 mod control;
 mod dns;
 mod lb;

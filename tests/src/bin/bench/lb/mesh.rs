@@ -3,6 +3,7 @@
 
 use super::traffic::{PUBLISHED_PORT, TestPath, cluster};
 use crate::{
+    congestion::use_cubic,
     report::{Aim, Row, middle},
     vip::throughput,
 };
@@ -18,6 +19,8 @@ const AIM: f64 = 0.91;
 pub(super) fn rows(runs: usize, seconds: u64) -> anyhow::Result<Vec<Row>> {
     let cluster = cluster()?;
     let test_path = TestPath::new(&cluster, runs, seconds)?;
+    use_cubic(cluster.client(0).holder())?;
+    use_cubic(test_path.from.pid)?;
     let node = cluster.node(1 - test_path.to);
     let offload = |state: &str| {
         let device = ["-K", "shoal0", "tx-udp_tnl-segmentation", state];

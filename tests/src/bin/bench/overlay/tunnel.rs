@@ -109,6 +109,8 @@ impl Tunnel<'_> {
                 // The maximum GSO packet whose segments fit into one send call.
                 format!("ip link set {device} gso_max_size {}", shoal_overlay::GSO_MAX_SIZE),
                 format!("ip link set {device} mtu {} up", wire.link.mtu()),
+                // See `crate::congestion`.
+                format!("ip route add {} dev {device} congctl cubic", inside(index, 1 - end)),
             ] {
                 wire.run(end, &line)?;
             }
@@ -172,8 +174,7 @@ impl Tunnel<'_> {
 
     /// Returns the throughput of several TCP streams in Gbit/s, and Gbit per CPU second.
     pub(super) fn tcp(&self, streams: usize, seconds: u64) -> anyhow::Result<[f64; 2]> {
-        // Uses CUBIC, Linux's default, regardless of this machine's settings.
-        self.iperf(&format!("-C cubic -P {streams}"), seconds)
+        self.iperf(&format!("-P {streams}"), seconds)
     }
 
     /// Returns the received datagrams in Gbit/s, with more sent than the tunnel can carry.
