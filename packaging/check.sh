@@ -2,7 +2,9 @@
 # Installs the Debian package in a bare Debian, as a new user would: first stack, upgrade under load, removal, purge.
 # Then installs the tarball.
 #
-#   check.sh ROOT.tar OLD.deb NEW.deb NEW.tar.xz DOCKER        (absolute paths)
+#   check.sh ROOT.tar OLD NEW.deb NEW.tar.xz DOCKER        (absolute paths)
+#
+# OLD is the package to upgrade from, or the program of a version that had no package.
 #
 # systemd runs in namespaces of its own, with a root file system in memory. This script is the host outside. All of it
 # ends with the script.
@@ -10,6 +12,10 @@ set -eu
 
 NODE=192.0.2.1
 OUTSIDE=192.0.2.2
+
+is_package() {
+    [ "${1##*.}" = deb ]
+}
 
 # Starts systemd in its root file system. Device nodes are the node's own, since systemd changes the mode of its console.
 # Of the kernel's settings only those of its network can be written, and it has no capability by which the clock, modules
@@ -21,7 +27,7 @@ boot() {
     cd "$work/root"
     tar -xpf "$root"
     install "$docker" usr/local/bin/docker
-    cp "$old" old.deb
+    if is_package "$old"; then cp "$old" old.deb; else cp "$old" old; fi
     cp "$new" new.deb
     cp "$work/image.tar" .
     echo node >etc/hostname
@@ -170,15 +176,66 @@ same() {
     diff "$work/$1.before" "$work/$1.now" >&2 || fail "$2"
 }
 
-# Deploys a stack on a node that was installed when SECONDS was 0.
+STACK='services:
+  web:
+    image: web:1
+    ports: ["8080:80"]
+    deploy: { replicas: 2 }'
+
+# The steps of docs/start.md, on a node that was installed when SECONDS was 0.
 first_stack() {
     node systemctl is-active --quiet shoal || fail "the daemon does not run after the installation"
-    node docker load --quiet --input /image.tar >/dev/null
-    node docker swarm init --advertise-addr $NODE >/dev/null
-    printf 'services:\n  web:\n    image: web:1\n    ports: ["8080:80"]\n    deploy: { replicas: 2 }\n' |
-        node docker stack deploy --detach=true --compose-file - shop >/dev/null
+    node shoal init >/dev/null
+    node shoal import -c 'CMD ["httpd", "-f", "-h", "/www"]' - web:1 <"$work/layer.tar" >/dev/null
+    echo "$STACK" | node sh -ec 'cd /tmp; cat >shop.yml; shoal bundle create --images -c shop.yml; shoal deploy shop.dab
+        rm shop.yml shop.dab' >/dev/null
     wait_for answers
     [ $SECONDS -lt 60 ] || fail "the first stack needs more than a minute"
+}
+
+# The same with Docker's client, which every version serves.
+stack_by_docker() {
+    node docker load --quiet --input /image.tar >/dev/null
+    node docker swarm init --advertise-addr $NODE >/dev/null
+    echo "$STACK" | node docker stack deploy --detach=true --compose-file - shop >/dev/null
+    wait_for answers
+}
+
+install_old() {
+    if is_package "$old"; then
+        apt install /old.deb
+    else
+        node install /old /usr/local/bin/shoal
+        # Like a shell's `shoal daemon &`: its processes are in a cgroup of their own, and outlive it.
+        node systemd-run --quiet --unit by-hand --property KillMode=process /usr/local/bin/shoal daemon
+        wait_for node docker version
+    fi
+}
+
+# The steps of docs/operations.md.
+upgrade() {
+    if ! is_package "$old"; then
+        node systemctl stop by-hand
+        node rm /usr/local/bin/shoal
+    fi
+    apt install /new.deb
+}
+
+# Whether the daemon and `shoal net` run the installed program.
+is_upgraded() {
+    # shellcheck disable=SC2016 # the inner shell expands them
+    node sh -c 'for process in /proc/[0-9]*; do
+        case $(tr "\0" " " <$process/cmdline) in
+        *shoal\ daemon\ | *\ net\ --*) [ $process = /proc/$$ ] || readlink $process/exe ;;
+        esac
+    done' | tr '\n' ' ' | grep -qx '/usr/bin/shoal /usr/bin/shoal '
+}
+
+purge() {
+    apt purge shoal
+    same kernel "the removal has left something"
+    same files "the purge has left files"
+    step "purged; no file is left"
 }
 
 # --- The check ------------------------------------------------------------------------------------------------------
@@ -219,17 +276,23 @@ kernel >"$work/kernel.before"
 step "$(node sed -n 's/^PRETTY_NAME="\(.*\)"/\1/p' /etc/os-release) runs"
 
 SECONDS=0
-apt install /old.deb
+apt install /new.deb
 first_stack
-node docker run --detach --name single --restart always web:1 >/dev/null
 step "installed, and the first stack answers"
+purge
+
+install_old
+stack_by_docker
+node docker run --detach --name single --restart always web:1 >/dev/null
+step "the earlier version serves the stack"
 
 wait_for all_run
 containers >"$work/containers"
 load &
 requests=$!
-apt install /new.deb
+upgrade
 wait_for node docker node ls
+wait_for is_upgraded
 sleep 2
 touch "$work/stop"
 wait $requests
@@ -251,10 +314,7 @@ apt install /new.deb
 wait_for answers
 step "installed again, and the stack answers"
 
-apt purge shoal
-same kernel "the removal has left something"
-same files "the purge has left files"
-step "purged; no file is left"
+purge
 
 SECONDS=0
 xz --decompress --stdout "$tarball" | node tar -xf - -C /

@@ -43,9 +43,15 @@ enum Task {
         /// Then install it in bare Debian roots, upgrade and remove it: some minutes
         #[arg(long)]
         check: bool,
-        /// Package of an earlier version to upgrade from
-        #[arg(long, value_name = "FILE", requires = "check")]
-        earlier: Option<PathBuf>,
+        /// Upgrade from the last release, or from this commit, program or package
+        #[arg(
+            long,
+            value_name = "REV|FILE",
+            num_args = 0..=1,
+            default_missing_value = earlier::LAST_RELEASE,
+            requires = "check"
+        )]
+        earlier: Option<String>,
     },
     /// Show a three-node cluster that serves, on this machine
     Demo {

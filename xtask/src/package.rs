@@ -8,7 +8,7 @@ mod inventory;
 mod program;
 
 use crate::{
-    docker,
+    docker, earlier,
     packages::{self, Package},
     process, workspace,
 };
@@ -264,9 +264,9 @@ impl Packer {
     }
 
     /// Installs the package that was made in bare Debian roots, upgrades it from `earlier`, and
-    /// removes it. Then installs the tarball. Without `earlier` the same files are first packed as
-    /// an older version.
-    pub(crate) fn check(&self, earlier: Option<&Path>) -> anyhow::Result<()> {
+    /// removes it. Then installs the tarball. `earlier` is a commit, a program or a package. Without
+    /// it the same files are first packed as an older version.
+    pub(crate) fn check(&self, earlier: Option<&str>) -> anyhow::Result<()> {
         packages::install(&[
             Package::new("mmdebstrap", "makes bare Debian roots"),
             Package::new("busybox-static", "the image of the first service is made of it"),
@@ -274,7 +274,7 @@ impl Packer {
         ])?;
         let package = format!("shoal_{}_{}.deb", self.version, self.architecture);
         let earlier = match earlier {
-            Some(earlier) => earlier.canonicalize()?,
+            Some(given) => earlier::program(given)?,
             None => self.pack(&self.directory.join("tree"), "0.0.0", "none")?,
         };
         let docker = docker::client()?;
