@@ -155,9 +155,11 @@ impl Timer {
     }
 
     /// Schedules another attempt after a random pause, so that candidates do not collide again.
-    pub(crate) fn retry(&mut self, now: Instant, random: f64) {
+    /// `vote_write` is how long this manager took to write its vote. The voters get as long for theirs,
+    /// since another election would make these worthless.
+    pub(crate) fn retry(&mut self, now: Instant, vote_write: Duration, random: f64) {
         let pause = Duration::from_millis(50) + Duration::from_millis(250).mul_f64(random);
-        (self.from, self.timeout) = (now, pause);
+        (self.from, self.timeout) = (now, vote_write + pause);
     }
 }
 
@@ -221,14 +223,17 @@ impl Elector {
             // A single voter needs no other's vote.
             let alone = voters.len() == 1 && now.state != ServerState::Candidate;
             if alone || timer.due(Instant::now()) {
-                self.campaign(&now, &voters).await;
-                timer.retry(Instant::now(), random());
+                let vote_write = match self.wins_pre_vote(&now, &voters).await {
+                    true => self.call_election().await,
+                    false => Duration::ZERO,
+                };
+                timer.retry(Instant::now(), vote_write, random());
             }
         }
     }
 
-    /// Sends a pre-vote to the other voters, and calls an election if enough of them grant it.
-    async fn campaign(&self, now: &Metrics, voters: &BTreeSet<ManagerId>) {
+    /// Sends a pre-vote to the other voters. Returns whether enough of them grant it.
+    async fn wins_pre_vote(&self, now: &Metrics, voters: &BTreeSet<ManagerId>) -> bool {
         self.network.contacts.candidacy().begin(Instant::now());
         let last_log_id = self.raft.data_metrics().borrow().last_log;
         let pre_vote = PreVoteRequest { candidate: now.id, last_log_id };
@@ -259,16 +264,28 @@ impl Elector {
                 Some(answer) => willing.extend(answer.ok().flatten()),
                 None => {
                     self.network.contacts.candidacy().end();
-                    return;
+                    return false;
                 }
             }
         }
         let last_contact = self.network.contacts.last_leader_contact();
         if voters.len() > 1 && last_contact.is_some_and(|at| at.elapsed() <= LEASE) {
             self.network.contacts.candidacy().end();
-            return; // another manager was elected meanwhile
+            return false; // another manager was elected meanwhile
         }
+        true
+    }
+
+    /// Calls an election, and waits until this manager's vote is written. Returns how long that took.
+    ///
+    /// openraft counts no vote while it has requests in its queue. Without the wait, a disk that is
+    /// slower than the attempts would keep that queue from ever being empty.
+    async fn call_election(&self) -> Duration {
+        let start = Instant::now();
+        // Both fail only if openraft has ended.
         drop(self.raft.trigger().elect().await);
+        drop(self.raft.with_raft_state(|_| ()).await);
+        start.elapsed()
     }
 
     /// Sends heartbeats while this manager leads with `vote`.

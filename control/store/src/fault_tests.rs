@@ -14,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -58,6 +58,8 @@ pub(crate) struct Plan {
     no_write: AtomicBool,
     /// Flushes block while this is set.
     pub(crate) hold: AtomicBool,
+    /// Milliseconds that each flush takes.
+    pub(crate) flush_ms: AtomicU64,
     /// For each file its content as of the last flush, and the writes since.
     since_sync: Mutex<Vec<(Vec<u8>, Vec<Write>)>>,
 }
@@ -146,6 +148,7 @@ impl StorageBackend for Faulty {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        std::thread::sleep(Duration::from_millis(self.plan.flush_ms.load(Ordering::SeqCst)));
         let start = std::time::Instant::now();
         while self.plan.hold.load(Ordering::SeqCst) && start.elapsed() < LONG {
             std::thread::sleep(Duration::from_millis(1));
@@ -168,6 +171,18 @@ impl StorageBackend for Faulty {
         self.record(|_, writes| writes.push((offset, data.to_vec())));
         self.file.write(offset, data)
     }
+}
+
+#[tokio::test]
+async fn a_single_manager_with_a_slow_disk_leads_after_few_elections() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(dir.path());
+    bootstrap(config.clone()).await.shutdown().await;
+    let plan = Arc::new(Plan { flush_ms: 100.into(), ..Plan::default() });
+    let store = open_with(&config, |file| Faulty::recording(file, plan.clone())).await;
+    let term = store.leadership().borrow().term;
+    assert!(term < 10, "term {term}");
+    store.propose(vec![put("written", 0, "")]).await.unwrap();
 }
 
 #[tokio::test]

@@ -129,6 +129,17 @@ async fn a_leader_whose_disk_hangs_loses_its_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn managers_with_slow_disks_elect_a_leader() {
+    let disks = Disks::new().await;
+    disks.cluster.write("before").await;
+    let leader = disks.cluster.leader().await.node_id();
+    // The candidate writes its vote, then the voter: together longer than the pause between attempts.
+    disks.plans.values().for_each(|plan| plan.flush_ms.store(200, Ordering::SeqCst));
+    disks.cluster.stop(&leader).await;
+    disks.cluster.write("after").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_keeps_its_leadership_while_followers_disks_are_slow_but_not_when_they_hang() {
     let disks = Disks::new().await;
     disks.cluster.write("before").await;
