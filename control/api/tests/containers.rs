@@ -223,12 +223,14 @@ fn terminal_sizes(api: &Fixture) {
     for (options, wanted) in [
         (json!({ "Tty": true }), "33 77\r\n"),
         (json!({ "Tty": true, "ConsoleSize": [40, 90] }), "40 90\r\n"),
-        // Without `Tty` here, the output is in frames.
-        (json!({ "ConsoleSize": [40, 90] }), "\u{1}\0\0\0\0\0\0\u{7}33 77\r\n"),
     ] {
         let created = create("/v1.42", size.clone());
         assert_eq!(start(&created, options.clone()).text, wanted, "{options}");
     }
+    // Without `Tty` here, the output is in frames. A terminal may pass the end of the line by itself.
+    let framed = start(&create("/v1.42", size.clone()), json!({ "ConsoleSize": [40, 90] })).text;
+    let frame = |text: &str| format!("\u{1}\0\0\0\0\0\0{}{text}", char::from(text.len() as u8));
+    assert!([frame("33 77\r\n"), frame("33 77") + &frame("\r\n")].contains(&framed), "{framed:?}");
     let old = start(&create("/v1.41", size.clone()), json!({ "Tty": true })).text;
     assert!(!old.contains("33 77"), "1.41 has no ConsoleSize: {old}");
     for wrong in [json!("33x77"), json!([33]), json!([-1, 77]), json!([33, 65536])] {
