@@ -187,7 +187,7 @@ impl Cluster {
     /// Returns the program file and one of another version: the program that `cargo xtask test
     /// --earlier` provides, or else a copy that daemons treat as another version.
     pub fn versions(&self) -> anyhow::Result<[PathBuf; 2]> {
-        let first = program::ours("shoal")?;
+        let first = program::shoal()?;
         let second = match env::var_os(program::EARLIER) {
             Some(earlier) => earlier.into(),
             None => {

@@ -104,7 +104,7 @@ impl Node {
 
     /// Returns the daemon's command line. Tests can change it, or start a second daemon with it.
     pub fn daemon_command(&self) -> anyhow::Result<Command> {
-        Ok(self.daemon_command_of(&program::ours("shoal")?))
+        Ok(self.daemon_command_of(&program::shoal()?))
     }
 
     fn daemon_command_of(&self, program: &Path) -> Command {
@@ -298,13 +298,13 @@ impl Node {
 
     /// Runs `shoal` as a client of this node.
     pub fn shoal(&self, args: &[&str]) -> anyhow::Result<Outcome> {
-        let mut command = Command::new(program::ours("shoal")?);
+        let mut command = Command::new(program::shoal()?);
         Outcome::of(command.env("DOCKER_HOST", self.docker_host()).args(args))
     }
 
     /// Returns a command that runs `shoal` on this node, for commands that need no daemon.
     pub fn shoal_command(&self) -> anyhow::Result<Command> {
-        Ok(self.host.command(program::ours("shoal")?))
+        Ok(self.host.command(program::shoal()?))
     }
 
     /// Returns the text of `/metrics`.

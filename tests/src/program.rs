@@ -11,6 +11,11 @@ use std::{
 /// Names the program of an earlier version.
 pub(crate) const EARLIER: &str = "SHOAL_EARLIER";
 
+/// Returns the tested program: `SHOAL_PROGRAM`, which xtask may set, or that of this build.
+pub(crate) fn shoal() -> anyhow::Result<PathBuf> {
+    env::var_os("SHOAL_PROGRAM").map_or_else(|| ours("shoal"), |given| Ok(given.into()))
+}
+
 /// Returns the path of a program of this workspace. It is next to the running program, or one
 /// directory above, as tests are in `deps/`.
 pub(crate) fn ours(name: &str) -> anyhow::Result<PathBuf> {

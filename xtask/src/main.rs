@@ -22,7 +22,7 @@ mod vm;
 mod workspace;
 
 use clap::Parser;
-use std::{path::PathBuf, process::ExitCode};
+use std::process::ExitCode;
 
 /// Developer tasks for a clone of Shoal, also used by CI.
 #[derive(Parser)]

@@ -10,7 +10,7 @@ use crate::{
 use anyhow::{Context as _, bail};
 use std::{
     env, fs,
-    io::{BufRead as _, BufReader},
+    io::{self, BufRead as _, BufReader},
     num::NonZeroU32,
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -25,6 +25,8 @@ const MULTI_NODE: &str = "shoal-tests";
 const REQUIRE_ALL: &str = "SHOAL_REQUIRE_ALL";
 /// Program of an earlier version, for the tests of upgrades.
 const EARLIER: &str = "SHOAL_EARLIER";
+/// Program that the nodes of clusters run, if it is not that of this build.
+const PROGRAM: &str = "SHOAL_PROGRAM";
 /// Default seed of randomised tests. It is fixed, so that a new failure is caused by a change and
 /// not by chance.
 const SEED: u64 = 7_290_341;
@@ -48,6 +50,9 @@ pub(crate) struct Options {
     /// Run only the tests that need a cluster, this many times in a row, and no other check
     #[arg(long, value_name = "TIMES")]
     clusters: Option<NonZeroU32>,
+    /// Let the nodes of clusters run this program, such as a release build
+    #[arg(long, value_name = "FILE", value_parser = existing_file)]
+    program: Option<PathBuf>,
     /// Run randomised tests with a new seed, which the run prints
     #[arg(long)]
     fresh: bool,
@@ -61,8 +66,14 @@ pub(crate) struct Options {
     earlier: Option<String>,
 }
 
+/// Returns an absolute path, as tests run in other directories.
+fn existing_file(given: &str) -> io::Result<PathBuf> {
+    fs::canonicalize(given)
+}
+
 /// Runs the selected tests. Without a selection, runs all tests and all other checks.
-pub(crate) fn run(Options { filter, clusters, fresh, earlier }: &Options) -> anyhow::Result<()> {
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let Options { filter, clusters, program, fresh, earlier } = options;
     let is_whole = filter.is_none() && clusters.is_none();
     let mut tally = Tally::default();
     let began = Instant::now();
@@ -95,6 +106,7 @@ pub(crate) fn run(Options { filter, clusters, fresh, earlier }: &Options) -> any
     if let Ok(value) = env::var(REQUIRE_ALL) {
         environment.push((REQUIRE_ALL, value));
     }
+    environment.extend(program.iter().map(|program| (PROGRAM, program.display().to_string())));
     if let Some(given) = earlier {
         let start = Instant::now();
         environment.push((EARLIER, earlier::program(given)?.display().to_string()));
