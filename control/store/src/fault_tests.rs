@@ -174,6 +174,16 @@ impl StorageBackend for Faulty {
 }
 
 #[tokio::test]
+async fn a_store_that_was_shut_down_has_not_failed() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = bootstrap(config(dir.path())).await;
+    let (failed, mut leadership) = (store.failed(), store.leadership());
+    store.shutdown().await;
+    while leadership.changed().await.is_ok() {}
+    assert_eq!(*failed.borrow(), None);
+}
+
+#[tokio::test]
 async fn a_single_manager_with_a_slow_disk_leads_after_few_elections() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());

@@ -70,7 +70,6 @@ async fn watch_metrics(
         };
         let running = match tokio::time::timeout(POLL_INTERVAL, metrics.changed()).await {
             Ok(Err(_)) if running.is_ok() => Err("the log's task ended unexpectedly".to_owned()),
-            Ok(Err(_)) => running.map_err(|error| error.to_string()),
             _ => match running {
                 Ok(()) => Ok(()),
                 Err(Fatal::Stopped) => Err(String::new()),
