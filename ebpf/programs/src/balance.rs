@@ -101,11 +101,18 @@ impl Chosen {
         is_of_vip.then_some(Backend { address, task, stats, seal })
     }
 
+    /// Returns its load. If it is `one_of_two` candidates, what another node has reported counts one
+    /// less afterwards: only a new connection brings a new report, and a backend that always lost
+    /// would get none.
     #[inline(always)]
-    fn load(&self) -> Load {
-        // SAFETY: fields of a live entry.
+    fn load(&self, one_of_two: bool) -> Load {
+        // SAFETY: fields of a live entry. If two CPUs write, one change is lost, which does no harm.
         self.stats.map_or(Load::default(), |stats| unsafe {
-            let open = (*stats).active + i64::from((*stats).others);
+            let others = (&raw const (*stats).others).read_volatile();
+            if one_of_two && others > 0 && (*stats).accepted <= 0 {
+                (&raw mut (*stats).others).write_volatile(others - 1);
+            }
+            let open = (*stats).active + i64::from(others);
             Load { open, total: (*stats).connections as i64 }
         })
     }
@@ -293,7 +300,7 @@ fn less_loaded(vip: &'static Vip, slots: Slots, key: &mut BackendKey) -> Option<
     Some(match (first, second) {
         (Some(a), Some(b)) => {
             let (a, b) = (Chosen::of(a), Chosen::of(b));
-            if b.load().is_less_than(a.load()) { b } else { a }
+            if b.load(true).is_less_than(a.load(true)) { b } else { a }
         }
         (Some(one), None) | (None, Some(one)) => Chosen::of(one),
         // Both slots have just been emptied. Slot 0 is emptied last.
@@ -309,11 +316,12 @@ fn less_loaded(vip: &'static Vip, slots: Slots, key: &mut BackendKey) -> Option<
 fn pick_healthy(vip: &'static Vip, wanted: &Wanted, slots: &Slots, key: &mut BackendKey) -> u64 {
     let worst = Load { open: WORST, total: 0 };
     let (count, mut best) = (vip.count.max(1), Best { slot: 0, load: worst });
-    best.consider(vip, slots.first, wanted, EJECTED, key);
-    best.consider(vip, slots.second, wanted, EJECTED, key);
+    let are_two = slots.first != slots.second;
+    best.consider(vip, slots.first, wanted, EJECTED, are_two, key);
+    best.consider(vip, slots.second, wanted, EJECTED, are_two, key);
     if best.load.open >= EJECTED {
         for step in 0..EXTRA_CANDIDATES {
-            best.consider(vip, (slots.next + step) % count, wanted, LAST, key);
+            best.consider(vip, (slots.next + step) % count, wanted, LAST, false, key);
         }
     }
     best.slot
@@ -337,13 +345,14 @@ impl Best {
         slot: u32,
         wanted: &Wanted,
         ejected: i64,
+        one_of_two: bool,
         key: &mut BackendKey,
     ) {
         let Some(other) = backend(vip, slot, key).filter(|other| other.task != wanted.excluded)
         else {
             return;
         };
-        let mut load = Chosen::of(other).load();
+        let mut load = Chosen::of(other).load(one_of_two);
         if health::is_ejected(other.task, wanted.port) {
             load.open += ejected;
         }

@@ -82,6 +82,10 @@ impl<'a> Run<'a> {
             return None;
         }
         self.explain(chosen, other, count, healthier.is_some());
+        if first != second && candidates.iter().all(Option::is_some) {
+            let compared = [a.task, b.task].into_iter().filter(|task| *task != wanted.excluded);
+            compared.for_each(|task| self.discount_load(task));
+        }
         if vip.has_options != 0 {
             self.store_affinity(vip, wanted, chosen);
         }
@@ -138,6 +142,13 @@ impl<'a> Run<'a> {
     fn load(&self, task: u64) -> (i64, u64) {
         let stats: BackendStats = self.memory.stats.get(&task).copied().unwrap_or_default();
         (stats.active + i64::from(stats.others), stats.connections)
+    }
+
+    /// What another node has reported of a task counts one less after each comparison.
+    fn discount_load(&mut self, task: u64) {
+        if let Some(stats) = self.memory.stats.get_mut(&task).filter(|stats| stats.accepted <= 0) {
+            stats.others = stats.others.saturating_sub(1);
+        }
     }
 
     /// Chooses the task for a client's flow to a published port. Returns its key, too.

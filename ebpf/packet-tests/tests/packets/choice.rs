@@ -173,6 +173,30 @@ fn a_backend_that_is_busy_with_other_nodes_connections_gets_none() {
     });
 }
 
+#[test]
+fn a_backend_that_had_one_more_connection_once_gets_its_share() {
+    Cgroup::run("a_backend_that_had_one_more_connection_once_gets_its_share", |cgroup| {
+        let vip = plain_vip(cgroup, 2);
+        cgroup.tables.change_stats(1, |stats| stats.others = 1);
+        for _ in 0..50 {
+            connect(vip);
+        }
+        assert_eq!((connections(cgroup, 1), connections(cgroup, 2)), (25, 25));
+    });
+}
+
+#[test]
+fn the_load_of_a_task_on_this_node_is_known_and_stays() {
+    Cgroup::run("the_load_of_a_task_on_this_node_is_known_and_stays", |cgroup| {
+        let vip = plain_vip(cgroup, 2);
+        cgroup.tables.change_stats(1, |stats| (stats.accepted, stats.others) = (1, 1));
+        for _ in 0..50 {
+            connect(vip);
+        }
+        assert_eq!((connections(cgroup, 1), connections(cgroup, 2)), (0, 50));
+    });
+}
+
 /// Connections begin one after another. Each lasts for a random number of further ones, 60 on
 /// average, and ten times as long at the slow backend.
 #[test]
