@@ -171,7 +171,7 @@ impl PeerTable {
         self.available.extend(is_available.then_some(peer));
     }
 
-    /// Adds the session with an available peer, and begins a handshake.
+    /// Adds the session with an available peer. Begins a handshake, except during a handover.
     pub(crate) fn add_session(
         &mut self,
         peer: u32,
@@ -180,7 +180,9 @@ impl PeerTable {
         now: Instant,
     ) {
         self.available.remove(&peer);
-        session.prepare(out, now);
+        if !self.hands_over {
+            session.prepare(out, now);
+        }
         self.sessions.insert(peer, session);
     }
 
@@ -236,7 +238,11 @@ impl PeerTable {
         let address = destination(packet).ok_or(DropReason::Malformed)?;
         let peer = self.last_routes[0].peer_of(address, &self.routes).ok_or(DropReason::NoPeer)?;
         match self.sessions.get_mut(&peer) {
-            Some(session) if self.hands_over && !session.is_up(now) => Err(DropReason::NoAnswer),
+            // No handshake may begin: the peer would prefer its session to the other engine's.
+            Some(session) if self.hands_over && !session.is_up(now) => match self.is_first {
+                true => Err(DropReason::NoAnswer),
+                false => Ok(SendVia::FirstWorker),
+            },
             Some(session) if self.is_first || session.is_ready(now) => {
                 Ok(SendVia::Session(session))
             }

@@ -285,6 +285,21 @@ fn an_update_keeps_the_session_of_a_peer_that_stays() {
 }
 
 #[test]
+fn during_a_handover_another_worker_begins_no_session_and_loses_no_packet() {
+    let ((mut a, b), now) = (pair(), Instant::now());
+    a.peers.is_first = false;
+    a.peers.set_available(7, true);
+    a.peers.set_hands_over(true, &mut a.out, now, |_| {});
+    let tunnel = Tunnel::new(a.identity.clone(), *b.identity.public(), session_index(7, 1));
+    let session = PeerSession::new(tunnel, Arc::default()).of_other_worker(a.record.clone());
+    a.peers.add_session(7, session, &mut a.out, now);
+    assert!(matches!(a.peers.route(&ping(0), &mut a.out, now), Ok(SendVia::FirstWorker)));
+    assert!(a.datagrams().is_empty());
+    a.peers.set_hands_over(false, &mut a.out, now, |_| {});
+    assert_eq!(a.datagrams().len(), 1, "it begins the session if the handover fails");
+}
+
+#[test]
 fn a_change_of_the_cipher_applies_to_the_next_session() {
     let (mut a, mut b) = pair();
     let ciphers =
