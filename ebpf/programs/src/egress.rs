@@ -36,8 +36,8 @@ use crate::{
 };
 
 /// Ports tried for a new flow before its packet is dropped. When flows to the same destination
-/// occupy half of all ports, one flow in 65,536 finds none.
-const PORT_TRIES: u32 = 16;
+/// occupy two thirds of all ports, one flow in 400,000 finds none.
+const PORT_TRIES: u32 = 32;
 /// Offset of an echo's identifier (RFC 792, RFC 4443).
 const IDENTIFIER: u32 = 4;
 /// `BPF_F_CURRENT_NETNS`.

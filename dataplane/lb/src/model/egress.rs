@@ -14,7 +14,7 @@ use shoal_maps::{
 };
 
 /// Ports tried for a new flow before its packet is dropped.
-const PORT_TRIES: u32 = 16;
+const PORT_TRIES: u32 = 32;
 
 impl Run<'_> {
     /// Whether a flow is masqueraded for this container.
