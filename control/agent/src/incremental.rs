@@ -137,6 +137,7 @@ mod tests {
             slot: slot.into(),
             node_id: "other".into(),
             serving: true,
+            ended: false,
             networks: vec![at("app", 1, number * 16 + slot)],
         };
         TableService {

@@ -10,6 +10,7 @@ mod inspection;
 mod node_local;
 mod overlay_paths;
 mod single;
+mod sweeping;
 mod unresponsive;
 mod veths;
 
@@ -53,11 +54,6 @@ pub(crate) const OVERLAY: &str = "shoal0";
 const NET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The host's addresses and routes are read once in this many checks.
 const HOST_CHECK_EVERY: u64 = 5;
-/// How often ended connections are removed from the connection table.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
-/// A large table is swept less often, so that sweeping uses at most this fraction (1/n) of one
-/// CPU's time.
-const SWEEP_SHARE: u32 = 100;
 /// How long a new container waits until the data plane contains its addresses. Then its task is
 /// rejected.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -86,6 +82,8 @@ pub(crate) struct Plane {
     desired: Mutex<DesiredState>,
     /// The input of the load balancer's present table. `None` at first and after an error.
     applied_input: Mutex<Option<LbInput>>,
+    /// Ended tasks in the load balancer's present table.
+    ended: watch::Sender<BTreeSet<String>>,
     /// Number of the last requested update, and of the last applied one.
     requested: watch::Sender<u64>,
     completed: watch::Sender<u64>,
@@ -198,6 +196,7 @@ impl Plane {
                 configurations: Vec::new(),
             }),
             applied_input: Mutex::default(),
+            ended: watch::Sender::default(),
             paths,
             xdp,
             requested: watch::channel(1).0,
@@ -455,28 +454,9 @@ impl Plane {
             }
             lb.apply(&next.lb_table()).map(drop)
         })?;
+        self.set_ended(&next);
         *self.applied_input.lock() = Some(next);
         Ok(())
-    }
-
-    /// Removes ended connections from the connection table, and forgets old loads of backends.
-    /// Returns when the node has left the cluster.
-    pub(crate) async fn sweep_flows(self: Arc<Self>) {
-        self.opened().await;
-        // After the node has left there is no table.
-        let sweeper = |lb: &mut Lb| {
-            lb.age_loads();
-            Ok(lb.sweeper())
-        };
-        while let Ok(sweeper) = self.with_lb(sweeper) {
-            let began = Instant::now();
-            match tokio::task::spawn_blocking(move || sweeper.sweep()).await {
-                Ok(Ok(swept)) => tracing::trace!(swept, "ended connections were removed"),
-                Ok(Err(error)) => tracing::warn!(%error, "ended connections were not removed"),
-                Err(_) => return,
-            }
-            sleep(SWEEP_INTERVAL.max(began.elapsed() * SWEEP_SHARE)).await;
-        }
     }
 
     /// MTU of the overlay device, bytes. Containers have the same, or less.

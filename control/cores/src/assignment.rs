@@ -261,6 +261,7 @@ fn services(state: &State, joined: &BTreeSet<&str>) -> Vec<TableService> {
             slot: task.slot,
             node_id: node_id.clone(),
             serving: is_backend(task),
+            ended: task.status.state.is_terminal(),
             networks,
         });
     }
@@ -309,6 +310,7 @@ fn service_of(
             slot: 0,
             node_id: node.to_owned(),
             serving: true,
+            ended: false,
             networks,
         }],
     }

@@ -166,6 +166,9 @@ pub struct TableTask {
     pub node_id: String,
     /// Whether it is a backend: running, healthy and not stopping.
     pub serving: bool,
+    /// Whether its container has ended. Managers of earlier versions never say so.
+    #[serde(default)]
+    pub ended: bool,
     /// Its addresses on the node's networks.
     pub networks: Vec<NetAddresses>,
 }

@@ -141,6 +141,9 @@ pub struct MemberRow {
     pub node_id: String,
     /// Whether it is a backend.
     pub serving: bool,
+    /// Whether its container has ended.
+    #[serde(default)]
+    pub ended: bool,
     /// Its addresses on this network.
     pub at: NetAddresses,
 }
@@ -308,6 +311,7 @@ impl Rows {
                             slot: row.slot,
                             node_id: row.node_id.clone(),
                             serving: row.serving,
+                            ended: row.ended,
                             networks: Vec::new(),
                         };
                         (&row.service_id, task)
@@ -368,6 +372,7 @@ mod tests {
             slot: 1,
             node_id: node.into(),
             serving: true,
+            ended: false,
             at: NetAddresses {
                 network_id: network.into(),
                 v4: [10, 0, 1, 7].into(),

@@ -12,21 +12,18 @@
 //!
 //! If a daemon ends in between, `FLOWS-old` is left. The next daemon completes the copy first.
 mod former;
+mod sweeper;
 
 pub(crate) use former::{add_interfaces, keep_for_earlier, share};
+pub use sweeper::FlowSweeper;
 
 use crate::{LbError, bpffs, kernel, maps::failed};
 use aya::maps::{HashMap, Map, MapData, MapError, MapInfo};
 use shoal_maps::{
     Address, CONNECTION_STATES, ConnectionState, Flow, FlowAction, FlowKey, MAX_FLOWS,
-    MAX_HALF_OPEN, connection_state, state_flags,
+    MAX_HALF_OPEN, connection_state,
 };
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-    str::FromStr,
-};
+use std::{collections::BTreeMap, fs, path::Path, str::FromStr};
 
 /// Names of the maps.
 const FLOWS: &str = "FLOWS";
@@ -41,12 +38,6 @@ const MAX_MAX_FLOWS: u32 = 1 << 24;
 const NO_EXIST: u64 = 1;
 const TCP: u8 = 6;
 const SECOND: u64 = 1_000_000_000;
-/// A table is crowded if more than one of this many entries is in use.
-const CROWDED: usize = 2;
-/// Idle timeout of an ended connection in a crowded table, ns. Late packets of a removed connection
-/// go to the task that a new one would get. That is most likely the same task, whose kernel
-/// answers.
-const ENDED_TIMEOUT: u64 = 10 * SECOND;
 
 /// Settings of the connection table.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -111,74 +102,6 @@ pub fn parse_flows(text: &str) -> Result<u32, String> {
         Ok(size) if (MIN_FLOWS..=MAX_MAX_FLOWS).contains(&size) => Ok(size),
         _ => Err(format!("{text:?} is no number of entries from {MIN_FLOWS} to {MAX_MAX_FLOWS}")),
     }
-}
-
-/// Removes ended connections, so that the table never becomes full of them. From a full table the
-/// kernel evicts the least recently used entry, even if its connection is open.
-#[derive(Clone, Debug)]
-pub struct FlowSweeper {
-    dir: PathBuf,
-    settings: FlowSettings,
-}
-
-impl FlowSweeper {
-    pub(crate) fn new(dir: PathBuf, settings: FlowSettings) -> FlowSweeper {
-        FlowSweeper { dir, settings }
-    }
-
-    /// Removes expired entries. While a table is [crowded](CROWDED), it also removes connections
-    /// that both sides have closed or one side has reset. Returns the number of removed entries.
-    /// Takes about 0.1 µs for each entry of the tables.
-    ///
-    /// # Errors
-    /// When a table cannot be read or written.
-    pub fn sweep(&self) -> Result<usize, LbError> {
-        let timeouts = self.settings.nanoseconds();
-        let flows = sweep(&self.dir, FLOWS, self.settings.size, &timeouts)?;
-        Ok(flows + sweep(&self.dir, HALF_OPEN, MAX_HALF_OPEN, &timeouts)?)
-    }
-}
-
-fn sweep(
-    dir: &Path,
-    name: &'static str,
-    size: u32,
-    timeouts: &[u64; CONNECTION_STATES.len()],
-) -> Result<usize, LbError> {
-    let path = dir.join(name);
-    let now = kernel::monotonic();
-    let idle = |flow: &Flow| now.saturating_sub(flow.seen);
-    let limit = |key: &FlowKey, flow: &Flow| {
-        timeouts[connection_state(key.protocol == TCP, flow.state_flags) as usize]
-    };
-    let (mut entries, mut expired, mut ended) = (0, Vec::new(), Vec::new());
-    visit(&path, name, |key, flow| {
-        entries += 1;
-        let over = flow.state_flags & state_flags::RESET != 0
-            || flow.state_flags & state_flags::BOTH_FIN == state_flags::BOTH_FIN;
-        if idle(flow) > limit(key, flow) {
-            expired.push(*key);
-        } else if over && idle(flow) > ENDED_TIMEOUT {
-            ended.push(*key);
-        }
-    })?;
-    if entries - expired.len() > size as usize / CROWDED {
-        expired.append(&mut ended);
-    }
-    if expired.is_empty() {
-        return Ok(0);
-    }
-    let mut map = open(&path, name)?;
-    let mut swept = 0;
-    for key in expired {
-        // Another connection may have begun with the same addresses and ports.
-        let is_old =
-            map.get(&key, 0).is_ok_and(|flow| idle(&flow) > limit(&key, &flow).min(ENDED_TIMEOUT));
-        if is_old && map.remove(&key).is_ok() {
-            swept += 1;
-        }
-    }
-    Ok(swept)
 }
 
 /// Removes all entries, open connections included.

@@ -61,6 +61,7 @@ fn table(tasks: u8) -> NameTable {
         slot: slot.into(),
         node_id: "node".into(),
         serving: true,
+        ended: false,
         networks: vec![at(slot)],
     };
     let mut names = NameTable::new(&NodeTable {

@@ -291,6 +291,33 @@ fn a_udp_sender_is_with_a_living_task_some_seconds_after_its_own_has_ended() {
 }
 
 #[test]
+fn a_udp_sender_leaves_its_task_as_soon_as_that_has_ended() {
+    /// An ended task stays in the nodes' tables for at least 3 s.
+    const MAX_RECOVERY: Duration = Duration::from_secs(2);
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    let first = scene
+        .service("udp-ends", 1, &["-p", "8111:7/udp", "--restart-condition", "none"], &[])
+        .remove(0);
+    let _server = echo(first.pid, 7);
+    let senders = Senders::start(&cluster, &cluster.nodes()[..MEMBERS], 8111);
+    scene.docker(&["service", "scale", "-d", "udp-ends=2"]);
+    let second = scene.tasks("udp-ends", 2).into_iter().find(|task| task.id != first.id).unwrap();
+    let server = in_network_of(second.pid, || UdpSocket::bind("[::]:7").unwrap()).unwrap();
+    server.set_read_timeout(Some(Duration::from_millis(10))).unwrap();
+    cluster.node(first.node).docker(&["kill", &first.container]).unwrap().ok().unwrap();
+    let (killed, mut moved) = (Instant::now(), BTreeSet::new());
+    while moved.len() < senders.0.len() {
+        assert!(killed.elapsed() < MAX_RECOVERY, "only {moved:?} have moved");
+        for sender in &senders.0 {
+            // An error is about an earlier datagram.
+            let _ = sender.send(b"x");
+            moved.extend(server.recv_from(&mut [0]).map(|(_, from)| from));
+        }
+    }
+}
+
+#[test]
 fn a_udp_sender_is_with_a_living_task_some_seconds_after_its_node_was_lost() {
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);
@@ -357,7 +384,7 @@ impl Senders {
     }
 
     fn wait_for_answers(&self) {
-        /// Other nodes may use an ended task for up to 5 s. The rest is for a busy machine.
+        /// A lost node's task is replaced after some seconds. The rest is for a busy machine.
         const MAX_RECOVERY: Duration = Duration::from_secs(15);
         let began = Instant::now();
         let mut left: Vec<&UdpSocket> = self.0.iter().collect();

@@ -176,6 +176,7 @@ mod tests {
             slot: 1,
             node_id: "here".into(),
             serving: true,
+            ended: false,
             networks: vec![at(host)],
         };
         let service = TableService {

@@ -415,6 +415,7 @@ mod tests {
             slot: 1,
             node_id: node.into(),
             serving: true,
+            ended: false,
             networks,
         }
     }

@@ -259,6 +259,7 @@ pub(crate) fn with_containers(
                 slot: 0,
                 node_id: node_id.to_owned(),
                 serving: endpoint.serving,
+                ended: !endpoint.serving,
                 networks,
             }],
         })

@@ -14,6 +14,7 @@ pub(super) fn task(id: &str, node: &str, serving: bool, host: u8) -> TableTask {
         slot: 1,
         node_id: node.into(),
         serving,
+        ended: false,
         networks: vec![at("app", [10, 0, 1, host]), at("ing", [10, 0, 0, host])],
     }
 }

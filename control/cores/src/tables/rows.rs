@@ -181,6 +181,7 @@ impl Tables {
                 slot: 0,
                 node_id: node.to_owned(),
                 serving: true,
+                ended: false,
                 at: at.clone(),
             })
         });
@@ -301,6 +302,7 @@ impl Tables {
                     slot: task.slot,
                     node_id: task.node_id.clone().unwrap_or_default(),
                     serving: is_backend(task),
+                    ended: task.status.state.is_terminal(),
                     at: at.clone(),
                 })
             });

@@ -12,7 +12,15 @@ fn at(network: &str, v4: [u8; 4], aliases: &[&str]) -> NetAddresses {
 
 fn task(slot: u64, serving: bool, networks: Vec<NetAddresses>) -> TableTask {
     let name = format!("web.{slot}.t{slot}");
-    TableTask { id: format!("t{slot}"), name, slot, node_id: "n".into(), serving, networks }
+    TableTask {
+        id: format!("t{slot}"),
+        name,
+        slot,
+        node_id: "n".into(),
+        serving,
+        ended: false,
+        networks,
+    }
 }
 
 fn table() -> NameTable {

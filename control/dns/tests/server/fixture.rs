@@ -37,6 +37,7 @@ pub(crate) fn node_table(service: &str, vip: [u8; 4], tasks: u8) -> NodeTable {
         slot: slot.into(),
         node_id: "node".into(),
         serving: true,
+        ended: false,
         networks: vec![at([10, 0, 9, slot])],
     };
     NodeTable {

@@ -133,6 +133,8 @@ struct Member {
     serving: bool,
     #[prost(message, optional, tag = "7")]
     at: Option<Addresses>,
+    #[prost(bool, tag = "8")]
+    ended: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -309,6 +311,7 @@ impl From<&MemberRow> for Member {
             slot: row.slot,
             node_id: row.node_id.clone(),
             serving: row.serving,
+            ended: row.ended,
             at: Some((&row.at).into()),
         }
     }
@@ -326,6 +329,7 @@ impl TryFrom<Member> for MemberRow {
             slot: row.slot,
             node_id: row.node_id,
             serving: row.serving,
+            ended: row.ended,
         })
     }
 }

@@ -163,6 +163,33 @@ fn open_connections_of_published_ports_are_counted_by_task() {
 }
 
 #[test]
+fn udp_flows_to_an_ended_task_are_removed_and_no_others() {
+    bench("udp-ended", |bench| {
+        let lb = open(bench, 4_096);
+        let entries = [
+            (17, "ended", FlowAction::MeshForward),
+            (17, "ended", FlowAction::VipForward),
+            (17, "ended", FlowAction::MeshReturn),
+            (17, "living", FlowAction::MeshForward),
+            (6, "ended", FlowAction::MeshForward),
+        ];
+        for name in ["FLOWS", "HALF_OPEN"] {
+            for (port, (protocol, task, action)) in (0..).zip(entries) {
+                let flow = Flow { task: shoal_maps::id(task), action: action as u32, ..flow(THEN) };
+                table(bench, name).insert(FlowKey { protocol, ..key(port) }, flow, 0).unwrap();
+            }
+        }
+        assert_eq!(lb.sweeper().remove_udp_flows(&["ended".to_owned()].into()).unwrap(), 4);
+        for name in ["FLOWS", "HALF_OPEN"] {
+            let flows = table(bench, name);
+            let mut left: Vec<u8> = flows.keys().map(|key| key.unwrap().source_port[1]).collect();
+            left.sort_unstable();
+            assert_eq!(left, [2, 3, 4], "{name}");
+        }
+    });
+}
+
+#[test]
 fn ended_connections_are_removed_from_a_full_table_and_open_ones_stay() {
     bench("sweep", |bench| {
         let lb = open(bench, 4_096);
@@ -180,7 +207,7 @@ fn ended_connections_are_removed_from_a_full_table_and_open_ones_stay() {
             (keys.len(), open.count())
         };
         let ended = state_flags::OPEN | state_flags::BOTH_FIN | state_flags::FIN_ANSWERED;
-        put(0..500, 15, ended);
+        put(0..500, 3, ended);
         put(500..1_000, 70, ended);
         put(1_000..1_100, 3_600, state_flags::OPEN);
         assert_eq!(lb.sweeper().sweep().unwrap(), 500, "what has expired");

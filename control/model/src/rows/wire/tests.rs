@@ -59,6 +59,7 @@ fn member() -> impl Strategy<Value = Row> {
                 slot,
                 node_id: text(),
                 serving,
+                ended: !serving && slot % 2 == 0,
                 at,
             })
         },

@@ -1,0 +1,158 @@
+//! Removes flows that are of no more use: those of ended connections, and UDP flows to ended tasks.
+
+use super::{FLOWS, FlowSettings, HALF_OPEN, SECOND, TCP, open, visit};
+use crate::{LbError, kernel, maps::failed};
+use aya::maps::{HashMap, Map, MapData};
+use shoal_maps::{
+    CONNECTION_STATES, Flow, FlowAction, FlowKey, MAX_FLOWS, MAX_HALF_OPEN, UdpForward,
+    UdpForwardKey, connection_state, id, state_flags,
+};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+const UDP: u8 = 17;
+/// Name of the map with the backends of unconnected UDP sockets.
+const UDP_FORWARD: &str = "UDP_FORWARD";
+/// A table is crowded if more than one of this many entries is in use.
+const CROWDED: usize = 2;
+/// Idle timeout of an ended connection in a crowded table, ns. The time of a flow's last packet is
+/// up to a second too early. Late packets of a removed connection go to the task that a new one
+/// would get. That is most likely the same task, whose kernel answers.
+const ENDED_TIMEOUT: u64 = 2 * SECOND;
+/// Pause between two sweeps of a table of the default size, and the shortest one of any table.
+const PAUSE: Duration = Duration::from_secs(10);
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+/// Sweeping a large table uses about this fraction (1/n) of one CPU's time.
+const CPU_SHARE: u32 = 100;
+
+/// Removes ended connections, so that the table never becomes full of them. From a full table the
+/// kernel evicts the least recently used entry, even if its connection is open.
+#[derive(Clone, Debug)]
+pub struct FlowSweeper {
+    dir: PathBuf,
+    settings: FlowSettings,
+}
+
+impl FlowSweeper {
+    pub(crate) fn new(dir: PathBuf, settings: FlowSettings) -> FlowSweeper {
+        FlowSweeper { dir, settings }
+    }
+
+    /// Removes expired entries. While a table is [crowded](CROWDED), it also removes connections
+    /// that both sides have closed or one side has reset. Returns the number of removed entries.
+    /// Takes about 0.1 µs for each entry of the tables.
+    ///
+    /// # Errors
+    /// When a table cannot be read or written.
+    pub fn sweep(&self) -> Result<usize, LbError> {
+        let timeouts = self.settings.nanoseconds();
+        let flows = sweep(&self.dir, FLOWS, self.settings.size, &timeouts)?;
+        Ok(flows + sweep(&self.dir, HALF_OPEN, MAX_HALF_OPEN, &timeouts)?)
+    }
+
+    /// The pause after a sweep that `took` so long. A smaller table is full sooner, so the pause is
+    /// at most proportional to the size.
+    #[must_use]
+    pub fn pause(&self, took: Duration) -> Duration {
+        let by_size = PAUSE.mul_f64(f64::from(self.settings.size) / f64::from(MAX_FLOWS));
+        by_size.clamp(MIN_PAUSE, PAUSE.max(took * CPU_SHARE))
+    }
+
+    /// Removes the UDP flows to these tasks, so that a task is chosen for their next datagrams. UDP
+    /// has no end of a connection: a sender that keeps its port would keep its task. Returns the
+    /// number of removed entries.
+    ///
+    /// # Errors
+    /// When a table cannot be read or written.
+    pub fn remove_udp_flows(&self, tasks: &BTreeSet<String>) -> Result<usize, LbError> {
+        let tasks: BTreeSet<u64> = tasks.iter().map(|task| id(task)).collect();
+        let forward = [FlowAction::MeshForward as u32, FlowAction::VipForward as u32];
+        let mut removed = remove_of_sockets(&self.dir, &tasks)?;
+        for name in [FLOWS, HALF_OPEN] {
+            let (path, mut keys) = (self.dir.join(name), Vec::new());
+            visit(&path, name, |key, flow| {
+                let is_to_task = forward.contains(&flow.action) && tasks.contains(&flow.task);
+                keys.extend((key.protocol == UDP && is_to_task).then_some(*key));
+            })?;
+            let mut map = open(&path, name)?;
+            removed += keys.iter().filter(|key| map.remove(key).is_ok()).count();
+        }
+        Ok(removed)
+    }
+}
+
+/// Removes the entries of unconnected sockets that send to these tasks.
+fn remove_of_sockets(dir: &Path, tasks: &BTreeSet<u64>) -> Result<usize, LbError> {
+    let (path, mut keys) = (dir.join(UDP_FORWARD), Vec::new());
+    let mut each = |key: &UdpForwardKey, forward: &UdpForward| {
+        keys.extend(tasks.contains(&forward.task).then_some(*key));
+    };
+    let read = kernel::pinned(&path).and_then(|map| kernel::entries(&map, &mut each));
+    read.map_err(|source| LbError::Path { action: "read", path: path.clone(), source })?;
+    let map = MapData::from_pin(path).map_err(failed("open", UDP_FORWARD))?;
+    let mut map: HashMap<_, UdpForwardKey, UdpForward> =
+        Map::LruHashMap(map).try_into().map_err(failed("use", UDP_FORWARD))?;
+    Ok(keys.iter().filter(|key| map.remove(key).is_ok()).count())
+}
+
+fn sweep(
+    dir: &Path,
+    name: &'static str,
+    size: u32,
+    timeouts: &[u64; CONNECTION_STATES.len()],
+) -> Result<usize, LbError> {
+    let path = dir.join(name);
+    let now = kernel::monotonic();
+    let idle = |flow: &Flow| now.saturating_sub(flow.seen);
+    let limit = |key: &FlowKey, flow: &Flow| {
+        timeouts[connection_state(key.protocol == TCP, flow.state_flags) as usize]
+    };
+    let (mut entries, mut expired, mut ended) = (0, Vec::new(), Vec::new());
+    visit(&path, name, |key, flow| {
+        entries += 1;
+        let over = flow.state_flags & state_flags::RESET != 0
+            || flow.state_flags & state_flags::BOTH_FIN == state_flags::BOTH_FIN;
+        if idle(flow) > limit(key, flow) {
+            expired.push(*key);
+        } else if over && idle(flow) > ENDED_TIMEOUT {
+            ended.push(*key);
+        }
+    })?;
+    if entries - expired.len() > size as usize / CROWDED {
+        expired.append(&mut ended);
+    }
+    if expired.is_empty() {
+        return Ok(0);
+    }
+    let mut map = open(&path, name)?;
+    let mut swept = 0;
+    for key in expired {
+        // Another connection may have begun with the same addresses and ports.
+        let is_old =
+            map.get(&key, 0).is_ok_and(|flow| idle(&flow) > limit(&key, &flow).min(ENDED_TIMEOUT));
+        if is_old && map.remove(&key).is_ok() {
+            swept += 1;
+        }
+    }
+    Ok(swept)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_table_is_swept_more_often_and_a_large_one_less_often() {
+        let pause = |size, took_ms| {
+            let settings = FlowSettings { size, ..FlowSettings::default() };
+            let sweeper = FlowSweeper::new(PathBuf::new(), settings);
+            sweeper.pause(Duration::from_millis(took_ms)).as_millis()
+        };
+        assert_eq!([pause(1_024, 1), pause(8_192, 1), pause(8_192, 500)], [250, 312, 312]);
+        assert_eq!([pause(MAX_FLOWS, 1), pause(MAX_FLOWS, 500)], [10_000; 2]);
+        assert_eq!([pause(1 << 24, 1), pause(1 << 24, 1_600)], [10_000, 160_000]);
+    }
+}
