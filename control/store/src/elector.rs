@@ -156,10 +156,10 @@ impl Timer {
 
     /// Schedules another attempt after a random pause, so that candidates do not collide again.
     /// `vote_write` is how long this manager took to write its vote. The voters get as long for theirs,
-    /// since another election would make these worthless.
+    /// since another election would make these worthless. openraft takes no vote after [`LEASE`].
     pub(crate) fn retry(&mut self, now: Instant, vote_write: Duration, random: f64) {
         let pause = Duration::from_millis(50) + Duration::from_millis(250).mul_f64(random);
-        (self.from, self.timeout) = (now, vote_write + pause);
+        (self.from, self.timeout) = (now, vote_write.min(LEASE) + pause);
     }
 }
 
@@ -392,6 +392,16 @@ mod tests {
                 assert_eq!(helps, of_one >= of_other);
             }
         }
+    }
+
+    #[test]
+    fn the_next_attempt_waits_for_slow_disks_but_not_for_one_that_has_hung() {
+        let (now, ms) = (Instant::now(), Duration::from_millis);
+        let mut timer = Timer::new(now, 0.0);
+        timer.retry(now, ms(200), 0.0);
+        assert!(!timer.due(now + ms(249)) && timer.due(now + ms(250)));
+        timer.retry(now, ms(30_000), 1.0);
+        assert!(timer.due(now + MAX_ELECTION_TIMEOUT));
     }
 
     #[test]
