@@ -2,7 +2,9 @@
 use crate::bench::{Bench, bench_by};
 use aya::maps::{HashMap, Map, MapData};
 use shoal_lb::{FlowSettings, LbConfig, LbTable, NodeSettings, probe_host};
-use shoal_maps::{Address, Flow, FlowAction, FlowKey, LAYOUT_VERSION, state_flags};
+use shoal_maps::{
+    Address, Flow, FlowAction, FlowKey, LAYOUT_VERSION, UdpForward, UdpForwardKey, state_flags,
+};
 use std::{collections::BTreeMap, fs};
 
 fn bench(name: &str, test: impl FnOnce(&Bench) + Send) {
@@ -179,7 +181,15 @@ fn udp_flows_to_an_ended_task_are_removed_and_no_others() {
                 table(bench, name).insert(FlowKey { protocol, ..key(port) }, flow, 0).unwrap();
             }
         }
-        assert_eq!(lb.sweeper().remove_udp_flows(&["ended".to_owned()].into()).unwrap(), 4);
+        let path = bench.config.bpf_root.join(format!("v{LAYOUT_VERSION}/UDP_FORWARD"));
+        let mut sockets: HashMap<_, UdpForwardKey, UdpForward> =
+            Map::LruHashMap(MapData::from_pin(path).unwrap()).try_into().unwrap();
+        for (socket, task) in [(1, "ended"), (2, "living")] {
+            let forward = UdpForward { backend: Address::NONE, task: shoal_maps::id(task) };
+            sockets.insert(UdpForwardKey { socket, ..Default::default() }, forward, 0).unwrap();
+        }
+        assert_eq!(lb.sweeper().remove_udp_flows(&["ended".to_owned()].into()).unwrap(), 5);
+        assert_eq!(sockets.keys().map(|key| key.unwrap().socket).collect::<Vec<_>>(), [2]);
         for name in ["FLOWS", "HALF_OPEN"] {
             let flows = table(bench, name);
             let mut left: Vec<u8> = flows.keys().map(|key| key.unwrap().source_port[1]).collect();
