@@ -16,7 +16,7 @@ use crate::{
     process::Process,
     protocol::{HandoverReply, Reply, Request, codec},
 };
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::{SinkExt as _, StreamExt as _};
 use shoal_overlay::{EngineState, HandoverState};
 use std::{
@@ -35,7 +35,7 @@ use tokio::{
     net::UnixStream,
     time::{Instant, sleep, timeout},
 };
-use tokio_util::codec::Framed;
+use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 /// Timeout for each message of the other process.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,11 +69,9 @@ pub(crate) struct HandoverResources {
 pub(crate) async fn request(socket: &Path) -> Result<Option<HandoverResources>, NetClientError> {
     let Ok(stream) = UnixStream::connect(socket).await else { return Ok(None) };
     let mut frames = Framed::new(stream, codec());
-    let request = serde_json::to_vec(&Request::HandOver).map_err(io::Error::other)?;
-    frames.send(Bytes::from(request)).await?;
-    let reply =
-        timeout(ANSWER_TIMEOUT, frames.next()).await.map_err(|_| NetClientError::Timeout)?;
-    let reply = reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))?;
+    // An earlier version refuses this, and has no need of it.
+    ask(&mut frames, &Request::UsualTimestamps).await?;
+    let reply = ask(&mut frames, &Request::HandOver).await?;
     let HandoverReply { engine, tasks } = match serde_json::from_slice(&reply) {
         Ok(Reply::HandOver(reply)) => *reply,
         Ok(Reply::Refused(reason)) => return Err(NetClientError::Refused(reason)),
@@ -92,6 +90,16 @@ pub(crate) async fn request(socket: &Path) -> Result<Option<HandoverResources>, 
     let sockets = tasks.into_iter().map(|task| (task, Sockets::from([next(), next()]))).collect();
     let engine = engine.map(|account| HandoverState { engine: account, descriptors });
     Ok(Some(HandoverResources { engine, lock, listener, sockets, stream }))
+}
+
+async fn ask(
+    frames: &mut Framed<UnixStream, LengthDelimitedCodec>,
+    request: &Request,
+) -> Result<BytesMut, NetClientError> {
+    frames.send(Bytes::from(serde_json::to_vec(request).map_err(io::Error::other)?)).await?;
+    let reply =
+        timeout(ANSWER_TIMEOUT, frames.next()).await.map_err(|_| NetClientError::Timeout)?;
+    Ok(reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))?)
 }
 
 /// Takes over as soon as there are sessions with all peers that had one.

@@ -6,6 +6,7 @@
 mod key;
 mod requests;
 mod table;
+mod way_back;
 
 use crate::{
     CipherChoice, NetClientError,
@@ -40,6 +41,7 @@ use tokio::{
     sync::{Mutex, Notify, mpsc, watch},
     task::JoinHandle,
 };
+use way_back::WayBack;
 use zeroize::Zeroizing;
 
 /// Connections that may wait to be accepted; the standard library's value.
@@ -140,6 +142,7 @@ pub(crate) struct Process {
     stop: Notify,
     /// Receives connections of processes that want to take over.
     handovers: mpsc::Sender<UnixStream>,
+    way_back: WayBack,
 }
 
 #[derive(Default)]
@@ -218,6 +221,7 @@ pub async fn run(arguments: NetArguments) -> Result<(), NetError> {
         peer_changes,
         stop: Notify::new(),
         handovers,
+        way_back: WayBack::new(),
     });
     process.resume(arguments.mtu).await?;
     let listener = match previous {

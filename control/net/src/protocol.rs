@@ -176,6 +176,9 @@ pub(crate) enum Request {
     /// Starts path probing to all peers. The results are in the status.
     #[serde(rename = "Survey")]
     ProbePaths,
+    /// Says that the caller's handshakes have the usual timestamps, before it asks for a handover.
+    /// Versions whose timestamps lag neither send nor know it.
+    UsualTimestamps,
     /// Asks this process to hand over to the caller. `handover` uses the connection after the
     /// reply.
     HandOver,

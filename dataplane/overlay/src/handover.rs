@@ -24,6 +24,7 @@ use relay::Relay;
 use rustix::fd::OwnedFd;
 use serde::{Deserialize, Serialize};
 use shoal_maps::MAX_WORKERS;
+use shoal_wireguard::Identity;
 use std::{
     io,
     net::SocketAddr,
@@ -86,6 +87,12 @@ impl EngineState {
 }
 
 impl UserspaceEngine {
+    /// Makes the timestamps in handshakes lag as those of earlier versions do. Such a version can
+    /// replace this engine after [`EARLIER_LAG`](crate::EARLIER_LAG).
+    pub fn lag_as_earlier_versions(&self) {
+        self.peers().identities().for_each(Identity::lag_as_earlier_versions);
+    }
+
     /// Returns the state that another engine needs to replace this one. This engine still carries
     /// packets, but begins no handshakes. If the other engine fails, [`UserspaceEngine::resume`]
     /// restores this one.

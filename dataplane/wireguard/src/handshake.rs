@@ -23,9 +23,13 @@ const RECENT: u64 = 10;
 /// A timestamp (TAI64N). Each initiation must have a later one than the sender's last.
 pub(crate) type Tai64n = [u8; 12];
 
-/// This host's time, or the next timestamp after `last` if the clock was set back.
-pub(crate) fn timestamp_after(last: &Tai64n) -> Tai64n {
-    let now = timestamp(rounded(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()));
+/// By how much the timestamps of earlier versions of Shoal lag behind those of all implementations.
+pub const EARLIER_LAG: Duration = Duration::from_secs(10);
+
+/// This host's time, less `lag`. The next timestamp after `last` if that is not later.
+pub(crate) fn timestamp_after(last: &Tai64n, lag: Duration) -> Tai64n {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = timestamp(rounded(now.saturating_sub(lag)));
     if now > *last {
         return now;
     }
@@ -150,7 +154,8 @@ impl Initiation {
 
     /// Whether it was begun just now, by the clocks of both nodes.
     pub(crate) fn is_recent(&self) -> bool {
-        seconds(&self.timestamp).abs_diff(seconds(&timestamp_after(&[0; 12]))) < RECENT
+        let now = timestamp_after(&[0; 12], Duration::ZERO);
+        seconds(&self.timestamp).abs_diff(seconds(&now)) < RECENT
     }
 
     /// Writes the response but for its MACs, the last 32 bytes. `index`: of the session at this
@@ -180,10 +185,11 @@ mod tests {
 
     #[test]
     fn timestamps_increase_also_when_the_clock_was_set_back() {
-        let first = timestamp_after(&[0; 12]);
+        let after = |last: &Tai64n| timestamp_after(last, Duration::ZERO);
+        let first = after(&[0; 12]);
         let ahead = timestamp(Duration::new(1 << 40, 999_999_999));
-        let next = timestamp_after(&ahead);
-        assert!(first < ahead && ahead < next && next < timestamp_after(&next));
+        let next = after(&ahead);
+        assert!(first < ahead && ahead < next && next < after(&next));
         assert_eq!(next, timestamp(Duration::from_secs((1 << 40) + 1)));
     }
 

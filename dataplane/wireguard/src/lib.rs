@@ -19,7 +19,7 @@ mod window;
 
 pub use cookie::{Admission, HandshakeLimiter};
 pub use curve::{Identity, Secret};
-pub use handshake::Initiation;
+pub use handshake::{EARLIER_LAG, Initiation};
 pub use message::{COOKIE_LEN, INITIATION_LEN, Message, OVERHEAD, RESPONSE_LEN};
 pub use shoal_cipher::{Cipher, has_aes_instructions};
 pub use tunnel::{Accepted, Due, MAX_QUEUED, REJECT_AFTER_TIME, Refused, Sending, Tunnel};

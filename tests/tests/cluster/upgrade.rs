@@ -24,6 +24,8 @@ use std::{
 const PORT: u16 = 8151;
 /// Maximum pause of the tunnel while another process takes it over, on a quiet machine.
 const MAX_PAUSE: Duration = Duration::from_millis(10);
+/// After this time a process takes over, although it lacks sessions with some peers.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// On a busy machine a pause may be longer by what a thread waited for a processor, multiplied by
 /// this factor: several threads take part.
 const BUSY: u32 = 8;
@@ -86,10 +88,15 @@ fn swarm(programs: [Option<&Path>; MANAGERS]) -> Cluster {
 
 /// Pauses of the tunnel so far, each time another process took it over.
 fn pauses(node: &Node) -> anyhow::Result<Vec<Duration>> {
+    times_of_takeovers(node, " pause=")
+}
+
+/// A field of the log's line about each takeover.
+fn times_of_takeovers(node: &Node, field: &str) -> anyhow::Result<Vec<Duration>> {
     let log = fs::read_to_string(node.exec_root().join("net.log"))?;
-    let pause = |line: &str| duration(line.split_once(" pause=")?.1.split(' ').next()?);
+    let time = |line: &str| duration(line.split_once(field)?.1.split(' ').next()?);
     let takeovers = log.lines().filter(|line| line.contains("took over from another process"));
-    takeovers.map(|line| pause(line).with_context(|| format!("no pause in {line:?}"))).collect()
+    takeovers.map(|line| time(line).with_context(|| format!("no{field} in {line:?}"))).collect()
 }
 
 /// Reads a duration as Rust prints it for debugging: `1.25ms`.
@@ -135,6 +142,8 @@ fn replace(cluster: &Cluster, index: usize, program: Option<&Path>) -> Duration 
         pauses(node)?.get(takeovers).copied().context("the tunnel's process is the old one")
     })
     .unwrap();
+    let settled = times_of_takeovers(node, " settled=").unwrap()[takeovers];
+    assert!(settled < SETTLE_TIMEOUT, "a peer refused the handshakes of {}", node.name());
     whole(cluster);
     pause
 }

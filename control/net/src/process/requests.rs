@@ -1,9 +1,12 @@
 //! Answers requests at the control socket.
 use super::Process;
-use crate::protocol::{NetStatus, PeerReport, Reply, Request, codec};
+use crate::{
+    engine::AnyEngine,
+    protocol::{NetStatus, PeerReport, Reply, Request, codec},
+};
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
-use shoal_overlay::{Cipher, encode_public_key};
+use shoal_overlay::{Cipher, EARLIER_LAG, encode_public_key};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
@@ -27,7 +30,13 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
         }
         Err(reason) => (Reply::Refused(reason), false),
     };
-    while let Some(Ok(frame)) = frames.next().await {
+    let (mut opening, mut caller_lags) = (process.way_back.opening(), true);
+    loop {
+        let frame = tokio::select! {
+            frame = frames.next() => frame,
+            _ = opening.changed() => None,
+        };
+        let Some(Ok(frame)) = frame else { return };
         let (reply, stop) = match serde_json::from_slice(&frame) {
             Ok(Request::Apply(table)) => applied(&mut sent, process.apply(*table).await),
             Ok(Request::Change(change)) => {
@@ -43,6 +52,17 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
                 Ok(()) => (Reply::Done, false),
                 Err(reason) => (Reply::Refused(reason.to_string()), false),
             },
+            Ok(Request::UsualTimestamps) => {
+                caller_lags = false;
+                (Reply::Done, false)
+            }
+            Ok(Request::HandOver) if caller_lags && !process.admits_earlier_version() => {
+                let reason = format!(
+                    "nothing to do: the handover to an earlier version follows within {} s",
+                    EARLIER_LAG.as_secs()
+                );
+                (Reply::Refused(reason), false)
+            }
             Ok(Request::HandOver) => match process.handovers.try_send(frames.into_inner()) {
                 Ok(()) => return,
                 Err(error) => {
@@ -64,6 +84,16 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
 }
 
 impl Process {
+    /// Whether an earlier version may take over now. If not, prepares that.
+    fn admits_earlier_version(&self) -> bool {
+        match &self.engine {
+            AnyEngine::Userspace(engine) => {
+                self.way_back.admits(|| engine.lag_as_earlier_versions())
+            }
+            AnyEngine::Kernel(_) => true,
+        }
+    }
+
     /// The unresponsive peers, when they differ from `known` or after [`CHANGE_WAIT`].
     async fn changed_unresponsive(&self, known: &BTreeSet<String>) -> BTreeSet<String> {
         let mut changes = self.peer_changes.clone();

@@ -151,7 +151,10 @@ fn peer(peer: &crate::NetPeer, own: Option<Ipv4Addr>, accepts_aes: bool) -> Resu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::{AnyEngine, EngineChoice};
+    use crate::{
+        engine::{AnyEngine, EngineChoice},
+        process::WayBack,
+    };
     use shoal_dns::NameServerState;
     use shoal_links::{Links, NetNs};
     use shoal_overlay::{EngineConfig, PrivateKey};
@@ -207,6 +210,7 @@ mod tests {
             peer_changes: watch::channel(()).1,
             stop: Notify::new(),
             handovers: mpsc::channel(1).0,
+            way_back: WayBack::new(),
         }
     }
 
