@@ -28,6 +28,9 @@ use std::{collections::BTreeMap, fs, path::Path, str::FromStr};
 /// Names of the maps.
 const FLOWS: &str = "FLOWS";
 const HALF_OPEN: &str = "HALF_OPEN";
+/// The order in which to read both. The programs move flows from the first to the second, so that
+/// a reader would miss some in the other order.
+const TABLES: [&str; 2] = [HALF_OPEN, FLOWS];
 const OLD: &str = "FLOWS-old";
 /// Smallest table: the kernel assigns entries to CPUs in batches. In a smaller table one CPU would
 /// evict the entries of another.
@@ -106,7 +109,7 @@ pub fn parse_flows(text: &str) -> Result<u32, String> {
 
 /// Removes all entries, open connections included.
 pub(crate) fn clear(dir: &Path) -> Result<(), LbError> {
-    for name in [FLOWS, HALF_OPEN] {
+    for name in TABLES {
         let path = dir.join(name);
         let mut keys: Vec<FlowKey> = Vec::new();
         visit(&path, name, |key, _| keys.push(*key))?;

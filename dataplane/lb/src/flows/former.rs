@@ -3,7 +3,7 @@
 //! Both versions use the same maps for connections, so that none is lost: this version pins the
 //! former version's maps in its own directory, too. That is possible as long as the entries have
 //! the same form.
-use super::{FLOWS, HALF_OPEN, visit};
+use super::{FLOWS, HALF_OPEN, TABLES, visit};
 use crate::{LbError, bpffs, maps::failed};
 use aya::maps::{HashMap, Map, MapData, MapError, MapInfo};
 use shoal_maps::{
@@ -69,7 +69,7 @@ fn pin_again(from: &Path, to: &Path) -> Result<(), LbError> {
 /// Adds the interface to flows of answers that leave the node and lack it. Up to layout 6 they
 /// always left by the uplink. `known` are the indexes that an entry may have already.
 pub(crate) fn add_interfaces(dir: &Path, uplink: u32, known: &[u32]) -> Result<(), LbError> {
-    for name in [FLOWS, HALF_OPEN] {
+    for name in TABLES {
         let path = dir.join(name);
         let mut incomplete: Vec<(FlowKey, Flow)> = Vec::new();
         visit(&path, name, |key, flow| {

@@ -1,6 +1,6 @@
 //! Removes flows that are of no more use: those of ended connections, and UDP flows to ended tasks.
 
-use super::{FLOWS, FlowSettings, HALF_OPEN, SECOND, TCP, open, visit};
+use super::{FLOWS, FlowSettings, HALF_OPEN, SECOND, TABLES, TCP, open, visit};
 use crate::{LbError, kernel, maps::failed};
 use aya::maps::{HashMap, Map, MapData};
 use shoal_maps::{
@@ -71,7 +71,7 @@ impl FlowSweeper {
         let tasks: BTreeSet<u64> = tasks.iter().map(|task| id(task)).collect();
         let forward = [FlowAction::MeshForward as u32, FlowAction::VipForward as u32];
         let mut removed = remove_of_sockets(&self.dir, &tasks)?;
-        for name in [FLOWS, HALF_OPEN] {
+        for name in TABLES {
             let (path, mut keys) = (self.dir.join(name), Vec::new());
             visit(&path, name, |key, flow| {
                 let is_to_task = forward.contains(&flow.action) && tasks.contains(&flow.task);
