@@ -59,6 +59,11 @@ impl CliError {
         matches!(self, CliError::Daemon { status: 404, .. })
     }
 
+    /// Whether an object has changed between its reading and its update.
+    pub(crate) fn is_out_of_sequence(&self) -> bool {
+        matches!(self, CliError::Daemon { message, .. } if message.ends_with("update out of sequence"))
+    }
+
     /// Adds the option that helps if the daemon could not choose an address to advertise, as
     /// Docker's client does.
     pub(crate) fn with_advertise_option(self) -> CliError {

@@ -27,6 +27,8 @@ use tokio::{io::AsyncReadExt, time::sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long all tasks have to run before a service takes over.
 const STEADY: Duration = Duration::from_secs(3);
+/// How often an update is tried if its object changes meanwhile.
+const UPDATE_TRIES: usize = 5;
 /// States of tasks that do not run any more.
 const ENDED: [&str; 6] = ["complete", "shutdown", "failed", "rejected", "orphaned", "remove"];
 /// Largest content of a secret that is read from a container; managers accept 500 kB.
@@ -58,7 +60,7 @@ impl Changes<'_> {
                 });
                 self.create("secrets", &request).await
             }
-            Step::Labels { node, labels } => self.label(node, labels).await,
+            Step::Labels { node, labels } => in_sequence(|| self.label(node, labels)).await,
             Step::Image { name, engine } => self.copy_image(name, &self.docker[*engine]).await,
             Step::Service(moved) => self.service(moved).await,
         }
@@ -128,7 +130,7 @@ impl Changes<'_> {
             Err(error) if error.is_not_found() => {}
             Err(error) => return Err(error),
         }
-        self.update_docker(moved, restarted).await.map(drop)
+        in_sequence(|| self.update_docker(moved, restarted)).await.map(drop)
     }
 
     /// Starts a service here, and gives it its ports when its tasks run.
@@ -161,8 +163,14 @@ impl Changes<'_> {
     }
 
     async fn update(&self, id: &str, spec: &Value) -> CliResult<()> {
-        let version = number(&self.inspect(id).await?, "/Version/Index");
-        self.here.post(&format!("/services/{id}/update?version={version}"), spec).await.map(drop)
+        in_sequence(|| async {
+            let version = number(&self.inspect(id).await?, "/Version/Index");
+            self.here
+                .post(&format!("/services/{id}/update?version={version}"), spec)
+                .await
+                .map(drop)
+        })
+        .await
     }
 
     /// Waits until all tasks of a service here have run for a while, and no update is in progress.
@@ -192,7 +200,7 @@ impl Changes<'_> {
 
     /// Stops Docker's service, and waits until its tasks have ended.
     async fn stop(&self, moved: &Move) -> CliResult<()> {
-        let docker = self.update_docker(moved, stopped).await?;
+        let docker = in_sequence(|| self.update_docker(moved, stopped)).await?;
         self.wait_for_end(docker, &moved.id).await
     }
 
@@ -238,6 +246,21 @@ impl Changes<'_> {
     }
 }
 
+/// Runs `update`, which reads an object and writes it. Repeats it if the object has changed in
+/// between: managers write to nodes and services by themselves, as when a node reports a new volume.
+async fn in_sequence<T, F>(update: impl Fn() -> F) -> CliResult<T>
+where
+    F: Future<Output = CliResult<T>>,
+{
+    for _ in 1..UPDATE_TRIES {
+        match update().await {
+            Err(error) if error.is_out_of_sequence() => {}
+            done => return done,
+        }
+    }
+    update().await
+}
+
 /// Reads a file in a container with the container's own `cat`: the API copies no files that are
 /// mounted from memory, as secrets are.
 async fn read_file(docker: &Client, container: &str, path: &str) -> CliResult<Vec<u8>> {
@@ -268,5 +291,30 @@ async fn read_file(docker: &Client, container: &str, path: &str) -> CliResult<Ve
             let advice = "give the content with --secret NAME=FILE";
             Err(failed(io::Error::other(format!("{reason}; {advice}"))))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    /// Whether an update succeeds that is refused so many times, and how often it is tried.
+    async fn refused(times: usize, message: &str) -> (bool, usize) {
+        let tries = Cell::new(0);
+        let update = || async {
+            tries.set(tries.get() + 1);
+            let refusal = CliError::Daemon { status: 500, message: message.to_owned() };
+            if tries.get() > times { Ok(()) } else { Err(refusal) }
+        };
+        (in_sequence(update).await.is_ok(), tries.get())
+    }
+
+    #[tokio::test]
+    async fn only_an_update_out_of_sequence_is_repeated_and_not_for_ever() {
+        let changed = "rpc error: code = Unknown desc = update out of sequence";
+        assert_eq!(refused(2, changed).await, (true, 3));
+        assert_eq!(refused(100, changed).await, (false, UPDATE_TRIES));
+        assert_eq!(refused(1, "no such node").await, (false, 1));
     }
 }
