@@ -72,14 +72,22 @@ pub(crate) struct Slots {
 #[derive(Clone, Copy)]
 pub(crate) struct Chosen {
     pub(crate) backend: &'static Backend,
-    /// `None` when the task's counters were removed.
-    pub(crate) stats: Option<*mut BackendStats>,
+    /// Null when the task's counters were removed. An `Option` would be a flag beside the pointer,
+    /// and the verifier of Linux 6.1 does not see that the flag guards it.
+    stats: *mut BackendStats,
 }
 
 impl Chosen {
     #[inline(always)]
     fn of(backend: &'static Backend) -> Chosen {
-        Chosen { backend, stats: counters::of(backend.stats, backend.task) }
+        let stats = counters::of(backend.stats, backend.task);
+        Chosen { backend, stats: stats.unwrap_or(core::ptr::null_mut()) }
+    }
+
+    /// Its counters; `None` when they were removed.
+    #[inline(always)]
+    pub(crate) fn stats(&self) -> Option<*mut BackendStats> {
+        (!self.stats.is_null()).then_some(self.stats)
     }
 
     /// A copy of the backend. `None` if the VIP's entry was replaced meanwhile, and its memory
@@ -107,7 +115,7 @@ impl Chosen {
     #[inline(always)]
     fn load(&self, one_of_two: bool) -> Load {
         // SAFETY: fields of a live entry. If two CPUs write, one change is lost, which does no harm.
-        self.stats.map_or(Load::default(), |stats| unsafe {
+        self.stats().map_or(Load::default(), |stats| unsafe {
             let others = (&raw const (*stats).others).read_volatile();
             if one_of_two && others > 0 && (*stats).accepted <= 0 {
                 (&raw mut (*stats).others).write_volatile(others - 1);

@@ -12,7 +12,7 @@
 //!
 //! Several flows may use one port at the same time, if they have different destinations.
 use aya_ebpf::{
-    bindings::bpf_sock_tuple,
+    bindings::{__sk_buff, bpf_sock_tuple},
     helpers::generated::{bpf_sk_lookup_udp, bpf_sk_release, bpf_skc_lookup_tcp},
     maps::lpm_trie,
     programs::TcContext,
@@ -326,8 +326,19 @@ fn is_forwarded(address: &Address) -> bool {
 
 /// Allocates a port for a new flow and adds the entry for its answers. `known` is the port the flow
 /// already has, or 0. Returns 0 when no port is free.
-#[inline(never)]
+///
+/// Inlined, since `from_host` has no stack for a call within a call.
+#[inline(always)]
 pub(crate) fn allocate_port(packet: &Packet<'_>, address: &Address, task: u64, known: u32) -> u32 {
+    match prepare_answers(packet, address, task, known) {
+        0 => 0,
+        port => claim_any_port(packet, port),
+    }
+}
+
+/// Makes the flow of the answers the current entry. Returns the first port to try, or 0.
+#[inline(never)]
+fn prepare_answers(packet: &Packet<'_>, address: &Address, task: u64, known: u32) -> u32 {
     let (Ok(masquerade), Ok(entry)) = (masquerade(), Entry::answering(packet)) else { return 0 };
     entry.key.destination = *address;
     entry.flow = Flow {
@@ -342,23 +353,19 @@ pub(crate) fn allocate_port(packet: &Packet<'_>, address: &Address, task: u64, k
     if ports == 0 {
         return 0;
     }
-    let mut port = if known == 0 { first + preferred_port(packet) % ports } else { known };
+    if known == 0 { first + preferred_port(packet) % ports } else { known }
+}
+
+/// Tries `port` and then random ones. Returns the port that the current entry has got, or 0.
+#[inline(always)]
+fn claim_any_port(packet: &Packet<'_>, mut port: u32) -> u32 {
+    let Ok(masquerade) = masquerade() else { return 0 };
+    let has_ports = packet.has_ports().into();
     for _ in 0..PORT_TRIES {
-        entry.key.destination_port = (port as u16).to_be_bytes();
-        if !is_taken(packet, &entry.key) {
-            let claimed = match holder(&entry.key, &entry.flow) {
-                Holder::Free => entry.put_new(),
-                Holder::Reusable => {
-                    entry.put();
-                    true
-                }
-                Holder::Other => false,
-            };
-            if claimed {
-                return port;
-            }
+        if shoal_claim_port(packet.skb(), packet.v6.into(), has_ports, port) != 0 {
+            return port;
         }
-        port = first + random::below(ports);
+        port = u32::from(masquerade.first_port) + random::below(masquerade.ports.into());
     }
     0
 }
@@ -374,11 +381,26 @@ fn preferred_port(packet: &Packet<'_>) -> u32 {
     shoal_maps::mix(shoal_maps::mix(shoal_maps::mix(high) ^ low) ^ end) as u32
 }
 
-/// Whether the port is published, or a socket of the host would receive the answers.
-#[inline(always)]
-fn is_taken(packet: &Packet<'_>, answers: &FlowKey) -> bool {
-    let key = PortKey::new(answers.destination_port, packet.protocol);
-    found!(PORTS, &key).is_some() || has_host_socket(packet, answers)
+/// Adds the current entry with this port. Returns 0 instead if the port is published, if a socket of
+/// the host would receive the answers, or if another flow has it. Global, so that the verifier checks
+/// it once and not for each try.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_claim_port(skb: *mut __sk_buff, v6: u32, has_ports: u32, port: u32) -> u64 {
+    let Some(entry) = flows::scratch() else { return 0 };
+    entry.key.destination_port = (port as u16).to_be_bytes();
+    let key = PortKey::new(entry.key.destination_port, entry.key.protocol);
+    if found!(PORTS, &key).is_some() || has_ports != 0 && finds_socket(skb, v6 != 0, &entry.key) {
+        return 0;
+    }
+    match holder(&entry.key, &entry.flow) {
+        Holder::Free => entry.put_new().into(),
+        Holder::Reusable => {
+            entry.put();
+            1
+        }
+        Holder::Other => 0,
+    }
 }
 
 /// The state of a port towards one destination.
@@ -405,9 +427,11 @@ fn holder(answers: &FlowKey, wanted: &Flow) -> Holder {
 /// Whether a socket of the host would receive the answers.
 #[inline(never)]
 pub(crate) fn has_host_socket(packet: &Packet<'_>, answers: &FlowKey) -> bool {
-    if !packet.has_ports() {
-        return false;
-    }
+    packet.has_ports() && finds_socket(packet.skb(), packet.v6, answers)
+}
+
+#[inline(always)]
+fn finds_socket(skb: *mut __sk_buff, v6: bool, answers: &FlowKey) -> bool {
     // SAFETY: zero is a valid value of every field.
     let mut tuple: bpf_sock_tuple = unsafe { core::mem::zeroed() };
     let words = |address: &Address| {
@@ -418,7 +442,7 @@ pub(crate) fn has_host_socket(packet: &Packet<'_>, answers: &FlowKey) -> bool {
     let (from, to) = (words(&answers.source), words(&answers.destination));
     let ports =
         (u16::from_ne_bytes(answers.source_port), u16::from_ne_bytes(answers.destination_port));
-    let length = if packet.v6 {
+    let length = if v6 {
         tuple.__bindgen_anon_1.ipv6 =
             aya_ebpf::bindings::bpf_sock_tuple__bindgen_ty_1__bindgen_ty_2 {
                 saddr: from,
@@ -437,10 +461,10 @@ pub(crate) fn has_host_socket(packet: &Packet<'_>, answers: &FlowKey) -> bool {
             };
         12
     };
-    let (ctx, tuple) = (packet.skb().cast(), &raw mut tuple);
+    let (ctx, tuple) = (skb.cast(), &raw mut tuple);
     // SAFETY: the tuple is at least `length` bytes; the socket found is released.
     unsafe {
-        let socket = if packet.protocol == TCP {
+        let socket = if answers.protocol == TCP {
             bpf_skc_lookup_tcp(ctx, tuple, length, CURRENT_NETNS, 0)
         } else {
             bpf_sk_lookup_udp(ctx, tuple, length, CURRENT_NETNS, 0)

@@ -47,7 +47,7 @@ pub(crate) fn handle(ctx: &SockAddrContext, family: Family) -> i32 {
     // There is always a record, unless there is no memory. Then `getpeername()` returns the
     // backend, and the connection does not count as open, because its end could not be counted
     // either.
-    counters::add_connection(chosen.stats, u64::from(record.is_some()));
+    counters::add_connection(chosen.stats(), u64::from(record.is_some()));
     events::connected(ctx, &address, protocol as u8, backend.task);
     if let Some(record) = record {
         let value = SocketVip {

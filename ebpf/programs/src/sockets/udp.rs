@@ -27,7 +27,7 @@ pub(crate) fn send(ctx: &SockAddrContext, family: Family) -> i32 {
                 let forward = UdpForward { backend: backend.address, task: backend.task };
                 // Fails only without memory: then the next datagram chooses again.
                 let _ = UDP_FORWARD.insert(&key, &forward, 0);
-                counters::add_connection(chosen.stats, 0);
+                counters::add_connection(chosen.stats(), 0);
                 events::connected(ctx, &address, UDP, backend.task);
                 forward
             }
