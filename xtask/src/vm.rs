@@ -74,7 +74,12 @@ pub(crate) fn run(version: &str, demo: Option<&str>, filter: Option<&str>) -> an
         Package::new("cpio", "packs its first file system"),
         Package::new("util-linux", "namespaces for the demo's nodes"),
     ])?;
-    setup::build(setup::Purpose::Demo, false)?;
+    if demo.is_some() {
+        setup::build(setup::Purpose::Demo, false)?;
+    } else {
+        setup::run(setup::Purpose::Demo)?;
+        object::provide()?;
+    }
     let directory = workspace::root().join("target/vm").join(version);
     let kernel = Kernel::fetch(version, &directory)?;
     let root = Root::make(&kernel, &directory.join("root"))?;
