@@ -83,9 +83,8 @@ fn shoal_prints_the_same_tables_as_the_docker_client() {
             let line = |l: &str| l.split_whitespace().map(str::to_owned).collect();
             text.lines().map(line).collect()
         };
-        // "2 seconds ago" may become "3 seconds ago" between the two commands. On a busy machine it
-        // always does, until the ages are counted in minutes.
-        wait_for("the same words", Duration::from_secs(75), || {
+        // "2 seconds ago" may become "3 seconds ago" between the two commands.
+        wait_for("the same words", Duration::from_secs(5), || {
             let shoal = words(&cluster.node(0).shoal(&command)?.ok()?);
             let docker = words(&scene.docker(&command));
             ensure!(shoal == docker, "{command:?}: {shoal:?} but docker {docker:?}");
