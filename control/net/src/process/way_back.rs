@@ -2,7 +2,7 @@
 //! one's. Peers take its handshakes for replays until it has passed this process's last timestamp.
 //!
 //! The handover cannot wait for that: the earlier daemon would not reach its manager meanwhile, and
-//! its node would be down. So the handover is refused, and that daemon uses this process for now. It
+//! its node would be down. So the handover is refused, and that daemon uses this process for 10 s. It
 //! tries again when it loses its connection.
 use shoal_overlay::EARLIER_LAG;
 use std::sync::Once;
