@@ -238,6 +238,9 @@ in_a_cgroup! {
     }
     fn an_ejection_expires(f, cgroup) {
         let vip = service(cgroup, f, 2, 80);
+        // The ejection ended at boot, and is remembered for a minute.
+        let uptime = Duration::from_nanos(cgroup.tables.now());
+        thread::sleep(Duration::from_secs(61).saturating_sub(uptime));
         cgroup.tables.eject(11, 80, 1);
         for _ in 0..10 {
             number(&mut TcpStream::connect(vip).expect("connected"));
