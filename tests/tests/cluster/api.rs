@@ -78,20 +78,37 @@ fn shoal_prints_the_same_tables_as_the_docker_client() {
         vec!["images"],
         vec!["ps"],
     ] {
-        // Columns may be a space wider. Words and their order must be the same.
-        let words = |text: &str| -> Vec<Vec<String>> {
-            let line = |l: &str| l.split_whitespace().map(str::to_owned).collect();
-            text.lines().map(line).collect()
-        };
-        // "2 seconds ago" may become "3 seconds ago" between the two commands.
+        // "1 second ago" may become "2 seconds ago" between the commands.
         wait_for("the same words", Duration::from_secs(5), || {
-            let shoal = words(&cluster.node(0).shoal(&command)?.ok()?);
-            let docker = words(&scene.docker(&command));
-            ensure!(shoal == docker, "{command:?}: {shoal:?} but docker {docker:?}");
+            let before = cluster.node(0).shoal(&command)?.ok()?;
+            let docker = scene.docker(&command);
+            let after = cluster.node(0).shoal(&command)?.ok()?;
+            ensure!(
+                is_between(&before, &docker, &after),
+                "{command:?}:\n{before}\nbut docker:\n{docker}\nand then:\n{after}"
+            );
             Ok(())
         })
         .unwrap();
     }
+}
+
+/// Whether a table has the words of an earlier or a later one. Numbers, such as ages, may also be
+/// between theirs. Columns may differ in width.
+fn is_between(before: &str, table: &str, after: &str) -> bool {
+    fn words(table: &str) -> Vec<&str> {
+        table.lines().flat_map(|line| line.split_whitespace().chain(["\n"])).collect()
+    }
+    let [before, table, after] = [before, table, after].map(words);
+    let fits = |index: usize| {
+        let [first, word, last] = [&before, &table, &after].map(|words| words[index]);
+        match [first, word, last].map(str::parse::<u32>) {
+            [Ok(first), Ok(number), Ok(last)] => (first..=last).contains(&number),
+            _ => word == first || word == last,
+        }
+    };
+    let are_alike = before.len() == table.len() && table.len() == after.len();
+    table == before || table == after || (are_alike && (0..table.len()).all(fits))
 }
 
 #[test]
