@@ -39,7 +39,11 @@ fn connections_bytes_tasks_and_the_overlay_are_counted() {
     let count = || {
         let bytes = any("shoal_lb_bytes_total", &of_web);
         let packets = any("shoal_lb_packets_total", &of_web);
-        (any("shoal_lb_connections_total", &of_web), bytes, packets)
+        // If a SYN gets no answer in time, its backend is ejected and the connection counts again,
+        // for the next one.
+        let text = cluster.node(probe.node).metrics().unwrap();
+        let moved = metric_sum(&text, "shoal_lb_ejections_total", &of_web).unwrap_or_default();
+        (any("shoal_lb_connections_total", &of_web) - moved, bytes, packets)
     };
     let before = count();
     let script = format!("i=0; while [ $i -lt {REQUESTS} ]; do {ask}; i=$((i+1)); done");

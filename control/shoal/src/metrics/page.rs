@@ -49,7 +49,7 @@ const COLUMNS: &str = "| metric | type | meaning | what to do |\n|---|---|---|--
 const OLD_NAME: &str = "The same as ";
 
 /// What to do about a metric.
-const ADVICE: [(&str, &str); 15] = [
+const ADVICE: [(&str, &str); 16] = [
     (
         "shoal_dns_questions_total",
         "`none` rises: containers that are only on internal networks look up names outside the \
@@ -59,6 +59,10 @@ const ADVICE: [(&str, &str); 15] = [
     (
         "shoal_lb_backends",
         "No `serving` task: connections are refused. `shoal service explain SERVICE` says why.",
+    ),
+    (
+        "shoal_lb_connections_total",
+        "A connection that is tried at another backend counts for both.",
     ),
     (
         "shoal_lb_drops_total",
