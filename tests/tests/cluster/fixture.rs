@@ -10,7 +10,7 @@ pub(crate) const MEMBERS: usize = 3;
 /// Index of the node that is not a member.
 pub(crate) const SPARE: usize = 3;
 
-/// The shared cluster, locked by one test.
+/// A shared cluster, locked by one test. If the test fails, the nodes' logs are printed.
 pub(crate) struct Shared {
     cluster: MutexGuard<'static, Cluster>,
     /// Length of each node's log when the test started.
@@ -27,9 +27,15 @@ pub(crate) fn cluster() -> Shared {
         Mutex::new(cluster)
     });
     // A failed test has removed its own objects.
-    let cluster = shared.lock();
-    let logged = cluster.nodes().iter().map(|node| node.logs().len()).collect();
-    Shared { cluster, logged }
+    Shared::lock(shared)
+}
+
+impl Shared {
+    pub(crate) fn lock(cluster: &'static Mutex<Cluster>) -> Self {
+        let cluster = cluster.lock();
+        let logged = cluster.nodes().iter().map(|node| node.logs().len()).collect();
+        Self { cluster, logged }
+    }
 }
 
 impl Deref for Shared {

@@ -1,9 +1,9 @@
 //! Three managers and a worker. Acknowledged writes are kept, a new leader is elected quickly, and
 //! traffic is not affected. The tests share a separate cluster, and each leaves it healthy.
 
-use crate::logs::pause_many_readers;
+use crate::{fixture::Shared, logs::pause_many_readers};
 use anyhow::{Context as _, ensure};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use shoal_tests::{Cluster, Node, RequestLoop, WEB_IMAGE, patiently, wait_for, web_image};
 use std::{
@@ -30,7 +30,7 @@ const BUSY: u32 = 10;
 const MAX_BUSY: Duration = Duration::from_secs(1);
 
 /// Locks the cluster for one test.
-pub(super) fn cluster() -> MutexGuard<'static, Cluster> {
+pub(super) fn cluster() -> Shared {
     static SHARED: OnceLock<Mutex<Cluster>> = OnceLock::new();
     let shared = SHARED.get_or_init(|| {
         let cluster = Cluster::builder().nodes(MANAGERS + 1).start().unwrap();
@@ -49,7 +49,7 @@ pub(super) fn cluster() -> MutexGuard<'static, Cluster> {
         whole(&cluster);
         Mutex::new(cluster)
     });
-    let cluster = shared.lock();
+    let cluster = Shared::lock(shared);
     whole(&cluster);
     cluster
 }
