@@ -201,7 +201,7 @@ fn no_packet_is_lost_while_one_daemon_replaces_another() {
         drop(lb);
         let (over, answered) = (AtomicBool::new(false), AtomicU32::new(0));
         thread::scope(|scope| {
-            scope.spawn(|| {
+            let pings = scope.spawn(|| {
                 while !over.load(Ordering::Relaxed) {
                     // Even on a busy machine only a lost packet stays unanswered for this long.
                     let answer = a.pings_within(b.address, Duration::from_secs(20));
@@ -209,7 +209,11 @@ fn no_packet_is_lost_while_one_daemon_replaces_another() {
                     answered.fetch_add(1, Ordering::Relaxed);
                 }
             });
-            for _ in 0..3 {
+            // On a busy machine a hundred pings take longer than three daemons.
+            for daemons in 0.. {
+                if pings.is_finished() || (daemons >= 3 && answered.load(Ordering::Relaxed) > 100) {
+                    break;
+                }
                 let mut lb = bench.open();
                 // The agent attaches the programs again to the interfaces that it finds.
                 lb.attach_container(&host_ifname("task-a")).unwrap();
@@ -217,7 +221,6 @@ fn no_packet_is_lost_while_one_daemon_replaces_another() {
             }
             over.store(true, Ordering::Relaxed);
         });
-        assert!(answered.load(Ordering::Relaxed) > 100, "{answered:?}");
     });
 }
 
