@@ -2,7 +2,8 @@
 
 use anyhow::{Context as _, ensure};
 use shoal_tests::{
-    Cluster, Load, Outcome, Page, WEB_IMAGE, patiently, provided, skip, wait_for, web_image,
+    Cluster, Load, Outcome, Page, WEB_IMAGE, busybox, patiently, provided, skip, wait_for,
+    web_image,
 };
 use std::{
     fs,
@@ -75,6 +76,36 @@ impl Both {
         })?;
         self.docker(&["exec", &container, "sh", "-c", "echo kept >/data/file"]).map(drop)
     }
+
+    /// Docker's routing mesh holds the port by a socket, and leads it by NAT into a namespace where
+    /// IPVS chooses a task. Without IPVS Docker does none of it. Then this function builds that
+    /// path, to one task.
+    fn imitate_mesh_without_ipvs(&self) -> anyhow::Result<()> {
+        if Path::new("/proc/net/ip_vs").exists() {
+            return Ok(());
+        }
+        let containers = self.docker(&["ps", "-q", "-f", "name=web"])?;
+        let container = containers.lines().next().context("Docker runs no task")?;
+        let format = "{{.NetworkSettings.Networks.ingress.IPAddress}}";
+        let task = self.docker(&["inspect", "-f", format, container])?;
+        let format = r#"{{(index .Containers "ingress-sbox").IPv4Address}}"#;
+        let balancer = self.docker(&["network", "inspect", "-f", format, "docker_gwbridge"])?;
+        let (balancer, _) = balancer.split_once('/').context("the address has no prefix length")?;
+        let namespace = self.socket.with_extension("run").join("netns/ingress_sbox");
+        let script = format!(
+            r#"inside() {{ nsenter --net="$0" "$@"; }}
+            port='-p tcp --dport {PORT}'
+            "$1" httpd -p {PORT}
+            iptables -t nat -I PREROUTING $port -m addrtype --dst-type LOCAL -j DNAT --to {balancer}
+            iptables -I FORWARD $port -j ACCEPT
+            iptables -I FORWARD -p tcp --sport {PORT} -j ACCEPT
+            inside sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward'
+            inside iptables -t nat -A PREROUTING $port -j DNAT --to {task}:80
+            inside iptables -t nat -A POSTROUTING -d {task} -j MASQUERADE"#
+        );
+        let mut shell = self.cluster.node(0).command("sh");
+        Outcome::of(shell.args(["-ec", &script]).arg(namespace).arg(busybox()?))?.ok().map(drop)
+    }
 }
 
 #[test]
@@ -92,7 +123,10 @@ fn the_services_of_a_docker_swarm_run_here_after_a_move() {
         ensure!(page.status == 200, "{}", page.status);
         Page::parse(&page.body)
     };
-    let load = match wait_for("Docker to serve the port", DOCKER_TIMEOUT, answers) {
+    let served = both
+        .imitate_mesh_without_ipvs()
+        .and_then(|()| wait_for("Docker to serve the port", DOCKER_TIMEOUT, answers));
+    let load = match served {
         Ok(_) => {
             Some(Load::from_host(cluster.client(0), AT_ONCE, 100, slice::from_ref(&url)).unwrap())
         }
@@ -114,6 +148,7 @@ fn the_services_of_a_docker_swarm_run_here_after_a_move() {
     let moved = migrate(&[]);
     if let Some(load) = load {
         let requests = load.stop().unwrap();
+        eprintln!("while the port changed over: {requests:?}");
         assert!(requests.lost <= AT_ONCE as u64, "{requests:?}\n{moved}");
     }
 
