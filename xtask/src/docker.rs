@@ -126,6 +126,22 @@ pub(crate) fn python_sdk() -> Option<PathBuf> {
     module.is_file().then_some(directory)
 }
 
+/// The directory of systemd-resolved, which a test runs in a container's network. It is not
+/// installed, as it would become this machine's resolver.
+pub(crate) fn resolved() -> Option<PathBuf> {
+    const PACKAGE: &str = "systemd-resolved";
+    let directory = workspace::root().join("target").join(PACKAGE);
+    let unpacked = directory.join("usr/share/doc").join(PACKAGE);
+    if !unpacked.exists() {
+        println!("Unpacking Debian's {PACKAGE} under target/, for a test: not installed.");
+        let unpack = |package: &str| packages::unpack(package, &directory);
+        if let Err(error) = ["libsystemd-shared", PACKAGE].into_iter().try_for_each(unpack) {
+            eprintln!("{PACKAGE} is not available: {error:#}");
+        }
+    }
+    unpacked.exists().then_some(directory)
+}
+
 /// cAdvisor, which a test starts on a node. Debian 11 is the last release that has it.
 pub(crate) fn cadvisor() -> Option<PathBuf> {
     const PACKAGE: &str = "cadvisor";

@@ -49,6 +49,8 @@ pub(crate) fn run(purpose: Purpose) -> anyhow::Result<()> {
             Package::new("unbound-host", "a resolver library, for name servers to answer"),
             Package::new("python3-pycares", "another one"),
             Package::new("musl-tools", "another one, of Alpine's images"),
+            Package::new("default-jre-headless", "Java's resolvers"),
+            Package::new("libkmod2", "for systemd-resolved, another resolver"),
             Package::new("python3-pip", "gets the Docker SDK for Python"),
             Package::new("iptables", "for Docker's daemon, to compare with"),
         ]);

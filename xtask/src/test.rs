@@ -156,6 +156,7 @@ fn programs_of_tests() -> anyhow::Result<Vec<(&'static str, String)>> {
         ("SHOAL_DOCKERD", docker::newest_daemon()),
         ("SHOAL_DOCKER_PY", docker::python_sdk()),
         ("SHOAL_PROMETHEUS", docker::prometheus()),
+        ("SHOAL_RESOLVED", docker::resolved()),
         ("SHOAL_TRAEFIK", docker::traefik()),
     ];
     let available = |(name, path): (_, Option<PathBuf>)| Some((name, path?.display().to_string()));

@@ -1,17 +1,14 @@
 //! DNS names as seen by containers at 127.0.0.11.
 
-use crate::fixture::{MEMBERS, Scene, cluster};
+use crate::{
+    fixture::{MEMBERS, Scene, cluster},
+    upstream::Serving,
+};
 use anyhow::ensure;
 use shoal_tests::{RunningTask, metric_sum, nslookup, patiently, wait_for};
 use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, UdpSocket},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread::{self, JoinHandle},
-    time::Duration,
 };
 
 fn look_up(scene: &Scene<'_>, from: &RunningTask, name: &str) -> BTreeSet<IpAddr> {
@@ -102,56 +99,6 @@ fn the_kernel_answers_repeated_queries_until_the_names_change() {
             Ok(())
         })
         .unwrap();
-    }
-}
-
-/// A name server that answers every query with the same address, until it is dropped.
-pub(crate) struct Serving {
-    stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Serving {
-    pub(crate) fn start(socket: UdpSocket, answer: Ipv4Addr) -> Self {
-        socket.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
-        let stop = Arc::new(AtomicBool::new(false));
-        let thread = thread::spawn({
-            let stop = Arc::clone(&stop);
-            move || name_server(&socket, answer, &stop)
-        });
-        Self { stop, thread: Some(thread) }
-    }
-}
-
-impl Drop for Serving {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::SeqCst);
-        // A panic in the thread was already printed. The test fails because answers are missing.
-        self.thread.take().map(JoinHandle::join);
-    }
-}
-
-fn name_server(socket: &UdpSocket, answer: Ipv4Addr, stop: &AtomicBool) {
-    let mut packet = [0; 512];
-    while !stop.load(Ordering::SeqCst) {
-        let Ok((length, client)) = socket.recv_from(&mut packet) else { continue };
-        let mut reply = packet[..length].to_vec();
-        // RFC 1035, 4.1.1: a response, recursion available, no error, one answer, no other records.
-        reply[2] |= 0x80;
-        reply[3] = 0x80;
-        let mut end = 12;
-        while reply[end] != 0 {
-            end += usize::from(reply[end]) + 1;
-        }
-        let asks_for_a = reply[end + 1..end + 3] == [0, 1];
-        reply.truncate(end + 5);
-        reply[6..12].copy_from_slice(&[0, u8::from(asks_for_a), 0, 0, 0, 0]);
-        if asks_for_a {
-            // The name as a pointer to the question, type A, class IN, TTL 60 s, 4 bytes.
-            reply.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4]);
-            reply.extend(answer.octets());
-        }
-        socket.send_to(&reply, client).unwrap();
     }
 }
 

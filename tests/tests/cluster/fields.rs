@@ -2,8 +2,8 @@
 //! created.
 
 use crate::{
-    dns::Serving,
     fixture::{Scene, cluster},
+    upstream::Serving,
 };
 use anyhow::ensure;
 use shoal_tests::{RunningTask, WEB_IMAGE, patiently, wait_for};

@@ -57,5 +57,6 @@ mod ui;
 mod update;
 mod upgrade;
 mod upheaval;
+mod upstream;
 mod vip;
 mod volumes;

@@ -1,10 +1,20 @@
 //! Resolver libraries and tools of this machine, run in a container's network with the container's
 //! `resolv.conf`.
 
-use crate::fixture::{Scene, cluster};
+use crate::{
+    fixture::{Scene, cluster},
+    upstream::Serving,
+};
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Cluster, Outcome, RunningTask, patiently, wait_for};
-use std::{collections::BTreeSet, env, fs, net::IpAddr, path::PathBuf, process::Command};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use shoal_tests::{Cluster, Outcome, RunningTask, patiently, provided, wait_for};
+use std::{
+    collections::BTreeSet,
+    env, fs,
+    net::{IpAddr, Ipv4Addr, UdpSocket},
+    path::PathBuf,
+    process::Command,
+};
 
 /// More addresses than fit into 512 bytes, so that clients without EDNS have to use TCP.
 const TASKS: usize = 32;
@@ -40,6 +50,37 @@ int main(int count, char **words) {
     for (; found; found = found->ai_next)
         puts(inet_ntoa(((struct sockaddr_in *)found->ai_addr)->sin_addr));
 }
+"#;
+
+/// Prints the addresses of a name that Java finds by the C library, if its own resolver agrees.
+const JAVA: &str = r#"
+import java.net.InetAddress;
+import java.util.*;
+import javax.naming.directory.InitialDirContext;
+class Find {
+    public static void main(String[] words) throws Exception {
+        var usual = new HashSet<String>();
+        for (var address : InetAddress.getAllByName(words[0])) usual.add(address.getHostAddress());
+        var records = new InitialDirContext().getAttributes("dns:/" + words[0], new String[] {"A"});
+        var own = new HashSet<Object>(Collections.list(records.get("A").getAll()));
+        if (own.equals(usual)) usual.forEach(System.out::println);
+    }
+}
+"#;
+
+/// Starts the systemd-resolved that is unpacked in `$0`, and prints its addresses of the name `$1`.
+const RESOLVED: &str = r#"
+servers=$(sed -n 's/^nameserver /DNS=/p' /etc/resolv.conf)
+mount -t tmpfs tmpfs /run
+mkdir -p /run/systemd/resolved.conf.d
+printf '%s\n' '[Resolve]' "$servers" LLMNR=no MulticastDNS=no ResolveUnicastSingleLabel=yes \
+    >/run/systemd/resolved.conf.d/test.conf
+echo systemd-resolve:x:65534:65534::/:/bin/false >/run/systemd/passwd
+mount --bind /run/systemd/passwd /etc/passwd
+LD_LIBRARY_PATH=$(echo "$0"/usr/lib/*/systemd) $(find "$0" -path '*/lib/*' -name systemd-resolved) &
+for try in $(seq 100); do dig @127.0.0.53 localhost >/dev/null && break; sleep 0.1; done
+dig +short @127.0.0.53 "$1"
+kill $! && wait
 "#;
 
 /// A container in whose network programs run.
@@ -92,8 +133,12 @@ fn resolver_libraries_find_all_tasks_of_a_large_service() {
         Command::new("musl-gcc").arg("-static").arg("-o").args([&musl, &source]).output();
     assert!(compiled.unwrap().status.success(), "musl-gcc failed");
     let (script, musl) = (script.to_str().unwrap(), musl.to_str().unwrap());
-    for (library, command, edns) in [
+    let java = place.file("Find.java", JAVA);
+    let resolved = provided("SHOAL_RESOLVED", "names by systemd-resolved");
+    let resolved = resolved.as_ref().map(|path| ["sh", "-c", RESOLVED, path.to_str().unwrap()]);
+    let libraries = [
         ("glibc", &["getent", "ahostsv4"][..], true),
+        ("Java", &["java", "-XX:TieredStopAtLevel=1", java.to_str().unwrap()], true),
         // Debian's Python has the package.
         ("c-ares", &["/usr/bin/python3", script], true),
         ("libunbound", &["unbound-host", "-r", "-t", "A"], true),
@@ -101,7 +146,9 @@ fn resolver_libraries_find_all_tasks_of_a_large_service() {
         ("dig without EDNS", &["dig", "+short", "+noedns"], true),
         // Before version 1.2.4 it does not use TCP, and takes what it gets.
         ("musl", &[musl], false),
-    ] {
+    ];
+    let resolved = resolved.as_ref().map(|command| ("systemd-resolved", &command[..], true));
+    for (library, command, edns) in libraries.into_iter().chain(resolved) {
         let find = |name: &str| place.addresses(&[command, &[name]].concat());
         wait_for(library, patiently(), || {
             let found = find("lib-web")?;
@@ -175,6 +222,33 @@ fn responses_tell_what_a_validating_or_caching_resolver_needs() {
         // No resolver answers the nodes. So the root is not denied, and the reason is given.
         let root = dig(&[".", "NS"])?;
         ensure!(root.contains("status: SERVFAIL") && root.contains("EDE: "), "{root}");
+        Ok(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_validating_resolver_in_a_container_accepts_a_signed_name_from_outside() {
+    const ZONE: &str = "signed.example.net";
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    scene.network("signed-app", &[]);
+    let place = Place { cluster: &cluster, task: scene.probe("signed-probe", "signed-app") };
+    let (router, address) = (Ipv4Addr::new(192, 0, 2, 254), Ipv4Addr::new(203, 0, 113, 8));
+    let socket = cluster.wire().in_network(|| UdpSocket::bind((router, 53)).unwrap()).unwrap();
+    let (_serving, key) = Serving::signed(socket, ZONE, address);
+    cluster.node(place.task.node).set_resolver(router.into()).unwrap();
+    let key = BASE64_STANDARD.encode(key);
+    let anchor = format!("trust-anchors {{ {ZONE}. static-key 257 3 15 \"{key}\"; }};");
+    let (anchor, root) = (place.file("anchor", &anchor), format!("+root={ZONE}"));
+    wait_for("a validated answer", patiently(), || {
+        // The response without signatures is cached first, and is of no use to the next client.
+        let plain = place.addresses(&["dig", "+short", ZONE])?;
+        ensure!(plain == BTreeSet::from([address.into()]), "{plain:?}");
+        let Outcome { stdout, stderr, .. } =
+            place.run(&["delv", "-a", anchor.to_str().unwrap(), &root, ZONE])?;
+        let is_valid = stdout.contains("fully validated") && stdout.contains(&address.to_string());
+        ensure!(is_valid, "{stdout}{stderr}");
         Ok(())
     })
     .unwrap();

@@ -1,8 +1,8 @@
 //! The virtual address of a service from inside: through sockets, and packet by packet.
 
 use crate::{
-    dns::Serving,
     fixture::{Scene, cluster},
+    upstream::Serving,
 };
 use shoal_tests::{Cluster, Page, RunningTask, in_network_of, nslookup, patiently, wait_for};
 use std::{
