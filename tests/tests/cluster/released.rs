@@ -1,4 +1,4 @@
-//! A data directory of the last release is opened without losses. The test has its own cluster.
+//! The data directories of all releases are opened without losses, each in a cluster of its own.
 
 use crate::fixture::Scene;
 use anyhow::ensure;
@@ -20,14 +20,20 @@ const CONFIG: &str = "set by the release";
 /// will be used.
 const TWENTY_YEARS: &str = "175200h";
 
-/// Returns the path of the archive. It contains a data directory, `data`, and the API responses of
-/// the daemon that wrote it, `said.json`.
-fn archive() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("released.tar.gz")
+/// Returns the path of the archive for a version of the format. It contains a data directory,
+/// `data`, and the API responses of the daemon that wrote it, `said.json`. An archive that is missing
+/// is made by the program `SHOAL_RELEASED`.
+fn archive(version: u32) -> PathBuf {
+    let name = format!("released/version-{version}.tar.gz");
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
+    if let Some(program) = env::var_os("SHOAL_RELEASED").filter(|_| !archive.exists()) {
+        record(Path::new(&program), &archive);
+    }
+    archive
 }
 
-/// Creates a new archive with the program of a release.
-fn record(program: &Path) {
+/// Creates an archive with the program of a release.
+fn record(program: &Path, archive: &Path) {
     let cluster = Cluster::builder().without_daemons().start().unwrap();
     let node = cluster.node(0);
     node.start_daemon_of(program).unwrap();
@@ -65,7 +71,7 @@ fn record(program: &Path) {
     file("said.json", &serde_json::to_string_pretty(&recorded).unwrap());
     node.stop_daemon().unwrap();
     let mut tar = Command::new("tar");
-    tar.arg("-czf").arg(archive());
+    tar.arg("-czf").arg(archive);
     tar.args(["images", "containers", "volumes", "lock"].map(|f| format!("--exclude=data/{f}")));
     tar.arg("-C").arg(node.data_root().parent().unwrap()).arg("data");
     Outcome::of(tar.arg("-C").arg(cluster.directory()).arg("said.json")).unwrap().ok().unwrap();
@@ -99,15 +105,21 @@ fn lost(at: &str, before: &Value, now: &Value) -> Vec<String> {
 }
 
 #[test]
-fn a_directory_that_the_last_release_wrote_is_opened_with_all_that_is_in_it() {
-    if let Some(program) = env::var_os("SHOAL_RELEASED") {
-        record(Path::new(&program));
-    }
+fn a_directory_of_version_1_is_opened_with_all_that_is_in_it() {
+    open(&archive(1));
+}
+
+#[test]
+fn a_directory_of_version_3_is_opened_with_all_that_is_in_it() {
+    open(&archive(3));
+}
+
+fn open(archive: &Path) {
     let cluster = Cluster::builder().clients(1).without_daemons().start().unwrap();
     let node = cluster.node(0);
     let mut tar = Command::new("tar");
     let into = node.data_root().parent().unwrap().to_owned();
-    Outcome::of(tar.arg("-xzf").arg(archive()).arg("-C").arg(&into)).unwrap().ok().unwrap();
+    Outcome::of(tar.arg("-xzf").arg(archive).arg("-C").arg(&into)).unwrap().ok().unwrap();
     let recorded = fs::read_to_string(into.join("said.json")).unwrap();
     let recorded: BTreeMap<String, Value> = serde_json::from_str(&recorded).unwrap();
     assert!(PATHS.iter().all(|path| recorded.contains_key(*path)), "{:?}", recorded.keys());
