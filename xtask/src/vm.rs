@@ -50,7 +50,9 @@ const INIT: &str = "#!/bin/bash
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LC_ALL=C
 mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev
 mkdir -p /dev/pts /dev/shm; mount -t devpts pts /dev/pts; mount -t tmpfs shm /dev/shm
-mount -t tmpfs tmp /tmp; mount -t tmpfs run /run; mount -t cgroup2 none /sys/fs/cgroup
+mv /tmp /packed; mkdir /tmp; mount -t tmpfs tmp /tmp
+for entry in $(ls -A /packed); do ln -s /packed/$entry /tmp; done # the sources may be there
+mount -t tmpfs run /run; mount -t cgroup2 none /sys/fs/cgroup
 ln -sf /proc/self/fd /dev/fd
 ip link set lo up
 modprobe tun; modprobe overlay; modprobe wireguard
