@@ -33,6 +33,7 @@ mod managers;
 mod metrics;
 mod migrate;
 mod monitoring;
+mod name_changes;
 mod node_local;
 mod observability;
 mod overlay;
