@@ -66,16 +66,15 @@ fn the_kernel_and_our_engine_understand_each_other() {
     let theirs = Node::over(net.node(1).into(), 1, engine, key.clone());
     connect(&ours, &theirs);
     assert!(ours.pings(theirs.overlay4()) && theirs.pings(ours.overlay6()));
-
-    // Both sides measure the path. Beside a transfer an emulated CPU would lose probes.
-    eventually("the userspace engine has measured the path", || is_measured(&ours, &theirs));
-    eventually("the kernel engine has measured the path", || is_measured(&theirs, &ours));
-
     transfer(&ours, &theirs, theirs.overlay4(), 4 << 20);
     transfer(&theirs, &ours, ours.overlay6(), 4 << 20);
     let status = theirs.status_of(&ours);
     assert!(status.last_handshake.is_some() && status.rx_bytes > 4 << 20, "{status:?}");
     assert_eq!(status.endpoint.unwrap().ip(), Net::underlay4(0));
+
+    // Both sides measure the path.
+    eventually("the userspace engine has measured the path", || is_measured(&ours, &theirs));
+    eventually("the kernel engine has measured the path", || is_measured(&theirs, &ours));
 
     // The userspace engine has reported that no NAT device is on the path, so the kernel sends no
     // keepalives.
