@@ -39,18 +39,17 @@ fn connections_bytes_tasks_and_the_overlay_are_counted() {
     let count = || {
         let bytes = any("shoal_lb_bytes_total", &of_web);
         let packets = any("shoal_lb_packets_total", &of_web);
-        // If a SYN gets no answer in time, its backend is ejected and the connection counts again,
-        // for the next one.
-        let text = cluster.node(probe.node).metrics().unwrap();
-        let moved = metric_sum(&text, "shoal_lb_ejections_total", &of_web).unwrap_or_default();
-        (any("shoal_lb_connections_total", &of_web) - moved, bytes, packets)
+        (any("shoal_lb_connections_total", &of_web), bytes, packets)
     };
     let before = count();
     let script = format!("i=0; while [ $i -lt {REQUESTS} ]; do {ask}; i=$((i+1)); done");
     cluster.exec(&probe, &script).unwrap().ok().unwrap();
     let after = count();
     let requests = f64::from(REQUESTS);
-    assert_eq!(after.0 - before.0, requests);
+    // A connection that moves to another backend counts twice, and its first backend is ejected.
+    let text = cluster.node(probe.node).metrics().unwrap();
+    let ejections = metric_sum(&text, "shoal_lb_ejections_total", &of_web).unwrap_or_default();
+    assert_eq!(after.0 - before.0, requests, "with {ejections} ejections");
     // A request and its page have more than 100 bytes and, with the handshake, at least 4 packets.
     assert!(after.1 - before.1 > requests * 100.0, "{before:?} {after:?}");
     assert!(after.2 - before.2 > requests * 4.0, "{before:?} {after:?}");
