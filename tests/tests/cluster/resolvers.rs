@@ -71,13 +71,14 @@ class Find {
 /// Starts the systemd-resolved that is unpacked in `$0`, and prints its addresses of the name `$1`.
 const RESOLVED: &str = r#"
 servers=$(sed -n 's/^nameserver /DNS=/p' /etc/resolv.conf)
-mount -t tmpfs tmpfs /run
+mount -t tmpfs tmpfs /run || exit
 mkdir -p /run/systemd/resolved.conf.d
 printf '%s\n' '[Resolve]' "$servers" LLMNR=no MulticastDNS=no ResolveUnicastSingleLabel=yes \
     >/run/systemd/resolved.conf.d/test.conf
 echo systemd-resolve:x:65534:65534::/:/bin/false >/run/systemd/passwd
 mount --bind /run/systemd/passwd /etc/passwd
-LD_LIBRARY_PATH=$(echo "$0"/usr/lib/*/systemd) $(find "$0" -path '*/lib/*' -name systemd-resolved) &
+program=$(find "$0" -type f -executable -name systemd-resolved)
+LD_LIBRARY_PATH=$(echo "$0"/usr/lib/*/systemd) "$program" &
 for try in $(seq 100); do dig @127.0.0.53 localhost >/dev/null && break; sleep 0.1; done
 dig +short @127.0.0.53 "$1"
 kill $! && wait
