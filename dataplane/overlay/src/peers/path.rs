@@ -14,7 +14,7 @@ const PROBES_PER_TICK: u16 = 10;
 const PROBE_TICKS: u16 = 3;
 /// Ticks after which unanswered short probes are lost. A tick is 250 ms.
 const TIMEOUT_TICKS: u16 = PROBE_TICKS + 4;
-/// Ticks at which the same sizes are tried, and the number of sizes at once.
+/// Ticks at which the same sizes are tried, and how many below the device's MTU at once.
 const TRIES_PER_SIZE: u16 = 4;
 const SIZES_PER_TRY: u16 = 8;
 /// Smaller sizes are not searched: every host accepts such packets (RFC 791, 3.1).
@@ -221,7 +221,7 @@ impl PathProber {
         let (serial, low) = ((number >> 16) as u16, number as u16);
         match &mut self.measurement {
             Some(measurement) if serial == self.serial && low >= MIN_MTU => {
-                measurement.handle_long_reply(low);
+                measurement.handle_long_reply(low, self.device_mtu);
             }
             Some(measurement) if serial == self.serial => {
                 measurement.handle_short_reply(low, clock, now);
@@ -237,16 +237,19 @@ impl PathProber {
 impl Measurement {
     /// The sizes to be tried now. Empty when the path MTU is found, or when no probe is answered.
     fn next_sizes(&mut self, device_mtu: u16) -> Vec<u16> {
+        if self.largest_answered >= device_mtu {
+            return Vec::new();
+        }
         if self.tries == TRIES_PER_SIZE {
             let mut sizes = self.sizes(device_mtu).into_iter();
             let failed = sizes.find(|size| *size > self.largest_answered);
-            self.smallest_lost = failed.unwrap_or(self.smallest_lost);
+            self.smallest_lost = self.smallest_lost.min(failed.unwrap_or(device_mtu));
             (self.lower_bound, self.tries) = (self.largest_answered.max(MIN_MTU), 0);
         }
         let no_reply =
             self.ticks >= TIMEOUT_TICKS && self.largest_answered == 0 && self.answered == 0;
         let is_found = self.tries == 0 && self.smallest_lost - self.lower_bound <= MTU_STEP;
-        if no_reply || is_found || self.largest_answered >= device_mtu {
+        if no_reply || is_found {
             return Vec::new();
         }
         self.tries += 1;
@@ -254,18 +257,19 @@ impl Measurement {
     }
 
     /// The sizes that are being tried, in order. First the device's MTU alone: most paths carry it.
+    /// It is tried until the end, as a full queue or a busy peer looks like a smaller path MTU.
     fn sizes(&self, device_mtu: u16) -> Vec<u16> {
         if self.smallest_lost > device_mtu {
             return vec![device_mtu];
         }
         let range = u32::from(self.smallest_lost - self.lower_bound);
         let size = |part| self.lower_bound + (range * part / u32::from(SIZES_PER_TRY + 1)) as u16;
-        (1..=SIZES_PER_TRY.into()).map(size).collect()
+        (1..=SIZES_PER_TRY.into()).map(size).chain([device_mtu]).collect()
     }
 
-    fn handle_long_reply(&mut self, size: u16) {
-        // A late reply to a size that is considered lost is left to the next measurement.
-        if size > self.largest_answered && size < self.smallest_lost {
+    fn handle_long_reply(&mut self, size: u16, device_mtu: u16) {
+        // A late reply to another size that is considered lost is left to the next measurement.
+        if size == device_mtu || size > self.largest_answered && size < self.smallest_lost {
             self.largest_answered = size;
         }
     }

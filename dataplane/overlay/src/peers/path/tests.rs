@@ -66,6 +66,32 @@ fn loss_is_counted_and_does_not_lower_the_path_mtu() {
 }
 
 #[test]
+fn long_probes_that_are_late_or_lost_for_some_seconds_do_not_lower_the_path_mtu() {
+    for (bad_ticks, are_lost) in (1..=10).flat_map(|ticks| [(ticks, false), (ticks, true)]) {
+        let (mut path, start) = (PathProber::new(1_420), Instant::now());
+        let mut late = Vec::new();
+        for tick in 0.. {
+            let now = start + TICK * tick;
+            let (requests, done) = path.tick(true, now);
+            if done.is_some() {
+                break;
+            }
+            for ProbeRequest { number, length } in requests {
+                if length == MIN_LENGTH || tick >= bad_ticks {
+                    path.handle_reply(number, None, now);
+                } else if !are_lost {
+                    late.push(number);
+                }
+            }
+            if tick >= bad_ticks {
+                late.drain(..).for_each(|number| path.handle_reply(number, None, now));
+            }
+        }
+        assert_eq!(path.report().mtu, Some(1_420), "{bad_ticks} ticks, lost: {are_lost}");
+    }
+}
+
+#[test]
 fn replies_to_an_earlier_measurement_and_unknown_numbers_do_not_count() {
     let (mut path, now) = (PathProber::new(1_420), Instant::now());
     path.start(now);
