@@ -1,10 +1,11 @@
 //! Reads a container's log from its json-file and the rotated files before it.
 //!
 //! Each reader has one task. It reads batches on tokio's blocking threads and occupies none while
-//! it waits. The task ends when the stream is dropped, or where the log ends for its reader
-//! (`end.rs`).
+//! it waits. Readers take turns (`turns.rs`). The task ends when the stream is dropped, or where the
+//! log ends for its reader (`end.rs`).
 
 mod end;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,6 +23,7 @@ use crate::info::Stream;
 use crate::logfile::LogFile;
 use crate::runtime::{Container, Runtime, blocking};
 use end::End;
+pub(crate) use turns::Turns;
 
 /// Maximum number of entries that are read at once, and that are queued for a slow reader.
 const BATCH: usize = 256;
@@ -94,7 +96,7 @@ impl Runtime {
         }
         let end = End::new(&container.life.borrow(), options.follow);
         let (sender, receiver) = mpsc::channel(BATCH);
-        tokio::spawn(read(container, options, end, sender));
+        tokio::spawn(read(container, options, end, self.shared.log_turns.clone(), sender));
         Ok(stream::unfold(receiver, async |mut receiver| {
             receiver.recv().await.map(|entry| (entry, receiver))
         }))
@@ -105,6 +107,7 @@ async fn read(
     container: Arc<Container>,
     options: LogOptions,
     mut end: End,
+    turns: Turns,
     to: mpsc::Sender<Result<LogEntry, RuntimeError>>,
 ) {
     let path = container.dirs.log(container.id());
@@ -118,7 +121,7 @@ async fn read(
     loop {
         // Checked before reading, so that everything written before the end is read.
         let ended = end.is_known(&life.borrow_and_update());
-        let batch = blocking(move || {
+        let batch = turns.run(move || {
             let batch = reader.batch()?;
             Ok((reader, batch))
         });
@@ -129,6 +132,8 @@ async fn read(
             }
             Err(e) => return drop(to.send(Err(e)).await),
         };
+        // The run may have ended while the reader waited for its turn, and another one begun.
+        end.is_known(&life.borrow());
         let empty = batch.is_empty();
         for entry in batch {
             if end.is_before(entry.time) || options.until.is_some_and(|until| entry.time > until) {

@@ -34,6 +34,7 @@ use crate::image_mounts;
 use crate::info::{ContainerInfo, MountPoint};
 use crate::lifecycle::Lifecycle;
 use crate::lock::StateLock;
+use crate::logs::Turns;
 use crate::memory;
 use crate::monitor;
 use crate::mount;
@@ -63,6 +64,7 @@ pub(crate) struct Shared {
     pub(crate) table: Table,
     pub(crate) events: Events,
     pub(crate) restart_decision: OnceLock<Box<RestartDecision>>,
+    pub(crate) log_turns: Turns,
 }
 
 /// One container in the table.
@@ -209,6 +211,7 @@ impl Runtime {
                 table: Table::default(),
                 events: Events::default(),
                 restart_decision: OnceLock::new(),
+                log_turns: Turns::for_half_of_the_cpus(),
             };
             shared.find_containers()?;
             Ok(shared)
