@@ -38,25 +38,30 @@ fn names(family: Family) -> [IpAddr; 2] {
     [family.loopback(), family.outside(1)]
 }
 
+/// The task's listener. A test cannot bind a second one: a process that another test is starting
+/// holds a copy of the first until its `exec`.
+fn listen(node: &Node, family: Family) -> TcpListener {
+    node.run(Port::ContainerA, move || TcpListener::bind((family.ingress(2), 80)).unwrap())
+}
+
 /// Makes the task echo one connection, and returns the caller's address as the task sees it.
-fn echo(node: &Node, family: Family) -> JoinHandle<IpAddr> {
-    node.run(Port::ContainerA, move || {
-        let listener = TcpListener::bind((family.ingress(2), 80)).unwrap();
-        thread::spawn(move || {
-            let (mut stream, caller) = listener.accept().unwrap();
-            let mut bytes = vec![0; BYTES];
-            stream.read_exact(&mut bytes).unwrap();
-            stream.write_all(&bytes).unwrap();
-            caller.ip()
-        })
+fn echo(listener: &TcpListener) -> JoinHandle<IpAddr> {
+    let listener = listener.try_clone().unwrap();
+    thread::spawn(move || {
+        let (mut stream, caller) = listener.accept().unwrap();
+        let mut bytes = vec![0; BYTES];
+        stream.read_exact(&mut bytes).unwrap();
+        stream.write_all(&bytes).unwrap();
+        caller.ip()
     })
 }
 
 in_both_families! {
     fn a_published_port_answers_on_localhost_and_on_the_nodes_address(f) {
         let node = node(f);
+        let listener = listen(&node, f);
         for name in names(f) {
-            let task = echo(&node, f);
+            let task = echo(&listener);
             let to = SocketAddr::from((name, 8_080));
             let mut stream = TcpStream::connect_timeout(&to, TIMEOUT).unwrap();
             stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -72,7 +77,7 @@ in_both_families! {
     fn a_port_published_on_localhost_answers_there_and_not_on_the_nodes_address(f) {
         let mut node = node(f);
         node.tables.host_port_on(f.loopback(), 9_000, TCP, 80, (f.ingress(2), 2));
-        let task = echo(&node, f);
+        let task = echo(&listen(&node, f));
         let to = SocketAddr::from((f.loopback(), 9_000));
         let mut stream = TcpStream::connect_timeout(&to, TIMEOUT).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
