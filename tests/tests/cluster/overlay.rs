@@ -234,7 +234,8 @@ fn answers_within(limit: Duration, name: &str, port: u16, act: impl FnOnce(&Clus
     eprintln!("inside {inside:?}, outside {outside:?}");
     assert!(inside.lost.is_empty(), "{inside:?}");
     assert!(inside.answered > 20 && outside.0 > 20, "{} and {}", inside.answered, outside.0);
-    assert!(inside.longest < limit && outside.1 < limit, "{:?}, {:?}", inside.longest, outside.1);
+    let longest = [inside.longest, outside.1];
+    assert!(longest.iter().all(|time| *time < limit), "{longest:?}\n{}", losses(&cluster));
     let after = cluster.wait_for_tasks(&web, 3, patiently()).unwrap();
     let ids = |tasks: &[shoal_tests::RunningTask]| {
         let mut ids: Vec<_> = tasks.iter().map(|t| (t.id.clone(), t.pid)).collect();
@@ -242,6 +243,18 @@ fn answers_within(limit: Duration, name: &str, port: u16, act: impl FnOnce(&Clus
         ids
     };
     assert_eq!(ids(&after), ids(&before), "containers did not survive");
+}
+
+/// The counters of the outside client and of the nodes that show whether a slow request lost a packet.
+fn losses(cluster: &Cluster) -> String {
+    let client = cluster.client(0).run(&["nstat", "-as", "*Retrans*", "*OutRsts"]);
+    let mut report = client.and_then(|outcome| outcome.ok()).unwrap_or_default();
+    for node in &cluster.nodes()[..MEMBERS] {
+        let metrics = node.metrics().unwrap_or_default();
+        let drops = metrics.lines().filter(|l| l.contains("drops_total{") && !l.ends_with(" 0"));
+        report.extend(drops.map(|line| format!("\n{}: {line}", node.name())));
+    }
+    report
 }
 
 #[test]
