@@ -163,10 +163,9 @@ fn nodes_without_a_manager_keep_their_tasks_and_are_taken_back_with_them() {
     cluster.client(0).http_get(&url).unwrap();
     cluster.node(0).start_daemon().unwrap();
     cluster.wait_until_ready(MEMBERS).unwrap();
-    // This node loses its manager for a shorter time. A link that was down costs up to a second more,
-    // until the next ARP request, and the last heartbeat may be a second old.
+    // This node loses its manager for a shorter time.
     cluster.cut(2).unwrap();
-    thread::sleep(Duration::from_secs(1));
+    thread::sleep(Duration::from_secs(2));
     cluster.heal(2).unwrap();
     thread::sleep(AWAY);
     let mut now = cluster.wait_for_tasks("upd-alone-web", 3, patiently()).unwrap();
