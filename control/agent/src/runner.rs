@@ -181,6 +181,12 @@ impl RunnerContext {
             _ if before >= TaskState::Starting => {
                 // A running container without its network is stopped.
                 self.stop(container.as_deref()).await;
+                // The earlier daemon may have ended before a manager got its report. An end by a
+                // signal or without an error may be due to the host's shutdown.
+                let exit = container.as_deref().and_then(|id| self.exit_of(id));
+                if let Some(exit) = exit.filter(|exit| exit.oom || (1..128).contains(&exit.code)) {
+                    return Err(ended(Ok(exit)));
+                }
                 let reason = "the container did not survive a restart of the node";
                 return Err(Stop::Ended(TaskState::Failed, reason.to_owned()));
             }
@@ -402,6 +408,14 @@ impl RunnerContext {
         self.runtime.inspect(container).is_ok_and(|c| c.state == ContainerState::Running)
     }
 
+    /// How the process of a container has ended, if its shim has seen that.
+    fn exit_of(&self, container: &str) -> Option<ExitStatus> {
+        match self.runtime.inspect(container).ok()?.state {
+            ContainerState::Exited(exit) if exit.error.is_none() => Some(exit),
+            _ => None,
+        }
+    }
+
     /// Sends the stop signal, and SIGKILL after the grace period.
     async fn stop(&self, container: Option<&str>) {
         let Some(id) = container.filter(|id| self.runs(id)) else { return };
@@ -454,7 +468,11 @@ impl RunnerContext {
     ) {
         let container = container.or_else(|| self.reports.get(task).and_then(|s| s.container));
         let (message, err) = (message.to_owned(), err.to_owned());
-        self.reports.report(task, TaskStatus { state, since: now(), message, err, container });
+        // The container may have ended while no daemon ran.
+        let ended = container.as_ref().filter(|_| state.is_terminal());
+        let exit = ended.and_then(|container| self.exit_of(&container.id));
+        let since = exit.map_or_else(now, |exit| SystemTime::from(exit.finished_at).into());
+        self.reports.report(task, TaskStatus { state, since, message, err, container });
     }
 }
 

@@ -164,9 +164,10 @@ pub(crate) fn platform(text: &str) -> Result<String, String> {
     Ok(escape(&platform.to_string()))
 }
 
-/// How long ago an RFC 3339 time was, in words.
+/// How long ago an RFC 3339 time was, in words. Empty for Go's zero time, which means "not set".
 pub(crate) fn ago(time: &str, now: DateTime<Utc>) -> String {
-    let Ok(time) = DateTime::parse_from_rfc3339(time) else { return String::new() };
+    let time = DateTime::parse_from_rfc3339(time).ok().filter(|time| time.timestamp() >= 0);
+    let Some(time) = time else { return String::new() };
     let span = now.signed_duration_since(time).to_std().unwrap_or(Duration::ZERO);
     format!("{} ago", durations::words(span))
 }

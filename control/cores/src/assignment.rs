@@ -79,16 +79,18 @@ pub(crate) fn is_backend(task: &Task) -> bool {
 
 /// A task as its own node gets it. Most of what the node reported is left out: otherwise it would
 /// receive each of its own reports. It does get whether the task has run or ended, which a
-/// restarted daemon needs.
+/// restarted daemon needs. It also gets when and why the task ended, and tells that to a manager
+/// that was restored from a backup.
 pub(crate) fn assigned_task(state: &State, task: &Task) -> AssignedTask {
     let service = state.services.get(&task.service_id);
     let labels = service.and_then(|s| s.spec.labels.clone()).unwrap_or_default();
     let known = task.status.state;
+    let (since, message, err) = end_of(&task.status).unwrap_or_default();
     let status = TaskStatus {
         state: if known < TaskState::Running { TaskState::Assigned } else { known },
-        since: Timestamp::default(),
-        message: String::new(),
-        err: String::new(),
+        since,
+        message: message.to_owned(),
+        err: err.to_owned(),
         container: None,
     };
     AssignedTask {
@@ -111,6 +113,11 @@ pub(crate) fn assigned_task(state: &State, task: &Task) -> AssignedTask {
         registry_auth: registry_auth(service, task).cloned(),
         image_id: service.and_then(|service| service.image_id.clone()),
     }
+}
+
+/// Time, message and error of a final status.
+fn end_of(status: &TaskStatus) -> Option<(Timestamp, &str, &str)> {
+    status.state.is_terminal().then_some((status.since, &status.message, &status.err))
 }
 
 /// Credentials for a task's image, as long as its node may have to pull it.
@@ -151,7 +158,7 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
     let service = state.services.get(service_id);
     let labels = service.and_then(|s| s.spec.labels.as_ref());
     let labels: BTreeMap<&String, &String> = labels.into_iter().flatten().collect();
-    let known = status.state.max(TaskState::Starting);
+    let known = (status.state.max(TaskState::Starting), end_of(status));
     let on = networks.iter().filter_map(|at| state.network_of_tasks(&at.network_id));
     let on = on.chain(node_local_networks(state, task).map(|(network, _)| network));
     let on: Vec<(&str, u64)> = on.map(|n| (n.id.as_str(), n.meta.version)).collect();

@@ -21,7 +21,8 @@ pub struct Report {
 }
 
 /// Changes for the valid reports. Only a task's own node can report it, only with states that an
-/// agent owns, and only forward.
+/// agent owns, and only forward. The status of an ended task is final, because a restarted daemon
+/// knows less of it than the managers do.
 pub fn accept(state: &State, batch: &[Report]) -> Vec<Change> {
     let mut tasks: BTreeMap<&str, Task> = BTreeMap::new();
     for report in batch {
@@ -29,7 +30,10 @@ pub fn accept(state: &State, batch: &[Report]) -> Vec<Change> {
         let Some(present) = present.filter(|task| may_accept(task, report)) else { continue };
         let mut status = truncate_texts(report.status.clone());
         check_addresses(state, present, &mut status);
-        // Nodes repeat their reports in each session.
+        // Nodes repeat their reports in each session, and a restarted daemon does so with a new time.
+        if status.state == present.status.state {
+            status.since = present.status.since;
+        }
         if present.status != status {
             let task = Task { status, ..present.clone() };
             tasks.insert(&report.task, task);
@@ -43,7 +47,7 @@ fn may_accept(task: &Task, report: &Report) -> bool {
     let (from, to) = (task.status.state, report.status.state);
     let own = task.node_id.as_deref() == Some(&report.node) || bugs::active(Bug::ForeignReport);
     let agents = (TaskState::Accepted..=TaskState::Rejected).contains(&to);
-    let forward = to > from && !from.is_terminal() || to == from || bugs::active(Bug::RevertState);
+    let forward = to >= from && !from.is_terminal() || bugs::active(Bug::RevertState);
     own && agents && forward
 }
 
@@ -77,7 +81,7 @@ fn truncate_texts(mut status: TaskStatus) -> TaskStatus {
 mod tests {
     use super::*;
     use crate::testing::World;
-    use shoal_model::{ContainerStatus, Network};
+    use shoal_model::{ContainerStatus, Network, Timestamp};
 
     fn taken(world: &World, node: &str, state: TaskState) -> bool {
         let task = world.tasks("web")[0];
@@ -100,6 +104,26 @@ mod tests {
         let task = world.tasks("web")[0].id.clone();
         world.end(&task, TaskState::Complete);
         assert!(!taken(&world, "n1", TaskState::Failed), "after its end");
+    }
+
+    #[test]
+    fn a_restarted_daemon_changes_neither_the_time_of_a_state_nor_the_reason_of_an_end() {
+        let mut world = World::new();
+        world.node("n1");
+        world.service("web", 1, &[], |_| {});
+        world.run();
+        let running = world.tasks("web")[0].clone();
+        let report = |status| [Report { node: "n1".to_owned(), task: running.id.clone(), status }];
+        world.pass(60_000);
+        let again = TaskStatus { since: world.now, ..running.status.clone() };
+        assert_eq!(accept(&world.state, &report(again.clone())), []);
+
+        let err = "task: non-zero exit (78)".to_owned();
+        let failed = TaskStatus { state: TaskState::Failed, err, ..again };
+        world.apply(accept(&world.state, &report(failed.clone())));
+        assert_eq!(world.state.tasks[&running.id].status, failed);
+        let blank = TaskStatus { since: Timestamp::default(), err: String::new(), ..failed };
+        assert_eq!(accept(&world.state, &report(blank)), []);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 use super::{generic_resources, networks, services, value, version};
 use crate::times::rfc3339;
 use serde_json::{Value, json};
-use shoal_model::{NetAddresses, Network, State, Task, TaskState, TaskStatus, docker};
+use shoal_model::{NetAddresses, Network, State, Task, TaskState, TaskStatus, Timestamp, docker};
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,
@@ -53,7 +53,7 @@ fn task(networks: &BTreeMap<String, Network>, task: &Task) -> Value {
         slot: i64::try_from(task.slot).ok().filter(|slot| *slot != 0),
         node_id: task.node_id.clone(),
         assigned_generic_resources: generic_resources(&task.assigned_generic_resources),
-        status: Some(status(&task.status)),
+        status: Some(status(task)),
         desired_state: Some(task_state(task.docker_desired_state())),
         job_iteration: task.job_iteration.map(|index| docker::ObjectVersion { index: Some(index) }),
     });
@@ -64,9 +64,12 @@ fn task(networks: &BTreeMap<String, Network>, task: &Task) -> Value {
     out
 }
 
-fn status(status: &TaskStatus) -> docker::TaskStatus {
+fn status(task: &Task) -> docker::TaskStatus {
+    let status = &task.status;
+    // Earlier releases have stored ended tasks without the node's time.
+    let since = Some(status.since).filter(|since| *since != Timestamp::default());
     docker::TaskStatus {
-        timestamp: Some(rfc3339(status.since)),
+        timestamp: Some(rfc3339(since.or(task.times.ended).unwrap_or(task.meta.updated))),
         state: Some(task_state(status.state)),
         message: Some(status.message.clone()),
         err: (!status.err.is_empty()).then(|| status.err.clone()),
@@ -120,6 +123,18 @@ pub(crate) fn task_state(state: TaskState) -> docker::TaskState {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_status_without_a_time_has_that_of_the_managers() {
+        let stored = json!({
+            "id": "t", "meta": shoal_model::Meta::default(), "service_id": "s", "slot": 1,
+            "spec": {}, "spec_version": 1, "name": "web.1.t", "desired": "Shutdown",
+            "not_before": 0, "networks": [], "times": { "ended": 86_400_000_000_000_i64 },
+            "status": { "state": "Failed", "since": 0, "message": "", "err": "" },
+        });
+        let task: Task = serde_json::from_value(stored).unwrap();
+        assert_eq!(status(&task).timestamp.unwrap(), "1970-01-02T00:00:00Z");
+    }
 
     #[test]
     fn states_have_the_same_words_on_the_wire_as_in_the_model() {

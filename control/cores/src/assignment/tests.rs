@@ -107,3 +107,13 @@ fn a_node_that_is_not_there_gets_nothing() {
     assert_eq!(nothing.table, NodeTable::default());
     assert_eq!(nothing.generation, world.state.version);
 }
+
+#[test]
+fn a_node_is_told_when_and_why_its_task_has_ended() {
+    let world = world();
+    let mut task = world.tasks("db")[0].clone();
+    assert_eq!(assigned_task(&world.state, &task).task.status.since, Timestamp::default());
+    task.status.state = TaskState::Failed;
+    task.status.err = "task: non-zero exit (78)".to_owned();
+    assert_eq!(assigned_task(&world.state, &task).task.status, task.status);
+}
