@@ -75,7 +75,7 @@ pub use options::{
     Transport, node_options, option_labels,
 };
 pub use overlay::{Overlay, OverlayPeer, PATHS_PREFIX};
-pub use progress::{JobStatus, Mode, ServiceTaskCounts, UpdateState, UpdateStatus};
+pub use progress::{JobStatus, Mode, ServiceTaskCounts, UpdateFailure, UpdateState, UpdateStatus};
 pub use reconnect::{manager_timeout, max_reconnect_interval, reconnect_spread};
 pub use rows::{
     ALL_NODES, Difference, MemberRow, PeerRow, Row, RowKey, Rows, ServiceRow, UnreadableRow,

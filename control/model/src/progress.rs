@@ -109,6 +109,21 @@ pub struct UpdateStatus {
     pub slots: Option<u64>,
     /// End of monitoring, once all slots are replaced.
     pub monitored_until: Option<Timestamp>,
+    /// What has paused it, or has begun the automatic rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<UpdateFailure>,
+}
+
+/// The failure that has stopped an update. It outlasts the task, which leaves the history after some
+/// restarts.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct UpdateFailure {
+    /// Name of the task.
+    pub task: String,
+    /// Its error; empty if it has ended without one.
+    pub err: String,
+    /// When it has ended.
+    pub ended: Timestamp,
 }
 
 impl UpdateStatus {
@@ -122,6 +137,7 @@ impl UpdateStatus {
             began: now,
             slots: None,
             monitored_until: None,
+            failure: None,
         }
     }
 

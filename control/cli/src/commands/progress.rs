@@ -16,11 +16,27 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time that all tasks must run, if the update configuration has none.
 const MONITOR: Duration = Duration::from_secs(5);
 
-/// Waits until a service has converged, its update has ended, or its job is done. Ctrl-C ends the
-/// wait, not the update.
+/// Waits until a service has converged, its update has ended, or its job is done. Fails if the update
+/// is paused or rolled back. Ctrl-C ends the wait, not the update.
 pub(crate) async fn wait(client: &Client, id: &str, quiet: bool) -> CliResult<()> {
+    wait_for(Change::Update, client, id, quiet).await
+}
+
+/// As [`wait`], for a rollback that the user has asked for.
+pub(crate) async fn wait_for_rollback(client: &Client, id: &str, quiet: bool) -> CliResult<()> {
+    wait_for(Change::Rollback, client, id, quiet).await
+}
+
+/// What the user has asked for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Update,
+    Rollback,
+}
+
+async fn wait_for(change: Change, client: &Client, id: &str, quiet: bool) -> CliResult<()> {
     tokio::select! {
-        result = watch(client, id, quiet) => result,
+        result = watch(change, client, id, quiet) => result,
         _ = tokio::signal::ctrl_c() => {
             println!("Operation continuing in background.");
             println!("Use `shoal service ps {id}` to check progress.");
@@ -45,7 +61,7 @@ impl Printer {
     }
 }
 
-async fn watch(client: &Client, id: &str, quiet: bool) -> CliResult<()> {
+async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliResult<()> {
     let mut printer = Printer { quiet, printed: BTreeMap::new() };
     let tasks = query(&json!({ "service": { id: true }, "_up-to-date": { "true": true } }));
     let mut stable: Option<Instant> = None;
@@ -57,16 +73,23 @@ async fn watch(client: &Client, id: &str, quiet: bool) -> CliResult<()> {
         let monitor = monitor.map_or(MONITOR, Duration::from_nanos);
         let message = at(&service, "/UpdateStatus/Message");
         let state = at(&service, "/UpdateStatus/State");
+        let failure = |what: String| {
+            let name = at(&service, "/Spec/Name");
+            let hint = format!("`shoal service explain {name}` shows the cause");
+            Err(CliError::usage(format!("{what}\n{hint}")))
+        };
+        let undone = change == Change::Update && state.starts_with("rollback");
         match state {
-            "paused" => return Err(CliError::usage(format!("service update paused: {message}"))),
-            "rollback_paused" => {
-                return Err(CliError::usage(format!("service rollback paused: {message}")));
+            "paused" => return failure(format!("service update paused: {message}")),
+            "rollback_paused" => return failure(format!("service rollback paused: {message}")),
+            "rollback_completed" if undone => {
+                return failure(format!("service rolled back: {message}"));
             }
             "rollback_started" => printer.print("rollback", message.to_owned()),
             "completed" if stable.is_none() => return Ok(()),
             _ => {}
         }
-        if stable.is_some_and(|since| since.elapsed() >= monitor) {
+        if !undone && stable.is_some_and(|since| since.elapsed() >= monitor) {
             printer.print("verify", format!("Service {id} converged"));
             if state == "rollback_completed" {
                 printer.print("rollback", message.to_owned());
@@ -82,7 +105,7 @@ async fn watch(client: &Client, id: &str, quiet: bool) -> CliResult<()> {
         for task in tasks.iter().filter(|t| !at(t, "/Status/Err").is_empty()) {
             printer.print(&position(&service, task), at(task, "/Status/Err").to_owned());
         }
-        if !progress.converged {
+        if !progress.converged || undone {
             if stable.take().is_some() {
                 printer.print("verify", "Detected task failure".to_owned());
             }

@@ -142,17 +142,14 @@ async fn update(client: &Client, update: ServiceUpdate) -> CliResult<()> {
     };
     let with_login = update.settings.with_registry_auth;
     let id = change(client, &update.service, "", with_login, change_spec).await?;
-    finish(client, &update.service, &id, update.wait).await
+    println!("{}", update.service);
+    if update.wait.detach { Ok(()) } else { progress::wait(client, &id, update.wait.quiet).await }
 }
 
 async fn rollback(client: &Client, service: &str, wait: Wait) -> CliResult<()> {
     let id = change(client, service, "&rollback=previous", false, |_| Ok(())).await?;
-    finish(client, service, &id, wait).await
-}
-
-async fn finish(client: &Client, name: &str, id: &str, wait: Wait) -> CliResult<()> {
-    println!("{name}");
-    if wait.detach { Ok(()) } else { progress::wait(client, id, wait.quiet).await }
+    println!("{service}");
+    if wait.detach { Ok(()) } else { progress::wait_for_rollback(client, &id, wait.quiet).await }
 }
 
 async fn scale(client: &Client, scales: &[String], detach: bool) -> CliResult<()> {

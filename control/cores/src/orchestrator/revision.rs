@@ -1,5 +1,5 @@
 //! Changes of a service's specification, and rollbacks.
-use shoal_model::{JobStatus, Service, Timestamp, UpdateState, UpdateStatus, docker};
+use shoal_model::{JobStatus, Service, Timestamp, UpdateFailure, UpdateState, UpdateStatus, docker};
 
 /// Maximum number of versions that differ only in placement; tasks of older ones are replaced.
 const MAX_PLACEMENT_VERSIONS: usize = 16;
@@ -61,12 +61,13 @@ pub fn roll_back(present: &Service, now: Timestamp) -> Option<Service> {
 pub(super) fn roll_back_failed_update(
     present: &Service,
     message: String,
+    failure: UpdateFailure,
     now: Timestamp,
 ) -> Option<Service> {
     let mut service = with_previous_spec(present)?;
     let started = present.update_status.as_ref().map_or(now, |u| u.started);
     let status = UpdateStatus::begin(UpdateState::RollbackStarted, message, now);
-    service.update_status = Some(UpdateStatus { started, ..status });
+    service.update_status = Some(UpdateStatus { started, failure: Some(failure), ..status });
     Some(service)
 }
 

@@ -8,8 +8,9 @@
 //! ```
 //! A slot is in progress from the creation of its new task until that runs or has ended, and for
 //! the update's delay after that. A new task has failed if it ends before it runs, or within the
-//! monitoring time after. All of this is read from the tasks that the update made. Only the number
-//! of slots at its start and the end of monitoring are stored with the service.
+//! monitoring time after. Until one new task has run for that time, the first slots hold back all
+//! others that have a running task. All of this is read from the tasks that the update made. Only the
+//! number of slots at its start, the end of monitoring and the failure are stored with the service.
 use super::{
     plan::{NewTask, Plan, SlotId},
     reconcile_slot::{Outdated, waiting_task},
@@ -18,7 +19,7 @@ use super::{
 };
 use crate::spec::nanos;
 use shoal_model::{
-    MadeBy, Service, Task, TaskState, Timestamp, UpdateState, UpdateStatus,
+    MadeBy, Service, Task, TaskState, Timestamp, UpdateFailure, UpdateState, UpdateStatus,
     bugs::{self, Bug},
     docker,
 };
@@ -204,12 +205,35 @@ fn continue_update<'a>(
     left.sort_by_key(|o| (o.running, o.slot_id));
     let more = usize::from(bugs::active(Bug::ExceedParallelism));
     let room = settings.parallelism.saturating_sub(under_way).saturating_add(more);
-    for outdated in left.into_iter().take(room) {
-        if plan.is_full() {
+    let on_trial = match status.state {
+        // A rollback returns to what has run before, and is urgent.
+        UpdateState::Updating if !left.is_empty() => on_trial(plan, &settings, &mine),
+        _ => 0,
+    };
+    for (n, outdated) in left.into_iter().take(room).enumerate() {
+        if plan.is_full() || outdated.running && n + on_trial >= room {
             return;
         }
         replace(plan, service, &settings, outdated, &slots[&outdated.slot_id]);
     }
+}
+
+/// Number of new tasks that run and are past their delay, but hold back further slots, because no
+/// task of the update has outlived the monitoring time yet.
+fn on_trial(plan: &mut Plan<'_>, settings: &Settings, mine: &[&Task]) -> usize {
+    if settings.action == Action::Continue {
+        return 0;
+    }
+    let mut count = 0;
+    for task in mine {
+        let Some(started) = task.times.running else { continue };
+        let until = started.after(settings.monitor);
+        if task.times.ended.map_or_else(|| plan.is_due(until), |ended| ended > until) {
+            return 0;
+        }
+        count += usize::from(task.times.ended.is_none() && !plan.is_under_way(task, settings.delay));
+    }
+    count
 }
 
 /// Whether the service was updated before it had tasks, and all of its first ones run. Clients wait
@@ -289,7 +313,13 @@ fn fail(
     task: &Task,
 ) {
     let because = format!("due to failure or early termination of task {}", task.id);
-    let pause = |state, message| UpdateStatus { state, message, ..status.clone() };
+    let failure = || UpdateFailure {
+        task: task.name.clone(),
+        err: task.status.err.clone(),
+        ended: task.times.ended.unwrap_or(task.meta.updated),
+    };
+    let pause =
+        |state, message| UpdateStatus { state, message, failure: Some(failure()), ..status.clone() };
     let again = bugs::active(Bug::RollBackTwice);
     if status.is_rollback() && !again {
         let message = format!("rollback paused {because}");
@@ -297,7 +327,7 @@ fn fail(
     }
     let message = format!("update rolled back {because}");
     let back = (settings.action == Action::Rollback || again)
-        .then(|| revision::roll_back_failed_update(service, message, plan.now))
+        .then(|| revision::roll_back_failed_update(service, message, failure(), plan.now))
         .flatten();
     match back {
         Some(service) => plan.put_service(service),

@@ -57,6 +57,8 @@ fn an_update_says_how_it_goes_until_the_last_task_was_watched() {
     assert_eq!(status(&world), (UpdateState::Updating, "update in progress".to_owned()));
     let started = world.now;
     world.run();
+    world.pass(5_000);
+    world.run();
     assert_eq!(world.running("web").iter().filter(|t| is_new(t)).count(), 2);
     assert_eq!(status(&world).0, UpdateState::Updating, "the last ones are watched yet");
     assert_eq!(next_due(&world.state, world.now).unwrap().since(world.now).as_secs(), 5);
@@ -137,6 +139,49 @@ fn an_update_replaces_as_many_slots_at_a_time_as_its_parallelism_each_until_its_
             world.pass(1);
         }
     }
+}
+
+#[test]
+fn a_release_that_crashes_after_some_seconds_replaces_only_the_first_slots() {
+    for (parallelism, order) in [(1, Order::STOP_FIRST), (1, Order::START_FIRST), (2, Order::STOP_FIRST)] {
+        let mut world = service(4, |c| (c.parallelism, c.order) = (Some(parallelism), Some(order)));
+        world.update("web");
+        world.run();
+        world.pass(4_000);
+        world.run();
+        world.end(&new(&world)[0].id, TaskState::Failed);
+        world.pass(60_000);
+        world.run();
+        assert_eq!(status(&world).0, UpdateState::Paused);
+        let old = world.running("web").iter().filter(|t| !is_new(t)).count();
+        assert_eq!(i64::try_from(old), Ok(4 - parallelism), "{order}");
+    }
+}
+
+#[test]
+fn once_a_new_task_has_outlived_the_monitoring_time_no_other_holds_the_update_back() {
+    let mut world = service(4, |c| (c.monitor, c.delay) = (Some(30 * SECOND), Some(SECOND)));
+    world.update("web");
+    let mut replaced_after = Vec::new();
+    let began = world.now;
+    while new(&world).len() < 4 {
+        world.run();
+        replaced_after.resize(new(&world).len(), world.now.since(began).as_secs());
+        world.now = next_due(&world.state, world.now).unwrap();
+    }
+    assert_eq!(replaced_after, [0, 30, 31, 32]);
+}
+
+#[test]
+fn neither_a_rollback_nor_an_update_that_ignores_failures_is_held_back() {
+    let mut world = service(3, |c| c.failure_action = Some(Action::CONTINUE));
+    world.update("web");
+    world.run();
+    assert_eq!(world.running("web").iter().filter(|t| is_new(t)).count(), 3);
+    world.pass(60_000);
+    world.roll_back("web");
+    world.run();
+    assert_eq!(world.running("web").iter().filter(|t| !is_new(t)).count(), 3);
 }
 
 /// End of an update's task.
@@ -390,6 +435,7 @@ fn a_new_template_replaces_one_slot_after_the_other() {
         world.settle();
         assert!(world.running("web").len() >= 2);
         world.agents();
+        world.pass(5_000);
     }
     world.run();
     assert!(world.running("web").iter().all(|t| t.spec_version > 1));
