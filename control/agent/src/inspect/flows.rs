@@ -7,6 +7,7 @@ use parking_lot::{Mutex, MutexGuard};
 use shoal_lb::{Events, monotonic_now};
 use shoal_model::{FlowLine, Timestamp};
 use std::{
+    net::IpAddr,
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -123,6 +124,9 @@ impl Flows {
             for _ in 0..MAX_EVENTS_PER_POLL {
                 let Some(event) = events.next_event() else { break };
                 let flow = known.flow(&event, started.after(event.time));
+                if is_link_chatter(flow.source.address, flow.destination.address) {
+                    continue;
+                }
                 // Fails if the last listener has just gone.
                 let _ = self.lines.send(Arc::new(FlowLine::Flow(Box::new(flow))));
             }
@@ -137,6 +141,20 @@ impl Flows {
     }
 }
 
+/// Whether a packet is one by which the kernel announces a new interface to its link: multicast
+/// listener reports (RFC 3810), neighbour and router solicitations (RFC 4861). Every container that
+/// starts sends some. Nobody needs them, and as dropped flows they would look like an attack.
+fn is_link_chatter(source: Option<IpAddr>, destination: Option<IpAddr>) -> bool {
+    let (Some(IpAddr::V6(source)), Some(IpAddr::V6(destination))) = (source, destination) else {
+        return false;
+    };
+    let is_control_group = matches!(
+        destination.segments(),
+        [0xff02, 0, 0, 0, 0, 0, 0, 0x2 | 0x16] | [0xff02, 0, 0, 0, 0, 1, 0xff00..=0xffff, _]
+    );
+    is_control_group && (source.is_unicast_link_local() || source.is_unspecified())
+}
+
 /// Boot time by the present wall clock.
 fn started() -> Timestamp {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -148,6 +166,21 @@ fn started() -> Timestamp {
 mod tests {
     use super::*;
     use futures_util::StreamExt;
+
+    #[test]
+    fn only_the_announcements_of_a_new_interface_are_no_flows() {
+        for (source, destination, expected) in [
+            ("fe80::1", "ff02::16", true),
+            ("fe80::1", "ff02::2", true),
+            ("::", "ff02::1:ff6f:616c", true),
+            ("fe80::1", "ff02::fb", false),
+            ("fe80::1", "2001:db8::1", false),
+            ("2001:db8::1", "ff02::16", false),
+        ] {
+            let found = is_link_chatter(source.parse().ok(), destination.parse().ok());
+            assert_eq!(found, expected, "{source} to {destination}");
+        }
+    }
 
     #[test]
     fn the_smallest_rate_of_the_present_listeners_applies() {
