@@ -7,6 +7,7 @@ mod ejections;
 
 use crate::{inspect, plane::Plane};
 use ejections::Ejections;
+pub(crate) use ejections::{Ejected, Standing};
 use parking_lot::Mutex;
 use rustix::fs::statvfs;
 use shoal_cores::renewal_at;
@@ -66,6 +67,7 @@ pub(crate) struct HealthMonitor {
     /// Seconds by which this clock is ahead of the leader's, by its last answer.
     clock_ahead: Mutex<i64>,
     clock_was_set: Notify,
+    ejections: Mutex<Ejections>,
 }
 
 impl HealthMonitor {
@@ -75,6 +77,7 @@ impl HealthMonitor {
             health: watch::Sender::default(),
             clock_ahead: Mutex::default(),
             clock_was_set: Notify::new(),
+            ejections: Mutex::default(),
         }
     }
 
@@ -85,11 +88,11 @@ impl HealthMonitor {
 
     /// Reads the sources again and again. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (mut ejections, mut before) = (Ejections::default(), NodeHealth::default());
+        let mut before = NodeHealth::default();
         let (mut time, mut instant) = (now(), Instant::now());
         let mut measured: Option<Instant> = None;
         loop {
-            let mut reading = block_in_place(|| self.read(&mut ejections));
+            let mut reading = block_in_place(|| self.read());
             keep_times(&mut reading, &before);
             let report = confirmed(&reading, &before);
             let measure =
@@ -124,7 +127,7 @@ impl HealthMonitor {
         }
     }
 
-    fn read(&self, ejections: &mut Ejections) -> NodeHealth {
+    fn read(&self) -> NodeHealth {
         let now = now();
         let certificate = self.sources.certificate.borrow().clone();
         let validity = certificate.validity();
@@ -136,8 +139,8 @@ impl HealthMonitor {
         let status = plane.net_status();
         // No rates are needed, so one status is enough.
         let overlay = inspect::overlay("", &status, &status, READ_INTERVAL, false);
-        let totals = plane.ejections().ok();
-        let ejected = totals.map(|totals| ejections.update(&totals, now)).unwrap_or_default();
+        let ejected = plane.ejections().map(|reading| self.ejections.lock().update(&reading, now));
+        let ejected = ejected.unwrap_or_default();
         let (clock_ahead_seconds, data_plane_error) =
             (*self.clock_ahead.lock(), plane.last_error());
         NodeHealth {
@@ -165,6 +168,9 @@ impl HealthMonitor {
     /// Reports the health while a session with a manager lasts. Never returns.
     pub(crate) async fn report(self: Arc<Self>, channel: Channel) {
         let mut client = DispatcherClient::new(channel);
+        // This node may have been cut off, and then it has ejected tasks that are well.
+        *self.ejections.lock() = Ejections::default();
+        self.health.send_modify(|health| health.ejected.clear());
         let mut health = self.health.subscribe();
         loop {
             let json = serde_json::to_vec(&*health.borrow_and_update()).unwrap_or_default();

@@ -77,8 +77,8 @@ pub struct FaultyPath {
     pub since: Timestamp,
 }
 
-/// A task that one node has ejected several times within some minutes, because it refused
-/// connections or did not answer.
+/// A task that one node has ejected several times, because it refused connections or did not
+/// answer, and that does not serve again.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EjectedTask {

@@ -1,10 +1,17 @@
 //! Inspection of the data plane: flows, service status, traces.
 use super::{NET_CHECK_INTERVAL, Plane};
-use crate::inspect::{Names, StatusInput, TraceInput, balancer, trace};
+use crate::{
+    health::{Ejected, Standing},
+    inspect::{Names, StatusInput, TraceInput, balancer, trace},
+};
 use anyhow::{Context, Result, bail};
 use shoal_lb::{PortShares, id};
 use shoal_model::{Balancer, ControlError, ErrorKind, FlowTrace, Timestamp, TraceRequest};
-use std::{collections::BTreeMap, sync::Arc, time::SystemTime};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::SystemTime,
+};
 use tokio::time::sleep;
 
 impl Plane {
@@ -38,7 +45,7 @@ impl Plane {
 
     /// How often this node has ejected each task, by task id. Tasks that it never ejected are left
     /// out. Fails until the node has its table.
-    pub(crate) fn ejections(&self) -> Result<BTreeMap<String, u64>> {
+    pub(crate) fn ejections(&self) -> Result<BTreeMap<String, Ejected>> {
         let ejections = self.with_lb(|lb| lb.ejections())?;
         if ejections.is_empty() {
             return Ok(BTreeMap::new());
@@ -48,11 +55,21 @@ impl Plane {
             bail!("no manager has sent the node's table yet");
         }
         let tasks = desired.table.services.iter().flat_map(|service| &service.tasks);
+        let peers = desired.table.peers.iter();
+        let silent = peers.filter(|peer| desired.unresponsive.contains(&peer.public_key));
+        let silent: BTreeSet<&str> = silent.map(|peer| peer.node_id.as_str()).collect();
+        let now = now();
         let counts = tasks.filter_map(|task| {
             let hash = id(&task.id);
-            let ports = ejections.range((hash, 0)..=(hash, u16::MAX));
-            let total: u64 = ports.map(|(_, ejection)| ejection.total).sum();
-            (total > 0).then(|| (task.id.clone(), total))
+            let ports = ejections.range((hash, 0)..=(hash, u16::MAX)).map(|(_, port)| port);
+            let standing = match ports.clone().map(|port| port.until).max()? {
+                _ if !task.serving || silent.contains(task.node_id.as_str()) => Standing::Excused,
+                0 => Standing::Restored,
+                until if until > now => Standing::Avoided,
+                _ => Standing::Untried,
+            };
+            let total = ports.map(|port| port.total).sum();
+            Some((task.id.clone(), Ejected { total, standing }))
         });
         Ok(counts.collect())
     }
