@@ -6,7 +6,7 @@
 //! | `nodes` | nodes that are down, paused, drained, or of another version; managers |
 //! | `reports` | disks, clocks, certificates, paths and ejected tasks, which only the nodes know |
 //! | `paths` | which node is to blame when several paths have a problem |
-//! | `services` | services whose tasks do not run, and paused updates |
+//! | `services` | services whose tasks do not run, and updates that have failed |
 //! | `own_node` | a node that cannot ask a manager |
 //! | `host` | a host that is to become a node |
 //! | `explanation` | one service |
@@ -30,22 +30,27 @@ use shoal_model::{
     ClusterCounts, ClusterStatus, Fault, Finding, NodeHealth, NodeState, Role, ServiceTaskCounts,
     Severity, State, Timestamp,
 };
-use std::{cell::Cell, collections::BTreeMap, sync::Arc};
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// What the nodes report of themselves, by node id. A node of an earlier version reports nothing.
 pub type HealthReports = BTreeMap<String, Arc<NodeHealth>>;
 
 /// The status of the whole cluster. Reads all services and their tasks once.
 pub fn cluster_status(state: &State, health: &HealthReports, now: Timestamp) -> ClusterStatus {
-    let mut findings = nodes::findings(state, now);
-    findings.extend(reports::findings(state, health, now));
+    let mut findings = reports::findings(state, health, now);
     let comparisons = Cell::new(services::MAX_COMPARISONS);
-    let mut running_tasks = 0;
+    let (mut running_tasks, mut stopped) = (0, BTreeSet::new());
     for service in state.services.values() {
         let counts = ServiceTaskCounts::of(state, service);
         running_tasks += counts.running;
+        stopped.extend(services::is_stopped(service, counts).then_some(service.id.as_str()));
         findings.extend(services::findings(state, service, counts, now, &comparisons));
     }
+    findings.extend(nodes::findings(state, &stopped, now));
     let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
     let ready = state.nodes.values().filter(|node| node.status.state == NodeState::Ready);
     let managers = state.nodes.values().filter(|node| node.role == Role::Manager);

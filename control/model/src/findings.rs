@@ -86,8 +86,12 @@ pub enum Fault {
     RestartLoop,
     /// Tasks fail before they run.
     NeverStarts,
+    /// Fewer tasks run than should: the others are on their way, or are not started again.
+    TasksMissing,
     /// An update or a rollback stopped after a failure.
     UpdatePaused,
+    /// An update was rolled back after a failure.
+    UpdateRolledBack,
     /// The host's kernel or its settings lack something.
     HostUnsuitable,
     /// Addresses of the cluster's networks are in use outside of it.
@@ -219,7 +223,7 @@ pub struct ServiceExplanation {
     pub unused: Vec<ExplainedTask>,
     /// What decides who may connect to the service, if anything does.
     pub access: Vec<String>,
-    /// What its update or rollback waits for; empty without one.
+    /// What its update or rollback waits for, or why its update was rolled back; else empty.
     pub update: String,
     /// All nodes. Those that may take another task come first, in the scheduler's order.
     pub nodes: Vec<ExplainedNode>,

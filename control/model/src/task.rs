@@ -6,7 +6,7 @@ use crate::{
     time::Timestamp,
 };
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 /// States of a task; they only increase. Numbers are swarmkit's.
 ///
@@ -169,6 +169,10 @@ pub struct TaskTimes {
     /// node's table, and another task may get the addresses.
     #[serde(default)]
     pub released: Option<Timestamp>,
+    /// When the first of its predecessors ended, if they have ended by themselves one after another.
+    /// The history has only the last ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing_since: Option<Timestamp>,
 }
 
 /// A port of a node that one task there uses (publish mode `host`).
@@ -245,6 +249,16 @@ impl PublishedPort {
 }
 
 impl Task {
+    /// A slot has recovered from its failures when its task has run for this time.
+    pub const RECOVERY_TIME: Duration = Duration::from_secs(120);
+
+    /// The first of the failures in a row that have led to this task's end. `None` until its end.
+    pub fn failing_since(&self) -> Option<Timestamp> {
+        let ended = self.times.ended?;
+        let recovered = self.times.running.is_some_and(|at| ended.since(at) > Task::RECOVERY_TIME);
+        Some(self.times.failing_since.filter(|_| !recovered).unwrap_or(ended))
+    }
+
     /// Whether its node may know it.
     pub fn is_assigned(&self) -> bool {
         self.node_id.is_some() && self.status.state >= TaskState::Assigned

@@ -115,10 +115,44 @@ fn a_task_that_refuses_connections_again_and_again_is_named() {
     let requests = RequestLoop::start(&cluster, &probe, "http://st-closed/").unwrap();
     cluster.exec(&closed, "kill $(cat /tmp/server)").unwrap().ok().unwrap();
     let finding = named(cluster.node(0), &[], "backend-ejected", "service st-closed");
+    cluster.exec(&closed, "httpd -p 80 -h /www").unwrap().ok().unwrap();
+    healthy(&cluster);
     requests.stop().unwrap();
     let finding = finding.unwrap();
     let what = finding["What"].as_str().unwrap();
     assert!(what.contains("1 node avoided it"), "{finding}");
+}
+
+#[test]
+fn tasks_keep_their_times_and_reasons_through_a_restart_of_their_daemon() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    let node = cluster.node(0);
+    let place = format!("node.hostname=={}", node.name());
+    let options = ["--constraint", &place, "--restart-condition", "none"];
+    let script = "trap 'exit 78' TERM; sleep 1000 & wait";
+    let tasks = scene.service("st-ends", 3, &options, &["sh", "-c", script]);
+    let status_of = |slot: usize, state: &str| {
+        wait_for(state, patiently(), || {
+            let path = format!("/tasks/{}", tasks[slot].id);
+            let task: Value = serde_json::from_str(&node.api("GET", &path, "")?.body)?;
+            ensure!(task["Status"]["State"] == state, "{task}");
+            Ok(task["Status"].clone())
+        })
+        .unwrap()
+    };
+    let end =
+        |slot: usize| node.run(&["kill", &tasks[slot].pid.to_string()]).unwrap().ok().unwrap();
+    end(0);
+    let before = [status_of(0, "failed"), status_of(1, "running")];
+    node.kill_daemon().unwrap();
+    end(2);
+    node.start_daemon().unwrap();
+    let unseen = status_of(2, "failed");
+    let finished = ["inspect", "-f", "{{.State.FinishedAt}}", &tasks[2].container];
+    assert_eq!(unseen["Timestamp"], node.docker(&finished).unwrap().ok().unwrap());
+    assert_eq!(unseen["Err"], "task: non-zero exit (78)");
+    assert_eq!([status_of(0, "failed"), status_of(1, "running")], before);
     drop(scene);
     healthy(&cluster);
 }

@@ -40,7 +40,7 @@ fn no_request_is_lost_while_a_service_is_updated_and_scaled() {
     // Without a health check a task is a backend as soon as its process exists, ready or not.
     let check = ["--health-cmd", "wget -q -O /dev/null http://127.0.0.1/"];
     let often = ["--health-interval", "500ms", "--health-retries", "30"];
-    let options = ["--network", "upd-app", "-p", &format!("{PORT}:80")];
+    let options = ["--network", "upd-app", "-p", &format!("{PORT}:80"), "--update-monitor", "1s"];
     let options = [&options[..], &check, &often].concat();
     scene.begin("upd-web", 3, &options, &["sh", "-c", SERVER]);
     let probe = scene.probe("upd-probe", "upd-app");

@@ -54,3 +54,34 @@ fn a_host_is_checked_before_it_becomes_a_node() {
     let (success, _, error) = outcome(&other, &["join", "SWMTKN-1-x"]);
     assert!(!success && error.contains("add that of a manager"), "{error}");
 }
+
+#[test]
+fn an_update_that_is_rolled_back_fails_and_is_told() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("shop.yml");
+    let deploy = |image: &str| {
+        let settings = "update_config: {failure_action: rollback, monitor: 200ms}, \
+                        rollback_config: {monitor: 200ms}";
+        let text = format!("services:\n  web:\n    image: {image}\n    deploy: {{{settings}}}\n");
+        std::fs::write(&file, text).unwrap();
+        let deploy = ["stack", "deploy", "--detach=false", "--resolve-image", "never", "-c"];
+        outcome(&server, &[&deploy[..], &[file.to_str().unwrap(), "shop"]].concat())
+    };
+    let (success, _, error) = deploy("web:1");
+    assert!(success, "{error}");
+    let update = ["service", "update", "--image", "fail:3", "shop_web"];
+    for (success, _, error) in [deploy("fail:2"), outcome(&server, &update)] {
+        assert!(!success && error.contains("service rolled back"), "{error}");
+        assert!(error.contains("shoal service explain shop_web"), "{error}");
+    }
+    for command in [&["status"][..], &["service", "explain", "shop_web"]] {
+        let (_, shown, _) = outcome(&server, command);
+        assert!(shown.contains("its update was rolled back: task shop_web.1."), "{shown}");
+    }
+    for command in [&["update", "--image", "web:2"][..], &["rollback"]] {
+        let (success, _, error) =
+            outcome(&server, &[&["service"], command, &["shop_web"]].concat());
+        assert!(success, "{command:?}: {error}");
+    }
+}

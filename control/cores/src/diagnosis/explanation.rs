@@ -1,9 +1,13 @@
 //! Explains one service: what its tasks wait for, where another one would go, what its update waits
 //! for, and why running tasks get no connections.
-use super::{HealthReports, plural, reports::span, services};
+use super::{
+    HealthReports, nodes, plural,
+    reports::{is_to_blame, span},
+    services,
+};
 use crate::scheduler::candidates;
 use shoal_model::{
-    ExplainedNode, ExplainedTask, MadeBy, Meta, NodeState, Service, ServiceExplanation,
+    ExplainedNode, ExplainedTask, MadeBy, Meta, Node, NodeState, Service, ServiceExplanation,
     ServiceOptions, ServiceTaskCounts, State, Task, TaskState, TaskStatus, TaskTimes, Timestamp,
     UpdateStatus, cluster_attachments, host_mode_ports, option_labels, requested_ports,
 };
@@ -34,12 +38,15 @@ pub fn explain_service(
         tasks: candidate.of_service,
         refusal: candidate.refusal.map(|(_, why)| why).unwrap_or_default(),
     });
+    let stopped = services::is_stopped(service, counts).then_some(id).into_iter().collect();
+    let mut findings = services::findings(state, service, counts, now, &Cell::new(usize::MAX));
+    findings.extend(nodes::of_service(state, id, &stopped));
     Some(ServiceExplanation {
         id: service.id.clone(),
         name: service.name().to_owned(),
         running: counts.running,
         desired: counts.desired,
-        findings: services::findings(state, service, counts, now, &Cell::new(usize::MAX)),
+        findings,
         waiting: waiting
             .iter()
             .take(ServiceExplanation::MAX_ENTRIES)
@@ -67,10 +74,10 @@ fn explained(state: &State, task: &Task, reason: String) -> ExplainedTask {
     }
 }
 
-fn why_waiting(state: &State, task: &Task, now: Timestamp) -> String {
+pub(super) fn why_waiting(state: &State, task: &Task, now: Timestamp) -> String {
     let node = task.node_id.as_ref().and_then(|id| state.nodes.get(id));
     if node.is_some_and(|node| node.status.state == NodeState::Down) {
-        return "its node is down; another task replaces it".to_owned();
+        return "its node is down".to_owned();
     }
     if !task.status.err.is_empty() {
         return task.status.err.clone();
@@ -105,11 +112,11 @@ fn why_unused(
     if !publishes && cluster_attachments(&service.spec) == 0 {
         return Some("the service has no published port and is on no overlay network".to_owned());
     }
-    let eject = |id: &&String| {
-        health.get(*id).is_some_and(|health| health.ejected.iter().any(|e| e.task == task.id))
+    let ejects = |node: &&Node| {
+        let mut ejected = health.get(&node.id).into_iter().flat_map(|health| &health.ejected);
+        ejected.any(|e| e.task == task.id) && is_to_blame(state, health, task, node)
     };
-    let ejecting: Vec<&str> =
-        state.nodes.keys().filter(eject).map(|id| state.nodes[id].hostname()).collect();
+    let ejecting: Vec<&str> = state.nodes.values().filter(ejects).map(Node::hostname).collect();
     let names = super::list(&ejecting);
     (!ejecting.is_empty()).then(|| {
         format!("it refuses connections or does not answer, and is avoided at times by {names}")
@@ -136,7 +143,8 @@ fn access(service: &Service) -> Vec<String> {
     access
 }
 
-/// What an update or a rollback waits for. `None`: it is complete.
+/// What an update or a rollback waits for, or why the update was rolled back. `None`: it is complete
+/// as the user has asked.
 fn update(
     state: &State,
     service: &Service,
@@ -145,13 +153,13 @@ fn update(
     now: Timestamp,
 ) -> Option<String> {
     let what = if status.is_rollback() { "the rollback" } else { "the update" };
+    let reason = services::why_update_failed(status);
     if status.is_paused() {
-        let reason = services::failed_task(state, status).map(|task| task.status.err.as_str());
-        let reason = reason.filter(|err| !err.is_empty()).unwrap_or(&status.message);
+        let reason = reason.unwrap_or_else(|| status.message.clone());
         return Some(format!("{what} has stopped after a failure, and waits for you: {reason}"));
     }
     if !status.in_progress() {
-        return None;
+        return reason.map(|reason| format!("the update was rolled back: {reason}"));
     }
     if let Some(until) = status.monitored_until.filter(|until| *until > now) {
         let left = span(until.since(now));
@@ -164,7 +172,9 @@ fn update(
     }
     let old = state.tasks_of_service(&service.id).filter(|task| task.is_wanted() && !new(task));
     let left = plural(old.count(), "task");
-    Some(format!("{what} continues after its delay; {left} of the earlier specification are left"))
+    Some(format!(
+        "{what} watches its new tasks or waits for its delay; of the earlier specification: {left}"
+    ))
 }
 
 /// A task that waits for a node, or else the next one that the orchestrator would create.

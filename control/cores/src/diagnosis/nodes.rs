@@ -1,9 +1,12 @@
 //! Nodes and managers, as the cluster's state describes them.
 use super::{finding, list, plural};
 use shoal_model::{
-    Availability, Fault, Finding, Node, NodeState, Role, Severity, State, Timestamp,
+    Availability, Fault, Finding, Node, NodeState, Role, Severity, State, Task, Timestamp,
 };
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// Status message of a node that has left the cluster, as opposed to one that has failed.
 pub const NODE_LEFT: &str = "the node left the swarm";
@@ -14,12 +17,15 @@ const ADDRESS_TOLERANCE: Duration = Duration::from_secs(10);
 /// How long the tasks of a drained node may take to move to other nodes.
 const DRAIN_TOLERANCE: Duration = Duration::from_secs(60);
 
-pub(super) fn findings(state: &State, now: Timestamp) -> Vec<Finding> {
+/// `stopped`: ids of the services of which no task runs.
+pub(super) fn findings(state: &State, stopped: &BTreeSet<&str>, now: Timestamp) -> Vec<Finding> {
     let managers = Managers::of(state);
     let mut found = Vec::new();
     for node in state.nodes.values() {
         match node.status.state {
-            NodeState::Down => found.push(down(state, node, &managers)),
+            NodeState::Down => {
+                found.push(with_tasks(down(state, node, &managers), state, node, stopped))
+            }
             NodeState::Ready if has_no_address(node, now) => found.push(no_address(node)),
             NodeState::Ready if !answers(node) => found.push(unreachable(node, &managers)),
             _ => {}
@@ -28,6 +34,41 @@ pub(super) fn findings(state: &State, now: Timestamp) -> Vec<Finding> {
     }
     found.extend(versions(state));
     found
+}
+
+/// The findings about the nodes that are down and have a wanted task of this service.
+pub(super) fn of_service(state: &State, service: &str, stopped: &BTreeSet<&str>) -> Vec<Finding> {
+    let live = state.tasks_of_service(service).filter(|task| is_live(task));
+    let ids: BTreeSet<&str> = live.filter_map(|task| task.node_id.as_deref()).collect();
+    let nodes = ids.into_iter().filter_map(|id| state.nodes.get(id));
+    let nodes = nodes.filter(|node| node.status.state == NodeState::Down);
+    let managers = Managers::of(state);
+    nodes.map(|node| with_tasks(down(state, node, &managers), state, node, stopped)).collect()
+}
+
+fn is_live(task: &Task) -> bool {
+    task.is_wanted() && !task.status.state.is_terminal()
+}
+
+/// Adds the tasks that are not replaced yet to the finding about a node that is down. Their services
+/// have no fault of their own.
+fn with_tasks(mut down: Finding, state: &State, node: &Node, stopped: &BTreeSet<&str>) -> Finding {
+    let live = state.tasks_of_node(&node.id).filter(|task| is_live(task));
+    let services = live.filter_map(|task| state.services.get(&task.service_id));
+    let services: BTreeMap<&str, bool> =
+        services.map(|service| (service.name(), stopped.contains(service.id.as_str()))).collect();
+    for (is_stopped, severity, words) in [
+        (false, Severity::Warning, "tasks of these services are missing with it"),
+        (true, Severity::Critical, "without it no task of these services runs"),
+    ] {
+        let names = services.iter().filter(|(_, stopped)| **stopped == is_stopped);
+        let names: Vec<&str> = names.map(|(name, _)| *name).collect();
+        if !names.is_empty() {
+            down.what = format!("{}; {words}: {}", down.what, list(&names));
+            down.severity = severity;
+        }
+    }
+    down
 }
 
 /// Whether the node's manager answers, if it has one. A ready manager has a status message only
@@ -66,7 +107,7 @@ impl Managers {
 
 /// What stands for a node in commands: its host name, or its id if other nodes have the same name.
 /// A host that left and joined again is two nodes.
-fn selector<'s>(state: &State, node: &'s Node) -> &'s str {
+pub(super) fn selector<'s>(state: &State, node: &'s Node) -> &'s str {
     let name = node.hostname();
     let mut others = state.nodes.values().filter(|other| other.id != node.id);
     if others.any(|other| other.hostname() == name) { &node.id } else { name }

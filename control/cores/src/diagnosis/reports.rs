@@ -1,7 +1,7 @@
 //! What the nodes report of themselves.
 use super::{HealthReports, finding, paths, plural};
 use shoal_model::{
-    Fault, Finding, NearlyFullDisk, Node, NodeHealth, NodeState, Severity, State, Timestamp,
+    Fault, Finding, NearlyFullDisk, Node, NodeHealth, NodeState, Severity, State, Task, Timestamp,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,7 @@ pub(super) fn findings(state: &State, health: &HealthReports, now: Timestamp) ->
     let root_ends = ready.iter().filter_map(|(_, health)| health.root_ends).min();
     found.extend(root_ends.map(|end| root_certificate(end, now)));
     found.extend(paths::findings(state, &ready));
-    found.extend(ejected(state, &ready));
+    found.extend(ejected(state, health, &ready));
     found
 }
 
@@ -120,8 +120,20 @@ fn root_certificate(end: Timestamp, now: Timestamp) -> Finding {
     finding(severity, Fault::CertificateExpires, "cluster", what, remedy)
 }
 
+/// Whether it is the task's own fault if this node gets no answer from it. It is not if one of their
+/// nodes is down, or if the path between them has a problem.
+pub(super) fn is_to_blame(state: &State, reports: &HealthReports, task: &Task, by: &Node) -> bool {
+    let Some(own) = task.occupied_node().and_then(|id| state.nodes.get(id)) else { return false };
+    let reaches = |from: &Node, to: &Node| {
+        let mut faulty = reports.get(&from.id).into_iter().flat_map(|health| &health.paths);
+        from.status.state == NodeState::Ready
+            && !faulty.any(|path| Some(&path.public_key) == to.overlay.public_key.as_ref())
+    };
+    reaches(by, own) && reaches(own, by)
+}
+
 /// Tasks that nodes eject again and again.
-fn ejected(state: &State, ready: &[(&Node, &NodeHealth)]) -> Vec<Finding> {
+fn ejected(state: &State, reports: &HealthReports, ready: &[(&Node, &NodeHealth)]) -> Vec<Finding> {
     /// Reports of one task.
     struct Ejections {
         times: u64,
@@ -131,6 +143,10 @@ fn ejected(state: &State, ready: &[(&Node, &NodeHealth)]) -> Vec<Finding> {
     let mut tasks: BTreeMap<&str, Ejections> = BTreeMap::new();
     for (node, health) in ready {
         for ejected in &health.ejected {
+            let task = state.tasks.get(&ejected.task);
+            if !task.is_some_and(|task| is_to_blame(state, reports, task, node)) {
+                continue;
+            }
             let fresh = || Ejections { times: 0, since: ejected.since, by: BTreeSet::new() };
             let task = tasks.entry(&ejected.task).or_insert_with(fresh);
             task.times += ejected.times;
@@ -139,11 +155,10 @@ fn ejected(state: &State, ready: &[(&Node, &NodeHealth)]) -> Vec<Finding> {
         }
     }
     let found = tasks.into_iter().filter_map(|(id, ejections)| {
-        let task = state.tasks.get(id).filter(|task| task.occupied_node().is_some())?;
+        let task = state.tasks.get(id)?;
         let service = state.services.get(&task.service_id)?.name();
         let what = format!(
-            "its task {} refuses connections or does not answer: {} avoided it {} in the last \
-             minutes",
+            "its task {} refuses connections or does not answer: {} avoided it {}",
             task.name,
             plural(ejections.by.len(), "node"),
             plural(usize::try_from(ejections.times).unwrap_or(usize::MAX), "time"),

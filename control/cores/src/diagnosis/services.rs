@@ -1,23 +1,27 @@
 //! Services whose tasks do not run, with the cause, and updates that have stopped.
-use super::{finding, plural};
+mod slots;
+mod updates;
+
+use super::{explanation::why_waiting, finding, list, nodes::selector, plural};
 use crate::{
     check_ports,
     filters::{Filters, Refusal, Refusals},
     spec::network_of,
 };
 use shoal_model::{
-    Fault, Finding, Load, Mode, Node, NodeNetwork, Service, ServiceTaskCounts, Severity, State,
-    Task, TaskState, Timestamp, UpdateStatus, attachments, docker, uses_routing_mesh,
+    Availability, Fault, Finding, Load, Mode, Node, NodeNetwork, NodeState, Service,
+    ServiceTaskCounts, Severity, State, Task, TaskState, Timestamp, attachments, docker,
+    uses_routing_mesh,
 };
+use slots::Slots;
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
+pub(super) use updates::why_update_failed;
 
 /// Failures within this time count together. The history usually has five tasks for each slot.
 const FAILURE_WINDOW: Duration = Duration::from_secs(600);
 /// From this number of failures of one slot on, a restart does not help.
 const MIN_FAILURES: usize = 2;
-/// If all tasks have run for this time since the last failure, the service has recovered.
-const RECOVERY_TIME: Duration = Duration::from_secs(120);
-/// How long a task may wait for a node. The scheduler usually needs milliseconds.
+/// How long a service may be without any task, for example at its creation, until that is critical.
 const WAIT_TOLERANCE: Duration = Duration::from_secs(10);
 /// How long a task may take to start. Pulling a large image takes minutes.
 const START_TOLERANCE: Duration = Duration::from_secs(300);
@@ -33,14 +37,21 @@ pub(super) fn findings(
     now: Timestamp,
     comparisons: &Cell<usize>,
 ) -> Vec<Finding> {
-    let case = Case { state, service, counts, now, comparisons };
-    let causes = [case.not_allocated(), case.without_node(), case.failing()];
+    let slots = &Slots::of(state, service, now);
+    let case = Case { state, service, counts, slots, now, comparisons };
+    let ended = case.failing().or_else(|| case.given_up());
+    let causes = [case.not_allocated(), case.without_node(), ended];
     let mut found: Vec<Finding> = causes.into_iter().flatten().collect();
     if found.is_empty() {
-        found.extend(case.slow());
+        found.extend(case.slow().or_else(|| case.incomplete()));
     }
-    found.extend(case.paused_update());
+    found.extend(case.paused_update().or_else(|| case.rolled_back_update()));
     found
+}
+
+/// Whether no task of the service runs, although one should.
+pub(super) fn is_stopped(service: &Service, counts: ServiceTaskCounts) -> bool {
+    counts.running == 0 && counts.desired > 0 && !service.mode().is_job()
 }
 
 /// One service at one time.
@@ -49,6 +60,7 @@ struct Case<'a> {
     state: &'a State,
     service: &'a Service,
     counts: ServiceTaskCounts,
+    slots: &'a Slots<'a>,
     now: Timestamp,
     comparisons: &'a Cell<usize>,
 }
@@ -72,8 +84,7 @@ impl<'a> Case<'a> {
         what: String,
         remedy: impl Into<String>,
     ) -> Finding {
-        let ServiceTaskCounts { running, desired, .. } = self.counts;
-        let stopped = running == 0 && desired > 0 && !self.service.mode().is_job();
+        let stopped = is_stopped(self.service, self.counts);
         let severity = if stopped { Severity::Critical } else { Severity::Warning };
         let object = format!("service {}", self.service.name());
         Finding { since, ..finding(severity, fault, &object, what, remedy) }
@@ -115,11 +126,11 @@ impl<'a> Case<'a> {
 
     /// No node may take a task.
     fn without_node(self) -> Option<Finding> {
-        let late = |task: &&Task| {
-            task.awaits_scheduling() && self.now.since(task.status.since) >= WAIT_TOLERANCE
-        };
-        let waiting: Vec<&Task> = self.live().filter(late).collect();
-        let first = waiting.iter().min_by_key(|task| (task.status.since, &task.id))?;
+        // The scheduler writes its reason into the status, with a new time whenever it changes.
+        let refused = |task: &&Task| task.awaits_scheduling() && !task.status.err.is_empty();
+        let waiting: Vec<&Task> = self.live().filter(refused).collect();
+        let first = waiting.iter().min_by_key(|task| (task.meta.created, &task.id))?;
+        let since = Some(first.meta.created);
         let tasks = plural(waiting.len(), "task");
         // The task of a global service may run on one node only.
         let nodes: Vec<&Node> = match &first.node_id {
@@ -128,18 +139,10 @@ impl<'a> Case<'a> {
         };
         let needed = if first.node_id.is_some() { 0 } else { nodes.len() };
         let Some(left) = self.comparisons.get().checked_sub(needed) else {
-            let what = match first.status.err.as_str() {
-                "" => format!("{tasks} cannot be placed"),
-                err => format!("{tasks} cannot be placed: {err}"),
-            };
+            let what = format!("{tasks} cannot be placed: {}", first.status.err);
             let name = self.service.name();
             let remedy = format!("`shoal service explain {name}` shows the reason for each node");
-            return Some(self.finding(
-                Fault::NoSuitableNode,
-                Some(first.status.since),
-                what,
-                remedy,
-            ));
+            return Some(self.finding(Fault::NoSuitableNode, since, what, remedy));
         };
         self.comparisons.set(left);
         let (filters, unused) = (Filters::of(self.state, first), Load::default());
@@ -148,16 +151,34 @@ impl<'a> Case<'a> {
             *on_nodes.entry(node).or_default() += 1;
         }
         let mut refusals = Refusals::default();
+        // The nodes that the task could ever run on: those that take no tasks, and the others.
+        let (mut away, mut any_present) = (Vec::new(), false);
         for node in nodes {
             let load = self.state.load(&node.id).unwrap_or(&unused);
             let count = || on_nodes.get(node.id.as_str()).copied().unwrap_or(0);
             // Without a refusal the scheduler is about to assign the task.
-            refusals.count(filters.refusal(node, load, count)?);
+            let refusal = filters.refusal(node, load, count)?;
+            refusals.count(refusal);
+            match filters.requirements.refusal(node) {
+                None if refusal == Refusal::NotReady => away.push(node),
+                None => any_present = true,
+                Some(_) => {}
+            }
         }
         let closest = refusals.closest();
-        // A global service waits for a paused node, which is a finding of its own.
-        if first.node_id.is_some() && closest == Some(Refusal::NotReady) {
-            return None;
+        let explain = format!(
+            "`shoal service explain {}` shows the reason for each node",
+            self.service.name()
+        );
+        if let (Some(node), false) = (away.first(), any_present) {
+            let names: Vec<String> = away
+                .iter()
+                .map(|node| format!("{} ({})", node.hostname(), absence(node)))
+                .collect();
+            let names = list(&names.iter().map(String::as_str).collect::<Vec<_>>());
+            let what = format!("{tasks} cannot be placed: no node is suitable but {names}");
+            let remedy = format!("{}; {explain}", self.bring_back(node));
+            return Some(self.finding(Fault::NoSuitableNode, since, what, remedy));
         }
         let fault = match closest {
             Some(Refusal::Plugin) => Fault::PluginMissing,
@@ -165,12 +186,31 @@ impl<'a> Case<'a> {
             _ => Fault::NoSuitableNode,
         };
         let what = format!("{tasks} cannot be placed: {}", refusals.no_suitable_node());
-        let remedy = format!(
-            "{}; `shoal service explain {}` shows the reason for each node",
-            advice(closest),
-            self.service.name()
-        );
-        Some(self.finding(fault, Some(first.status.since), what, remedy))
+        let constraints = first.spec.placement.as_ref().and_then(|p| p.constraints.as_ref());
+        let remedy = match (away.first(), constraints) {
+            (Some(node), _) => format!("{}, or {}", self.bring_back(node), advice(closest)),
+            // A node that has the label but no room is refused before its labels are read.
+            (None, _) if any_present && closest == Some(Refusal::Constraint) => {
+                advice(Some(Refusal::Resources)).to_owned()
+            }
+            (None, Some(all)) if closest == Some(Refusal::Constraint) => {
+                format!("no node satisfies {}: {}", all.join(" and "), advice(closest))
+            }
+            (None, _) => advice(closest).to_owned(),
+        };
+        Some(self.finding(fault, since, what, format!("{remedy}; {explain}")))
+    }
+
+    /// What makes a node take tasks again.
+    fn bring_back(self, node: &Node) -> String {
+        let (name, selector) = (node.hostname(), selector(self.state, node));
+        match (node.status.state, node.availability) {
+            (NodeState::Ready, Availability::Active) => format!("see what is said of node {name}"),
+            (NodeState::Ready, _) => format!(
+                "let {name} take tasks again: `shoal node update --availability active {selector}`"
+            ),
+            _ => format!("start {name} and its daemon, and let it reach the managers"),
+        }
     }
 
     /// Tasks fail, and restarts do not help.
@@ -189,34 +229,56 @@ impl<'a> Case<'a> {
         });
         let mut failed: Vec<(Timestamp, &Task)> = failed.collect();
         failed.sort_by_key(|(ended, task)| (*ended, &task.id));
-        let (first, (last, newest)) = (failed.first()?.0, *failed.last()?);
+        let (last, newest) = *failed.last()?;
         let incomplete = match self.service.mode() {
             Mode::ReplicatedJob { total, .. } => self.counts.completed < total,
             Mode::GlobalJob => false,
-            Mode::Replicated { .. } | Mode::Global => self.counts.running < self.counts.desired,
+            Mode::Replicated { .. } | Mode::Global => self.slots.has_failed(),
         };
-        if !incomplete && self.now.since(last) > RECOVERY_TIME {
+        if !incomplete && self.now.since(last) > Task::RECOVERY_TIME {
             return None;
         }
         if most_in_a_slot(&failed) < MIN_FAILURES && self.live().next().is_some() {
             return None; // its successor may run
         }
-        let err = match newest.status.err.as_str() {
-            "" => "it has ended by itself, without an error",
-            err => err,
-        };
-        // The node reports only the end of a task that ran for a moment.
-        let ran = newest.status.state == TaskState::Complete
-            || err.starts_with("task: non-zero exit")
-            || failed.iter().any(|(_, task)| task.times.running.is_some());
+        let err = why_ended(&newest.status.err);
+        let ran = failed.iter().any(|(_, task)| has_run(task));
         let fault = failure_fault(err, ran);
-        let name = self.service.name();
         let failures = plural(failed.len(), "task");
         let what = match ran {
             true => format!("{failures} ended in the last minutes, the last one with: {err}"),
             false => format!("{failures} could not start, the last one with: {err}"),
         };
-        let remedy = match fault {
+        let since = failed.iter().filter_map(|(_, task)| task.failing_since()).min();
+        Some(self.finding(fault, since, what, self.remedy(fault, newest)))
+    }
+
+    /// Tasks have ended, and the restart policy does not replace them.
+    fn given_up(self) -> Option<Finding> {
+        let ended = &self.slots.given_up;
+        let end = |task: &Task| task.times.stop_requested.or(task.failing_since());
+        let last = ended.iter().max_by_key(|task| (task.meta.updated, &task.id))?;
+        let what = format!("its restart policy does not replace {}", plural(ended.len(), "task"));
+        let again =
+            format!("start them again: `shoal service update --force {}`", self.service.name());
+        let (fault, what, remedy) = match last.status.err.as_str() {
+            "" => {
+                (Fault::TasksMissing, format!("{what} of nodes that were down or drained"), again)
+            }
+            err => {
+                let fault = failure_fault(err, has_run(last));
+                let remedy = format!("{}; or {again}", self.remedy(fault, last));
+                (fault, format!("{what}, the last one ended with: {err}"), remedy)
+            }
+        };
+        Some(self.finding(fault, ended.iter().filter_map(|task| end(task)).min(), what, remedy))
+    }
+
+    /// What to do about the failure of this task.
+    fn remedy(self, fault: Fault, task: &Task) -> String {
+        let name = self.service.name();
+        match fault {
+            _ if task.status.err.ends_with("out of memory") => self.more_memory(task),
             Fault::ImageMissing => format!(
                 "check the image's name with `shoal pull`, log in with `shoal login` and update the \
                  service with `--with-registry-auth`, or load the image on a manager; then `shoal \
@@ -238,8 +300,23 @@ impl<'a> Case<'a> {
                 "see `shoal service logs {name}` and `shoal service ps --no-trunc {name}`, and \
                  correct its command, image or environment"
             ),
-        };
-        Some(self.finding(fault, Some(first), what, remedy))
+        }
+    }
+
+    fn more_memory(self, task: &Task) -> String {
+        let limits = task.spec.resources.as_ref().and_then(|resources| resources.limits.as_ref());
+        let update = format!("shoal service update {}", self.service.name());
+        match limits.and_then(|limits| limits.memory_bytes).filter(|bytes| *bytes > 0) {
+            Some(bytes) => format!(
+                "raise its memory limit of {} MiB (`{update} --limit-memory SIZE`), or let it use \
+                 less",
+                bytes >> 20
+            ),
+            None => format!(
+                "it has no memory limit, so the memory of its node was used up: reserve what it \
+                 needs (`{update} --reserve-memory SIZE`), and limit the other services there"
+            ),
+        }
     }
 
     /// A task takes long to start.
@@ -247,6 +324,7 @@ impl<'a> Case<'a> {
         let starting = |task: &&Task| {
             (TaskState::Assigned..TaskState::Running).contains(&task.status.state)
                 && task.desired == TaskState::Running
+                && !slots::is_stranded(self.state, task)
                 && self.now.since(task.status.since) >= START_TOLERANCE
         };
         let task = self.live().filter(starting).min_by_key(|task| task.status.since)?;
@@ -260,23 +338,56 @@ impl<'a> Case<'a> {
         Some(self.finding(Fault::NeverStarts, Some(task.status.since), what, remedy))
     }
 
-    fn paused_update(self) -> Option<Finding> {
-        let status = self.service.update_status.as_ref().filter(|status| status.is_paused())?;
-        let failed = failed_task(self.state, status);
-        let reason = failed.map(|task| task.status.err.as_str()).filter(|err| !err.is_empty());
-        let what = match reason {
-            Some(reason) => format!("{}: {reason}", status.message),
-            None => status.message.clone(),
+    /// Tasks are on their way, and nothing is known to be wrong with them.
+    fn incomplete(self) -> Option<Finding> {
+        let Slots { running, waiting, .. } = self.slots;
+        let since = |task: &Task| task.times.failing_since.unwrap_or(task.meta.created);
+        let first = waiting.iter().min_by_key(|task| (since(task), &task.id));
+        let (since, reason) = match first {
+            Some(task) => {
+                let node = task.node_id.as_ref().and_then(|id| self.state.nodes.get(id));
+                let place = node.map(|node| format!(" on {}", node.hostname())).unwrap_or_default();
+                let reason = why_waiting(self.state, task, self.now);
+                (since(task), format!("{}{place} does not: {reason}", task.name))
+            }
+            None if self.slots.empty > 0 => {
+                (self.service.meta.updated, "the others are being created".to_owned())
+            }
+            None => return None,
         };
-        let name = self.service.name();
+        let what = format!("{running} of {} tasks run; {reason}", self.slots.wanted());
         let remedy = format!(
-            "correct the cause and update the service again, or go back: `shoal service rollback \
-             {name}`"
+            "wait; `shoal service explain {}` shows what each task waits for",
+            self.service.name()
         );
-        let since = failed.and_then(|task| task.times.ended).unwrap_or(status.began);
-        let paused = self.finding(Fault::UpdatePaused, Some(since), what, remedy);
-        Some(Finding { severity: Severity::Warning, ..paused })
+        let mut found = self.finding(Fault::TasksMissing, Some(since), what, remedy);
+        if self.now.since(since) < WAIT_TOLERANCE {
+            found.severity = Severity::Warning;
+        }
+        Some(found)
     }
+}
+
+/// Why a node takes no tasks.
+fn absence(node: &Node) -> &'static str {
+    match (node.status.state, node.availability) {
+        (NodeState::Down, _) => "down",
+        (NodeState::Ready, Availability::Drain) => "drained",
+        (NodeState::Ready, Availability::Pause) => "paused",
+        _ => "not ready",
+    }
+}
+
+/// The error of an ended task, or that it had none.
+fn why_ended(err: &str) -> &str {
+    if err.is_empty() { "it has ended by itself, without an error" } else { err }
+}
+
+/// Whether an ended task has run. The node reports only the end of one that ran for a moment.
+fn has_run(task: &Task) -> bool {
+    task.times.running.is_some()
+        || task.status.state == TaskState::Complete
+        || task.status.err.starts_with("task: non-zero exit")
 }
 
 /// Number of failures in the slot with most of them. Several slots fail once each if their node
@@ -289,11 +400,6 @@ fn most_in_a_slot(failed: &[(Timestamp, &Task)]) -> usize {
         *slots.entry((task.slot, node)).or_default() += 1;
     }
     slots.into_values().max().unwrap_or(0)
-}
-
-/// The task whose failure has stopped the update. The message ends with its id.
-pub(super) fn failed_task<'a>(state: &'a State, status: &UpdateStatus) -> Option<&'a Task> {
-    state.tasks.get(status.message.rsplit(' ').next()?)
 }
 
 /// The cause of a task's failure, from the texts of the agent, which are Docker's. `ran`: some of

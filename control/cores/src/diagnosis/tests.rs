@@ -1,11 +1,13 @@
 //! One case for each fault: what is done to a healthy cluster, and the finding that names it.
 use super::*;
-use crate::testing::World;
+use crate::{Revision, testing::World};
 use shoal_model::{
     Availability, EjectedTask, FaultyPath, NearlyFullDisk, Object, PathFault, Plugin, PluginKind,
     TaskState, UpdateState, UpdateStatus, docker,
 };
 use std::time::Duration;
+
+mod services;
 
 /// A cluster with a running service, and the reports of its nodes.
 struct Scene {
@@ -363,7 +365,9 @@ const CASES: &[Case] = &[
         "a drained node whose tasks do not stop",
         |s| {
             s.world.set_node("b", |node| node.availability = Availability::Drain);
-            s.world.settle();
+            let stays = s.world.state.tasks_of_node("b").next().unwrap().id.clone();
+            s.world.run();
+            s.world.end(&stays, TaskState::Running);
             s.world.pass(90_000);
         },
         Severity::Warning,
@@ -386,6 +390,7 @@ const CASES: &[Case] = &[
     (
         "an update that has stopped",
         |s| {
+            s.world.revise("web", Revision::None, |_| {});
             let began = s.world.now;
             let status = UpdateStatus::begin(UpdateState::Paused, "update paused", began);
             s.world.set_service("web", |service| service.update_status = Some(status));
@@ -484,7 +489,7 @@ fn when_thousands_of_services_wait_the_last_ones_are_found_without_a_look_at_eac
     let comparisons = Cell::new(5);
     let find = || {
         let counts = ServiceTaskCounts::of(state, service);
-        let found = services::findings(state, service, counts, now, &comparisons).remove(0);
+        let found = super::services::findings(state, service, counts, now, &comparisons).remove(0);
         (found.fault, found.severity, found.what)
     };
     let looked = find();

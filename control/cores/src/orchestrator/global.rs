@@ -35,7 +35,15 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service) {
                 let (desired, not_before, made_by) = (TaskState::Running, plan.now, MadeBy::Scale);
                 plan.create(
                     service,
-                    NewTask { slot_id, node: None, desired, not_before, made_by, restarts: 0 },
+                    NewTask {
+                        slot_id,
+                        node: None,
+                        desired,
+                        not_before,
+                        made_by,
+                        restarts: 0,
+                        failing_since: None,
+                    },
                 );
             }
         } else {

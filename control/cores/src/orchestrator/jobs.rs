@@ -165,7 +165,15 @@ fn create(plan: &mut Plan<'_>, service: &Service, slot_id: SlotId<'_>) {
     let (desired, not_before, made_by) = (TaskState::Running, plan.now, MadeBy::Scale);
     plan.create(
         service,
-        NewTask { slot_id, node: None, desired, not_before, made_by, restarts: 0 },
+        NewTask {
+            slot_id,
+            node: None,
+            desired,
+            not_before,
+            made_by,
+            restarts: 0,
+            failing_since: None,
+        },
     );
 }
 

@@ -42,6 +42,8 @@ pub(super) struct NewTask<'a> {
     pub(super) made_by: MadeBy,
     /// Restarts of the same specification in its slot, this one included.
     pub(super) restarts: u64,
+    /// See [`TaskTimes::failing_since`].
+    pub(super) failing_since: Option<Timestamp>,
 }
 
 pub(super) struct Plan<'a> {
@@ -146,7 +148,7 @@ impl<'a> Plan<'a> {
             made_by: new.made_by,
             restarts: new.restarts,
             job_iteration: service.iteration(),
-            times: TaskTimes::default(),
+            times: TaskTimes { failing_since: new.failing_since, ..TaskTimes::default() },
         };
         self.changes.push(Change::Put(Object::Task(task.into())));
     }

@@ -119,6 +119,7 @@ fn move_one_task<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
             not_before: plan.now,
             made_by: MadeBy::Rebalance,
             restarts: task.restarts,
+            failing_since: None,
         },
     );
     true

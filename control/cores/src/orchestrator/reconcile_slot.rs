@@ -198,7 +198,15 @@ pub(super) fn waiting_task(
     not_before: Timestamp,
     made_by: MadeBy,
 ) -> NewTask<'_> {
-    NewTask { slot_id, node: None, desired: TaskState::Ready, not_before, made_by, restarts: 0 }
+    NewTask {
+        slot_id,
+        node: None,
+        desired: TaskState::Ready,
+        not_before,
+        made_by,
+        restarts: 0,
+        failing_since: None,
+    }
 }
 
 /// When a successor may start. The restart delay applies only to tasks that ended by themselves;

@@ -46,7 +46,13 @@ pub(super) fn successor<'a>(
     not_before: Timestamp,
 ) -> NewTask<'a> {
     let before = if last.spec_version == service.spec_version { last.restarts } else { 0 };
-    NewTask { restarts: before + 1, ..waiting_task(slot_id, not_before, MadeBy::Restart) }
+    let fails = last.spec_version == service.spec_version && ended_by_itself(last);
+    let failing_since = last.failing_since().filter(|_| fails);
+    NewTask {
+        restarts: before + 1,
+        failing_since,
+        ..waiting_task(slot_id, not_before, MadeBy::Restart)
+    }
 }
 
 /// Whether the task ended by itself, not on request.

@@ -1,5 +1,7 @@
 //! Changes of a service's specification, and rollbacks.
-use shoal_model::{JobStatus, Service, Timestamp, UpdateFailure, UpdateState, UpdateStatus, docker};
+use shoal_model::{
+    JobStatus, Service, Timestamp, UpdateFailure, UpdateState, UpdateStatus, docker,
+};
 
 /// Maximum number of versions that differ only in placement; tasks of older ones are replaced.
 const MAX_PLACEMENT_VERSIONS: usize = 16;

@@ -231,7 +231,8 @@ fn on_trial(plan: &mut Plan<'_>, settings: &Settings, mine: &[&Task]) -> usize {
         if task.times.ended.map_or_else(|| plan.is_due(until), |ended| ended > until) {
             return 0;
         }
-        count += usize::from(task.times.ended.is_none() && !plan.is_under_way(task, settings.delay));
+        count +=
+            usize::from(task.times.ended.is_none() && !plan.is_under_way(task, settings.delay));
     }
     count
 }
@@ -318,8 +319,12 @@ fn fail(
         err: task.status.err.clone(),
         ended: task.times.ended.unwrap_or(task.meta.updated),
     };
-    let pause =
-        |state, message| UpdateStatus { state, message, failure: Some(failure()), ..status.clone() };
+    let pause = |state, message| UpdateStatus {
+        state,
+        message,
+        failure: Some(failure()),
+        ..status.clone()
+    };
     let again = bugs::active(Bug::RollBackTwice);
     if status.is_rollback() && !again {
         let message = format!("rollback paused {because}");

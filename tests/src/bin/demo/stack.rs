@@ -44,6 +44,7 @@ services:
       replicas: 3
       update_config:
         order: start-first
+        monitor: 1s
 volumes:
   orders:
 secrets:

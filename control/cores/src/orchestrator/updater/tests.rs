@@ -143,7 +143,9 @@ fn an_update_replaces_as_many_slots_at_a_time_as_its_parallelism_each_until_its_
 
 #[test]
 fn a_release_that_crashes_after_some_seconds_replaces_only_the_first_slots() {
-    for (parallelism, order) in [(1, Order::STOP_FIRST), (1, Order::START_FIRST), (2, Order::STOP_FIRST)] {
+    for (parallelism, order) in
+        [(1, Order::STOP_FIRST), (1, Order::START_FIRST), (2, Order::STOP_FIRST)]
+    {
         let mut world = service(4, |c| (c.parallelism, c.order) = (Some(parallelism), Some(order)));
         world.update("web");
         world.run();

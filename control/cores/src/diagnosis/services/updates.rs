@@ -1,0 +1,50 @@
+//! Updates that a failure has paused or rolled back.
+use super::{Case, why_ended};
+use shoal_model::{Fault, Finding, Severity, Timestamp, UpdateStatus};
+
+impl Case<'_> {
+    pub(super) fn paused_update(self) -> Option<Finding> {
+        let status = self.service.update_status.as_ref().filter(|status| status.is_paused())?;
+        let what = match &status.failure {
+            Some(failure) => format!("{}: {}", status.message, why_ended(&failure.err)),
+            None => status.message.clone(),
+        };
+        let name = self.service.name();
+        let mut remedy = "correct the cause and update the service again".to_owned();
+        // Another rollback would return to what was to be rolled back.
+        if !status.is_rollback() && self.service.previous_spec.is_some() {
+            remedy = format!("{remedy}, or go back: `shoal service rollback {name}`");
+        }
+        // With `start-first` the old tasks may all still run.
+        let fails = self.slots.has_failed() || self.slots.recovering > 0;
+        let severity = if fails { Severity::Critical } else { Severity::Warning };
+        let paused = self.finding(Fault::UpdatePaused, Some(since(status)), what, remedy);
+        Some(Finding { severity, ..paused })
+    }
+
+    /// It stays until the next update, because the service does not run what was deployed last.
+    pub(super) fn rolled_back_update(self) -> Option<Finding> {
+        let status = self.service.update_status.as_ref().filter(|status| status.is_rollback())?;
+        let reason = why_update_failed(status)?;
+        let (severity, what) = match status.in_progress() {
+            true => (Severity::Warning, format!("its update is being rolled back: {reason}")),
+            false => (Severity::Notice, format!("its update was rolled back: {reason}")),
+        };
+        let remedy = format!(
+            "see `shoal service logs {}`, correct the cause and update the service again",
+            self.service.name()
+        );
+        let found = self.finding(Fault::UpdateRolledBack, Some(since(status)), what, remedy);
+        Some(Finding { severity, ..found })
+    }
+}
+
+fn since(status: &UpdateStatus) -> Timestamp {
+    status.failure.as_ref().map_or(status.began, |failure| failure.ended)
+}
+
+/// The failure that has paused the update or rolled it back.
+pub(crate) fn why_update_failed(status: &UpdateStatus) -> Option<String> {
+    let failure = status.failure.as_ref()?;
+    Some(format!("task {} failed: {}", failure.task, why_ended(&failure.err)))
+}
