@@ -217,8 +217,7 @@ pub(crate) fn on_host<T: Send + 'static>(
     path: &Path,
     work: impl FnOnce(&Path) -> T + Send + 'static,
 ) -> Result<T, RuntimeError> {
-    let own = path.to_owned();
-    within(HOST_TIMEOUT, move || work(&own)).ok_or_else(|| {
+    within(path, HOST_TIMEOUT, work).ok_or_else(|| {
         let (shown, seconds) = (path.display(), HOST_TIMEOUT.as_secs());
         let reason = format!(
             "no response for {shown} within {seconds} s: check the server of its file system"

@@ -46,6 +46,15 @@ pub(crate) fn copy(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
     copier.directory(from, to, Path::new(""), 0)
 }
 
+/// Gives a directory the owner, mode, times and extended attributes of another one.
+pub(crate) fn directory_attributes(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
+    let stat = fstat(from)?;
+    attributes(&File::from(from.try_clone()?), &File::from(to.try_clone()?))?;
+    set_owner(to, &stat)?;
+    fchmod(to, mode(&stat))?;
+    Ok(futimens(to, &times(&stat))?)
+}
+
 struct Copier<'a> {
     root: &'a OwnedFd,
     /// Files with several names: device and inode, and the first name in the volume.
@@ -73,11 +82,7 @@ impl Copier<'_> {
                     .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", inner.display())))?;
             }
         }
-        let stat = fstat(from)?;
-        attributes(&File::from(from.try_clone()?), &File::from(to.try_clone()?))?;
-        set_owner(to, &stat)?;
-        fchmod(to, mode(&stat))?;
-        Ok(futimens(to, &times(&stat))?)
+        directory_attributes(from, to)
     }
 
     fn entry(
@@ -189,7 +194,8 @@ fn attributes(from: &File, to: &File) -> io::Result<()> {
     Ok(())
 }
 
-fn is_dot(name: &CStr) -> bool {
+/// Whether this is `.` or `..`.
+pub(crate) fn is_dot(name: &CStr) -> bool {
     [&b"."[..], b".."].contains(&name.to_bytes())
 }
 

@@ -17,6 +17,7 @@
 mod copy;
 mod error;
 mod events;
+mod first_copy;
 mod info;
 mod local;
 mod mounting;

@@ -25,7 +25,7 @@ use rustix::mount::{
 };
 
 use crate::options::Device;
-use crate::within::within;
+use crate::within::in_thread;
 
 /// Time limit for creating a file system. A server that answers takes milliseconds.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,7 +44,7 @@ pub(crate) fn mount(device: &Device, target: &Path, attempts: &Arc<()>) -> Resul
         );
     }
     let (wanted, attempt) = (device.clone(), Arc::clone(attempts));
-    let made = within(MOUNT_TIMEOUT, move || {
+    let made = in_thread(MOUNT_TIMEOUT, move || {
         let made = detached(&wanted);
         drop(attempt);
         made
@@ -88,7 +88,7 @@ pub(crate) fn unmount_below(directory: &Path) -> io::Result<()> {
 }
 
 /// Decodes a path of `/proc/self/mountinfo`, where blanks and the like are octal numbers.
-fn unescaped(text: &str) -> PathBuf {
+pub(crate) fn unescaped(text: &str) -> PathBuf {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [first, after @ ..] = rest {

@@ -5,18 +5,19 @@ use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use crate::copy;
 use crate::error::{IoContext, VolumeError};
+use crate::first_copy::{Writers, fill};
 use crate::local::{self, unmount_all};
 use crate::record;
-use crate::subpath;
 use crate::volume::{Mounts, Volume};
 use crate::volumes::Volumes;
-use crate::within::with_timeout;
 
 impl Volumes {
     /// Mounts a volume for a container that is about to start, and returns its path on this host.
     /// An empty volume first gets a copy of `content`: the image's files at the mount point.
+    ///
+    /// A container that has the volume at several paths calls this for each. The volume is mounted
+    /// once for it, as it is unmounted once: plugins count these calls, or refuse a second one.
     ///
     /// # Errors
     /// When the volume cannot be mounted or filled. It is not mounted for the container then.
@@ -32,27 +33,27 @@ impl Volumes {
         if state.gone {
             return Err(volume.not_found());
         }
-        let path = if volume.is_local() {
-            self.mount_local(&volume, &state)?
-        } else {
-            let plugin = self.plugin(&volume.record.driver, true)?;
-            let path = plugin.mount(name, container).map_err(volume.refused("mount"))?;
-            volume.remote.lock().clone_from(&path);
-            path
+        let mounted = state.mounted_for.get(container).cloned();
+        let is_first = mounted.is_none();
+        let path = match mounted {
+            Some(path) => path,
+            None if volume.is_local() => self.mount_local(&volume, &state)?,
+            None => {
+                let plugin = self.plugin(&volume.record.driver, true)?;
+                let path = plugin.mount(name, container).map_err(volume.refused("mount"))?;
+                volume.remote.lock().clone_from(&path);
+                path
+            }
         };
-        state.mounted_for.insert(container.to_owned());
-        // Nothing but an interrupted copy can be in such a volume: other hosts cannot write to it,
-        // and its other containers have removed the mark of the copy.
-        let is_own = volume.is_local() && volume.device().is_none() && state.mounted_for.len() == 1;
-        let filled = match content {
-            Some(content) => self.fill(name, &path, content, is_own),
-            None => record::set_copying(&self.directory(name), false),
-        };
-        if let Err(e) = filled {
+        state.mounted_for.insert(container.to_owned(), path.clone());
+        record::remove_copy_mark(&self.directory(name));
+        if let Err(e) = fill(&path, content, volume.writers()) {
             let _ = self.unmount_for(&volume, &mut state, container); // the first error is returned
             return Err(e);
         }
-        self.publish(&volume, "mount", Some(container));
+        if is_first {
+            self.publish(&volume, "mount", Some(container));
+        }
         Ok(path)
     }
 
@@ -64,7 +65,8 @@ impl Volumes {
     pub fn fill_part(&self, name: &str, part: &Path, content: &OwnedFd) -> Result<(), VolumeError> {
         let volume = self.known(name);
         let _state = volume.as_ref().map(|volume| volume.state.lock());
-        subpath::fill(part, content)
+        let writers = volume.as_ref().map_or(Writers::AnyHost, |volume| volume.writers());
+        fill(part, Some(content), writers)
     }
 
     fn mount_local(&self, volume: &Volume, state: &Mounts) -> Result<PathBuf, VolumeError> {
@@ -78,43 +80,6 @@ impl Volumes {
         Ok(target)
     }
 
-    /// Copies the image's files into an empty volume. If `is_own`, the copy is marked, and an
-    /// interrupted one is deleted and made again.
-    fn fill(
-        &self,
-        name: &str,
-        path: &Path,
-        content: &OwnedFd,
-        is_own: bool,
-    ) -> Result<(), VolumeError> {
-        let home = self.directory(name);
-        let again = is_own && record::is_copying(&home);
-        let own = path.to_owned();
-        // The volume may be mounted already, for another container, and its server may have
-        // disappeared since. So this access needs a time limit, too.
-        let opened = with_timeout(move || {
-            let target = copy::open(&own)?;
-            Ok((copy::is_empty(&target)?, target))
-        });
-        let (empty, target) = opened.at("list", path)?;
-        if !again && !empty {
-            return record::set_copying(&home, false);
-        }
-        if again {
-            // An incomplete copy must not be taken for a user's data.
-            for entry in fs::read_dir(path).at("list", path)? {
-                let entry = entry.at("list", path)?.path();
-                let is_directory = fs::symlink_metadata(&entry).is_ok_and(|m| m.is_dir());
-                let removed =
-                    if is_directory { fs::remove_dir_all(&entry) } else { fs::remove_file(&entry) };
-                removed.at("delete", &entry)?;
-            }
-        }
-        record::set_copying(&home, is_own)?;
-        copy::copy(content, &target).at("copy the image's content to", path)?;
-        record::set_copying(&home, false)
-    }
-
     /// Ends a container's use of its mount of a volume. Idempotent.
     ///
     /// # Errors
@@ -123,7 +88,7 @@ impl Volumes {
     pub fn unmount(&self, name: &str, container: &str) -> Result<(), VolumeError> {
         let Some(volume) = self.known(name) else { return Ok(()) };
         let mut state = volume.state.lock();
-        let mounted = state.mounted_for.contains(container);
+        let mounted = state.mounted_for.contains_key(container);
         self.unmount_for(&volume, &mut state, container)?;
         if mounted {
             self.publish(&volume, "unmount", Some(container));
@@ -137,7 +102,7 @@ impl Volumes {
         state: &mut Mounts,
         container: &str,
     ) -> Result<(), VolumeError> {
-        if !state.mounted_for.remove(container) {
+        if state.mounted_for.remove(container).is_none() {
             return Ok(());
         }
         if !volume.is_local() {
@@ -155,7 +120,7 @@ impl Volumes {
     pub fn adopt(&self, name: &str, container: &str, path: &Path) {
         if let Some(volume) = self.known(name) {
             path.clone_into(&mut volume.remote.lock());
-            volume.state.lock().mounted_for.insert(container.to_owned());
+            volume.state.lock().mounted_for.insert(container.to_owned(), path.to_owned());
         }
     }
 
@@ -178,7 +143,7 @@ impl Volumes {
 mod tests {
     use super::*;
     use crate::testserver::Gone;
-    use crate::{NewVolume, PluginDirectories, VolumesConfig, pin};
+    use crate::{NewVolume, PluginDirectories, VolumesConfig, copy, pin};
 
     #[test]
     fn containers_that_start_together_fill_a_part_of_a_volume_once() {

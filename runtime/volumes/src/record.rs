@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use chrono::{DateTime, Utc};
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{IoContext, VolumeError};
@@ -20,11 +21,15 @@ const RECORD: &str = "volume.json";
 /// Docker's own record of a local volume with options. It is read, so that directories of Docker's
 /// volumes can be copied here.
 const DOCKERS_RECORD: &str = "opts.json";
-/// Exists while an image's content is being copied into the volume.
+/// The mark that earlier versions have left after a failed copy of an image's content.
 const COPYING: &str = ".copying";
 /// Prefixes for incomplete volumes. No volume's name starts with them.
 const MAKING: &str = ".making-";
 const REMOVING: &str = ".removing-";
+/// Mode of the directory of all volumes. Accounts of the host must not enter it: they would own the
+/// files of containers with their user id, and could start set-uid programs there (CVE-2021-41091).
+/// Containers reach their volumes by bind mounts, and need no path through it.
+const ROOT_MODE: u32 = 0o710;
 
 /// Data of a volume besides its name.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -61,7 +66,7 @@ pub(crate) fn create(root: &Path, name: &str, record: &Record) -> Result<(), Vol
 }
 
 fn write(new: &Path, record: &Record) -> Result<(), VolumeError> {
-    // Users in containers can pass through this directory, but cannot list it.
+    // A container that has the directory of all volumes bound may pass through this one as any user.
     DirBuilder::new().mode(0o711).create(new).at("create", new)?;
     if record.driver == LOCAL {
         let data = new.join(DATA);
@@ -79,7 +84,8 @@ fn write(new: &Path, record: &Record) -> Result<(), VolumeError> {
 
 /// Loads all volumes, and removes the remains of incomplete ones.
 pub(crate) fn load(root: &Path) -> Result<Vec<(String, Record)>, VolumeError> {
-    DirBuilder::new().recursive(true).mode(0o711).create(root).at("create", root)?;
+    fs::create_dir_all(root).at("create", root)?;
+    fs::set_permissions(root, fs::Permissions::from_mode(ROOT_MODE)).at("set the mode of", root)?;
     let mut found = Vec::new();
     for entry in fs::read_dir(root).at("list", root)? {
         let entry = entry.at("list", root)?;
@@ -117,13 +123,18 @@ fn read(volume: &Path) -> Result<Option<Record>, VolumeError> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         Err(e) => return Err(e).at("read", &path),
     }
-    let Ok(data) = fs::symlink_metadata(volume.join(DATA)) else { return Ok(None) };
+    // A file system whose server is gone may be mounted there. With this flag the server is not asked.
+    let cached = AtFlags::SYMLINK_NOFOLLOW | AtFlags::STATX_DONT_SYNC;
+    let Ok(data) = statx(CWD, volume.join(DATA), cached, StatxFlags::MTIME) else {
+        return Ok(None);
+    };
     let dockers = fs::read(volume.join(DOCKERS_RECORD)).unwrap_or_default();
     let dockers: DockersOptions = serde_json::from_slice(&dockers).unwrap_or_default();
     let options =
         [("type", dockers.mount_type), ("o", dockers.mount_opts), ("device", dockers.mount_device)];
     let given = options.into_iter().filter(|(_, value)| !value.is_empty());
-    let created = data.modified().map_or_else(|_| Utc::now(), DateTime::from);
+    let created = DateTime::from_timestamp(data.stx_mtime.tv_sec, data.stx_mtime.tv_nsec)
+        .unwrap_or_else(Utc::now);
     Ok(Some(Record {
         driver: LOCAL.to_owned(),
         options: given.map(|(key, value)| (key.to_owned(), value)).collect(),
@@ -149,22 +160,15 @@ fn remove_directory(volume: &Path) -> Result<(), VolumeError> {
     fs::remove_dir_all(volume).at("delete", volume)
 }
 
-/// Whether an image's content is being copied into the volume. If no copy is running, one was
-/// interrupted.
-pub(crate) fn is_copying(volume: &Path) -> bool {
-    volume.join(COPYING).exists()
-}
-
-/// Records that copying starts or has ended.
-pub(crate) fn set_copying(volume: &Path, copying: bool) -> Result<(), VolumeError> {
-    let mark: PathBuf = volume.join(COPYING);
-    if copying {
-        File::create(&mark).and_then(|f| f.sync_all()).at("create", &mark)?;
-        return File::open(volume).and_then(|d| d.sync_all()).at("sync", volume);
-    }
-    match fs::remove_file(&mark) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e).at("delete", &mark),
-        _ => Ok(()),
+/// Removes the mark of an earlier version's failed copy. The volume's files stay: an operator may
+/// have restored them since.
+pub(crate) fn remove_copy_mark(volume: &Path) {
+    if fs::remove_file(volume.join(COPYING)).is_ok() {
+        tracing::warn!(
+            directory = %volume.join(DATA).display(),
+            "a copy of an image's files into this volume was interrupted; the volume is used as it \
+             is, and gets the files again if you empty it"
+        );
     }
 }
 
@@ -202,6 +206,18 @@ mod tests {
         delete(&root, "db").unwrap();
         delete(&root, "share/part").unwrap();
         assert_eq!(load(&root).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn a_volume_of_docker_whose_server_is_gone_is_loaded_without_the_server() {
+        let (home, server) =
+            (tempfile::tempdir().unwrap(), crate::testserver::Gone::new().unwrap());
+        let (root, data) = (home.path().to_owned(), home.path().join("share").join(DATA));
+        fs::create_dir_all(&data).unwrap();
+        rustix::mount::mount_bind(server.path(), &data).unwrap();
+        let found = crate::within(&root, std::time::Duration::from_secs(20), load);
+        crate::local::unmount_all(&data).unwrap();
+        assert_eq!(found.expect("it waits for the server").unwrap().len(), 1);
     }
 
     fn record_of(found: &[(String, Record)], name: &str) -> Record {

@@ -8,7 +8,6 @@ use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, fstat, openat2};
 use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
-use crate::copy;
 use crate::error::{IoContext, VolumeError};
 use crate::local::{unmount_all, unmount_below};
 use crate::within::with_timeout;
@@ -23,7 +22,7 @@ use crate::within::with_timeout;
 /// When the path does not exist in the volume, or leads out of it.
 pub fn pin(what: &str, volume: &Path, subpath: &str, target: &Path) -> Result<(), VolumeError> {
     let (root, path) = (volume.to_owned(), subpath.to_owned());
-    let found = with_timeout(move || {
+    let found = with_timeout(&volume.join(subpath), move |_| {
         let found = open(&root, &path)?;
         let directory = fstat(&found).is_ok_and(|s| FileType::from_raw_mode(s.st_mode).is_dir());
         Ok((found, directory))
@@ -56,22 +55,6 @@ pub fn pin(what: &str, volume: &Path, subpath: &str, target: &Path) -> Result<()
         .at("mount a part of a volume at", target)
 }
 
-/// Copies the image's files into a part of a volume, if the part is an empty directory.
-pub(crate) fn fill(part: &Path, content: &OwnedFd) -> Result<(), VolumeError> {
-    let own = part.to_owned();
-    let empty = with_timeout(move || {
-        if !own.is_dir() {
-            return Ok(None);
-        }
-        let directory = copy::open(&own)?;
-        Ok(copy::is_empty(&directory)?.then_some(directory))
-    });
-    match empty.at("list", part)? {
-        Some(directory) => copy::copy(content, &directory).at("copy the image's content to", part),
-        None => Ok(()),
-    }
-}
-
 /// Removes the mount of a [`pin`], or all mounts in a directory. Idempotent.
 ///
 /// # Errors
@@ -90,6 +73,8 @@ fn open(volume: &Path, subpath: &str) -> rustix::io::Result<OwnedFd> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::copy;
+    use crate::first_copy::{Writers, fill};
     use std::os::unix::fs::symlink;
 
     #[test]
@@ -120,13 +105,13 @@ mod tests {
         let image = copy::open(&volume.join("a/b")).unwrap();
         for (part, copied) in [("new", true), ("a", false)] {
             pin("v", &volume, part, &target).unwrap();
-            fill(&target, &image).unwrap();
+            fill(&target, Some(&image), Writers::ThisHost).unwrap();
             assert_eq!(volume.join(part).join("file").exists(), copied, "{part}");
         }
         unpin(&target).unwrap();
         let file = home.path().join("pins/1");
         pin("v", &volume, "a/b/file", &file).unwrap();
-        fill(&file, &image).unwrap();
+        fill(&file, Some(&image), Writers::ThisHost).unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), "x");
         unpin(&file).unwrap();
     }

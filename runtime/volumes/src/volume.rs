@@ -1,11 +1,12 @@
 //! One volume as the daemon knows it.
 
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::error::VolumeError;
+use crate::first_copy::Writers;
 use crate::options::Device;
 use crate::record::Record;
 use crate::volumes::LOCAL;
@@ -27,8 +28,8 @@ pub(crate) struct Volume {
 pub(crate) struct Mounts {
     /// The volume was removed, or could not be created.
     pub(crate) gone: bool,
-    /// Their ids.
-    pub(crate) mounted_for: BTreeSet<String>,
+    /// Their ids, each with its path on this host. A plugin may give each container another one.
+    pub(crate) mounted_for: BTreeMap<String, PathBuf>,
     /// Each attempt to mount the volume's file system holds a clone while it runs. So the number of
     /// references shows whether an earlier attempt still waits for a server.
     pub(crate) attempts: Arc<()>,
@@ -47,6 +48,13 @@ impl Volume {
     /// The file system to mount for a local volume with options. `None` for all other volumes.
     pub(crate) fn device(&self) -> Option<Device> {
         Device::of(&self.record.options).filter(|_| self.is_local())
+    }
+
+    pub(crate) fn writers(&self) -> Writers {
+        match self.is_local() && self.device().is_none() {
+            true => Writers::ThisHost,
+            false => Writers::AnyHost,
+        }
     }
 
     pub(crate) fn not_found(&self) -> VolumeError {

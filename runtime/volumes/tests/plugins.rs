@@ -141,6 +141,30 @@ fn a_plugin_gets_each_call_of_a_volume_s_life_once() {
 }
 
 #[test]
+fn a_volume_at_two_paths_of_a_container_is_mounted_once_for_it() {
+    let home = tempfile::tempdir().unwrap();
+    let calls = plugin(&home.path().join("plugins/each.sock"), |method, question| match method {
+        "VolumeDriver.Mount" => {
+            let own = format!("/mnt/{}", question["ID"].as_str().unwrap());
+            Reply::Json(json!({ "Mountpoint": own }))
+        }
+        method => usual(method),
+    });
+    let volumes = open(&home);
+    volumes.create(new("db", "each")).unwrap();
+    calls.lock().unwrap().clear();
+    for container in ["c1", "c2", "c1"] {
+        let path = volumes.mount("db", container, None).unwrap();
+        assert_eq!(path, Path::new("/mnt").join(container));
+    }
+    (0..2).for_each(|_| volumes.unmount("db", "c1").unwrap());
+    assert_eq!(
+        *calls.lock().unwrap(),
+        ["VolumeDriver.Mount db c1", "VolumeDriver.Mount db c2", "VolumeDriver.Unmount db c1"]
+    );
+}
+
+#[test]
 fn a_plugin_that_hangs_holds_up_nothing_but_its_own_volume() {
     let home = tempfile::tempdir().unwrap();
     plugin(&home.path().join("plugins/slow.sock"), |method, _| match method {

@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use shoal_volumes::{NewVolume, PluginDirectories, Volumes, VolumesConfig};
 use tempfile::TempDir;
 
@@ -85,7 +88,7 @@ fn each_step_of_a_volume_s_life_is_an_event() {
 }
 
 #[test]
-fn an_empty_volume_gets_the_image_s_content_once_and_never_half_of_it() {
+fn an_empty_volume_gets_the_image_s_content_once() {
     let home = tempfile::tempdir().unwrap();
     let image = home.path().join("image");
     fs::create_dir_all(image.join("sub")).unwrap();
@@ -103,37 +106,61 @@ fn an_empty_volume_gets_the_image_s_content_once_and_never_half_of_it() {
     fs::write(path.join("own"), "").unwrap();
     volumes.mount("db", "c2", Some(&content)).unwrap();
     assert!(!path.join("sub").exists(), "it has content of its own now");
-    // As if the daemon had died in the middle of a copy.
-    fs::write(home.path().join("volumes/db/.copying"), "").unwrap();
-    open(&home).mount("db", "c3", Some(&content)).unwrap();
-    assert!(path.join("sub/seed").exists() && !path.join("own").exists());
 }
 
 #[test]
-fn an_interrupted_copy_is_deleted_only_if_nothing_else_can_be_in_the_volume() {
+fn a_failed_copy_leaves_nothing_and_files_that_are_restored_after_it_stay() {
     let home = tempfile::tempdir().unwrap();
-    let [image, source] = ["image", "source"].map(|name| home.path().join(name));
+    let image = home.path().join("image");
     fs::create_dir(&image).unwrap();
-    fs::create_dir(&source).unwrap();
-    fs::write(image.join("seed"), "").unwrap();
+    (0..8).for_each(|n| fs::write(image.join(n.to_string()), vec![1; 256 << 10]).unwrap());
     let (content, volumes) = (directory(&image), open(&home));
-    let device = [("type", "none"), ("o", "bind"), ("device", source.to_str().unwrap())];
-    volumes.create(named("used", &[])).unwrap();
-    volumes.create(named("shared", &device)).unwrap();
-    for name in ["used", "shared"] {
-        fs::write(home.path().join("volumes").join(name).join(".copying"), "").unwrap();
-    }
-    // A container without files of its image at this path uses what is there.
-    let path = volumes.mount("used", "c1", None).unwrap();
-    fs::write(path.join("own"), "").unwrap();
-    volumes.unmount("used", "c1").unwrap();
-    // Another host has written to the same server.
-    fs::write(source.join("own"), "").unwrap();
-    for name in ["used", "shared"] {
-        let path = volumes.mount(name, "c2", Some(&content)).unwrap();
-        assert!(path.join("own").exists() && !path.join("seed").exists(), "{name}");
-        volumes.unmount(name, "c2").unwrap();
-    }
+    let data = volumes.create(named("db", &[])).unwrap().mountpoint;
+    mount("tmpfs", &data, "tmpfs", MountFlags::empty(), Some(c"size=1m")).unwrap();
+    let names =
+        || fs::read_dir(&data).unwrap().flatten().map(|e| e.file_name()).collect::<Vec<_>>();
+    let (failed, left) = (volumes.mount("db", "c1", Some(&content)), names());
+    let restored = fs::write(data.join("restored"), "");
+    let (again, kept) = (volumes.mount("db", "c1", Some(&content)), names());
+    unmount(&data, UnmountFlags::DETACH).unwrap();
+    let error = shoal_common::chain(&failed.unwrap_err());
+    assert!(error.contains("No space left"), "{error}");
+    assert!(left.is_empty(), "{left:?}");
+    restored.unwrap();
+    again.unwrap();
+    assert_eq!(kept, ["restored"]);
+}
+
+#[test]
+fn the_mark_of_an_earlier_version_s_copy_deletes_nothing() {
+    let home = tempfile::tempdir().unwrap();
+    let image = home.path().join("image");
+    fs::create_dir(&image).unwrap();
+    fs::write(image.join("seed"), "").unwrap();
+    let volumes = open(&home);
+    let data = volumes.create(named("db", &[])).unwrap().mountpoint;
+    let mark = data.with_file_name(".copying");
+    fs::write(&mark, "").unwrap();
+    fs::write(data.join("own"), "").unwrap();
+    volumes.mount("db", "c1", Some(&directory(&image))).unwrap();
+    assert!(data.join("own").exists() && !data.join("seed").exists() && !mark.exists());
+}
+
+#[test]
+fn other_accounts_cannot_enter_a_volume_also_where_an_earlier_version_let_them() {
+    let home = tempfile::tempdir().unwrap();
+    let data = open(&home).create(named("db", &[])).unwrap().mountpoint;
+    let nobody_enters = || {
+        let mut look = Command::new("test");
+        look.arg("-e").arg(&data).uid(65_534).gid(65_534).status().unwrap().success()
+    };
+    let set_mode = |path: &Path| fs::set_permissions(path, fs::Permissions::from_mode(0o711));
+    set_mode(home.path()).unwrap();
+    assert!(!nobody_enters());
+    set_mode(&home.path().join("volumes")).unwrap();
+    assert!(nobody_enters(), "as an earlier version has left it");
+    open(&home);
+    assert!(!nobody_enters());
 }
 
 #[test]
