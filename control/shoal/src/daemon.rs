@@ -47,13 +47,8 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     }
     // Sets the process's default crypto provider, which some libraries look for.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    for dir in [&arguments.data_root, &arguments.exec_root] {
-        fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
-        let private = fs::Permissions::from_mode(0o711);
-        fs::set_permissions(dir, private).with_context(|| format!("protect {}", dir.display()))?;
-    }
-    let _lock = lock(&arguments.data_root)?;
     let (group, access) = (sockets::group(&arguments.group)?, arguments.tls.access()?);
+    let _lock = crate::roots::claim(&arguments.data_root, &arguments.exec_root, group)?;
     let settings = arguments.settings()?;
     arguments.fixed.check()?;
     let docker_host =

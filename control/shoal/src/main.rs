@@ -26,6 +26,7 @@ mod reload;
 mod remount;
 mod restore;
 mod role;
+mod roots;
 mod sockets;
 mod teardown;
 

@@ -41,7 +41,7 @@ pub(crate) async fn run(arguments: &SwarmRestore) -> Result<()> {
     }
 
     let state_dir = arguments.data_root.join("swarm");
-    create(&arguments.data_root, 0o711)?;
+    create(&arguments.data_root, crate::roots::MODE)?;
     let _lock = daemon::lock(&arguments.data_root)?;
     create(&state_dir, 0o700)?;
     // A damaged one is replaced as well, but still says that this host is a node.
