@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use http_auth::parser::ChallengeParser;
-use reqwest::{Client, Url, header};
+use reqwest::{Url, header};
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use crate::credentials::{Credentials, Secret};
+use crate::redirect::{self, Content, SendError};
+use crate::session::Endpoint;
 
 /// The client id that Docker's clients send to a token server.
 const CLIENT_ID: &str = "docker";
@@ -74,6 +76,15 @@ impl From<reqwest::Error> for TokenError {
     }
 }
 
+impl From<SendError> for TokenError {
+    fn from(e: SendError) -> Self {
+        match e {
+            SendError::Request(e) => e.into(),
+            SendError::Redirect(reason) => Self::Failed(format!("its token server: {reason}")),
+        }
+    }
+}
+
 #[derive(Deserialize)]
 struct Answer {
     #[serde(default)]
@@ -84,7 +95,7 @@ struct Answer {
 
 /// Requests a token from a token server. `scopes` are the accesses it is for; a login has none.
 pub(crate) async fn token(
-    http: &Client,
+    registry: &Endpoint,
     realm: &str,
     service: &str,
     scopes: &[String],
@@ -95,6 +106,13 @@ pub(crate) async fn token(
     }
     let url = Url::parse(realm)
         .map_err(|e| TokenError::Failed(format!("its token server {realm:?} is not a URL: {e}")))?;
+    if registry.base.scheme() == "https" && url.scheme() != "https" && !credentials.is_anonymous() {
+        return Err(TokenError::Failed(format!(
+            "its token server {realm} would get the credentials without encryption: give the \
+             registry an https address as its realm"
+        )));
+    }
+    let http = &registry.http;
     let joined = scopes.join(" ");
     let request = match credentials.identity() {
         Some(identity) => {
@@ -124,7 +142,7 @@ pub(crate) async fn token(
             }
         }
     };
-    let mut response = request.timeout(TIMEOUT).send().await?;
+    let mut response = redirect::send(request.timeout(TIMEOUT), Content::Secret).await?;
     if !response.status().is_success() {
         return Err(TokenError::Answer(response));
     }
@@ -154,6 +172,28 @@ mod tests {
             headers.append(header::WWW_AUTHENTICATE, value);
         }
         Challenge::of(&headers)
+    }
+
+    #[tokio::test]
+    async fn a_registry_with_tls_cannot_name_a_token_server_without() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        server.set_nonblocking(true).unwrap();
+        let address = server.local_addr().unwrap();
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let registry = Endpoint {
+            registry: address.to_string(),
+            base: format!("https://{address}/").parse().unwrap(),
+            http: reqwest::Client::builder().no_proxy().build().unwrap(),
+            mirror: false,
+            certificates: String::new(),
+        };
+        for login in [r#"{"username":"me","password":"word"}"#, r#"{"identitytoken":"t"}"#] {
+            let credentials = Credentials::parse(login.as_bytes()).unwrap();
+            let realm = format!("http://{address}/token");
+            let error = token(&registry, &realm, "", &[], &credentials).await.unwrap_err();
+            assert!(format!("{error:?}").contains("without encryption"), "{error:?}");
+        }
+        assert!(server.accept().is_err(), "it was contacted");
     }
 
     #[test]

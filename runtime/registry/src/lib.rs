@@ -24,6 +24,7 @@ mod platform;
 mod progress;
 mod pull;
 mod push;
+mod redirect;
 mod registries;
 mod search;
 mod session;

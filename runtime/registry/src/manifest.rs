@@ -72,6 +72,12 @@ pub(crate) fn digest_of(bytes: &[u8]) -> String {
     format!("sha256:{}", hex::encode(Sha256::digest(bytes)))
 }
 
+/// Whether this is `sha256:` with 64 hex digits.
+fn is_digest(text: &str) -> bool {
+    let is_hex = |hex: &str| hex.len() == 64 && hex.bytes().all(|b| b.is_ascii_hexdigit());
+    text.strip_prefix("sha256:").is_some_and(is_hex)
+}
+
 /// The part of a name that is requested: its digest if it has one.
 fn by(image: &Reference) -> &str {
     image.digest.as_deref().or(image.tag.as_deref()).unwrap_or("latest")
@@ -145,6 +151,12 @@ pub(crate) async fn find(
             OciManifest::ImageIndex(index) => index.manifests,
         };
         let chosen = wanted.choose(&index).ok_or_else(|| no_platform(image, wanted, &index))?;
+        // `fetch` would take anything else for a tag, whose content cannot be verified.
+        if !is_digest(&chosen.digest) {
+            let name = chosen.digest.escape_debug();
+            let reason = format!("it names a manifest by \"{name}\", which is no sha256 digest");
+            return Err(wrong(session, &fetched.digest, reason));
+        }
         fetched = fetch(session, &chosen.digest).await?;
     }
     Err(wrong(session, &digest, format!("indexes nested deeper than {MAX_DEPTH}")))
@@ -188,7 +200,7 @@ async fn fetch(session: &Session, by: &str) -> Result<Fetched, RegistryError> {
     let kind = kind.unwrap_or_default().split(';').next().unwrap_or_default().to_owned();
     let bytes = body(session, answer, by).await?;
     let digest = digest_of(&bytes);
-    if by.starts_with("sha256:") && by != digest {
+    if is_digest(by) && by != digest {
         let reason =
             format!("its content has digest {digest}, expected {by}: do not trust this copy");
         return Err(wrong(session, by, reason));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use reqwest::redirect::Policy;
 use reqwest::{Client, Method, NoProxy, Proxy, Url, header};
 use shoal_images::Reference;
 use tokio::net::lookup_host;
@@ -195,7 +196,7 @@ impl Registries {
         let mut builder = Client::builder()
             .tls_backend_preconfigured(tls.map_err(|e| unusable(&e))?)
             .user_agent(USER_AGENT)
-            .referer(false)
+            .redirect(Policy::none()) // the module `redirect` follows them
             .connect_timeout(CONNECT_TIMEOUT);
         if let Some(limit) = read_timeout {
             builder = builder.read_timeout(limit);

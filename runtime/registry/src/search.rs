@@ -79,7 +79,7 @@ async fn search(
     if let Some((user, password)) = credentials.basic().filter(|_| base.scheme() == "https") {
         request = request.header("X-Docker-Token", "true").basic_auth(user, Some(password));
     }
-    let answer = request.send().await.map_err(|e| session.failed(&e))?;
+    let answer = session.follow(request).await?;
     if answer.status() == StatusCode::NOT_FOUND {
         return Err(none());
     }

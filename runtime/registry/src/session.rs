@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use crate::auth::{Authorization, Challenge, TokenError, token};
 use crate::credentials::Credentials;
 use crate::error::RegistryError;
+use crate::redirect::{self, Content, SendError};
 
 /// Maximum number of attempts before the registry's own error is returned.
 const ATTEMPTS: u32 = 3;
@@ -152,10 +153,7 @@ impl Session {
             }
             let answer = match self.is_own(url) {
                 true => self.authorized(request).await?,
-                false => {
-                    let response = request.send().await.map_err(|e| self.failed(&e))?;
-                    self.checked(response).await
-                }
+                false => self.checked(self.follow(request).await?).await,
             };
             let refused = match answer {
                 Ok(response) => return Ok(response),
@@ -227,11 +225,21 @@ impl Session {
         request: RequestBuilder,
     ) -> Result<Result<Response, RegistryError>, RegistryError> {
         let again = request.try_clone();
-        let response = self.signed(request).send().await.map_err(|e| self.failed(&e))?;
+        let response = self.follow(self.signed(request)).await?;
         let (response, again) = match (response.status(), again) {
             (StatusCode::UNAUTHORIZED, Some(again)) => (response, again),
             _ => return Ok(self.checked(response).await),
         };
+        // The challenge of another host could name any server as the one that gets the password.
+        if !self.is_own(response.url()) {
+            let registry = self.endpoint.registry.clone();
+            let other = response.url().origin().ascii_serialization();
+            let reason = format!(
+                "it redirects to {other}, which demands credentials; those for the registry are \
+                 sent to no other host"
+            );
+            return Err(RegistryError::Server { registry, status: 401, reason });
+        }
         // This was the first request, or the token has expired meanwhile.
         let Some(challenge) = Challenge::of(response.headers()) else {
             return Ok(Err(self.refusal(response).await));
@@ -242,8 +250,8 @@ impl Session {
             }
             Challenge::Basic => Authorization::Basic,
             Challenge::Bearer { realm, service } => {
-                let (http, scopes) = (&self.endpoint.http, self.scopes());
-                match token(http, &realm, &service, &scopes, &self.credentials).await {
+                let scopes = self.scopes();
+                match token(&self.endpoint, &realm, &service, &scopes, &self.credentials).await {
                     Ok(token) => Authorization::Bearer(token),
                     Err(TokenError::Answer(answer)) => return Ok(Err(self.refusal(answer).await)),
                     Err(TokenError::Failed(reason)) => {
@@ -254,8 +262,18 @@ impl Session {
             }
         };
         *self.authorization() = Some(authorization);
-        let response = self.signed(again).send().await.map_err(|e| self.failed(&e))?;
+        let response = self.follow(self.signed(again)).await?;
         Ok(self.checked(response).await)
+    }
+
+    /// Sends a request, and follows its redirects.
+    pub(crate) async fn follow(&self, request: RequestBuilder) -> Result<Response, RegistryError> {
+        redirect::send(request, Content::Public).await.map_err(|error| match error {
+            SendError::Request(e) => self.failed(&e),
+            SendError::Redirect(reason) => {
+                RegistryError::Unreachable { registry: self.endpoint.registry.clone(), reason }
+            }
+        })
     }
 
     fn signed(&self, request: RequestBuilder) -> RequestBuilder {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use common::{Name as _, Node, layer, steps};
 use futures_util::future::join_all;
 use futures_util::stream;
@@ -461,4 +461,111 @@ async fn a_registry_is_searched_if_it_has_a_search() {
     assert_eq!((found.name.as_str(), found.stars, found.official), ("team/web", 7, true));
     let error = search("other").await.unwrap_err();
     assert!(matches!(error, RegistryError::NoSearch { .. }), "{error}");
+}
+
+fn redirect(to: &str) -> Response {
+    (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, to)]).into_response()
+}
+
+fn challenge(text: &str) -> Response {
+    (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, text)]).into_response()
+}
+
+fn login() -> Credentials {
+    Credentials::parse(br#"{"username":"me","password":"word"}"#).unwrap()
+}
+
+/// A registry with `web:1` that demands a password, and redirects its blobs to another host.
+async fn with_storage(storage: &Mock) -> Running {
+    let address = storage.address.clone();
+    let running = Mock::start(move |received, _, _| {
+        if !received.headers.contains_key(header::AUTHORIZATION) {
+            return Some(challenge("Basic realm=\"registry\""));
+        }
+        let path = &received.path;
+        path.contains("/blobs/").then(|| redirect(&format!("http://{address}/first{path}")))
+    })
+    .await;
+    for mock in [&*running.mock, storage] {
+        mock.image("web:1", &host_architecture(), &[layer("a", 10)]);
+    }
+    running
+}
+
+#[tokio::test]
+async fn a_storage_host_that_redirects_to_itself_gets_no_credentials() {
+    let storage = Mock::start(|received, _, _| match received.headers.get(header::AUTHORIZATION) {
+        Some(_) => Some(refusal(StatusCode::FORBIDDEN, "DENIED", "it got the password")),
+        None => received.path.strip_prefix("/first").map(redirect),
+    })
+    .await;
+    let registry = with_storage(&storage.mock).await;
+    Node::new().pull(&format!("{}/web:1", registry.mock.address), login()).await.0.unwrap();
+    assert_eq!(storage.mock.count("GET /v2/web/blobs/"), 2);
+}
+
+#[tokio::test]
+async fn the_challenge_of_a_storage_host_is_not_answered() {
+    let storage = Mock::start(|_, _, mock| {
+        Some(challenge(&format!("Bearer realm=\"http://{}/token\"", mock.address)))
+    })
+    .await;
+    let registry = with_storage(&storage.mock).await;
+    let pulled = Node::new().pull(&format!("{}/web:1", registry.mock.address), login()).await;
+    let error = pulled.0.unwrap_err().to_string();
+    assert!(error.contains(&format!("redirects to http://{}", storage.mock.address)), "{error}");
+    assert_eq!(storage.mock.count("/token"), 0);
+}
+
+#[tokio::test]
+async fn an_identity_token_follows_no_redirect_of_the_token_server_to_another_host() {
+    let other = healthy().await;
+    let elsewhere = format!("http://{}/token", other.mock.address);
+    let registry = Mock::start(move |received, _, mock| match received.path.as_str() {
+        "/token" => Some(redirect(&elsewhere)),
+        _ => Some(challenge(&format!("Bearer realm=\"http://{}/token\"", mock.address))),
+    })
+    .await;
+    let identity = Credentials::parse(br#"{"identitytoken":"secret"}"#).unwrap();
+    let pulled = Node::new().pull(&format!("{}/web:1", registry.mock.address), identity).await;
+    let error = pulled.0.unwrap_err().to_string();
+    assert!(error.contains("which must not get them"), "{error}");
+    assert_eq!(other.mock.count("/"), 0);
+}
+
+#[tokio::test]
+async fn redirects_within_the_registry_keep_the_credentials_and_have_a_bound() {
+    let running = Mock::start(|received, _, _| {
+        let path = &received.path;
+        if !received.headers.contains_key(header::AUTHORIZATION) {
+            return Some(challenge("Basic realm=\"registry\""));
+        }
+        let moved = path.contains("/old/") || path.contains("/loop/");
+        moved.then(|| redirect(&path.replace("/old/", "/web/")))
+    })
+    .await;
+    let (mock, node) = (&running.mock, Node::new());
+    mock.image("web:1", &host_architecture(), &[layer("a", 10)]);
+    node.pull(&format!("{}/old:1", mock.address), login()).await.0.unwrap();
+    let error = node.pull(&format!("{}/loop:1", mock.address), login()).await.0.unwrap_err();
+    assert!(error.to_string().contains("more than 10 times"), "{error}");
+}
+
+#[tokio::test]
+async fn a_manifest_that_an_index_names_by_no_sha256_digest_is_refused() {
+    let running = healthy().await;
+    let (mock, node) = (&running.mock, Node::new());
+    let kind = "application/vnd.oci.image.index.v1+json";
+    for name in [format!("sha512:{}", "a".repeat(128)), "tag".to_owned()] {
+        mock.image(&format!("web:{name}"), &host_architecture(), &[layer("a", 10)]);
+        let entry = json!({
+            "mediaType": "application/vnd.oci.image.manifest.v1+json", "digest": name, "size": 1,
+            "platform": { "os": "linux", "architecture": host_architecture() },
+        });
+        let index = json!({ "schemaVersion": 2, "mediaType": kind, "manifests": [entry] });
+        mock.manifest("web", "1", kind, &index);
+        let pulled = node.pull(&format!("{}/web:1", mock.address), Credentials::default()).await;
+        let error = pulled.0.unwrap_err().to_string();
+        assert!(error.contains("no sha256 digest"), "{error}");
+    }
 }
