@@ -5,7 +5,7 @@
 //! server for other nodes, the health monitor, and the runners. One that panics is started again.
 //! [`Agent::shutdown`] ends them all. Containers, traffic and DNS continue without them.
 use crate::{
-    container::TASK_LABEL,
+    container::task_of,
     dispatch::{dispatch, load_assignment},
     health::{HealthMonitor, HealthSources},
     images::Images,
@@ -352,7 +352,7 @@ impl Agent {
         let containers = self.context.runtime.list();
         let mut removals = JoinSet::new();
         // In parallel, because each removal may take seconds.
-        for container in containers.into_iter().filter(|c| c.labels.contains_key(TASK_LABEL)) {
+        for container in containers.into_iter().filter(|c| task_of(c).is_some()) {
             let runtime = self.context.runtime.clone();
             removals.spawn(async move {
                 if let Err(error) = runtime.remove_with_volumes(&container.id, true).await {

@@ -23,10 +23,10 @@ use std::{
 };
 
 /// Labels that Docker puts on the containers of tasks.
-pub(crate) const TASK_LABEL: &str = "com.docker.swarm.task.id";
+const TASK_LABEL: &str = "com.docker.swarm.task.id";
 const NODE_LABEL: &str = "com.docker.swarm.node.id";
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
-const SERVICE_NAME_LABEL: &str = "com.docker.swarm.service.name";
+pub(crate) const SERVICE_NAME_LABEL: &str = "com.docker.swarm.service.name";
 const TASK_NAME_LABEL: &str = "com.docker.swarm.task.name";
 
 /// In host entries, this word stands for an address of the container's host.
@@ -223,6 +223,13 @@ fn labels(
     ];
     labels.extend(fixed.map(|(k, v)| (k.to_owned(), v.to_owned())));
     labels
+}
+
+/// The id of the task that a container belongs to. The label alone does not show that: clients
+/// clone containers with their labels, and such a container is the user's.
+pub(crate) fn task_of(container: &shoal_containers::ContainerInfo) -> Option<&str> {
+    let task = container.labels.get(TASK_LABEL).filter(|_| container.spec.request.is_none());
+    task.map(String::as_str)
 }
 
 fn ulimit(limit: &docker::ResourcesUlimits) -> Ulimit {

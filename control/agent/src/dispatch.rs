@@ -1,7 +1,7 @@
 //! Passes assignments to the data plane and to the runners, in one tokio task. [`orders`] decides
 //! which runner gets which order. It is pure.
 use crate::{
-    container::TASK_LABEL,
+    container::task_of,
     runner::{Order, RunnerContext, run},
 };
 use anyhow::Result;
@@ -98,8 +98,8 @@ pub(crate) async fn dispatch(
 /// Tasks of which a container or a veth pair is left on this node.
 fn leftovers(context: &RunnerContext) -> BTreeSet<String> {
     let containers = context.runtime.list();
-    let labels = containers.iter().filter_map(|c| c.labels.get(TASK_LABEL).cloned());
-    labels.chain(context.plane.attached_tasks()).collect()
+    let tasks = containers.iter().filter_map(task_of).map(str::to_owned);
+    tasks.chain(context.plane.attached_tasks()).collect()
 }
 
 /// The file with the saved assignment.

@@ -1,6 +1,6 @@
 //! Serves log subscriptions of the manager with the logs of this node's tasks. Managers of earlier
 //! versions also request the paths to the other nodes in this way.
-use crate::{container::TASK_LABEL, paths, runner::RunnerContext};
+use crate::{container::task_of, paths, runner::RunnerContext};
 use futures_util::{FutureExt, StreamExt};
 use shoal_containers::{ContainerInfo, ContainerState, LogEntry, LogOptions, Stream};
 use shoal_model::PATHS_PREFIX;
@@ -123,7 +123,7 @@ fn line(task: &str, entry: LogEntry) -> LogLine {
 
 fn container_of(context: &RunnerContext, task: &str) -> Option<ContainerInfo> {
     let all = context.runtime.list();
-    all.into_iter().find(|c| c.labels.get(TASK_LABEL).is_some_and(|t| t == task))
+    all.into_iter().find(|c| task_of(c) == Some(task))
 }
 
 fn time(nanos: i64) -> chrono::DateTime<chrono::Utc> {

@@ -11,7 +11,7 @@
 //! The runner is cancelled when the daemon ends. Its container keeps running, and the next daemon's
 //! runner adopts it.
 use crate::{
-    container::{NodeContext, TASK_LABEL, container_spec, node_network_of},
+    container::{NodeContext, container_spec, node_network_of, task_of},
     files::{Payloads, needs_files},
     handshakes,
     images::Images,
@@ -149,7 +149,7 @@ impl RunnerContext {
     /// The id of a task's container, found by its label.
     async fn container_of(&self, task: &str) -> Option<String> {
         let all = self.runtime.list();
-        let own = all.into_iter().find(|c| c.labels.get(TASK_LABEL).is_some_and(|t| t == task));
+        let own = all.into_iter().find(|c| task_of(c) == Some(task));
         own.map(|c| c.id)
     }
 

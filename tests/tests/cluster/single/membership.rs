@@ -99,7 +99,9 @@ fn published_ports_and_names_work_while_their_nodes_join_and_leave_a_swarm() {
     for docker in [&manager, &worker] {
         docker.start("single-web", &["-p", &format!("{PORT}:80")], &[]);
         docker.network("single-app");
-        docker.start("single-first", &["--network", "single-app"], &[]);
+        // With this label it looks like a task's container, as a clone of one does. It must stay.
+        let label = "com.docker.swarm.task.id=cloned";
+        docker.start("single-first", &["--network", "single-app", "--label", label], &[]);
         requests.push(Requests::start(cluster.client(0).holder(), docker.node.addr()));
         requests.push(Requests::start(docker.node.holder(), Ipv4Addr::LOCALHOST.into()));
     }
