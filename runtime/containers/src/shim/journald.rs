@@ -34,7 +34,8 @@ pub(super) struct Journald {
     socket: UnixDatagram,
     /// Fields that are the same in all entries.
     fixed: Vec<u8>,
-    ordinal: u64,
+    /// Number of entries that were sent.
+    sent: u64,
     long_lines: LongLines,
 }
 
@@ -48,12 +49,12 @@ impl Journald {
         let socket = UnixDatagram::unbound()?;
         socket.set_write_timeout(Some(WRITE_TIMEOUT))?;
         set_socket_send_buffer_size(&socket, BUFFER)?;
-        Ok(Self { socket, fixed: fixed(source), ordinal: 0, long_lines: LongLines::default() })
+        Ok(Self { socket, fixed: fixed(source), sent: 0, long_lines: LongLines::default() })
     }
 
     /// Records an entry as sent.
     fn count(&mut self, entry: &Entry, line: Option<LongLine>) {
-        self.ordinal += 1;
+        self.sent += 1;
         self.long_lines.sent(entry, line);
     }
 
@@ -66,7 +67,7 @@ impl Journald {
         field(&mut fields, "PRIORITY", priority.as_bytes());
         let time = entry.time.to_rfc3339_opts(SecondsFormat::Nanos, true);
         field(&mut fields, "SYSLOG_TIMESTAMP", time.as_bytes());
-        field(&mut fields, "CONTAINER_LOG_ORDINAL", self.ordinal.to_string().as_bytes());
+        field(&mut fields, "CONTAINER_LOG_ORDINAL", (self.sent + 1).to_string().as_bytes());
         if !complete {
             field(&mut fields, "CONTAINER_PARTIAL_MESSAGE", b"true");
         }
@@ -98,7 +99,7 @@ fn fixed(source: &LogSource) -> Vec<u8> {
         ("CONTAINER_NAME", &source.name),
         ("CONTAINER_TAG", &source.tag),
         ("IMAGE_NAME", &source.image),
-        // Distinguishes this run, in which entries are numbered from 0.
+        // Distinguishes this run, in which entries are numbered from 1.
         ("CONTAINER_LOG_EPOCH", &new_id()),
         ("SYSLOG_IDENTIFIER", &source.tag),
     ] {
@@ -149,9 +150,22 @@ mod tests {
     }
 
     #[test]
+    fn entries_are_numbered_from_one() {
+        let (socket, long_lines) = (UnixDatagram::unbound().unwrap(), LongLines::default());
+        let mut journald = Journald { socket, fixed: Vec::new(), sent: 0, long_lines };
+        let line = b"x\n".to_vec();
+        let entry = Entry { stream: Stream::Stdout, line, time: DateTime::UNIX_EPOCH };
+        for number in 1..=2 {
+            let fields = String::from_utf8(journald.datagram(&entry, None)).unwrap();
+            assert!(fields.contains(&format!("CONTAINER_LOG_ORDINAL={number}\n")), "{fields}");
+            journald.count(&entry, None);
+        }
+    }
+
+    #[test]
     fn the_parts_of_a_long_line_can_be_put_together_whatever_the_other_stream_says() {
         let (socket, long_lines) = (UnixDatagram::unbound().unwrap(), LongLines::default());
-        let mut journald = Journald { socket, fixed: Vec::new(), ordinal: 0, long_lines };
+        let mut journald = Journald { socket, fixed: Vec::new(), sent: 0, long_lines };
         let mut partial = |stream, line: &str| -> Vec<String> {
             let line = line.as_bytes().to_vec();
             let entry = Entry { stream, line, time: DateTime::UNIX_EPOCH };
