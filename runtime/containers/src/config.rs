@@ -20,9 +20,11 @@ pub struct RuntimeConfig {
     pub exec_root: PathBuf,
     /// Parent cgroup of all containers, in each hierarchy: `shoal` or `shoal/node1`.
     pub cgroup_parent: String,
-    /// Command that calls [`shim_main`](crate::shim_main).
+    /// Command that calls [`shim_main`](crate::shim_main). Its program is named by a path, and is
+    /// executed through a read-only mount.
     pub shim_command: Vec<OsString>,
-    /// Command that calls [`exec_main`](crate::exec_main).
+    /// Command that calls [`exec_main`](crate::exec_main). A shim runs it, so `/proc/self/exe` is
+    /// the program on that mount.
     pub exec_command: Vec<OsString>,
     /// Default limit of open files for a container's processes. `None`: the limit of this process.
     pub open_files: Option<u64>,

@@ -61,6 +61,7 @@ mod propagation;
 mod rename;
 mod restart;
 mod runtime;
+mod sealed;
 mod seccomp;
 mod shim;
 mod signal;

@@ -5,6 +5,7 @@
 //! several steps run as separate tasks, so that they complete even if the caller is cancelled.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -41,6 +42,7 @@ use crate::mount;
 use crate::process::{self, Process};
 use crate::propagation::make_slaves;
 use crate::restart::RestartDecision;
+use crate::sealed::SealedProgram;
 use crate::spec::{ContainerSpec, TerminalSize, short};
 use crate::start;
 use crate::table::Table;
@@ -61,6 +63,8 @@ pub(crate) struct Shared {
     pub(crate) images: Arc<ImageStore>,
     pub(crate) volumes: Volumes,
     pub(crate) cgroups: Hierarchies,
+    /// The program of [`RuntimeConfig::shim_command`].
+    pub(crate) shim: SealedProgram,
     pub(crate) table: Table,
     pub(crate) events: Events,
     pub(crate) restart_decision: OnceLock<Box<RestartDecision>>,
@@ -203,8 +207,11 @@ impl Runtime {
             let parent = cgroups.v2_node(&config.cgroup_parent);
             fs::create_dir_all(&parent).at("create", &parent)?;
             let volumes = Volumes::open(config.volumes.clone())?;
+            let program = Path::new(config.shim_command.first().map_or(OsStr::new(""), |p| p));
+            let shim = SealedProgram::of(program).at("seal the shims' program", program)?;
             let shared = Shared {
                 config,
+                shim,
                 images,
                 volumes,
                 cgroups,

@@ -100,7 +100,8 @@ pub struct ContainerSpec {
     pub nano_cpus: Option<i64>,
     /// Limit of processes and threads.
     pub pids: Option<i64>,
-    /// OOM score adjustment, −1000 to 1000. Raised if this host does not allow such a low value.
+    /// OOM score adjustment, −1000 to 1000; `None`: 0, whatever the daemon has. Raised if this host
+    /// does not allow such a low value.
     pub oom_score_adj: Option<i32>,
     /// Log driver and its options.
     pub log: LogConfig,

@@ -429,7 +429,8 @@ fn spawn(shared: &Shared, container: &Container, lock: File) -> Result<Child, Ru
     let [program, args @ ..] = shared.config.shim_command.as_slice() else {
         return Err(invalid("it is empty"));
     };
-    Command::new(program)
+    Command::new(shared.shim.path())
+        .arg0(program)
         .args(args)
         .arg("--bundle")
         .arg(&container.dirs.bundle)

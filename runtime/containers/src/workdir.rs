@@ -1,16 +1,20 @@
 //! Creates a container's working directory if it does not exist, as Docker does.
 
+use std::io;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags, ResolveFlags, fchmod, mkdirat, openat, openat2};
 use rustix::io::Errno;
+use rustix::process::fchdir;
 
 use crate::error::{IoContext, RuntimeError};
 use crate::mount::{Mount, VolumeMount, on_host};
 use crate::spec::ContainerSpec;
 
-/// Symbolic links are resolved within the container's root.
-const INSIDE: ResolveFlags = ResolveFlags::IN_ROOT;
+/// Symbolic links are resolved within the container's root. Those in `/proc` that lead to a process's
+/// files are refused, as they may lead out of it (CVE-2024-21626).
+const INSIDE: ResolveFlags = ResolveFlags::IN_ROOT.union(ResolveFlags::NO_MAGICLINKS);
 
 /// Creates a missing working directory, in the image or in the bind mount that contains it. Returns
 /// the path if the directory is on a volume or tmpfs: it can then only be created inside the
@@ -42,11 +46,18 @@ pub(crate) fn make(
                 format!("cannot create {}: a part of the path is not a directory", cwd.display());
             Err(RuntimeError::Invalid { field: "working directory", reason })
         }
-        other => other.map(|()| None).at("create the working directory in", root),
+        other => other.map(|_| None).at("create the working directory in", root),
     }
 }
 
-fn directories(root: &Path, inner: &Path) -> Result<(), Errno> {
+/// Creates and enters a working directory from inside the container. libcontainer checks only the
+/// directory that it enters itself.
+pub(crate) fn enter(cwd: &Path) -> io::Result<()> {
+    Ok(fchdir(directories(Path::new("/"), cwd)?)?)
+}
+
+/// Creates the missing directories of a path below `root`, and opens the last one.
+fn directories(root: &Path, inner: &Path) -> Result<OwnedFd, Errno> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags, Mode::empty())?;
     let find = |path: &Path| openat2(&root, path, flags, Mode::empty(), INSIDE);
@@ -57,7 +68,14 @@ fn directories(root: &Path, inner: &Path) -> Result<(), Errno> {
         parent = match find(&path) {
             Err(Errno::NOENT) => {
                 let mode = Mode::from_raw_mode(0o755);
-                mkdirat(&parent, part.as_os_str(), mode)?;
+                match mkdirat(&parent, part.as_os_str(), mode) {
+                    // Another replica has just created it. For a link without a target, the error stays.
+                    Err(Errno::EXIST) => {
+                        parent = find(&path).map_err(|_| Errno::EXIST)?;
+                        continue;
+                    }
+                    made => made?,
+                }
                 // Another container may write to the directory above, and could put a link to a file
                 // of the host in this one's place. So it is opened without following links.
                 let new = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -69,7 +87,7 @@ fn directories(root: &Path, inner: &Path) -> Result<(), Errno> {
             other => other?,
         };
     }
-    Ok(())
+    Ok(parent)
 }
 
 #[cfg(test)]

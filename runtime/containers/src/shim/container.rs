@@ -180,10 +180,9 @@ fn adjust_config() -> Result<(u32, FinalPrivileges), Box<dyn Error>> {
 /// Adjusts an OCI `process` object to what this host allows. An OOM score below the shim's own and
 /// limits above its own need a privilege. The kernel also has a global limit of open files.
 pub(super) fn adjust_process(process: &mut Value) {
-    if let Some(wanted) = process["oomScoreAdj"].as_i64() {
-        let wanted = i32::try_from(wanted).unwrap_or(0);
-        process["oomScoreAdj"] = possible_oom_score(wanted).into();
-    }
+    // Always set: otherwise the process would inherit the score that protects daemon and shim.
+    let wanted = process["oomScoreAdj"].as_i64().and_then(|score| i32::try_from(score).ok());
+    process["oomScoreAdj"] = possible_oom_score(wanted.unwrap_or(0)).into();
     let capabilities = rustix::thread::capabilities(None);
     let raises = capabilities.is_ok_and(|c| c.effective.contains(CapabilitySet::SYS_RESOURCE));
     let files = fs::read_to_string("/proc/sys/fs/nr_open").ok().and_then(|n| n.trim().parse().ok());
@@ -280,12 +279,12 @@ impl Drop for CgroupGuard {
 }
 
 /// Restores this process's OOM score on drop, since libcontainer changes it.
-struct OomScore(String);
+pub(super) struct OomScore(String);
 
 impl OomScore {
     const PATH: &str = "/proc/self/oom_score_adj";
 
-    fn save() -> io::Result<Self> {
+    pub(super) fn save() -> io::Result<Self> {
         Ok(Self(fs::read_to_string(Self::PATH)?))
     }
 }

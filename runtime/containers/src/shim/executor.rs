@@ -16,6 +16,7 @@ use super::init;
 use super::privileges::FinalPrivileges;
 use crate::spec::TerminalSize;
 use crate::wire::Failure;
+use crate::workdir;
 
 /// Executes a container's process.
 #[derive(Clone, Default)]
@@ -25,7 +26,7 @@ pub(super) struct ContainerExecutor {
     pub(super) privileges: Option<Box<FinalPrivileges>>,
     /// Whether shoal's init process runs as the container's first process (`--init`).
     pub(super) init: bool,
-    /// A working directory on a tmpfs, which can only be created inside the container.
+    /// A working directory on a volume or tmpfs, which can only be created inside the container.
     pub(super) cwd: Option<PathBuf>,
 }
 
@@ -36,13 +37,6 @@ impl Executor for ContainerExecutor {
         let path = find(program, search_path(spec)).map_err(ExecutorError::Other)?;
         if let Some(privileges) = &self.privileges {
             privileges.apply().map_err(ExecutorError::Other)?;
-        }
-        if let Some(cwd) = &self.cwd {
-            let entered = fs::create_dir_all(cwd).and_then(|()| std::env::set_current_dir(cwd));
-            entered.map_err(|e| {
-                eprintln!("working directory {}: {e}", cwd.display());
-                ExecutorError::Other(format!("working directory {}: {e}", cwd.display()))
-            })?;
         }
         let run = || {
             let error = execute(&path, args);
@@ -60,12 +54,18 @@ impl Executor for ContainerExecutor {
         Err(ExecutorError::Other(format!("exec {}: {}", path.display(), error_text(&error))))
     }
 
-    /// Also sets the terminal's size and owner. libcontainer calls this before it reports the process
-    /// as started, so this never undoes a resize.
+    /// Also enters the working directory, and sets the terminal's size and owner. libcontainer calls
+    /// this before it reports the process as started, so this never undoes a resize.
     fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
         let Some(program) = arguments(spec).first() else {
             return Err(ExecutorValidationError::ArgValidationError("no command".to_owned()));
         };
+        if let Some(cwd) = &self.cwd {
+            workdir::enter(cwd).map_err(|e| {
+                let reason = format!("working directory {}: {}", cwd.display(), error_text(&e));
+                ExecutorValidationError::ArgValidationError(reason)
+            })?;
+        }
         find(program, search_path(spec)).map_err(ExecutorValidationError::ArgValidationError)?;
         if spec.process().as_ref().and_then(|process| process.terminal()) == Some(true) {
             // Otherwise only root could open `/dev/stdout` and the terminal's path. This process has

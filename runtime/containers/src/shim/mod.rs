@@ -50,6 +50,7 @@ use crate::limits::Limit;
 use crate::propagation::PropagationChange;
 
 pub use journald::has_journal;
+pub(crate) use propagation::make_read_only;
 
 /// The daemon's instructions for a shim: `shim.json` in the bundle.
 #[derive(Debug, Clone, Serialize, Deserialize)]

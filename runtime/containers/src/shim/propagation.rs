@@ -76,7 +76,7 @@ fn apply_change(change: &PropagationChange, tree: Option<&OwnedFd>) -> io::Resul
 
 /// Makes a copy of a mount read-only, and with `below` also the mounts below it. Their other flags
 /// stay.
-pub(super) fn make_read_only(tree: &OwnedFd, below: bool) -> io::Result<()> {
+pub(crate) fn make_read_only(tree: &OwnedFd, below: bool) -> io::Result<()> {
     let flags = if below { AT_EMPTY_PATH | AT_RECURSIVE } else { AT_EMPTY_PATH };
     let change =
         MountAttr { attr_set: MOUNT_ATTR_RDONLY, attr_clr: 0, propagation: 0, userns_fd: 0 };

@@ -96,14 +96,19 @@ fn detach(bundle: &Path) -> io::Result<(OwnedFd, File)> {
     // Fails only if this process already leads a process group, which is fine.
     let _ = rustix::process::setsid();
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+    // Otherwise its name in `top` is the number of the descriptor that it was executed by.
+    rustix::thread::set_name(c"shoal-shim")?;
     plain_identity()?;
     std::env::set_current_dir(bundle)?;
     Ok((lock, File::from(report)))
 }
 
-/// Resets what a container must not inherit from the user who started the daemon: supplementary
-/// groups (libcontainer sets none if none are requested) and the umask.
+/// Resets what a container must not inherit from the daemon: supplementary groups (libcontainer sets
+/// none if none are requested), the umask, and the CPU priority that protects the daemon's
+/// heartbeats. The process has one thread.
 pub(super) fn plain_identity() -> io::Result<()> {
+    // Only a daemon with a lower priority, and without the privilege to raise it, keeps its own.
+    let _ = rustix::process::setpriority_process(None, 0);
     rustix::thread::set_thread_groups(&[])?;
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     Ok(())

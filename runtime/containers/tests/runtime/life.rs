@@ -26,7 +26,10 @@ async fn a_container_counts_as_started_when_its_program_is_executed() {
         let id = run(&runtime, script(&format!("c{number}"), "exec sleep 1000")).await;
         let pid = runtime.inspect(&id).unwrap().pid.unwrap();
         let program = fs::read_link(format!("/proc/{pid}/exe")).unwrap();
-        assert!(!program.ends_with("shoal-shim-test"), "it would ignore signals: {program:?}");
+        assert!(
+            program.starts_with("/bin") || program.starts_with(home.dir.path()),
+            "it would ignore signals: {program:?}"
+        );
     }
 }
 

@@ -5,6 +5,7 @@ mod common;
 mod containers;
 mod fields;
 mod files;
+mod guards;
 mod host;
 mod image_mounts;
 mod inspection;

@@ -5,17 +5,12 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::common::{Home, exec, logged, run, script, shell};
+use crate::common::{Home, daemon, exec, logged, run, script, shell};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use rustix::process::{Pid, Signal, kill_process};
 use shoal_containers::{
     ContainerSpec, ContainerState, ExecSpec, LogConfig, Runtime, RuntimeConfig, Stream,
 };
-
-/// Runs `work` as a daemon, and then aborts all its tasks.
-fn daemon<T>(work: impl Future<Output = T>) -> T {
-    tokio::runtime::Runtime::new().expect("threads can be made").block_on(work)
-}
 
 #[test]
 fn a_new_daemon_finds_what_runs_and_what_ended_meanwhile() {

@@ -59,7 +59,7 @@ impl Home {
             exec_root: self.dir.path().join("run"),
             cgroup_parent: self.cgroup_parent.clone(),
             shim_command: vec![shim.into(), "shim".into()],
-            exec_command: vec![shim.into(), "shim-exec".into()],
+            exec_command: vec!["/proc/self/exe".into(), "shim-exec".into()],
             open_files: Some(OPEN_FILES),
             kill_timeout: Duration::from_secs(10),
             volumes: VolumesConfig {
@@ -199,4 +199,9 @@ pub(crate) async fn logged(runtime: &Runtime, id: &str, text: &str) {
         panic!("the log ended without {text:?}: {all}");
     };
     tokio::time::timeout(Duration::from_secs(20), found).await.unwrap();
+}
+
+/// Runs `work` as a daemon, and then aborts all its tasks.
+pub(crate) fn daemon<T>(work: impl Future<Output = T>) -> T {
+    tokio::runtime::Runtime::new().unwrap().block_on(work)
 }
