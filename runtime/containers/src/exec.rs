@@ -18,7 +18,7 @@ use crate::process::overlay;
 use crate::runtime::{Container, Runtime, Shared, blocking};
 use crate::spec::{ExecSpec, TerminalSize};
 use crate::user::{self, User};
-use crate::wire::{CHUNK, ExecRequest, Kind, MAX_FRAME, Request};
+use crate::wire::{CHUNK, ExecRequest, Kind, MAX_FRAME, PROBE, Request};
 
 /// Chunks of output that are queued for a slow reader. When the queue is full, the process blocks.
 const QUEUE: usize = 16;
@@ -75,13 +75,35 @@ impl Runtime {
     /// Starts an additional process in a running container. The process is running when this
     /// returns. Publishes no event: the caller has the exec's id.
     pub async fn exec(&self, reference: &str, spec: ExecSpec) -> Result<ExecSession, RuntimeError> {
+        self.start_process(reference, spec, false).await
+    }
+
+    /// Like [`Runtime::exec`], for a health probe. Whatever it starts ends with it, and it ends when
+    /// the session is dropped.
+    pub(crate) async fn exec_probe(
+        &self,
+        id: &str,
+        spec: ExecSpec,
+    ) -> Result<ExecSession, RuntimeError> {
+        self.start_process(id, spec, true).await
+    }
+
+    async fn start_process(
+        &self,
+        reference: &str,
+        spec: ExecSpec,
+        is_probe: bool,
+    ) -> Result<ExecSession, RuntimeError> {
         let container = self.shared.find(reference)?;
         container.check_awake("exec")?;
         if !container.running() {
             return Err(RuntimeError::NotRunning { id: container.id().to_owned() });
         }
         let (shared, it) = (Arc::clone(&self.shared), Arc::clone(&container));
-        let request = blocking(move || request(&shared, &it, &spec)).await?;
+        let mut request = blocking(move || request(&shared, &it, &spec)).await?;
+        if is_probe {
+            request.process[PROBE] = true.into();
+        }
         let mut stream = send(&container, &Request::Exec(request)).await?;
         let pid = read_reply(&container, &mut stream).await?;
         let (read, write) = stream.into_split();

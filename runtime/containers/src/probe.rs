@@ -109,7 +109,7 @@ async fn probe(
     let command = spec.cmd.join(" ");
     publish(&format!("exec_create: {command}"), None);
     publish(&format!("exec_start: {command}"), None);
-    let Ok(session) = timeout(START, runtime.exec(id, spec)).await else {
+    let Ok(session) = timeout(START, runtime.exec_probe(id, spec)).await else {
         return Ok((-1, format!("timed out starting health check for container {id}")));
     };
     let mut session = session?;

@@ -17,6 +17,9 @@ pub(crate) const MAX_FRAME: usize = 4 << 20;
 pub(crate) const CHUNK: usize = 32 << 10;
 /// Maximum number of clients that are attached to a container at a time.
 pub(crate) const MAX_CLIENTS: usize = 256;
+/// Key in the `process` of an [`ExecRequest`] that marks a health probe. All that a probe has started
+/// ends with it, and the probe ends with its connection. Shims of earlier versions ignore the key.
+pub(crate) const PROBE: &str = "probe";
 
 /// The kind of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -71,6 +71,7 @@ pub(super) fn start(config: &ShimConfig, cgroups: &Hierarchies) -> Result<Runnin
         .with_executor(ContainerExecutor {
             init: config.init,
             cwd: config.cwd.clone(),
+            probe: None,
             privileges: Some(Box::new(privileges)),
         });
     let mut outputs = Vec::new();

@@ -23,7 +23,9 @@ use super::helper::{ADAPTED, CONSOLE, PROCESS, Status};
 use super::notes::note;
 use super::{ShimConfig, console, control};
 use crate::spec::TerminalSize;
-use crate::wire::{CHUNK, ExecRequest, Failure, Kind, Reply, read_frame, write_frame, write_reply};
+use crate::wire::{
+    CHUNK, ExecRequest, Failure, Kind, PROBE, Reply, read_frame, write_frame, write_reply,
+};
 
 /// After the process has ended, its streams are closed if they are idle for this long. A background
 /// child may otherwise keep them open forever.
@@ -107,6 +109,7 @@ struct Session {
     /// Socket that receives the terminal.
     listener: Option<UnixListener>,
     wants_stdin: bool,
+    is_probe: bool,
 }
 
 fn spawn(request: &ExecRequest, shared: &Shared) -> Result<Session, Failure> {
@@ -171,12 +174,14 @@ fn prepare(request: &ExecRequest, shared: &Shared) -> io::Result<Session> {
         stdin,
         listener,
         wants_stdin: request.stdin,
+        is_probe: request.process.get(PROBE).is_some(),
     })
 }
 
 impl Session {
     /// Transfers all streams until the process has ended. If the daemon disconnects, the process
-    /// continues, and its output is discarded.
+    /// continues, and its output is discarded. A health probe is ended then: nobody would keep its time
+    /// limit any more.
     fn carry(mut self, mut stream: UnixStream, wants_pid: bool) -> io::Result<()> {
         let mut lines = Vec::new();
         let pid = match self.next_status(&mut lines)? {
@@ -201,9 +206,11 @@ impl Session {
         let reply = if wants_pid { Reply::Running(pid) } else { Reply::Ok };
         let _ = write_reply(&mut stream, &reply);
         let (input, from) = (self.stdin.take(), stream.try_clone()?);
-        thread::Builder::new()
-            .name("exec-stdin".to_owned())
-            .spawn(move || feed(from, input, terminal, process))?;
+        let is_probe = self.is_probe;
+        thread::Builder::new().name("exec-stdin".to_owned()).spawn(move || match is_probe {
+            true => give_up_probe(from, process),
+            false => feed(from, input, terminal, process),
+        })?;
         let code = self.pump(&mut stream, &mut lines)?;
         // Deleted first, so that nothing remains when the client receives the exit code.
         self.directory = None;
@@ -281,6 +288,17 @@ impl Session {
     }
 }
 
+/// Tells a probe's reaper to give it up when the daemon asks for that, or disconnects. A probe has
+/// no input, so the only frame is the request to kill it.
+fn give_up_probe(mut from: UnixStream, reaper: Option<OwnedFd>) {
+    let _ = read_frame(&mut from);
+    // A process of the container may have stopped the reaper.
+    for signal in [Signal::TERM, Signal::CONT] {
+        // The signal fails only if the reaper has already ended.
+        let _ = reaper.as_ref().map(|reaper| pidfd_send_signal(reaper, signal));
+    }
+}
+
 /// Transfers input to the process until either side closes.
 fn feed(
     mut from: UnixStream,
@@ -341,6 +359,7 @@ mod tests {
             stdin: None,
             listener: None,
             wants_stdin: false,
+            is_probe: false,
         };
         let (mut client, mut stream) = UnixStream::pair().unwrap();
         assert_eq!(session.pump(&mut stream, &mut Vec::new()).unwrap(), 7);

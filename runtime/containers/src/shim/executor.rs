@@ -2,6 +2,7 @@
 //! Errors have Docker's wording.
 
 use std::fs;
+use std::os::fd::RawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +15,7 @@ use super::console;
 use super::execute::execute;
 use super::init;
 use super::privileges::FinalPrivileges;
+use super::reaper;
 use crate::spec::TerminalSize;
 use crate::wire::Failure;
 use crate::workdir;
@@ -28,6 +30,8 @@ pub(super) struct ContainerExecutor {
     pub(super) init: bool,
     /// A working directory on a volume or tmpfs, which can only be created inside the container.
     pub(super) cwd: Option<PathBuf>,
+    /// For a health probe: the write end of the pipe that its [`reaper`] holds while it runs.
+    pub(super) probe: Option<RawFd>,
 }
 
 impl Executor for ContainerExecutor {
@@ -35,6 +39,10 @@ impl Executor for ContainerExecutor {
         let args = arguments(spec);
         let [program, ..] = args else { return Err(ExecutorError::InvalidArg) };
         let path = find(program, search_path(spec)).map_err(ExecutorError::Other)?;
+        if let Some(running) = self.probe {
+            let failed = |e| ExecutorError::Other(format!("fork: {}", error_text(&e)));
+            reaper::fork(running).map_err(failed)?;
+        }
         if let Some(privileges) = &self.privileges {
             privileges.apply().map_err(ExecutorError::Other)?;
         }

@@ -4,25 +4,28 @@
 use std::error::Error;
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::process::ExitCode;
 
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
+use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::Pid;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::ShimConfig;
 use super::cause;
-use super::container::{CgroupGuard, adjust_process, with_cause};
+use super::container::{CgroupGuard, OomScore, adjust_process, with_cause};
+use super::descendants::end_with_probe;
 use super::executor::{ContainerExecutor, failure};
 use super::privileges::FinalPrivileges;
 use super::session::{allow_files, exit_code, plain_identity, wait_for};
 use crate::cgroup::Hierarchies;
 use crate::disk::{Dirs, read_json};
 use crate::info::Started;
-use crate::wire::Failure;
+use crate::wire::{Failure, PROBE};
 
 /// The requested process, in the session's directory.
 pub(super) const PROCESS: &str = "process.json";
@@ -50,8 +53,11 @@ pub(super) fn run(bundle: &Path, session: &Path, status: &Path) -> ExitCode {
     };
     cause::start_recording();
     match start(bundle, session) {
-        Ok(pid) => {
+        Ok((pid, probe)) => {
             send_status(&mut status, &Status::Started(pid.as_raw_nonzero().get()));
+            if let Some(Err(e)) = probe.map(|running| end_with_probe(pid, &running)) {
+                eprintln!("cannot end the processes of a health check: {e}");
+            }
             let (code, _) = exit_code(wait_for(pid));
             send_status(&mut status, &Status::Exited(code));
             ExitCode::SUCCESS
@@ -63,7 +69,10 @@ pub(super) fn run(bundle: &Path, session: &Path, status: &Path) -> ExitCode {
     }
 }
 
-fn start(bundle: &Path, session: &Path) -> Result<Pid, Box<dyn Error>> {
+/// Starts the process. For a health probe, also returns the pipe that is open while it runs.
+fn start(bundle: &Path, session: &Path) -> Result<(Pid, Option<OwnedFd>), Box<dyn Error>> {
+    rustix::thread::set_name(c"shoal-exec")?;
+    let _oom_score = OomScore::save()?;
     plain_identity()?;
     std::env::set_current_dir(bundle)?;
     let config: ShimConfig = read_json(Path::new("shim.json"))?.ok_or("shim.json is missing")?;
@@ -77,6 +86,8 @@ fn start(bundle: &Path, session: &Path) -> Result<Pid, Box<dyn Error>> {
     let cgroup_guard = cgroups.hybrid().then(|| CgroupGuard::enter(&cgroups, &config.cgroup));
     let cgroup_guard = cgroup_guard.transpose()?;
     let mut process: Value = read_json(&session.join(PROCESS))?.ok_or("process.json is missing")?;
+    let is_probe = process.as_object_mut().and_then(|process| process.remove(PROBE)).is_some();
+    let pipe = is_probe.then(|| pipe_with(PipeFlags::CLOEXEC)).transpose()?;
     adjust_process(&mut process);
     let privileges = FinalPrivileges::take(&mut process)?;
     let adapted = session.join(ADAPTED);
@@ -91,6 +102,7 @@ fn start(bundle: &Path, session: &Path) -> Result<Pid, Box<dyn Error>> {
     let session = bundle.join(session);
     let executor = ContainerExecutor {
         privileges: Some(Box::new(privileges)),
+        probe: pipe.as_ref().map(|(_, write)| write.as_raw_fd()),
         ..ContainerExecutor::default()
     };
     let pid = ContainerBuilder::new(config.id, SyscallType::default())
@@ -103,7 +115,8 @@ fn start(bundle: &Path, session: &Path) -> Result<Pid, Box<dyn Error>> {
         .with_detach(true)
         .build()?;
     drop(cgroup_guard);
-    Ok(Pid::from_raw(pid.as_raw()).ok_or("libcontainer gave no process id")?)
+    let pid = Pid::from_raw(pid.as_raw()).ok_or("libcontainer gave no process id")?;
+    Ok((pid, pipe.map(|(read, _)| read)))
 }
 
 fn send_status(status: &mut File, report: &Status) {

@@ -7,6 +7,7 @@
 
 #![expect(unsafe_code, reason = "neither std nor rustix has fork and sigwaitinfo")]
 
+use std::ffi::CStr;
 use std::fs;
 use std::mem::zeroed;
 use std::ptr;
@@ -17,7 +18,7 @@ use rustix::process::{WaitOptions, wait};
 use super::session::exit_code;
 
 /// The name in `ps`, the same as Docker's, since scripts look for it.
-const NAME: &[u8] = b"docker-init\0";
+const NAME: &CStr = c"docker-init";
 /// Signals that a process raises by its own faults. They are not forwarded.
 const OWN_FAULTS: [c_int; 7] = [
     libc::SIGFPE,
@@ -69,7 +70,7 @@ pub(super) fn supervise(args: &[String], program: impl FnOnce() -> i32) -> ! {
     }
     // SAFETY: this process no longer uses descriptors above 2; they belong to the shim.
     unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
-    rename(args);
+    rename(NAME, &[&["--".to_owned()], args].concat());
     loop {
         // SAFETY: the set is initialised, and a null pointer requests only the signal number.
         let signal = unsafe { libc::sigwaitinfo(&watched, ptr::null_mut()) };
@@ -100,17 +101,17 @@ fn reap(child: c_int) -> Option<i32> {
 }
 
 /// Replaces the shim's name and arguments in `ps`, since they contain paths of the host.
-fn rename(args: &[String]) {
-    // SAFETY: the name is a C string of less than 16 bytes.
-    unsafe { libc::prctl(libc::PR_SET_NAME, NAME.as_ptr()) };
+pub(super) fn rename(name: &CStr, args: &[String]) {
+    // The kernel cuts a long name, and refuses none.
+    let _ = rustix::thread::set_name(name);
     let Some((start, end)) = arguments() else { return };
-    let mut text = [NAME, b"--\0"].concat();
+    let mut text = name.to_bytes_with_nul().to_vec();
     text.extend(args.iter().flat_map(|arg| arg.bytes().chain([0])));
     // The last byte stays zero. Otherwise the kernel assumes a longer text.
     text.resize(end - start, 0);
     text.pop();
     // SAFETY: according to the kernel, this process's arguments are at `start` to `end`, in
-    // writable memory. No other code reads them any more: this process only runs the loop above.
+    // writable memory. No other code reads them any more: this process only waits for its children.
     unsafe { ptr::copy_nonoverlapping(text.as_ptr(), start as *mut u8, text.len()) };
 }
 

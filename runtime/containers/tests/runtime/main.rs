@@ -10,5 +10,6 @@ mod host;
 mod image_mounts;
 mod inspection;
 mod life;
+mod probes;
 mod survival;
 mod volumes;

@@ -205,3 +205,12 @@ pub(crate) async fn logged(runtime: &Runtime, id: &str, text: &str) {
 pub(crate) fn daemon<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Runtime::new().unwrap().block_on(work)
 }
+
+/// Waits until something is true.
+pub(crate) fn eventually(what: &str, mut is_true: impl FnMut() -> bool) {
+    let end = Instant::now() + Duration::from_secs(60);
+    while !is_true() {
+        assert!(Instant::now() < end, "no sign of {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
