@@ -161,6 +161,7 @@ impl Agent {
         let health = Arc::new(HealthMonitor::new(HealthSources {
             plane: Arc::clone(&plane),
             certificate: session_config.certificate.clone(),
+            runtime: context.runtime.clone(),
             directories: vec![data_root, config.state_dir.clone()],
         }));
         let handler = Arc::new(Node {

@@ -56,6 +56,7 @@ const MIN_FREE_BYTES: u64 = 10 << 30;
 pub(crate) struct HealthSources {
     pub(crate) plane: Arc<Plane>,
     pub(crate) certificate: watch::Receiver<Arc<NodeCertificate>>,
+    pub(crate) runtime: shoal_containers::Runtime,
     /// Directories with Shoal's data.
     pub(crate) directories: Vec<PathBuf>,
 }
@@ -149,6 +150,7 @@ impl HealthMonitor {
             clock_wrong_since: (clock_ahead_seconds != 0).then_some(now),
             certificate_ends: Some(validity[1]).filter(|_| now > late),
             root_ends: Some(root_end).filter(|end| now.after(ROOT_NOTICE) > *end),
+            oom_kills: crate::oom_kills(&self.sources.runtime, now),
             paths: overlay.faulty_paths(now),
             ejected,
             data_plane_failed_since: Some(now).filter(|_| !data_plane_error.is_empty()),

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `nodes` | nodes that are down, paused, drained, or of another version; managers |
 //! | `reports` | disks, clocks, certificates, paths and ejected tasks, which only the nodes know |
+//! | `oom_kills` | running containers whose processes are killed for lack of memory |
 //! | `paths` | which node is to blame when several paths have a problem |
 //! | `services` | services whose tasks do not run, and updates that have failed |
 //! | `own_node` | a node that cannot ask a manager |
@@ -14,6 +15,7 @@
 mod explanation;
 mod host;
 mod nodes;
+mod oom_kills;
 mod own_node;
 mod paths;
 mod reports;

@@ -66,6 +66,8 @@ pub enum Fault {
     PacketLoss,
     /// A task refuses connections or does not answer, again and again.
     BackendEjected,
+    /// The kernel kills processes of a running container for lack of memory.
+    OomKill,
     /// A network has no free addresses.
     AddressesExhausted,
     /// A service refers to a network that does not exist.

@@ -23,6 +23,7 @@ mod load;
 mod network_requests;
 mod node_health;
 mod objects;
+mod oom_kills;
 mod options;
 mod overlay;
 mod progress;
@@ -70,6 +71,7 @@ pub use objects::{
     NodeOverlay, NodeState, NodeStatus, NodeTls, Plugin, PluginKind, RegistryAuth, Role,
     RootRotation, Service, placeholder_subnet,
 };
+pub use oom_kills::OomKilledContainer;
 pub use options::{
     Algorithm, Canary, MAX_ALLOWED_SERVICES, OUTSIDE, OptionError, PortName, ServiceOptions,
     Transport, node_options, option_labels,

@@ -1,6 +1,6 @@
 //! What a node reports of its own health. Only what deserves attention is reported, so that the
 //! report of a healthy node is empty, and changes rarely.
-use crate::{Overlay, OverlayPeer, Timestamp};
+use crate::{OomKilledContainer, Overlay, OverlayPeer, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -21,6 +21,9 @@ pub struct NodeHealth {
     pub certificate_ends: Option<Timestamp>,
     /// End of the cluster's root certificate, if that is less than a month away.
     pub root_ends: Option<Timestamp>,
+    /// Containers whose processes are killed for lack of memory.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub oom_kills: Vec<OomKilledContainer>,
     /// Paths to other nodes with a problem.
     pub paths: Vec<FaultyPath>,
     /// Tasks that this node has ejected repeatedly.

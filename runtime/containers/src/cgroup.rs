@@ -65,7 +65,7 @@ impl Hierarchies {
             .iter()
             .map(|m| m.join(path).join("memory.oom_control"))
             .chain([self.v2.join(path).join("memory.events")]);
-        files.filter_map(|f| fs::read_to_string(f).ok()).map(|text| oom_count(&text)).sum()
+        files.filter_map(|f| fs::read_to_string(f).ok()).filter_map(|text| oom_count(&text)).sum()
     }
 
     /// Path of the cgroup below a container's own in which a further process starts; `None` if it
@@ -147,9 +147,10 @@ fn below(cgroups: &str, path: &str) -> Option<String> {
     own.strip_prefix(path)?.strip_prefix('/').map(str::to_owned)
 }
 
-fn oom_count(text: &str) -> u64 {
+/// The number of OOM kills in a cgroup's file of either version, or in `/proc/vmstat`.
+pub(crate) fn oom_count(text: &str) -> Option<u64> {
     let count = text.lines().find_map(|l| l.strip_prefix("oom_kill "));
-    count.and_then(|n| n.trim().parse().ok()).unwrap_or(0)
+    count.and_then(|n| n.trim().parse().ok())
 }
 
 fn parse(mountinfo: &str) -> Option<Hierarchies> {
@@ -206,7 +207,7 @@ mod tests {
 
     #[test]
     fn oom_kills_are_read_from_either_version() {
-        assert_eq!(oom_count("oom_kill_disable 0\nunder_oom 0\noom_kill 2\n"), 2);
-        assert_eq!(oom_count("low 0\noom 3\noom_kill 3\noom_group_kill 0\n"), 3);
+        assert_eq!(oom_count("oom_kill_disable 0\nunder_oom 0\noom_kill 2\n"), Some(2));
+        assert_eq!(oom_count("low 0\noom 3\noom_kill 3\noom_group_kill 0\n"), Some(3));
     }
 }

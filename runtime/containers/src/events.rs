@@ -80,7 +80,8 @@ impl Events {
     /// Publishes the end of a run.
     pub(crate) fn publish_end(&self, container: &Container, life: &Lifecycle) {
         let ContainerState::Exited(status) = &life.state else { return };
-        if status.oom {
+        // Kills that were noticed while it ran have had their event.
+        if status.oom_kills.max(status.oom.into()) > life.oom_kills.count {
             self.publish(container, "oom", &[]);
         }
         let started = life.started.as_ref().map_or(status.finished_at, |s| s.started_at);

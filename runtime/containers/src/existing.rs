@@ -66,8 +66,11 @@ impl Shared {
             tracing::error!(container = name, %error, "cannot determine whether a container runs");
             Recovered { state: ContainerState::Running, started: None, paused: false }
         });
-        // An end that happened while no daemon was running is not published.
-        container.life.send_modify(|life| life.apply(recovered));
+        // An end that happened while no daemon was running is not published, and neither is a kill.
+        container.life.send_modify(|life| {
+            life.apply(recovered);
+            life.oom_kills.count = self.cgroups.oom_kills(&container.cgroup);
+        });
         volumes::adopt(&self.volumes, &container.dirs, &container.stored().spec);
         self.table.insert(Arc::new(container));
         Ok(())

@@ -67,6 +67,7 @@ fn outcome(
         code: code.or(last_code).unwrap_or(UNKNOWN),
         signal: None,
         oom: last.is_some_and(|status| status.oom),
+        oom_kills: 0,
         error: Some(error),
         finished_at: last.map_or_else(Utc::now, |status| status.finished_at),
     };

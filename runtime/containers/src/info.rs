@@ -7,6 +7,7 @@ use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
 use crate::health::{Health, HealthCheck};
+use crate::oom::OomKills;
 use crate::spec::ContainerSpec;
 
 /// An output stream of a process.
@@ -29,6 +30,9 @@ pub struct ExitStatus {
     pub signal: Option<i32>,
     /// Whether the kernel's OOM killer ended a process of the container.
     pub oom: bool,
+    /// How many it ended. 0 from shims of earlier versions.
+    #[serde(default)]
+    pub oom_kills: u64,
     /// Why the container did not start, or how its shim was lost.
     pub error: Option<String>,
     /// When the container ended.
@@ -94,6 +98,8 @@ pub struct ContainerInfo {
     pub state: ContainerState,
     /// Whether it is running and its processes are suspended.
     pub paused: bool,
+    /// Processes that the kernel has killed for lack of memory while the container went on.
+    pub oom_kills: OomKills,
     /// Whether it has ended and will be started again after a delay.
     pub restarting: bool,
     /// Process id of its first process on the host, while it runs.

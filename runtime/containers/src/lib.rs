@@ -5,8 +5,9 @@
 //!
 //! - **[`Runtime`]** (async, in the daemon) writes a bundle, starts the shim, and monitors it over
 //!   its control socket. One tokio task per running container monitors its shim. A second task runs
-//!   the health check, if there is one, and each attached client has a task. Containers keep
-//!   running when the `Runtime` is dropped.
+//!   the health check, if there is one, and each attached client has a task. One task for
+//!   all containers looks for processes that the kernel has killed for lack of memory. Containers
+//!   keep running when the `Runtime` is dropped.
 //! - **The shim** (`shim_main`, a separate process) creates the container with libcontainer, owns
 //!   its stdio and log, serves exec, and records the exit status. It is single-threaded until the
 //!   container runs.
@@ -53,6 +54,7 @@ mod mount;
 mod namespaces;
 mod network_files;
 mod oci;
+mod oom;
 mod pause;
 mod privileges;
 mod probe;
@@ -95,6 +97,7 @@ pub use hidden_paths::{READ_ONLY_PATHS, masked_paths};
 pub use info::{ContainerInfo, ContainerState, ExitStatus, MountPoint, Stream};
 pub use logs::{LogEntry, LogOptions};
 pub use mount::{BindOptions, DriverOptions, ImageMount, Mount, VolumeMount};
+pub use oom::OomKills;
 pub use propagation::Propagation;
 pub use runtime::{Resolved, Runtime};
 pub use shim::{exec_main, has_journal, shim_main};

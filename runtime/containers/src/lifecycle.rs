@@ -12,6 +12,7 @@
 use chrono::{DateTime, Utc};
 
 use crate::info::{ContainerState, ExitStatus, Started};
+use crate::oom::OomKills;
 
 /// What a container's files and cgroup say about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub(crate) struct Lifecycle {
     pub(crate) ends: u64,
     /// Exit status of the last run, or of a failed start after it.
     last: Option<ExitStatus>,
+    /// The kills of its present or last run that were noticed while it ran.
+    pub(crate) oom_kills: OomKills,
     /// Whether it was removed.
     pub(crate) removed: bool,
 }
@@ -52,6 +55,7 @@ impl Lifecycle {
             restarting: false,
             ends: 0,
             last: None,
+            oom_kills: OomKills::default(),
             removed: false,
         }
     }
@@ -64,6 +68,9 @@ impl Lifecycle {
                 self.ends += 1;
             }
             self.last = Some(status.clone());
+        }
+        if state == ContainerState::Running && !self.running() {
+            self.oom_kills = OomKills::default();
         }
         (self.state, self.started, self.paused) = (state, started, paused);
         (self.ending, self.restarting) = (false, false);
@@ -88,6 +95,7 @@ impl Lifecycle {
             code: 0,
             signal: None,
             oom: false,
+            oom_kills: 0,
             error: None,
             finished_at: DateTime::UNIX_EPOCH,
         })

@@ -19,10 +19,12 @@ pub(crate) fn exit_status(dirs: &Dirs, cgroups: &Hierarchies, cgroup: &str) -> E
         true => (Some(libc::SIGKILL), "it was killed, so the container was killed, too"),
         false => (None, "it was killed, or the host went down"),
     };
+    let oom_kills = cgroups.oom_kills(cgroup);
     ExitStatus {
         code: signal.map_or(UNKNOWN, |signal| 128 + signal),
         signal,
-        oom: cgroups.oom_kills(cgroup) > 0,
+        oom: oom_kills > 0,
+        oom_kills,
         error: Some(format!("shim lost: {cause}")),
         finished_at: Utc::now(),
     }

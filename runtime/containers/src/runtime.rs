@@ -39,6 +39,7 @@ use crate::logs::Turns;
 use crate::memory;
 use crate::monitor;
 use crate::mount;
+use crate::oom;
 use crate::process::{self, Process};
 use crate::propagation::make_slaves;
 use crate::restart::RestartDecision;
@@ -225,6 +226,7 @@ impl Runtime {
         })
         .await?;
         let shared = Arc::new(shared);
+        tokio::spawn(oom::watch(Arc::downgrade(&shared)));
         for container in shared.table.all() {
             let shared = Arc::clone(&shared);
             match container.running() {
@@ -425,6 +427,7 @@ fn info(container: &Container, mounts: Vec<MountPoint>) -> ContainerInfo {
         finished_at,
         state: life.state,
         paused: life.paused,
+        oom_kills: life.oom_kills,
         restarting: life.restarting,
         labels: spec.labels.clone(),
         directory: container.dirs.data.clone(),

@@ -100,6 +100,23 @@ fn an_update_that_stops_is_named() {
 }
 
 #[test]
+fn a_task_whose_workers_are_killed_for_lack_of_memory_is_named_with_its_limit() {
+    const MASTER: &str = "trap 'exit 0' TERM; dd if=/dev/zero of=/dev/null bs=200M count=1; \
+                          sleep 1000 & wait";
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    scene.begin("st-oom", 1, &["--limit-memory", "32M"], &["sh", "-c", MASTER]);
+    let finding = named(cluster.node(0), &[], "oom-kill", "service st-oom").unwrap();
+    let what = finding["What"].as_str().unwrap();
+    assert!(what.ends_with("killed 1 process in it; its memory limit is 32 MiB"), "{finding}");
+    let task = scene.tasks("st-oom", 1).remove(0);
+    let state = ["inspect", "-f", "{{.State.Running}} {{.State.OOMKilled}}", &task.container];
+    assert_eq!(cluster.node(task.node).docker(&state).unwrap().ok().unwrap(), "true true");
+    drop(scene);
+    healthy(&cluster);
+}
+
+#[test]
 fn a_task_that_refuses_connections_again_and_again_is_named() {
     // The container goes on without its server.
     const SERVER: &str = "trap 'exit 0' TERM; httpd -f -p 80 -h /www & echo $! >/tmp/server; \

@@ -5,7 +5,9 @@ use crate::{addresses::remotes, host_check};
 use async_trait::async_trait;
 use shoal_api::Diagnosis;
 use shoal_cores::{OwnMembership, OwnNode, check_host, node_status, without_leader};
-use shoal_model::{ClusterStatus, ControlError, HostCheckRequest, ServiceExplanation, Timestamp};
+use shoal_model::{
+    ClusterStatus, ControlError, HostCheckRequest, NodeHealth, ServiceExplanation, Timestamp,
+};
 use std::time::SystemTime;
 
 #[async_trait]
@@ -97,13 +99,18 @@ impl Membership {
             (None, None) if self.suspended().is_some() => OwnMembership::Suspended,
             (None, None) => OwnMembership::None,
         };
-        let health = member.as_ref().map(|member| member.agent.health());
+        // A host in no cluster has no agent, but may have containers.
+        let alone = || NodeHealth {
+            oom_kills: shoal_agent::oom_kills(&self.host.runtime, now()),
+            ..NodeHealth::default()
+        };
+        let health = member.as_ref().map_or_else(alone, |member| member.agent.health());
         look(&OwnNode {
             hostname: &self.host.engine.hostname,
             membership,
             session_error: &session_error,
             manager_error: &self.manager_error(),
-            health: health.as_ref(),
+            health: Some(&health),
         })
     }
 }

@@ -66,7 +66,8 @@ pub(super) fn run(bundle: &Path) -> ExitCode {
             container::delete(&config, &cgroups);
             let (code, error) = (failure.code, Some(failure.reason.clone()));
             let finished_at = Utc::now();
-            end(&config, &dirs, &ExitStatus { code, signal: None, oom: false, error, finished_at });
+            let (signal, oom, oom_kills) = (None, false, 0);
+            end(&config, &dirs, &ExitStatus { code, signal, oom, oom_kills, error, finished_at });
             send_reply(&mut report, &Reply::Failed(failure));
             ExitCode::FAILURE
         }
@@ -164,9 +165,10 @@ impl Session {
         // A log server that does not answer delays the rest by seconds.
         let finished_at = Utc::now();
         // Read before the cgroup is deleted, since it has the counter.
-        let oom = cgroups.oom_kills(&config.cgroup) > 0;
+        let oom_kills = cgroups.oom_kills(&config.cgroup);
         let (code, signal) = exit_code(status);
-        let status = ExitStatus { code, signal, oom, error: None, finished_at };
+        let status =
+            ExitStatus { code, signal, oom: oom_kills > 0, oom_kills, error: None, finished_at };
         if let Err(e) = write_json(&dirs.early_exit(), &status) {
             note("early exit status", e);
         }

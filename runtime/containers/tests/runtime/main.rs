@@ -10,6 +10,7 @@ mod host;
 mod image_mounts;
 mod inspection;
 mod life;
+mod oom;
 mod probes;
 mod survival;
 mod volumes;

@@ -56,7 +56,7 @@ fn state(view: &ContainerView) -> Value {
     let c = &view.info;
     let (code, oom, error) = match &c.state {
         ContainerState::Exited(e) => (e.code, e.oom, e.error.clone().unwrap_or_default()),
-        _ => (0, false, String::new()),
+        _ => (0, c.oom_kills.count > 0, String::new()),
     };
     let word = state_word(c);
     let mut state = json!({

@@ -27,6 +27,7 @@ pub(crate) fn of_task(name: &str, created: i64) -> ContainerView {
         health_check: None,
         health: None,
         paused: false,
+        oom_kills: Default::default(),
         restarting: false,
         spec: ContainerSpec::default(),
     };
@@ -97,7 +98,14 @@ fn states_have_docker_s_words() {
     let at = |second| DateTime::from_timestamp(second, 0).unwrap();
     let exited = |code| {
         let (signal, oom, error) = (None, false, None);
-        ContainerState::Exited(ExitStatus { code, signal, oom, error, finished_at: at(310) })
+        ContainerState::Exited(ExitStatus {
+            code,
+            signal,
+            oom,
+            oom_kills: 0,
+            error,
+            finished_at: at(310),
+        })
     };
     for (state, paused, restarting, word, text) in [
         (ContainerState::Created, false, false, "created", "Created"),

@@ -226,7 +226,7 @@ mod tests {
         let mut all = [view("paused", 1), view("restarting", 2), view("gone", 3)];
         all[0].info.paused = true;
         let (code, signal, oom, error, finished_at) = (1, None, false, None, Utc::now());
-        let exited = ExitStatus { code, signal, oom, error, finished_at };
+        let exited = ExitStatus { code, signal, oom, oom_kills: 0, error, finished_at };
         all[1].info.state = ContainerState::Exited(exited.clone());
         all[1].info.restarting = true;
         all[2].info.state = ContainerState::Exited(exited);
