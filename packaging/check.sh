@@ -231,11 +231,27 @@ is_upgraded() {
     done' | tr '\n' ' ' | grep -qx '/usr/bin/shoal /usr/bin/shoal '
 }
 
+# A purge keeps volumes and the cluster's state. With `bound`, a directory is mounted in the data, and all of it stays.
 purge() {
+    node shoal volume create kept >/dev/null
+    node touch /var/lib/shoal/volumes/kept/_data/file
+    if [ "${1-}" = bound ]; then
+        node sh -ec 'cd /var/lib; mkdir mine shoal/extra; touch mine/file; mount --bind mine shoal/extra'
+    fi
     apt purge shoal
+    grep -q 'shoal: .*kept' "$work/apt" || fail "the purge does not say what it keeps"
+    node test -e /var/lib/shoal/volumes/kept/_data/file || fail "the purge has deleted a volume"
+    node test -e /var/lib/shoal/swarm/node.json || fail "the purge has deleted the cluster's state"
+    if [ "${1-}" = bound ]; then
+        node sh -ec 'cd /var/lib; test -d shoal/images; umount shoal/extra; rm mine/file; rmdir mine' ||
+            fail "the purge has deleted files while a directory was mounted"
+    else
+        [ "$(node ls -A /var/lib/shoal | xargs)" = "swarm volumes" ] || fail "the purge has left images or containers"
+    fi
     same kernel "the removal has left something"
+    node rm -r /var/lib/shoal
     same files "the purge has left files"
-    step "purged; no file is left"
+    step "purged; only data is left"
 }
 
 # --- The check ------------------------------------------------------------------------------------------------------
@@ -314,7 +330,7 @@ apt install /new.deb
 wait_for answers
 step "installed again, and the stack answers"
 
-purge
+purge bound
 
 SECONDS=0
 xz --decompress --stdout "$tarball" | node tar -xf - -C /

@@ -39,6 +39,7 @@ mod observability;
 mod overlay;
 mod plugins;
 mod publish;
+mod purge;
 mod reboot;
 mod released;
 mod renewal;
