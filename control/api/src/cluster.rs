@@ -8,6 +8,7 @@ mod balancer;
 mod containers;
 mod events;
 mod forward;
+mod questions;
 mod target;
 
 use crate::{

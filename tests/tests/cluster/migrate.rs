@@ -166,4 +166,16 @@ fn the_services_of_a_docker_swarm_run_here_after_a_move() {
     assert_eq!(cluster.exec(&db[0], "cat /data/file").unwrap().ok().unwrap(), "kept");
     assert_eq!(both.docker(&["ps", "-q"]).unwrap(), "", "Docker runs nothing any more");
     assert!(migrate(&[]).contains("There is nothing to move."));
+
+    // Back to Docker, which leaves the labels of the move, and here once more.
+    node.shoal(&["service", "rm", "db"]).unwrap().ok().unwrap();
+    both.docker(&["service", "scale", "-d", "db=1"]).unwrap();
+    wait_for("Docker to run the service again", patiently(), || {
+        both.docker(&["ps", "-q"])?.lines().next().map(drop).context("it runs nothing")
+    })
+    .unwrap();
+    migrate(&["db"]);
+    assert_eq!(both.docker(&["ps", "-q"]).unwrap(), "", "only one copy writes");
+    let db = cluster.wait_for_tasks("db", 1, patiently()).unwrap();
+    assert_eq!(cluster.exec(&db[0], "cat /data/file").unwrap().ok().unwrap(), "kept");
 }

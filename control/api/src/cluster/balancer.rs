@@ -30,7 +30,9 @@ impl Cluster {
     }
 
     /// Answers a request that is for this node, unless it asks for all load balancers.
-    pub(super) async fn own(&self, request: Request) -> Answer {
+    pub(super) async fn own(&self, mut request: Request) -> Answer {
+        // For the handlers that ask other nodes.
+        request.extensions_mut().insert(self.clone());
         let path = split(request.uri().path()).map_or(request.uri().path(), |(_, bare)| bare);
         let (is_balancer, is_flows) = (path == BALANCER, path == FLOWS);
         if !is_balancer && !is_flows {

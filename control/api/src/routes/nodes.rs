@@ -1,15 +1,16 @@
 //! Nodes.
 use super::{done, ok, ok_blocking};
 use crate::{
+    cluster::Cluster,
     context::ApiContext,
     convert::{self, swarm::Roots},
-    error::Answer,
+    error::{Answer, ApiError},
     filters::Filters,
     lookup,
     params::{self, Params},
 };
 use axum::{
-    Router,
+    Extension, Router,
     body::Body,
     extract::{Path, State},
     routing::{get, post},
@@ -26,6 +27,7 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/nodes/{node}", get(inspect).delete(remove))
         .route("/nodes/{node}/update", post(update))
         .route("/shoal/volumes", get(volumes))
+        .route("/shoal/nodes/{hostname}/volumes", get(volumes_of_node))
         .route("/shoal/load", get(load))
 }
 
@@ -79,6 +81,15 @@ async fn volumes(State(ctx): State<ApiContext>) -> Answer {
     Ok(ok(json!(volumes)))
 }
 
+/// All volumes of one node, with their options. Not part of Docker's API.
+async fn volumes_of_node(
+    cluster: Option<Extension<Cluster>>,
+    Path(hostname): Path<String>,
+) -> Answer {
+    let cluster = cluster.ok_or_else(|| ApiError::unsupported("asking other nodes here is"))?;
+    Ok(ok(cluster.volumes_of(&hostname).await?))
+}
+
 /// Tasks of each node and what they have reserved, by the node's id. Not part of Docker's API.
 async fn load(State(ctx): State<ApiContext>) -> Answer {
     let loads: BTreeMap<String, Value> = ctx.read(|state| {
@@ -120,6 +131,6 @@ async fn update(
     Ok(done())
 }
 
-fn id(ctx: &ApiContext, reference: &str) -> Result<String, crate::error::ApiError> {
+fn id(ctx: &ApiContext, reference: &str) -> Result<String, ApiError> {
     ctx.read(|state| lookup::node(state, reference).map(|n| n.id.clone()))?
 }

@@ -18,21 +18,18 @@ mod side;
 use crate::{
     args::{Connection, Migrate},
     client::Client,
-    commands::balancer::supported,
     error::{CliError, CliResult},
     settings::Settings,
 };
 use change::Changes;
-use plan::{Options, Plan};
+use plan::{Options, Plan, Step};
 use side::Side;
 use std::time::Duration;
 
 /// Moves services from Docker's engines to the one of `client`.
 pub(crate) async fn run(client: &Client, migrate: Migrate) -> CliResult<()> {
     let mut here = Side::read(client).await?;
-    if here.manager {
-        here.node_volumes = supported(client.get("/shoal/volumes").await)?;
-    }
+    here.read_node_volumes(client).await;
     let (mut clients, mut engines) = (Vec::new(), Vec::new());
     for host in &migrate.from {
         let client = docker(host, client.settings())?;
@@ -51,6 +48,10 @@ pub(crate) async fn run(client: &Client, migrate: Migrate) -> CliResult<()> {
         keep_running: migrate.keep_running,
     };
     let plan = plan::plan(&engines, &here, &options);
+    // Before the steps, as some warn of what the steps do.
+    for note in &plan.notes {
+        println!("Note: {note}.");
+    }
     if migrate.dry_run {
         for step in &plan.steps {
             println!("would {step}");
@@ -59,15 +60,23 @@ pub(crate) async fn run(client: &Client, migrate: Migrate) -> CliResult<()> {
     }
     let timeout = Duration::from_nanos(u64::try_from(migrate.timeout).unwrap_or(0));
     let changes = Changes { here: client, docker: &clients, timeout };
-    let mut failed = 0;
+    let mut failed: Vec<&Step> = Vec::new();
     for step in &plan.steps {
         println!("{step}");
-        if let Err(error) = changes.make(step).await {
-            eprintln!("  failed: {error}");
-            failed += 1;
+        let needed = match step {
+            Step::Service(moved) => failed.iter().find(|earlier| moved.needs(earlier)),
+            _ => None,
+        };
+        let done = match needed {
+            Some(earlier) => Err(format!("skipped, as it needs a step that failed: {earlier}")),
+            None => changes.make(step).await.map_err(|error| format!("failed: {error}")),
+        };
+        if let Err(reason) = done {
+            eprintln!("  {reason}");
+            failed.push(step);
         }
     }
-    finish(&plan, failed)
+    finish(&plan, failed.len())
 }
 
 /// A client for requests without an API version: Docker's engines answer with their newest.
@@ -84,13 +93,10 @@ fn with_socket(host: &str) -> String {
     }
 }
 
-/// Prints what the user has to know or do. Fails if anything is left to do.
+/// Prints what is left to do, and fails if there is anything.
 fn finish(plan: &Plan, failed: usize) -> CliResult<()> {
     if plan.steps.is_empty() && plan.left.is_empty() {
         println!("There is nothing to move.");
-    }
-    for note in &plan.notes {
-        println!("Note: {note}.");
     }
     for left in &plan.left {
         eprintln!("Not moved: {left}.");

@@ -2,7 +2,8 @@
 
 use super::{
     plan::{Content, Move, Step},
-    service::{Stage, at_stage, restarted, stopped},
+    service::{Stage, at_stage, constrained, is_stopped, restarted, stopped, stopped_at},
+    side::Side,
 };
 use crate::{
     client::Client,
@@ -27,6 +28,8 @@ use tokio::{io::AsyncReadExt, time::sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long all tasks have to run before a service takes over.
 const STEADY: Duration = Duration::from_secs(3);
+/// Time in which a node reports a new volume to the managers.
+const REPORT_TIME: Duration = Duration::from_secs(10);
 /// How often an update is tried if its object changes meanwhile.
 const UPDATE_TRIES: usize = 5;
 /// States of tasks that do not run any more.
@@ -104,10 +107,12 @@ impl Changes<'_> {
         if moved.present == Some(Stage::Settled) {
             return self.stop(moved).await;
         }
-        if moved.shared.is_empty() || !moved.stops {
+        self.check_data(moved).await?;
+        if moved.shared.is_empty() {
             self.start(moved).await?;
             return if moved.stops { self.stop(moved).await } else { Ok(()) };
         }
+        // Also if Docker's service is stopped already: its tasks may still be ending.
         let moved_over = match self.stop(moved).await {
             Ok(()) => self.start(moved).await,
             failed => failed,
@@ -116,6 +121,33 @@ impl Changes<'_> {
             self.return_to_docker(moved).await?;
         }
         moved_over
+    }
+
+    /// Checks that Docker's tasks are still where the plan has them, and waits until the scheduler
+    /// here knows the volumes of this node.
+    async fn check_data(&self, moved: &Move) -> CliResult<()> {
+        if moved.data.places.is_empty() {
+            return Ok(());
+        }
+        let (docker, service) = self.in_docker(moved).await?;
+        let filter = query(&json!({ "service": { &moved.id: true } }));
+        let mut swarm = Side { nodes: docker.get("/nodes").await?, ..Side::default() };
+        swarm.set_tasks(docker.get(&format!("/tasks?{filter}")).await?);
+        if !swarm.places(&service).is_subset(&moved.data.places) {
+            return Err(CliError::usage("its tasks in Docker have changed their nodes meanwhile"));
+        }
+        let began = Instant::now();
+        loop {
+            let known: BTreeMap<String, Vec<String>> = self.here.get("/shoal/volumes").await?;
+            let is_known = |(host, name): &(String, String)| {
+                known.get(host).is_some_and(|names| names.contains(name))
+            };
+            // Nodes do not report the volumes of file servers.
+            if moved.data.volumes.iter().all(is_known) || began.elapsed() >= REPORT_TIME {
+                return Ok(());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Removes a service here, and then starts Docker's again. They must not run at the same time.
@@ -130,29 +162,39 @@ impl Changes<'_> {
             Err(error) if error.is_not_found() => {}
             Err(error) => return Err(error),
         }
-        in_sequence(|| self.update_docker(moved, restarted)).await.map(drop)
+        let restart = |service: &Value| restarted(&service["Spec"]);
+        in_sequence(|| self.update_docker(moved, restart)).await
     }
 
     /// Starts a service here, and gives it its ports when its tasks run.
     async fn start(&self, moved: &Move) -> CliResult<()> {
         let spec = file_ids::set(moved.spec.clone(), &file_ids::read(self.here).await?);
         let first = if moved.staged() { Stage::Starting } else { Stage::Unconfirmed };
+        let held = constrained(&spec, &moved.data.constraints);
+        let starting = at_stage(&held, first, &moved.temporary);
         let id = match moved.present {
             None => {
                 let image = at(&spec, "/TaskTemplate/ContainerSpec/Image");
                 let login = Credentials::new(self.here.settings()).header_for(image)?;
-                let (path, spec) = ("/services/create", at_stage(&spec, first, &moved.temporary));
-                let answer = self.here.post_with(path, &spec, login.as_deref()).await?;
+                let path = "/services/create";
+                let answer = self.here.post_with(path, &starting, login.as_deref()).await?;
                 for warning in list(&answer, "/Warnings").iter().filter_map(Value::as_str) {
                     eprintln!("  {warning}");
                 }
                 at(&answer, "/ID").to_owned()
             }
-            Some(_) => at(&self.inspect(&moved.name).await?, "/ID").to_owned(),
+            Some(_) => {
+                let present = self.inspect(&moved.name).await?;
+                // A service that has its ports already keeps them.
+                if is_stopped(&present["Spec"]) || !moved.staged() {
+                    self.update(at(&present, "/ID"), &starting).await?;
+                }
+                at(&present, "/ID").to_owned()
+            }
         };
         self.wait_for_tasks(&id).await?;
         if moved.staged() {
-            self.update(&id, &at_stage(&spec, Stage::Publishing, &[])).await?;
+            self.update(&id, &at_stage(&held, Stage::Publishing, &[])).await?;
             self.wait_for_tasks(&id).await?;
         }
         self.update(&id, &spec).await
@@ -200,7 +242,11 @@ impl Changes<'_> {
 
     /// Stops Docker's service, and waits until its tasks have ended.
     async fn stop(&self, moved: &Move) -> CliResult<()> {
-        let docker = in_sequence(|| self.update_docker(moved, stopped)).await?;
+        let (docker, service) = self.in_docker(moved).await?;
+        if !is_stopped(&service["Spec"]) {
+            let stop = |service: &Value| stopped_at(service, &moved.data.places);
+            in_sequence(|| self.update_docker(moved, stop)).await?;
+        }
         self.wait_for_end(docker, &moved.id).await
     }
 
@@ -221,26 +267,23 @@ impl Changes<'_> {
         }
     }
 
-    /// Changes the specification of a service in Docker. Returns the manager that has done it.
-    async fn update_docker(
-        &self,
-        moved: &Move,
-        change: impl Fn(&Value) -> Value,
-    ) -> CliResult<&Client> {
+    /// Gives Docker's service the specification that `change` makes of the service.
+    async fn update_docker(&self, moved: &Move, change: impl Fn(&Value) -> Value) -> CliResult<()> {
+        let (docker, service) = self.in_docker(moved).await?;
+        let version = number(&service, "/Version/Index");
+        let path = format!("/services/{}/update?version={version}", moved.id);
+        docker.post(&path, &change(&service)).await.map(drop)
+    }
+
+    /// A manager of Docker's swarm, and the service as it is there.
+    async fn in_docker(&self, moved: &Move) -> CliResult<(&Client, Value)> {
         let mut refusal = CliError::usage("no manager of Docker's swarm is known");
         for docker in self.docker {
-            // Workers refuse it.
-            let service: Value = match docker.get(&format!("/services/{}", moved.id)).await {
-                Ok(service) => service,
-                Err(error) => {
-                    refusal = error;
-                    continue;
-                }
-            };
-            let version = number(&service, "/Version/Index");
-            let path = format!("/services/{}/update?version={version}", moved.id);
-            docker.post(&path, &change(&service["Spec"])).await?;
-            return Ok(docker);
+            match docker.get(&format!("/services/{}", moved.id)).await {
+                Ok(service) => return Ok((docker, service)),
+                // Workers refuse it.
+                Err(error) => refusal = error,
+            }
         }
         Err(refusal)
     }

@@ -5,20 +5,25 @@ mod services;
 #[cfg(test)]
 mod tests;
 mod text;
+mod volumes;
 
 use super::{
-    service::{Stage, needs_stages},
-    side::{Side, named},
+    service::{Places, Stage, needs_stages, networks, references},
+    side::Side,
 };
-use crate::text::{at, natural};
+use crate::{
+    commands::archive::with_tag,
+    text::{at, list, natural},
+};
 use cluster::Cluster;
-use serde_json::{Value, json};
-use std::{collections::BTreeMap, path::PathBuf};
+use serde_json::Value;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 /// Label of the services of a stack.
 const STACK: &str = "com.docker.stack.namespace";
-/// Label of volumes without a name.
-const ANONYMOUS: &str = "com.docker.volume.anonymous";
 
 /// What the user has chosen.
 #[derive(Clone, Default, Debug)]
@@ -93,12 +98,47 @@ pub(crate) struct Move {
     pub(crate) stops: bool,
     /// Published ports for its start, which neither side uses.
     pub(crate) temporary: Vec<i64>,
+    pub(crate) data: Data,
+}
+
+/// What a service has on its nodes. Empty if it can start anywhere.
+#[derive(Clone, Default, PartialEq, Debug)]
+pub(crate) struct Data {
+    /// Where Docker's tasks have it.
+    pub(crate) places: Places,
+    /// Constraints that hold the first tasks there.
+    pub(crate) constraints: Vec<String>,
+    /// Its volumes: host name and name.
+    pub(crate) volumes: BTreeSet<(String, String)>,
 }
 
 impl Move {
     /// Whether the service gets its ports only when its tasks run.
     pub(crate) fn staged(&self) -> bool {
         self.shared.is_empty() && needs_stages(&self.spec)
+    }
+
+    /// Whether the service must stay in Docker if this step has failed.
+    pub(crate) fn needs(&self, step: &Step) -> bool {
+        let spec = &self.spec;
+        let refers = |kind, to: &Value| references(spec, kind).any(|name| name == at(to, "/Name"));
+        match step {
+            Step::Volume(volume) => {
+                self.data.volumes.iter().any(|(_, name)| name == at(volume, "/Name"))
+            }
+            Step::Labels { labels, .. } => {
+                let constraints = list(spec, "/TaskTemplate/Placement/Constraints").iter();
+                let mut constraints = constraints.filter_map(Value::as_str);
+                constraints.any(|text| labels.keys().any(|key| text.contains(key)))
+            }
+            Step::Network(network) => networks(spec).any(|name| name == at(network, "/Name")),
+            Step::Config(config) => refers("config", config),
+            Step::Secret { spec: secret, .. } => refers("secret", secret),
+            Step::Image { name, .. } => {
+                *name == with_tag(at(spec, "/TaskTemplate/ContainerSpec/Image"))
+            }
+            Step::Service(_) => false,
+        }
     }
 }
 
@@ -116,8 +156,8 @@ pub(crate) fn plan(engines: &[Side], here: &Side, options: &Options) -> Plan {
             plan.left.push(format!("{}: Docker has no service or stack of this name", name[0]));
         }
     }
-    for engine in engines.iter().filter(|engine| engine.hostname == here.hostname) {
-        volumes(&mut plan, engine, here);
+    if let Some(engine) = engines.iter().find(|engine| engine.hostname == here.hostname) {
+        volumes::give(&mut plan, engine, swarm, here);
     }
     match (swarm, here.manager) {
         (Some(swarm), true) => {
@@ -133,6 +173,7 @@ pub(crate) fn plan(engines: &[Side], here: &Side, options: &Options) -> Plan {
             plan.notes.push(text.to_owned());
         }
     }
+    volumes::warn_of_prune(&mut plan);
     plan
 }
 
@@ -141,29 +182,4 @@ fn is_wanted(spec: &Value, names: &[String]) -> bool {
     let stack = spec["Labels"][STACK].as_str();
     names.is_empty()
         || names.iter().any(|name| at(spec, "/Name") == name || stack == Some(name.as_str()))
-}
-
-/// Gives the volumes of this host's Docker to Shoal. Both then use the same files.
-fn volumes(plan: &mut Plan, engine: &Side, here: &Side) {
-    for volume in &engine.volumes {
-        let name = at(volume, "/Name");
-        let anonymous = volume["Labels"].get(ANONYMOUS).is_some()
-            || name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit());
-        if anonymous || named(&here.volumes, name).is_some() {
-            continue;
-        }
-        let options = volume["Options"].as_object().filter(|options| !options.is_empty());
-        let options = match options {
-            None if at(volume, "/Driver") == "local" => {
-                json!({ "type": "none", "o": "bind", "device": at(volume, "/Mountpoint") })
-            }
-            options => json!(options),
-        };
-        plan.steps.push(Step::Volume(json!({
-            "Name": name,
-            "Driver": at(volume, "/Driver"),
-            "DriverOpts": options,
-            "Labels": volume["Labels"],
-        })));
-    }
 }

@@ -9,13 +9,15 @@
 //!
 //! Any other service is **unconfirmed** until its tasks run, and then settled.
 //!
+//! Until it is settled, constraints hold its tasks on the nodes where Docker's have their data.
+//!
 //! Labels show how far it is, so that an interrupted move continues. Docker's service keeps its
 //! specification, too. It is only stopped, and can be started again.
 
 use super::side::attachments;
 use crate::text::{at, list, number};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Label of a service here: id of Docker's service.
 pub(crate) const MOVED_FROM: &str = "shoal.migrate.from";
@@ -23,8 +25,14 @@ pub(crate) const MOVED_FROM: &str = "shoal.migrate.from";
 const UNFINISHED: &str = "shoal.migrate.unfinished";
 /// Label of a stopped service in Docker: its number of replicas.
 const REPLICAS: &str = "shoal.migrate.replicas";
+/// Label of a stopped service in Docker: its version before, and where its tasks ran, as in
+/// `17 1=node1 2=node2`. Docker deletes the tasks of a service without replicas.
+const PLACES: &str = "shoal.migrate.tasks";
 /// Constraint of a stopped global service in Docker. No node satisfies it.
 const NOWHERE: &str = "node.labels.shoal.migrate==nowhere";
+
+/// Slots of tasks, each with the host name of its node. Tasks of a global service have slot 0.
+pub(crate) type Places = BTreeSet<(i64, String)>;
 
 /// A stage of the service here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,6 +62,17 @@ pub(crate) fn at_stage(spec: &Value, stage: Stage, temporary: &[i64]) -> Value {
         for (port, number) in ports.into_iter().flatten().zip(temporary) {
             port["PublishedPort"] = (*number).into();
         }
+    }
+    spec
+}
+
+/// The specification with further constraints. Their removal later replaces no task.
+pub(crate) fn constrained(spec: &Value, constraints: &[String]) -> Value {
+    let mut spec = spec.clone();
+    if !constraints.is_empty() {
+        let mut all = list(&spec, "/TaskTemplate/Placement/Constraints").to_vec();
+        all.extend(constraints.iter().map(|constraint| constraint.as_str().into()));
+        spec["TaskTemplate"]["Placement"]["Constraints"] = all.into();
     }
     spec
 }
@@ -108,21 +127,41 @@ pub(crate) fn stopped(spec: &Value) -> Value {
         spec["Mode"]["Replicated"]["Replicas"] = 0.into();
         return spec;
     }
-    let placement = &mut spec["TaskTemplate"]["Placement"];
-    match placement["Constraints"].as_array_mut() {
-        Some(constraints) => constraints.push(NOWHERE.into()),
-        None => placement["Constraints"] = json!([NOWHERE]),
+    constrained(&spec, &[NOWHERE.to_owned()])
+}
+
+/// Like [`stopped`], with a record of where the tasks of the service ran.
+pub(crate) fn stopped_at(service: &Value, places: &Places) -> Value {
+    let mut spec = stopped(&service["Spec"]);
+    if !places.is_empty() {
+        let version = number(service, "/Version/Index").to_string();
+        let places = places.iter().map(|(slot, host)| format!("{slot}={host}"));
+        spec["Labels"][PLACES] =
+            [version].into_iter().chain(places).collect::<Vec<_>>().join(" ").into();
     }
     spec
 }
 
-/// Docker's specification as it was before [`stopped`].
+/// The record of [`stopped_at`]. Empty if the service was changed since: it may have run elsewhere.
+pub(crate) fn recorded_places(service: &Value) -> Places {
+    let [now, before] = ["Spec", "PreviousSpec"].map(|spec| &service[spec]["Labels"][PLACES]);
+    let words = now.as_str().filter(|_| now != before).unwrap_or_default().split(' ');
+    let places = words.filter_map(|word| word.split_once('='));
+    places.filter_map(|(slot, host)| Some((slot.parse().ok()?, host.to_owned()))).collect()
+}
+
+/// Docker's specification as it was before [`stopped`]. `docker service scale` leaves the labels, so
+/// they count only while there are no replicas.
 pub(crate) fn restarted(spec: &Value) -> Value {
+    let was_stopped = is_stopped(spec);
     let mut spec = spec.clone();
     let labels = spec.get_mut("Labels").and_then(Value::as_object_mut);
-    let replicas = labels.and_then(|labels| labels.remove(REPLICAS));
+    let replicas = labels.and_then(|labels| {
+        labels.remove(PLACES);
+        labels.remove(REPLICAS)
+    });
     let replicas = replicas.as_ref().and_then(Value::as_str).and_then(|n| n.parse::<i64>().ok());
-    if let Some(replicas) = replicas {
+    if let Some(replicas) = replicas.filter(|_| was_stopped) {
         spec["Mode"]["Replicated"]["Replicas"] = replicas.into();
     }
     let constraints = spec.pointer_mut("/TaskTemplate/Placement/Constraints");
@@ -132,9 +171,11 @@ pub(crate) fn restarted(spec: &Value) -> Value {
     spec
 }
 
-/// Whether Docker's service was stopped by a move.
+/// Whether a service is to have no tasks. Some may still be running.
 pub(crate) fn is_stopped(spec: &Value) -> bool {
-    restarted(spec) != *spec
+    let constraints = list(spec, "/TaskTemplate/Placement/Constraints");
+    spec.pointer("/Mode/Replicated/Replicas").is_some_and(|replicas| replicas == 0)
+        || constraints.iter().any(|constraint| constraint == NOWHERE)
 }
 
 /// Files that two running copies would both write to: volumes, and directories of the host.
@@ -162,16 +203,17 @@ fn is_data(path: &str) -> bool {
     !path.ends_with(".sock") && !system.iter().any(below)
 }
 
-/// Names of local volumes that the service uses. Names that differ between tasks are left out.
-pub(crate) fn local_volumes(spec: &Value) -> impl Iterator<Item = &str> {
+/// Whether the service writes to a directory of the host.
+pub(crate) fn writes_to_host(spec: &Value) -> bool {
+    list(spec, "/TaskTemplate/ContainerSpec/Mounts").iter().any(|mount| {
+        at(mount, "/Type") == "bind" && mount["ReadOnly"] != true && is_data(at(mount, "/Source"))
+    })
+}
+
+/// The mounts of volumes, also of anonymous ones.
+pub(crate) fn volume_mounts(spec: &Value) -> impl Iterator<Item = &Value> {
     let mounts = list(spec, "/TaskTemplate/ContainerSpec/Mounts").iter();
-    let local = mounts.filter(|mount| {
-        let driver = at(mount, "/VolumeOptions/DriverConfig/Name");
-        at(mount, "/Type") == "volume"
-            && ["", "local"].contains(&driver)
-            && mount.pointer("/VolumeOptions/DriverConfig/Options/device").is_none()
-    });
-    local.map(|mount| at(mount, "/Source")).filter(|name| !name.is_empty() && !name.contains("{{"))
+    mounts.filter(|mount| at(mount, "/Type") == "volume")
 }
 
 /// Why a service cannot be moved, as far as its specification shows.

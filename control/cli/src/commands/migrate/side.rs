@@ -1,12 +1,15 @@
 //! What one engine has, with its swarm if it is a manager.
 
+use super::service::{Places, recorded_places};
 use crate::{
     client::Client,
-    commands::query,
+    commands::balancer::supported,
     error::CliResult,
-    text::{at, escape, list},
+    text::{at, escape, list, number},
 };
-use serde_json::{Value, json};
+use chrono::DateTime;
+use futures_util::future::join_all;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The objects of one engine, as its API describes them.
@@ -20,6 +23,8 @@ pub(crate) struct Side {
     /// Whether it is a manager. Only managers know the objects of the swarm.
     pub(crate) manager: bool,
     pub(crate) volumes: Vec<Value>,
+    /// Containers that run.
+    pub(crate) containers: Vec<Value>,
     /// Names with tags.
     pub(crate) images: BTreeSet<String>,
     pub(crate) nodes: Vec<Value>,
@@ -30,8 +35,11 @@ pub(crate) struct Side {
     pub(crate) services: Vec<Value>,
     /// Tasks that run.
     pub(crate) tasks: Vec<Value>,
-    /// Local volumes of each node, by its host name. Docker's managers do not know them.
-    pub(crate) node_volumes: BTreeMap<String, Vec<String>>,
+    /// Tasks that have run, or are ending.
+    pub(crate) history: Vec<Value>,
+    /// Volumes of the other nodes by host name, or why a node did not list them. Only Shoal's
+    /// managers can ask for them.
+    pub(crate) node_volumes: BTreeMap<String, Result<Vec<Value>, String>>,
 }
 
 impl Side {
@@ -46,6 +54,7 @@ impl Side {
             node_id: at(&info, "/Swarm/NodeID").to_owned(),
             manager: info.pointer("/Swarm/ControlAvailable") == Some(&Value::Bool(true)),
             volumes: list(&volumes, "/Volumes").to_vec(),
+            containers: client.get("/containers/json").await?,
             images: tags.filter_map(Value::as_str).map(str::to_owned).collect(),
             ..Side::default()
         };
@@ -57,9 +66,7 @@ impl Side {
         side.configs = client.get("/configs").await?;
         side.secrets = client.get("/secrets").await?;
         side.services = client.get("/services").await?;
-        let running = query(&json!({ "desired-state": { "running": true } }));
-        side.tasks = client.get(&format!("/tasks?{running}")).await?;
-        side.tasks.retain(|task| at(task, "/Status/State") == "running");
+        side.set_tasks(client.get("/tasks").await?);
         let attached = side.services.iter().flat_map(|service| attachments(&service["Spec"]));
         let attached: BTreeSet<String> = attached.map(|a| at(a, "/Target").to_owned()).collect();
         // Lists do not contain the engine's own networks as services name them.
@@ -75,6 +82,54 @@ impl Side {
         }
         Ok(side)
     }
+
+    pub(crate) fn set_tasks(&mut self, mut all: Vec<Value>) {
+        all.retain(|task| !at(task, "/Status/ContainerStatus/ContainerID").is_empty());
+        let runs = |task: &Value| {
+            at(task, "/DesiredState") == "running" && at(task, "/Status/State") == "running"
+        };
+        (self.tasks, self.history) = all.into_iter().partition(runs);
+    }
+
+    /// Asks the other nodes of Shoal's swarm for their volumes.
+    pub(crate) async fn read_node_volumes(&mut self, client: &Client) {
+        let others = self.nodes.iter().map(hostname).filter(|host| *host != self.hostname);
+        let listed = join_all(others.map(|host| async move {
+            let path = format!("/shoal/nodes/{}/volumes", escape(host));
+            let found = supported(client.get::<Value>(&path).await).map_err(|e| e.to_string());
+            (host.to_owned(), found.map(|found| list(&found, "/Volumes").to_vec()))
+        }));
+        self.node_volumes = listed.await.into_iter().collect();
+    }
+
+    /// Where the tasks of a service run, or ran last. Empty if nothing shows it.
+    pub(crate) fn places(&self, service: &Value) -> Places {
+        let of_service = |task: &&Value| task["ServiceID"] == service["ID"];
+        let place = |task: &Value| {
+            let node = self.nodes.iter().find(|node| node["ID"] == task["NodeID"]);
+            (number(task, "/Slot"), node.map_or(at(task, "/NodeID"), hostname).to_owned())
+        };
+        let recorded = recorded_places(service);
+        if !recorded.is_empty() {
+            return recorded;
+        }
+        let mut places: Places = self.tasks.iter().filter(of_service).map(place).collect();
+        let mut history: Vec<&Value> = self.history.iter().filter(of_service).collect();
+        // The newest task of a slot has the current data.
+        history.sort_by_key(|task| DateTime::parse_from_rfc3339(at(task, "/CreatedAt")).ok());
+        let runs_nowhere = places.is_empty();
+        for (slot, host) in history.into_iter().rev().map(place) {
+            if slot == 0 && runs_nowhere || places.iter().all(|(known, _)| *known != slot) {
+                places.insert((slot, host));
+            }
+        }
+        places
+    }
+}
+
+/// The host name of a node.
+pub(crate) fn hostname(node: &Value) -> &str {
+    at(node, "/Description/Hostname")
 }
 
 /// The object with this name.

@@ -3,7 +3,7 @@ use super::{Content, Options, Plan, Step};
 use crate::{
     commands::migrate::{
         service::{networks, references},
-        side::{Side, named},
+        side::{Side, hostname, named},
     },
     text::{at, list},
 };
@@ -34,10 +34,10 @@ impl Cluster<'_> {
         let mut images = BTreeSet::new();
         for service in services {
             let (name, spec) = (at(service, "/Spec/Name"), &service["Spec"]);
-            match self.service(service, &missing) {
+            match self.service(service, &missing, &plan.steps) {
                 Ok(Some(moved)) => {
                     self.image(plan, spec, &mut images);
-                    self.remarks(plan, name, spec);
+                    self.remarks(plan, service);
                     plan.steps.push(Step::Service(Box::new(moved)));
                 }
                 Ok(None) => {}
@@ -47,7 +47,6 @@ impl Cluster<'_> {
     }
 
     fn nodes(&self, plan: &mut Plan) {
-        let hostname = |node: &Value| at(node, "/Description/Hostname").to_owned();
         for node in &self.swarm.nodes {
             let name = hostname(node);
             let Some(present) = self.here.nodes.iter().find(|here| hostname(here) == name) else {
@@ -70,7 +69,7 @@ impl Cluster<'_> {
                 }
             }
             if !labels.is_empty() {
-                plan.steps.push(Step::Labels { node: name.clone(), labels });
+                plan.steps.push(Step::Labels { node: name.to_owned(), labels });
             }
             if at(node, "/Spec/Availability") != at(present, "/Spec/Availability") {
                 let there = at(node, "/Spec/Availability");

@@ -1,12 +1,12 @@
 //! How the services of a swarm change over.
-use super::{Move, Plan, Step, cluster::Cluster};
+use super::{Data, Move, Plan, Step, cluster::Cluster};
 use crate::{
     commands::{
         archive::with_tag,
         migrate::{
             service::{
-                MOVED_FROM, Stage, is_stopped, local_volumes, moved_from, obstacle, references,
-                translated, written_files,
+                MOVED_FROM, Stage, is_stopped, moved_from, obstacle, references, translated,
+                written_files,
             },
             side::named,
         },
@@ -28,12 +28,14 @@ impl Cluster<'_> {
         &self,
         service: &Value,
         missing: &BTreeMap<String, String>,
+        planned: &[Step],
     ) -> Result<Option<Move>, String> {
         let (id, name, spec) = (at(service, "/ID"), at(service, "/Spec/Name"), &service["Spec"]);
         if let Some(obstacle) = obstacle(spec) {
             return Err(obstacle.to_owned());
         }
-        let present = match named(&self.here.services, name) {
+        let here = named(&self.here.services, name);
+        let present = match here {
             None => None,
             Some(here) => Some(moved_from(here, id).ok_or_else(|| {
                 format!(
@@ -41,6 +43,9 @@ impl Cluster<'_> {
                 )
             })?),
         };
+        // The user has gone back by scaling both services.
+        let went_back = here.is_some_and(|here| is_stopped(&here["Spec"])) && !is_stopped(spec);
+        let present = present.map(|stage| if went_back { Stage::Unconfirmed } else { stage });
         let stops = !self.options.keep_running && !is_stopped(spec);
         if present == Some(Stage::Settled) && !stops {
             return Ok(None);
@@ -55,16 +60,15 @@ impl Cluster<'_> {
                 shared.join(", ")
             ));
         }
-        if let Some((node, volume)) = self.unprepared(id, spec) {
-            return Err(format!(
-                "its volume {volume} is on {node}: let that node join, and run `shoal migrate` there first"
-            ));
-        }
+        let data = match present {
+            Some(Stage::Settled) => Data::default(),
+            _ => self.data(service, planned)?,
+        };
         let names = self.swarm.networks.iter().map(|n| (at(n, "/Id"), at(n, "/Name"))).collect();
         let spec = translated(service, &names);
         let (id, name) = (id.to_owned(), name.to_owned());
         let temporary = self.free_ports(list(&spec, "/EndpointSpec/Ports").len());
-        Ok(Some(Move { name, id, spec, present, shared, stops, temporary }))
+        Ok(Some(Move { name, id, spec, present, shared, stops, temporary, data }))
     }
 
     /// Services are moved one after another, so all can use the same ports.
@@ -73,21 +77,6 @@ impl Cluster<'_> {
         let ports = services.flat_map(|service| list(service, "/Endpoint/Ports"));
         let taken: BTreeSet<i64> = ports.map(|port| number(port, "/PublishedPort")).collect();
         TEMPORARY.rev().filter(|port| !taken.contains(port)).take(count).collect()
-    }
-
-    /// A node with a task of the service and a volume that Shoal does not have there. This host's
-    /// volumes are in the plan.
-    fn unprepared(&self, id: &str, spec: &Value) -> Option<(String, String)> {
-        let tasks = self.swarm.tasks.iter().filter(|task| at(task, "/ServiceID") == id);
-        let on: BTreeSet<&str> = tasks.map(|task| at(task, "/NodeID")).collect();
-        let nodes = self.swarm.nodes.iter().filter(|node| on.contains(at(node, "/ID")));
-        let hosts = nodes.map(|node| at(node, "/Description/Hostname"));
-        hosts.filter(|host| *host != self.here.hostname).find_map(|host| {
-            let present = self.here.node_volumes.get(host).map(Vec::as_slice).unwrap_or_default();
-            let lacks = |name: &&str| !present.iter().any(|volume| volume == name);
-            let volume = local_volumes(spec).find(lacks)?;
-            Some((host.to_owned(), volume.to_owned()))
-        })
     }
 
     /// Copies an image that no registry has: then its name has no digest.
@@ -103,7 +92,15 @@ impl Cluster<'_> {
         }
     }
 
-    pub(super) fn remarks(&self, plan: &mut Plan, name: &str, spec: &Value) {
+    pub(super) fn remarks(&self, plan: &mut Plan, service: &Value) {
+        let (name, spec) = (at(service, "/Spec/Name"), &service["Spec"]);
+        let anonymous = Vec::from_iter(self.anonymous_volumes(service)).join(", ");
+        if !anonymous.is_empty() {
+            plan.notes.push(format!(
+                "service {name} has anonymous volumes ({anonymous}). They start empty here, and \
+                 Docker deletes its own with its tasks: copy what you need before the move"
+            ));
+        }
         let mounts = list(spec, "/TaskTemplate/ContainerSpec/Mounts");
         if mounts.iter().any(|mount| at(mount, "/Source").ends_with("/docker.sock")) {
             plan.notes.push(format!(

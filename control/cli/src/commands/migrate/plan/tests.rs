@@ -1,5 +1,9 @@
+use super::volumes::ANONYMOUS;
 use super::*;
 use crate::commands::migrate::service::MOVED_FROM;
+use serde_json::json;
+
+mod data;
 
 /// A manager `node1` with services that use all kinds of objects, and a worker `node2`.
 fn docker() -> Side {
@@ -62,7 +66,7 @@ fn docker() -> Side {
         configs: vec![json!({ "ID": "conf", "Spec": { "Name": "conf", "Data": "YQ==" } })],
         secrets: vec![json!({ "ID": "key", "Spec": { "Name": "key" } })],
         services: vec![service("s1", "web", web, port), service("s2", "db", db, json!([]))],
-        tasks: vec![task],
+        tasks: vec![task, json!({ "ServiceID": "s2", "NodeID": "n1", "Slot": 1 })],
         ..Side::default()
     }
 }
@@ -81,7 +85,7 @@ fn shoal() -> Side {
         "Name": "ingress",
         "IPAM": { "Config": [{ "Subnet": "10.0.0.0/24" }] },
     })];
-    let node_volumes = ["node1", "node2"].map(|name| (name.to_owned(), Vec::new())).into();
+    let node_volumes = [("node2".to_owned(), Ok(Vec::new()))].into();
     Side {
         engine: "shoal".into(),
         nodes: nodes.into(),
@@ -109,12 +113,13 @@ fn a_whole_swarm_is_moved_in_the_order_of_its_references() {
             "create config conf",
             "create secret key, with the content of /run/secrets/tls.key in container c1",
             "copy image db:latest",
-            "stop service db in Docker; start it here (both would write to volume data). It is not \
-             available in between",
+            "stop service db in Docker; start it here, on node1 (both would write to volume data). \
+             It is not available in between",
             "start service web here; when its tasks run, take over port 8080; stop it in Docker",
         ]
     );
-    assert_eq!((plan.left, plan.notes), (Vec::new(), Vec::new()));
+    assert_eq!((plan.left, plan.notes.len()), (Vec::new(), 1));
+    assert!(plan.notes[0].contains("`docker volume prune -a`"), "{:?}", plan.notes);
     let Step::Network(network) = &plan.steps[2] else { panic!("{:?}", plan.steps[2]) };
     assert_eq!(network["IPAM"], json!({ "Config": [{ "Subnet": "10.0.1.0/24" }] }));
     assert_eq!(network["Options"], json!({}), "Docker's own numbers are left out");
@@ -157,7 +162,7 @@ fn what_cannot_be_moved_is_named_with_the_reason() {
     let job = |docker: &mut Side| {
         docker.services[1]["Spec"]["Mode"] = json!({ "ReplicatedJob": {} });
     };
-    let no_container = |docker: &mut Side| docker.tasks.clear();
+    let no_container = |docker: &mut Side| drop(docker.tasks.remove(0));
     let elsewhere = |docker: &mut Side| {
         docker.tasks.push(json!({ "ServiceID": "s2", "NodeID": "n2" }));
     };

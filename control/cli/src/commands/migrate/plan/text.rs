@@ -4,7 +4,7 @@ use crate::{
     commands::migrate::service::Stage,
     text::{at, id, list, number},
 };
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -46,18 +46,23 @@ impl fmt::Display for Move {
         let ports = ports.map(|port| number(port, "/PublishedPort")).filter(|port| *port > 0);
         let ports: Vec<String> = ports.map(|port| port.to_string()).collect();
         let stop = if self.stops { "; stop it in Docker" } else { "" };
+        let hosts: BTreeSet<&str> = self.data.places.iter().map(|(_, host)| &**host).collect();
+        let here = match hosts.is_empty() {
+            true => "here".to_owned(),
+            false => format!("here, on {}", Vec::from_iter(hosts).join(", ")),
+        };
         match self.present {
             Some(Stage::Settled) => return write!(f, "stop service {name} in Docker"),
             _ if !self.shared.is_empty() && self.stops => {
                 let shared = self.shared.join(", ");
                 return write!(
                     f,
-                    "stop service {name} in Docker; start it here (both would write to {shared}). It \
-                     is not available in between"
+                    "stop service {name} in Docker; start it {here} (both would write to {shared}). \
+                     It is not available in between"
                 );
             }
-            Some(_) => write!(f, "continue with service {name} here")?,
-            None => write!(f, "start service {name} here")?,
+            Some(_) => write!(f, "continue with service {name} {here}")?,
+            None => write!(f, "start service {name} {here}")?,
         }
         if !ports.is_empty() {
             write!(f, "; when its tasks run, take over port {}", ports.join(", "))?;

@@ -71,3 +71,20 @@ fn only_what_two_copies_would_write_counts_as_shared() {
     let spec = json!({ "TaskTemplate": { "ContainerSpec": { "Mounts": mounts } } });
     assert_eq!(written_files(&spec), ["volume db", "/srv/data", "/runs"]);
 }
+
+#[test]
+fn a_service_that_was_scaled_up_again_is_not_stopped_whatever_its_labels_say() {
+    let mut spec = stopped(&web());
+    spec["Mode"]["Replicated"]["Replicas"] = 1.into();
+    assert!(!is_stopped(&spec));
+    assert_eq!(restarted(&stopped(&spec))["Mode"]["Replicated"]["Replicas"], 1);
+}
+
+#[test]
+fn the_record_of_places_counts_until_the_service_is_changed() {
+    let places: Places = [(1, "a".to_owned()), (2, "b".to_owned())].into();
+    let off = stopped_at(&json!({ "Version": { "Index": 7 }, "Spec": web() }), &places);
+    assert_eq!(recorded_places(&json!({ "Spec": off, "PreviousSpec": web() })), places);
+    assert_eq!(recorded_places(&json!({ "Spec": off, "PreviousSpec": off })), Places::new());
+    assert_eq!(restarted(&off), web());
+}

@@ -1,0 +1,54 @@
+//! What handlers of a manager ask other nodes.
+use super::{Cluster, refusal};
+use crate::error::ApiError;
+use axum::http::StatusCode;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use shoal_model::{Node, TaskState};
+use std::collections::BTreeSet;
+
+impl Cluster {
+    /// The answer of the node with this host name to `GET /volumes`.
+    pub(crate) async fn volumes_of(&self, hostname: &str) -> Result<Value, ApiError> {
+        let nodes = self.nodes()?;
+        let node = nodes.iter().find(|node| node.hostname() == hostname);
+        let node = node.ok_or_else(|| ApiError::not_found(format!("no ready node {hostname}")))?;
+        self.get(node, "/volumes").await
+    }
+
+    /// Whether a service has tasks, and all of them run the image with this name. False if a node
+    /// does not answer.
+    pub(crate) async fn runs_image(&self, service: &str, image: &str) -> bool {
+        let on = self.ctx.read(|state| {
+            let wanted =
+                state.tasks_of_service(service).filter(|t| t.desired <= TaskState::Running);
+            let ids: BTreeSet<&String> = wanted.filter_map(|task| task.node_id.as_ref()).collect();
+            ids.into_iter().filter_map(|id| state.nodes.get(id)).cloned().collect::<Vec<Node>>()
+        });
+        let on = on.unwrap_or_default();
+        let filters = json!({ "label": [format!("com.docker.swarm.service.id={service}")] });
+        let filters: String =
+            form_urlencoded::byte_serialize(filters.to_string().as_bytes()).collect();
+        let (list, inspect) =
+            (&format!("/containers/json?filters={filters}"), &format!("/images/{image}/json"));
+        // A node that got an image from another one may not know its digest.
+        let own = self.ctx.images.clone();
+        let name = image.to_owned();
+        let own = tokio::task::spawn_blocking(move || own.resolve(&name).ok().map(|i| i.id)).await;
+        let own = &own.ok().flatten();
+        let runs = join_all(on.iter().map(|node| async move {
+            let there = self.get(node, inspect).await.unwrap_or_default();
+            let id = there["Id"].as_str().or(own.as_deref())?;
+            let containers = self.get(node, list).await.ok()?;
+            containers.as_array()?.iter().all(|one| one["ImageID"] == id).then_some(())
+        }));
+        !on.is_empty() && runs.await.iter().all(Option::is_some)
+    }
+
+    async fn get(&self, node: &Node, path: &str) -> Result<Value, ApiError> {
+        match self.ask(node, path).await? {
+            (StatusCode::OK, answer) => Ok(answer),
+            (status, body) => Err(refusal(status, &body)),
+        }
+    }
+}
