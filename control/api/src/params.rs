@@ -45,9 +45,10 @@ impl<S: Sync> FromRequestParts<S> for Params {
 }
 
 impl Params {
-    /// The value of a key, unless it is empty. The last of several counts.
+    /// The value of a key, unless it is empty. The first of several counts, as in Docker, for
+    /// which the policies of authorization plugins are written.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.0.get(key)?.last().map(String::as_str).filter(|v| !v.is_empty())
+        self.0.get(key)?.first().map(String::as_str).filter(|v| !v.is_empty())
     }
 
     /// All values of a key.

@@ -3,9 +3,10 @@
 //! the Engine API are read here. Pure.
 //!
 //! * Keys match fields in any case; an exact match wins. If a field occurs twice the last value
-//!   counts, and two objects are merged.
+//!   counts, and two objects are merged. A later `null` or list of objects is refused.
 //! * `null` is the zero value: an empty string, list or map, or 0.
-//! * Values of an enumeration match in any case, as with most of Docker's.
+//! * Values of an enumeration match in any case, as with most of Docker's. In a container's
+//!   `HostConfig` they match to the letter.
 //! * Unknown keys are ignored and listed in [`Parsed::unknown`].
 //! * Invalid UTF-8 becomes U+FFFD.
 //!

@@ -51,6 +51,8 @@ impl Call {
     /// Describes a request. Its JSON body is read for that.
     pub(super) async fn of(request: Request) -> Result<(Call, Request), ApiError> {
         let (parts, mut body) = request.into_parts();
+        let request_uri = uri(&parts);
+        check_query(request_uri.split_once('?').unwrap_or_default().1).map_err(ApiError::bad)?;
         let mut request_body = String::new();
         if shows_body(parts.uri.path(), &parts.headers) {
             let max = params::max_json(parts.uri.path());
@@ -65,7 +67,7 @@ impl Call {
             user_auth_n_method: if user.is_some() { "TLS" } else { "" },
             user: user.unwrap_or_default(),
             request_method: parts.method.to_string(),
-            request_uri: uri(&parts),
+            request_uri,
             request_body,
             request_headers: headers(&parts.headers),
             request_peer_certificates: certificates.iter().map(|der| encoded_pem(der)).collect(),
@@ -111,6 +113,21 @@ fn uri(parts: &Parts) -> String {
     match parts.headers.get(QUERY) {
         Some(query) => format!("{path}?{}", String::from_utf8_lossy(query.as_bytes())),
         None => parts.uri.path_and_query().map_or(path, |both| both.as_str()).to_owned(),
+    }
+}
+
+/// Refuses what Go's parser of queries refuses. A plugin would leave such a parameter out, and the
+/// handlers would read it.
+fn check_query(query: &str) -> Result<(), &'static str> {
+    let is_escape = |rest: &str| {
+        rest.get(..2).is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()))
+    };
+    if query.contains(';') {
+        return Err("invalid semicolon separator in query");
+    }
+    match query.split('%').skip(1).all(is_escape) {
+        true => Ok(()),
+        false => Err("invalid URL escape in query"),
     }
 }
 

@@ -10,7 +10,7 @@ use axum::{
     Router,
     body::Body,
     extract::State,
-    http::header,
+    http::{StatusCode, header},
     response::IntoResponse,
     routing::{get, post},
 };
@@ -30,7 +30,7 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/swarm/update", post(update))
         .route("/swarm/unlockkey", get(unlock_key))
         .route("/swarm/unlock", post(unlock))
-        .route("/shoal/backup", get(backup))
+        .route("/shoal/backup", post(backup).get(backup_by_get))
 }
 
 /// Fields that clients send and that Docker's published models lack.
@@ -132,4 +132,14 @@ async fn unlock(State(ctx): State<ApiContext>, body: Body) -> Answer {
 async fn backup(State(ctx): State<ApiContext>) -> Answer {
     let content = ctx.swarm.backup().await?;
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], content).into_response())
+}
+
+/// The request of earlier clients. Policies allow every `GET` to those who may only look, and a backup
+/// has all secrets.
+async fn backup_by_get(State(ctx): State<ApiContext>) -> Answer {
+    if !ctx.authorization.plugins().is_empty() {
+        let text = "with an authorization plugin, a backup is made by POST: upgrade the client";
+        return Err(ApiError::new(StatusCode::FORBIDDEN, text));
+    }
+    backup(State(ctx)).await
 }

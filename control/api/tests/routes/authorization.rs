@@ -170,3 +170,41 @@ fn of_a_stream_only_the_request_is_shown() {
     assert_eq!(logs.status, 200);
     assert_eq!(host.received()[before..], [("one", "AuthZPlugin.AuthZReq".to_owned())]);
 }
+
+#[test]
+fn a_role_that_may_send_every_get_obtains_no_backup() {
+    let host = Host::new(&["one"]);
+    host.start("one", allow);
+    assert_eq!(host.f.get("/v1.50/shoal/backup").status, 403);
+    // The cluster in memory has no backups: these reach it.
+    let without_plugins = Host::new(&[]);
+    for answer in
+        [host.f.post("/shoal/backup", Value::Null), without_plugins.f.get("/shoal/backup")]
+    {
+        assert!(answer.message().contains("not supported by this backend"), "{}", answer.text);
+    }
+}
+
+#[test]
+fn a_query_means_to_the_handlers_what_it_means_to_a_plugin() {
+    let host = Host::new(&["one"]);
+    host.start("one", allow);
+    let first = host.f.post("/swarm/update?version=first&version=second", json!({}));
+    assert!(first.message().contains("'first'"), "{}", first.text);
+    for query in ["status=1;a&status=0", "status=1%zz&status=0"] {
+        assert_eq!(host.f.get(&format!("/services?{query}")).status, 400, "{query}");
+    }
+    assert_eq!(host.f.get("/services?filters=%7B%7d").status, 200);
+}
+
+#[test]
+fn a_container_has_no_bind_mount_by_another_word() {
+    let host = Host::new(&[]);
+    for kind in ["Bind", ""] {
+        let mounts = json!([{ "Type": kind, "Source": "/nowhere", "Target": "/a" }]);
+        let request = json!({ "Image": "i", "HostConfig": { "Mounts": mounts } });
+        let refused = host.f.post("/containers/create", request);
+        assert_eq!(refused.status, 400, "{}", refused.text);
+        assert!(refused.message().starts_with("mount type unknown"), "{}", refused.text);
+    }
+}

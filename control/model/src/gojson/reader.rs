@@ -39,6 +39,13 @@ impl ReadContext {
         }
     }
 
+    /// Whether Docker compares the present word to the letter, as it does in a container's
+    /// `HostConfig`. Policies of authorization plugins rely on that.
+    fn is_exact(&self) -> bool {
+        let is_host = |step: &Step| matches!(step, Step::Key(key) if same_key("HostConfig", key));
+        self.path.borrow().first().is_some_and(is_host) && !self.is_one_of(&["Isolation"])
+    }
+
     /// Sets the path to the value at `depth`, and one step into it.
     fn set_path(&self, depth: usize, step: Option<Step>) {
         let mut path = self.path.borrow_mut();
@@ -184,7 +191,7 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         match self.json {
             Json::Null => visitor.visit_map(Object::new(Vec::new(), self.context, fields)),
             Json::Object(entries) => visitor.visit_map(Object::new(
-                match_fields(entries, fields, self.context),
+                match_fields(entries, fields, self.context)?,
                 self.context,
                 fields,
             )),
@@ -200,17 +207,21 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         let (word, content) = match self.json {
-            Json::Null => (String::new(), Json::Null),
-            Json::Text(word) => (word, Json::Null),
-            Json::Object(mut entries) if entries.len() == 1 => entries.remove(0),
+            Json::Null => (String::new(), None),
+            Json::Text(word) => (word, None),
+            Json::Object(mut entries) if entries.len() == 1 => {
+                let (word, content) = entries.remove(0);
+                (word, Some(content))
+            }
             _ => return Err(self.refuse(&visitor)),
         };
-        let same = |other: &str| other.eq_ignore_ascii_case(&word);
+        let exact = self.context.is_exact();
+        let same = |other: &str| !exact && other.eq_ignore_ascii_case(&word);
         let word = match OTHER_WORDS.iter().find(|(of, other, _)| *of == name && same(other)) {
             Some((_, _, meant)) => (*meant).to_owned(),
             None => word,
         };
-        let variant = match find(variants, &word) {
+        let variant = match find(variants, &word).filter(|at| !exact || variants[*at] == word) {
             Some(at) => variants[at].to_owned(),
             None => match REFUSALS.iter().find(|(of, ..)| *of == name) {
                 Some((_, before, after)) => {
@@ -219,7 +230,12 @@ impl<'de> Deserializer<'de> for Reader<'_> {
                 None => word,
             },
         };
-        visitor.visit_enum(Variant { variant, content: Reader::new(content, self.context) })
+        match content {
+            None => visitor.visit_enum(variant.into_deserializer()),
+            Some(content) => {
+                visitor.visit_enum(Variant { variant, content: Reader::new(content, self.context) })
+            }
+        }
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -234,7 +250,17 @@ impl<'de> Deserializer<'de> for Reader<'_> {
 /// Index of the exact name, else of the name that differs only in case.
 fn find(names: &[&str], wanted: &str) -> Option<usize> {
     let exact = names.iter().position(|name| *name == wanted);
-    exact.or_else(|| names.iter().position(|name| name.eq_ignore_ascii_case(wanted)))
+    exact.or_else(|| names.iter().position(|name| same_key(name, wanted)))
+}
+
+/// Compares as Go does, for which the long s and the Kelvin sign are cases of `s` and `k`.
+fn same_key(name: &str, key: &str) -> bool {
+    let fold = |c: char| match c {
+        '\u{17f}' => 's',
+        '\u{212a}' => 'k',
+        other => other.to_ascii_lowercase(),
+    };
+    name.chars().map(fold).eq(key.chars().map(fold))
 }
 
 /// Entries that match a field, one for each field. The other keys are recorded as unknown.
@@ -242,25 +268,33 @@ fn match_fields(
     entries: Vec<(String, Json)>,
     fields: &[&str],
     context: &ReadContext,
-) -> Vec<(String, Json)> {
+) -> Result<Vec<(String, Json)>, Error> {
     let mut slots: Vec<Option<(String, Json)>> = fields.iter().map(|_| None).collect();
     for (key, value) in entries {
         match find(fields, &key) {
-            Some(at) => slots[at] = Some((key, merge(slots[at].take(), value))),
+            Some(at) => slots[at] = Some((key, merge(slots[at].take(), value)?)),
             None => context.note_unknown(&key),
         }
     }
-    slots.into_iter().flatten().collect()
+    Ok(slots.into_iter().flatten().collect())
 }
 
-/// Merges two values of one key: the later one wins; two objects are combined.
-fn merge(earlier: Option<(String, Json)>, later: Json) -> Json {
+/// Merges two values of one key: the later one wins; two objects are combined. Refuses the cases in
+/// which Go keeps parts of the earlier value, depending on the field's type there: an authorization
+/// plugin would judge another request than the one that runs.
+fn merge(earlier: Option<(String, Json)>, later: Json) -> Result<Json, Error> {
+    let is_plain = |item: &Json| !matches!(item, Json::Null | Json::Object(_) | Json::List(_));
     match (earlier, later) {
+        (None | Some((_, Json::Null)), later) => Ok(later),
         (Some((_, Json::Object(mut all))), Json::Object(more)) => {
             all.extend(more);
-            Json::Object(all)
+            Ok(Json::Object(all))
         }
-        (_, later) => later,
+        (_, Json::List(items)) if items.iter().all(is_plain) => Ok(Json::List(items)),
+        (Some((key, _)), Json::Null | Json::List(_)) => {
+            Err(Error::custom(format_args!("the field {key} is given twice")))
+        }
+        (_, later) => Ok(later),
     }
 }
 
@@ -357,8 +391,9 @@ impl<'de, 'n> EnumAccess<'de> for Variant<'n> {
 impl<'de> VariantAccess<'de> for Reader<'_> {
     type Error = Error;
 
+    /// In Go such a value is a string, and never an object.
     fn unit_variant(self) -> Result<(), Error> {
-        Ok(())
+        Err(Error::invalid_type(Unexpected::Map, &"a string"))
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {

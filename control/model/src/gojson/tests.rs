@@ -272,3 +272,29 @@ fn an_empty_mount_type_is_docker_s_first() {
     let unknown = r#"{"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Type":"x"}]}}}"#;
     assert!(refusal(unknown).contains("unknown variant `x`"));
 }
+
+#[test]
+fn a_containers_words_are_read_to_the_letter() {
+    let read = |host: &str| {
+        let body = format!(r#"{{"hostconfig":{host}}}"#);
+        from_slice::<docker::ContainerCreateBody>(body.as_bytes()).is_ok()
+    };
+    assert!(read(r#"{"Mounts":[{"Type":"bind"}],"Isolation":"Default","CgroupnsMode":""}"#));
+    for host in [
+        r#"{"Mounts":[{"Type":"Bind"}]}"#,
+        r#"{"Mounts":[{"Type":""}]}"#,
+        r#"{"Mounts":[{"Type":{"bind":null}}]}"#,
+        r#"{"Mounts":[{"Type":"bind","BindOptions":{"Propagation":"RShared"}}]}"#,
+        r#"{"CgroupnsMode":"Host"}"#,
+    ] {
+        assert!(!read(host), "{host}");
+    }
+}
+
+#[test]
+fn a_key_given_twice_never_means_something_else_than_in_go() {
+    let read = |body: &str| from_slice::<docker::ContainerCreateBody>(body.as_bytes());
+    assert_eq!(read("{\"User\":\"0\",\"U\u{17f}er\":\"5\"}").unwrap().value.user.unwrap(), "5");
+    assert!(read(r#"{"User":"5","user":null}"#).is_err());
+    assert!(read(r#"{"HostConfig":{"Mounts":[{"ReadOnly":true}],"Mounts":[{}]}}"#).is_err());
+}
