@@ -9,6 +9,7 @@
 //! Tags reported by workers do not count: otherwise a worker could choose the images of other
 //! nodes. Digests reported by workers count, but are marked, and the receiving node must verify
 //! them.
+use shoal_model::{Fault, Finding, MAX_OFFERED_IMAGES, Severity, State};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Bound::{Excluded, Unbounded},
@@ -18,8 +19,6 @@ use std::{
 /// fewest steps if uplinks are the bottleneck: the second upload uses the link while the first
 /// receiver unpacks.
 pub const MAX_UPLOADS: usize = 2;
-/// Maximum number of images of a node in the directory; further ones are not offered.
-const MAX_IMAGES: usize = 1_000;
 /// Maximum number of names of an image on one node; further ones are ignored.
 const MAX_NAMES: usize = 64;
 /// Maximum number of simultaneous requests of a node; further ones are sent to the registry.
@@ -160,10 +159,10 @@ impl ImageDirectory {
         for mut image in images {
             self.forget(node, &image.id);
             image.names.truncate(MAX_NAMES);
-            let Some(holder) = self.nodes.get_mut(node) else { return };
-            if holder.images.len() >= MAX_IMAGES {
+            if !self.make_room(node, &image) {
                 continue;
             }
+            let Some(holder) = self.nodes.get_mut(node) else { return };
             for name in &image.names {
                 let version = Version { since: image.since, image: image.id.clone() };
                 let name = (name.clone(), image.architecture.clone());
@@ -240,6 +239,52 @@ impl ImageDirectory {
     /// Nodes that have an image.
     pub fn holders_of(&self, image: &str) -> impl Iterator<Item = &str> {
         self.holders.get(image).into_iter().flatten().map(String::as_str)
+    }
+
+    /// Warnings about nodes whose images or names may not all be known.
+    pub fn findings(&self, state: &State) -> Vec<Finding> {
+        let finding = |(id, holder): (&String, &Holder)| {
+            let what = if holder.images.len() >= MAX_OFFERED_IMAGES {
+                format!(
+                    "it has {MAX_OFFERED_IMAGES} images or more, and other nodes do not get the \
+                     oldest ones from it"
+                )
+            } else {
+                let image = holder.images.values().find(|image| image.names.len() >= MAX_NAMES)?;
+                format!(
+                    "its image {} has {MAX_NAMES} names or more, and other nodes do not find it by \
+                     the further ones",
+                    image.id
+                )
+            };
+            Some(Finding {
+                severity: Severity::Warning,
+                fault: Fault::TooManyImages,
+                object: format!("node {}", state.nodes.get(id)?.hostname()),
+                what,
+                since: None,
+                remedy:
+                    "remove what is not needed there: `shoal image prune -a`, or `shoal rmi NAME`"
+                        .to_owned(),
+            })
+        };
+        self.nodes.iter().filter_map(finding).collect()
+    }
+
+    /// At the bound, forgets a node's image that matters less than this one: one without a name,
+    /// else the oldest. Returns whether there is room.
+    fn make_room(&mut self, node: &str, image: &HeldImage) -> bool {
+        let worth = |image: &HeldImage| (!image.names.is_empty(), image.since);
+        let full = self.nodes.get(node).filter(|holder| holder.images.len() >= MAX_OFFERED_IMAGES);
+        match full.and_then(|holder| holder.images.values().min_by_key(|held| worth(held))) {
+            None => true,
+            Some(least) if worth(least) > worth(image) => false,
+            Some(least) => {
+                let least = least.id.clone();
+                self.forget(node, &least);
+                true
+            }
+        }
     }
 
     fn version_of(&self, name: &Name) -> Option<(&Version, bool)> {

@@ -1,13 +1,24 @@
 //! The changes of the node's images since the last report to the leader. Pure.
 use shoal_images::Held;
+use shoal_model::MAX_OFFERED_IMAGES;
 use shoal_rpc::{HeldImage, ImagesHeld};
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 /// Most images in one message. Each has a few hundred bytes.
 const MAX_PER_MESSAGE: usize = 200;
 
 /// Images by id.
 pub(crate) type Inventory = BTreeMap<String, Held>;
+
+/// The images that the leader would keep. The others do not count as reported, so that they are
+/// reported when a prune has made room.
+pub(crate) fn offered(all: Inventory) -> Inventory {
+    let mut all = Vec::from_iter(all);
+    all.sort_by_key(|(_, held)| {
+        Reverse((!held.names.is_empty() || !held.pulled.is_empty(), held.since))
+    });
+    all.into_iter().take(MAX_OFFERED_IMAGES).collect()
+}
 
 /// Messages with the changes from `sent` to `now`. There is always at least one, which has the
 /// address.
@@ -55,6 +66,15 @@ mod tests {
             pulled: Vec::new(),
         });
         prop::collection::btree_map("[a-z]{1,2}", held, 0..300)
+    }
+
+    #[test]
+    fn the_newest_images_with_a_name_are_offered() {
+        let held = |since: i64| {
+            let names = Vec::from_iter((since < 1_001).then(|| format!("n{since}")));
+            (since.to_string(), Held { names, since, architecture: String::new(), pulled: vec![] })
+        };
+        assert_eq!(offered((0..1_002).map(held).collect()), (1..1_001).map(held).collect());
     }
 
     proptest! {

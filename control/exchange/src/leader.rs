@@ -1,7 +1,7 @@
 //! The node's stream to the leader: reports its images, and requests sources of others.
 use crate::{
     Exchange,
-    difference::{Inventory, messages},
+    difference::{Inventory, messages, offered},
 };
 use shoal_identity::NodeCertificate;
 use shoal_images::host_architecture;
@@ -148,7 +148,7 @@ impl Exchange {
         to: &mpsc::Sender<ImageMessage>,
     ) -> Result<(), Status> {
         let images = Arc::clone(&self.images);
-        let now = spawn_blocking(move || images.inventory()).await;
+        let now = spawn_blocking(move || offered(images.inventory())).await;
         let now = now.map_err(|e| Status::internal(e.to_string()))?;
         let addr = self.addr.borrow().map(|addr| addr.to_string()).unwrap_or_default();
         for message in messages(sent, &now, &addr) {

@@ -76,6 +76,8 @@ pub enum Fault {
     PortConflict,
     /// A node can get an image neither from the registry nor from another node.
     ImageMissing,
+    /// A node has more images, or names of one, than it can offer to other nodes.
+    TooManyImages,
     /// A secret or a config does not exist.
     SecretMissing,
     /// No suitable node has a driver that a service needs.

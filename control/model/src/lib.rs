@@ -93,3 +93,6 @@ pub use trace::{FlowTrace, TraceProtocol, TraceRequest, TraceStage};
 
 /// The Engine API's own types, for specifications and answers.
 pub use bollard_stubs::models as docker;
+
+/// Most images that a node offers to others. Those without a name are left out first, then the oldest.
+pub const MAX_OFFERED_IMAGES: usize = 1_000;

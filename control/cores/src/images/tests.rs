@@ -218,3 +218,23 @@ proptest! {
         prop_assert!(all.requests.is_empty() && all.waiting.is_empty() && all.pulling.is_empty());
     }
 }
+
+#[test]
+fn at_the_bound_images_without_a_name_go_first_and_then_the_oldest() {
+    let mut all = directory(1);
+    let bound = i64::try_from(MAX_OFFERED_IMAGES).unwrap();
+    let tag = |n: i64| format!("docker.io/library/web:c{n}");
+    (1..bound).for_each(|n| has(&mut all, "n0", image(&format!("i{n}"), &tag(n), n)));
+    let mut world = crate::testing::World::new();
+    world.node("n0");
+    assert_eq!(all.findings(&world.state), []);
+
+    has(&mut all, "n0", HeldImage { names: Vec::new(), ..image("nameless", "", bound) });
+    has(&mut all, "n0", image("new", WEB, bound + 1));
+    assert_eq!((all.image_of(WEB), all.image_of(&tag(1))), (Some("new"), Some("i1")));
+    has(&mut all, "n0", image("newer", WEB, bound + 2));
+    assert_eq!((all.image_of(WEB), all.image_of(&tag(1))), (Some("newer"), None));
+    has(&mut all, "n0", image("ancient", &tag(0), 0));
+    assert_eq!((all.image_of(&tag(0)), all.nodes["n0"].images.len()), (None, MAX_OFFERED_IMAGES));
+    assert_eq!(all.findings(&world.state)[0].fault, Fault::TooManyImages);
+}

@@ -13,7 +13,8 @@ impl Manager {
     pub fn cluster_status(&self) -> Option<ClusterStatus> {
         let term = self.0.term.borrow().clone()?;
         let status = self.store().read(|state| {
-            cluster_status(state, &term.health_reports.of_members(state), clock::now())
+            let reports = term.health_reports.of_members(state);
+            term.image_sources.complete(state, cluster_status(state, &reports, clock::now()))
         });
         Some(status)
     }
@@ -29,7 +30,7 @@ impl Manager {
                 let report = reports.entry(node).or_default();
                 Arc::make_mut(report).paths = overlay.faulty_paths(now);
             }
-            cluster_status(state, &reports, now)
+            term.image_sources.complete(state, cluster_status(state, &reports, now))
         }))
     }
 

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use shoal_cores::{HeldImage, ImageDirectory};
 use shoal_identity::{Members, MembershipStatus, Peer};
 use shoal_images::Reference;
-use shoal_model::{Role, docker};
+use shoal_model::{ClusterStatus, Role, State, docker};
 use shoal_rpc::{
     ImageMessage, ImageSource, MemberReply, MemberRequest, image_message::Kind,
     images_server::Images,
@@ -44,6 +44,13 @@ impl ImageSources {
     /// The image that a name (in normal form) refers to, according to the managers' nodes.
     pub(crate) fn image_of(&self, name: &str) -> Option<String> {
         self.streams().directory.image_of(name).map(str::to_owned)
+    }
+
+    /// Adds the findings about the nodes' images to a status.
+    pub(crate) fn complete(&self, state: &State, mut status: ClusterStatus) -> ClusterStatus {
+        status.findings.extend(self.streams().directory.findings(state));
+        let sorted = ClusterStatus::new(status.time_nano, status.cluster, status.findings);
+        ClusterStatus { omitted: sorted.omitted + status.omitted, ..sorted }
     }
 
     /// Nodes that have an image.
