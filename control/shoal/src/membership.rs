@@ -8,6 +8,7 @@
 mod balancing;
 mod diagnosis;
 mod errors;
+mod forced;
 mod join;
 mod join_state;
 mod join_task;

@@ -1,7 +1,10 @@
 //! Backup, restore and the recovery of a lost quorum, by the commands of `docs/operations.md` as they
 //! stand there. Each test has its own cluster.
 
-use super::managers::{services, write};
+use super::{
+    lock::taken,
+    managers::{services, write},
+};
 use anyhow::{Context as _, bail, ensure};
 use shoal_tests::{Cluster, Outcome, RunningTask, WEB_IMAGE, patiently, wait_for, web_image};
 use std::os::unix::fs::PermissionsExt as _;
@@ -155,4 +158,27 @@ fn a_cluster_that_has_lost_most_managers_goes_on_by_the_steps_of_the_page() {
     // The backup has other managers. `restore` needs the option that they are lost.
     let refused = follow(&cluster, "Restore").unwrap_err();
     assert!(format!("{refused:#}").contains("--force-new-cluster"), "{refused:#}");
+}
+
+#[test]
+fn a_forced_new_cluster_gets_the_lock_and_the_settings_that_were_asked_for() {
+    let cluster = Cluster::builder().swarm().start().unwrap();
+    let node = cluster.node(0);
+    let docker = |args: &[&str]| node.docker(args).unwrap().ok();
+    let force = |more: &[&str]| docker(&[&["swarm", "init", "--force-new-cluster"], more].concat());
+    let refused = force(&["--data-path-port", "4000"]).unwrap_err();
+    assert!(format!("{refused:#}").contains("leave out --data-path-port"), "{refused:#}");
+
+    let said = force(&["--autolock", "--task-history-limit", "2", "--availability", "pause"]);
+    let (said, key) = (said.unwrap(), docker(&["swarm", "unlock-key", "-q"]).unwrap());
+    assert!(key.starts_with("SWMKEY-1-") && said.contains(&key), "{said}");
+    wait_for("the lock", patiently(), || (taken(node) > 0).then_some(()).context("it is open"))
+        .unwrap();
+    force(&[]).unwrap();
+    let limit = "{{.Swarm.Cluster.Spec.Orchestration.TaskHistoryRetentionLimit}}";
+    assert_eq!(docker(&["info", "-f", limit]).unwrap(), "2");
+    assert_eq!(docker(&["node", "ls", "--format", "{{.Availability}}"]).unwrap(), "Pause");
+    node.stop_daemon().unwrap();
+    node.start_daemon().unwrap();
+    assert_eq!(docker(&["info", "-f", "{{.Swarm.LocalNodeState}}"]).unwrap(), "locked");
 }

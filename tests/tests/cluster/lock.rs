@@ -161,7 +161,7 @@ impl Drop for Keys<'_> {
     }
 }
 
-fn taken(node: &Node) -> usize {
+pub(super) fn taken(node: &Node) -> usize {
     node.logs().matches(TAKEN).count()
 }
 

@@ -37,7 +37,11 @@ impl Membership {
     ) -> Result<String, ControlError> {
         let _changing = self.changing.lock().await;
         if let (Some(true), Some(member)) = (request.force_new_cluster, self.member()) {
-            return self.force_new_cluster(member, request).await;
+            self.check_unchanged(&member, &request).await?;
+            let spec = request.spec.clone().unwrap_or_default();
+            let node_id = self.force_new_cluster(member, request).await?;
+            self.apply_options(&node_id, &spec, availability).await?;
+            return Ok(node_id);
         }
         self.not_member()?;
         let (listen, advertised, data_path) = self
