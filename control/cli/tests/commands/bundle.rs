@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use shoal_api::{memory::MemorySwarm, testserver::TestServer};
 use shoal_images::testimage::parts;
 use shoal_registry::testregistry::{Options, TestRegistry};
-use std::fs;
+use std::{fs, os::unix::fs::PermissionsExt};
 
 const GZIP: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 
@@ -45,7 +45,9 @@ fn a_stack_is_deployed_from_a_bundle_with_the_image_that_was_meant() {
 
     let (done, _, refusal) = outcome(&first, &["bundle", "create", "-c", "-"]);
     assert!(!done && refusal.contains("--output"), "{refusal}");
+    fs::write(path("shop.dab"), "an earlier bundle that all may read").unwrap();
     ok(&first, &["bundle", "create", "-c", &path("shop.yml")]);
+    assert_eq!(fs::metadata(path("shop.dab")).unwrap().permissions().mode() & 0o777, 0o600);
     let bundle = fs::read(path("shop.dab")).unwrap();
     let bundle: Value = serde_json::from_slice(&bundle).unwrap();
     let pinned = bundle["Services"]["web"]["Image"].as_str().unwrap();

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use std::{collections::BTreeMap, io, path::Path};
+use std::{collections::BTreeMap, fs::Permissions, io, os::unix::fs::PermissionsExt, path::Path};
 use tokio::{
     fs::File,
     io::{AsyncReadExt, AsyncWriteExt},
@@ -183,7 +183,7 @@ pub(crate) async fn write(
     let failed = |e: io::Error| CliError::io(format!("write {}", path.display()), e);
     let mut json = serde_json::to_vec_pretty(bundle).map_err(|e| failed(e.into()))?;
     json.push(b'\n');
-    let mut file = File::create(path).await.map_err(failed)?;
+    let mut file = create_private(path).await.map_err(failed)?;
     let Some(images) = images else {
         file.write_all(&json).await.map_err(failed)?;
         return finish(file).await.map_err(failed);
@@ -196,6 +196,16 @@ pub(crate) async fn write(
         file.write_all(&chunk.map_err(failed)?).await.map_err(failed)?;
     }
     finish(file).await.map_err(failed)
+}
+
+/// Creates or empties a file that only its owner may read: a bundle has the values of variables.
+async fn create_private(path: &Path) -> io::Result<File> {
+    let file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(path).await?;
+    if file.metadata().await?.is_file() {
+        file.set_permissions(Permissions::from_mode(0o600)).await?;
+    }
+    Ok(file)
 }
 
 /// Waits until a file is on the disk. Only `flush` reports a failure of the last write.
