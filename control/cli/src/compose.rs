@@ -55,6 +55,9 @@ pub(crate) struct Stack {
     /// Files with the secrets' contents, by the secrets' short names. Bundles do not have them.
     #[serde(skip)]
     pub(crate) secret_files: BTreeMap<String, String>,
+    /// Options that have an effect here, and that Docker's client drops in silence.
+    #[serde(skip)]
+    pub(crate) dropped_by_docker: Vec<String>,
 }
 
 /// Reads a stack file from an absolute directory, to which its paths are relative. Also returns the
@@ -66,7 +69,12 @@ pub(crate) fn read(
     variable: Variable<'_>,
 ) -> Result<(Stack, Vec<String>), String> {
     // As Docker reads them: `mode: 0440` is octal, and `on` is a text.
-    let options = serde_saphyr::options! { legacy_octal_numbers: true, strict_booleans: true };
+    // Large files use a few anchors for many services. The other bounds of the budget stay.
+    let options = serde_saphyr::options! {
+        legacy_octal_numbers: true,
+        strict_booleans: true,
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+    };
     let file: Value =
         serde_saphyr::from_str_with_options(text, options).map_err(|e| e.to_string())?;
     convert(file, directory, files, variable)
@@ -93,6 +101,9 @@ fn convert(
         let spec = context.spec(definition, &mut ignored);
         let spec = spec.map_err(|e| format!("services.{name}: {e}"))?;
         stack.services.insert(name.clone(), spec);
+        if !definition["tmpfs"].is_null() {
+            stack.dropped_by_docker.push(format!("services.{name}.tmpfs"));
+        }
     }
     objects.requests(&mut stack, files)?;
     Ok((stack, ignored))
@@ -129,7 +140,7 @@ impl Stack {
 pub(crate) const NAMESPACE: &str = "com.docker.stack.namespace";
 /// Label of a service with its image as the stack file names it. Docker's client compares it when it
 /// deploys the stack again.
-const IMAGE: &str = "com.docker.stack.image";
+pub(crate) const IMAGE: &str = "com.docker.stack.image";
 
 /// Fields with names of objects.
 const NAMES: [&str; 5] = ["Name", "Target", "Source", "SecretName", "ConfigName"];

@@ -1,7 +1,9 @@
 //! Compares parts of specifications by what they mean.
 //!
-//! Clients omit a field, send it empty, or send its default. All three mean the same.
+//! Clients omit a field, send it empty, or send its default. All three mean the same. They also
+//! differ in the order of lists, and in how they spell images and capabilities.
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// Objects whose keys users choose. Each of their entries counts, even one with an empty value.
 pub const USER_MAPS: [&str; 5] = ["Labels", "Sysctls", "DriverOpts", "Options", "Secrets"];
@@ -10,6 +12,19 @@ pub const USER_MAPS: [&str; 5] = ["Labels", "Sysctls", "DriverOpts", "Options", 
 /// default.
 const ZERO_COUNTS: [&str; 5] =
     ["Delay", "StopGracePeriod", "Mode", "SwapBytes", "MemorySwappiness"];
+
+/// Lists whose order has no meaning.
+const UNORDERED: [&str; 9] = [
+    "Aliases",
+    "CapabilityAdd",
+    "CapabilityDrop",
+    "Configs",
+    "Constraints",
+    "Networks",
+    "Ports",
+    "Secrets",
+    "Ulimits",
+];
 
 /// Returns a part of a service's specification without the fields that mean the same as missing
 /// ones. Parts with the same meaning give equal results.
@@ -37,9 +52,19 @@ fn significant(key: &str, value: Value) -> Option<Value> {
                 plain => plain,
             };
             let mut items: Vec<Value> = items.into_iter().map(item).collect();
-            // Their order has no meaning, and Docker's client changes it each time.
-            if ["Secrets", "Configs"].contains(&key) {
+            if key.starts_with("Capability") {
+                items = capabilities(&items);
+            }
+            if UNORDERED.contains(&key) {
                 items.sort_by_cached_key(Value::to_string);
+            }
+            // Only the order of the entries for one name has a meaning.
+            match key {
+                "Env" => items.sort_by_cached_key(|entry| word(entry, '=', 0)),
+                "Hosts" if items.iter().all(|entry| word(entry, ' ', 2).is_none()) => {
+                    items.sort_by_cached_key(|entry| word(entry, ' ', 1));
+                }
+                _ => {}
             }
             Some(Value::Array(items))
         }
@@ -48,11 +73,47 @@ fn significant(key: &str, value: Value) -> Option<Value> {
                 let value = significant(&key, value)?;
                 Some((key, value))
             });
-            let map: serde_json::Map<String, Value> = fields.collect();
+            let mut map: serde_json::Map<String, Value> = fields.collect();
+            // What is added is not dropped.
+            if let Some(Value::Array(added)) = map.get("CapabilityAdd").cloned()
+                && let Some(Value::Array(mut dropped)) = map.remove("CapabilityDrop")
+            {
+                dropped.retain(|name| !added.contains(name));
+                map.extend(
+                    (!dropped.is_empty()).then(|| ("CapabilityDrop".into(), dropped.into())),
+                );
+            }
             (!map.is_empty()).then_some(Value::Object(map))
         }
+        Value::String(name) if key == "Image" => Some(image(&name).into()),
         other => Some(other),
     }
+}
+
+fn word(entry: &Value, separator: char, index: usize) -> Option<String> {
+    entry.as_str()?.split(separator).nth(index).map(str::to_owned)
+}
+
+/// Capabilities without `CAP_`, each once. `ALL` includes the others.
+fn capabilities(given: &[Value]) -> Vec<Value> {
+    let names = given.iter().filter_map(Value::as_str).map(|name| name.trim().to_uppercase());
+    let names: BTreeSet<String> =
+        names.map(|name| name.strip_prefix("CAP_").unwrap_or(&name).to_owned()).collect();
+    if names.contains("ALL") {
+        vec!["ALL".into()]
+    } else {
+        names.into_iter().map(Value::from).collect()
+    }
+}
+
+/// An image's name without the parts that go without saying.
+fn image(name: &str) -> &str {
+    let on_hub = ["docker.io/", "index.docker.io/"].iter().find_map(|hub| name.strip_prefix(hub));
+    // What remains must not look like the name of another registry.
+    let is_path = |path: &&str| path.split_once('/').is_none_or(|(first, _)| !first.contains('.'));
+    let name = on_hub.filter(is_path).unwrap_or(name);
+    let name = name.strip_prefix("library/").filter(|rest| !rest.contains('/')).unwrap_or(name);
+    name.strip_suffix(":latest").unwrap_or(name)
 }
 
 /// The word that means the same as a missing value.
@@ -82,6 +143,25 @@ mod tests {
         });
         assert_eq!(comparable(wordy), json!({ "ContainerSpec": { "Image": "i" } }));
         assert_eq!(comparable(json!({ "Placement": {} })), Value::Null);
+    }
+
+    #[test]
+    fn spellings_and_orders_of_clients_mean_nothing() {
+        let same = |field: &str, one: Value, other: Value| {
+            comparable(json!({ field: one })) == comparable(json!({ field: other }))
+        };
+        assert!(same("Image", json!("docker.io/library/db"), json!("db:latest")));
+        assert!(!same("Image", json!("docker.io/r.example/db"), json!("r.example/db")));
+        assert!(same(
+            "CapabilityAdd",
+            json!(["net_admin", "KILL"]),
+            json!(["CAP_KILL", "NET_ADMIN"])
+        ));
+        assert!(same("Env", json!(["A=1", "A1=2"]), json!(["A1=2", "A=1"])));
+        assert!(!same("Env", json!(["A=1", "A=2"]), json!(["A=2", "A=1"])));
+        assert!(same("Hosts", json!(["::1 a", "::2 b"]), json!(["::2 b", "::1 a"])));
+        assert!(!same("Hosts", json!(["::1 a", "::2 a"]), json!(["::2 a", "::1 a"])));
+        assert!(!same("Args", json!(["a", "b"]), json!(["b", "a"])));
     }
 
     #[test]

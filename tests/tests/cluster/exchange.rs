@@ -73,3 +73,31 @@ fn a_registry_that_is_gone_stops_nobody_whose_image_is_in_the_cluster() {
     drop(scene);
     forget(&cluster, &image);
 }
+
+#[test]
+fn a_digest_for_the_image_that_the_tasks_run_replaces_none() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    let registry = registry(&cluster, "unpinned:1", Options::default());
+    let (name, image) = ("exchange-unpinned", format!("{}/unpinned:1", registry.name()));
+    cluster.node(0).docker(&["pull", &image]).unwrap().ok().unwrap();
+    scene.remove_at_end(name);
+    let create = ["service", "create", "-d", "--no-resolve-image", "--mode", "global", "--name"];
+    scene.docker(&[&create[..], &[name, &image]].concat());
+    cluster.wait_for_tasks(name, MEMBERS, patiently()).unwrap();
+    let after = |more: &[&str]| {
+        let update = ["service", "update", "-d", "--image", &image, name];
+        cluster.node(0).shoal(&[&update[..], more].concat()).unwrap().ok().unwrap();
+        scene.docker(&[
+            "service",
+            "inspect",
+            "-f",
+            "{{.Spec.TaskTemplate.ContainerSpec.Image}}",
+            name,
+        ])
+    };
+    assert_eq!(after(&[]), image, "the template of the tasks stays");
+    assert!(after(&["--env-add", "A=b"]).contains("@sha256:"), "new tasks get the digest");
+    drop(scene);
+    forget(&cluster, &image);
+}

@@ -56,6 +56,25 @@ pub(crate) fn keep_tasks(state: &State, old: &docker::ServiceSpec, new: &mut doc
     }
 }
 
+/// If `new` differs from `old` only by a digest for its image's tag, and by its placement: the name
+/// with that digest, and `new` without it.
+pub(crate) fn without_new_digest(
+    state: &State,
+    old: &docker::ServiceSpec,
+    new: &docker::ServiceSpec,
+) -> Option<(String, docker::ServiceSpec)> {
+    let mut unpinned = new.clone();
+    let image = unpinned.task_template.as_mut()?.container_spec.as_mut()?.image.as_mut()?;
+    let pinned = image.clone();
+    image.truncate(image.find('@')?);
+    let [old, new] = [old, &unpinned].map(|spec| {
+        let mut template = essence(state, spec);
+        template.as_object_mut().map(|fields| fields.remove("Placement"));
+        template
+    });
+    (old == new).then_some((pinned, unpinned))
+}
+
 /// The task template without Docker's defaults, for comparisons.
 fn essence(state: &State, spec: &docker::ServiceSpec) -> Value {
     let mut spec = spec.clone();

@@ -1,6 +1,7 @@
 //! Services.
 use super::{auth, created, done, networks, ok, ok_blocking, pull, tasks};
 use crate::{
+    cluster::Cluster,
     context::ApiContext,
     convert::{canonical, node_networks, services::ServiceView, volume_options},
     error::{Answer, ApiError},
@@ -151,6 +152,7 @@ async fn inspect(
 async fn update(
     State(ctx): State<ApiContext>,
     Extension(api): Extension<ApiVersion>,
+    cluster: Option<Extension<Cluster>>,
     Path(reference): Path<String>,
     params: Params,
     headers: HeaderMap,
@@ -176,13 +178,21 @@ async fn update(
         warnings.extend(ignored_options(&spec));
         warnings.extend(missing_services(&ctx, &spec)?);
     }
-    let id = ctx.read(|state| {
+    let (id, present, unpinned) = ctx.read(|state| {
         lookup::service(state, &reference).map(|present| {
             volume_options::restore(&mut spec, &present.spec);
-            canonical::keep_tasks(state, &present.spec, &mut spec);
-            present.id.clone()
+            let unpinned = canonical::without_new_digest(state, &present.spec, &spec);
+            (present.id.clone(), present.spec.clone(), unpinned)
         })
     })??;
+    // Earlier versions of Shoal's client pinned no images. A digest for the image that the tasks run
+    // already is no reason to replace them.
+    if let (Some(cluster), Some((image, unpinned))) = (cluster, unpinned)
+        && cluster.runs_image(&id, &image).await
+    {
+        spec = unpinned;
+    }
+    ctx.read(|state| canonical::keep_tasks(state, &present, &mut spec))?;
     let spec = Box::new(spec);
     ctx.swarm.call(ControlCall::UpdateService { id, version, spec, rollback, auth }).await?;
     Ok(ok(json!({ "Warnings": unless_empty(warnings) })))

@@ -138,8 +138,7 @@ pub struct ServiceSettings {
     /// Send registry authentication details to swarm agents
     #[arg(long)]
     pub with_registry_auth: bool,
-    /// Accepted for compatibility: this client never asks the registry for an image's digest and
-    /// platforms
+    /// Do not query the registry to resolve image digest and supported platforms
     #[arg(long)]
     pub no_resolve_image: bool,
     /// What a container has one of.

@@ -1,7 +1,7 @@
 //! `stack`.
 
 use super::{Listing, TaskListing};
-use clap::{ArgAction, Args, Subcommand};
+use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
 /// Commands on stacks.
@@ -65,11 +65,21 @@ pub struct StackDeploy {
     /// Suppress progress output
     #[arg(short, long)]
     pub quiet: bool,
-    /// Accepted for compatibility: this client never asks the registry for an image's digest and
-    /// platforms
-    #[arg(long, value_parser = ["always", "changed", "never"])]
-    pub resolve_image: Option<String>,
+    /// Query the registry to resolve image digest and supported platforms
+    #[arg(long, value_enum, default_value_t = ResolveImage::Always)]
+    pub resolve_image: ResolveImage,
     /// Send registry authentication details to Swarm agents
     #[arg(long)]
     pub with_registry_auth: bool,
+}
+
+/// When the tags of a stack's images are resolved to digests.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ResolveImage {
+    /// At each deployment
+    Always,
+    /// If the stack file names another image than before
+    Changed,
+    /// Not at all; an image with the same name as before keeps its digest
+    Never,
 }

@@ -1,7 +1,11 @@
 //! Ids of configs and secrets in specifications. The API wants both name and id of each, and the ids
 //! differ between clusters.
 
-use crate::{client::Client, error::CliResult, text::at};
+use crate::{
+    client::Client,
+    error::CliResult,
+    text::{at, list},
+};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -42,6 +46,19 @@ pub(crate) fn set(mut spec: Value, ids: &FileIds) -> Value {
     spec
 }
 
+/// Refuses a specification with a reference for which [`set`] has found no id.
+pub(crate) fn check(spec: &Value) -> Result<(), String> {
+    for (path, field, name, id) in KINDS {
+        let references = list(spec, &format!("/TaskTemplate/ContainerSpec/{field}"));
+        if let Some(missing) = references.iter().find(|reference| reference[id].is_null()) {
+            let (kind, name) =
+                (&path[1..path.len() - 1], missing[name].as_str().unwrap_or_default());
+            return Err(format!("service {}: {kind} not found: {name}", at(spec, "/Name")));
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,5 +81,9 @@ mod tests {
             ],
         });
         assert_eq!(spec["TaskTemplate"]["ContainerSpec"], expected);
+        assert_eq!(check(&spec), Ok(()));
+        let container = json!({ "Secrets": [{ "SecretName": "c" }] });
+        let spec = json!({ "Name": "web", "TaskTemplate": { "ContainerSpec": container } });
+        assert_eq!(check(&set(spec, &ids)).unwrap_err(), "service web: secret not found: c");
     }
 }

@@ -30,6 +30,7 @@ mod network;
 mod network_spec;
 mod node;
 mod overlay;
+mod pin;
 mod pretty;
 mod processes;
 mod progress;
@@ -54,7 +55,7 @@ mod values;
 mod volume;
 
 pub(crate) use top::Order;
-pub(crate) use values::environment;
+pub(crate) use values::{capabilities, environment};
 
 use crate::{
     args::{Command, Connection, ContainerAction, ContainerCommand, SystemCommand},

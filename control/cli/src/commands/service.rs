@@ -1,7 +1,7 @@
 //! `service create|ls|ps|inspect|scale|update|rollback|rm|logs`.
 use super::{
     container::{Payloads, log_query},
-    each, explain, filters, format_of, inspect, pretty, progress, references, service_spec,
+    each, explain, filters, format_of, inspect, pin, pretty, progress, references, service_spec,
     task::{self, Names, slot},
 };
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
     text::{at, escape, id, image, list, natural, number},
 };
 use chrono::Utc;
-use serde_json::Value;
+use serde_json::{Value, json};
 use shoal_model::{docker, gojson};
 use std::collections::BTreeMap;
 
@@ -88,6 +88,8 @@ async fn create(client: &Client, create: ServiceCreate) -> CliResult<()> {
     let mut spec = service_spec::from_create(&create).map_err(CliError::usage)?;
     references::create(client, &mut spec, &create).await?;
     let login = registry_login(client, create.settings.with_registry_auth, create.image.image())?;
+    let mut spec = json!(spec);
+    pin::image(client, &mut spec, !create.settings.no_resolve_image, login.as_deref()).await;
     let answer = client.post_with("/services/create", &spec, login.as_deref()).await?;
     warn(&answer);
     println!("{}", at(&answer, "/ID"));
@@ -108,12 +110,13 @@ fn registry_login(client: &Client, wanted: bool, image: &str) -> CliResult<Optio
     if wanted { Credentials::new(client.settings()).header_for(image) } else { Ok(None) }
 }
 
-/// Reads a service, edits its specification and sends it back. Returns the service's id.
+/// Reads a service, edits its specification and sends it back. With `resolve`, its image is pinned.
+/// Returns the service's id.
 async fn change(
     client: &Client,
     name: &str,
     query: &str,
-    with_login: bool,
+    (with_login, resolve): (bool, bool),
     edit: impl FnOnce(&mut docker::ServiceSpec) -> Result<(), String>,
 ) -> CliResult<String> {
     let service = get(client, name).await?;
@@ -125,6 +128,10 @@ async fn change(
     let container = spec.task_template.as_ref().and_then(|t| t.container_spec.as_ref());
     let image = container.and_then(|c| c.image.clone()).unwrap_or_default();
     let login = registry_login(client, with_login, &image)?;
+    let mut spec = json!(spec);
+    if resolve {
+        pin::image(client, &mut spec, true, login.as_deref()).await;
+    }
     warn(&client.post_with(&path, &spec, login.as_deref()).await?);
     Ok(id.to_owned())
 }
@@ -141,13 +148,14 @@ async fn update(client: &Client, update: ServiceUpdate) -> CliResult<()> {
         service_spec::update(spec, &update, &networks)
     };
     let with_login = update.settings.with_registry_auth;
-    let id = change(client, &update.service, "", with_login, change_spec).await?;
+    let resolve = update.image.is_some() && !update.settings.no_resolve_image;
+    let id = change(client, &update.service, "", (with_login, resolve), change_spec).await?;
     println!("{}", update.service);
     if update.wait.detach { Ok(()) } else { progress::wait(client, &id, update.wait.quiet).await }
 }
 
 async fn rollback(client: &Client, service: &str, wait: Wait) -> CliResult<()> {
-    let id = change(client, service, "&rollback=previous", false, |_| Ok(())).await?;
+    let id = change(client, service, "&rollback=previous", (false, false), |_| Ok(())).await?;
     println!("{service}");
     if wait.detach { Ok(()) } else { progress::wait_for_rollback(client, &id, wait.quiet).await }
 }
@@ -163,7 +171,7 @@ async fn scale(client: &Client, scales: &[String], detach: bool) -> CliResult<()
                 "invalid replicas value {count} for service {name}: it must be a number"
             ))
         })?;
-        let id = change(client, name, "", false, |spec| {
+        let id = change(client, name, "", (false, false), |spec| {
             let mode = spec.mode.get_or_insert_default();
             let number = match (&mut mode.replicated, &mut mode.replicated_job) {
                 (Some(replicated), _) => &mut replicated.replicas,

@@ -1,6 +1,6 @@
 //! `stack deploy|ls|ps|rm|services`. The objects of a stack have its name as a label.
 
-use super::{archive::with_tag, bundle, each, file_ids, progress, query, service, task};
+use super::{bundle, each, file_ids, progress, query, service, task};
 use crate::{
     args::{StackCommand, StackDeploy},
     client::Client,
@@ -67,6 +67,14 @@ pub(super) fn read_file(path: &Path) -> CliResult<Stack> {
     let variable = |name: &str| env::var(name).ok();
     let (stack, ignored) = compose::read(&text, &absolute, &files, &variable)
         .map_err(|e| CliError::usage(format!("{}: {e}", path.display())))?;
+    let dropped = &stack.dropped_by_docker;
+    if !dropped.is_empty() {
+        eprintln!(
+            "`docker stack deploy` would ignore these options, and so replace their services' tasks: \
+             {}. Both clients read an entry of `volumes` with `type: tmpfs`.",
+            dropped.join(", ")
+        );
+    }
     if !ignored.is_empty() {
         eprintln!("Ignoring unsupported options: {}", ignored.join(", "));
     }
@@ -108,11 +116,9 @@ async fn deploy(client: &Client, args: StackDeploy) -> CliResult<()> {
     }
     let ids = file_ids::read(client).await?;
     let mut deployed = Vec::new();
-    for mut spec in stack.services.into_values() {
-        let image = at(&spec, "/TaskTemplate/ContainerSpec/Image").to_owned();
-        spec["TaskTemplate"]["ContainerSpec"]["Image"] = with_tag(&image).into();
-        let spec = file_ids::set(spec, &ids);
-        deployed.push(bundle::service(client, spec, args.with_registry_auth).await?);
+    for spec in stack.services.into_values() {
+        let (spec, resolve) = (file_ids::set(spec, &ids), Some(args.resolve_image));
+        deployed.push(bundle::service(client, spec, args.with_registry_auth, resolve).await?);
     }
     if !args.detach {
         for service in deployed {

@@ -10,7 +10,10 @@ use super::{
         check_keys, command, duration, entries, flag, integer, map, pairs, put, scalar, texts,
     },
 };
-use crate::{commands::environment, paths};
+use crate::{
+    commands::{capabilities, environment},
+    paths,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -101,6 +104,11 @@ impl Context<'_> {
             let named = |key| format!("services.{}.networks.{network}.{key}", self.name);
             ignored.extend(found.map(named));
         }
+        // Docker's client drops it, and both clients have to make the same service of a file.
+        let creates = |entry: &Value| flag(&entry["bind"]["create_host_path"]) == Ok(true);
+        if entries(service, "volumes")?.iter().any(creates) {
+            ignored.push(format!("services.{}.volumes.bind.create_host_path", self.name));
+        }
         let deploy = &service["deploy"];
         let known = [
             "mode",
@@ -171,11 +179,10 @@ impl Context<'_> {
         ] {
             put(&mut container, field, &service[option], flag)?;
         }
-        for (field, option) in
-            [("CapabilityAdd", "cap_add"), ("CapabilityDrop", "cap_drop"), ("Groups", "group_add")]
-        {
-            put(&mut container, field, &service[option], texts)?;
+        for (field, option) in [("CapabilityAdd", "cap_add"), ("CapabilityDrop", "cap_drop")] {
+            put(&mut container, field, &service[option], |given| Ok(capabilities(&texts(given)?)))?;
         }
+        put(&mut container, "Groups", &service["group_add"], texts)?;
         put(&mut container, "StopGracePeriod", &service["stop_grace_period"], duration)?;
         put(&mut container, "OomScoreAdj", &service["oom_score_adj"], integer)?;
         put(&mut container, "Sysctls", &service["sysctls"], map)?;

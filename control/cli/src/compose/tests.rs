@@ -216,3 +216,19 @@ fn mistakes_are_named() {
         assert!(refusal.contains(expected), "{file}: {refusal}");
     }
 }
+
+#[test]
+fn options_that_one_of_the_clients_drops_are_named() {
+    let bind = "{ type: bind, source: /a, target: /a, bind: { create_host_path: true } }";
+    let text = format!("services: {{ web: {{ image: web, tmpfs: /run, volumes: [{bind}] }} }}");
+    let (stack, ignored) = read_all(&text).unwrap();
+    assert_eq!(ignored, ["services.web.volumes.bind.create_host_path"]);
+    assert_eq!(stack.dropped_by_docker, ["services.web.tmpfs"]);
+}
+
+#[test]
+fn one_anchor_may_serve_many_services() {
+    let services: String = (0..150).map(|n| format!("  s{n}: *common\n")).collect();
+    let text = format!("x-common: &common {{ image: web }}\nservices:\n{services}");
+    assert_eq!(read_all(&text).unwrap().0.services.len(), 150);
+}

@@ -13,3 +13,4 @@ mod registry;
 mod same_as_docker;
 mod same_requests;
 mod status;
+mod two_clients;

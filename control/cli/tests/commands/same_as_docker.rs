@@ -365,7 +365,7 @@ fn flags_that_do_not_belong_to_the_mode_are_refused_alike() {
 #[test]
 fn a_failed_update_ends_the_wait_with_docker_s_text() {
     let s = cluster();
-    let update = ["service", "update", "--image", "fail:1", "web"];
+    let update = ["service", "update", "--no-resolve-image", "--image", "fail:1", "web"];
     let out = shoal(&s, &update, b"");
     assert_eq!(out.status.code(), Some(1));
     let text = text(&out.stderr);

@@ -2,10 +2,10 @@
 
 use super::file::{self, Bundle};
 use crate::{
-    args::Deploy,
+    args::{Deploy, ResolveImage},
     client::Client,
-    commands::{archive, file_ids, upload},
-    compose::Stack,
+    commands::{archive, file_ids, pin, upload},
+    compose::{IMAGE, Stack},
     credentials::Credentials,
     error::{CliError, CliResult},
     text::{at, escape, list, number},
@@ -38,7 +38,7 @@ pub(crate) async fn run(client: &Client, deploy: Deploy) -> CliResult<()> {
     networks(client, &stack).await?;
     let ids = file_ids::read(client).await?;
     for spec in stack.services.into_values() {
-        service(client, file_ids::set(spec, &ids), deploy.with_registry_auth).await?;
+        service(client, file_ids::set(spec, &ids), deploy.with_registry_auth, None).await?;
     }
     Ok(())
 }
@@ -125,18 +125,30 @@ pub(crate) async fn networks(client: &Client, stack: &Stack) -> CliResult<()> {
     Ok(())
 }
 
-/// Creates or updates a service, and returns its id.
+/// Creates or updates a service, and returns its id. Without `resolve` its image is taken as it is.
 pub(crate) async fn service(
     client: &Client,
     mut spec: Value,
     with_login: bool,
+    resolve: Option<ResolveImage>,
 ) -> CliResult<String> {
+    file_ids::check(&spec).map_err(CliError::usage)?;
     let name = at(&spec, "/Name").to_owned();
     let present: CliResult<Value> = client.get(&format!("/services/{}", escape(&name))).await;
+    let mut asks_registry = resolve != Some(ResolveImage::Never);
     let (path, present) = match present {
         Ok(service) => {
             let (id, version) = (at(&service, "/ID"), number(&service, "/Version/Index"));
             println!("Updating service {name} (id: {id})");
+            let before = &service["Spec"];
+            if matches!(resolve, Some(ResolveImage::Changed | ResolveImage::Never))
+                && before["Labels"][IMAGE] == spec["Labels"][IMAGE]
+            {
+                asks_registry = false;
+                let (template, before) = (&mut spec["TaskTemplate"], &before["TaskTemplate"]);
+                template["ContainerSpec"]["Image"] = before["ContainerSpec"]["Image"].clone();
+                template["Placement"]["Platforms"] = before["Placement"]["Platforms"].clone();
+            }
             // Another number would replace all tasks.
             let forced = number(&service, "/Spec/TaskTemplate/ForceUpdate");
             if forced > 0 {
@@ -157,6 +169,9 @@ pub(crate) async fn service(
         }
         false => None,
     };
+    if resolve.is_some() {
+        pin::image(client, &mut spec, asks_registry, login.as_deref()).await;
+    }
     let answer = client.post_with(&path, &spec, login.as_deref()).await?;
     for warning in list(&answer, "/Warnings").iter().filter_map(Value::as_str) {
         eprintln!("{warning}");

@@ -1,0 +1,98 @@
+//! `docker` and this command line pin images alike, and take turns without replacing tasks.
+use crate::fixture::{ok, text};
+use serde_json::json;
+use shoal_api::{memory::MemorySwarm, testserver::TestServer};
+use shoal_images::testimage::parts;
+use shoal_registry::testregistry::{Options, TestRegistry};
+use std::fs;
+
+const GZIP: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
+
+/// What the clients spell or order differently. `IMAGE` stands for an image of a registry.
+const STACK: &str = r#"
+services:
+  web:
+    image: IMAGE
+    cap_add: [net_admin, KILL, chown]
+    cap_drop: [all, KILL]
+    environment: { A: "1", A1: "2", A_B: "3" }
+    extra_hosts: { z: 192.0.2.9, a.b: 192.0.2.1, a: 192.0.2.2 }
+    networks: { front: { aliases: [z, a] }, back: }
+    ports: ["8090:90", "8080:80"]
+    ulimits: { nproc: 100, nofile: { soft: 5, hard: 6 } }
+    volumes: ["data:/data", "/a:/a:ro,rslave", "/anonymous", { type: tmpfs, target: /t }]
+    healthcheck: { test: "true", interval: 5s }
+    deploy: { resources: { limits: { cpus: "0.5" } }, restart_policy: { delay: 1s } }
+  db: { image: docker.io/library/db }
+networks: { front: , back: }
+volumes: { data: }
+"#;
+
+/// Pushes another image as `web:latest`.
+fn push(registry: &TestRegistry, version: &str) {
+    let (config, layer) = parts(json!({ "Cmd": [version] }), &[0; 1024]).unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    runtime.block_on(registry.push("web:latest", config, vec![(layer, GZIP)])).unwrap();
+}
+
+fn docker(server: &TestServer, args: &[&str]) {
+    let done = server.docker(args).unwrap();
+    assert!(done.status.success(), "{args:?}: {}", text(&done.stderr));
+}
+
+#[test]
+fn a_stack_keeps_its_tasks_between_the_clients_until_a_tag_moves() {
+    let registry = TestRegistry::start(Options::default()).unwrap();
+    push(&registry, "1");
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("stack.yml").display().to_string();
+    fs::write(&file, STACK.replace("IMAGE", &format!("{}/web", registry.name()))).unwrap();
+    let deploy = |resolve| ["stack", "deploy", "-c", &file, "--resolve-image", resolve, "s"];
+    let tasks = |service| ok(&server, &["service", "ps", "-q", service]);
+    let both = || (tasks("s_web"), tasks("s_db"));
+
+    ok(&server, &deploy("always"));
+    let first = both();
+    docker(&server, &deploy("always"));
+    assert_eq!(both(), first, "after docker");
+    ok(&server, &deploy("always"));
+    assert_eq!(both(), first, "after shoal");
+
+    push(&registry, "2");
+    for resolve in ["changed", "never"] {
+        ok(&server, &deploy(resolve));
+        assert_eq!(both(), first, "{resolve}");
+    }
+    ok(&server, &["stack", "deploy", "-c", &file, "s"]);
+    let second = both();
+    assert!(second.0 != first.0 && second.1 == first.1, "{first:?} {second:?}");
+    docker(&server, &deploy("always"));
+    assert_eq!(both(), second, "docker finds the same digest");
+}
+
+#[test]
+fn a_service_is_pinned_when_it_gets_an_image_unless_that_is_declined() {
+    let registry = TestRegistry::start(Options::default()).unwrap();
+    push(&registry, "1");
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let image = format!("{}/web", registry.name());
+    let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}} {{json .Spec.TaskTemplate.Placement}}";
+    let pinned = |service| ok(&server, &["service", "inspect", "-f", format, service]);
+    let create = |name| ["service", "create", "-d", "--name", name, &image];
+    ok(&server, &create("ours"));
+    docker(&server, &create("theirs"));
+    assert!(pinned("ours").contains("/web:latest@sha256:"), "{}", pinned("ours"));
+    assert_eq!(pinned("ours"), pinned("theirs"));
+
+    push(&registry, "2");
+    ok(&server, &["service", "update", "-d", "--force", "ours"]);
+    assert_eq!(pinned("ours"), pinned("theirs"));
+    let update = |name| ["service", "update", "-d", "--image", &image, name];
+    ok(&server, &update("ours"));
+    assert_ne!(pinned("ours"), pinned("theirs"));
+    docker(&server, &update("theirs"));
+    assert_eq!(pinned("ours"), pinned("theirs"));
+    ok(&server, &[&update("ours")[..], &["--no-resolve-image"]].concat());
+    assert!(!pinned("ours").contains('@'), "{}", pinned("ours"));
+}
