@@ -36,7 +36,9 @@ pub enum DependencyError {
     Templating { kind: DependencyKind, name: String, driver: String },
     #[error("{kind} {name} already exists")]
     Taken { kind: DependencyKind, name: String },
-    #[error("only updates to Labels are allowed")]
+    #[error(
+        "only updates to Labels are allowed: other content needs a new name, in a stack file by `name:`"
+    )]
     OnlyLabels,
     #[error("malformed {kind} reference{}", reason)]
     Malformed { kind: DependencyKind, reason: String },

@@ -176,7 +176,8 @@ fn a_secret_is_kept_labelled_and_removed_and_its_content_is_in_no_answer() {
         let update = format!("/{kind}/key/update?version={version}");
         let refused = f.post(&update, json!({ "Name": "key", "Data": "YQ==" }));
         assert_eq!(refused.status, 400);
-        assert!(refused.message().ends_with("only updates to Labels are allowed"));
+        let hint = "only updates to Labels are allowed: other content needs a new name";
+        assert!(refused.message().contains(hint), "{}", refused.text);
         let mut spec = read["Spec"].clone();
         spec["Labels"] = json!({ "c": "d" });
         assert_eq!(f.post(&update, spec.clone()).status, 200);

@@ -76,16 +76,25 @@ impl Manager {
             let publishes = |s: &&Service| network.ingress && !requested_ports(&s.spec).is_empty();
             if let Some(service) = state.services.values().find(publishes) {
                 let text = format!(
-                    "ingress network cannot be removed because service {} depends on it",
-                    service.id
+                    "ingress network cannot be removed because service {} depends on it: {} publishes \
+                     ports",
+                    service.id,
+                    service.name()
                 );
                 return Err(refuse(ErrorKind::FailedPrecondition, text));
             }
+            let name = &network.spec.name;
             let user = match network_user(state, network) {
                 None => return Ok(()),
-                Some(NetworkUser::Service(service)) => format!("service {}", service.id),
-                Some(NetworkUser::Task(task)) => format!("task {}", task.id),
-                Some(NetworkUser::Container(container)) => format!("container {}", container.name),
+                Some(NetworkUser::Service(service)) => {
+                    format!("service {}: {} is attached to {name}", service.id, service.name())
+                }
+                Some(NetworkUser::Task(task)) => {
+                    format!("task {}: {} is attached to {name}", task.id, task.name)
+                }
+                Some(NetworkUser::Container(container)) => {
+                    format!("container {}, which is attached to {name}", container.name)
+                }
             };
             // Clients look for "network ID is in use".
             let text = format!("network {id} is in use by {user}");

@@ -256,7 +256,10 @@ async fn single_containers_connect_to_attachable_networks() {
     };
     assert_eq!(connected(), 1, "a refused container leaves nothing");
     let refused = manager.remove_network(&open).await.unwrap_err();
-    assert!(refused.message.ends_with("is in use by container db-a"), "{refused}");
+    assert!(
+        refused.message.contains("is in use by container db-a, which is attached to "),
+        "{refused}"
+    );
     let container = ContainerAttachment { container: "a".repeat(64), ..Default::default() };
     let container = serde_json::to_vec(&container).unwrap();
     client.attach(AttachRequest { container }).await.unwrap();

@@ -370,7 +370,7 @@ async fn networks_in_use_or_ill_made_are_refused() {
         manager.remove_network(&app).await.unwrap_err(),
         ErrorKind::FailedPrecondition,
         &format!(
-            "rpc error: code = FailedPrecondition desc = network {app} is in use by service {web}"
+            "rpc error: code = FailedPrecondition desc = network {app} is in use by service {web}: web is attached to app"
         ),
     );
     manager.remove_service(&web).await.unwrap();

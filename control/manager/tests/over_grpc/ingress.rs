@@ -26,7 +26,7 @@ async fn the_meshs_network_is_removed_when_nothing_is_published_and_made_anew() 
         manager.remove_network(&ingress.id).await.unwrap_err(),
         ErrorKind::FailedPrecondition,
         &format!(
-            "rpc error: code = FailedPrecondition desc = ingress network cannot be removed because service {web} depends on it"
+            "rpc error: code = FailedPrecondition desc = ingress network cannot be removed because service {web} depends on it: web publishes ports"
         ),
     );
     manager.remove_service(&web).await.unwrap();
