@@ -10,6 +10,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, parser::ValueSou
 use file::File;
 use serde_json::Value;
 use std::{
+    collections::BTreeMap,
     ffi::{OsStr, OsString},
     fs,
     io::ErrorKind,
@@ -101,12 +102,14 @@ const UNSUPPORTED: &[&str] = &[
 ];
 
 /// The key in the file for a flag. `None` if the flag is no setting.
-#[cfg(test)]
 pub(crate) fn key_of(flag: &str) -> Option<&str> {
     let listed = LISTS.iter().find(|(_, name)| *name == flag);
     let key = listed.map_or(flag, |(key, _)| *key);
     (!NO_SETTINGS.contains(&flag)).then_some(key)
 }
+
+/// The values of the settings, by their keys in the file.
+pub(crate) type Values = BTreeMap<String, Vec<OsString>>;
 
 /// Where the settings come from. They can be read again.
 #[derive(Clone, Debug)]
@@ -129,10 +132,15 @@ impl Configuration {
     /// If the file cannot be read, or has unknown keys, invalid values, or keys that are on the
     /// command line, too.
     pub(crate) fn read(&self) -> Result<DaemonArguments> {
+        Ok(self.read_with_values()?.0)
+    }
+
+    /// Like [`Self::read`], with the settings as they were given.
+    pub(crate) fn read_with_values(&self) -> Result<(DaemonArguments, Values)> {
         let given = self.parse(Vec::new())?;
         let text = match fs::read(&self.file) {
             Err(e) if e.kind() == ErrorKind::NotFound && !is_given(&given, "config_file") => {
-                return Ok(DaemonArguments::from_arg_matches(&given)?);
+                return self.settings(&given);
             }
             read => read.map_err(anyhow::Error::from),
         };
@@ -144,11 +152,20 @@ impl Configuration {
                 parsed.with_context(|| format!("{key}{}", file.line_of(key)))?;
             }
             let flags = flags.into_iter().flat_map(|(_, flags)| flags).collect();
-            Ok(DaemonArguments::from_arg_matches(&self.parse(flags)?)?)
+            self.settings(&self.parse(flags)?)
         });
         completed.with_context(|| {
             format!("unable to configure the daemon with file {}", self.file.display())
         })
+    }
+
+    fn settings(&self, matches: &ArgMatches) -> Result<(DaemonArguments, Values)> {
+        let daemon = self.command.find_subcommand("daemon").context("there is no daemon")?;
+        let values = daemon.get_arguments().filter_map(|argument| {
+            let values = matches.try_get_raw(argument.get_id().as_str()).ok()??;
+            Some((key_of(argument.get_long()?)?.to_owned(), values.map(OsString::from).collect()))
+        });
+        Ok((DaemonArguments::from_arg_matches(matches)?, values.collect()))
     }
 
     /// The daemon's part of the command line, with further flags at its end.
