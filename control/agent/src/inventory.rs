@@ -17,7 +17,7 @@ const PLUGIN_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Shortest time between two updates. Each is an entry of the managers' Raft log.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of volumes in the description. The scheduler does not know the others. With the
-/// longest names they have 1 MiB, and the managers accept 1.5 MiB for a change of a node.
+/// longest names they have 1 MiB, and the managers accept 2.9 MiB for a change of a node.
 const MAX_VOLUMES: usize = 4_096;
 
 /// Names of the node's volumes, at most [`MAX_VOLUMES`].

@@ -12,7 +12,7 @@ use shoal_model::gojson::{self, Parsed};
 use std::{collections::BTreeMap, io, time::Duration};
 use tokio::time::timeout;
 
-/// Maximum JSON body, bytes. A service specification has some kilobytes; the store accepts 1.5 MiB.
+/// Maximum JSON body, bytes. A service specification has some kilobytes, and 1.5 MiB at most.
 const MAX_JSON: usize = 2 << 20;
 
 /// The same for a new container, bytes. One that publishes all ports of TCP and UDP has 8 MiB.

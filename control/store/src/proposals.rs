@@ -23,9 +23,9 @@ use std::{
 };
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-/// The largest proposal, bytes of JSON. Docker's bound is 1.5 MiB, too, since a Raft entry must fit
-/// into a message.
-pub const MAX_PROPOSAL_BYTES: usize = 3 << 19;
+/// The largest proposal, bytes of JSON. A service with ten thousand ports needs 2.1 MiB. A message
+/// between managers has 4 MiB, for one entry and up to 1 MiB of entries before it.
+pub const MAX_PROPOSAL_BYTES: usize = (3 << 20) - (64 << 10);
 
 /// Proposals that may wait; further callers wait until there is room.
 const MAX_WAITING: usize = 256;
@@ -36,8 +36,7 @@ const MAX_IN_PROGRESS: usize = 2;
 /// Most proposals in one entry.
 const MAX_BATCH_PROPOSALS: usize = 128;
 
-/// Bytes of an entry at which no more proposals are added. An entry exceeds it by
-/// [`MAX_PROPOSAL_BYTES`] at most.
+/// Most bytes of an entry with several proposals. A larger proposal has an entry of its own.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
 /// How often a leadership transfer is checked for its end.
@@ -87,16 +86,25 @@ async fn collect(
     mut waiting: mpsc::Receiver<Proposal>,
 ) {
     let in_progress = Arc::new(Semaphore::new(MAX_IN_PROGRESS));
+    // A proposal that did not fit into the last entry.
+    let mut left_over: Option<Proposal> = None;
     loop {
         // The permit first: proposals that arrive until then share the entry.
         let Ok(permit) = in_progress.clone().acquire_owned().await else { return };
-        let Some(first) = waiting.recv().await else { return };
+        if left_over.is_none() {
+            left_over = waiting.recv().await;
+        }
+        let Some(first) = left_over.take() else { return };
         let mut bytes = first.transaction.len();
         let mut transactions = vec![first.transaction];
         let (mut early, mut answers) = (vec![first.early], vec![first.answer]);
-        while transactions.len() < MAX_BATCH_PROPOSALS && bytes < MAX_BATCH_BYTES {
+        while transactions.len() < MAX_BATCH_PROPOSALS {
             let Ok(next) = waiting.try_recv() else { break };
             bytes += next.transaction.len();
+            if bytes > MAX_BATCH_BYTES {
+                left_over = Some(next);
+                break;
+            }
             transactions.push(next.transaction);
             early.push(next.early);
             answers.push(next.answer);

@@ -260,12 +260,12 @@ async fn a_proposal_over_its_bound_is_refused_and_one_at_it_is_not() {
     else {
         panic!("not refused");
     };
-    assert_eq!(max, 1_572_864);
+    assert_eq!(max, 3_080_192);
     let overhead = bytes - MAX_PROPOSAL_BYTES;
     let over = store.propose(with_name(max - overhead + 1)).await.unwrap_err();
     assert_eq!(
         over.to_string(),
-        "the change is too large: 1572865 bytes, at most 1572864 are possible"
+        "the change is too large: 3080193 bytes, at most 3080192 are possible"
     );
     assert_eq!(store.read(|state| state.version), 0);
     store.propose(with_name(max - overhead)).await.unwrap();

@@ -125,7 +125,10 @@ mod tests {
     #[tokio::test]
     async fn reports_that_are_too_large_together_are_written_in_two_halves() {
         let (_dir, store) = new_store().await;
-        let tasks: Vec<Task> = (0..BATCH).map(|number| task(&format!("t{number}"))).collect();
+        // The tasks alone fit into one proposal.
+        let name = "x".repeat(shoal_store::MAX_PROPOSAL_BYTES / BATCH - TEXT);
+        let large = |number| Task { name: name.clone(), ..task(&format!("t{number}")) };
+        let tasks: Vec<Task> = (0..BATCH).map(large).collect();
         let reports = tasks.iter().map(|task| Report {
             node: "n".to_owned(),
             task: task.id.clone(),
