@@ -10,6 +10,7 @@ mod kernel;
 mod listener;
 mod map_change;
 mod message;
+mod ports;
 mod server;
 mod table;
 mod zone;

@@ -4,7 +4,7 @@ mod change;
 
 pub use change::NameChange;
 
-use crate::message::encode;
+use crate::{message::encode, ports::NamedPorts};
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
 use shoal_model::{NetAddresses, NodeTable, PortName, TableService};
@@ -45,7 +45,7 @@ struct Entry {
     ttl: u32,
     /// Only of services and their aliases.
     #[serde(default)]
-    ports: Vec<PortName>,
+    ports: NamedPorts,
 }
 
 /// Where a service listens.
@@ -113,8 +113,7 @@ impl NameTable {
     ) -> Option<(Vec<Location<'_>>, u32)> {
         let (port, protocol, service) = split_service(name)?;
         let (network, entry) = self.entry(networks, service)?;
-        let ports = entry.ports.iter().filter(|p| p.name == port && p.protocol == protocol);
-        let mut ports: Vec<u16> = ports.map(|port| port.port).collect();
+        let mut ports: Vec<u16> = entry.ports.find(port, protocol).collect();
         ports.dedup();
         // Addresses of both families have the same name, and follow each other.
         let mut hosts: Vec<&String> =
@@ -218,11 +217,12 @@ impl NetworkNames {
         if vip.is_some() {
             self.reverse.extend(own.iter().map(|a| (*a, service.name.clone())));
         }
+        let ports: NamedPorts = named_ports(service).collect();
         for name in std::iter::once(&service.name).chain(&aliases) {
             for (name, addresses, ttl) in
                 [(name.clone(), &own, ttl), (format!("tasks.{name}"), &tasks, TASK_TTL)]
             {
-                self.add(&name, addresses.clone(), ttl).ports.extend(named_ports(service));
+                self.add(&name, addresses.clone(), ttl).ports.append(&ports);
             }
         }
     }
@@ -230,7 +230,8 @@ impl NetworkNames {
     /// Adds addresses to a name. If services share an alias, it has the addresses of all.
     fn add(&mut self, name: &str, addresses: Vec<IpAddr>, ttl: u32) -> &mut Entry {
         let entry = self.names.entry(name.to_ascii_lowercase());
-        let entry = entry.or_insert(Entry { addresses: Vec::new(), ttl, ports: Vec::new() });
+        let entry =
+            entry.or_insert(Entry { addresses: Vec::new(), ttl, ports: NamedPorts::default() });
         entry.ttl = entry.ttl.min(ttl);
         for address in addresses {
             if !entry.addresses.contains(&address) {

@@ -11,6 +11,7 @@ use crate::{
         CLASS_ANY, CLASS_IN, MAX_NAME, MAX_UDP_QUERY, Query, Response, code, encode, kind,
         start_of_authority,
     },
+    ports::NamedPorts,
     server::{NameServerError, NameServerHandle, NameServerState},
     table::{Location, TASK_TTL, named_ports, split_service},
 };
@@ -43,7 +44,7 @@ pub struct PublicZone {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 struct PublicName {
     addresses: Vec<IpAddr>,
-    ports: Vec<PortName>,
+    ports: NamedPorts,
 }
 
 /// The difference between two zones.
@@ -64,26 +65,31 @@ impl PublicZone {
     /// Adds a service with published ports, on all its networks. `nodes` are addresses of the nodes
     /// where its tasks serve.
     pub fn add_service(&mut self, service: &TableService, nodes: &[IpAddr]) {
+        // If several ports lead to one target, the first counts.
+        let published = service.ports.iter().rev().map(|p| ((p.protocol, p.target), p.published));
+        let published: HashMap<(u8, u16), u16> = published.collect();
         let ports = named_ports(service).filter_map(|named| {
-            let mut all = service.ports.iter();
-            let port = all.find(|p| p.protocol == named.protocol && p.target == named.port)?;
-            Some(PortName { port: port.published, ..named })
+            Some(PortName { port: *published.get(&(named.protocol, named.port))?, ..named })
         });
-        let ports: Vec<PortName> = ports.collect();
+        let ports: NamedPorts = ports.collect();
         for network in &service.options.networks {
-            self.add(&service.name, network, nodes, &ports);
+            self.insert(&service.name, network, nodes, &ports);
         }
     }
 
     /// Adds a name on a network. The numbers of `ports` are those for clients outside.
     pub fn add(&mut self, name: &str, network: &str, nodes: &[IpAddr], ports: &[PortName]) {
+        self.insert(name, network, nodes, &ports.iter().cloned().collect());
+    }
+
+    fn insert(&mut self, name: &str, network: &str, nodes: &[IpAddr], ports: &NamedPorts) {
         let name = format!("{name}.{network}").to_ascii_lowercase();
         for (dot, _) in name.match_indices('.') {
             self.names.entry(name[dot + 1..].to_owned()).or_default();
         }
         let entry = self.names.entry(name).or_default();
         entry.addresses.extend(nodes);
-        entry.ports.extend_from_slice(ports);
+        entry.ports.append(ports);
     }
 
     /// Completes the response to a client of the server at `own`.
@@ -122,10 +128,8 @@ impl PublicZone {
         let found = split_service(name).and_then(|(port, protocol, service)| {
             let PublicName { addresses, ports } = self.names.get(service)?;
             let host = encode(&format!("{service}.{ZONE}"))?;
-            let ports = ports.iter().filter(|p| p.name == port && p.protocol == protocol);
-            let location =
-                |port: &PortName| Location { host: host.clone(), port: port.port, addresses };
-            let all: Vec<Location<'_>> = ports.map(location).collect();
+            let location = |port| Location { host: host.clone(), port, addresses };
+            let all: Vec<Location<'_>> = ports.find(port, protocol).map(location).collect();
             (!all.is_empty()).then_some(Found::Locations { all, ttl: TASK_TTL })
         });
         // `_tcp.web.app` exists, too, as there are names below it (RFC 8020).

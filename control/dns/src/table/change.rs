@@ -63,7 +63,11 @@ mod tests {
     fn table(networks: &[(&str, &[u8])]) -> NameTable {
         let network = |(name, tasks): &(&str, &[u8])| {
             let address = |task: &u8| IpAddr::from([10, 0, 1, *task]);
-            let entry = |task: &u8| Entry { addresses: vec![address(task)], ttl: 1, ports: vec![] };
+            let entry = |task: &u8| Entry {
+                addresses: vec![address(task)],
+                ttl: 1,
+                ports: Default::default(),
+            };
             let names = NetworkNames {
                 name: (*name).to_owned(),
                 subnets: tasks.iter().map(|task| address(task).into()).collect(),
