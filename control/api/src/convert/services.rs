@@ -11,7 +11,7 @@ use shoal_model::{
     docker::{self, EndpointPortConfigPublishModeEnum as PublishMode},
     host_mode_ports, protocol_number,
 };
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Protocol numbers of IP.
 const TCP: u8 = 6;
@@ -162,7 +162,7 @@ fn endpoint(service: &Service, prefixes: &[u8]) -> docker::ServiceEndpoint {
     let on_hosts = host_mode_ports(&service.spec);
     let on_hosts = on_hosts.iter().map(|p| port(p, host));
     let ports = given.ports.iter().map(|p| port(p, mesh)).chain(on_hosts);
-    let ports: Vec<_> = ports.map(|port| named(port, &service.spec)).collect();
+    let ports = named(ports, &service.spec);
     docker::ServiceEndpoint {
         spec: Some(service.spec.endpoint_spec.clone().unwrap_or_default()),
         ports: (!ports.is_empty()).then_some(ports),
@@ -195,20 +195,24 @@ pub(super) fn port(port: &PublishedPort, mode: PublishMode) -> docker::EndpointP
     }
 }
 
-/// Adds the name that the specification gives the port.
+/// Adds the names that the specification gives the ports.
 fn named(
-    mut port: docker::EndpointPortConfig,
+    ports: impl Iterator<Item = docker::EndpointPortConfig>,
     spec: &docker::ServiceSpec,
-) -> docker::EndpointPortConfig {
-    let ports = spec.endpoint_spec.as_ref().and_then(|e| e.ports.as_deref()).unwrap_or_default();
-    let same = |p: &&docker::EndpointPortConfig| {
-        let chosen = p.published_port.filter(|published| *published != 0);
-        p.target_port == port.target_port
-            && protocol_number(p.protocol) == protocol_number(port.protocol)
-            && chosen.is_none_or(|published| port.published_port == Some(published))
+) -> Vec<docker::EndpointPortConfig> {
+    let key = |port: &docker::EndpointPortConfig| {
+        (protocol_number(port.protocol), port.target_port, port.published_port.unwrap_or(0))
     };
-    port.name = ports.iter().find(same).and_then(|p| p.name.clone()).filter(|n| !n.is_empty());
-    port
+    let asked = spec.endpoint_spec.as_ref().and_then(|e| e.ports.as_deref()).unwrap_or_default();
+    // Of equal requests the first counts.
+    let names: BTreeMap<_, _> = asked.iter().rev().map(|port| (key(port), &port.name)).collect();
+    let with_name = |port: docker::EndpointPortConfig| {
+        let (protocol, target, _) = key(&port);
+        let name = names.get(&key(&port)).or_else(|| names.get(&(protocol, target, 0)));
+        let name = name.and_then(|name| (*name).clone()).filter(|name| !name.is_empty());
+        docker::EndpointPortConfig { name, ..port }
+    };
+    ports.map(with_name).collect()
 }
 
 /// Counts of desired, running and completed tasks, as `service ls` shows them.
@@ -245,5 +249,39 @@ fn job_status(status: &JobStatus) -> docker::ServiceJobStatus {
     docker::ServiceJobStatus {
         job_iteration: Some(docker::ObjectVersion { index: Some(status.iteration) }),
         last_execution: Some(rfc3339(status.last_execution)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Instant;
+
+    #[test]
+    fn ports_get_their_names_in_a_time_that_grows_with_their_number() {
+        let took = |count: u16| {
+            let given = |n| {
+                port(
+                    &PublishedPort { protocol: UDP, published: n, target: n },
+                    PublishMode::INGRESS,
+                )
+            };
+            let asked = (1..=count).map(|n| docker::EndpointPortConfig {
+                name: Some(format!("p{n}")),
+                published_port: (n % 2 == 0).then_some(n.into()),
+                ..given(n)
+            });
+            let mut spec = docker::ServiceSpec::default();
+            spec.endpoint_spec.get_or_insert_default().ports = Some(asked.collect());
+            let once = |_| {
+                let start = Instant::now();
+                let ports = named((1..=count).map(given), &spec);
+                assert!((1..).zip(ports).all(|(n, port)| port.name == Some(format!("p{n}"))));
+                start.elapsed()
+            };
+            (0..3).map(once).min().unwrap()
+        };
+        let (few, many) = (took(100), took(20_000));
+        assert!(many < few * 4_000, "100 ports: {few:?}; 20,000 ports: {many:?}");
     }
 }

@@ -266,17 +266,23 @@ fn replicas(service: &Value, mode: &str) -> String {
     }
 }
 
-/// `*:8080->80/tcp, …`.
+/// `*:8080->80/tcp, *:100-200->100-200/udp`.
 fn ports(service: &Value) -> String {
     // Ports in host mode are shown with their tasks.
     let of_mesh = |p: &&Value| at(p, "/PublishMode") != "host";
-    let mut ports: Vec<(i64, i64, &str)> = list(service, "/Endpoint/Ports")
+    let mut ports: Vec<(&str, i64, i64)> = list(service, "/Endpoint/Ports")
         .iter()
         .filter(of_mesh)
-        .map(|p| (number(p, "/PublishedPort"), number(p, "/TargetPort"), at(p, "/Protocol")))
+        .map(|p| (at(p, "/Protocol"), number(p, "/PublishedPort"), number(p, "/TargetPort")))
         .collect();
     ports.sort_unstable();
-    let texts = ports.iter().map(|(p, t, protocol)| format!("*:{p}->{t}/{protocol}"));
+    let ranges = ports.chunk_by(|a, b| (a.0, a.1 + 1, a.2 + 1) == *b);
+    let texts = ranges.map(|range| match (range[0], range[range.len() - 1]) {
+        ((protocol, p, t), _) if range.len() == 1 => format!("*:{p}->{t}/{protocol}"),
+        ((protocol, p, t), (_, last_p, last_t)) => {
+            format!("*:{p}-{last_p}->{t}-{last_t}/{protocol}")
+        }
+    });
     texts.collect::<Vec<_>>().join(", ")
 }
 

@@ -14,7 +14,7 @@ use crate::args::{ContainerSettings, ServiceCreate, ServiceSettings, ServiceUpda
 use forms::{network, ports, preference, words};
 use policies::{generic_resources, log_driver, resources, restart, rollback_config, update_config};
 use shoal_model::docker;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The specification that `service create` sends.
 pub(crate) fn from_create(create: &ServiceCreate) -> Parsed<docker::ServiceSpec> {
@@ -199,21 +199,19 @@ fn update_ports(spec: &mut docker::ServiceSpec, update: &ServiceUpdate) -> Parse
         return Ok(());
     }
     let present = spec.endpoint_spec.get_or_insert_default().ports.get_or_insert_default();
+    // Ranges have thousands of ports, so these are compared by sets.
+    let target =
+        |port: &docker::EndpointPortConfig| (port.target_port, port.protocol, port.publish_mode);
     for removed in &update.publish_rm {
-        let removed = ports(removed)?;
-        let leads_to = |port: &docker::EndpointPortConfig, other: &docker::EndpointPortConfig| {
-            (port.target_port, port.protocol, port.publish_mode)
-                == (other.target_port, other.protocol, other.publish_mode)
-        };
-        present.retain(|port| !removed.iter().any(|removed| leads_to(port, removed)));
+        let removed: BTreeSet<_> = ports(removed)?.iter().map(target).collect();
+        present.retain(|port| !removed.contains(&target(port)));
     }
+    // A target port may have several published ones.
+    let key =
+        |port: &docker::EndpointPortConfig| (target(port), port.published_port, port.name.clone());
+    let mut known: BTreeSet<_> = present.iter().map(key).collect();
     for added in &update.publish_add {
-        // A target port may have several published ones.
-        for port in ports(added)? {
-            if !present.contains(&port) {
-                present.push(port);
-            }
-        }
+        present.extend(ports(added)?.into_iter().filter(|port| known.insert(key(port))));
     }
     Ok(())
 }

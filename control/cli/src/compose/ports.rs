@@ -4,9 +4,6 @@ use super::values::{check_keys, integer, put, scalar};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
-/// Longest range of ports in one entry.
-const MAX_RANGE: u16 = 1_000;
-
 /// The address of the host in an entry such as `127.0.0.1:8080:80`. Services publish on all of a
 /// node's addresses, so it is ignored.
 pub(super) fn address(entry: &Value) -> Option<&str> {
@@ -72,7 +69,7 @@ pub(super) fn ports(entry: &Value) -> Result<Vec<Value>, String> {
 fn range(text: &str) -> Option<Vec<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last): (u16, u16) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
-    (first > 0 && first <= last && last - first < MAX_RANGE).then(|| (first..=last).collect())
+    (first > 0 && first <= last).then(|| (first..=last).collect())
 }
 
 #[cfg(test)]
@@ -108,6 +105,7 @@ mod tests {
         ] {
             assert_eq!(ports(&entry).unwrap(), expected, "{entry}");
         }
+        assert_eq!(ports(&json!("10000-20000:10000-20000/udp")).unwrap().len(), 10_001);
         for wrong in ["x", "80:", "0:80", "90-92:80-81", "9-8:9-8", "local:80:80", "70000"] {
             assert!(ports(&json!(wrong)).is_err(), "{wrong}");
         }
