@@ -8,7 +8,7 @@ use crate::{
 use shoal_model::{
     AttachmentRequest, Change, ContainerAttachment, EndpointState, NetAddresses, Network, Node,
     NodeNetwork, NodeState, Object, ObjectKind, Service, State, Task, TaskState, Timestamp,
-    attachments, docker, requested_ports, uses_routing_mesh, uses_vip,
+    attachments, docker, publishes_ports, uses_routing_mesh, uses_vip,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -205,13 +205,16 @@ fn endpoint<'a>(
     let had = service.endpoint.clone().unwrap_or_default();
     let mut given = EndpointState::default();
     match ports.allocate(service, &had.ports) {
-        Ok(ports) => given.ports = ports,
+        Ok((ports, left_out)) => {
+            given.ports = ports;
+            given.err = left_out.map(|error| error.to_string()).unwrap_or_default();
+        }
         Err(error @ PortError::InUse { .. }) => {
             given.err = format!("{error}: publish another port, or remove that service");
         }
         Err(error) => given.err = error.to_string(),
     }
-    if state.ingress().is_none() && !requested_ports(&service.spec).is_empty() {
+    if state.ingress().is_none() && publishes_ports(&service.spec) {
         given.err = format!("no port can be published: {NO_INGRESS}");
     }
     if !uses_vip(&service.spec) {

@@ -8,6 +8,7 @@
 //! | `oom_kills` | running containers whose processes are killed for lack of memory |
 //! | `paths` | which node is to blame when several paths have a problem |
 //! | `services` | services whose tasks do not run, and updates that have failed |
+//! | `ports` | published ports that a node uses itself |
 //! | `own_node` | a node that cannot ask a manager |
 //! | `host` | a host that is to become a node |
 //! | `explanation` | one service |
@@ -18,6 +19,7 @@ mod nodes;
 mod oom_kills;
 mod own_node;
 mod paths;
+mod ports;
 mod reports;
 mod services;
 #[cfg(test)]
@@ -44,6 +46,7 @@ pub type HealthReports = BTreeMap<String, Arc<NodeHealth>>;
 /// The status of the whole cluster. Reads all services and their tasks once.
 pub fn cluster_status(state: &State, health: &HealthReports, now: Timestamp) -> ClusterStatus {
     let mut findings = reports::findings(state, health, now);
+    findings.extend(ports::findings(state, |_| true));
     let comparisons = Cell::new(services::MAX_COMPARISONS);
     let (mut running_tasks, mut stopped) = (0, BTreeSet::new());
     for service in state.services.values() {

@@ -78,14 +78,13 @@ impl Filters {
         load: &Load,
         of_service: impl FnOnce() -> u64,
     ) -> Option<Refusal> {
-        let taken = |port: &PublishedPort| is_taken(load, port);
         if !takes_tasks(node) {
             Some(Refusal::NotReady)
         } else if !self.resources_fit(node, load) {
             Some(Refusal::Resources)
         } else if let Some(refusal) = self.requirements.refusal(node) {
             Some(refusal)
-        } else if self.host_ports.iter().any(taken) {
+        } else if self.lacks_port(load) {
             Some(Refusal::HostPort)
         } else if self.max_replicas.is_some_and(|max| of_service() >= max) {
             Some(Refusal::MaxReplicas)
@@ -103,8 +102,22 @@ impl Filters {
         of_service: impl FnOnce() -> u64,
     ) -> bool {
         self.resources_fit(node, load)
-            && !self.host_ports.iter().any(|port| is_taken(load, port))
+            && !self.lacks_port(load)
             && self.max_replicas.is_none_or(|max| of_service() < max)
+    }
+
+    /// Whether a task on the node has one of the ports. Reads the shorter list: a service may have
+    /// thousands, and is compared with every node.
+    fn lacks_port(&self, load: &Load) -> bool {
+        if self.host_ports.len() <= load.host_ports.len() {
+            return self.host_ports.iter().any(|port| is_taken(load, port));
+        }
+        // The service's ports are sorted.
+        load.host_ports.keys().any(|taken| {
+            let key = (taken.protocol, taken.port);
+            let found = self.host_ports.binary_search_by_key(&key, |p| (p.protocol, p.published));
+            found.is_ok_and(|at| is_taken(load, &self.host_ports[at]))
+        })
     }
 
     fn resources_fit(&self, node: &Node, load: &Load) -> bool {

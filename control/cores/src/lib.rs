@@ -22,11 +22,13 @@ mod ipam;
 mod liveness;
 mod networks;
 mod orchestrator;
+mod own_ports;
 mod ports;
 #[cfg(test)]
 mod random_events;
 mod registrations;
 mod reports;
+mod rollbacks;
 mod rotation;
 mod scheduler;
 mod spec;
@@ -58,9 +60,13 @@ pub use orchestrator::{
     Orchestrator, REBALANCE_LABEL, Revision, next_due, orchestrate, revise, roll_back,
     take_rebalance_once,
 };
+pub use own_ports::OwnPort;
 pub use ports::{PortError, check_ports};
 pub use registrations::RegistrationWindow;
 pub use reports::{Report, accept};
+pub use rollbacks::{
+    NeededForRollback, check_dependency_unneeded, check_network_unneeded, check_ports_unneeded,
+};
 pub use rotation::{
     CrossSigner, MAX_RENEWING, RENEWAL_TIMEOUT, RenewalStep, Renewals, RequiredCa, RootChange,
     RootChangeRequest, RootPlan, RootRefusal, all_renewed, complete_rotation, plan_root,

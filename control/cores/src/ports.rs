@@ -1,17 +1,24 @@
 //! Published ports. A port is the same on every node and belongs to one service.
-use crate::spec::host_ports;
+use crate::{
+    own_ports::{OwnPort, OwnPorts, UDP},
+    spec::host_ports,
+};
+use shoal_maps::GENEVE_PORT;
 use shoal_model::{
-    HostPort, PortKey, PortRequest, PublishedPort, Service, State,
+    HostPort, PortKey, PortRequest, PublishedPort, Service, ServiceOptions, State, Transport,
     bugs::{self, Bug},
-    docker, requested_ports,
+    docker, option_labels, requested_ports,
 };
 use std::{
     cell::OnceCell,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
 };
 
 /// Range for ports that the cluster chooses (Docker's).
 const DYNAMIC_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
+
+/// The port of packets with transport `direct`.
+const GENEVE: PortKey = (UDP, GENEVE_PORT);
 
 /// Why a port cannot be published.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -35,6 +42,21 @@ pub enum PortError {
         name: String,
         /// Its id.
         id: String,
+    },
+    /// Nodes talk to each other by the port.
+    #[error("{0} and cannot be published: {remedy}", remedy = .0.remedy())]
+    Own(OwnPort),
+    /// Nodes send the packets of a service with transport `direct` to the port.
+    #[error(
+        "port {GENEVE_PORT}/udp cannot be published by service {publisher} while service {direct} \
+         has shoal.lb.transport=direct, whose packets the nodes send there: publish another port, or \
+         remove that label"
+    )]
+    Direct {
+        /// Name of the service that publishes the port.
+        publisher: String,
+        /// Name of the service with that transport.
+        direct: String,
     },
     /// The table of the eBPF programs has no room for more ports.
     #[error(
@@ -70,30 +92,82 @@ pub fn check_ports(
     spec: &docker::ServiceSpec,
 ) -> Result<(), PortError> {
     let requests = requested_ports(spec);
+    let (mesh, host) = fixed_ports(spec);
+    let present = service.and_then(|id| state.services.get(id));
     let ports = Ports::of(state);
-    ports.check(service, &requests)?;
-    let is_other = |other: &&Service| service != Some(other.id.as_str());
-    for HostPort { protocol, port } in host_ports(spec) {
-        if let Some(other) = state.port_holder((protocol, port)).filter(is_other) {
-            let (name, id) = (other.name().to_owned(), other.id.clone());
-            return Err(PortError::InUse { port, name, id });
+    if !mesh.is_empty() || !host.is_empty() {
+        let (had_mesh, had_host) = present.map(|s| fixed_ports(&s.spec)).unwrap_or_default();
+        let is_new = |key| !had_mesh.contains(key) && !had_host.contains(key);
+        let asked = |own: &&OwnPort| mesh.contains(&own.key) || host.contains(&own.key);
+        let mut asked = ports.own().iter().filter(asked);
+        if let Some(own) = asked.find(|own| own.node.is_none() || is_new(&own.key)) {
+            return Err(PortError::Own(own.clone()));
         }
     }
-    let asked = |port: &HostPort| {
-        requests
-            .iter()
-            .any(|request| (request.protocol, request.published) == (port.protocol, port.port))
-    };
-    if requests.iter().all(|request| request.published == 0) {
-        return Ok(());
+    ports.check(service, &requests)?;
+    let is_other = |other: &&Service| service != Some(other.id.as_str());
+    for key in &host {
+        if let Some(other) = state.port_holder(*key).filter(is_other) {
+            let (name, id) = (other.name().to_owned(), other.id.clone());
+            return Err(PortError::InUse { port: key.1, name, id });
+        }
     }
-    for other in state.services.values().filter(is_other) {
+    let asked = |port: &HostPort| mesh.contains(&(port.protocol, port.port));
+    for other in state.services.values().take_while(|_| !mesh.is_empty()).filter(is_other) {
         if let Some(HostPort { port, .. }) = host_ports(&other.spec).into_iter().find(asked) {
             let (name, id) = (other.name().to_owned(), other.id.clone());
             return Err(PortError::OnHost { port, name, id });
         }
     }
+    check_direct(state, service, spec, mesh.contains(&GENEVE) || host.contains(&GENEVE))?;
+    // Enough ports must be left to choose from. Those that the service has count as free.
+    let mut free = BTreeMap::new();
+    for PortRequest { protocol, target, .. } in requests.into_iter().filter(|r| r.published == 0) {
+        let had = present.and_then(|s| s.endpoint.as_ref()).map_or(&[][..], |e| &e.ports);
+        let left = free.entry(protocol).or_insert_with(|| {
+            let unnamed = |key: &PortKey| !mesh.contains(key) && !host.contains(key);
+            let own = had.iter().map(|p| (p.protocol, p.published)).filter(|k| k.0 == protocol);
+            let others = DYNAMIC_PORTS.map(|port| (protocol, port)).filter(|k| ports.is_free(*k));
+            own.chain(others).filter(unnamed).count()
+        });
+        *left = left.checked_sub(1).ok_or(PortError::Exhausted { target })?;
+    }
     Ok(())
+}
+
+/// The ports whose numbers a specification names: those of the routing mesh, and those in mode
+/// `host`.
+pub(crate) fn fixed_ports(spec: &docker::ServiceSpec) -> (BTreeSet<PortKey>, BTreeSet<PortKey>) {
+    let mesh = requested_ports(spec).into_iter().map(|port| (port.protocol, port.published));
+    let host = host_ports(spec).into_iter().map(|port| (port.protocol, port.port));
+    (mesh.filter(|(_, port)| *port != 0).collect(), host.collect())
+}
+
+/// Checks that [`GENEVE`] is not both published and needed. `publishes`: whether `spec` does.
+fn check_direct(
+    state: &State,
+    service: Option<&str>,
+    spec: &docker::ServiceSpec,
+    publishes: bool,
+) -> Result<(), PortError> {
+    let is_direct = |spec: &&docker::ServiceSpec| {
+        let labels = option_labels(spec.labels.iter().flatten());
+        ServiceOptions::from_accepted_labels(&labels).transport == Transport::Direct
+    };
+    let has_port = |spec: &&docker::ServiceSpec| {
+        let (mesh, host) = fixed_ports(spec);
+        mesh.contains(&GENEVE) || host.contains(&GENEVE)
+    };
+    let others = state.services.values().filter(|other| service != Some(other.id.as_str()));
+    let mut others = others.map(|other| &other.spec);
+    let pair = match (publishes, is_direct(&spec)) {
+        (true, true) => Some((spec, spec)),
+        (true, false) => others.find(is_direct).map(|direct| (spec, direct)),
+        (false, true) => others.find(has_port).map(|publisher| (publisher, spec)),
+        (false, false) => None,
+    };
+    let name = |spec: &docker::ServiceSpec| spec.name.clone().unwrap_or_default();
+    pair.map_or(Ok(()), |(a, b)| Err(PortError::Direct { publisher: name(a), direct: name(b) }))
 }
 
 /// Owners of ports: those in the state, and those allocated in this call.
@@ -102,11 +176,25 @@ pub(crate) struct Ports<'a> {
     given: BTreeMap<PortKey, &'a Service>,
     /// Host ports of all services. Computed only if a port must be chosen.
     host_ports_in_use: OnceCell<BTreeSet<HostPort>>,
+    /// Computed only if a service has ports.
+    own: OnceCell<OwnPorts>,
 }
 
 impl<'a> Ports<'a> {
     pub(crate) fn of(state: &'a State) -> Ports<'a> {
-        Ports { state, given: BTreeMap::new(), host_ports_in_use: OnceCell::new() }
+        let (host_ports_in_use, own) = (OnceCell::new(), OnceCell::new());
+        Ports { state, given: BTreeMap::new(), host_ports_in_use, own }
+    }
+
+    fn own(&self) -> &OwnPorts {
+        self.own.get_or_init(|| OwnPorts::of(self.state))
+    }
+
+    /// Whether a port may be chosen.
+    fn is_free(&self, key: PortKey) -> bool {
+        self.holder(key).is_none()
+            && !self.is_host_port(key.0, key.1)
+            && self.own().get(key).is_none()
     }
 
     fn is_host_port(&self, protocol: u8, port: u16) -> bool {
@@ -153,41 +241,51 @@ impl<'a> Ports<'a> {
     }
 
     /// Allocates the ports of a service: the requested one, else the one that it had, else the
-    /// lowest free one.
+    /// lowest free one. A port that all nodes use themselves is left out, and returned as an error
+    /// beside the others: earlier versions accepted it.
     pub(crate) fn allocate(
         &mut self,
         service: &'a Service,
         had: &[PublishedPort],
-    ) -> Result<Vec<PublishedPort>, PortError> {
+    ) -> Result<(Vec<PublishedPort>, Option<PortError>), PortError> {
         let requests = requested_ports(&service.spec);
         self.check(Some(&service.id), &requests)?;
-        let mut left = had.to_vec();
-        let mut given = Vec::with_capacity(requests.len());
-        for request in requests {
-            let had = left.iter().position(|p| {
-                (p.protocol, p.target) == (request.protocol, request.target)
-                    && (request.published == 0 || request.published == p.published)
-            });
-            let had = had.map(|at| left.remove(at).published);
-            let published = match (request.published, had) {
-                (0, Some(port)) => port,
-                (0, None) => DYNAMIC_PORTS
-                    .into_iter()
-                    .find(|port| {
-                        self.holder((request.protocol, *port)).is_none()
-                            && !self.is_host_port(request.protocol, *port)
-                    })
-                    .ok_or(PortError::Exhausted { target: request.target })?,
-                (port, _) => port,
-            };
-            self.given.insert((request.protocol, published), service);
-            given.push(PublishedPort {
-                protocol: request.protocol,
-                published,
-                target: request.target,
-            });
+        let (mesh, host) = fixed_ports(&service.spec);
+        // The ports that a request without a number may keep, by protocol and target.
+        let mut kept: BTreeMap<(u8, u16), VecDeque<u16>> = BTreeMap::new();
+        for port in had {
+            let key = (port.protocol, port.published);
+            if !mesh.contains(&key) && !host.contains(&key) && self.own().everywhere(key).is_none()
+            {
+                kept.entry((port.protocol, port.target)).or_default().push_back(port.published);
+            }
         }
-        given.extend(left.into_iter().filter(|_| bugs::active(Bug::KeepPort)));
-        Ok(given)
+        // For each protocol, the ports that were not tried yet.
+        let mut untried = BTreeMap::new();
+        let (mut given, mut left_out) = (Vec::with_capacity(requests.len()), None);
+        for PortRequest { protocol, published, target } in requests {
+            if let Some(own) = self.own().everywhere((protocol, published)) {
+                left_out = Some(PortError::Own(own.clone()));
+                continue;
+            }
+            let published = Some(published)
+                .filter(|port| *port != 0)
+                .or_else(|| kept.get_mut(&(protocol, target))?.pop_front())
+                .or_else(|| {
+                    let untried = untried.entry(protocol).or_insert(DYNAMIC_PORTS);
+                    untried.find(|port| self.is_free((protocol, *port)))
+                })
+                .ok_or(PortError::Exhausted { target })?;
+            self.given.insert((protocol, published), service);
+            given.push(PublishedPort { protocol, published, target });
+        }
+        if bugs::active(Bug::KeepPort) {
+            let left: Vec<_> = had.iter().filter(|port| !given.contains(port)).copied().collect();
+            given.extend(left);
+        }
+        Ok((given, left_out))
     }
 }
+
+#[cfg(test)]
+mod tests;

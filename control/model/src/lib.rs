@@ -62,7 +62,7 @@ pub use key::IdKey;
 pub use load::Load;
 pub use network_requests::{
     NodeNetwork, PortRequest, attachments, cluster_attachments, config_from, host_mode_ports,
-    is_node_local, protocol_number, requested_ports, uses_routing_mesh, uses_vip,
+    is_node_local, protocol_number, publishes_ports, requested_ports, uses_routing_mesh, uses_vip,
 };
 pub use node_health::{EjectedTask, FaultyPath, NearlyFullDisk, NodeHealth, PathFault};
 pub use objects::{

@@ -74,7 +74,12 @@ pub fn uses_vip(spec: &docker::ServiceSpec) -> bool {
 /// Whether its tasks are on the routing mesh: the service publishes ports, or is the canary of a
 /// service that may.
 pub fn uses_routing_mesh(spec: &docker::ServiceSpec) -> bool {
-    !requested_ports(spec).is_empty() || options(spec).canary.is_some()
+    publishes_ports(spec) || options(spec).canary.is_some()
+}
+
+/// Whether there are [`requested_ports`], without reading all of them.
+pub fn publishes_ports(spec: &docker::ServiceSpec) -> bool {
+    port_requests(spec).next().is_some()
 }
 
 fn options(spec: &docker::ServiceSpec) -> ServiceOptions {
@@ -95,6 +100,10 @@ pub struct PortRequest {
 /// Ports to publish on the routing mesh. Numbers outside 0–65535 are ignored: the control API
 /// refuses them earlier.
 pub fn requested_ports(spec: &docker::ServiceSpec) -> Vec<PortRequest> {
+    port_requests(spec).collect()
+}
+
+fn port_requests(spec: &docker::ServiceSpec) -> impl Iterator<Item = PortRequest> {
     let ports = spec.endpoint_spec.as_ref().and_then(|e| e.ports.as_deref()).unwrap_or_default();
     let ingress = |p: &&docker::EndpointPortConfig| {
         p.publish_mode != Some(docker::EndpointPortConfigPublishModeEnum::HOST)
@@ -106,7 +115,7 @@ pub fn requested_ports(spec: &docker::ServiceSpec) -> Vec<PortRequest> {
             target: u16::try_from(p.target_port?).ok()?,
         })
     };
-    ports.iter().filter(ingress).filter_map(request).collect()
+    ports.iter().filter(ingress).filter_map(request)
 }
 
 /// Ports to publish in mode `host`, without duplicates. For port 0 the node chooses one.

@@ -183,6 +183,9 @@ pub struct NodeDescription {
     /// Address at which it listens for other nodes. `None`: an earlier version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_addr: Option<SocketAddr>,
+    /// The port that it is bound to, if that is not the one of `control_addr`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listen_port: Option<u16>,
     /// Whether its tunnel accepts AES-256-GCM beside WireGuard's own cipher.
     #[serde(default)]
     pub accepts_aes: bool,

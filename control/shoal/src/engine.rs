@@ -58,7 +58,8 @@ pub(crate) fn description(engine: &EngineInfo) -> NodeDescription {
         generic_resources: engine.generic_resources.clone(),
         volumes: Vec::new(), // the agent fills them in
         control_addr: None,  // depends on the membership
-        accepts_aes: false,  // the agent asks the tunnel
+        listen_port: None,
+        accepts_aes: false, // the agent asks the tunnel
     }
 }
 

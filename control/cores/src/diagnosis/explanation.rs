@@ -41,6 +41,7 @@ pub fn explain_service(
     let stopped = services::is_stopped(service, counts).then_some(id).into_iter().collect();
     let mut findings = services::findings(state, service, counts, now, &Cell::new(usize::MAX));
     findings.extend(nodes::of_service(state, id, &stopped));
+    findings.extend(super::ports::findings(state, |other| other.id == id));
     Some(ServiceExplanation {
         id: service.id.clone(),
         name: service.name().to_owned(),

@@ -44,7 +44,8 @@ impl Filters {
             },
             Refusal::HostPort => {
                 let taken = self.host_ports.iter().filter(|port| is_taken(load, port));
-                let taken: Vec<String> = taken.map(|port| port.published.to_string()).collect();
+                // A service may have thousands.
+                let taken: Vec<String> = taken.take(10).map(|p| p.published.to_string()).collect();
                 format!("another task on it has published port {}", taken.join(", "))
             }
             Refusal::MaxReplicas => {

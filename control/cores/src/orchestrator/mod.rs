@@ -24,6 +24,7 @@ mod work_queue;
 
 pub use rebalance::{REBALANCE_LABEL, take_rebalance_once};
 pub use revision::{Revision, revise, roll_back};
+pub(crate) use updater::monitor;
 
 use plan::Plan;
 use shoal_model::{

@@ -217,7 +217,8 @@ fn has_room(plan: &Plan<'_>, service: &Service, node: &Node) -> bool {
     fits(cpus, load.nano_cpus, has.0)
         && fits(memory, load.memory_bytes, has.1)
         && template.is_none_or(|t| Generic::of(t).fits(node, load))
-        && !host_ports(&service.spec).iter().any(|port| load.host_ports.contains_key(port))
+        && (load.host_ports.is_empty()
+            || !host_ports(&service.spec).iter().any(|port| load.host_ports.contains_key(port)))
 }
 
 /// Two nodes between which a task should move. With spread preferences, groups of nodes are

@@ -108,7 +108,7 @@ fn parallelism(asked: Option<i64>) -> usize {
 }
 
 /// Docker's clients send 0 for a missing value.
-fn monitor(asked: Option<i64>) -> Duration {
+pub(crate) fn monitor(asked: Option<i64>) -> Duration {
     asked.map(nanos).filter(|m| !m.is_zero()).unwrap_or(MONITOR)
 }
 

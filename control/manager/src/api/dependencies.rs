@@ -1,9 +1,11 @@
 //! Creates, changes and removes secrets and configs.
 use crate::{
-    Manager,
-    error::{from_store, not_found, out_of_sequence, refuse},
+    Manager, clock,
+    error::{from_store, invalid, not_found, out_of_sequence, refuse},
 };
-use shoal_cores::{DependencyError, dependency_object, new_dependency, relabel};
+use shoal_cores::{
+    DependencyError, check_dependency_unneeded, dependency_object, new_dependency, relabel,
+};
 use shoal_identity::id;
 use shoal_model::{ApplyError, Change, ControlError, DependencyKind, DependencySpec, ObjectKind};
 use shoal_store::StoreError;
@@ -51,16 +53,20 @@ impl Manager {
         self.store().propose(vec![change]).await.map_err(from_store).map(drop)
     }
 
-    /// Removes a secret or a config. The store refuses to remove one that a service refers to.
+    /// Removes a secret or a config, unless a service refers to it or needs it for a rollback.
     pub async fn remove_dependency(
         &self,
         kind: DependencyKind,
         id: &str,
     ) -> Result<(), ControlError> {
         let kind_of = ObjectKind::from(kind);
-        if !self.store().read(|state| state.dependencies(kind).contains_key(id)) {
-            return Err(not_found(kind_of, id));
-        }
+        self.store().read(|state| {
+            state.dependencies(kind).get(id).ok_or_else(|| not_found(kind_of, id))?;
+            // The store checks this again. But an update that comes in between would make a
+            // reference one of the previous specification, which the store does not know.
+            state.check_unused(kind, id).map_err(invalid)?;
+            check_dependency_unneeded(state, kind, id, clock::now()).map_err(invalid)
+        })?;
         let change = Change::Delete(kind_of, id.to_owned());
         self.store().propose(vec![change]).await.map_err(from_store).map(drop)
     }

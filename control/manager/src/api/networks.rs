@@ -2,9 +2,12 @@
 use crate::{
     Manager,
     api::validate,
+    clock,
     error::{from_store, invalid, not_found, refuse},
 };
-use shoal_cores::{NetworkUser, SubnetError, allocate_subnet, network_user};
+use shoal_cores::{
+    NetworkUser, SubnetError, allocate_subnet, check_network_unneeded, network_user,
+};
 use shoal_identity::id;
 use shoal_model::{
     ApplyError, Change, ControlError, ErrorKind, Meta, Network, Object, ObjectKind, Service,
@@ -66,9 +69,9 @@ impl Manager {
         })
     }
 
-    /// Removes a network that no service and no task uses. Stopping tasks do not count as users:
-    /// their nodes keep the network until they have ended. After the removal of the ingress
-    /// network, nodes keep their addresses until another one is created.
+    /// Removes a network that no service, no task and no rollback needs. Stopping tasks do not count
+    /// as users: their nodes keep the network until they have ended. After the removal of the
+    /// ingress network, nodes keep their addresses until another one is created.
     pub async fn remove_network(&self, id: &str) -> Result<(), ControlError> {
         self.store().read(|state| {
             let network =
@@ -85,7 +88,10 @@ impl Manager {
             }
             let name = &network.spec.name;
             let user = match network_user(state, network) {
-                None => return Ok(()),
+                None => {
+                    let unneeded = check_network_unneeded(state, network, clock::now());
+                    return unneeded.map_err(|error| refuse(ErrorKind::FailedPrecondition, error));
+                }
                 Some(NetworkUser::Service(service)) => {
                     format!("service {}: {} is attached to {name}", service.id, service.name())
                 }

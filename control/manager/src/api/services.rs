@@ -12,8 +12,8 @@ use crate::{
     sessions::{broker::LogStream, images::image_name},
 };
 use shoal_cores::{
-    Revision, check_existence, check_ports, endpoint_without_allocation, revise, roll_back,
-    take_rebalance_once,
+    Revision, check_existence, check_ports, check_ports_unneeded, endpoint_without_allocation,
+    revise, roll_back, take_rebalance_once,
 };
 use shoal_identity::id;
 use shoal_model::{
@@ -72,10 +72,7 @@ impl Manager {
                     ),
                 ));
             }
-            check_ingress(state, &spec)?;
-            check_ports(state, None, &spec).map_err(invalid)?;
-            check_canary(state, None, &spec)?;
-            check_dependencies(state, &spec)?;
+            check_against_others(state, None, &spec)?;
             let rebalance = take_rebalance_once(&mut spec);
             // A service that needs neither a VIP nor a port is complete with this transaction.
             // Otherwise the allocator fills in its endpoint.
@@ -85,6 +82,7 @@ impl Manager {
             let mut service = Service { rebalance, endpoint, replaced_version, ..new.clone() };
             auth.apply_to(&new, &mut service);
             service.image_id = self.loaded_image(&service.spec);
+            validate::size(state, &service)?;
             Ok(service)
         })?;
         let id = service.id.clone();
@@ -180,10 +178,12 @@ impl Manager {
             let text = "service mode change is not allowed";
             return Err(refuse(ErrorKind::Unimplemented, text));
         }
-        check_ingress(state, &service.spec)?;
-        check_ports(state, Some(id), &service.spec).map_err(invalid)?;
-        check_canary(state, Some(id), &service.spec)?;
-        check_dependencies(state, &service.spec)?;
+        if rollback {
+            check_rollback(state, &service)?;
+        } else {
+            check_against_others(state, Some(id), &service.spec)?;
+        }
+        validate::size(state, &service)?;
         Ok(service)
     }
 
@@ -207,6 +207,34 @@ impl Manager {
     ) -> Result<LogStream, ControlError> {
         self.term()?.log_broker.subscribe(selector, options)
     }
+}
+
+/// Checks a specification against the other objects of the cluster. `id` is that of its service, if
+/// it exists already.
+fn check_against_others(
+    state: &State,
+    id: Option<&str>,
+    spec: &docker::ServiceSpec,
+) -> Result<(), ControlError> {
+    check_ingress(state, spec)?;
+    check_ports(state, id, spec).map_err(invalid)?;
+    check_ports_unneeded(state, id, spec, clock::now()).map_err(invalid)?;
+    check_canary(state, id, spec)?;
+    check_dependencies(state, spec)
+}
+
+/// Refuses a rollback to a specification whose networks, secrets, configs or ports are gone.
+fn check_rollback(state: &State, service: &Service) -> Result<(), ControlError> {
+    let networks = resolved(state, service.spec.clone()).map_err(|error| invalid(error.message));
+    let checked = networks.and_then(|spec| check_against_others(state, Some(&service.id), &spec));
+    checked.map_err(|ControlError { kind, message }| {
+        let name = service.name();
+        let remedy = "change it by `service update` instead";
+        ControlError::new(
+            kind,
+            format!("{message}; so service {name} cannot be rolled back: {remedy}"),
+        )
+    })
 }
 
 /// Refuses published ports while there is no ingress network, with SwarmKit's text.

@@ -19,8 +19,10 @@ mod mounts;
 mod network;
 mod privileges;
 mod resources;
+mod size;
 
 pub(crate) use network::network;
+pub(crate) use size::size;
 
 /// Maximum number of replicas of one service.
 const MAX_REPLICAS: i64 = 10_000;
@@ -50,6 +52,7 @@ fn name(text: &str) -> Verdict {
 /// Checks a service's specification, as far as that needs no other object of the cluster.
 pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     name(spec.name.as_deref().unwrap_or_default())?;
+    size::counts(spec)?;
     let template = spec.task_template.as_ref();
     let template = template.ok_or_else(|| invalid("TaskSpec: missing in service spec"))?;
     // The fields are checked with their templates expanded, as they will be for a task.
@@ -176,12 +179,12 @@ fn endpoint(spec: &docker::ServiceSpec) -> Verdict {
         let target = port.target_port.unwrap_or(0);
         check(
             (1..=65_535).contains(&target),
-            format!("EndpointSpec: target port {target} must be from 1 to 65535"),
+            format_args!("EndpointSpec: target port {target} must be from 1 to 65535"),
         )?;
         let published = port.published_port.unwrap_or(0);
         check(
             (0..=65_535).contains(&published),
-            format!("EndpointSpec: published port {published} must be from 1 to 65535"),
+            format_args!("EndpointSpec: published port {published} must be from 1 to 65535"),
         )?;
     }
     let requested = requested_ports(spec);

@@ -4,8 +4,8 @@ use shoal_rpc::Assignment;
 use std::collections::VecDeque;
 
 /// Maximum size of the rows in one message, bytes. A session keeps a buffer as large as the largest
-/// message that it has sent. A larger row is sent alone. It has 1.5 MiB at most, which is the
-/// store's largest proposal.
+/// message that it has sent. A larger row is sent alone. The control API refuses services whose
+/// rows a node could not receive.
 const MAX_BYTES: usize = CHUNK_SIZE;
 
 /// Splits a difference into messages, at least one.

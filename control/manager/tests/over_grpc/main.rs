@@ -6,6 +6,7 @@ mod control;
 mod drain;
 mod external;
 mod ingress;
+mod limits;
 mod managers;
 mod own_root;
 mod recovery;

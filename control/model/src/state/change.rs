@@ -131,7 +131,8 @@ impl State {
         Ok(())
     }
 
-    fn check_unused(&self, kind: DependencyKind, id: &str) -> Result<(), ApplyError> {
+    /// Checks that no service refers to a secret or a config.
+    pub fn check_unused(&self, kind: DependencyKind, id: &str) -> Result<(), ApplyError> {
         let users = self.users_of(kind, id).take(MAX_NAMED_SERVICES);
         let services: Vec<String> = users.map(|service| service.name().to_owned()).collect();
         match self.dependencies(kind).get(id) {
@@ -156,8 +157,8 @@ impl State {
         Err(ApplyError::InUse { kind, name, services })
     }
 
-    /// New references must be to existing objects. Former ones are exempt, so that a removed secret
-    /// does not block an automatic rollback; the tasks then report what is missing.
+    /// New references must be to existing objects. Former ones are exempt: earlier versions removed
+    /// secrets during an update, and all managers must apply the same.
     fn check_dependencies(&self, service: &Service) -> Result<(), ApplyError> {
         let present = self.services.get(&service.id);
         let before = present.map(|present| &present.spec);

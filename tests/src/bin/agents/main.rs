@@ -203,6 +203,7 @@ fn description(index: usize) -> NodeDescription {
         generic_resources: Vec::new(),
         volumes: Vec::new(),
         control_addr: None,
+        listen_port: None,
         accepts_aes: true,
     }
 }
