@@ -117,6 +117,7 @@ impl Agent {
             node_id: node_id.clone(),
             data_path_addr: config.data_path_addr,
             data_path_port: config.data_path_port,
+            control_ports: [config.listen.port(), config.control_addr.port()],
             state_dir: &config.state_dir,
             uplink_mtu,
         };

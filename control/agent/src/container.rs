@@ -81,7 +81,8 @@ pub(crate) fn container_spec(
         _ => id.get(..12).unwrap_or(&id).to_owned(),
     });
     let dns = spec.dns_config.unwrap_or_default();
-    let mut hosts = vec![own_host_entry(addresses, &hostname)];
+    let ingress = assigned.networks.iter().find(|n| n.ingress).map(|n| n.id.as_str());
+    let mut hosts = vec![own_host_entry(addresses, ingress, &hostname)];
     for line in spec.hosts.unwrap_or_default() {
         hosts.push(parse_host_entry(&line, host)?);
     }
@@ -313,9 +314,15 @@ fn search_line(domains: &[String]) -> String {
     }
 }
 
-/// The container's own entry in `/etc/hosts`: its host name, and the first label of it.
-fn own_host_entry(addresses: &[NetAddresses], hostname: &str) -> (IpAddr, String) {
-    let address = addresses.first().map_or(Ipv4Addr::LOCALHOST, |at| at.v4);
+/// The container's own entry in `/etc/hosts`: its host name, and the first label of it. Programs
+/// tell others this address, so it is on the network `ingress` only if there is no other.
+fn own_host_entry(
+    addresses: &[NetAddresses],
+    ingress: Option<&str>,
+    hostname: &str,
+) -> (IpAddr, String) {
+    let reachable = addresses.iter().find(|at| Some(at.network_id.as_str()) != ingress);
+    let address = reachable.or(addresses.first()).map_or(Ipv4Addr::LOCALHOST, |at| at.v4);
     let names = match hostname.split_once('.') {
         Some((first, _)) if !first.is_empty() => format!("{hostname} {first}"),
         _ => hostname.to_owned(),

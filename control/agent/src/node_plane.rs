@@ -10,6 +10,7 @@
 use crate::{
     attachable::{self, set_addresses},
     plane::{OVERLAY, Plane, PlaneNode, PlanePaths, overlay_mtu, remove_parents, update_parents},
+    ports::{TCP, UDP},
     session::SessionConfig,
     supervised::supervised,
     supervisor::{NetCommand, NetSupervisor, RUNTIME},
@@ -108,6 +109,8 @@ pub(crate) struct ClusterSettings<'a> {
     pub(crate) data_path_addr: IpAddr,
     /// UDP port of the overlay.
     pub(crate) data_path_port: u16,
+    /// The TCP port that it listens on for other nodes, and the one that it advertises.
+    pub(crate) control_ports: [u16; 2],
     /// Directory for cluster state.
     pub(crate) state_dir: &'a Path,
     /// MTU of the uplink, bytes.
@@ -243,8 +246,10 @@ impl NodePlane {
             to.data_path_port,
             overlay_mtu(to.uplink_mtu),
         );
-        let ClusterSettings { node_id, data_path_addr, .. } = to;
-        let plane = self.open(command, PlaneNode::Member { node_id, data_path_addr }).await?;
+        let ClusterSettings { node_id, data_path_addr, control_ports: [bound, known], .. } = to;
+        let own_ports = vec![(UDP, to.data_path_port), (TCP, bound), (TCP, known)];
+        let node = PlaneNode::Member { node_id, data_path_addr, own_ports };
+        let plane = self.open(command, node).await?;
         if !served {
             // The programs are loaded now if none are attached. So a join fails at once if the host
             // lacks a requirement. If an earlier daemon's programs are attached, they stay in use
@@ -254,6 +259,12 @@ impl NodePlane {
         }
         let status = plane.start_net().await.context("cannot start the overlay")?;
         Ok((plane, status))
+    }
+
+    /// The container that has published a port on this node, as `container web`. Ports on loopback
+    /// addresses do not count.
+    pub fn container_with_port(&self, port: shoal_model::PortKey) -> Option<String> {
+        self.present.read().as_ref()?.container_with_port(port)
     }
 
     /// Makes the networks of the cluster available to single containers.

@@ -9,6 +9,7 @@ mod host_links;
 mod inspection;
 mod node_local;
 mod overlay_paths;
+mod ports;
 mod single;
 mod sweeping;
 mod unresponsive;
@@ -33,7 +34,7 @@ use parking_lot::Mutex;
 use shoal_engine::Configuration;
 use shoal_lb::{Counters, FlowUsage, Lb, LbConfig, LbError};
 use shoal_links::Links;
-use shoal_model::{NetAddresses, NodeTable};
+use shoal_model::{NetAddresses, NodeTable, PortKey};
 use shoal_net::{NetStatus, NetTable};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -141,6 +142,8 @@ pub(crate) enum PlaneNode {
         node_id: String,
         /// Address at which other nodes reach its overlay port.
         data_path_addr: IpAddr,
+        /// The ports at which it listens for other nodes.
+        own_ports: Vec<PortKey>,
     },
     /// Alone, with single containers.
     Alone,
@@ -161,16 +164,18 @@ impl Plane {
         let local = load(&paths.endpoints)?;
         let mut ports = HostPorts::default();
         for (task, endpoint) in local.iter().filter(|(_, endpoint)| endpoint.serving) {
-            if let Err(error) = ports.take(task, &endpoint.ports) {
+            if let Err(error) = ports.take(task, &endpoint.ports, |_| false) {
                 tracing::warn!(task, "{error:#}; connections still go to the task");
             }
         }
         // Addresses on the cluster's networks are among them, which does no harm.
         let assigned = local.iter().map(|(id, e)| (id.clone(), e.all_addresses())).collect();
-        let (node_id, data_path_addr, generation) = match node {
-            PlaneNode::Member { node_id, data_path_addr } => (node_id, Some(data_path_addr), 0),
+        let (node_id, data_path_addr, own_ports, generation) = match node {
+            PlaneNode::Member { node_id, data_path_addr, own_ports } => {
+                (node_id, Some(data_path_addr), own_ports, 0)
+            }
             // Its table is empty, and complete.
-            PlaneNode::Alone => (String::new(), None, 1),
+            PlaneNode::Alone => (String::new(), None, Vec::new(), 1),
         };
         Ok(Plane {
             links: Links::new()?,
@@ -183,7 +188,7 @@ impl Plane {
                 generation,
                 table: Arc::default(),
                 local,
-                node: NodeLinks { node_id, ..NodeLinks::default() },
+                node: NodeLinks { node_id, own_ports, ..NodeLinks::default() },
                 data_path_addr,
                 uplink: None,
                 uplink_address: None,

@@ -1,5 +1,6 @@
 //! Builds the tables of the load balancer and of the `shoal net` process. Their input is the
 //! manager's table and the containers that are attached on this node. Pure.
+mod mesh;
 mod node_local;
 mod single;
 mod unresponsive;
@@ -7,6 +8,7 @@ mod unresponsive;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use mesh::ingress_of;
 pub(crate) use node_local::{task_children, task_veth_ifname, without_node_local};
 pub(crate) use single::{
     CONTAINER_IFNAME, ChildInterface, SingleContainer, assign, describe, gateways, is_bridge,
@@ -24,12 +26,15 @@ use shoal_lb::{
     MasqueradeSettings, NodeSettings, PortEntry, Protocol, Subnet, VipEntry,
 };
 use shoal_links::Attachment;
-use shoal_model::{NetAddresses, NodeTable, PortName, TableNetwork, TableService, TableTask};
+use shoal_model::{
+    NetAddresses, NodeTable, PortKey, PortName, TableNetwork, TableService, TableTask,
+};
 use shoal_net::{NetEndpoint, NetPeer, NetTable};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::PathBuf,
+    sync::Arc,
 };
 
 /// Network id of the node's own bridge, for tasks without networks and for single containers. Ids
@@ -109,6 +114,8 @@ pub(crate) struct NodeLinks {
     /// The host's addresses on the node's own networks to which it has a route, with the subnets'
     /// prefixes.
     pub(crate) gateways: BTreeSet<IpNetwork>,
+    /// The ports at which it listens for other nodes.
+    pub(crate) own_ports: Vec<PortKey>,
 }
 
 /// Local endpoints by the id of the task or of the single container.
@@ -202,6 +209,10 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
         !of_mesh.contains(&(port.protocol, port.published))
             && taken.insert((port.protocol, port.published, port.address))
     });
+    mesh::spare_own_ports(&mut lb, &node.own_ports);
+    if let Some(ingress) = ingress {
+        mesh::separate_services(&mut lb, table, &ingress.id);
+    }
     lb
 }
 
@@ -367,13 +378,14 @@ fn published(
             keys.push(key);
         }
     }
+    let tasks: Arc<[u32]> = keys.as_slice().into();
     lb.ports.extend(service.ports.iter().filter_map(|port| {
         Some(PortEntry {
             protocol: protocol(port.protocol)?,
             published: port.published,
             target: port.target,
             service: service.id.clone(),
-            tasks: keys.clone(),
+            tasks: Arc::clone(&tasks),
         })
     }));
     keys

@@ -318,7 +318,8 @@ pub(crate) fn attach_error(name: &str, endpoint: &str, reason: &str) -> EngineEr
     let reason = match port {
         Some((start, end)) => format!(
             "driver failed programming external connectivity on endpoint {name} ({endpoint}): {}",
-            &reason[start..end + END.len()]
+            // Who has the port follows Docker's words, and then the cause.
+            &reason[start..reason[end..].find(": ").map_or(reason.len(), |cause| end + cause)]
         ),
         None => reason.to_owned(),
     };

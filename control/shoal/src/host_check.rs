@@ -16,7 +16,7 @@ use std::{
 use tokio::task::block_in_place;
 
 /// Default port of the overlay.
-const DATA_PATH_PORT: u16 = 51_820;
+pub(crate) const DATA_PATH_PORT: u16 = 51_820;
 /// Default pool of subnets (Docker's).
 const ADDRESS_POOL: &str = "10.0.0.0/8";
 /// Default prefix length of a subnet (Docker's).

@@ -16,6 +16,7 @@ mod leave;
 mod member;
 mod nodes;
 mod overlay;
+mod ports;
 mod resume;
 mod swarm;
 
@@ -146,6 +147,7 @@ impl Membership {
             managers: record.managers.clone(),
             description: NodeDescription {
                 control_addr: Some(record.advertise),
+                listen_port: Some(record.listen().port()).filter(|p| *p != record.advertise.port()),
                 ..description(&self.host.engine)
             },
             images: Arc::clone(&self.host.images),

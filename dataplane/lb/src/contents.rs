@@ -330,8 +330,14 @@ fn add_ports<'a>(
         MAX_PORTS,
         "publish fewer ports in the cluster, or in mode host",
     )?;
-    let mut published = BTreeSet::new();
+    // All ports of a service have the same tasks, so their entries differ only in the target.
+    let mut published: BTreeMap<&str, PublishedPort> = BTreeMap::new();
     for (key, port) in owners {
+        let target_port = port.target.to_be_bytes();
+        if let Some(first) = published.get(port.service.as_str()) {
+            c.ports.insert(key, PublishedPort { target_port, ..*first });
+            continue;
+        }
         let shares = services.published(port);
         for task in shares.iter().flat_map(|share| &share.tasks) {
             if !c.ingress_tasks.contains_key(task) {
@@ -349,17 +355,14 @@ fn add_ports<'a>(
         let value = PublishedPort {
             service: of_service,
             backends: chosen().map(|(_, share)| share.tasks.len() as u32).sum(),
-            target_port: port.target.to_be_bytes(),
+            target_port,
             affinity: u8::from(options.is_some_and(|service| service.affinity != 0)),
             closed: u8::from(policy.is_some_and(|policy| !policy.outside)),
             subsets: port_tasks::subsets(&shares),
             ..PublishedPort::default()
         };
         c.ports.insert(key, value);
-        // All ports of a service have the same tasks.
-        if !published.insert(of_service) {
-            continue;
-        }
+        published.insert(&port.service, value);
         for (subset, share) in chosen() {
             let entry = |group| PortTasksKey { service: of_service, subset: subset as u32, group };
             let groups = port_tasks::groups(of_service, &share.tasks);

@@ -1,27 +1,33 @@
 //! The share of a published port's new clients that each task gets. Pure.
 use crate::{Contents, Protocol};
 use shoal_maps::{CANDIDATES, PortTasksKey, PublishedPort, SUBSET_RANGE};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// For each published port the share of each task, by the hash of its id. The shares of one port
 /// add up to 1.
-pub type PortShares = BTreeMap<(Protocol, u16), BTreeMap<u64, f64>>;
+pub type PortShares = BTreeMap<(Protocol, u16), Arc<BTreeMap<u64, f64>>>;
 
 /// Computes them from the tables.
 pub(crate) fn port_shares(contents: &Contents) -> PortShares {
     let mut all = PortShares::new();
+    // All ports of a service have the same tasks.
+    let mut by_service = BTreeMap::new();
     for (key, port) in &contents.ports {
         let protocol = match key.protocol {
             6 => Protocol::Tcp,
             17 => Protocol::Udp,
             _ => continue,
         };
-        let of_port = all.entry((protocol, u16::from_be_bytes(key.port))).or_default();
-        for (key, share) in of_keys(contents, port) {
-            if let Some(task) = contents.ingress_tasks.get(&key) {
-                *of_port.entry(task.task).or_default() += share;
+        let shares = by_service.entry(port.service).or_insert_with(|| {
+            let mut shares: BTreeMap<u64, f64> = BTreeMap::new();
+            for (key, share) in of_keys(contents, port) {
+                if let Some(task) = contents.ingress_tasks.get(&key) {
+                    *shares.entry(task.task).or_default() += share;
+                }
             }
-        }
+            Arc::new(shares)
+        });
+        all.insert((protocol, u16::from_be_bytes(key.port)), Arc::clone(shares));
     }
     all
 }

@@ -97,7 +97,8 @@ impl<'a> Services<'a> {
         let serving: Vec<(u8, bool)> =
             canaries.iter().map(|c| (c.weight, !c.ingress_tasks.is_empty())).collect();
         let weights = weights(!port.tasks.is_empty(), &serving);
-        let tasks = std::iter::once(&port.tasks).chain(canaries.iter().map(|c| &c.ingress_tasks));
+        let of_canaries = canaries.iter().map(|canary| canary.ingress_tasks.as_slice());
+        let tasks = std::iter::once(&*port.tasks).chain(of_canaries);
         let shares = weights.into_iter().zip(tasks).map(|(weight, tasks)| {
             let tasks: BTreeSet<u32> = tasks.iter().copied().collect();
             PortShare { weight, tasks: tasks.into_iter().collect() }

@@ -1,6 +1,9 @@
 //! The desired state, in the cluster's terms.
 use crate::{DirectTable, ServiceEntry};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+};
 
 /// The desired state of a node's load balancer. It is complete: objects that it does not contain
 /// are removed from the maps.
@@ -180,7 +183,7 @@ pub struct PortEntry {
     /// Id of the service.
     pub service: String,
     /// Keys of the ingress tasks that serve, the same for all ports of a service.
-    pub tasks: Vec<u32>,
+    pub tasks: Arc<[u32]>,
 }
 
 /// A port published on this node only, for one of its tasks or single containers.

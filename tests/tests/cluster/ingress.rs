@@ -1,9 +1,12 @@
-//! The routing mesh's network is replaced by a larger one, while services on other networks
-//! continue.
+//! The routing mesh connects no services and takes none of the cluster's ports. Its network is
+//! replaced by a larger one, while services on other networks continue.
 
-use crate::{fixture::Scene, publish::ask_everywhere};
+use crate::{
+    fixture::{SPARE, Scene, cluster},
+    publish::ask_everywhere,
+};
 use anyhow::ensure;
-use shoal_tests::{Cluster, RequestLoop, patiently, wait_for, web_image};
+use shoal_tests::{Cluster, RequestLoop, WEB_IMAGE, patiently, wait_for, web_image};
 
 #[test]
 fn the_meshs_network_is_made_anew_larger_and_what_is_on_others_does_not_notice() {
@@ -48,4 +51,55 @@ fn the_meshs_network_is_made_anew_larger_and_what_is_on_others_does_not_notice()
 
     let requests = request_loop.stop().unwrap();
     assert!(requests.lost.is_empty() && requests.answered > 20, "{requests:?}");
+}
+
+#[test]
+fn services_that_share_only_the_meshs_network_reach_each_other_by_published_ports_alone() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    // One task on each node.
+    scene.begin("apart-shop", 3, &["-p", "8155:80", "--replicas-max-per-node", "1"], &[]);
+    let stranger = scene.service("apart-blog", 1, &["-p", "8255:80"], &[]).remove(0);
+    let shop = scene.tasks("apart-shop", 3);
+    scene.wait_for_paths(&shop[0], &shop, "ingress");
+    let ask = |target: String| format!("timeout 2 wget -q -O /dev/null http://{target}/");
+    for node in &cluster.nodes()[..2] {
+        let ask = ask(format!("{}:8155", node.addr()));
+        wait_for("the published port", patiently(), || cluster.exec(&stranger, &ask)?.ok())
+            .unwrap();
+    }
+    let ingress = cluster.network_id("ingress").unwrap();
+    let format = "{{(index .Endpoint.VirtualIPs 0).Addr}}";
+    let vip = scene.docker(&["service", "inspect", "-f", format, "apart-shop"]);
+    let tasks = shop.iter().map(|task| task.address_on(&ingress).unwrap().to_string());
+    let targets = tasks.chain([vip.split('/').next().unwrap().to_owned()]);
+    let all: String = targets.map(|to| format!("({} && echo {to}) & ", ask(to.clone()))).collect();
+    assert_eq!(cluster.exec(&stranger, &format!("{all}wait")).unwrap().ok().unwrap(), "");
+}
+
+#[test]
+fn neither_a_service_nor_a_container_gets_a_port_of_the_cluster() {
+    let cluster = cluster();
+    let refusal =
+        |node: usize, args: &[&str]| cluster.node(node).docker(args).unwrap().message().unwrap();
+    let token = Scene::on(&cluster).docker(&["swarm", "join-token", "-q", "worker"]);
+    let (manager, spare) = (cluster.node(0).addr().to_string(), cluster.node(SPARE));
+    for (port, what) in [("51820/udp", "data path port"), ("2377/tcp", "control port")] {
+        let publish = format!("{}:{port}", port.split('/').next().unwrap());
+        let text = refusal(0, &["service", "create", "-d", "-p", &publish, WEB_IMAGE]);
+        assert!(text.contains(&format!("port {port} is the cluster's {what}")), "{text}");
+        let text = refusal(1, &["run", "--rm", "-p", &publish, WEB_IMAGE, "true"]);
+        assert!(text.contains(&format!("allocated by the cluster, as its {what}")), "{text}");
+
+        let run = ["run", "-d", "--name", "own-port", "-p", &publish, WEB_IMAGE];
+        spare.docker(&run).unwrap().ok().unwrap();
+        let mut texts = vec![refusal(SPARE, &["swarm", "init", "--advertise-addr", "127.0.0.1"])];
+        // A node learns the data path port when the managers have listed it already.
+        if what == "control port" {
+            texts.push(refusal(SPARE, &["swarm", "join", "--token", &token, &manager]));
+        }
+        spare.docker(&["rm", "-f", "own-port"]).unwrap().ok().unwrap();
+        let words = format!("port {port} is the cluster's {what}, and container own-port has");
+        assert!(texts.iter().all(|text| text.contains(&words)), "{texts:?}");
+    }
 }

@@ -62,9 +62,22 @@ fn a_container_finds_itself_with_and_without_a_network() {
         v6: None,
         aliases: vec![],
     };
-    let line = own_host_entry(&[at([172, 17, 0, 2]), at([10, 0, 0, 5])], "db.example.org");
+    let line = own_host_entry(&[at([172, 17, 0, 2]), at([10, 0, 0, 5])], None, "db.example.org");
     assert_eq!(line, ([172, 17, 0, 2].into(), "db.example.org db".to_owned()));
-    assert_eq!(own_host_entry(&[], "db"), ([127, 0, 0, 1].into(), "db".to_owned()));
+    assert_eq!(own_host_entry(&[], None, "db"), ([127, 0, 0, 1].into(), "db".to_owned()));
+}
+
+#[test]
+fn a_host_name_leads_to_the_ingress_network_only_if_there_is_no_other() {
+    let at = |network: &str, third| NetAddresses {
+        network_id: network.to_owned(),
+        v4: [10, 0, third, 5].into(),
+        v6: None,
+        aliases: vec![],
+    };
+    let address = |all: &[NetAddresses]| own_host_entry(all, Some("ingress"), "db").0.to_string();
+    assert_eq!(address(&[at("ingress", 0), at("app", 1)]), "10.0.1.5");
+    assert_eq!(address(&[at("ingress", 0)]), "10.0.0.5");
 }
 
 #[test]

@@ -23,6 +23,10 @@ pub(crate) struct StatusInput<'a> {
     pub(crate) published: &'a BTreeMap<u64, u64>,
 }
 
+/// Number of tasks' shares that are listed for one service. All its ports have the same, so further
+/// ones are listed without.
+const MAX_SHARES: usize = 10_000;
+
 /// Builds the status of all services.
 pub(crate) fn balancer(input: &StatusInput<'_>, time: Timestamp) -> Balancer {
     let of_cluster = input.table.services.iter().filter(|service| !service.is_container());
@@ -47,13 +51,15 @@ fn service(input: &StatusInput<'_>, service: &TableService) -> BalancedService {
     });
     let names: BTreeMap<u64, &str> =
         service.tasks.iter().map(|task| (id(&task.id), task.name.as_str())).collect();
-    let ports = service.ports.iter().filter_map(|port| {
+    let with_shares = MAX_SHARES.div_ceil(service.tasks.len().max(1));
+    let ports = service.ports.iter().enumerate().filter_map(|(index, port)| {
         let protocol = match port.protocol {
             6 => Protocol::Tcp,
             17 => Protocol::Udp,
             _ => return None,
         };
-        let shares = input.shares.get(&(protocol, port.published)).into_iter().flatten();
+        let shares = input.shares.get(&(protocol, port.published)).filter(|_| index < with_shares);
+        let shares = shares.into_iter().flat_map(|shares| shares.iter());
         Some(BalancedPort {
             protocol: protocol.to_string(),
             published: port.published,

@@ -364,8 +364,11 @@ fn ends(
     own: &[NetAddresses],
     targets: &[IpAddr],
 ) -> Result<(IpAddr, IpAddr), String> {
-    for at in own {
-        let Some(network) = table.networks.iter().find(|n| n.id == at.network_id) else { continue };
+    let network = |at: &NetAddresses| table.networks.iter().find(|n| n.id == at.network_id);
+    let mut attached: Vec<_> = own.iter().filter_map(|at| Some((at, network(at)?))).collect();
+    // `ingress` does not connect services.
+    attached.sort_by_key(|(_, network)| network.ingress);
+    for (at, network) in attached {
         let shared = targets.iter().find_map(|target| match target {
             IpAddr::V4(v4) => network.subnet.contains(*v4).then_some((at.v4.into(), *target)),
             IpAddr::V6(v6) => {
@@ -385,8 +388,13 @@ fn ends(
 fn model_names(table: &NodeTable) -> ModelNames {
     let mut names = ModelNames::default();
     table.networks.iter().for_each(|network| names.network(&network.id, &network.name));
+    let ingress = table.networks.iter().find(|network| network.ingress);
     for service in &table.services {
         names.service(&service.id, &service.name);
+        if let Some(ingress) = ingress {
+            let name = format!("{} of service {}", ingress.name, service.name);
+            names.network(&crate::tables::ingress_of(&ingress.id, &service.id), &name);
+        }
         service.tasks.iter().for_each(|task| names.task(&task.id, &task.name));
     }
     names

@@ -4,18 +4,13 @@ use super::{
     children::usable,
     veths::{NewEndpoint, outside},
 };
-use crate::{
-    ports::in_use,
-    tables::{
-        LocalEndpoint, SingleContainer, assign, describe, gateways, is_bridge, is_used,
-        link_local_endpoints, network_key, short_id, usable_mtu,
-    },
+use crate::tables::{
+    LocalEndpoint, SingleContainer, assign, describe, gateways, is_bridge, is_used,
+    link_local_endpoints, network_key, short_id, usable_mtu,
 };
 use anyhow::{Context, Error, Result, bail};
 use shoal_dns::NAME_SERVER;
-use shoal_engine::{
-    Endpoint, EndpointRequest, LocalNetwork, NetworkDriver, NetworkRequest, PortBinding,
-};
+use shoal_engine::{Endpoint, EndpointRequest, LocalNetwork, NetworkDriver, NetworkRequest};
 use shoal_links::{Attachment, NetNs, VethSpec};
 use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses};
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
@@ -124,9 +119,6 @@ impl Plane {
         // As in Docker: such a container is reached at its own addresses.
         let ports = if new.has_spare_veth { Vec::new() } else { ports };
         let mut desired = self.desired.lock();
-        for port in &ports {
-            desired.check_mesh(port)?;
-        }
         desired.check_link_local(&container, &networks)?;
         let addresses = desired.assign(&container, &networks)?;
         let (single, addresses) = new.with_networks(&container, networks, addresses);
@@ -309,17 +301,6 @@ impl DesiredState {
             if taken.iter().any(|entry| entry.address == IpAddr::V4(*address)) {
                 bail!("Address already in use: {address}");
             }
-        }
-        Ok(())
-    }
-
-    /// Refuses a port of the routing mesh, for which no socket is bound.
-    fn check_mesh(&self, port: &PortBinding) -> Result<()> {
-        let of_mesh = self.table.services.iter().flat_map(|service| &service.ports);
-        let number = (port.protocol, port.published);
-        if of_mesh.map(|port| (port.protocol, port.published)).any(|other| other == number) {
-            let protocol = if port.protocol == 17 { "udp" } else { "tcp" };
-            bail!(in_use(port.host_ip, port.published, protocol));
         }
         Ok(())
     }

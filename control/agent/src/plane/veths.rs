@@ -158,7 +158,7 @@ impl Plane {
         let container_ifname = new.veth_ifname();
         let NewEndpoint { mac, networks, mut attachments, ports, max_mtu, resolvers, .. } = new;
         let (mut container, mut children) = (new.container, new.children);
-        let ports = self.ports.lock().take(id, &ports)?;
+        let ports = self.reserve_ports(id, &ports, container.is_none())?;
         let path = self.paths.netns.join(id);
         let netns = tokio::task::block_in_place(|| NetNs::create(&path))?;
         let netns_cookie = netns.cookie()?;

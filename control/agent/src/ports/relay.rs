@@ -81,6 +81,9 @@ async fn relay_connection(mut client: TcpStream, port: u16) {
 }
 
 async fn relay_datagrams(socket: UdpSocket, port: u16) {
+    // Most ports of a large range never get a datagram over IPv6, and need no buffer. An error
+    // shows again below.
+    let _ = socket.readable().await;
     let socket = Arc::new(socket);
     let mut containers: BTreeMap<SocketAddr, Arc<UdpSocket>> = BTreeMap::new();
     let mut answers = JoinSet::new();

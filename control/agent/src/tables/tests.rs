@@ -98,7 +98,7 @@ fn local_and_remote_tasks_become_backends_of_the_vip_and_of_the_port() {
     let lb = lb_table(&table, &node(), &Endpoints::from([("a".into(), attached_endpoint())]));
     let backends: Vec<_> = lb.vips[0].backends.iter().map(|b| b.task.as_str()).collect();
     assert_eq!(backends, ["a", "b"]);
-    assert_eq!(lb.ports[0].tasks, [11, 12]);
+    assert_eq!(*lb.ports[0].tasks, [11, 12]);
     let nodes: Vec<_> = lb.ingress_tasks.iter().map(|t| t.node).collect();
     assert_eq!(nodes, [None, Some([10, 0, 0, 3].into())]);
     let local = lb.endpoints.iter().filter(|e| e.local.is_some()).count();

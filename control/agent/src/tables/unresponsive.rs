@@ -74,7 +74,7 @@ mod tests {
             &node(),
             &local,
         );
-        assert_eq!(lb.ports[0].tasks, [11]);
+        assert_eq!(*lb.ports[0].tasks, [11]);
         assert!(lb.endpoints.iter().any(|e| e.task.as_deref() == Some("b")), "it is reached");
         // The local task ended: only the unresponsive node's is left.
         let none = Endpoints::new();

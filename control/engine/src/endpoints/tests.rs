@@ -208,6 +208,8 @@ fn a_port_in_use_is_reported_in_dockers_words() {
         "failed to set up container networking: driver failed programming external connectivity \
          on endpoint web (e1): Bind for 0.0.0.0:80 failed: port is already allocated"
     );
+    let cause = "Bind for 0.0.0.0:80 failed: port is already allocated by service a: os error 98";
+    assert!(attach_error("web", "e1", cause).to_string().ends_with("allocated by service a"));
     let other = attach_error("web", "e1", "no free address").to_string();
     assert_eq!(other, "failed to set up container networking: no free address");
 }

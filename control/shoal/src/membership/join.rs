@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     addresses::{advertise, data_path, listen, listen_for, on_route_to, remotes},
+    host_check::DATA_PATH_PORT,
     record::Record,
     role,
 };
@@ -52,6 +53,12 @@ impl Membership {
                 &[],
             )
             .await?;
+        self.check_control_ports(listen, advertised)?;
+        // The manager refuses a number that is no port.
+        let asked = request.data_path_port.filter(|port| *port != 0);
+        if let Ok(port) = asked.map_or(Ok(DATA_PATH_PORT), u16::try_from) {
+            self.check_data_path_port(port)?;
+        }
         let config = self.manager_config(listen, advertised);
         let manager = Manager::init(config, InitRequest { request, availability }).await?;
         let node_id = manager.node_id().to_owned();
@@ -148,6 +155,7 @@ impl Membership {
                         --advertise-addr";
             return Err(ControlError::new(ErrorKind::InvalidArgument, text));
         }
+        self.check_control_ports(listen, advertised)?;
         let request = JoinRequest {
             managers,
             token: request.join_token.unwrap_or_default(),
@@ -181,6 +189,8 @@ impl Membership {
         certificate: NodeCertificate,
         managers: &[SocketAddr],
     ) -> Result<()> {
+        // Only the managers know this port.
+        self.check_data_path_port(record.data_path_port)?;
         self.save_state(&record, &certificate)?;
         let manager = match (certificate.identity().role, record.listen) {
             (Role::Manager, Some(listen)) => {

@@ -66,7 +66,7 @@ fn node_with(web: &[(&str, u8)]) -> (Contents, Names) {
             published: 8_080,
             target: 80,
             service: "web".into(),
-            tasks: vec![5],
+            tasks: [5].into(),
         }],
         ingress_tasks: vec![IngressTaskEntry {
             key: 5,

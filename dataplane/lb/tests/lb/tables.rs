@@ -297,7 +297,7 @@ fn a_services_ipv4_and_ipv6_vips_have_separate_backends() {
 fn a_task_that_stops_serving_keeps_its_counters_while_it_has_an_address() {
     let mut table = web(&[11, 12]);
     table.vips[0].backends.pop();
-    table.ports[0].tasks.pop();
+    table.ports[0].tasks = table.ports[0].tasks.split_last().unwrap().1.into();
     table.ingress_tasks.pop();
     assert!(fresh(&table).stats.index(id("t12")).is_some());
 }
@@ -343,7 +343,7 @@ fn a_contradictory_table_is_refused_with_the_names() {
             "service web publishes port 8080 to 0: ports are 1 to 65535",
         ),
         (
-            refused(|t| t.ports[0].tasks.push(99)),
+            refused(|t| t.ports[0].tasks = [&t.ports[0].tasks[..], &[99]].concat().into()),
             "port 8080/tcp of service web names ingress task 99, which is unknown",
         ),
         (
@@ -437,7 +437,7 @@ fn equal_tables_need_no_change_whatever_their_order() {
     let old = fresh(&turned);
     turned.vips[0].backends.reverse();
     turned.endpoints.reverse();
-    turned.ports[0].tasks.reverse();
+    turned.ports[0].tasks = turned.ports[0].tasks.iter().rev().copied().collect();
     assert_eq!(plan(&old, &contents(&turned, &old).unwrap()), []);
 }
 

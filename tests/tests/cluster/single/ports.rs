@@ -76,7 +76,7 @@ fn a_port_belongs_to_one_container_until_that_has_ended() {
         ["create", "--label", LABEL, "--name", "single-second", "-p", "8082:80", WEB_IMAGE];
     let id = docker.ok(&create);
     let refused = docker.outcome(&["start", "single-second"]).message().unwrap();
-    let words = "Bind for 0.0.0.0:8082 failed: port is already allocated";
+    let words = "Bind for 0.0.0.0:8082 failed: port is already allocated by container single-first";
     assert!(refused.contains(words), "{refused}");
     docker.ok(&["stop", "-t", "1", "single-first"]);
     docker.ok(&["start", "single-second"]);

@@ -46,7 +46,8 @@ fn a_node_that_has_lost_its_address_uses_another_one_until_it_is_back() {
     on_host("lost", async |dir| {
         add_uplink();
         let known: IpAddr = [192, 0, 2, 9].into();
-        let node = PlaneNode::Member { node_id: "n1".into(), data_path_addr: known };
+        let node =
+            PlaneNode::Member { node_id: "n1".into(), data_path_addr: known, own_ports: vec![] };
         let plane = plane_of(&dir, node);
         for (command, expected, is_lost) in [
             ("link show up0", [192, 0, 2, 1], true),
