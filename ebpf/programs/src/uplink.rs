@@ -123,6 +123,9 @@ fn assign(
         }
         return Ok(Some((vni, task)));
     }
+    if !opening && port.host_task == 0 && is_for_connection_of_host(packet, entry) {
+        return Err(Refusal::Pass);
+    }
     source::check(&packet.source)?;
     if found!(NODE_ADDRESSES, &packet.source).is_some() && !is_own(packet)? {
         return Err(DropReason::SpoofedSource.into());
@@ -159,6 +162,20 @@ fn assign(
         retry::record_assignment(packet, &Address::NONE, task.task, port.target_port)?;
     }
     Ok(Some((chosen, task)))
+}
+
+/// Whether the packet belongs to a connection of the host. No socket reserves the routing mesh's
+/// ports, so the kernel may choose one as the source port of a connection, such as the node's own to
+/// its manager. A socket that would also accept another sender is a server's, and does not count.
+#[inline(always)]
+fn is_for_connection_of_host(packet: &Packet<'_>, entry: &mut Entry) -> bool {
+    if !egress::has_host_socket(packet, &entry.key) {
+        return false;
+    }
+    entry.key.source_port = [0; 2];
+    let is_server = egress::has_host_socket(packet, &entry.key);
+    entry.key.source_port = packet.source_port;
+    !is_server
 }
 
 /// Sends the packet to the task's node, with the client's addresses inside.

@@ -94,6 +94,7 @@ impl<'a> Run<'a> {
             self.step(format!("known flow: keeps {name}"));
             return Ok(Some((flow.ingress_task, task)));
         }
+        // Here the program passes packets of the host's own connections. The model knows no sockets.
         self.check_client(packet.source)?;
         let itself = packet.source == packet.destination;
         if self.contents.node_addresses.contains(&packet.source)

@@ -114,6 +114,31 @@ in_both_families! {
             assert_eq!(refused.kind(), ErrorKind::ConnectionRefused, "{name}");
         }
     }
+    fn the_hosts_connections_to_other_hosts_are_answered_at_a_port_that_is_published(f) {
+        let mut node = node(f);
+        node.configure(Port::Outside, f.outside(8), f.outside(1));
+        let (listener, server) = node.run(Port::Outside, move || {
+            let address = (f.outside(8), 2_377);
+            (TcpListener::bind(address).unwrap(), UdpSocket::bind(address).unwrap())
+        });
+        let mut stream = TcpStream::connect_timeout(&listener.local_addr().unwrap(), TIMEOUT).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        node.tables.port(stream.local_addr().unwrap().port(), TCP, 80, WEB, &[2]);
+        let (mut served, _) = listener.accept().unwrap();
+        served.write_all(b"x").unwrap();
+        assert_eq!(stream.read(&mut [0; 1]).unwrap(), 1);
+
+        let task = node.run(Port::ContainerA, move || UdpSocket::bind((f.ingress(2), 53)).unwrap());
+        node.tables.port(8_054, UDP, 53, WEB, &[2]);
+        let [client, _listener] = [8_053, 8_054].map(|port| UdpSocket::bind((f.outside(1), port)).unwrap());
+        client.connect(server.local_addr().unwrap()).unwrap();
+        // A server of the host does not take its port from the service.
+        for (port, receiver) in [(8_053, &client), (8_054, &task)] {
+            receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
+            server.send_to(b"y", (f.outside(1), port)).unwrap();
+            assert_eq!(receiver.recv(&mut [0; 1]).unwrap(), 1, "{port}");
+        }
+    }
     fn connections_to_the_nodes_own_services_are_unchanged_even_from_a_published_port(f) {
         let _node = node(f);
         for name in names(f) {
