@@ -24,24 +24,35 @@ struct Expired {
     after: Duration,
 }
 
+/// Returns the answer to `call`, or an error after this time.
+pub(crate) async fn within<T>(
+    after: Duration,
+    what: &'static str,
+    call: impl Future<Output = T>,
+) -> Result<T, NetworkError> {
+    tokio::time::timeout(after, call).await.map_err(|_| NetworkError::new(&Expired { what, after }))
+}
+
 impl AdaptiveTimeout {
     pub(crate) fn up_to(max: Duration) -> AdaptiveTimeout {
         AdaptiveTimeout { current: Mutex::new(MIN_TIMEOUT), max }
     }
 
-    /// Returns the answer to `call`, or an error when the timeout expires.
+    /// Returns the answer to `call`, or an error when the timeout expires. `transfer` is added to
+    /// the timeout, for the network.
     pub(crate) async fn wait<T>(
         &self,
         what: &'static str,
+        transfer: Duration,
         call: impl Future<Output = T>,
     ) -> Result<T, NetworkError> {
-        let (sent, after) = (Instant::now(), self.current());
-        let answer = tokio::time::timeout(after, call).await;
+        let (sent, after) = (Instant::now(), self.current() + transfer);
+        let answer = within(after, what, call).await;
         match answer {
             Ok(_) => self.answered(sent.elapsed()),
             Err(_) => self.expired(),
         }
-        answer.map_err(|_| NetworkError::new(&Expired { what, after }))
+        answer
     }
 
     fn current(&self) -> Duration {

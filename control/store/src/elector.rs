@@ -4,12 +4,11 @@
 //! timeout for the process's life), and they stop while openraft's task waits for a slow disk. So
 //! one task here, which ends with openraft's, does two things:
 //!
-//! - **On a follower** it watches the leader. After a random time between [`MIN_ELECTION_TIMEOUT`]
-//!   and [`MAX_ELECTION_TIMEOUT`] without a heartbeat it sends the other voters a pre-vote
-//!   ([`RaftCall::PreVote`]), and calls an election only if more than half would vote for this
-//!   manager. So a manager that was cut off and returns does not depose the leader. Of two
-//!   simultaneous candidates one gives way, and a voter that grants a pre-vote delays its own
-//!   attempt ([`Candidacy`]).
+//! - **On a follower** it watches the leader. After [`Pace::election_timeout`] without a heartbeat
+//!   it sends the other voters a pre-vote ([`RaftCall::PreVote`]), and calls an election only if
+//!   more than half would vote for this manager. So a manager that was cut off and returns does not
+//!   depose the leader. Of two simultaneous candidates one gives way, and a voter that grants a
+//!   pre-vote delays its own attempt ([`Candidacy`]).
 //! - **On the leader** it makes openraft send a heartbeat every [`HEARTBEAT`]. While openraft does
 //!   not respond, because the disk is slow, this task sends the heartbeats itself
 //!   ([`RaftCall::Heartbeat`]), for [`MAX_DISK_STALL`] at most: a leader whose disk hangs must lose
@@ -21,6 +20,7 @@ use crate::{
     environment::random,
     leadership::Metrics,
     network::Network,
+    pace::{HEARTBEAT, MIN_LEASE, Pace},
     transport::RaftCall,
     types::{LogId, ManagerId, Raft, Vote},
     wire,
@@ -38,35 +38,15 @@ use tokio::{
     time::{Instant, MissedTickBehavior},
 };
 
-/// Interval between a leader's heartbeats.
-pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
-
-/// How long a voter refuses pre-votes after a message from the leader. openraft uses the same
-/// lease.
-pub(crate) const LEASE: Duration = Duration::from_millis(402);
-
-/// A follower without a heartbeat becomes a candidate after a random time between these. The lower
-/// bound is longer than the lease and than four heartbeats. The range makes simultaneous candidates
-/// unlikely.
-const MIN_ELECTION_TIMEOUT: Duration = Duration::from_millis(450);
-const MAX_ELECTION_TIMEOUT: Duration = Duration::from_millis(750);
-
-/// Timeout for the answers to [`RaftCall::PreVote`].
-const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(150);
-
-/// How long a candidacy lasts. During this time another candidate's pre-vote is granted only if its
-/// log is longer, or as long with a greater id.
-const CANDIDACY_DURATION: Duration = Duration::from_millis(400);
-
-/// A voter delays its own candidacy for another candidate at most once in this time.
-const YIELD_INTERVAL: Duration = Duration::from_secs(3);
-
 /// How long a leader sends heartbeats while its openraft task does not respond or its disk does not
 /// write, and how long a follower with a hanging disk answers them.
 pub(crate) const MAX_DISK_STALL: Duration = Duration::from_secs(5);
 
 /// How often a follower checks its election timeout.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A check that is later than this shows that the process did not run.
+const MAX_LATENESS: Duration = Duration::from_millis(50);
 
 /// A candidate's pre-vote: asks whether the receiver would vote for it.
 #[derive(Serialize, Deserialize)]
@@ -82,19 +62,18 @@ pub(crate) struct Heartbeat {
     pub(crate) vote: Vote,
 }
 
-/// Whether this voter would vote for another candidate. `rival` is this manager's id while it is a
-/// candidate itself: then only one of the two gives way.
+/// Whether this voter would vote for another candidate. `led` is whether it leads, or has heard
+/// from a leader within the lease. `rival` is this manager's id while it is a candidate itself: then
+/// only one of the two gives way.
 pub(crate) fn grants_pre_vote(
     own_last: Option<LogId>,
     pre_vote: &PreVoteRequest,
-    leads: bool,
-    since_leader: Option<Duration>,
+    led: bool,
     rival: Option<ManagerId>,
 ) -> bool {
-    let leader_lost = since_leader.is_none_or(|since| since > LEASE);
     let goes_first =
         rival.is_none_or(|own| (pre_vote.last_log_id, pre_vote.candidate) > (own_last, own));
-    !leads && leader_lost && pre_vote.last_log_id >= own_last && goes_first
+    !led && pre_vote.last_log_id >= own_last && goes_first
 }
 
 /// This manager's part in an election. It prevents simultaneous elections, which no candidate wins.
@@ -107,8 +86,8 @@ pub(crate) struct Candidacy {
 }
 
 impl Candidacy {
-    fn begin(&mut self, now: Instant) {
-        self.until = Some(now + CANDIDACY_DURATION);
+    fn begin(&mut self, now: Instant, pace: Pace) {
+        self.until = Some(now + pace.candidacy());
     }
 
     /// Too few voters granted the pre-vote, or there is a leader.
@@ -121,45 +100,62 @@ impl Candidacy {
     }
 
     /// Delays this manager's candidacy in favour of another candidate, but not again within
-    /// [`YIELD_INTERVAL`]: a candidate that reaches no voter or never wins must not block this one.
-    pub(crate) fn yield_to_other(&mut self, now: Instant) {
-        if self.yielded_at.is_none_or(|at| now.duration_since(at) > YIELD_INTERVAL) {
+    /// [`Pace::yield_interval`]: a candidate that reaches no voter or never wins must not block this
+    /// one.
+    pub(crate) fn yield_to_other(&mut self, now: Instant, pace: Pace) {
+        if self.yielded_at.is_none_or(|at| now.duration_since(at) > pace.yield_interval()) {
             self.yielded_at = Some(now);
         }
+    }
+
+    /// Delays this manager's candidacy because it has given its vote. That candidate has won its
+    /// pre-vote, and most likely leads a round trip later.
+    pub(crate) fn voted(&mut self, now: Instant) {
+        self.yielded_at = Some(now);
     }
 }
 
 /// Election timer of a follower. Pure: callers pass the time.
-pub(crate) struct Timer {
+struct Timer {
     /// The last heartbeat, or the last attempt.
     from: Instant,
-    timeout: Duration,
+    /// From 0 to 1: chooses the election timeout.
+    random: f64,
+    /// The pause after an attempt, which replaces the election timeout until the next heartbeat.
+    pause: Option<Duration>,
 }
 
 impl Timer {
-    pub(crate) fn new(now: Instant, random: f64) -> Timer {
-        Timer {
-            from: now,
-            timeout: MIN_ELECTION_TIMEOUT
-                + (MAX_ELECTION_TIMEOUT - MIN_ELECTION_TIMEOUT).mul_f64(random),
-        }
+    fn new(now: Instant, random: f64) -> Timer {
+        Timer { from: now, random, pause: None }
     }
 
     /// Restarts the timer at the time of a heartbeat.
-    pub(crate) fn reset(&mut self, at: Instant) {
-        self.from = self.from.max(at);
+    fn reset(&mut self, at: Instant) {
+        if at > self.from {
+            (self.from, self.pause) = (at, None);
+        }
     }
 
-    pub(crate) fn due(&self, now: Instant) -> bool {
-        now.duration_since(self.from) >= self.timeout
+    /// Does not count a time in which this process did not run. Heartbeats may be waiting to be
+    /// read, or the leader on the same machine did not run either.
+    fn skip(&mut self, time: Duration) {
+        self.from += time;
+    }
+
+    fn due(&self, now: Instant, leader: Pace) -> bool {
+        let timeout = self.pause.unwrap_or_else(|| leader.election_timeout(self.random));
+        now.saturating_duration_since(self.from) >= timeout
     }
 
     /// Schedules another attempt after a random pause, so that candidates do not collide again.
-    /// `vote_write` is how long this manager took to write its vote. The voters get as long for theirs,
-    /// since another election would make these worthless. openraft takes no vote after [`LEASE`].
-    pub(crate) fn retry(&mut self, now: Instant, vote_write: Duration, random: f64) {
-        let pause = Duration::from_millis(50) + Duration::from_millis(250).mul_f64(random);
-        (self.from, self.timeout) = (now, vote_write.min(LEASE) + pause);
+    /// `vote_write` is how long this manager took to write its vote, if it has called an election.
+    /// The voters get as long for theirs, and the time for the way, since another election would
+    /// make these worthless. A disk that has hung says nothing about theirs.
+    fn retry(&mut self, now: Instant, vote_write: Option<Duration>, pace: Pace, random: f64) {
+        let votes = vote_write.map(|write| write.min(MIN_LEASE) + pace.round_trip * 3);
+        let pause = votes.unwrap_or_default() + pace.retry_pause(random);
+        *self = Timer { from: now, random, pause: Some(pause) };
     }
 }
 
@@ -208,7 +204,11 @@ impl Elector {
                 timer = Timer::new(Instant::now(), random());
                 continue;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            let check = Instant::now() + POLL_INTERVAL;
+            tokio::time::sleep_until(check).await;
+            if check.elapsed() > MAX_LATENESS {
+                timer.skip(check.elapsed());
+            }
             let voters = now.membership_config.membership().voter_ids().collect::<BTreeSet<_>>();
             if !voters.contains(&now.id) {
                 timer.reset(Instant::now());
@@ -222,19 +222,21 @@ impl Elector {
             }
             // A single voter needs no other's vote.
             let alone = voters.len() == 1 && now.state != ServerState::Candidate;
-            if alone || timer.due(Instant::now()) {
+            if alone || timer.due(Instant::now(), self.network.contacts.leader_pace()) {
                 let vote_write = match self.wins_pre_vote(&now, &voters).await {
-                    true => self.call_election().await,
-                    false => Duration::ZERO,
+                    true => Some(self.call_election().await),
+                    false => None,
                 };
-                timer.retry(Instant::now(), vote_write, random());
+                let pace = self.network.contacts.round_trips.farthest();
+                timer.retry(Instant::now(), vote_write, pace, random());
             }
         }
     }
 
     /// Sends a pre-vote to the other voters. Returns whether enough of them grant it.
     async fn wins_pre_vote(&self, now: &Metrics, voters: &BTreeSet<ManagerId>) -> bool {
-        self.network.contacts.candidacy().begin(Instant::now());
+        let pace = self.network.contacts.round_trips.farthest();
+        self.network.contacts.candidacy().begin(Instant::now(), pace);
         let last_log_id = self.raft.data_metrics().borrow().last_log;
         let pre_vote = PreVoteRequest { candidate: now.id, last_log_id };
         let mut answers = JoinSet::new();
@@ -247,7 +249,8 @@ impl Elector {
             answers.spawn(async move {
                 let Ok(request) = request else { return None };
                 let answer = network.call(id, &addr, RaftCall::PreVote, request);
-                let answer = tokio::time::timeout(PRE_VOTE_TIMEOUT, answer).await.ok()?.ok()?;
+                let limit = network.contacts.round_trips.to(id).pre_vote_timeout();
+                let answer = tokio::time::timeout(limit, answer).await.ok()?.ok()?;
                 wire::decode::<bool>(&answer).ok()?.then_some(id)
             });
         }
@@ -268,8 +271,7 @@ impl Elector {
                 }
             }
         }
-        let last_contact = self.network.contacts.last_leader_contact();
-        if voters.len() > 1 && last_contact.is_some_and(|at| at.elapsed() <= LEASE) {
+        if voters.len() > 1 && self.network.contacts.is_within_lease() {
             self.network.contacts.candidacy().end();
             return false; // another manager was elected meanwhile
         }
@@ -351,7 +353,8 @@ impl Elector {
             let Ok(request) = wire::encode(&Heartbeat { vote }) else { continue };
             let call = calls.tasks.spawn(async move {
                 let call = network.call(id, &addr, RaftCall::Heartbeat, request);
-                drop(tokio::time::timeout(LEASE, call).await);
+                let limit = network.contacts.round_trips.to(id).answer_timeout();
+                drop(tokio::time::timeout(limit, call).await);
             });
             calls.last.insert(id, call);
         }
@@ -371,6 +374,8 @@ mod tests {
     use super::*;
     use openraft::CommittedLeaderId;
 
+    const NEAR: Pace = Pace { round_trip: Duration::ZERO };
+
     fn last(index: u64) -> Option<LogId> {
         Some(LogId::new(CommittedLeaderId::new(1, 1.into()), index))
     }
@@ -381,14 +386,14 @@ mod tests {
             for (of_one, of_other) in [(7, 7), (7, 8), (8, 7)].map(|(a, b)| (last(a), last(b))) {
                 let asks = |candidate, last_log_id| PreVoteRequest { candidate, last_log_id };
                 let to = |own_last, pre_vote: &PreVoteRequest, own| {
-                    grants_pre_vote(own_last, pre_vote, false, None, Some(own))
+                    grants_pre_vote(own_last, pre_vote, false, Some(own))
                 };
                 let one_leads = to(of_other, &asks(one, of_one), other);
                 let other_leads = to(of_one, &asks(other, of_other), one);
                 assert_ne!(one_leads, other_leads, "{of_one:?} {of_other:?}");
                 assert_eq!(one_leads, (of_one, one) > (of_other, other));
                 // A voter that is no candidate grants any log that is long enough.
-                let helps = grants_pre_vote(of_other, &asks(one, of_one), false, None, None);
+                let helps = grants_pre_vote(of_other, &asks(one, of_one), false, None);
                 assert_eq!(helps, of_one >= of_other);
             }
         }
@@ -398,10 +403,29 @@ mod tests {
     fn the_next_attempt_waits_for_slow_disks_but_not_for_one_that_has_hung() {
         let (now, ms) = (Instant::now(), Duration::from_millis);
         let mut timer = Timer::new(now, 0.0);
-        timer.retry(now, ms(200), 0.0);
-        assert!(!timer.due(now + ms(249)) && timer.due(now + ms(250)));
-        timer.retry(now, ms(30_000), 1.0);
-        assert!(timer.due(now + MAX_ELECTION_TIMEOUT));
+        timer.retry(now, Some(ms(200)), NEAR, 0.0);
+        assert!(!timer.due(now + ms(249), NEAR) && timer.due(now + ms(250), NEAR));
+        timer.retry(now, Some(ms(30_000)), NEAR, 1.0);
+        assert!(timer.due(now + ms(750), NEAR));
+    }
+
+    #[test]
+    fn a_heartbeat_after_a_failed_attempt_restores_the_whole_election_timeout() {
+        let (now, ms) = (Instant::now(), Duration::from_millis);
+        let mut timer = Timer::new(now, 0.0);
+        timer.retry(now, None, NEAR, 0.0);
+        assert!(timer.due(now + ms(50), NEAR));
+        timer.reset(now + ms(10));
+        assert!(!timer.due(now + ms(459), NEAR) && timer.due(now + ms(460), NEAR));
+    }
+
+    #[test]
+    fn time_in_which_the_process_did_not_run_does_not_count() {
+        let (now, ms) = (Instant::now(), Duration::from_millis);
+        let mut timer = Timer::new(now, 0.0);
+        timer.skip(ms(2_000));
+        timer.reset(now);
+        assert!(!timer.due(now + ms(2_449), NEAR) && timer.due(now + ms(2_450), NEAR));
     }
 
     #[test]
@@ -409,17 +433,17 @@ mod tests {
         let (begin, ms) = (Instant::now(), Duration::from_millis);
         let mut candidacy = Candidacy::default();
         assert!(!candidacy.is_in_progress(begin));
-        candidacy.begin(begin);
+        candidacy.begin(begin, NEAR);
         assert!(candidacy.is_in_progress(begin + ms(399)));
         assert!(!candidacy.is_in_progress(begin + ms(400)));
-        candidacy.begin(begin);
+        candidacy.begin(begin, NEAR);
         candidacy.end();
         assert!(!candidacy.is_in_progress(begin));
         for at in (0..3_000).step_by(100) {
-            candidacy.yield_to_other(begin + ms(at));
+            candidacy.yield_to_other(begin + ms(at), NEAR);
             assert_eq!(candidacy.yielded_at, Some(begin), "a candidate that repeats its pre-vote");
         }
-        candidacy.yield_to_other(begin + ms(3_001));
+        candidacy.yield_to_other(begin + ms(3_001), NEAR);
         assert_eq!(candidacy.yielded_at, Some(begin + ms(3_001)));
     }
 }

@@ -7,17 +7,13 @@
 use crate::{
     error::StoreError,
     network::Contacts,
+    pace::MIN_CONTACT_TIMEOUT,
     tasks::{self, Failure},
     types::{ManagerId, Peer},
 };
 use openraft::{RaftMetrics, ServerState, error::Fatal};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
-
-/// A leader loses its leadership if a majority of the managers, itself included, has not answered
-/// within this time. A follower regards its leader as lost if it has received nothing from it for
-/// this long. This is longer than any election in a working network.
-pub(crate) const CONTACT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// How long a pending call may still be answered after the leadership was lost.
 const LATE_ANSWER_WAIT: Duration = Duration::from_millis(100);
@@ -63,10 +59,7 @@ async fn watch_metrics(
     loop {
         let (now, running) = {
             let metrics = metrics.borrow_and_update();
-            (
-                evaluate(&metrics, |id| contacts.answered_within(id, CONTACT_TIMEOUT)),
-                metrics.running_state.clone(),
-            )
+            (evaluate(&metrics, &contacts), metrics.running_state.clone())
         };
         let running = match tokio::time::timeout(POLL_INTERVAL, metrics.changed()).await {
             Ok(Err(_)) if running.is_ok() => Err("the log's task ended unexpectedly".to_owned()),
@@ -137,15 +130,18 @@ fn majority(metrics: &Metrics, answered: impl Fn(ManagerId) -> bool) -> bool {
     })
 }
 
-fn evaluate(metrics: &Metrics, answered: impl Fn(ManagerId) -> bool) -> Leadership {
+/// A leader loses its leadership if a majority of the managers, itself included, is not reachable.
+/// A follower regards its leader as lost if that is not reachable.
+fn evaluate(metrics: &Metrics, contacts: &Contacts) -> Leadership {
+    let answered = |id| contacts.is_reachable(id);
     let term = metrics.current_term;
     let leads = metrics.state == ServerState::Leader;
     let acknowledged = metrics
         .millis_since_quorum_ack
-        .is_some_and(|age| u128::from(age) <= CONTACT_TIMEOUT.as_millis());
+        .is_some_and(|age| u128::from(age) <= MIN_CONTACT_TIMEOUT.as_millis());
     // Managers with slow disks acknowledge nothing but answer heartbeats. They would not if another
     // leader had been elected.
-    let quorum = acknowledged || leads && majority(metrics, &answered);
+    let quorum = acknowledged || leads && majority(metrics, answered);
     let leader = metrics.current_leader.filter(|leader| match *leader == metrics.id {
         true => leads && quorum,
         false => answered(*leader),

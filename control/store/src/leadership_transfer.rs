@@ -6,9 +6,8 @@
 
 use crate::{
     Store,
-    elector::LEASE,
     error::StoreError,
-    leadership::CONTACT_TIMEOUT,
+    pace::MIN_LEASE,
     transport::RaftCall,
     types::{ManagerId, Vote},
     wire,
@@ -21,6 +20,9 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for the election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Round trips that are added to each of these timeouts.
+const ROUND_TRIPS: u32 = 8;
 
 /// Added to the lease, because clocks and timers are not exact.
 const MARGIN: Duration = Duration::from_millis(20);
@@ -40,11 +42,13 @@ impl Store {
         self.must_lead()?;
         let _pause = HeartbeatPause::new(self);
         let (id, addr) = self.successor().await?;
-        tokio::time::sleep(LEASE + MARGIN).await;
+        // The last entry's commit index is still to be sent, and renews the lease.
+        tokio::time::sleep(MIN_LEASE + MARGIN + self.round_trip()).await;
+        let far = self.round_trip() * ROUND_TRIPS;
         let vote = self.raft().metrics().borrow().vote;
         let request = wire::encode(&TransferLeadership { vote }).map_err(StoreError::raft)?;
         let call = self.network().call(id, &addr, RaftCall::TransferLeadership, request);
-        match tokio::time::timeout(REPLICATION_TIMEOUT, call).await {
+        match tokio::time::timeout(REPLICATION_TIMEOUT + far, call).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return Err(StoreError::raft(error)),
             Err(_) => return Err(StoreError::NoSuccessor),
@@ -53,7 +57,7 @@ impl Store {
         let own = self.node_id();
         let other =
             leadership.wait_for(|now| !now.ours && now.leader.as_ref().is_some_and(|l| *l != own));
-        match tokio::time::timeout(ELECTION_TIMEOUT, other).await {
+        match tokio::time::timeout(ELECTION_TIMEOUT + far, other).await {
             Ok(Ok(now)) => Ok(now.leader.clone().unwrap_or_default()),
             _ => Err(StoreError::NoSuccessor),
         }
@@ -70,13 +74,12 @@ impl Store {
                 metrics.replication.as_ref().and_then(|r| r.get(id).copied().flatten())
             };
             let voters = membership.voter_ids().filter(|id| *id != own);
-            let reachable =
-                voters.filter(|id| self.contacts().answered_within(*id, CONTACT_TIMEOUT));
+            let reachable = voters.filter(|id| self.contacts().is_reachable(*id));
             let best = reachable.max_by_key(matched);
             best.and_then(|id| Some((id, membership.get_node(&id)?.addr.clone())))
         };
         let (id, addr) = best.ok_or(StoreError::NoSuccessor)?;
-        let wait = self.raft().wait(Some(REPLICATION_TIMEOUT));
+        let wait = self.raft().wait(Some(REPLICATION_TIMEOUT + self.round_trip() * ROUND_TRIPS));
         let complete = wait.metrics(
             |metrics| {
                 let matched =

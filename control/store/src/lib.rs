@@ -9,10 +9,10 @@
 //! A cluster has one store on each manager, 1 to 7 of them. The stores call each other over a
 //! [`Transport`], which the caller implements; the store opens no socket.
 //!
-//! Tasks: openraft's own, and one each for collecting proposals, for the leadership, for elections
-//! and for snapshots. They end with [`Store::shutdown`], or when the last clone of the [`Store`] is
-//! dropped. If one panics, the store fails ([`Store::failed`]). A proposal whose future is dropped
-//! may still be applied.
+//! Tasks: openraft's own, and one each for collecting proposals, for the leadership, for
+//! elections, for round trips and for snapshots. They end with [`Store::shutdown`], or when the last
+//! clone of the [`Store`] is dropped. If one panics, the store fails ([`Store::failed`]). A proposal
+//! whose future is dropped may still be applied.
 
 mod adaptive_timeout;
 mod backup;
@@ -38,9 +38,12 @@ mod machine;
 mod members;
 mod network;
 mod opening;
+mod pace;
 mod proposals;
 mod recent;
 mod recovery;
+mod round_trips;
+mod runtime;
 mod seal;
 mod server;
 mod snapshots;
@@ -155,6 +158,11 @@ impl Store {
     /// The present leader.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
+    }
+
+    /// The measured round trip to the farthest other manager, a second at most. Zero without one.
+    pub fn round_trip(&self) -> Duration {
+        self.contacts().round_trips.farthest().round_trip
     }
 
     /// Whether this manager leads and accepts proposals.

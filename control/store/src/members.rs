@@ -6,7 +6,7 @@
 use crate::{
     Store,
     error::StoreError,
-    leadership::{CONTACT_TIMEOUT, Metrics},
+    leadership::Metrics,
     types::{Batch, ManagerId, Peer},
 };
 use openraft::ChangeMembers;
@@ -52,9 +52,7 @@ impl Store {
                 addr: peer.addr.clone(),
                 voter: voters.contains(id),
                 leader,
-                reachable: leader
-                    || *id == metrics.id
-                    || self.contacts().answered_within(*id, CONTACT_TIMEOUT),
+                reachable: leader || *id == metrics.id || self.contacts().is_reachable(*id),
                 node_id,
             }
         });

@@ -2,9 +2,11 @@
 //! answered.
 
 use crate::{
-    adaptive_timeout::AdaptiveTimeout,
+    adaptive_timeout::{AdaptiveTimeout, within},
     bugs::{self, Bug},
-    elector::{Candidacy, HEARTBEAT, MAX_DISK_STALL},
+    elector::{Candidacy, MAX_DISK_STALL},
+    pace::{HEARTBEAT, Pace},
+    round_trips::RoundTrips,
     transport::{RaftCall, Transport, TransportError},
     types::{LogId, ManagerId, Peer, Types, Vote},
     wire,
@@ -46,6 +48,9 @@ const MAX_COMMIT_DELAY: Duration = Duration::from_millis(5);
 /// Longest timeout for a piece of a snapshot. If the last piece is sent again, so are all others.
 const MAX_PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Timeout for a vote. A late one does no harm, and the candidate decides when it tries again.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// This manager's disk has hung for longer than [`MAX_DISK_STALL`].
 #[derive(Debug, thiserror::Error)]
 #[error("the disk of this manager hangs")]
@@ -58,7 +63,8 @@ const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub(crate) struct Contacts {
     answered: Mutex<BTreeMap<ManagerId, Instant>>,
-    leader: Mutex<Option<Instant>>,
+    leader: Mutex<Option<(ManagerId, Instant)>>,
+    pub(crate) round_trips: RoundTrips,
     /// Number of calls of the leader that are in progress. While there is one, the manager has
     /// contact with the leader.
     open_calls: AtomicUsize,
@@ -79,6 +85,11 @@ impl Contacts {
         self.answered.lock().get(&id).is_some_and(|at| at.elapsed() <= period)
     }
 
+    /// Whether the manager has answered within [`Pace::contact_timeout`].
+    pub(crate) fn is_reachable(&self, id: ManagerId) -> bool {
+        self.answered_within(id, self.round_trips.to(id).contact_timeout())
+    }
+
     pub(crate) fn forget(&self, id: ManagerId) {
         self.answered.lock().remove(&id);
     }
@@ -94,7 +105,7 @@ impl Contacts {
     /// Records a heartbeat.
     pub(crate) fn record_leader(&self, id: ManagerId) {
         self.record_answer(id);
-        *self.leader.lock() = Some(Instant::now());
+        *self.leader.lock() = Some((id, Instant::now()));
     }
 
     /// Whether no call of the leader was completed for longer than this, because the disk hangs.
@@ -109,9 +120,20 @@ impl Contacts {
 
     pub(crate) fn last_leader_contact(&self) -> Option<Instant> {
         match self.open_calls.load(Ordering::Relaxed) {
-            0 => *self.leader.lock(),
+            0 => self.leader.lock().map(|(_, at)| at),
             _ => Some(Instant::now()),
         }
+    }
+
+    /// The timeouts for the last leader. One far follower does not slow down the others.
+    pub(crate) fn leader_pace(&self) -> Pace {
+        let leader = *self.leader.lock();
+        leader.map_or_else(|| self.round_trips.farthest(), |(id, _)| self.round_trips.to(id))
+    }
+
+    /// Whether a leader has sent a message within [`Pace::lease`].
+    pub(crate) fn is_within_lease(&self) -> bool {
+        self.last_leader_contact().is_some_and(|at| at.elapsed() <= self.leader_pace().lease())
     }
 }
 
@@ -198,6 +220,36 @@ impl Network {
         E: DeserializeOwned + StdError,
     {
         let request = wire::encode(request).map_err(|e| NetworkError::new(&e))?;
+        self.call_encoded((id, addr), call, request).await
+    }
+
+    /// Like [`Network::call_typed`], for a request that may be large.
+    async fn call_within<R, E>(
+        &self,
+        (timeout, what): (&AdaptiveTimeout, &'static str),
+        (id, addr): (ManagerId, &str),
+        call: RaftCall,
+        request: &impl Serialize,
+    ) -> Result<R, Error<E>>
+    where
+        R: DeserializeOwned,
+        E: DeserializeOwned + StdError,
+    {
+        let request = wire::encode(request).map_err(|e| NetworkError::new(&e))?;
+        let transfer = self.contacts.round_trips.to(id).transfer_time(request.len());
+        timeout.wait(what, transfer, self.call_encoded((id, addr), call, request)).await?
+    }
+
+    async fn call_encoded<R, E>(
+        &self,
+        (id, addr): (ManagerId, &str),
+        call: RaftCall,
+        request: Vec<u8>,
+    ) -> Result<R, Error<E>>
+    where
+        R: DeserializeOwned,
+        E: DeserializeOwned + StdError,
+    {
         // A manager that refuses is also called again only after a pause: its store may have
         // failed.
         let answer = self.call(id, addr, call, request).await;
@@ -237,9 +289,9 @@ impl Drop for DelayedCall {
     }
 }
 
-/// A call with entries that openraft no longer waits for, because the other manager's disk is slow.
-/// Its answer is used when openraft repeats the call; otherwise every call to a slow manager would
-/// time out.
+/// A call with entries that openraft no longer waits for, because the other manager's disk is slow
+/// or the entries are large. Its answer is used when openraft repeats the call; otherwise every call
+/// to a slow manager would time out.
 struct Unanswered {
     vote: Vote,
     prev: Option<LogId>,
@@ -283,7 +335,11 @@ impl RaftNetwork<Types> for Client {
         let (vote, last) =
             (rpc.vote, rpc.entries.last().map_or(rpc.prev_log_id, |e| Some(e.log_id)));
         let answer = match bugs::active(Bug::SkipQuorum) {
-            false => self.append(rpc).await,
+            // openraft changes no membership while it waits, so it does not wait long.
+            false => {
+                let limit = self.network.contacts.round_trips.to(self.target).answer_timeout();
+                within(limit, "entries of the log", self.append(rpc)).await?
+            }
             true => match tokio::time::timeout(HEARTBEAT, self.append(rpc)).await {
                 Ok(Ok(answer)) => Ok(answer),
                 _ => Ok(Appended::Success),
@@ -301,9 +357,9 @@ impl RaftNetwork<Types> for Client {
         _option: RPCOption,
     ) -> Result<InstallSnapshotResponse<ManagerId>, Error<RaftError<ManagerId, InstallSnapshotError>>>
     {
-        let call = self.network.call_typed((self.target, &self.addr), RaftCall::Snapshot, &rpc);
         let timeout = if rpc.done { &self.last_piece_timeout } else { &self.piece_timeout };
-        timeout.wait("a piece of a snapshot", call).await?
+        let (timeout, to) = ((timeout, "a piece of a snapshot"), (self.target, &*self.addr));
+        self.network.call_within(timeout, to, RaftCall::Snapshot, &rpc).await
     }
 
     async fn vote(
@@ -311,7 +367,8 @@ impl RaftNetwork<Types> for Client {
         rpc: VoteRequest<ManagerId>,
         _option: RPCOption,
     ) -> Result<VoteResponse<ManagerId>, Error<RaftError<ManagerId>>> {
-        self.network.call_typed((self.target, &self.addr), RaftCall::Vote, &rpc).await
+        let call = self.network.call_typed((self.target, &self.addr), RaftCall::Vote, &rpc);
+        within(VOTE_TIMEOUT, "a request for a vote", call).await?
     }
 
     fn backoff(&self) -> Backoff {
@@ -355,11 +412,12 @@ impl Client {
             let answer = (&mut earlier.answer).await;
             let confirmed = earlier.last;
             self.unanswered = None;
-            if let Ok(Ok(Appended::Success)) = answer {
-                return Ok(match confirmed == last {
-                    true => Appended::Success,
-                    false => Appended::PartialSuccess(confirmed),
-                });
+            match answer {
+                Ok(Ok(Appended::Success)) if confirmed != last => {
+                    return Ok(Appended::PartialSuccess(confirmed));
+                }
+                Ok(Ok(answer)) => return Ok(answer),
+                _ => {}
             }
         }
         let (vote, prev) = (rpc.vote, rpc.prev_log_id);
@@ -369,8 +427,8 @@ impl Client {
         }
         let timeout = self.timeout.clone();
         let answer = tokio::spawn(async move {
-            let call = network.call_typed((target, &addr), RaftCall::Append, &rpc);
-            timeout.wait("entries of the log", call).await?
+            let timeout = (&*timeout, "entries of the log");
+            network.call_within(timeout, (target, &addr), RaftCall::Append, &rpc).await
         });
         // Stored in `self`, so that it survives when this future is dropped.
         if let Some(old) = self.unanswered.take() {

@@ -4,14 +4,16 @@ use crate::{
     Inner, OPEN_TIMEOUT, Store, StoreConfig,
     compaction::{self, CompactionConfig},
     disk::Disk,
-    elector::{self, Elector},
+    elector::Elector,
     environment,
     error::{DiskError, StoreError},
     leadership,
     log::Log,
     machine::Machine,
     network::{Contacts, Network},
+    pace::MIN_LEASE,
     proposals::Proposals,
+    round_trips,
     tasks::{self, Failure},
     transport::Transport,
     types::{ManagerId, Peer, Raft},
@@ -27,13 +29,13 @@ use std::{
 };
 use tokio::sync::{Mutex, watch};
 
-/// Milliseconds that openraft waits for an answer to log entries. Its timers for heartbeats and
-/// elections are off (see [`crate::elector`]). This also bounds its lease, which must be shorter
-/// than a follower's election timeout.
-const ANSWER_MS: u64 = 400;
+/// openraft's heartbeat interval in milliseconds. It only sets its tick: its timers for heartbeats
+/// and elections are off (see [`crate::elector`]), and so are the timeouts that it derives from
+/// this (see [`crate::runtime`]). It must be shorter than the lease.
+const HEARTBEAT_MS: u64 = 400;
 
-/// Timeout for one piece of a snapshot. The last one includes writing the snapshot to the disk.
-const SNAPSHOT_CHUNK_TIMEOUT_MS: u64 = 30_000;
+/// openraft's timeout for one piece of a snapshot. Those of `network` are shorter.
+const SNAPSHOT_CHUNK_TIMEOUT_MS: u64 = 300_000;
 
 /// Bytes of one piece of a snapshot: a quarter of [`crate::MAX_CALL_BYTES`].
 const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
@@ -141,9 +143,9 @@ impl Store {
         let replica = machine.replica();
         let settings = Config {
             cluster_name: "shoal".into(),
-            heartbeat_interval: ANSWER_MS,
-            election_timeout_min: ANSWER_MS + 1,
-            election_timeout_max: elector::LEASE.as_millis() as u64,
+            heartbeat_interval: HEARTBEAT_MS,
+            election_timeout_min: HEARTBEAT_MS + 1,
+            election_timeout_max: MIN_LEASE.as_millis() as u64,
             enable_heartbeat: false,
             enable_elect: false,
             install_snapshot_timeout: SNAPSHOT_CHUNK_TIMEOUT_MS,
@@ -167,6 +169,7 @@ impl Store {
         tasks::spawn(&failed, "snapshots", compaction);
         let elector = Elector { raft: raft.clone(), network: network.clone() };
         tasks::spawn(&failed, "elections", elector.run(seen, failed.subscribe()));
+        tasks::spawn(&failed, "round trips", round_trips::measure(network.clone(), raft.metrics()));
         let leadership = leadership::start(raft.metrics(), contacts.clone(), &failed);
         let proposals = Proposals::start(raft.clone(), leadership.clone(), contacts, &failed);
         let membership = Mutex::new(());

@@ -36,6 +36,10 @@ impl Store {
             return Err(StoreError::Stopped("its log is closed".into()));
         }
         match call {
+            RaftCall::Ping => {
+                caller.expect_caller(caller.decode(request)?)?;
+                caller.encode(&())
+            }
             RaftCall::Append => {
                 let request: AppendEntriesRequest<Types> = caller.decode(request)?;
                 let id = caller.check(&request.vote)?;
@@ -58,6 +62,7 @@ impl Store {
                 let answer = self.raft().vote(request).await;
                 if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
                     environment::confirmed(&self.0.disk, vote, None);
+                    self.contacts().candidacy().voted(Instant::now());
                 }
                 caller.answer(answer)
             }
@@ -103,14 +108,15 @@ impl Store {
                 let request: PreVoteRequest = caller.decode(request)?;
                 caller.expect_caller(request.candidate)?;
                 let own_last = self.raft().data_metrics().borrow().last_log;
-                let since = self.contacts().last_leader_contact().map(|at| at.elapsed());
+                let led = self.is_leader() || self.contacts().is_within_lease();
+                let pace = self.contacts().round_trips.farthest();
                 let mut candidacy = self.contacts().candidacy();
                 let now = Instant::now();
                 let rival =
                     candidacy.is_in_progress(now).then(|| self.raft().metrics().borrow().id);
-                let answer = grants_pre_vote(own_last, &request, self.is_leader(), since, rival);
+                let answer = grants_pre_vote(own_last, &request, led, rival);
                 if answer {
-                    candidacy.yield_to_other(now);
+                    candidacy.yield_to_other(now, pace);
                 }
                 drop(candidacy);
                 caller.encode(&answer)

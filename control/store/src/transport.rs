@@ -21,17 +21,20 @@ pub enum RaftCall {
     TransferLeadership,
     /// A piece of a snapshot.
     Snapshot,
+    /// Measures the round trip, and keeps the connection open.
+    Ping,
 }
 
 impl RaftCall {
     /// All calls.
-    pub const ALL: [RaftCall; 6] = [
+    pub const ALL: [RaftCall; 7] = [
         RaftCall::Append,
         RaftCall::Heartbeat,
         RaftCall::PreVote,
         RaftCall::Vote,
         RaftCall::TransferLeadership,
         RaftCall::Snapshot,
+        RaftCall::Ping,
     ];
 
     /// Its name on the wire.
@@ -43,6 +46,7 @@ impl RaftCall {
             RaftCall::Vote => "vote",
             RaftCall::TransferLeadership => "take-over",
             RaftCall::Snapshot => "snapshot",
+            RaftCall::Ping => "ping",
         }
     }
 
@@ -64,6 +68,7 @@ impl fmt::Display for RaftCall {
 pub trait Transport: Send + Sync + 'static {
     /// Calls the store of the manager `node_id` at `addr` (host and port), and returns its answer.
     /// It must reach exactly this node or fail. The caller sets the deadline and drops the future.
+    /// That must not end a connection, nor the attempt to open one.
     async fn call(
         &self,
         node_id: &str,

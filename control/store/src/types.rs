@@ -13,6 +13,7 @@ openraft::declare_raft_types!(
         NodeId = ManagerId,
         Node = Peer,
         SnapshotData = Cursor<Vec<u8>>,
+        AsyncRuntime = crate::runtime::Runtime,
 );
 
 pub(crate) type Raft = openraft::Raft<Types>;

@@ -5,7 +5,7 @@ use crate::{
     cluster_tests::{Cluster, LONG, addr},
     disk::Disk,
     fault_tests::{FILES, Faulty, Plan},
-    leadership::CONTACT_TIMEOUT,
+    pace::MIN_CONTACT_TIMEOUT,
     tests::put,
 };
 use std::{
@@ -156,7 +156,7 @@ async fn a_leader_keeps_its_leadership_while_followers_disks_are_slow_but_not_wh
     let proposed = tokio::spawn(async move { proposer.propose(vec![change]).await.is_ok() });
     // Twice as long as a leader keeps its leadership without answers.
     let held = Instant::now();
-    while held.elapsed() < 2 * CONTACT_TIMEOUT {
+    while held.elapsed() < 2 * MIN_CONTACT_TIMEOUT {
         assert!(leads(), "lost after {:?}", held.elapsed());
         sleep(Duration::from_millis(10)).await;
     }

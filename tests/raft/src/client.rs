@@ -12,9 +12,16 @@ use tokio::time::{sleep, timeout};
 /// soon tries other managers, and finds a new leader while others still ask the old one.
 const ANSWER_TIMEOUT_MS: [u64; 3] = [200, 600, 3000];
 
+/// Round trips that are added where the managers are far apart.
+const FAR_ROUND_TRIPS: u32 = 3;
+
 /// Percentage of reads among a client's requests. Some clients read nearly always, and so do not
 /// notice a leader whose writes hang because another one leads.
 const READS: [u64; 2] = [20, 96];
+
+/// The same where the managers are far apart. A client makes fewer requests there, and must still
+/// write several times at the end.
+const FAR_READS: [u64; 2] = [20, 60];
 
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -50,7 +57,8 @@ impl ManagerClient {
             _ if self.shared.below(2) == 0 => min + self.shared.below(middle - min),
             _ => min + self.shared.below(max - min),
         });
-        let answer = timeout(answer_timeout, self.connections.ask(&asked, request)).await;
+        let far = self.shared.round_trip.unwrap_or_default() * FAR_ROUND_TRIPS;
+        let answer = timeout(answer_timeout + far, self.connections.ask(&asked, request)).await;
         let answer = answer.ok().and_then(Result::ok);
         let failure = match &answer {
             Some(Answer::Made(results)) => results.iter().find_map(|result| result.as_ref().err()),
@@ -77,9 +85,10 @@ pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
     let name = client_name(number);
     let mut manager = ManagerClient::new(shared.clone());
     let (mut next, mut round) = (0, 0);
+    let reads = if shared.round_trip.is_some() { FAR_READS } else { READS };
     while !shared.stop.get() {
         sleep(Duration::from_millis(shared.below(THINK_MS))).await;
-        if shared.below(100) < READS[number % READS.len()] {
+        if shared.below(100) < reads[number % reads.len()] {
             let began = shared.history.borrow().acknowledged();
             if let Some(Answer::Counted(Ok(seen))) = manager.ask(&Request::Count).await {
                 shared.history.borrow_mut().read(&began, &seen);

@@ -30,6 +30,8 @@ pub enum Rule {
     Opened,
     /// The cluster recovers from all faults in time.
     Recovers,
+    /// A leader stays while it reaches a majority, however far that is.
+    Steady,
     /// The simulation itself works. What breaks it says nothing about the store.
     Simulation,
 }

@@ -10,6 +10,7 @@
 mod client;
 mod disk;
 mod entropy;
+mod far;
 mod faults;
 mod history;
 mod manager;
@@ -19,6 +20,7 @@ mod run;
 mod shared;
 mod wire;
 
+pub use far::FAR_SEEDS;
 pub use history::{Figures, Rule, Violation};
 pub use many::{alone, run_many, run_until_found, simulate_here};
 pub use run::Outcome;

@@ -3,7 +3,7 @@
 use crate::{
     history::Rule,
     shared::{Shared, manager_name},
-    wire::{Answer, Calls, Connections, Failure, Order, PORT, Request, receive, send},
+    wire::{Answer, Calls, Failure, Order, PORT, Request, receive, send},
 };
 use futures_util::future::join_all;
 use shoal_common::chain;
@@ -80,8 +80,8 @@ async fn open(shared: &Shared, number: usize) -> Result<Store, StoreError> {
         snapshot_keep,
         ..StoreConfig::new(disk.dir(), name.as_str())
     };
-    let calls: Arc<dyn Transport> =
-        Arc::new(Calls { own: name.clone(), connections: Connections::default() });
+    let far = shared.round_trip.map(|round_trip| (round_trip, shared.below(u64::MAX)));
+    let calls: Arc<dyn Transport> = Arc::new(Calls::new(name.clone(), far));
     disk.opening();
     match Store::open(config.clone(), calls.clone()).await {
         Err(StoreError::Missing { .. }) => {}

@@ -1,11 +1,12 @@
 //! One simulation: a cluster is created, faults happen, the faults end, the result is checked.
 
+mod distance;
 mod hosts;
 
 use crate::{
     client,
     disk::Disk,
-    entropy,
+    entropy, far,
     faults::{End, repair_rate},
     history::{Figures, Rule, Violation},
     manager,
@@ -68,7 +69,8 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>, aloud: bool) -> Outcome {
     let mut random = SmallRng::seed_from_u64(seed);
     let plan = Plan::new(&mut random);
     let disks = (0..plan.hosts).map(|n| Disk::new(dir.path().join(manager_name(n)))).collect();
-    let shared = Rc::new(Shared::new(random.random(), bug, disks, plan.snapshots));
+    let round_trip = far::round_trip(seed);
+    let shared = Rc::new(Shared::new(random.random(), bug, disks, plan.snapshots, round_trip));
     shared.history.borrow_mut().aloud = aloud;
     shared.history.borrow_mut().directory = dir.path().display().to_string();
     environment::enter(Some(shared.clone()));
@@ -167,6 +169,9 @@ impl<'a> Run<'a> {
         // The administrator starts with the first order a little later.
         self.pass(Duration::from_millis(50));
         if !self.until(BEGIN, "the managers form a cluster", formed) {
+            return;
+        }
+        if self.shared.round_trip.is_some_and(|far| !self.keeps_and_replaces_its_leader(far)) {
             return;
         }
         for _ in 0..self.plan.faults {

@@ -30,6 +30,8 @@ pub(crate) struct Shared {
     pub(crate) disks: Vec<Arc<Disk>>,
     /// Log entries between two snapshots, and kept behind one.
     pub(crate) snapshots: (u64, u64),
+    /// The mean round trip between managers, if they are far apart.
+    pub(crate) round_trip: Option<Duration>,
     pub(crate) history: RefCell<History>,
     /// Stores of the running managers.
     pub(crate) stores: RefCell<BTreeMap<usize, Store>>,
@@ -60,11 +62,13 @@ impl Shared {
         bug: Option<Bug>,
         disks: Vec<Arc<Disk>>,
         snapshots: (u64, u64),
+        round_trip: Option<Duration>,
     ) -> Shared {
         Shared {
             bug,
             disks,
             snapshots,
+            round_trip,
             history: RefCell::default(),
             stores: RefCell::default(),
             failed: RefCell::default(),

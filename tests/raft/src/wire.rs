@@ -1,17 +1,20 @@
 //! Messages between hosts: a length, then postcard. The store's transport uses them, too.
 
+use crate::far::{Link, Way};
 use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
+use rand::{SeedableRng as _, rngs::SmallRng};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use shoal_store::{RaftCall, Transport, TransportError};
 use std::{
     collections::BTreeMap,
     io::{self, ErrorKind},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    time::timeout,
+    time::{sleep_until, timeout},
 };
 use turmoil::net::TcpStream;
 
@@ -123,8 +126,42 @@ impl Connections {
 
 /// The store's transport.
 pub(crate) struct Calls {
-    pub(crate) own: String,
-    pub(crate) connections: Connections,
+    own: String,
+    connections: Arc<Connections>,
+    /// For managers that are far apart: their round trip, and a seed for jitter and loss.
+    far: Option<(Duration, u64)>,
+    links: Mutex<BTreeMap<String, Arc<Mutex<Link>>>>,
+}
+
+impl Calls {
+    pub(crate) fn new(own: String, far: Option<(Duration, u64)>) -> Calls {
+        Calls { own, connections: Arc::default(), far, links: Mutex::default() }
+    }
+
+    async fn ask(&self, manager: &str, request: Request) -> io::Result<Answer> {
+        let Some((round_trip, seed)) = self.far else {
+            return timeout(IDLE_TIMEOUT, self.connections.ask(manager, &request)).await?;
+        };
+        let link = {
+            let mut links = self.links.lock();
+            let random = SmallRng::seed_from_u64(seed ^ links.len() as u64);
+            let new = || Arc::new(Mutex::new(Link::new(round_trip, random)));
+            links.entry(manager.to_owned()).or_insert_with(new).clone()
+        };
+        let (connections, manager) = (self.connections.clone(), manager.to_owned());
+        // A task of its own, since a call that was sent arrives even if its caller gives up.
+        let call = tokio::spawn(async move {
+            let arrival = link.lock().arrival(Way::Out);
+            sleep_until(arrival).await;
+            let answer = timeout(IDLE_TIMEOUT, connections.ask(&manager, &request)).await;
+            let answer = answer.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            let answer = answer.inspect_err(|_| link.lock().close())?;
+            let arrival = link.lock().arrival(Way::Back);
+            sleep_until(arrival).await;
+            Ok(answer)
+        });
+        call.await?
+    }
 }
 
 #[async_trait]
@@ -138,8 +175,7 @@ impl Transport for Calls {
     ) -> Result<Vec<u8>, TransportError> {
         let call = call.as_str().to_owned();
         let request = Request::Raft { from: self.own.clone(), call, request };
-        let answer = timeout(IDLE_TIMEOUT, self.connections.ask(node_id, &request)).await;
-        let answer = answer.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let answer = self.ask(node_id, request).await;
         match answer.map_err(|error| TransportError::Unreachable(error.into()))? {
             Answer::Raft(answer) => answer.map_err(TransportError::Refused),
             _ => Err(TransportError::Refused("the answer is of another kind".to_owned())),

@@ -12,7 +12,7 @@ const PROOFS: &[Proof] = &[
     Proof(Bug::ApplyBeforeFsync, &[Rule::Entries], 30),
     Proof(Bug::CommitBeforeFsync, &[Rule::Entries], 30),
     Proof(Bug::ForgetVote, &[Rule::Failed, Rule::Persisted], 10),
-    Proof(Bug::LeadOn, &[Rule::Read], 30),
+    Proof(Bug::LeadOn, &[Rule::Entries], 30),
     Proof(Bug::LoseLast, &[Rule::Opened], 10),
     Proof(Bug::AcceptTornTail, &[Rule::Opened], 80),
     Proof(Bug::ForgetSnapshot, &[Rule::Opened], 10),

@@ -1,6 +1,6 @@
 //! Simulations of managers, clients and faults from seeds.
 
-use shoal_raft_tests::{Figures, Outcome, alone, run_many, simulate_here};
+use shoal_raft_tests::{FAR_SEEDS, Figures, Outcome, alone, run_many, simulate_here};
 use std::{env, ops::Range, time::Duration};
 
 /// Seeds of a CI run.
@@ -56,6 +56,14 @@ fn nothing_acknowledged_is_lost_and_all_managers_agree_whatever_fails() {
         assert!(sum.snapshots > 2 * n && sum.members > 2 * n, "{sum:?}");
         assert!(sum.time > Duration::from_secs(5) * n as u32, "{sum:?}");
     }
+}
+
+#[test]
+fn far_managers_keep_their_leader_and_replace_a_lost_one_within_twenty_round_trips() {
+    let outcomes = run_many(FAR_SEEDS..FAR_SEEDS + 8);
+    let wrong = Vec::from_iter(outcomes.iter().filter(|outcome| outcome.violation.is_some()));
+    wrong.iter().copied().for_each(report);
+    assert!(wrong.is_empty(), "{} seeds have found something, see above", wrong.len());
 }
 
 #[test]

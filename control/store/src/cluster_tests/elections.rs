@@ -119,3 +119,14 @@ async fn a_slow_network_causes_no_election() {
     cluster.settled(10).await;
     assert_eq!(cluster.leader().await.leadership().borrow().term, term);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn managers_whose_answers_take_longer_than_openrafts_lease_elect_write_and_read() {
+    let cluster = Cluster::of(&["a", "b", "c"]).await;
+    *cluster.net.delay.lock().unwrap() = Duration::from_millis(230);
+    cluster.stop("a").await;
+    cluster.write("after").await;
+    let leader = cluster.leader().await;
+    leader.barrier().await.unwrap();
+    assert!(leader.round_trip() >= Duration::from_millis(460), "{:?}", leader.round_trip());
+}
