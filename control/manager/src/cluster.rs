@@ -26,6 +26,10 @@ const SUBNET_SIZES: std::ops::RangeInclusive<u8> = 16..=29;
 /// Default pool of subnets (Docker's).
 const ADDRESS_POOL: &str = "10.0.0.0/8";
 
+/// Docker's default ticks of Raft. They are only shown.
+const ELECTION_TICK: i64 = 10;
+const HEARTBEAT_TICK: i64 = 1;
+
 /// The request for a new cluster.
 #[derive(Clone, Debug, Default)]
 pub struct InitRequest {
@@ -75,6 +79,7 @@ impl FirstCertificate {
         check_name(spec).map_err(refused)?;
         root::check_protocols(spec)?;
         check_expiry(spec)?;
+        check_ticks(spec)?;
         let externals = authority::externals(spec);
         let (certificate, key) = root::root_pems(spec);
         let requested = match (certificate, externals.first()) {
@@ -278,8 +283,8 @@ fn filled(mut spec: docker::SwarmSpec) -> docker::SwarmSpec {
     positive(&mut raft.snapshot_interval, 10_000);
     positive(&mut raft.log_entries_for_slow_followers, 500);
     raft.keep_old_snapshots.get_or_insert(0);
-    raft.election_tick = Some(raft.election_tick.filter(|t| *t > 0).unwrap_or(10));
-    raft.heartbeat_tick = Some(raft.heartbeat_tick.filter(|t| *t > 0).unwrap_or(1));
+    raft.election_tick = Some(raft.election_tick.filter(|t| *t > 0).unwrap_or(ELECTION_TICK));
+    raft.heartbeat_tick = Some(raft.heartbeat_tick.filter(|t| *t > 0).unwrap_or(HEARTBEAT_TICK));
     let dispatcher = spec.dispatcher.get_or_insert_default();
     let period = dispatcher.heartbeat_period.filter(|p| *p > 0);
     dispatcher.heartbeat_period = Some(period.unwrap_or(5_000_000_000));
@@ -316,6 +321,18 @@ pub(crate) fn updated(
     Ok(asked)
 }
 
+/// Refuses ticks other than Docker's defaults, since they would have no effect.
+fn check_ticks(spec: &docker::SwarmSpec) -> Result<(), ControlError> {
+    let raft = filled(spec.clone()).raft.unwrap_or_default();
+    match (raft.election_tick, raft.heartbeat_tick) {
+        (Some(ELECTION_TICK), Some(HEARTBEAT_TICK)) => Ok(()),
+        _ => Err(invalid(
+            "Raft.ElectionTick and Raft.HeartbeatTick are not supported: the timeouts of elections follow \
+             the measured round trip between the managers; leave both out",
+        )),
+    }
+}
+
 /// Every swarm is named `default`. The error has Docker's text.
 fn check_name(spec: &docker::SwarmSpec) -> Result<(), &'static str> {
     match spec.name.as_deref() {
@@ -345,4 +362,26 @@ pub(crate) fn node_validity(spec: &docker::SwarmSpec) -> Duration {
     let asked = spec.ca_config.as_ref().and_then(|c| c.node_cert_expiry);
     let asked = asked.and_then(|ns| u64::try_from(ns).ok()).filter(|ns| *ns > 0);
     asked.map_or(NODE_VALIDITY, Duration::from_nanos)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[tokio::test]
+    async fn a_new_cluster_refuses_ticks_that_would_have_no_effect() {
+        let create = async |raft| {
+            let spec = serde_json::from_value(json!({ "Raft": raft })).unwrap();
+            FirstCertificate::of(&spec).await.err().map(|error| crate::error::chain(&error))
+        };
+        for raft in [json!({ "ElectionTick": 30 }), json!({ "HeartbeatTick": 3 })] {
+            assert!(create(raft).await.unwrap().contains("follow the measured round trip"));
+        }
+        for raft in
+            [json!({ "ElectionTick": 10, "HeartbeatTick": 1 }), json!({ "ElectionTick": 0 })]
+        {
+            assert_eq!(create(raft).await, None);
+        }
+    }
 }
