@@ -50,6 +50,10 @@ use watchdog::{Heartbeats, Watchdog};
 /// How long the tasks of a term may take to end.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Additional time for nodes to find a lost leader's successor, which has not measured their round
+/// trips: ten of 300 ms. A node waits two longer, and needs four for each of two managers.
+const FAR_RETURN: Duration = Duration::from_secs(3);
+
 /// Pause after a term could not be started.
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -143,7 +147,8 @@ async fn start(
         return Err(ManagerError::WrongCertificate);
     }
     let uptime = clock::Uptime::start();
-    let heartbeats = Heartbeats::new(uptime, time_to_return(nodes.len(), tasks, first));
+    let far = if previous_leader.is_some() { FAR_RETURN } else { Duration::ZERO };
+    let heartbeats = Heartbeats::new(uptime, time_to_return(nodes.len(), tasks, first) + far);
     nodes.iter().for_each(|id| heartbeats.expect_return(id));
     // Nodes could not send heartbeats while there was no leader. But until the previous leader
     // failed, this manager received messages from it.
@@ -176,11 +181,7 @@ async fn start(
         heartbeats: heartbeats.clone(),
     };
     supervisor.start("heartbeats", watchdog, Watchdog::run);
-    let members = RaftMembers {
-        store: store.clone(),
-        peers: shared.peers.clone(),
-        node_id: shared.node_id.clone(),
-    };
+    let members = RaftMembers { store: store.clone(), node_id: shared.node_id.clone() };
     supervisor.start("Raft membership", members, RaftMembers::run);
     let rotator = RootRotator { store: store.clone(), sessions: sessions.clone() };
     supervisor.start("root CA rotation", rotator, RootRotator::run);

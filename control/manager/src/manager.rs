@@ -468,6 +468,11 @@ impl Start {
             _threads: self.threads,
         });
         shared.serve(listener, self.config.routes);
+        let connecting = shared.clone();
+        shared.tasks.spawn(async move {
+            let Shared { stop, peers, store, .. } = &*connecting;
+            stop.run_until_cancelled(peers.keep_open(store)).await;
+        });
         let leading = shared.clone();
         shared.tasks.spawn(async move {
             if has_panicked(leader::run(leading.clone(), first)).await {

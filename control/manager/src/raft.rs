@@ -20,11 +20,19 @@ use shoal_rpc::{
     RaftAppend, RaftAppendReply, RaftReply, RaftRequest, raft_append_reply::Answer,
     raft_server::Raft,
 };
-use shoal_store::RaftCall;
-use std::sync::Arc;
+use shoal_store::{RaftCall, Store};
+use std::{sync::Arc, time::Duration};
 use tonic::{Request, Response, Status, Streaming};
 
 const APPENDS: &str = "/shoal.v1.Raft/Appends";
+
+/// Round trips within which a lost leader is replaced. No change of the cluster takes more.
+const ELECTION_ROUND_TRIPS: u32 = 20;
+
+/// A timeout for something that involves other managers: `near`, and the time for their distance.
+pub(crate) fn for_distance(store: &Store, near: Duration) -> Duration {
+    near + store.round_trip() * ELECTION_ROUND_TRIPS
+}
 
 /// The gRPC service.
 pub(crate) struct RaftService(pub(crate) Arc<Shared>);

@@ -8,18 +8,15 @@ use shoal_rpc::{RootReply, RootRequest, certificates_client::CertificatesClient}
 use std::{
     io,
     net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     net::TcpStream,
-    time::timeout,
+    time::{Instant, timeout, timeout_at},
 };
-use tokio_rustls::TlsConnector;
+use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::{
     codegen::http::Uri,
     transport::{Channel, Endpoint},
@@ -29,6 +26,13 @@ use tower::service_fn;
 /// Timeout for the TCP connection. A client that does not reach a host tries another soon, even if
 /// it allows a busy host more time for the handshake. Long enough to send the first packet twice.
 const REACH_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// Round trips that are added to the timeouts for the handshake and for a ping. The handshake takes
+/// two, and a lost packet up to three more.
+const SPARE_ROUND_TRIPS: u32 = 8;
+
+/// A TCP connection that takes longer has lost its first packet. This counts as its round trip.
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
 
 /// Idle time after which a client sends an HTTP/2 ping. The loss of a manager must be noticed soon,
 /// since another one leads a second later.
@@ -60,7 +64,8 @@ pub async fn connect(addr: SocketAddr, tls: Arc<ClientConfig>) -> Result<Channel
 }
 
 /// Connects with the timeout `limit`. Afterwards the connection is closed when a ping is not
-/// answered within `keepalive_timeout`; `None` disables pings.
+/// answered within `keepalive_timeout`; `None` disables pings. Both timeouts are longer for a
+/// manager that is far away.
 pub async fn connect_within(
     limit: Duration,
     keepalive_timeout: Option<Duration>,
@@ -108,47 +113,58 @@ async fn dial(
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, IdentityError> {
     let connector = TlsConnector::from(tls);
-    let closed_by_peer = Arc::new(AtomicBool::new(false));
-    let was_closed = Arc::clone(&closed_by_peer);
+    let (first, spare) = open(&connector, addr, limit, read_buffer).await.map_err(|error| {
+        let reason = chain(&error);
+        match is_closed(&error) {
+            true => IdentityError::Busy { addr, reason },
+            false => IdentityError::Connect { addr, reason },
+        }
+    })?;
     if let Some(keepalive_timeout) = keepalive_timeout {
         endpoint = endpoint
             .http2_keep_alive_interval(CLIENT_KEEPALIVE)
-            .keep_alive_timeout(keepalive_timeout)
+            .keep_alive_timeout(keepalive_timeout + spare)
             .keep_alive_while_idle(true);
     }
+    let mut first = Some(first);
     endpoint
         .connect_with_connector(service_fn(move |_: Uri| {
-            let (connector, was_closed) = (connector.clone(), Arc::clone(&was_closed));
+            let (connector, first) = (connector.clone(), first.take());
             async move {
-                let connecting = async {
-                    let reach = limit.min(REACH_TIMEOUT);
-                    let tcp = timeout(reach, TcpStream::connect(addr)).await;
-                    let tcp = tcp.map_err(|_| no_answer(reach))??;
-                    tcp.set_nodelay(true)?;
-                    let name = ServerName::IpAddress(addr.ip().into());
-                    let tcp = BufReader::with_capacity(read_buffer, tcp);
-                    let mut io = connector.connect(name, tcp).await?;
-                    // The server verifies this side's certificate last, and then sends first (RFC
-                    // 9113, 3.4). A client that waits for that receives the reason of a refusal; a
-                    // client that writes first may only see a broken connection.
-                    match io.fill_buf().await? {
-                        [] => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it was closed")),
-                        _ => Ok(io),
-                    }
+                let stream = match first {
+                    Some(stream) => stream,
+                    None => open(&connector, addr, limit, read_buffer).await?.0,
                 };
-                match timeout(limit, connecting).await {
-                    Ok(stream) => stream.map(TokioIo::new).inspect_err(|error| {
-                        was_closed.store(is_closed(error), Ordering::Relaxed);
-                    }),
-                    Err(_) => Err(no_answer(limit)),
-                }
+                io::Result::Ok(TokioIo::new(stream))
             }
         }))
         .await
-        .map_err(|e| match closed_by_peer.load(Ordering::Relaxed) {
-            true => IdentityError::Busy { addr, reason: chain(&e) },
-            false => IdentityError::Connect { addr, reason: chain(&e) },
-        })
+        .map_err(|e| IdentityError::Connect { addr, reason: chain(&e) })
+}
+
+/// Opens a TLS connection. Also returns the time by which timeouts are longer for this peer.
+async fn open(
+    connector: &TlsConnector,
+    addr: SocketAddr,
+    limit: Duration,
+    read_buffer: usize,
+) -> io::Result<(TlsStream<BufReader<TcpStream>>, Duration)> {
+    let (began, reach) = (Instant::now(), limit.min(REACH_TIMEOUT));
+    let tcp = timeout(reach, TcpStream::connect(addr)).await.map_err(|_| no_answer(reach))??;
+    let spare = began.elapsed().min(MAX_ROUND_TRIP) * SPARE_ROUND_TRIPS;
+    tcp.set_nodelay(true)?;
+    let handshake = async {
+        let name = ServerName::IpAddress(addr.ip().into());
+        let mut io = connector.connect(name, BufReader::with_capacity(read_buffer, tcp)).await?;
+        // The server verifies this side's certificate last, and then sends first (RFC 9113, 3.4). A
+        // client that waits for that receives the reason of a refusal; a client that writes first
+        // may only see a broken connection.
+        match io.fill_buf().await? {
+            [] => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it was closed")),
+            _ => Ok((io, spare)),
+        }
+    };
+    timeout_at(began + limit + spare, handshake).await.map_err(|_| no_answer(limit))?
 }
 
 /// Whether the peer closed the connection without a reason.

@@ -18,7 +18,7 @@ use crate::{
     error::{from_store, no_leader, refuse, refused_by, unconfirmed},
     leader::Term,
     manager::Shared,
-    raft::peers::PeerError,
+    raft::{for_distance, peers::PeerError},
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use unconfirmed::UnconfirmedCall;
 
-/// How long a call waits for a leader: several elections.
+/// How long a call waits for a leader: several elections. The managers' distance adds to it.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a forwarded call still waits for the old leader's answer after another manager has
@@ -82,7 +82,7 @@ impl Manager {
     }
 
     async fn call_with_retries(&self, call: &Call) -> Result<Value, ControlError> {
-        let mut deadline = Instant::now() + LEADER_TIMEOUT;
+        let mut deadline = Instant::now() + for_distance(self.store(), LEADER_TIMEOUT);
         // Set when a leader has received the call, and it is unknown whether the leader has carried
         // it out.
         let mut earlier: Option<UnconfirmedCall> = None;
@@ -109,7 +109,7 @@ impl Manager {
             match answer {
                 Some(Err(refusal)) if refusal.kind == ErrorKind::Unconfirmed => {
                     if earlier.is_none() {
-                        deadline = Instant::now() + LEADER_TIMEOUT;
+                        deadline = Instant::now() + for_distance(self.store(), LEADER_TIMEOUT);
                     }
                     if !call.is_recognisable() {
                         return Err(refusal);
@@ -141,7 +141,7 @@ impl Manager {
             node: node.to_owned(),
             status: Status::internal(format!("a call between managers is not understood: {e}")),
         };
-        let limit = call.timeout() + LEADER_TIMEOUT;
+        let limit = for_distance(self.store(), call.timeout() + LEADER_TIMEOUT);
         let call = serde_json::to_vec(call).map_err(unreadable)?;
         let reply = self.0.peers.call(node, addr, limit, |channel| async {
             let client = ControlClient::new(channel);
@@ -166,20 +166,21 @@ impl Manager {
         }
     }
 
-    /// Returns when a manager other than `node` has led for [`DEPOSED_LEADER_TIMEOUT`].
+    /// Returns when a manager other than `node` has led for [`DEPOSED_LEADER_TIMEOUT`], or for two
+    /// round trips.
     async fn wait_until_superseded(&self, node: &str) {
         let mut leadership = self.store().leadership();
         let other = leadership.wait_for(|now| now.leader.as_deref().is_some_and(|id| id != node));
         if other.await.is_err() {
             pending::<()>().await;
         }
-        sleep(DEPOSED_LEADER_TIMEOUT).await;
+        sleep(DEPOSED_LEADER_TIMEOUT.max(self.store().round_trip() * 2)).await;
     }
 
     /// Answers a call as the leader, within a timeout: a leader that has lost the other managers
     /// cannot change anything.
     async fn answer(&self, term: &Term, call: Call) -> Result<Value, ControlError> {
-        let limit = call.timeout();
+        let limit = for_distance(self.store(), call.timeout());
         let answered = timeout(limit, self.carry_out(term, call)).await;
         answered.unwrap_or_else(|_| Err(no_leader()))
     }

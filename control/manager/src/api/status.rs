@@ -76,7 +76,7 @@ impl Control {
         self.0.0.leaderless_since()
     }
 
-    /// Tries to connect to the other managers, at most for a second.
+    /// Tries to connect to the other managers, for a few seconds at most.
     pub async fn contact_managers(&self) -> Vec<ManagerContact> {
         let manager = &self.0;
         let others = manager.store().members().into_iter();

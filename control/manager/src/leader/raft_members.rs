@@ -8,10 +8,10 @@
 //!
 //! A new leader can continue with any of them. The node receives its new role only after the last
 //! step, because its vote may be needed for the second.
-use crate::{edit, error::chain, raft::peers::Peers};
+use crate::{edit, error::chain, raft::for_distance};
 use shoal_model::{Role, State};
 use shoal_store::Store;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -28,7 +28,6 @@ const RETRY: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub(crate) struct RaftMembers {
     pub(crate) store: Store,
-    pub(crate) peers: Arc<Peers>,
     /// Id of the leader, which is this manager.
     pub(crate) node_id: String,
 }
@@ -44,7 +43,6 @@ impl RaftMembers {
             versions.borrow_and_update();
             let members: BTreeSet<String> =
                 self.store.members().into_iter().map(|m| m.node_id).collect();
-            self.peers.retain(&members);
             let mut pause = None;
             let (seen, surplus) = self.store.read(|state| {
                 let seen = Some((state.nodes_version(), state.cluster.is_some(), members.clone()));
@@ -110,7 +108,7 @@ pub(crate) async fn remove(store: &Store, leader: &str, id: &str) -> Result<(), 
     }
     if store.members().iter().any(|m| m.node_id == id) {
         tracing::info!(node = id, "removing the manager from the Raft cluster");
-        let removed = timeout(REMOVAL_TIMEOUT, store.remove_member(id)).await;
+        let removed = timeout(for_distance(store, REMOVAL_TIMEOUT), store.remove_member(id)).await;
         removed.map_err(|_| "no answer in time")?.map_err(|e| chain(&e))?;
     }
     edit::node(store, id, |node| {

@@ -31,27 +31,32 @@ impl AppendStream {
         // Taken out of the lock, so that the stream is closed if this future is dropped. Otherwise
         // the next message would get the answer to this one.
         let mut stream = match open.take() {
-            Some(stream) => stream,
-            None => Stream::open(channel).await?,
+            Some(stream) => {
+                // If the stream has ended, `answers` has the reason.
+                let _ = stream.requests.send(RaftAppend { body }).await;
+                stream
+            }
+            None => Stream::open(channel, body).await?,
         };
-        let answer = stream.call(body).await?;
+        let answer = stream.answer().await?;
         *open = Some(stream);
         Ok(Appended::Answered(answer))
     }
 }
 
 impl Stream {
-    async fn open(channel: Channel) -> Result<Stream, Status> {
+    /// The first message is sent with the call, so that opening costs no round trip.
+    async fn open(channel: Channel, body: Vec<u8>) -> Result<Stream, Status> {
         let (requests, waiting) = mpsc::channel(1);
+        // Cannot fail: the queue is empty, and its receiver is here.
+        let _ = requests.try_send(RaftAppend { body });
         let client = RaftClient::new(channel).max_decoding_message_size(MAX_RAFT_MESSAGE);
         let mut client = client.max_encoding_message_size(MAX_RAFT_MESSAGE);
         let answers = client.appends(ReceiverStream::new(waiting)).await?.into_inner();
         Ok(Stream { requests, answers })
     }
 
-    async fn call(&mut self, body: Vec<u8>) -> Result<Answer, Status> {
-        // If the stream has ended, `answers` has the reason.
-        let _ = self.requests.send(RaftAppend { body }).await;
+    async fn answer(&mut self) -> Result<Answer, Status> {
         let ended = || Status::unavailable("the stream of log entries has ended");
         let answer = self.answers.message().await?.ok_or_else(ended)?;
         answer.answer.ok_or_else(|| Status::internal("an answer without content"))

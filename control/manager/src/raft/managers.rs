@@ -6,6 +6,7 @@ use crate::{
     error::{chain, from_store, no_leader, refuse, status_of},
     leader::{Term, raft_members, watchdog::MANAGER_JOINS},
     manager::Shared,
+    raft::for_distance,
 };
 use prost::Message;
 use shoal_identity::{Peer, client_config, connect};
@@ -158,7 +159,8 @@ impl Manager {
                 "the manager has lost its store: removing it from the Raft cluster and adding it \
                  again"
             );
-            match timeout(REMOVAL_TIMEOUT, store.remove_member(node_id)).await {
+            match timeout(for_distance(store, REMOVAL_TIMEOUT), store.remove_member(node_id)).await
+            {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
                     tracing::warn!(

@@ -1,16 +1,23 @@
 //! Connections to the other managers. They are kept as long as they work. There are three to each
 //! manager: for Raft, for the logs of containers, and for other calls.
+//!
+//! A task of its own opens each connection, so a call that is given up does not end the attempt. The
+//! store's pings keep those for Raft open, and [`Peers::keep_open`] those for other calls.
 use crate::raft::appends::{AppendStream, Appended};
 use async_trait::async_trait;
+use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use shoal_identity::{
     CLIENT_KEEPALIVE_TIMEOUT, NodeCertificate, connect_for_streams, connect_within, peer_config,
     raft_client_config,
 };
-use shoal_rpc::{RaftRequest, raft_append_reply::Answer, raft_client::RaftClient};
-use shoal_store::{MAX_CALL_BYTES, RaftCall, Transport, TransportError};
+use shoal_rpc::{
+    ManagersListRequest, RaftRequest, managers_client::ManagersClient, raft_append_reply::Answer,
+    raft_client::RaftClient,
+};
+use shoal_store::{MAX_CALL_BYTES, RaftCall, Store, Transport, TransportError};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     error::Error,
     net::SocketAddr,
     sync::Arc,
@@ -18,16 +25,21 @@ use std::{
 };
 use tokio::{
     runtime::Handle,
-    sync::{OnceCell, watch},
-    time::timeout,
+    sync::watch,
+    time::{sleep, timeout},
 };
 use tonic::{Status, transport::Channel};
 
-/// Timeout for connecting to a manager; the next attempt follows soon.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for connecting to a manager, to which its round trips are added. The next attempt follows
+/// soon.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Timeout for a Raft call. The store itself has shorter timeouts for most calls.
-const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for a Raft call. The store's own are shorter, and follow the size of the call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Pause between two calls that keep a connection open, and the timeout of one.
+const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(1);
+const KEEP_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Largest Raft message, bytes: the largest that the store sends, with its frame.
 pub(crate) const MAX_RAFT_MESSAGE: usize = MAX_CALL_BYTES + 1024;
@@ -58,12 +70,25 @@ enum ChannelKind {
     Control,
 }
 
-/// A connection. The first call opens it.
+/// A connection, from the attempt to open it.
 struct Connection {
     kind: ChannelKind,
     addr: SocketAddr,
-    channel: OnceCell<Channel>,
+    /// The result of the attempt, once it has ended.
+    opened: watch::Receiver<Option<Result<Channel, String>>>,
     appends: AppendStream,
+}
+
+impl Connection {
+    fn has_failed(&self) -> bool {
+        matches!(*self.opened.borrow(), Some(Err(_)))
+    }
+
+    async fn channel(&self) -> Result<Channel, String> {
+        let mut opened = self.opened.clone();
+        let opened = opened.wait_for(Option::is_some).await.ok().and_then(|result| result.clone());
+        opened.unwrap_or_else(|| Err("this manager is shutting down".to_owned()))
+    }
 }
 
 /// Why a call to a manager has failed.
@@ -178,8 +203,7 @@ impl Peers {
         };
         let parsed = addr.parse().map_err(|e| unreachable(format!("{e}")))?;
         let connection = self.connection(kind, node, parsed);
-        let channel = connection.channel.get_or_try_init(|| self.connect(kind, node, parsed)).await;
-        let channel = channel.map_err(unreachable)?.clone();
+        let channel = connection.channel().await.map_err(unreachable)?;
         let lost = |reason: String| {
             self.drop_connection(node, &connection);
             PeerError::Lost { node: node.to_owned(), reason }
@@ -197,53 +221,53 @@ impl Peers {
         }
     }
 
-    /// Closes the connections to nodes that are not in `members`.
-    pub(crate) fn retain(&self, members: &BTreeSet<String>) {
-        self.known().retain(|node, _| members.contains(node));
+    /// Keeps a connection for other calls open to each manager, since any may be the next leader,
+    /// and closes the connections to nodes that are no managers. Never returns.
+    pub(crate) async fn keep_open(&self, store: &Store) {
+        let own = store.node_id();
+        loop {
+            let members = store.members();
+            self.known().retain(|node, _| members.iter().any(|member| member.node_id == *node));
+            let calls = members.iter().filter(|member| member.node_id != own).map(|member| {
+                // Only a call opens a channel again whose connection has ended. This is a cheap one.
+                self.call(&member.node_id, &member.addr, KEEP_OPEN_TIMEOUT, |channel| async {
+                    ManagersClient::new(channel).list(ManagersListRequest {}).await
+                })
+            });
+            join_all(calls).await;
+            sleep(KEEP_OPEN_INTERVAL).await;
+        }
     }
 
     /// Checks that the manager answers at this address with its own certificate.
     pub(crate) async fn check_reachable(&self, node: &str, addr: SocketAddr) -> Result<(), String> {
-        self.connect(ChannelKind::Control, node, addr).await.map(drop)
+        self.open(ChannelKind::Control, node, addr).channel().await.map(drop)
     }
 
-    async fn connect(
-        &self,
-        kind: ChannelKind,
-        node: &str,
-        addr: SocketAddr,
-    ) -> Result<Channel, String> {
-        let own = self.credentials.borrow().clone();
-        let tls = match kind {
-            ChannelKind::Raft => raft_client_config(&own, node),
-            ChannelKind::Logs | ChannelKind::Control => peer_config(&own, node),
+    /// Begins to open a connection.
+    fn open(&self, kind: ChannelKind, node: &str, addr: SocketAddr) -> Connection {
+        let (own, node) = (self.credentials.borrow().clone(), node.to_owned());
+        let (result, opened) = watch::channel(None);
+        let opening = async move {
+            result.send_replace(Some(connect(kind, &own, &node, addr).await));
         };
-        let tls = tls.map_err(|e| e.to_string())?;
-        let keepalive_timeout = Some(CLIENT_KEEPALIVE_TIMEOUT);
-        let connected = match kind {
-            // A connection's tasks run on the runtime that opens it.
-            ChannelKind::Raft => {
-                let connecting = connect_within(CONNECT_TIMEOUT, keepalive_timeout, addr, tls);
-                self.runtime.spawn(connecting).await.map_err(|e| e.to_string())?
-            }
-            ChannelKind::Logs => {
-                connect_for_streams(CONNECT_TIMEOUT, keepalive_timeout, addr, tls).await
-            }
-            ChannelKind::Control => {
-                connect_within(CONNECT_TIMEOUT, keepalive_timeout, addr, tls).await
-            }
+        // A connection's tasks run on the runtime that opens it.
+        match kind {
+            ChannelKind::Raft => self.runtime.spawn(opening),
+            ChannelKind::Logs | ChannelKind::Control => tokio::spawn(opening),
         };
-        connected.map_err(|e| e.to_string())
+        Connection { kind, addr, opened, appends: AppendStream::default() }
     }
 
     fn connection(&self, kind: ChannelKind, node: &str, addr: SocketAddr) -> Arc<Connection> {
         let mut known = self.known();
         let peer = known.entry(node.to_owned()).or_default();
         match peer.connections.get(&kind) {
-            Some(connection) if connection.addr == addr => connection.clone(),
+            Some(connection) if connection.addr == addr && !connection.has_failed() => {
+                connection.clone()
+            }
             _ => {
-                let (channel, appends) = (OnceCell::new(), AppendStream::default());
-                let connection = Arc::new(Connection { kind, addr, channel, appends });
+                let connection = Arc::new(self.open(kind, node, addr));
                 peer.connections.insert(kind, connection.clone());
                 connection
             }
@@ -307,6 +331,29 @@ impl Peers {
         );
         appended.await.map_err(transport_error)
     }
+}
+
+async fn connect(
+    kind: ChannelKind,
+    own: &NodeCertificate,
+    node: &str,
+    addr: SocketAddr,
+) -> Result<Channel, String> {
+    let tls = match kind {
+        ChannelKind::Raft => raft_client_config(own, node),
+        ChannelKind::Logs | ChannelKind::Control => peer_config(own, node),
+    };
+    let tls = tls.map_err(|e| e.to_string())?;
+    let keepalive_timeout = Some(CLIENT_KEEPALIVE_TIMEOUT);
+    let connected = match kind {
+        ChannelKind::Logs => {
+            connect_for_streams(CONNECT_TIMEOUT, keepalive_timeout, addr, tls).await
+        }
+        ChannelKind::Raft | ChannelKind::Control => {
+            connect_within(CONNECT_TIMEOUT, keepalive_timeout, addr, tls).await
+        }
+    };
+    connected.map_err(|e| e.to_string())
 }
 
 fn transport_error(error: PeerError) -> TransportError {

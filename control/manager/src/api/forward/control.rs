@@ -6,7 +6,7 @@ use super::{
 use crate::{
     Manager,
     error::{no_leader, refused_by},
-    raft::peers::PeerError,
+    raft::{for_distance, peers::PeerError},
     sessions::broker::LogStream,
 };
 use futures_util::StreamExt;
@@ -26,7 +26,8 @@ impl Control {
     /// Waits until this manager's state contains every change that was acknowledged before this
     /// call. Reads after it see all of them.
     pub async fn catch_up(&self) -> Result<(), ControlError> {
-        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        let limit = for_distance(self.0.store(), CATCH_UP_TIMEOUT);
+        let deadline = Instant::now() + limit;
         let newest: u64 = loop {
             match self.0.call_leader(ManagerCall::Version.into()).await {
                 // Perhaps the other managers were only too slow to confirm the leader.
@@ -39,8 +40,7 @@ impl Control {
             }
         };
         let mut versions = self.0.store().watch();
-        let reached =
-            timeout(CATCH_UP_TIMEOUT, versions.wait_for(|version| *version >= newest)).await;
+        let reached = timeout(limit, versions.wait_for(|version| *version >= newest)).await;
         match reached {
             Ok(Ok(_)) => Ok(()),
             _ => Err(no_leader()),
@@ -77,7 +77,7 @@ impl Control {
         of: LogSelector,
         options: LogOptions,
     ) -> Result<LogStream, ControlError> {
-        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let deadline = Instant::now() + for_distance(self.0.store(), LEADER_TIMEOUT);
         loop {
             match self.0.0.find_leader() {
                 Leader::Here(_) => return self.0.service_logs(of, options),
