@@ -7,8 +7,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// Maximum time to wait. Linux repeats a SYN-ACK after a second (RFC 6298, section 2), so a longer
-/// handshake has lost a packet.
+/// Maximum time to wait, besides two round trips. Linux repeats a SYN-ACK after a second (RFC 6298,
+/// section 2), so a longer handshake has lost more than one packet.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// Time between two polls.
@@ -23,12 +23,13 @@ const SYN_RECEIVED: &str = "03";
 const LISTEN: &str = "0A";
 
 /// Waits until the network namespace of a process has no pending handshakes, at most [`MAX_WAIT`].
+/// `round_trip` is that to the farthest node.
 ///
 /// To list one namespace's connections, the kernel walks through those of the whole host, which
 /// takes milliseconds. So the list is read only if counters of the namespace show that it may have
 /// changed.
-pub(crate) async fn wait_until_complete(pid: i32) {
-    let end = Instant::now() + MAX_WAIT;
+pub(crate) async fn wait_until_complete(pid: i32, round_trip: Duration) {
+    let end = Instant::now() + MAX_WAIT + round_trip * 2;
     let (mut quiet, mut segments) = (0, None);
     while Instant::now() < end && has_sockets(pid) {
         let received = received_segments(pid);
@@ -118,12 +119,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_pending_connection_is_waited_for_longer_where_nodes_are_far() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let _client = std::net::TcpStream::connect(server.local_addr().unwrap()).unwrap();
+        let (began, round_trip) = (Instant::now(), Duration::from_millis(300));
+        wait_until_complete(std::process::id().try_into().unwrap(), round_trip).await;
+        assert!(began.elapsed() >= MAX_WAIT + round_trip * 2, "{:?}", began.elapsed());
+    }
+
+    #[tokio::test]
     async fn with_a_server_it_takes_three_polls_and_without_one_none() {
         // One quick call is enough: a busy machine delays others, and a poll would delay them all.
         let mut quickest = Duration::MAX;
         for _ in 0..10 {
             let began = Instant::now();
-            wait_until_complete(i32::MAX).await;
+            wait_until_complete(i32::MAX, Duration::ZERO).await;
             quickest = quickest.min(began.elapsed());
         }
         assert!(quickest < POLL_INTERVAL, "{quickest:?}");
@@ -131,7 +141,7 @@ mod tests {
         let own = std::process::id().try_into().unwrap();
         assert!(received_segments(own).is_some());
         let began = Instant::now();
-        wait_until_complete(own).await;
+        wait_until_complete(own, Duration::ZERO).await;
         assert!(began.elapsed() >= POLL_INTERVAL * (QUIET_POLLS - 1));
     }
 }

@@ -56,6 +56,8 @@ pub(crate) struct ManagerSelector {
     failed_attempts: usize,
     /// Consecutive attempts at which the leader was busy.
     busy_attempts: usize,
+    /// The round trip to the manager that this node connected to last.
+    pub(crate) round_trip: Duration,
 }
 
 impl ManagerSelector {
@@ -69,7 +71,14 @@ impl ManagerSelector {
             }
         }
         managers.truncate(MAX_MANAGERS);
-        ManagerSelector { managers, leader: None, next: 0, failed_attempts: 0, busy_attempts: 0 }
+        ManagerSelector {
+            managers,
+            leader: None,
+            next: 0,
+            failed_attempts: 0,
+            busy_attempts: 0,
+            round_trip: Duration::ZERO,
+        }
     }
 
     /// All known managers.

@@ -42,6 +42,9 @@ use tokio::{
 /// connections. A node that has failed is marked as down after 3 s, and then no confirmation is
 /// needed. The other 2 s are for slow nodes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Round trips that are added: for the table, the confirmation and the permission, each of which
+/// may be lost once.
+const DRAIN_ROUND_TRIPS: u32 = 8;
 /// How long a task waits for its stop order if one of its secrets or configs is gone. Both changes
 /// are in one assignment, but this node applies them one after the other.
 const STOP_ORDER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -135,14 +138,15 @@ impl RunnerContext {
                 _ = self.runtime.wait(container) => {}
             }
         };
-        if timeout(DRAIN_TIMEOUT, all_drained).await.is_err() {
+        let round_trip = self.plane.longest_round_trip();
+        if timeout(DRAIN_TIMEOUT + round_trip * DRAIN_ROUND_TRIPS, all_drained).await.is_err() {
             tracing::warn!(
                 task,
                 "stopping a task before all nodes confirmed that they send it no new connections"
             );
         }
         if let Some(pid) = self.runtime.inspect(container).ok().and_then(|c| c.pid) {
-            handshakes::wait_until_complete(pid).await;
+            handshakes::wait_until_complete(pid, round_trip).await;
         }
     }
 

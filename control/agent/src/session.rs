@@ -135,6 +135,7 @@ impl<B: SessionHandler> Session<B> {
     ) -> Result<()> {
         let max_retry_delay = timing.borrow().max_retry_delay;
         let channel = self.config.connect(manager, max_retry_delay).await?;
+        let far = self.config.retransmission_time();
         let known = self.handler.begin(assembler);
         let (tx, rx) = mpsc::channel(SEND_QUEUE);
         let mut description = self.config.description.subscribe();
@@ -179,7 +180,7 @@ impl<B: SessionHandler> Session<B> {
             result = self.send(&tx, timing.subscribe(), description) => result,
             () = share => bail!("the daemon ends"),
             () = report_health => bail!("the daemon ends"),
-            waited = no_answer(last_received.subscribe(), || timing.borrow().response_timeout()) => {
+            waited = no_answer(last_received.subscribe(), || timing.borrow().response_timeout() + far) => {
                 bail!("the manager sent nothing for {waited:?}")
             }
         }

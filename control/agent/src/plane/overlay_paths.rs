@@ -29,6 +29,13 @@ impl Plane {
         Ok(inspect::overlay(node, &before, &now, start.elapsed(), probe_paths))
     }
 
+    /// The longest measured round trip to another node, a second at most. Zero if none is known.
+    pub(crate) fn longest_round_trip(&self) -> Duration {
+        let longest =
+            self.status.lock().peers.iter().filter_map(|p| p.round_trip).fold(0.0, f64::max);
+        Duration::from_secs_f64(longest.min(1.0))
+    }
+
     /// Probes the paths once, as soon as there are other nodes, and logs their problems.
     pub(crate) async fn log_path_problems(self: Arc<Plane>, node: String) {
         while self.net_status().peers.is_empty() {

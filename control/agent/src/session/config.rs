@@ -11,12 +11,19 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     task::spawn_blocking,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tonic::{Code, Response, Status, transport::Channel};
 
 /// Timeout for connecting to a manager. It is short because there may be others to try.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Round trips of connecting: TCP, TLS, and the manager's first bytes.
+const CONNECT_ROUND_TRIPS: u32 = 3;
+/// Connecting that shows a longer round trip has lost a packet, or the manager was busy.
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
+/// Round trips that are added to the timeout of a call: four for each of two managers, the leader's
+/// own calls, and lost packets.
+const CALL_ROUND_TRIPS: u32 = 16;
 /// How long a node that leaves waits for a manager's answer.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -106,7 +113,15 @@ impl SessionConfig {
         let certificate = self.certificate.borrow().clone();
         let tls = client_config(certificate.trust(), Some(&certificate))?;
         let limit = CONNECT_TIMEOUT.max(max_retry_delay / 4);
-        Ok(connect_within(limit, None, manager, tls).await?)
+        let began = Instant::now();
+        let channel = connect_within(limit, None, manager, tls).await?;
+        self.selector().round_trip = (began.elapsed() / CONNECT_ROUND_TRIPS).min(MAX_ROUND_TRIP);
+        Ok(channel)
+    }
+
+    /// The time that TCP may need to send a manager's message again.
+    pub(super) fn retransmission_time(&self) -> Duration {
+        self.selector().round_trip * 2
     }
 }
 
@@ -119,7 +134,7 @@ pub(crate) async fn notify_leave(config: &SessionConfig) -> Result<()> {
 }
 
 /// Calls the leader on a connection of its own. Tries the managers until one has accepted or
-/// refused the call, for at most `limit`. The session does not notice.
+/// refused the call, for at most `limit` and [`CALL_ROUND_TRIPS`]. The session does not notice.
 pub(crate) async fn call_leader<T, F>(
     config: &SessionConfig,
     limit: Duration,
@@ -129,6 +144,7 @@ where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     let mut selector = config.selector().clone();
+    let far = selector.round_trip * CALL_ROUND_TRIPS;
     let answered = async {
         loop {
             let manager = selector.target().context("no manager is known")?;
@@ -156,7 +172,7 @@ where
             sleep(selector.retry_delay(attempt, limit)).await;
         }
     };
-    timeout(limit, answered).await.context("no manager answered")?
+    timeout(limit + far, answered).await.context("no manager answered")?
 }
 
 /// Whether the same call would be refused again.

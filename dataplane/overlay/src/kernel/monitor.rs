@@ -196,7 +196,7 @@ impl Monitor {
             let Some(state) = states.get(key) else { continue };
             peer.update(*state);
             let Some(addresses) = addresses_of(&self.configured, key) else { continue };
-            let check = peer.liveness.check(now, is_late);
+            let check = peer.liveness.check(now, is_late, peer.path.report().round_trip);
             self.is_waiting |= check.is_waiting;
             changed |= check.changed;
             if check.send_request {

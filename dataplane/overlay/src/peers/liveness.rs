@@ -2,16 +2,19 @@
 //!
 //! WireGuard itself notices this only after 15 s. Here a peer that was sent a packet and sent
 //! nothing authentic within [`CHECK_INTERVAL`] gets an echo request, and another one after each
-//! further interval. After [`RESPONSE_TIMEOUT`] it is unresponsive, until something authentic
-//! arrives. A peer that is sent no packets gets no requests, so idle peers cost nothing.
+//! further interval. After [`RESPONSE_TIMEOUT`] and two round trips it is unresponsive, until
+//! something authentic arrives. A peer that is sent no packets gets no requests, so idle peers cost nothing.
 
 use std::time::{Duration, Instant};
 
 /// Interval of the checks, and of the echo requests, while a response is missing.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Four unanswered echo requests, on networks far slower than a data centre's.
+/// Four unanswered echo requests. Two round trips are added for their answers and for jitter.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A longer measured round trip counts as this.
+const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
 
 /// Interval of the echo requests to an unresponsive peer. They detect its return.
 const UNRESPONSIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +57,13 @@ impl Liveness {
     }
 
     /// `late`: the calling thread was delayed and may not have read the peer's response yet.
-    pub(crate) fn check(&mut self, now: Instant, late: bool) -> LivenessCheck {
+    /// `round_trip`: that of the path, if it was measured.
+    pub(crate) fn check(
+        &mut self,
+        now: Instant,
+        late: bool,
+        round_trip: Option<Duration>,
+    ) -> LivenessCheck {
         let sent = std::mem::take(&mut self.sent);
         if std::mem::take(&mut self.received) {
             // Packets that were sent in the same interval need no response. Packets that are sent
@@ -70,7 +79,10 @@ impl Liveness {
         }
         let Some(since) = self.waiting_since else { return LivenessCheck::default() };
         let waited = now.saturating_duration_since(since);
-        let changed = !self.unresponsive && waited >= RESPONSE_TIMEOUT;
+        let far = round_trip.unwrap_or_default().min(MAX_ROUND_TRIP) * 2;
+        // Half an interval makes no difference, so a near peer does not get one more check.
+        let timeout = RESPONSE_TIMEOUT + far.saturating_sub(CHECK_INTERVAL / 2);
+        let changed = !self.unresponsive && waited >= timeout;
         self.unresponsive |= changed;
         let interval = if self.unresponsive { UNRESPONSIVE_INTERVAL } else { CHECK_INTERVAL };
         let is_due =
@@ -92,7 +104,7 @@ mod tests {
     fn run(peer: &mut Liveness, from: Instant, ms: u64) -> (Vec<u64>, Vec<u64>) {
         let (mut requests, mut changes) = (Vec::new(), Vec::new());
         for at in (0..=ms).step_by(100) {
-            let check = peer.check(from + Duration::from_millis(at), false);
+            let check = peer.check(from + Duration::from_millis(at), false, None);
             requests.extend(check.send_request.then_some(at));
             changes.extend(check.changed.then_some(at));
         }
@@ -130,10 +142,23 @@ mod tests {
         run(&mut peer, start + Duration::from_secs(10), 1_000);
         assert!(peer.is_unresponsive());
         peer.received();
-        let check = peer.check(start + Duration::from_secs(12), false);
+        let check = peer.check(start + Duration::from_secs(12), false, None);
         let expected = LivenessCheck { is_waiting: false, send_request: false, changed: true };
         assert_eq!(check, expected);
         assert!(!peer.is_unresponsive());
+    }
+
+    #[test]
+    fn a_far_peer_has_two_round_trips_more_and_a_near_one_does_not() {
+        let unresponsive_at = |round_trip| {
+            let (start, ms) = (Instant::now(), Duration::from_millis);
+            let mut peer = Liveness::default();
+            peer.sent();
+            let changes =
+                |at: &u64| peer.check(start + ms(*at), false, Some(ms(round_trip))).changed;
+            (0..10_000).step_by(100).find(changes)
+        };
+        assert_eq!([1, 100, 300, 60_000].map(unresponsive_at), [500, 700, 1_100, 2_500].map(Some));
     }
 
     #[test]
@@ -141,8 +166,8 @@ mod tests {
         let start = Instant::now();
         let mut peer = Liveness::default();
         peer.sent();
-        peer.check(start, false);
-        let check = peer.check(start + Duration::from_secs(2), true);
+        peer.check(start, false, None);
+        let check = peer.check(start + Duration::from_secs(2), true, None);
         assert!(check.is_waiting && !check.changed);
         assert!(!peer.is_unresponsive());
     }

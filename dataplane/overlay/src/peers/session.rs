@@ -407,7 +407,8 @@ impl PeerSession {
         let (Some(addresses), Some(to)) = (self.addresses, self.endpoint) else {
             return LivenessCheck::default();
         };
-        let check = self.liveness.check(now, late);
+        let round_trip = self.path.as_ref().and_then(|path| path.report().round_trip);
+        let check = self.liveness.check(now, late, round_trip);
         if check.changed {
             self.record.set_unresponsive(self.liveness.is_unresponsive());
             if self.liveness.is_unresponsive() {
