@@ -27,11 +27,12 @@ fn filter(level: &str) -> EnvFilter {
 }
 
 /// The level is that of Shoal's own messages. Libraries log no details: one of them alone has
-/// thousands of lines about each BPF object. OpenRaft reports each of its steps as information.
+/// thousands of lines about each BPF object. OpenRaft reports each of its steps as information, and
+/// each failed call as several errors. The store itself says when a manager does not answer, and
+/// why it has failed.
 fn directives(level: &str) -> String {
     let libraries = if matches!(level, "trace" | "debug") { "info" } else { level };
-    let raft = if level == "error" { "error" } else { "warn" };
-    format!("{libraries},openraft={raft},shoal={level}")
+    format!("{libraries},openraft=off,shoal={level}")
 }
 
 #[cfg(test)]

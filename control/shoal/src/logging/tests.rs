@@ -13,11 +13,12 @@ fn only_shoals_own_messages_have_details_and_errors_alone_are_errors_alone() {
                 enabled!(target: "aya", Level::INFO),
                 enabled!(target: "openraft::core", Level::INFO),
                 enabled!(target: "openraft::core", Level::WARN),
+                enabled!(target: "openraft::replication", Level::ERROR),
             ]
         })
     };
-    assert_eq!(logged("debug"), [true, true, false, true, false, true]);
-    assert_eq!(logged("info"), [false, true, false, true, false, true]);
-    assert_eq!(logged("warn"), [false, false, false, false, false, true]);
-    assert_eq!(logged("error"), [false; 6]);
+    assert_eq!(logged("debug"), [true, true, false, true, false, false, false]);
+    assert_eq!(logged("info"), [false, true, false, true, false, false, false]);
+    assert_eq!(logged("warn"), [false; 7]);
+    assert_eq!(logged("error"), [false; 7]);
 }
