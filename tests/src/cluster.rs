@@ -3,6 +3,7 @@
 use crate::{
     Capture, Delay, Guardian, Host, Leftovers, Node, Segment, address,
     cleanup::{PREFIX, remove_cgroups},
+    delay::Link,
     patiently, program, wait_for,
     wire::Wire,
 };
@@ -181,7 +182,14 @@ impl Cluster {
 
     /// Delays a node's packets in each direction, until the returned value is dropped.
     pub fn delay(&self, index: usize, delay: Duration) -> anyhow::Result<Delay<'_>> {
-        self.wire.delay(&self.nodes[index], delay)
+        self.wire.delay(&self.nodes[index], Link { delay, jitter: 0.0, loss: 0.0 })
+    }
+
+    /// Makes a node far away, until the returned value is dropped. Between two such nodes there is
+    /// this round trip, with a jitter of a fifth, and 1 % of the packets are lost.
+    pub fn far(&self, index: usize, round_trip: Duration) -> anyhow::Result<Delay<'_>> {
+        let link = Link { delay: round_trip / 4, jitter: 0.2, loss: 0.005 };
+        self.wire.delay(&self.nodes[index], link)
     }
 
     /// Returns the program file and one of another version: the program that `cargo xtask test

@@ -29,6 +29,17 @@ const MAX_FRAME: usize = 10 + 14 + 65_536;
 /// Interval at which a relay checks whether it must end.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// What a link does to each frame, in each direction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Link {
+    /// The mean delay.
+    pub(crate) delay: Duration,
+    /// Part of the delay by which a frame may be faster or slower. Frames keep their order.
+    pub(crate) jitter: f64,
+    /// Probability that a frame is lost.
+    pub(crate) loss: f64,
+}
+
 /// A delay that lasts until this value is dropped.
 #[derive(Debug)]
 pub struct Delay<'a> {
@@ -40,12 +51,11 @@ pub struct Delay<'a> {
 }
 
 impl<'a> Delay<'a> {
-    /// Delays each frame by `delay` in each direction.
     pub(crate) fn start(
         wire: &'a Host,
         bridge: &'static str,
         port: &str,
-        delay: Duration,
+        link: Link,
     ) -> anyhow::Result<Self> {
         // Without the bridge, the port has its own network stack. It must not send or answer
         // anything.
@@ -70,7 +80,7 @@ impl<'a> Delay<'a> {
         for (from, to) in [(Arc::clone(&near), Arc::clone(&far)), (far, near)] {
             let (queue, frames) = sync_channel(MAX_QUEUED);
             let stop = Arc::clone(&this.stop);
-            this.threads.push(thread::spawn(move || take(&from, &queue, delay, &stop)));
+            this.threads.push(thread::spawn(move || take(&from, &queue, link, &stop)));
             this.threads.push(thread::spawn(move || give(&to, &frames)));
         }
         Ok(this)
@@ -96,11 +106,14 @@ impl Drop for Delay<'_> {
 }
 
 /// Reads frames until the relay is stopped. Closing the queue then ends the other thread.
-fn take(from: &Socket, queue: &SyncSender<(Instant, Vec<u8>)>, delay: Duration, stop: &AtomicBool) {
+fn take(from: &Socket, queue: &SyncSender<(Instant, Vec<u8>)>, link: Link, stop: &AtomicBool) {
     let mut buffer = vec![0; MAX_FRAME];
     while !stop.load(Ordering::SeqCst) {
         // An error is a timeout, or a link that is temporarily down.
-        if let Ok(length) = io::Read::read(&mut &*from, &mut buffer) {
+        if let Ok(length) = io::Read::read(&mut &*from, &mut buffer)
+            && !rand::random_bool(link.loss)
+        {
+            let delay = link.delay.mul_f64(1.0 + link.jitter * rand::random_range(-1.0..1.0));
             queue.try_send((Instant::now() + delay, buffer[..length].to_vec())).ok();
         }
     }

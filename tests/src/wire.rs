@@ -1,9 +1,8 @@
 //! The network that joins the hosts: a namespace with a bridge for the nodes, and routes to the
 //! clients.
 
-use crate::{Delay, Guardian, Host, Segment, address, address::ROUTER};
+use crate::{Delay, Guardian, Host, Segment, address, address::ROUTER, delay::Link};
 use anyhow::Context as _;
-use std::time::Duration;
 
 /// The bridge of the nodes' segment.
 const BRIDGE: &str = "br0";
@@ -88,8 +87,8 @@ impl Wire {
     }
 
     /// Delays a host's packets in each direction, until the returned value is dropped.
-    pub(crate) fn delay(&self, host: &Host, delay: Duration) -> anyhow::Result<Delay<'_>> {
-        Delay::start(&self.host, BRIDGE, host.name(), delay)
+    pub(crate) fn delay(&self, host: &Host, link: Link) -> anyhow::Result<Delay<'_>> {
+        Delay::start(&self.host, BRIDGE, host.name(), link)
             .with_context(|| format!("cannot delay the link of {}", host.name()))
     }
 }

@@ -94,8 +94,8 @@ enum Task {
         /// many simulated nodes on real managers, `placement` the scheduler in memory, `runtime`
         /// images and containers, `dns` the name server of a container
         name: String,
-        /// Run only this part: of `control` `services`, `loss` or `writes`, of `lb` `xdp`,
-        /// `program`, `socket`, `choice`, `disruption`, `traffic` or `mesh`, of `overlay`
+        /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
+        /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic` or `mesh`, of `overlay`
         /// `throughput`, `links`, `latency` or `peers`, of `runtime` `pull`, `spread`, `start`,
         /// `bundle`, `run` or `memory`
         part: Option<String>,

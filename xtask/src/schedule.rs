@@ -5,11 +5,12 @@ use std::{cmp::Reverse, collections::BTreeMap, thread};
 
 /// Multi-node tests that take much longer than others, by the beginning of their names, and about
 /// how many others take as long. `cargo xtask test` lists the slowest tests at its end.
-const LONG_TESTS: [(&str, usize); 16] = [
+const LONG_TESTS: [(&str, usize); 17] = [
     ("upheaval::none_of_a_hundred_thousand_requests", 15),
     ("transcripts::docker_itself", 10),
     // It waits for a timeout of 20 s.
     ("control::a_join_without_a_manager", 4),
+    ("far::", 8),
     ("faults::", 5),
     ("killed::", 5),
     ("scale::", 5),

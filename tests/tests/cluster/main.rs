@@ -17,6 +17,7 @@ mod egress;
 mod errors;
 mod events;
 mod exchange;
+mod far;
 mod faults;
 mod fields;
 mod fixture;

@@ -1,5 +1,6 @@
 //! The control plane on real clusters: response times for users, and the cost of losing a host.
 
+mod failover;
 mod fleet;
 mod loss;
 mod peers;
@@ -15,6 +16,8 @@ pub(crate) use peers::{directory, docker, swarm};
 pub(crate) enum Part {
     /// Create, scale and update services
     Services,
+    /// Lose the leader of near and of far managers
+    Failover,
     /// Lose hosts
     Loss,
     /// Write through the API
@@ -28,6 +31,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     let mut rows = Vec::new();
     if wanted(Part::Services) {
         rows.extend(services::rows(runs)?);
+    }
+    if wanted(Part::Failover) {
+        rows.extend(failover::rows(runs)?);
     }
     if wanted(Part::Loss) {
         rows.extend(loss::rows(runs)?);

@@ -22,6 +22,7 @@ const REPLICAS: u64 = 10;
 const NAME: &str = "web";
 
 const WRITE_AIM_S: f64 = 1.0;
+/// For a service with the label `shoal.failover=fast`. Others keep their tasks for 15 s.
 const MOVED_AIM_S: f64 = 5.0;
 const AVOIDED_AIM_S: f64 = 1.0;
 
@@ -47,8 +48,8 @@ pub(super) fn rows(runs: usize) -> anyhow::Result<Vec<Row>> {
     };
     Ok(vec![
         row("leader killed → next write accepted", &led, |c| c.write, WRITE_AIM_S)?,
-        row("leader's host killed → its tasks run elsewhere", &led, |c| c.moved, MOVED_AIM_S)?,
-        row("worker killed → its tasks run elsewhere", &worked, |c| c.moved, MOVED_AIM_S)?,
+        row("leader's host killed → its fast tasks run elsewhere", &led, |c| c.moved, MOVED_AIM_S)?,
+        row("worker killed → its fast tasks run elsewhere", &worked, |c| c.moved, MOVED_AIM_S)?,
         row("worker killed → last connection to it", &worked, |c| c.avoided, AVOIDED_AIM_S)?,
     ])
 }
@@ -56,7 +57,9 @@ pub(super) fn rows(runs: usize) -> anyhow::Result<Vec<Row>> {
 /// Kills a host that runs tasks of a service, measures the effects, and boots the host.
 fn lose(cluster: &Cluster, victim: usize) -> anyhow::Result<Cost> {
     let observer = (0..MANAGERS).find(|index| *index != victim).context("three managers")?;
-    post(cluster, observer, "/services/create", &spec(NAME, REPLICAS, 1))?;
+    let mut service = spec(NAME, REPLICAS, 1);
+    service["Labels"] = json!({ "shoal.failover": "fast" });
+    post(cluster, observer, "/services/create", &service)?;
     until("the tasks to run", Instant::now(), || {
         let count = running(cluster, observer, NAME)?.len() as u64;
         ensure!(count == REPLICAS, "{count} run");
