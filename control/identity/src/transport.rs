@@ -56,7 +56,7 @@ fn words(error: &(dyn Error + 'static)) -> String {
     let io = error.downcast_ref::<io::Error>();
     match io.and_then(io::Error::get_ref).and_then(|e| e.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(refusal)))) => {
-            refusal.to_string()
+            format!("invalid peer certificate: {refusal}")
         }
         Some(rustls::Error::AlertReceived(AlertDescription::UnknownCA)) => NOT_KNOWN.to_owned(),
         Some(rustls::Error::AlertReceived(AlertDescription::CertificateExpired)) => {
