@@ -10,13 +10,14 @@ use crate::{
     health::{HealthMonitor, HealthSources},
     images::Images,
     inventory,
-    managers::{ManagerSelector, load_managers},
+    managers::{MANAGERS_FILE, ManagerSelector, load_managers},
     node::Node,
     node_plane::{ClusterSettings, FIRST_MTU, NodePlane},
     plane::Plane,
+    pulse::Pulse,
     reports::Reports,
     runner::RunnerContext,
-    session::{DesiredTls, Session, SessionConfig, SessionState, notify_leave},
+    session::{DesiredTls, Farewell, Session, SessionConfig, SessionState, notify_leave},
     supervised::supervised,
 };
 use anyhow::{Context, Result, bail};
@@ -44,8 +45,10 @@ use std::{
 };
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 
-/// File in the state directory with the managers' addresses.
-const MANAGERS_FILE: &str = "managers.json";
+/// How long a daemon that ends tries to tell the leader, and how long if it has no session. Then a
+/// leader is unlikely to be found.
+const FAREWELL_TIMEOUT: Duration = Duration::from_secs(5);
+const FAREWELL_TIMEOUT_WITHOUT_SESSION: Duration = Duration::from_secs(1);
 
 /// Configuration of an agent.
 #[derive(Debug)]
@@ -196,7 +199,12 @@ impl Agent {
         tasks.spawn(supervised(
             "the session",
             (session_config.clone(), handler, state),
-            |(config, handler, state)| Session { config, handler, state }.run(),
+            |(config, handler, state)| async move {
+                tokio::select! {
+                    () = Pulse::stand_by(config.clone()) => {}
+                    () = Session { config, handler, state }.run() => {}
+                }
+            },
         ));
         let (listen, advertise) = (config.listen, config.control_addr);
         tasks.spawn(supervised(
@@ -338,8 +346,17 @@ impl Agent {
         self.context.plane.overlay(&self.context.description.hostname, probe_paths).await
     }
 
-    /// Ends the agent. Containers, traffic and DNS continue.
-    pub async fn shutdown(&self) {
+    /// Ends the agent, and tells the leader why. Containers, traffic and DNS continue.
+    pub async fn shutdown(&self, farewell: Farewell) {
+        let limit = match self.session().connected {
+            true => FAREWELL_TIMEOUT,
+            false => FAREWELL_TIMEOUT_WITHOUT_SESSION,
+        };
+        self.end_tasks().await;
+        self.config.say(farewell, limit).await;
+    }
+
+    async fn end_tasks(&self) {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
     }
@@ -347,7 +364,7 @@ impl Agent {
     /// Ends the agent and removes everything of the cluster from the node. Single containers stay
     /// connected.
     pub async fn leave(&self) {
-        self.shutdown().await;
+        self.end_tasks().await;
         if let Err(error) = notify_leave(&self.config).await {
             tracing::warn!("cannot notify the managers that this node leaves: {error:#}");
         }

@@ -7,6 +7,8 @@ use shoal_model::Role;
 use shoal_rpc::ManagersInfo;
 use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
+/// File in the state directory with the managers' addresses.
+pub(crate) const MANAGERS_FILE: &str = "managers.json";
 /// Delay before the second attempt (swarmkit's). It doubles after each round in which no manager
 /// has accepted the session.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);

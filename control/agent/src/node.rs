@@ -83,6 +83,13 @@ impl SessionHandler for Node {
         paths::report(Arc::clone(&self.context), channel, id)
     }
 
+    async fn answering_tunnels(&self, nodes: Vec<String>) -> Vec<String> {
+        self.context.plane.answering_tunnels(&nodes).await.unwrap_or_else(|error| {
+            tracing::debug!("cannot check the tunnels to silent nodes: {error:#}");
+            Vec::new()
+        })
+    }
+
     fn report_health(&self, channel: Channel) -> impl Future<Output = ()> + Send {
         Arc::clone(&self.health).report(channel)
     }

@@ -14,6 +14,7 @@ mod single;
 mod sweeping;
 mod unresponsive;
 mod veths;
+mod witness;
 
 pub(crate) use children::{remove_parents, update_parents};
 

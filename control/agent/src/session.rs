@@ -6,7 +6,7 @@ mod config;
 mod handler;
 mod subscriptions;
 
-pub use config::{DesiredTls, SessionConfig};
+pub use config::{DesiredTls, Farewell, SessionConfig};
 pub use handler::SessionHandler;
 
 pub(crate) use config::{call_leader, notify_leave};
@@ -23,7 +23,7 @@ use shoal_identity::{IdentityError, NodeCertificate, chain};
 use shoal_model::{NodeDescription, manager_timeout};
 use shoal_rpc::{
     AgentMessage, Applied, Description, Heartbeat, Hello, ManagerMessage, ManagersInfo, Resync,
-    TaskStatus, TaskStatuses, Tls, agent_message, dispatcher_client::DispatcherClient,
+    TaskStatus, TaskStatuses, Tls, Tunnels, agent_message, dispatcher_client::DispatcherClient,
     manager_message::Kind,
 };
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -161,12 +161,19 @@ impl<B: SessionHandler> Session<B> {
         self.state.send_replace(SessionState { connected: true, error: String::new() });
         self.handler.reports().resend();
         let last_received = watch::Sender::new(Instant::now());
+        let (ask, asked) = watch::channel(Vec::new());
         let receive = async {
             let mut next = Some(first);
             let mut subscriptions = Subscriptions::new(manager, max_retry_delay);
             while let Some(received) = next {
                 last_received.send_replace(Instant::now());
-                self.handle_message(received, assembler, &mut subscriptions, &tx, timing).await?;
+                match received.kind {
+                    Some(Kind::CheckTunnels(tunnels)) => drop(ask.send_replace(tunnels.nodes)),
+                    _ => {
+                        self.handle_message(received, assembler, &mut subscriptions, &tx, timing)
+                            .await?;
+                    }
+                }
                 // Time spent in the handler is not the manager's delay.
                 last_received.send_replace(Instant::now());
                 next = incoming.message().await?;
@@ -178,10 +185,27 @@ impl<B: SessionHandler> Session<B> {
         tokio::select! {
             result = receive => result,
             result = self.send(&tx, timing.subscribe(), description) => result,
+            result = self.check_tunnels(asked, &tx) => result,
             () = share => bail!("the daemon ends"),
             () = report_health => bail!("the daemon ends"),
             waited = no_answer(last_received.subscribe(), || timing.borrow().response_timeout() + far) => {
                 bail!("the manager sent nothing for {waited:?}")
+            }
+        }
+    }
+
+    /// Answers the manager's questions about other nodes' tunnels, the newest one each time.
+    async fn check_tunnels(
+        &self,
+        mut asked: watch::Receiver<Vec<String>>,
+        tx: &mpsc::Sender<AgentMessage>,
+    ) -> Result<()> {
+        loop {
+            asked.changed().await?;
+            let nodes = asked.borrow_and_update().clone();
+            let nodes = self.handler.answering_tunnels(nodes).await;
+            if !nodes.is_empty() {
+                tx.send(message(agent_message::Kind::AnsweringTunnels(Tunnels { nodes }))).await?;
             }
         }
     }
@@ -293,7 +317,7 @@ impl<B: SessionHandler> Session<B> {
                     .clamp(INITIAL_TIMING.max_retry_delay, MAX_RETRY_DELAY);
                 timing.send_replace(SessionTiming { heartbeat_interval, max_retry_delay });
             }
-            Some(Kind::HeartbeatAck(_)) | None => {}
+            Some(Kind::HeartbeatAck(_) | Kind::CheckTunnels(_)) | None => {}
         }
         Ok(())
     }

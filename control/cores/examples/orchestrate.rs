@@ -127,6 +127,7 @@ fn node(number: usize) -> Node {
             address: u32::try_from(number).ok().map(Ipv4Addr::from_bits),
         },
         down_since: None,
+        grace: None,
         attachments: vec![],
         tls: None,
     }

@@ -2,7 +2,7 @@
 //!
 //! [`assignment`] builds it from the whole state. [`crate::Tables`] produces the same in rows and
 //! differences, without reading the whole state.
-use crate::spec::node_local_networks;
+use crate::{liveness::serves, spec::node_local_networks};
 use ipnetwork::IpNetwork;
 use shoal_model::{
     AssignedTask, ContainerAttachment, Content, DependencyKind, Meta, NetAddresses, NodeAssignment,
@@ -70,8 +70,12 @@ pub(crate) fn is_announced(task: &Task) -> bool {
     task.is_assigned() && task.status.state != TaskState::Orphaned && task.times.released.is_none()
 }
 
-/// Whether the task is a backend: running, healthy and not stopping.
-pub(crate) fn is_backend(task: &Task) -> bool {
+/// Whether the task is a backend: running, healthy, not stopping, and on a node that serves.
+pub(crate) fn is_backend(state: &State, task: &Task) -> bool {
+    let node = task.node_id.as_ref().and_then(|id| state.nodes.get(id));
+    if node.is_some_and(|node| !serves(state.services.get(&task.service_id), node)) {
+        return false;
+    }
     let unhealthy = task.status.container.as_ref().is_some_and(|c| c.unhealthy);
     let wanted = task.desired == TaskState::Running || bugs::active(Bug::KeepBackend);
     task.status.state == TaskState::Running && wanted && !unhealthy
@@ -267,7 +271,7 @@ fn services(state: &State, joined: &BTreeSet<&str>) -> Vec<TableService> {
             name: task.name.clone(),
             slot: task.slot,
             node_id: node_id.clone(),
-            serving: is_backend(task),
+            serving: is_backend(state, task),
             ended: task.status.state.is_terminal(),
             networks,
         });

@@ -54,7 +54,7 @@ pub use diagnosis::{
 pub use drains::Drains;
 pub use images::{HeldImage, ImageAnswer, ImageDirectory, ImageSource, MAX_UPLOADS};
 pub use ipam::{check_ipam, check_without_settings, ipam_config};
-pub use liveness::{HEARTBEAT, MAX_MISSED_HEARTBEATS, heartbeat_period, unresponsive_nodes};
+pub use liveness::{Clocks, HEARTBEAT, HOST_SHUT_DOWN, Silence, check_failover, daemon_ends};
 pub use networks::{NetworkUser, network_user};
 pub use orchestrator::{
     Orchestrator, REBALANCE_LABEL, Revision, next_due, orchestrate, revise, roll_back,

@@ -1,77 +1,163 @@
-//! Detects nodes that are down by their missing heartbeats.
+//! The two clocks of a node that sends no heartbeats.
+//!
+//! ```text
+//!        3 heartbeats               3 periods, or 2 min if it was announced
+//!          missed                        or while its tunnel answers
+//! Ready ───────────────▶ Down, in grace ─────────────────────────────────────▶ Down, lost
+//!   │                         ▲                                                    ▲
+//!   ├─ its daemon ends ─▶ Disconnected                                             │
+//!   └─ its host shuts down ────────────────────────────────────────────────────────┘
+//! ```
+//! A node that is down is in no load balancer, with the exceptions of [`serves`]. Only the tasks of
+//! a lost node are replaced. A registration makes the node `Ready` from any of these states.
 use crate::spec::nanos;
 use shoal_model::{
-    NodeState, State, Timestamp,
+    Grace, Node, NodeState, Service, State,
     bugs::{self, Bug},
+    docker,
 };
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
-/// Heartbeat period of agents if the specification has Docker's default of 5 s.
+/// Time between two heartbeats if the specification has Docker's default period.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// A node is down after this number of missed heartbeats.
-pub const MAX_MISSED_HEARTBEATS: u32 = 3;
+/// A node is down after this number of missed heartbeats, and lost after this number of periods
+/// (swarmkit's `defaultGracePeriodMultiplier`).
+const MAX_MISSED: u32 = 3;
 
-/// Docker's `HeartbeatPeriod` divided by the actual period. So a failed node is noticed after 3 s
-/// instead of 15 s.
-const DOCKER_RATIO: u32 = 5;
+/// Heartbeats in each of Docker's `HeartbeatPeriod`. So traffic leaves a node five times sooner than
+/// its tasks do.
+const HEARTBEATS_PER_PERIOD: u32 = 5;
 
-/// Minimum heartbeat period.
-const MIN_HEARTBEAT_PERIOD: Duration = Duration::from_millis(200);
+/// Minimum time between two heartbeats.
+const MIN_HEARTBEAT: Duration = Duration::from_millis(200);
 
-/// Heartbeat period of agents: a fifth of the specification's `HeartbeatPeriod`.
-pub fn heartbeat_period(state: &State) -> Duration {
-    let asked = state.cluster.as_ref().and_then(|c| c.spec.dispatcher.as_ref());
-    match asked.and_then(|d| d.heartbeat_period).filter(|p| *p > 0) {
-        Some(period) => (nanos(period) / DOCKER_RATIO).max(MIN_HEARTBEAT_PERIOD),
-        None => HEARTBEAT,
+/// How long containers may go on without their daemon. It is enough for an upgrade on a slow disk.
+const DAEMON_GRACE: Duration = Duration::from_secs(120);
+
+/// Label of a service. With the value `fast` its tasks are replaced as soon as their node is down.
+const FAILOVER_LABEL: &str = "shoal.failover";
+
+/// Status message of a node that has missed its heartbeats. SwarmKit's text.
+const HEARTBEAT_FAILURE: &str = "heartbeat failure";
+
+/// Status message of a node whose daemon has ended in order.
+const DAEMON_ENDED: &str = "the daemon has ended; its containers go on";
+
+/// Status message of a node whose host has said that it stops its containers.
+pub const HOST_SHUT_DOWN: &str = "the host was shut down";
+
+/// The times that follow from the specification's `HeartbeatPeriod`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Clocks {
+    /// Time between two heartbeats.
+    pub heartbeat: Duration,
+    /// Silence after which a node is down.
+    pub down: Duration,
+    /// Silence after which a node is lost, if nothing speaks for it.
+    pub lost: Duration,
+}
+
+/// How long the leader has heard nothing of a node.
+#[derive(Clone, Copy, Debug)]
+pub struct Silence {
+    /// Of its daemon.
+    pub daemon: Duration,
+    /// Of its tunnel. `None`: it has not answered in this term.
+    pub tunnel: Option<Duration>,
+}
+
+impl Clocks {
+    /// The clocks of a cluster.
+    pub fn of(state: &State) -> Clocks {
+        let asked = state.cluster.as_ref().and_then(|c| c.spec.dispatcher.as_ref());
+        let asked = asked.and_then(|d| d.heartbeat_period).filter(|period| *period > 0);
+        let period = asked.map_or(HEARTBEAT * HEARTBEATS_PER_PERIOD, nanos);
+        let heartbeat = (period / HEARTBEATS_PER_PERIOD).max(MIN_HEARTBEAT);
+        let (down, lost) = (heartbeat * MAX_MISSED, period.max(heartbeat) * MAX_MISSED);
+        Clocks { heartbeat, down, lost }
+    }
+
+    /// Whether to find out if the node's tunnel answers. That begins before the node is down, so
+    /// that the answer is there by then.
+    pub fn doubts(&self, node: &Node, daemon_silence: Duration) -> bool {
+        !is_lost(node) && daemon_silence >= self.down / 2
+    }
+
+    /// The node after this silence. `None` if it stays as it is.
+    pub fn judge(&self, node: &Node, silence: Silence) -> Option<Node> {
+        if is_lost(node) || silence.daemon < self.down || bugs::active(Bug::IgnoreMissedHeartbeats)
+        {
+            return None;
+        }
+        let before = node.grace.unwrap_or_default();
+        // An answer from before the last heartbeat says nothing new.
+        let answered = silence.tunnel.filter(|tunnel| *tunnel < silence.daemon);
+        let quiet = answered.unwrap_or(silence.daemon);
+        let patience = self.heartbeat.max(HEARTBEAT) * HEARTBEATS_PER_PERIOD;
+        let tunnel = quiet < patience && (answered.is_some() || before.tunnel);
+        let goes_on = before.announced || quiet < self.lost;
+        let kept = goes_on && silence.daemon < DAEMON_GRACE.max(self.lost);
+        let grace = kept.then_some(Grace { tunnel, ..before });
+        if node.status.state == NodeState::Down && grace == node.grace {
+            return None;
+        }
+        let mut node = Node { grace, ..node.clone() };
+        node.status.state = NodeState::Down;
+        let announced = grace.is_some_and(|grace| grace.announced);
+        node.status.message = if announced { DAEMON_ENDED } else { HEARTBEAT_FAILURE }.to_owned();
+        Some(node)
     }
 }
 
-/// Nodes that are not yet `Down` and whose last heartbeat was [`MAX_MISSED_HEARTBEATS`] periods
-/// ago. A node without an entry is not included: the manager adds an entry for every node when it
-/// starts.
-pub fn unresponsive_nodes(
-    state: &State,
-    heartbeats: &BTreeMap<String, Timestamp>,
-    period: Duration,
-    now: Timestamp,
-) -> Vec<String> {
-    let unresponsive = |id: &str| {
-        heartbeats.get(id).is_some_and(|b| now.since(*b) >= period * MAX_MISSED_HEARTBEATS)
-            && !bugs::active(Bug::IgnoreMissedHeartbeats)
-    };
-    let nodes = state.nodes.values().filter(|n| n.status.state != NodeState::Down);
-    nodes.filter(|n| unresponsive(&n.id)).map(|n| n.id.clone()).collect()
+/// Notes that the node's daemon ends while its containers go on. A lost node stays so.
+pub fn daemon_ends(node: &mut Node) {
+    if is_lost(node) {
+        return;
+    }
+    node.grace = Some(Grace { announced: true, tunnel: true });
+    DAEMON_ENDED.clone_into(&mut node.status.message);
+    if node.status.state != NodeState::Down {
+        node.status.state = NodeState::Disconnected;
+    }
+}
+
+/// Whether the node's time is over.
+fn is_lost(node: &Node) -> bool {
+    node.status.state == NodeState::Down && node.grace.is_none()
+}
+
+/// Whether the service's tasks on this node are replaced because the node is silent.
+pub(crate) fn has_lost(service: Option<&Service>, node: &Node) -> bool {
+    let is_fast = || service.is_some_and(|service| failover(&service.spec) == Some("fast"));
+    node.status.state == NodeState::Down
+        && node.grace.is_none_or(|grace| !grace.announced && is_fast())
+}
+
+/// Whether the service's running tasks on this node are backends. A node without a daemon does not
+/// learn of new clients, so other tasks are better. But a service with one task has no others, and
+/// an upgrade must not be noticed.
+pub(crate) fn serves(service: Option<&Service>, node: &Node) -> bool {
+    let is_needed = |grace: Grace| grace.announced || service.is_some_and(Service::is_single);
+    node.status.state != NodeState::Down || node.is_alive() && node.grace.is_some_and(is_needed)
+}
+
+fn failover(spec: &docker::ServiceSpec) -> Option<&str> {
+    spec.labels.as_ref()?.get(FAILOVER_LABEL).map(String::as_str)
+}
+
+/// Checks the label that chooses the clock.
+///
+/// # Errors
+/// The message for the user, if its value is unknown.
+pub fn check_failover(spec: &docker::ServiceSpec) -> Result<(), String> {
+    match failover(spec) {
+        None | Some("fast" | "default") => Ok(()),
+        Some(value) => {
+            Err(format!("label {FAILOVER_LABEL}: {value:?} is not allowed; give fast or default"))
+        }
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::World;
-
-    #[test]
-    fn a_node_is_unresponsive_after_three_missed_heartbeats_and_reported_once() {
-        let mut world = World::new();
-        world.node("n1");
-        world.node("n2");
-        let at = |ms: i64| Timestamp(ms * 1_000_000);
-        let heartbeats = BTreeMap::from([("n1".to_owned(), at(0)), ("n2".to_owned(), at(2_500))]);
-        assert!(unresponsive_nodes(&world.state, &heartbeats, HEARTBEAT, at(2_999)).is_empty());
-        assert_eq!(unresponsive_nodes(&world.state, &heartbeats, HEARTBEAT, at(3_000)), ["n1"]);
-        world.set_node("n1", |n| n.status.state = NodeState::Down);
-        assert!(unresponsive_nodes(&world.state, &heartbeats, HEARTBEAT, at(3_000)).is_empty());
-    }
-
-    #[test]
-    fn the_period_follows_the_specification() {
-        let mut world = World::new();
-        assert_eq!(heartbeat_period(&world.state), HEARTBEAT);
-        world.set_cluster(|c| {
-            c.spec.dispatcher = Some(shoal_model::docker::SwarmSpecDispatcher {
-                heartbeat_period: Some(10_000_000_000),
-            });
-        });
-        assert_eq!(heartbeat_period(&world.state), Duration::from_secs(2));
-    }
-}
+mod tests;

@@ -18,7 +18,7 @@ pub use follow::Touched;
 pub use difference::{EncodedDifference, Subscriber};
 use recent::Recent;
 use shoal_model::{
-    ALL_NODES, ContainerAttachment, DependencyKind, PeerRow, Row, RowKey, docker::TaskSpec,
+    ALL_NODES, ContainerAttachment, DependencyKind, Grace, PeerRow, Row, RowKey, docker::TaskSpec,
 };
 use std::{
     borrow::Borrow,
@@ -80,6 +80,8 @@ struct NodeRows {
     /// Its single containers when it was last processed.
     attachments: Vec<ContainerAttachment>,
     down: bool,
+    /// While its state is `Down`: its grace, which decides whether its tasks are backends.
+    silence: Option<Option<Grace>>,
 }
 
 /// Data of a row that is encoded when it is sent: enough to detect a change.
@@ -127,8 +129,8 @@ struct ServiceEntry {
     networks: BTreeSet<String>,
     /// Number of its announced tasks on each network.
     members: BTreeMap<String, usize>,
-    /// Name and labels, as its tasks' nodes know them.
-    name_and_labels: (String, BTreeMap<String, String>),
+    /// What the rows of its tasks depend on: its name, its labels, and whether it has one task.
+    of_tasks: (String, BTreeMap<String, String>, bool),
 }
 
 /// The task when it was last processed.
@@ -206,6 +208,16 @@ impl Tables {
         removal
     }
 
+    /// Nodes that are up and have this node as a peer. One may come several times.
+    pub fn peers_of<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a String> {
+        let networks = self.nodes.get(node).into_iter().flat_map(|n| n.announced_on.keys());
+        let on_mesh = networks.clone().any(|id| self.ingress.as_ref() == Some(id));
+        let all = self.nodes.keys().take(if on_mesh { usize::MAX } else { 0 });
+        let sharing = networks.filter_map(|id| self.networks.get(id)).flat_map(|on| &on.nodes);
+        let is_up = |id: &str| self.nodes.get(id).is_some_and(|node| !node.down);
+        sharing.chain(all).filter(move |id| *id != node && is_up(id))
+    }
+
     fn node(&mut self, id: &str) -> &mut NodeRows {
         let version = self.version;
         self.nodes.entry(id.to_owned()).or_insert_with(|| NodeRows {
@@ -218,6 +230,7 @@ impl Tables {
             peer: None,
             attachments: Vec::new(),
             down: true,
+            silence: None,
         })
     }
 

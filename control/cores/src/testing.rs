@@ -140,6 +140,7 @@ impl World {
                 address: None,
             },
             down_since: None,
+            grace: None,
             attachments: vec![],
             tls: None,
         })));

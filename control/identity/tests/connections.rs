@@ -98,6 +98,13 @@ impl Dispatcher for Manager {
         Ok(response)
     }
 
+    async fn announce(
+        &self,
+        _: Request<shoal_rpc::Announcement>,
+    ) -> Result<Response<shoal_rpc::AnnouncementAck>, Status> {
+        Err(Status::unimplemented("no test calls it"))
+    }
+
     async fn attach(&self, _: Request<AttachRequest>) -> Result<Response<AttachReply>, Status> {
         Ok(Response::new(AttachReply::default()))
     }

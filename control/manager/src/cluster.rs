@@ -187,6 +187,7 @@ pub(crate) fn create_with(
         manager_addr: Some(config.advertise.to_string()),
         overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
         down_since: None,
+        grace: None,
         attachments: vec![],
         tls: None,
     };

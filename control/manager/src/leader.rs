@@ -9,7 +9,7 @@
 //! | module | task |
 //! |---|---|
 //! | `reconciler` | runs orchestrator, allocator and scheduler on the state |
-//! | `watchdog` | marks nodes down that miss heartbeats |
+//! | `watchdog`, `tunnels` | marks nodes down that miss heartbeats, and later lost |
 //! | `statuses` | writes the task statuses that agents report |
 //! | `raft_members` | removes demoted managers from the Raft cluster |
 //! | `rotation` | rotates the root CA |
@@ -20,6 +20,7 @@ pub(crate) mod raft_members;
 mod reconciler;
 mod rotation;
 pub(crate) mod statuses;
+mod tunnels;
 pub(crate) mod watchdog;
 
 use crate::{
@@ -180,7 +181,9 @@ async fn start(
         sessions: sessions.clone(),
         heartbeats: heartbeats.clone(),
     };
-    supervisor.start("heartbeats", watchdog, Watchdog::run);
+    supervisor.start("heartbeats", (watchdog, publisher.clone()), |(watchdog, publisher), stop| {
+        watchdog.run(publisher, stop)
+    });
     let members = RaftMembers { store: store.clone(), node_id: shared.node_id.clone() };
     supervisor.start("Raft membership", members, RaftMembers::run);
     let rotator = RootRotator { store: store.clone(), sessions: sessions.clone() };

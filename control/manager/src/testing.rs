@@ -26,6 +26,7 @@ pub(crate) fn node(id: &str) -> Node {
         manager_addr: None,
         overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
         down_since: None,
+        grace: None,
         attachments: vec![],
         tls: None,
     }

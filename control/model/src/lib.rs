@@ -66,7 +66,7 @@ pub use network_requests::{
 };
 pub use node_health::{EjectedTask, FaultyPath, NearlyFullDisk, NodeHealth, PathFault};
 pub use objects::{
-    AttachmentRequest, Availability, Cluster, ContainerAttachment, EndpointState,
+    AttachmentRequest, Availability, Cluster, ContainerAttachment, EndpointState, Grace,
     INTERFACE_OPTIONS, JoinTokens, MTU_OPTION, Meta, NetAddresses, Network, Node, NodeDescription,
     NodeOverlay, NodeState, NodeStatus, NodeTls, Plugin, PluginKind, RegistryAuth, Role,
     RootRotation, Service, placeholder_subnet,

@@ -142,6 +142,16 @@ pub enum NodeState {
     Disconnected,
 }
 
+/// What is known of a node that sends no heartbeats and keeps its tasks for now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Grace {
+    /// Its daemon said that it ends, and that the containers go on.
+    pub announced: bool,
+    /// Its tunnel answers, so that its containers are likely to serve.
+    pub tunnel: bool,
+}
+
 /// State of a node with its reason.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeStatus {
@@ -259,6 +269,10 @@ pub struct Node {
     /// Since when the node is down, by the managers' clock. [`crate::State::apply`] sets it.
     #[serde(default)]
     pub down_since: Option<Timestamp>,
+    /// Set while it sends no heartbeats and keeps its tasks. Those of a node that is down and has
+    /// none are replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace: Option<Grace>,
     /// Its certificate, as last reported. `None` until then.
     #[serde(default)]
     pub tls: Option<NodeTls>,
@@ -538,5 +552,10 @@ impl Node {
     /// Host name, or the id if the host name is unknown.
     pub fn hostname(&self) -> &str {
         self.description.as_ref().map_or(self.id.as_str(), |d| d.hostname.as_str())
+    }
+
+    /// Whether its tasks are likely to run and to be reached, if only without their daemon.
+    pub fn is_alive(&self) -> bool {
+        self.status.state != NodeState::Down || self.grace.is_some_and(|grace| grace.tunnel)
     }
 }

@@ -1,7 +1,7 @@
 //! Mode of a service, and the progress of its updates and jobs.
 use crate::{
     docker,
-    objects::{NodeState, Service},
+    objects::{Node, Service},
     state::State,
     task::{Task, TaskState},
     time::Timestamp,
@@ -177,6 +177,14 @@ impl Service {
         Mode::of(&self.spec)
     }
 
+    /// Whether it has at most one task that should run.
+    pub fn is_single(&self) -> bool {
+        matches!(
+            self.mode(),
+            Mode::Replicated { replicas: 0 | 1 } | Mode::ReplicatedJob { total: 0 | 1, .. }
+        )
+    }
+
     /// The iteration of its tasks; `None` when it is no job.
     pub fn iteration(&self) -> Option<u64> {
         self.mode().is_job().then(|| self.job_status.map_or(0, |j| j.iteration))
@@ -186,7 +194,7 @@ impl Service {
 /// Number of a service's tasks, as in `docker service ls`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ServiceTaskCounts {
-    /// Running tasks that are wanted, on nodes that are not down.
+    /// Running tasks that are wanted, on nodes that are alive.
     pub running: u64,
     /// Wanted tasks; for a replicated job, the maximum of active ones.
     pub desired: u64,
@@ -202,7 +210,7 @@ impl ServiceTaskCounts {
         let present = |t: &&Task| t.job_iteration == service.iteration();
         for task in state.tasks_of_service(&service.id).filter(present) {
             let node = task.node_id.as_ref().and_then(|n| state.nodes.get(n));
-            let up = node.is_some_and(|n| n.status.state != NodeState::Down);
+            let up = node.is_some_and(Node::is_alive);
             let wanted = task.desired <= TaskState::Running;
             let done = task.status.state == TaskState::Complete;
             let runs = task.status.state == TaskState::Running;

@@ -7,7 +7,7 @@ use crate::{
     forwarding::ForwardedApi,
     generic, limits,
     membership::{Host, Membership},
-    metrics,
+    memory, metrics, presence,
     reload::Reload,
     remount, sockets,
 };
@@ -49,6 +49,8 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let _ = rustls::crypto::ring::default_provider().install_default();
     let (group, access) = (sockets::group(&arguments.group)?, arguments.tls.access()?);
     let _lock = crate::roots::claim(&arguments.data_root, &arguments.exec_root, group)?;
+    memory::withstand_pressure();
+    let pulse = presence::early_pulse(&arguments.data_root, &arguments.exec_root);
     let settings = arguments.settings()?;
     arguments.fixed.check()?;
     let docker_host =
@@ -151,6 +153,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         links: Links::new()?,
     })
     .await;
+    drop(pulse);
     plane.resume().await;
     let prepared = Arc::clone(&plane);
     let preparation = tokio::spawn(async move { prepared.prepare().await });

@@ -17,9 +17,11 @@ mod logging;
 #[cfg(test)]
 mod manual;
 mod membership;
+mod memory;
 mod metrics;
 #[cfg(target_env = "gnu")]
 mod name_services;
+mod presence;
 mod record;
 mod reference;
 mod reload;

@@ -22,7 +22,7 @@ mod swarm;
 
 pub(crate) use member::Member;
 
-use crate::{engine::description, record::Record, role};
+use crate::{engine::description, presence, record::Record, role};
 use anyhow::Result;
 use errors::{
     LOCKED, NO_SWARM, PREPARED, WORKER, is_locked, is_wrong_key, not_resumed, unavailable,
@@ -205,7 +205,7 @@ impl Membership {
         let member = self.member.write().take();
         let Some(member) = member else { return };
         member.stop_role_task().await;
-        member.agent.shutdown().await;
+        member.agent.shutdown(presence::farewell().await).await;
         if let Some(manager) = member.manager() {
             manager.shutdown().await;
         }

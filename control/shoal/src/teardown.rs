@@ -3,7 +3,7 @@
 //!
 //! Then the host is as after a reboot, and the next daemon starts as it does there. systemd runs
 //! this before the host shuts down, and the Debian package before its removal.
-use crate::{arguments::DaemonArguments, daemon, docker_host::DockerHost};
+use crate::{arguments::DaemonArguments, daemon, docker_host::DockerHost, presence};
 use anyhow::{Context, Result};
 use rustix::mount::{UnmountFlags, unmount};
 use shoal_containers::{Runtime, RuntimeConfig, remove_cgroup_parent};
@@ -22,6 +22,7 @@ pub(crate) async fn run(arguments: DaemonArguments) -> Result<()> {
         return Ok(()); // no daemon has run since the host was started
     }
     let _lock = daemon::lock(&data_root)?;
+    presence::announce_shutdown(&data_root).await;
     let images = block_in_place(|| ImageStore::open(&data_root.join("images")))?;
     let mut config = RuntimeConfig::new(
         data_root.join("containers"),

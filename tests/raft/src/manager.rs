@@ -177,6 +177,7 @@ fn make(id: &str) -> Change {
         manager_addr: None,
         overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
         down_since: None,
+        grace: None,
         attachments: vec![],
         tls: None,
     })))

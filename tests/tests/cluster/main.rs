@@ -50,6 +50,7 @@ mod rotation;
 mod runtime;
 mod scale;
 mod secrets;
+mod silence;
 mod single;
 mod stale;
 mod status;

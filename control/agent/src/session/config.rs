@@ -6,8 +6,16 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use shoal_identity::{NodeCertificate, client_config, connect_within};
 use shoal_model::{NodeDescription, Role};
-use shoal_rpc::{LeaveRequest, ManagersInfo, dispatcher_client::DispatcherClient};
-use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use shoal_rpc::{
+    Announcement, LeaveRequest, ManagersInfo, announcement::News,
+    dispatcher_client::DispatcherClient,
+};
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     sync::watch,
     task::spawn_blocking,
@@ -26,6 +34,15 @@ const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
 const CALL_ROUND_TRIPS: u32 = 16;
 /// How long a node that leaves waits for a manager's answer.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why a node's heartbeats end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Farewell {
+    /// Containers and traffic go on, and the next daemon will take them over.
+    DaemonEnds,
+    /// All containers are about to be stopped.
+    HostShutsDown,
+}
 
 /// Configuration and shared state of a session.
 #[derive(Clone)]
@@ -78,6 +95,46 @@ impl SessionConfig {
             data_path_addr: String::new(),
             data_path_port: 0,
         }
+    }
+
+    /// For calls of a node whose agent does not run, with the managers that it has saved in
+    /// `state_dir`.
+    pub fn saved(
+        state_dir: &Path,
+        certificate: NodeCertificate,
+        managers: &[SocketAddr],
+    ) -> SessionConfig {
+        let certificate = watch::Sender::new(Arc::new(certificate)).subscribe();
+        let saved = managers::load_managers(&state_dir.join(managers::MANAGERS_FILE));
+        SessionConfig {
+            selector: Arc::new(Mutex::new(ManagerSelector::new(saved, managers))),
+            ..SessionConfig::new(certificate, &[], NodeDescription::default(), String::new())
+        }
+    }
+
+    /// Whether this node knows a manager on another node.
+    pub fn has_other_manager(&self) -> bool {
+        let own = self.certificate.borrow().identity().node_id.clone();
+        let selector = self.selector();
+        // A manager without an id was only named when the node joined.
+        let named = selector.all().iter().any(|manager| manager.id == own);
+        selector.all().iter().any(|manager| manager.id != own && !(named && manager.id.is_empty()))
+    }
+
+    /// Tells the leader why no more heartbeats follow. Returns whether it has heard that within
+    /// `limit`; if not, it treats the node as any silent one.
+    pub async fn say(&self, farewell: Farewell, limit: Duration) -> bool {
+        let news = match farewell {
+            Farewell::DaemonEnds => News::DaemonEnds,
+            Farewell::HostShutsDown => News::HostShutsDown,
+        };
+        let announce = |mut leader: DispatcherClient<Channel>| async move {
+            leader.announce(Announcement { news: news.into() }).await
+        };
+        let heard = call_leader(self, limit, announce).await;
+        heard
+            .inspect_err(|error| tracing::warn!(?farewell, "cannot tell the leader: {error:#}"))
+            .is_ok()
     }
 
     /// Chooses the manager to connect to.

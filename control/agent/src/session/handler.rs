@@ -62,6 +62,11 @@ pub trait SessionHandler: Send + Sync + 'static {
         std::future::ready(())
     }
 
+    /// Those of these peers whose tunnel answers.
+    fn answering_tunnels(&self, _nodes: Vec<String>) -> impl Future<Output = Vec<String>> + Send {
+        std::future::ready(Vec::new())
+    }
+
     /// Reports the node's health while the session lasts.
     fn report_health(&self, _channel: Channel) -> impl Future<Output = ()> + Send {
         std::future::pending()

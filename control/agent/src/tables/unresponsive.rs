@@ -1,6 +1,6 @@
 //! Leaves tasks on nodes that do not answer out of the tables. Pure.
 use super::{Endpoints, NodeLinks, addresses, serves};
-use shoal_model::{NodeTable, TablePeer, TableTask};
+use shoal_model::{NodeTable, TablePeer, TableService, TableTask};
 use std::{collections::BTreeSet, net::IpAddr};
 
 /// Returns the table without backends on unresponsive nodes, whose public keys are given. A service
@@ -22,7 +22,8 @@ pub(crate) fn without_unresponsive(
 }
 
 /// Addresses of the lost tasks: those on unresponsive nodes that the manager has removed as
-/// backends. It does so after it has marked the node as down.
+/// backends. It does so after it has marked the node as down. A service without other backends has
+/// none: its clients have nowhere else to go, and their connections may outlast the silence.
 pub(crate) fn lost_addresses(
     table: &NodeTable,
     unresponsive: &BTreeSet<String>,
@@ -31,7 +32,7 @@ pub(crate) fn lost_addresses(
     if nodes.is_empty() {
         return BTreeSet::new();
     }
-    let tasks = table.services.iter().flat_map(|service| &service.tasks);
+    let tasks = table.services.iter().filter(|s| has_backends(s)).flat_map(|s| &s.tasks);
     let lost = tasks.filter(|task| is_lost(task, &nodes));
     lost.flat_map(|task| &task.networks).flat_map(addresses).collect()
 }
@@ -40,10 +41,14 @@ pub(crate) fn lost_addresses(
 /// lists them for a day, and each datagram of a UDP sender would keep its flow to such a task.
 pub(crate) fn without_lost(mut table: NodeTable, unresponsive: &BTreeSet<String>) -> NodeTable {
     let nodes = node_ids(&table.peers, unresponsive);
-    for service in &mut table.services {
+    for service in table.services.iter_mut().filter(|service| has_backends(service)) {
         service.tasks.retain(|task| !is_lost(task, &nodes));
     }
     table
+}
+
+fn has_backends(service: &TableService) -> bool {
+    service.tasks.iter().any(|task| task.serving)
 }
 
 fn is_lost(task: &TableTask, unresponsive: &BTreeSet<&str>) -> bool {
@@ -88,7 +93,10 @@ mod tests {
         let unresponsive = BTreeSet::from(["k".to_owned()]);
         let running = table(vec![task("a", "n1", false, 11), task("b", "n2", true, 12)]);
         assert!(lost_addresses(&running, &unresponsive).is_empty());
-        let replaced = table(vec![task("a", "n1", false, 11), task("b", "n2", false, 12)]);
+        let alone = table(vec![task("a", "n1", false, 11), task("b", "n2", false, 12)]);
+        assert!(lost_addresses(&alone, &unresponsive).is_empty(), "it may return");
+        assert_eq!(without_lost(alone.clone(), &unresponsive), alone);
+        let replaced = table(vec![task("a", "n1", true, 11), task("b", "n2", false, 12)]);
         assert!(
             lost_addresses(&replaced, &BTreeSet::new()).is_empty(),
             "it answers, and may be draining"

@@ -133,6 +133,7 @@ pub(super) fn node(id: &str, hostname: &str, role: Role, availability: Availabil
         manager_addr: None,
         overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
         down_since: None,
+        grace: None,
         attachments: vec![],
         tls: Some(NodeTls { root: Some(root_digest()), trust: vec![root_digest()], since: None }),
     }

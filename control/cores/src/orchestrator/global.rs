@@ -7,7 +7,7 @@ use super::{
 };
 use crate::filters;
 use shoal_model::{
-    Availability, MadeBy, Node, Service, Task, TaskState,
+    Availability, MadeBy, Node, NodeState, Service, Task, TaskState,
     bugs::{self, Bug},
 };
 
@@ -23,11 +23,11 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service) {
     for node in state.nodes.values() {
         let slot_id = SlotId::Node(&node.id);
         let tasks = slots.get(&slot_id).map(Vec::as_slice).unwrap_or_default();
-        if is_invalid(node) || !may_run(plan, service, node) {
+        if is_invalid(Some(service), node) || !may_run(plan, service, node) {
             if !bugs::active(Bug::KeepOnDrained) {
                 slots::live(tasks).for_each(|task| plan.retire(task));
             }
-        } else if node.availability == Availability::Pause {
+        } else if is_on_hold(node) {
             reconcile_paused(plan, tasks);
             retire_replaced(plan, service, tasks);
         } else if tasks.is_empty() {
@@ -60,6 +60,11 @@ pub(super) fn may_run<'a>(plan: &mut Plan<'a>, service: &'a Service, node: &Node
     let platforms =
         template.and_then(|t| t.placement.as_ref()).and_then(|p| p.platforms.as_deref());
     filters::platform_fits(platforms.unwrap_or_default(), node) && plan.admits(service, node)
+}
+
+/// Whether the node keeps its tasks and gets no new ones: it is paused, or down for a short time.
+pub(super) fn is_on_hold(node: &Node) -> bool {
+    node.availability == Availability::Pause || node.status.state == NodeState::Down
 }
 
 /// Keeps running tasks on a paused node, and makes no new ones.

@@ -1,6 +1,6 @@
 //! Jobs: tasks that must complete once. Every update of the service begins a new iteration.
 use super::{
-    global::{may_run, reconcile_paused},
+    global::{is_on_hold, may_run, reconcile_paused},
     plan::{NewTask, Plan, SlotId, is_invalid},
     reaper,
     reconcile_slot::restart_at,
@@ -8,7 +8,7 @@ use super::{
     slots::{self, Slots, live},
 };
 use shoal_model::{
-    Availability, MadeBy, NodeState, Service, Task, TaskState,
+    MadeBy, NodeState, Service, Task, TaskState,
     bugs::{self, Bug},
 };
 
@@ -58,9 +58,9 @@ pub(super) fn global<'a>(plan: &mut Plan<'a>, service: &'a Service) {
     for node in state.nodes.values() {
         let slot_id = SlotId::Node(&node.id);
         let tasks = slots.get(&slot_id).map(Vec::as_slice).unwrap_or_default();
-        if is_invalid(node) || !may_run(plan, service, node) {
+        if is_invalid(Some(service), node) || !may_run(plan, service, node) {
             live(tasks).filter(|t| !is_done(t)).for_each(|task| plan.retire(task));
-        } else if node.availability == Availability::Pause {
+        } else if is_on_hold(node) {
             reconcile_paused_unless_done(plan, tasks);
         } else if reconcile_job_slot(plan, service, slot_id, tasks).is_none()
             && node.status.state == NodeState::Ready

@@ -1,6 +1,6 @@
 //! Collects the changes of one call. Each object is changed at most once.
 use super::MAX_CHANGES;
-use crate::constraints::Constraint;
+use crate::{constraints::Constraint, liveness::has_lost};
 use shoal_model::{
     Availability, Change, MadeBy, Meta, Node, NodeState, Object, ObjectKind, Service, State, Task,
     TaskState, TaskStatus, TaskTimes, Timestamp, docker,
@@ -242,9 +242,10 @@ impl<'a> Plan<'a> {
         self.state.nodes.get(task.node_id.as_ref()?)
     }
 
-    /// Whether the task's node is down, removed or drained.
+    /// Whether the task's node is removed, drained, or silent for too long.
     pub(super) fn is_lost(&self, task: &Task) -> bool {
-        task.node_id.is_some() && self.node_of(task).is_none_or(is_invalid)
+        let service = self.state.services.get(&task.service_id);
+        task.node_id.is_some() && self.node_of(task).is_none_or(|node| is_invalid(service, node))
     }
 
     /// Whether a node satisfies the present constraints of a service.
@@ -266,7 +267,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Whether the node's tasks must be replaced on other nodes.
-pub(super) fn is_invalid(node: &Node) -> bool {
-    node.status.state == NodeState::Down || node.availability == Availability::Drain
+/// Whether the service's tasks on the node must be replaced on other nodes.
+pub(super) fn is_invalid(service: Option<&Service>, node: &Node) -> bool {
+    has_lost(service, node) || node.availability == Availability::Drain
 }

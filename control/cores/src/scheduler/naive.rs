@@ -213,6 +213,7 @@ fn node(number: usize, (zone, rack, mood, cpus, gpus): NodeParameters) -> Node {
             address: Some("10.0.0.2".parse().unwrap()),
         },
         down_since: None,
+        grace: None,
         attachments: vec![],
         tls: None,
     };

@@ -119,10 +119,10 @@ impl Tables {
         if !networks.is_empty() {
             self.update_mesh_subnets(state);
         }
-        for id in &nodes {
-            self.update_node(state, id);
-        }
         let mut more = BTreeSet::new();
+        for id in &nodes {
+            self.update_node(state, id, &mut more);
+        }
         for id in &services {
             self.update_service(state, id, &mut more);
         }
@@ -131,7 +131,7 @@ impl Tables {
             more.remove(id);
         }
         for id in &more {
-            self.update_own_row(state, id);
+            self.update_task(state, id);
         }
         for needed in &dependencies {
             self.update_dependency(state, needed);

@@ -79,7 +79,8 @@ impl Tables {
         }
     }
 
-    pub(super) fn update_node(&mut self, state: &State, id: &str) {
+    /// Adds the node's tasks to `tasks` if they may have become backends, or ceased to be.
+    pub(super) fn update_node(&mut self, state: &State, id: &str, tasks: &mut BTreeSet<String>) {
         let version = self.version;
         let present = state.nodes.get(id);
         let peer = present.and_then(|node| {
@@ -112,6 +113,12 @@ impl Tables {
             node.status.state == NodeState::Down || node.overlay.public_key.is_none()
         });
         own.rows.put(version, RowKey::Node, row.as_ref().map(write));
+        let silence = present.filter(|node| node.status.state == NodeState::Down).map(|n| n.grace);
+        if std::mem::replace(&mut own.silence, silence) != silence {
+            // Other tasks are still to be processed.
+            let known = state.tasks_of_node(id).filter(|task| self.tasks.contains_key(&task.id));
+            tasks.extend(known.map(|task| task.id.clone()));
+        }
         let containers = present.map(|node| node.attachments.as_slice()).unwrap_or_default();
         self.update_containers(id, containers);
         self.remove_empty_node(id);
@@ -209,13 +216,13 @@ impl Tables {
 
     pub(super) fn update_service(&mut self, state: &State, id: &str, tasks: &mut BTreeSet<String>) {
         let present = state.services.get(id);
-        let name_and_labels = present.map(|s| {
+        let of_tasks = present.map(|s| {
             let labels = s.spec.labels.clone().unwrap_or_default();
-            (s.name().to_owned(), labels.into_iter().collect())
+            (s.name().to_owned(), labels.into_iter().collect(), s.is_single())
         });
         let known = self.services.entry(id.to_owned()).or_default();
-        if name_and_labels.as_ref() != Some(&known.name_and_labels) {
-            known.name_and_labels = name_and_labels.unwrap_or_default();
+        if of_tasks.as_ref() != Some(&known.of_tasks) {
+            known.of_tasks = of_tasks.unwrap_or_default();
             // Other tasks are still to be processed.
             let known = state.tasks_of_service(id).filter(|task| self.tasks.contains_key(&task.id));
             tasks.extend(known.map(|task| task.id.clone()));
@@ -262,7 +269,7 @@ impl Tables {
         let present = state.tasks.get(id);
         let before = self.tasks.get(id).cloned().unwrap_or_default();
         let now = present.map(task_entry).unwrap_or_default();
-        self.update_member_rows(present, id, &before, &now);
+        self.update_member_rows(state, id, &before, &now);
         self.count_members(state, &before, &now);
         self.count_announcements(&before, &now);
         self.count_joined(&before, &now);
@@ -282,13 +289,8 @@ impl Tables {
         before.node.iter().for_each(|node| self.remove_empty_node(node));
     }
 
-    fn update_member_rows(
-        &mut self,
-        present: Option<&Task>,
-        id: &str,
-        before: &TaskEntry,
-        now: &TaskEntry,
-    ) {
+    fn update_member_rows(&mut self, state: &State, id: &str, before: &TaskEntry, now: &TaskEntry) {
+        let present = state.tasks.get(id);
         let networks: BTreeSet<&String> = before.announced.iter().chain(&now.announced).collect();
         for network in networks {
             let at = present
@@ -301,7 +303,7 @@ impl Tables {
                     name: task.name.clone(),
                     slot: task.slot,
                     node_id: task.node_id.clone().unwrap_or_default(),
-                    serving: is_backend(task),
+                    serving: is_backend(state, task),
                     ended: task.status.state.is_terminal(),
                     at: at.clone(),
                 })

@@ -6,7 +6,7 @@ use crate::{
 };
 use proptest::prelude::*;
 use shoal_model::{
-    AttachmentRequest, Availability, Change, ContainerStatus, Dependency, Difference, Meta,
+    AttachmentRequest, Availability, Change, ContainerStatus, Dependency, Difference, Grace, Meta,
     NetAddresses, Network, NodeState, Object, ObjectKind, Rows, State, Task, TaskState,
     docker::{self, EndpointPortConfig, EndpointSpec},
 };
@@ -157,6 +157,8 @@ enum Event {
     RemoveService(usize),
     Availability(usize, bool),
     Up(usize, bool),
+    /// A node is down and keeps its tasks.
+    Silent(usize, Grace),
     AddNode,
     RemoveNode(usize),
     RemoveNetwork(usize),
@@ -185,6 +187,8 @@ fn event() -> impl Strategy<Value = Event> {
         (service, 0..8_u8).prop_map(|(s, mask)| Event::Refer(s, mask)),
         (node.clone(), any::<bool>()).prop_map(|(n, b)| Event::Availability(n, b)),
         (node.clone(), any::<bool>()).prop_map(|(n, b)| Event::Up(n, b)),
+        (node.clone(), any::<[bool; 2]>())
+            .prop_map(|(n, [announced, tunnel])| Event::Silent(n, Grace { announced, tunnel })),
         Just(Event::AddNode),
         node.clone().prop_map(Event::RemoveNode),
         (0..NETWORKS.len()).prop_map(Event::RemoveNetwork),
@@ -232,6 +236,9 @@ fn happen(world: &mut World, event: &Event) {
         }),
         Event::Up(n, up) if known(world, n) => world.set_node(NODES[*n], |node| {
             node.status.state = if *up { NodeState::Ready } else { NodeState::Down };
+        }),
+        Event::Silent(n, grace) if known(world, n) => world.set_node(NODES[*n], |node| {
+            (node.status.state, node.grace) = (NodeState::Down, Some(*grace));
         }),
         Event::AddNode if !known(world, &3) => world.node(NODES[3]),
         Event::RemoveNode(n) => {

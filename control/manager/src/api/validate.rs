@@ -61,6 +61,7 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     mode(spec)?;
     endpoint(spec)?;
     ServiceOptions::parse(spec.labels.iter().flatten()).map_err(invalid)?;
+    shoal_cores::check_failover(spec).map_err(invalid)?;
     if let Some(update) = &spec.update_config {
         self::update(update)?;
     }

@@ -160,6 +160,7 @@ impl CertificateIssuer {
             manager_addr: None,
             overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
             down_since: None,
+            grace: None,
             attachments: vec![],
             tls: Some(tls),
         };

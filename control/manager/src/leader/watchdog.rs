@@ -1,8 +1,14 @@
-//! Marks nodes as down when they miss heartbeats.
-use crate::{clock::Uptime, edit, error::chain, sessions::Sessions};
+//! Measures how long each node has been silent, and stores what follows from that ([`Clocks`]).
+use super::tunnels::TunnelChecks;
+use crate::{
+    clock::Uptime,
+    edit,
+    error::{chain, from_store},
+    sessions::{Sessions, publisher::AssignmentPublisher},
+};
 use parking_lot::Mutex;
-use shoal_cores::{heartbeat_period, unresponsive_nodes};
-use shoal_model::{Change, NodeState, Object, Role, Timestamp};
+use shoal_cores::{Clocks, Silence};
+use shoal_model::{Change, Node, NodeState, Object, Role, State, Timestamp};
 use shoal_store::{Member, Store};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,6 +16,7 @@ use std::{
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 
 /// Status message of a ready node whose manager does not answer the other managers.
 const MANAGER_UNREACHABLE: &str = "the node's manager does not answer: its store may have failed";
@@ -43,6 +50,8 @@ impl TaskDelay {
 pub(crate) struct Heartbeats {
     uptime: Uptime,
     last: Mutex<BTreeMap<String, Timestamp>>,
+    /// When the tunnel of a silent node last answered. `None`: it was asked, and has not.
+    tunnels: Mutex<BTreeMap<String, Option<Timestamp>>>,
     /// Nodes have until this time to connect to a new leader.
     return_deadline: Timestamp,
 }
@@ -51,7 +60,7 @@ impl Heartbeats {
     /// Creates the table for a term in which nodes have this long to connect.
     pub(crate) fn new(uptime: Uptime, time_to_return: Duration) -> Heartbeats {
         let return_deadline = uptime.now().after(time_to_return);
-        Heartbeats { uptime, last: Mutex::default(), return_deadline }
+        Heartbeats { uptime, last: Mutex::default(), tunnels: Mutex::default(), return_deadline }
     }
 
     /// Records that the node has sent a message.
@@ -83,6 +92,34 @@ impl Heartbeats {
         }
     }
 
+    /// Records that the tunnels of these nodes have answered. Nodes that were not asked about are
+    /// ignored.
+    pub(crate) fn tunnels_answered(&self, nodes: &[String]) {
+        let (now, mut tunnels) = (self.uptime.now(), self.tunnels.lock());
+        for node in nodes {
+            if let Some(answered) = tunnels.get_mut(node) {
+                *answered = Some(now);
+            }
+        }
+    }
+
+    /// The nodes that have been silent for a while, as if it were `allowance` earlier.
+    fn silent<'s>(&self, state: &'s State, allowance: Duration) -> Vec<(&'s Node, Silence)> {
+        let (clocks, now) = (Clocks::of(state), earlier(self.uptime.now(), allowance));
+        let (mut last, mut tunnels) = (self.last.lock(), self.tunnels.lock());
+        last.retain(|id, _| state.nodes.contains_key(id));
+        let before = std::mem::take(&mut *tunnels);
+        let silent = last.iter().filter_map(|(id, at)| {
+            let (node, daemon) = (state.nodes.get(id)?, now.since(*at));
+            clocks.doubts(node, daemon).then(|| {
+                let answered = before.get(id).copied().flatten();
+                tunnels.insert(id.clone(), answered);
+                (node, Silence { daemon, tunnel: answered.map(|at| now.since(at)) })
+            })
+        });
+        silent.collect()
+    }
+
     fn set(&self, node: &str, at: Timestamp) {
         let mut last = self.last.lock();
         match last.get_mut(node) {
@@ -110,12 +147,13 @@ pub(crate) struct Watchdog {
 
 impl Watchdog {
     /// Runs until `stop`.
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    pub(crate) async fn run(self, publisher: Arc<AssignmentPublisher>, stop: CancellationToken) {
         let heartbeats = &self.heartbeats;
+        let mut checks = TunnelChecks::new(self.sessions.clone(), publisher, heartbeats.clone());
         let mut delay = TaskDelay::default();
         let mut managers = SeenManagers::default();
         loop {
-            let period = self.store.read(heartbeat_period);
+            let period = self.store.read(Clocks::of).heartbeat;
             let before = heartbeats.uptime.now();
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -127,14 +165,29 @@ impl Watchdog {
                 heartbeats.restart_all();
                 continue;
             }
-            let missing = self.store.read(|state| {
-                let mut last = heartbeats.last.lock();
-                last.retain(|id, _| state.nodes.contains_key(id));
-                unresponsive_nodes(state, &last, period, earlier(now, allowance))
+            self.store.read(|state| {
+                checks.ask(heartbeats.silent(state, allowance).into_iter().map(|(node, _)| node));
             });
-            missing.iter().for_each(|node| tracing::warn!(node, "no heartbeat: the node is down"));
-            mark_down(&self.store, &self.sessions, &missing, "heartbeat failure").await;
+            self.judge(allowance).await;
             managers = self.update_manager_statuses(&managers).await;
+        }
+    }
+
+    /// Stores which nodes are down and which are lost, in one proposal where possible. A node that
+    /// is down has no session.
+    async fn judge(&self, allowance: Duration) {
+        let judged = edit::all(&self.store, |state| {
+            let (clocks, silent) = (Clocks::of(state), self.heartbeats.silent(state, allowance));
+            let changes = silent.into_iter().filter_map(|(before, silence)| {
+                let node = clocks.judge(before, silence)?;
+                self.sessions.close(&node.id);
+                log_change(before, &node);
+                Some(Change::Put(Object::Node(Box::new(node))))
+            });
+            changes.collect()
+        });
+        if let Err(error) = judged.await {
+            tracing::error!(error = %chain(&error), "cannot mark nodes down");
         }
     }
 
@@ -193,30 +246,36 @@ fn earlier(now: Timestamp, by: Duration) -> Timestamp {
     Timestamp(now.0.saturating_sub(i64::try_from(by.as_nanos()).unwrap_or(i64::MAX)))
 }
 
-/// Marks nodes as down, in one proposal where possible, and closes their sessions.
-pub(crate) async fn mark_down(store: &Store, sessions: &Sessions, nodes: &[String], why: &str) {
-    nodes.iter().for_each(|node| sessions.close(node));
-    let marked = edit::all(store, |state| {
-        let present = nodes.iter().filter_map(|id| state.nodes.get(id));
-        let up = present.filter(|node| node.status.state != NodeState::Down);
-        let down = up.map(|node| {
-            let mut node = node.clone();
-            node.status.state = NodeState::Down;
-            node.status.message = why.to_owned();
-            Change::Put(Object::Node(Box::new(node)))
-        });
-        down.collect()
-    });
-    if let Err(error) = marked.await {
-        tracing::error!(?nodes, error = %chain(&error), "cannot mark nodes down");
+fn log_change(before: &Node, after: &Node) {
+    let (node, hostname) = (&after.id, after.hostname());
+    match after.grace {
+        None => tracing::warn!(node, hostname, "the node is lost: its tasks are replaced"),
+        Some(grace) if grace.announced || before.status.state == NodeState::Down => {
+            tracing::info!(node, hostname, tunnel = grace.tunnel, "the node keeps its tasks");
+        }
+        Some(_) => tracing::warn!(node, hostname, "no heartbeat: the node is down"),
     }
+}
+
+/// Marks a node whose containers are gone, so that its tasks are replaced at once.
+pub(crate) async fn mark_lost(
+    store: &Store,
+    sessions: &Sessions,
+    node: &str,
+    why: &str,
+) -> Result<(), Status> {
+    sessions.close(node);
+    let marked = edit::node(store, node, |node| {
+        (node.status.state, node.grace) = (NodeState::Down, None);
+        why.clone_into(&mut node.status.message);
+    });
+    marked.await.map_err(|e| Status::unavailable(from_store(e).message))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::{self, new_store};
-    use shoal_model::Node;
 
     fn watchdog(store: &Store) -> Watchdog {
         let heartbeats = Arc::new(Heartbeats::new(Uptime::start(), Duration::ZERO));
@@ -229,7 +288,10 @@ mod tests {
         let nodes = ["a", "b"].map(str::to_owned);
         let put = |id: &String| Change::Put(Object::Node(Box::new(testing::node(id))));
         let before = store.propose(nodes.iter().map(put).collect()).await.unwrap();
-        mark_down(&store, &Sessions::default(), &nodes, "heartbeat failure").await;
+        let watchdog = watchdog(&store);
+        let silence = Duration::from_secs(4);
+        nodes.iter().for_each(|node| watchdog.heartbeats.set_unresponsive_for(node, silence));
+        watchdog.judge(Duration::ZERO).await;
         store.read(|state| {
             assert!(state.nodes.values().all(|node| node.status.state == NodeState::Down));
             assert_eq!(state.version, before + 1);

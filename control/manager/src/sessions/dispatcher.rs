@@ -26,14 +26,15 @@ use crate::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::{StreamExt, stream::BoxStream};
 use serde::Serialize;
-use shoal_cores::{NODE_LEFT, Report, Subscriber};
+use shoal_cores::{HOST_SHUT_DOWN, NODE_LEFT, Report, Subscriber, daemon_ends};
 use shoal_identity::{Peer, unknown_node};
 use shoal_model::{NodeDescription, NodeState, NodeTls, TaskStatus};
 use shoal_rpc::{
-    AgentMessage, Assignment, AttachReply, AttachRequest, FindNetworkReply, FindNetworkRequest,
-    HealthReport, HealthReportAck, HeartbeatAck, Hello, LeaveReply, LeaveRequest, LogAck, LogBatch,
-    ManagerMessage, ManagersInfo, PathReport, PathReportAck, SessionSettings, TaskStatuses, Tls,
-    TrustedRoots, agent_message::Kind as FromAgent, dispatcher_server::Dispatcher,
+    AgentMessage, Announcement, AnnouncementAck, Assignment, AttachReply, AttachRequest,
+    FindNetworkReply, FindNetworkRequest, HealthReport, HealthReportAck, HeartbeatAck, Hello,
+    LeaveReply, LeaveRequest, LogAck, LogBatch, ManagerMessage, ManagersInfo, PathReport,
+    PathReportAck, SessionSettings, TaskStatuses, Tls, TrustedRoots,
+    agent_message::Kind as FromAgent, announcement::News, dispatcher_server::Dispatcher,
     manager_message::Kind,
 };
 use shoal_store::Store;
@@ -41,7 +42,6 @@ use std::{
     collections::VecDeque,
     net::{IpAddr, SocketAddr},
     pin::pin,
-    slice::from_ref,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -126,9 +126,32 @@ impl Dispatcher for DispatcherService {
         let node = Peer::of(&request)?.node()?.node_id.clone();
         tracing::info!(node, "the node leaves");
         let term = self.0.term()?;
-        watchdog::mark_down(&self.0.store, &term.sessions, from_ref(&node), NODE_LEFT).await;
+        watchdog::mark_lost(&self.0.store, &term.sessions, &node, NODE_LEFT).await?;
         attachments::detach_all(&self.0.store, &node).await?;
         Ok(Response::new(LeaveReply {}))
+    }
+
+    async fn announce(
+        &self,
+        request: Request<Announcement>,
+    ) -> Result<Response<AnnouncementAck>, Status> {
+        let node = Peer::of(&request)?.node()?.node_id.clone();
+        let (term, store) = (self.0.term()?, &self.0.store);
+        term.session_context.heartbeats.received(&node);
+        match request.get_ref().news() {
+            News::Alive => {}
+            News::DaemonEnds => {
+                tracing::info!(node, "the node's daemon ends; its tasks stay");
+                term.sessions.close(&node);
+                let noted = edit::node(store, &node, daemon_ends).await;
+                noted.map_err(|e| Status::unavailable(from_store(e).message))?;
+            }
+            News::HostShutsDown => {
+                tracing::info!(node, "the node's host shuts down; its tasks move");
+                watchdog::mark_lost(store, &term.sessions, &node, HOST_SHUT_DOWN).await?;
+            }
+        }
+        Ok(Response::new(AnnouncementAck {}))
     }
 
     async fn attach(
@@ -399,6 +422,9 @@ impl SessionTask {
             Some(FromAgent::Description(description)) => {
                 self.update_description(&description.json).await?;
             }
+            Some(FromAgent::AnsweringTunnels(tunnels)) => {
+                self.context.heartbeats.tunnels_answered(&tunnels.nodes);
+            }
             Some(FromAgent::Hello(_)) => {
                 return Err(Status::invalid_argument(
                     "hello was sent already; begin a new session",
@@ -461,7 +487,7 @@ impl SessionTask {
             None => return Err(unknown_node(node)),
             // The node was marked as down while it registered. Only a new registration changes
             // that.
-            Some((NodeState::Down, _)) => {
+            Some((NodeState::Down | NodeState::Disconnected, _)) => {
                 return Err(Status::aborted("the node was marked down; it has to register again"));
             }
             Some((_, role)) => role,

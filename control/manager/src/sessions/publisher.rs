@@ -5,9 +5,7 @@
 //! reads from the publisher what has changed for its node, and reports what the node has applied.
 use crate::{ca::authority::AuthorityCache, raft::managers::managers_info, sessions::Sessions};
 use parking_lot::{Mutex, MutexGuard};
-use shoal_cores::{
-    Drains, EncodedDifference, HEARTBEAT, Subscriber, Tables, Touched, heartbeat_period,
-};
+use shoal_cores::{Clocks, Drains, EncodedDifference, HEARTBEAT, Subscriber, Tables, Touched};
 use shoal_model::{State, max_reconnect_interval};
 use shoal_rpc::{ManagersInfo, Release, manager_message::Kind};
 use shoal_store::Store;
@@ -124,7 +122,7 @@ impl AssignmentPublisher {
         };
         let newest = CommonSettings {
             managers_info,
-            heartbeat_period: heartbeat_period(state),
+            heartbeat_period: Clocks::of(state).heartbeat,
             max_reconnect_interval: max_reconnect_interval(state.nodes.len()),
             roots,
         };
@@ -136,6 +134,11 @@ impl AssignmentPublisher {
 
     fn core(&self) -> MutexGuard<'_, Core> {
         self.core.lock()
+    }
+
+    /// At most `most` nodes that are up and have this node as a peer.
+    pub(crate) fn peers_of(&self, node: &str, most: usize) -> Vec<String> {
+        self.core().tables.peers_of(node).take(most).cloned().collect()
     }
 
     /// The version of the state that the tables correspond to.

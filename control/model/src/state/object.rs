@@ -74,7 +74,10 @@ impl Object {
             Object::Node(node) if node.status.state == NodeState::Down => {
                 node.down_since.get_or_insert(now);
             }
-            Object::Node(node) => node.down_since = None,
+            Object::Node(node) => {
+                node.down_since = None;
+                node.grace = node.grace.filter(|_| node.status.state != NodeState::Ready);
+            }
             Object::Cluster(_) | Object::Network(_) | Object::Service(_) => {}
             Object::Secret(_) | Object::Config(_) => {}
         }

@@ -84,8 +84,6 @@ pub(crate) enum Waiter {
     },
     Down {
         node: String,
-        why: &'static str,
-        attempt: u32,
     },
     Client {
         client: usize,
@@ -182,13 +180,11 @@ impl World {
                 self.certificate_noted(m, conn, tls, attempt, answered);
             }
             Waiter::Rotation { attempt } => self.rotation_answered(m, attempt, answered.is_ok()),
-            Waiter::Down { node, why, attempt } => {
+            Waiter::Down { node } => {
                 if let Some(leadership) = &mut self.leaderships[m] {
                     leadership.marking_down.remove(&node);
                 }
-                if answered.is_err() && attempt < ATTEMPTS {
-                    self.mark_down(m, &node, why, attempt + 1);
-                }
+                self.watch_soon(m);
             }
             Waiter::Client { client, request } => {
                 let reply = match answered {

@@ -1,15 +1,15 @@
 //! Marks nodes without heartbeats as down, like `control/manager/src/leader/watchdog.rs`.
 //!
 //! Heartbeats are not events. A node with a working session is alive. When the session stops
-//! working, that moment is its last heartbeat, and the watchdog checks again after three missed
-//! ones.
+//! working, that moment is its last heartbeat, and the watchdog checks again when one of the
+//! node's clocks has run out. Nodes announce nothing, and their tunnels are not asked.
 use super::{Waiter, World};
 use crate::{
     event::Event,
     log::Author,
     time::{Ns, SEC, ns},
 };
-use shoal_cores::{MAX_MISSED_HEARTBEATS, heartbeat_period, unresponsive_nodes};
+use shoal_cores::{Clocks, Silence};
 use shoal_model::{Change, NodeState, Object, Timestamp};
 
 /// Time for nodes to reconnect to a new leader.
@@ -27,13 +27,13 @@ impl World {
     /// A node has just joined and must register soon.
     pub(crate) fn expect_node(&mut self, m: usize, node: &str) {
         let until = Timestamp(self.uptime().0 + GRACE as i64);
-        let period = heartbeat_period(&self.peers[m].state);
+        let clocks = Clocks::of(&self.peers[m].state);
         let Some(leadership) = &mut self.leaderships[m] else { return };
         leadership.heartbeats.insert(node.to_owned(), until);
         // Nothing else would check it, because it is not in the state yet.
         let event = Event::CheckNodes { m, leadership: leadership.id };
-        let late = self.rng.below(ns(period) / 2);
-        self.after(GRACE + ns(period * MAX_MISSED_HEARTBEATS) + late, event);
+        let late = self.rng.below(ns(clocks.heartbeat) / 2);
+        self.after(GRACE + ns(clocks.down) + late, event);
     }
 
     pub(super) fn record_heartbeat(&mut self, m: usize, node: &str) {
@@ -77,21 +77,25 @@ impl World {
         }
     }
 
-    fn watch_soon(&mut self, m: usize) {
-        let period = heartbeat_period(&self.peers[m].state);
+    pub(super) fn watch_soon(&mut self, m: usize) {
+        let clocks = Clocks::of(&self.peers[m].state);
         let Some(leadership) = &self.leaderships[m] else { return };
         let state = &self.peers[m].state;
-        let unresponsive = leadership.heartbeats.iter().filter(|(node, _)| {
-            let down = state.nodes.get(*node).is_none_or(|n| n.status.state == NodeState::Down);
-            let flows = leadership.sessions.get(*node).is_some_and(|conn| self.flows(*conn));
-            !down && !flows && !leadership.marking_down.contains(*node)
+        let deadlines = leadership.heartbeats.iter().filter_map(|(id, at)| {
+            let node = state.nodes.get(id)?;
+            let flows = leadership.sessions.get(id).is_some_and(|conn| self.flows(*conn));
+            let limit = match node.status.state {
+                NodeState::Down => node.grace.map(|_| clocks.lost)?,
+                _ => clocks.down,
+            };
+            (!flows && !leadership.marking_down.contains(id)).then(|| at.after(limit).0)
         });
-        let Some(first) = unresponsive.map(|(_, at)| at.0).min() else { return };
-        let due = first + ns(period * MAX_MISSED_HEARTBEATS) as i64 - self.uptime().0;
+        let Some(first) = deadlines.min() else { return };
+        let due = first - self.uptime().0;
         let due = Ns::try_from(due).unwrap_or(0);
         // The watchdog checks twice a period.
         let event = Event::CheckNodes { m, leadership: leadership.id };
-        let late = self.rng.below(ns(period) / 2);
+        let late = self.rng.below(ns(clocks.heartbeat) / 2);
         self.after(due + late, event);
     }
 
@@ -107,28 +111,25 @@ impl World {
                 heartbeats.insert(node.clone(), now);
             }
         }
-        let state = &self.peers[m].state;
-        for node in unresponsive_nodes(state, &heartbeats, heartbeat_period(state), now) {
-            self.mark_down(m, &node, "heartbeat failure", 1);
+        for (node, at) in heartbeats {
+            self.judge(m, &node, Silence { daemon: now.since(at), tunnel: None });
         }
         self.watch_soon(m);
     }
 
-    pub(super) fn mark_down(&mut self, m: usize, node: &str, why: &'static str, attempt: u32) {
+    fn judge(&mut self, m: usize, node: &str, silence: Silence) {
+        let state = &self.peers[m].state;
+        let present = state.nodes.get(node);
+        let Some(down) = present.and_then(|n| Clocks::of(state).judge(n, silence)) else { return };
         let Some(leadership) = &mut self.leaderships[m] else { return };
-        if let Some(conn) = leadership.sessions.remove(node) {
+        let (session, is_new) =
+            (leadership.sessions.remove(node), leadership.marking_down.insert(node.to_owned()));
+        if let Some(conn) = session {
             self.close_manager_side(conn);
         }
-        let Some(present) = self.peers[m].state.nodes.get(node) else { return };
-        let Some(leadership) = &mut self.leaderships[m] else { return };
-        if present.status.state == NodeState::Down || leadership.marking_down.contains(node) {
-            return;
+        if is_new {
+            let changes = vec![Change::Put(Object::Node(Box::new(down)))];
+            self.propose(m, Author::Manager, changes, Waiter::Down { node: node.to_owned() });
         }
-        let mut down = present.clone();
-        down.status.state = NodeState::Down;
-        down.status.message = why.to_owned();
-        leadership.marking_down.insert(node.to_owned());
-        let waiter = Waiter::Down { node: node.to_owned(), why, attempt };
-        self.propose(m, Author::Manager, vec![Change::Put(Object::Node(Box::new(down)))], waiter);
     }
 }

@@ -256,6 +256,7 @@ fn node(number: usize) -> Node {
         },
         manager_addr: None,
         down_since: None,
+        grace: None,
         attachments: vec![],
         tls: None,
         overlay: NodeOverlay {

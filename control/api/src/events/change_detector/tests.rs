@@ -42,6 +42,7 @@ fn node(id: &str, role: Role) -> Node {
         manager_addr: (role == Role::Manager).then(|| "192.0.2.1:2377".to_owned()),
         overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
         down_since: None,
+        grace: None,
         attachments: vec![],
         tls: None,
     }

@@ -69,6 +69,7 @@ impl World {
             manager_addr: None,
             overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
             down_since: None,
+            grace: None,
             attachments: vec![],
             tls: self.tls(host).map(|tls| NodeTls {
                 root: Some(tls.certificate.root.clone()),

@@ -1,0 +1,93 @@
+//! Heartbeats while the session sends none: before the daemon has opened images and containers, and
+//! while the session's task does not get its turn.
+//!
+//! A pulse is a thread of high priority with a runtime of its own. It connects only when it is
+//! needed, so that a leader has one connection for each node. Dropping the [`Pulse`] ends it.
+use crate::session::{SessionConfig, call_leader};
+use parking_lot::Mutex;
+use rustix::{process::setpriority_process, thread::gettid};
+use shoal_rpc::{Announcement, AnnouncementAck, announcement::News};
+use std::{
+    sync::{Arc, Weak},
+    thread,
+    time::Duration,
+};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Response, Status};
+
+/// How often the session's task shows that it runs, and how often the thread looks.
+const TICK: Duration = Duration::from_millis(250);
+/// A session that has not run for this time is held up. Its node is down after three seconds.
+const HELD_UP: Duration = Duration::from_millis(750);
+/// A daemon that is held up for this time hangs, and its tasks had better move.
+const MAX_HELD_UP: Duration = Duration::from_secs(300);
+/// Time between two heartbeats.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long the leader may take to answer one.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The leader is searched for anew after this time, so that the pauses between attempts stay short.
+const ROUND: Duration = Duration::from_secs(8);
+/// Nice value of the thread. It has the weight of 28 ordinary ones.
+const PRIORITY: i32 = -15;
+
+/// Stands in for a session.
+pub struct Pulse {
+    /// When the session's task last ran.
+    ran: Arc<Mutex<Instant>>,
+}
+
+impl Pulse {
+    /// Sends heartbeats from now on, until it is dropped.
+    pub fn start(config: SessionConfig) -> Pulse {
+        Pulse::since(Instant::now().checked_sub(HELD_UP).unwrap_or_else(Instant::now), config)
+    }
+
+    /// Sends heartbeats whenever the calling task is held up. Never returns.
+    pub(crate) async fn stand_by(config: SessionConfig) {
+        let pulse = Pulse::since(Instant::now(), config);
+        loop {
+            sleep(TICK).await;
+            *pulse.ran.lock() = Instant::now();
+        }
+    }
+
+    fn since(ran: Instant, config: SessionConfig) -> Pulse {
+        let ran = Arc::new(Mutex::new(ran));
+        let watched = Arc::downgrade(&ran);
+        let started = thread::Builder::new().name("pulse".to_owned()).spawn(move || {
+            if let Err(error) = setpriority_process(Some(gettid()), PRIORITY) {
+                tracing::debug!(%error, "heartbeats have no higher priority than containers");
+            }
+            match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime.block_on(run(&config, &watched)),
+                Err(error) => tracing::warn!(%error, "a busy daemon may miss its heartbeats"),
+            }
+        });
+        if let Err(error) = started {
+            tracing::warn!(%error, "a busy daemon may miss its heartbeats");
+        }
+        Pulse { ran }
+    }
+}
+
+async fn run(config: &SessionConfig, ran: &Weak<Mutex<Instant>>) {
+    let is_needed =
+        || ran.upgrade().is_some_and(|ran| (HELD_UP..MAX_HELD_UP).contains(&ran.lock().elapsed()));
+    while ran.strong_count() > 0 {
+        if is_needed() {
+            let beats = call_leader(config, ROUND, |mut leader| async move {
+                while is_needed() {
+                    let beat = leader.announce(Announcement { news: News::Alive.into() });
+                    let answer = timeout(ANSWER_TIMEOUT, beat).await;
+                    answer.map_err(|_| Status::unavailable("no answer"))??;
+                    sleep(INTERVAL).await;
+                }
+                Ok(Response::new(AnnouncementAck {}))
+            });
+            if let Err(error) = beats.await {
+                tracing::debug!("heartbeats beside the session were interrupted: {error:#}");
+            }
+        }
+        sleep(TICK).await;
+    }
+}
