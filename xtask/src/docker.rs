@@ -4,7 +4,7 @@ use crate::{
     packages::{self, Package},
     process, workspace,
 };
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use std::{
     path::{Path, PathBuf},
     process::Command,
@@ -60,6 +60,42 @@ pub(crate) fn prometheus() -> Option<PathBuf> {
         }
     }
     directory.join("promtool").is_file().then_some(directory)
+}
+
+/// The directory with Debian's PostgreSQL unpacked in it, below `target/`. Only its libraries are
+/// installed, as its package would start a server.
+pub(crate) fn postgres() -> Option<PathBuf> {
+    let directory = workspace::root().join("target/postgres");
+    let dependencies = |package: &str| -> anyhow::Result<Vec<String>> {
+        let listed = process::output(
+            Command::new("apt-cache").args(["depends", package]).env("LC_ALL", "C"),
+        )?;
+        let names = listed.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
+        Ok(names.map(str::to_owned).collect())
+    };
+    let provide = || {
+        // The name of the server's package has its version.
+        let server = dependencies("postgresql")?.into_iter().next().context("apt has no server")?;
+        let (clients, others): (Vec<_>, Vec<_>) = dependencies(&server)?
+            .into_iter()
+            .partition(|name| name.starts_with("postgresql-client"));
+        let is_needed =
+            |name: &String| name == "tzdata" || name.starts_with("lib") && !name.contains("llvm");
+        let needed = others.into_iter().filter(is_needed);
+        packages::install(
+            &needed.map(|name| Package::new(name, "for PostgreSQL")).collect::<Vec<_>>(),
+        )?;
+        if !directory.join("usr/share/postgresql").is_dir() {
+            println!("Unpacking Debian's {server} under target/, for a test: not installed.");
+            for package in clients.iter().chain([&server]) {
+                packages::unpack(package, &directory)?;
+            }
+        }
+        anyhow::Ok(())
+    };
+    let provided =
+        provide().inspect_err(|error| eprintln!("PostgreSQL is not available: {error:#}"));
+    provided.is_ok().then_some(directory)
 }
 
 /// Traefik, which a test puts in front of a service: the program in `PATH`, else conda-forge's, as

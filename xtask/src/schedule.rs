@@ -5,7 +5,9 @@ use std::{cmp::Reverse, collections::BTreeMap, thread};
 
 /// Multi-node tests that take much longer than others, by the beginning of their names, and about
 /// how many others take as long. `cargo xtask test` lists the slowest tests at its end.
-const LONG_TESTS: [(&str, usize); 17] = [
+const LONG_TESTS: [(&str, usize); 19] = [
+    ("databases::", 10),
+    ("silence::", 5),
     ("upheaval::none_of_a_hundred_thousand_requests", 15),
     ("transcripts::docker_itself", 10),
     // It waits for a timeout of 20 s.

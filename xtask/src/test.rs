@@ -155,6 +155,7 @@ fn programs_of_tests() -> anyhow::Result<Vec<(&'static str, String)>> {
         ("SHOAL_COMPOSE", docker::compose()),
         ("SHOAL_DOCKERD", docker::newest_daemon()),
         ("SHOAL_DOCKER_PY", docker::python_sdk()),
+        ("SHOAL_POSTGRES", docker::postgres()),
         ("SHOAL_PROMETHEUS", docker::prometheus()),
         ("SHOAL_RESOLVED", docker::resolved()),
         ("SHOAL_TRAEFIK", docker::traefik()),

@@ -125,7 +125,12 @@ impl Agent {
             uplink_mtu,
         };
         let (plane, status) = config.plane.join(settings).await?;
+        let mut reported =
+            NodeDescription { accepts_aes: status.accepts_aes, ..config.description.clone() };
+        inventory::describe_volumes(runtime.volumes(), &mut reported);
         let context = Arc::new(RunnerContext {
+            reported: watch::Sender::new(reported),
+            wanted: Mutex::default(),
             node_id,
             description: config.description.clone(),
             payloads: watch::Sender::new(None),
@@ -151,11 +156,7 @@ impl Agent {
             certificate: config.certificate,
             role: watch::Sender::new(None),
             tls: watch::Sender::default(),
-            description: watch::Sender::new(NodeDescription {
-                volumes: inventory::volume_names(context.runtime.volumes()),
-                accepts_aes: status.accepts_aes,
-                ..config.description
-            }),
+            description: context.reported.clone(),
             public_key: status.public_key,
             data_path_addr: config.data_path_addr.to_string(),
             data_path_port: config.data_path_port,

@@ -67,6 +67,8 @@ pub(crate) async fn dispatch(
             saved.update(&assignment);
             context.plane.set_table(assignment.generation, &assignment.table);
             context.forget_released(&assignment);
+            let wanted = assignment.tasks.iter().filter(|assigned| assigned.task.is_wanted());
+            *context.wanted.lock() = wanted.map(|assigned| assigned.task.id.clone()).collect();
             let leftovers = leftovers(&context).into_iter().chain(runners.keys().cloned());
             for (task, order) in orders(&assignment, leftovers) {
                 match runners.get(&task) {
@@ -198,6 +200,7 @@ pub(crate) mod tests {
         AssignedTask {
             registry_auth: None,
             image_id: None,
+            own_volumes: Vec::new(),
             task,
             service_name: "web".into(),
             service_labels: BTreeMap::new(),

@@ -3,9 +3,9 @@
 //! The agent reports a new volume to the managers at once, so that a restarted task is placed where
 //! its data is. A node without volumes and plugins sends nothing after its first message.
 use crate::plane::Plane;
-use shoal_model::{NodeDescription, Plugin, PluginKind};
+use shoal_model::{DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, NodeDescription, Plugin, PluginKind};
 use shoal_volumes::Volumes;
-use std::{sync::Arc, time::Duration};
+use std::{fs, path::Path, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     task::spawn_blocking,
@@ -16,18 +16,62 @@ use tokio::{
 const PLUGIN_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Shortest time between two updates. Each is an entry of the managers' Raft log.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of volumes in the description. The scheduler does not know the others. With the
-/// longest names they have 1 MiB, and the managers accept 2.9 MiB for a change of a node.
-const MAX_VOLUMES: usize = 4_096;
+/// Maximum length of the names of disposable volumes together, so that the managers accept the
+/// description. Further ones count as worth keeping.
+const MAX_DISPOSABLE_BYTES: usize = 64 << 10;
+/// Types of file systems whose content is on other hosts, or on all of them.
+const SHARED_FILE_SYSTEMS: [&str; 16] = [
+    "beegfs",
+    "ceph",
+    "cifs",
+    "fuse.ceph-fuse",
+    "fuse.glusterfs",
+    "fuse.juicefs",
+    "fuse.mfs",
+    "fuse.rclone",
+    "fuse.seaweedfs",
+    "fuse.sshfs",
+    "gfs2",
+    "lustre",
+    "nfs",
+    "nfs4",
+    "ocfs2",
+    "smb3",
+];
 
-/// Names of the node's volumes, at most [`MAX_VOLUMES`].
-pub(crate) fn volume_names(volumes: &Volumes) -> Vec<String> {
-    first(volumes.local_names())
+/// Puts the node's volumes into its description. Returns whether that has changed.
+pub(crate) fn describe_volumes(volumes: &Volumes, description: &mut NodeDescription) -> bool {
+    let mut held = volumes.held();
+    held.truncate(MAX_REPORTED_VOLUMES);
+    let mut room = MAX_DISPOSABLE_BYTES;
+    let binds = held.iter().any(|volume| volume.directory.is_some());
+    let mounts = binds.then(|| fs::read_to_string("/proc/self/mountinfo").ok()).flatten();
+    let (mut names, mut disposable) = (Vec::new(), Vec::new());
+    for volume in held {
+        let label = volume.labels.get(DISPOSABLE_LABEL);
+        let shared = mounts.as_deref().zip(volume.directory.as_deref());
+        let is_disposable = label.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+            || shared.is_some_and(|(mounts, directory)| is_shared(mounts, directory));
+        if is_disposable && let Some(left) = room.checked_sub(volume.name.len()) {
+            room = left;
+            disposable.push(volume.name.clone());
+        }
+        names.push(volume.name);
+    }
+    replace(&mut description.volumes, names)
+        | replace(&mut description.disposable_volumes, disposable)
 }
 
-fn first(mut names: Vec<String>) -> Vec<String> {
-    names.truncate(MAX_VOLUMES);
-    names
+/// Whether a directory is on a file system that hosts share. It reads the table of mounts (proc(5)),
+/// because a look at the directory itself would hang with its server.
+fn is_shared(mounts: &str, directory: &Path) -> bool {
+    let above = mounts.lines().filter_map(|line| {
+        let (mount, file_system) = line.split_once(" - ")?;
+        let point = mount.split(' ').nth(4)?.replace("\\040", " ");
+        directory.starts_with(&point).then_some((point.len(), file_system.split(' ').next()?))
+    });
+    let nearest = above.max_by_key(|(length, _)| *length);
+    nearest.is_some_and(|(_, kind)| SHARED_FILE_SYSTEMS.contains(&kind))
 }
 
 /// Follows the node's volumes, drivers and tunnel. Never returns.
@@ -39,7 +83,7 @@ pub(crate) async fn follow(
     let mut changes = volumes.changes();
     let mut next_poll = Instant::now();
     loop {
-        description.send_if_modified(|d| replace(&mut d.volumes, volume_names(&volumes)));
+        description.send_if_modified(|d| describe_volumes(&volumes, d));
         // Another `shoal net` process may run than at the start.
         description.send_if_modified(|d| replace(&mut d.accepts_aes, plane.accepts_aes()));
         if next_poll <= Instant::now() {
@@ -78,10 +122,22 @@ mod tests {
 
     #[test]
     fn a_node_reports_thousands_of_volumes_in_a_change_that_managers_accept() {
-        let names = (0..5_000).map(|n| format!("{n:0>255}")).collect();
-        let reported = first(names);
-        assert_eq!(reported.len(), 4_096);
+        let reported: Vec<_> = (0..MAX_REPORTED_VOLUMES).map(|n| format!("{n:0>255}")).collect();
         // Three quarters of the limit, because the description has other parts, too.
-        assert!(serde_json::to_vec(&reported).unwrap().len() < (3 << 19) / 4 * 3);
+        assert!(
+            serde_json::to_vec(&reported).unwrap().len() + MAX_DISPOSABLE_BYTES < (3 << 19) / 4 * 3
+        );
+    }
+
+    #[test]
+    fn a_directory_is_shared_if_the_nearest_mount_above_it_is() {
+        let mounts = "27 1 8:1 / / rw shared:1 - ext4 /dev/vda rw\n\
+                      30 27 0:5 / /mnt/all\\040hosts rw - fuse.glusterfs a:/v rw\n\
+                      31 30 8:2 / /mnt/all\\040hosts/own rw - xfs /dev/vdb rw\n";
+        let paths = ["/mnt/all hosts/db", "/mnt/all hosts/own/db", "/mnt/all hostsx", "/srv"];
+        assert_eq!(
+            paths.map(|path| is_shared(mounts, Path::new(path))),
+            [true, false, false, false]
+        );
     }
 }

@@ -15,6 +15,7 @@ use crate::{
     files::{Payloads, needs_files},
     handshakes,
     images::Images,
+    inventory::describe_volumes,
     plane::Plane,
     reports::Reports,
 };
@@ -65,6 +66,10 @@ pub(crate) enum Order {
 pub(crate) struct RunnerContext {
     pub(crate) node_id: String,
     pub(crate) description: NodeDescription,
+    /// The description that the managers get. It changes with the node's volumes.
+    pub(crate) reported: watch::Sender<NodeDescription>,
+    /// The assigned tasks that are not ordered to stop.
+    pub(crate) wanted: parking_lot::Mutex<BTreeSet<String>>,
     /// Secrets and configs of this node's tasks. `None` until a manager has sent them. They are
     /// never written to the disk.
     pub(crate) payloads: watch::Sender<Option<Payloads>>,
@@ -201,6 +206,7 @@ impl RunnerContext {
                 let id = self.prepare(&assigned, orders, container).await?;
                 self.report(task, TaskState::Ready, "prepared", "", None);
                 self.wait_for_start(orders).await?;
+                self.wait_for_writers(&assigned, orders).await?;
                 // Clients look into a container that is not healthy yet.
                 let created = self.status_of(task, &id).await;
                 self.report(task, TaskState::Starting, "starting", "", created);
@@ -283,6 +289,8 @@ impl RunnerContext {
         spec.image = image;
         self.runtime.create(spec).await.map_err(|e| rejected(e.to_string()))?;
         *container = Some(id.clone());
+        // The managers must know of a new volume before they hear of its container.
+        self.reported.send_if_modified(|node| describe_volumes(self.runtime.volumes(), node));
         Ok(id)
     }
 
@@ -348,6 +356,34 @@ impl RunnerContext {
         };
         let _ = orders.wait_for(wanted).await;
         check_stop(orders)
+    }
+
+    /// Waits until no task that is to stop has one of this task's own volumes open for writing. The
+    /// managers cannot see to that: they wait a minute at most, and not for tasks that they have
+    /// given up or removed.
+    async fn wait_for_writers(
+        &self,
+        assigned: &AssignedTask,
+        orders: &mut watch::Receiver<Order>,
+    ) -> Result<(), Stop> {
+        let is_writer = |container: &ContainerInfo| {
+            let mut mounts = container.mounts.iter();
+            container.state == ContainerState::Running
+                && task_of(container).is_some_and(|task| !self.wanted.lock().contains(task))
+                && mounts.any(|m| m.read_write && assigned.own_volumes.contains(&m.name))
+        };
+        while !assigned.own_volumes.is_empty()
+            && let Some(writer) = self.runtime.list().into_iter().find(is_writer)
+        {
+            let message = format!("waiting until {} has left its volume", writer.name);
+            self.report(&assigned.task.id, TaskState::Ready, &message, "", None);
+            tokio::select! {
+                () = stop_requested(orders) => return Err(Stop::Requested),
+                // An error means that the container is gone.
+                _ = self.runtime.wait(&writer.id) => {}
+            }
+        }
+        Ok(())
     }
 
     async fn end_task(

@@ -222,6 +222,8 @@ impl<B: SessionHandler> Session<B> {
         applied.mark_changed();
         loop {
             let kind = tokio::select! {
+                // The description goes before the statuses of the tasks that made its volumes.
+                biased;
                 () = sleep_until(next_heartbeat) => {
                     next_heartbeat = Instant::now() + managers::heartbeat_delay(timing.borrow().heartbeat_interval, rand::random());
                     agent_message::Kind::Heartbeat(Heartbeat {})

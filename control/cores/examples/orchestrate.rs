@@ -128,6 +128,7 @@ fn node(number: usize) -> Node {
         },
         down_since: None,
         grace: None,
+        volume_claims: Vec::new(),
         attachments: vec![],
         tls: None,
     }

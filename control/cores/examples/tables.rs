@@ -32,6 +32,7 @@ fn node(n: usize) -> Node {
         },
         down_since: None,
         grace: None,
+        volume_claims: Vec::new(),
         attachments: vec![],
         tls: None,
     }

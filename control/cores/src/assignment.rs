@@ -2,7 +2,7 @@
 //!
 //! [`assignment`] builds it from the whole state. [`crate::Tables`] produces the same in rows and
 //! differences, without reading the whole state.
-use crate::{liveness::serves, spec::node_local_networks};
+use crate::{liveness::serves, spec::node_local_networks, volumes::own_volumes};
 use ipnetwork::IpNetwork;
 use shoal_model::{
     AssignedTask, ContainerAttachment, Content, DependencyKind, Meta, NetAddresses, NodeAssignment,
@@ -116,6 +116,7 @@ pub(crate) fn assigned_task(state: &State, task: &Task) -> AssignedTask {
             .collect(),
         registry_auth: registry_auth(service, task).cloned(),
         image_id: service.and_then(|service| service.image_id.clone()),
+        own_volumes: service.map(|service| own_volumes(service, task)).unwrap_or_default(),
     }
 }
 
@@ -170,8 +171,9 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
     let of_job = (made_by, job_iteration, assigned_generic_resources, host_ports);
     let image = service.and_then(|service| service.image_id.as_ref());
     let of_others = (service_name(service, name), labels, on, registry_auth(service, task), image);
+    let volumes = service.map(|service| own_volumes(service, task));
     let mut hasher = Hashing(DefaultHasher::new());
-    serde_json::to_writer(&mut hasher, &(of_task, of_job, of_others))
+    serde_json::to_writer(&mut hasher, &(of_task, of_job, of_others, volumes))
         .expect("it has text keys and plain values only");
     hasher.0.finish()
 }

@@ -9,6 +9,7 @@
 //! | `paths` | which node is to blame when several paths have a problem |
 //! | `services` | services whose tasks do not run, and updates that have failed |
 //! | `ports` | published ports that a node uses itself |
+//! | `volumes` | tasks that wait for a volume, or run on another copy of it |
 //! | `own_node` | a node that cannot ask a manager |
 //! | `host` | a host that is to become a node |
 //! | `explanation` | one service |
@@ -24,12 +25,14 @@ mod reports;
 mod services;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 pub use explanation::explain_service;
 pub use host::{DockerPresence, HostFacts, ManagerProbe, check_host};
 pub use nodes::NODE_LEFT;
 pub use own_node::{ManagerContact, OwnMembership, OwnNode, node_status, without_leader};
 
+use crate::volumes::Volumes;
 use shoal_model::{
     ClusterCounts, ClusterStatus, Fault, Finding, NodeHealth, NodeState, Role, ServiceTaskCounts,
     Severity, State, Timestamp,
@@ -48,12 +51,13 @@ pub fn cluster_status(state: &State, health: &HealthReports, now: Timestamp) -> 
     let mut findings = reports::findings(state, health, now);
     findings.extend(ports::findings(state, |_| true));
     let comparisons = Cell::new(services::MAX_COMPARISONS);
+    let volumes = Volumes::of(state);
     let (mut running_tasks, mut stopped) = (0, BTreeSet::new());
     for service in state.services.values() {
         let counts = ServiceTaskCounts::of(state, service);
         running_tasks += counts.running;
         stopped.extend(services::is_stopped(service, counts).then_some(service.id.as_str()));
-        findings.extend(services::findings(state, service, counts, now, &comparisons));
+        findings.extend(services::findings(state, &volumes, service, counts, now, &comparisons));
     }
     findings.extend(nodes::findings(state, &stopped, now));
     let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
@@ -87,7 +91,7 @@ fn plural(count: usize, noun: &str) -> String {
 }
 
 /// `a, b and 3 more`.
-fn list(names: &[&str]) -> String {
+pub(crate) fn list(names: &[&str]) -> String {
     const MAX_NAMES: usize = 5;
     let shown = names.iter().take(MAX_NAMES).copied().collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(MAX_NAMES) {

@@ -38,6 +38,7 @@ mod task_counts;
 pub mod template;
 #[cfg(test)]
 mod testing;
+mod volumes;
 
 pub use addresses::next_release;
 pub use allocator::{Allocator, allocate};
@@ -80,3 +81,4 @@ pub use tables::{
     BackendRemoval, CHUNK_SIZE, EncodedDifference, EncodedRows, Subscriber, Tables, Touched,
 };
 pub use task_counts::task_counts;
+pub use volumes::{VolumeError, choose_copy, current_volumes, strand_volumes};

@@ -3,8 +3,8 @@
 //! Waiting tasks form groups, one for each service and version of its template. Groups are served
 //! in turn, one task each, the one that waits longest first. So neither a large group nor one that
 //! fits on no node delays the others. Each task gets the best node that its [`Filters`] accept: by
-//! the spread preferences, then by [`Rank`]. Among equal nodes, one that already has the task's
-//! volumes is preferred. The scheduler does not check all nodes for each task; see
+//! the spread preferences, then by [`Rank`]. But the current copy of a volume decides before all
+//! that ([`Volumes`]). The scheduler does not check all nodes for each task; see
 //! `design/scheduler.md`.
 //!
 //! Within one call tasks are only added to nodes. So a refusal stays a refusal, and ranks only get
@@ -16,11 +16,16 @@ mod node_entries;
 mod order;
 mod volumes;
 
-use crate::filters::{Filters, Refusals};
+use crate::{
+    filters::{Filters, Refusals},
+    volumes::{Placement, Volumes, local_volumes},
+};
 use group::Group;
 use node_entries::{NodeEntries, ServiceIndex};
 use order::{Layouts, Orders};
-use shoal_model::{Change, Object, State, Task, TaskState, TaskStatus, Timestamp, WaitingTask};
+use shoal_model::{
+    Change, Node, Object, State, Task, TaskState, TaskStatus, Timestamp, WaitingTask,
+};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use volumes::VolumeHolders;
 
@@ -82,6 +87,7 @@ impl Scheduler {
             entries: NodeEntries::of(state),
             orders: Orders::of(state, std::mem::take(&mut self.layouts)),
             holders: VolumeHolders::default(),
+            volumes: Volumes::of(state),
             changes: Vec::new(),
         };
         preassigned.retain(|task| !call.confirm(task));
@@ -146,6 +152,7 @@ struct Call<'a> {
     entries: NodeEntries<'a>,
     orders: Orders,
     holders: VolumeHolders<'a>,
+    volumes: Volumes<'a>,
     changes: Vec<Change>,
 }
 
@@ -193,30 +200,58 @@ impl<'a> Call<'a> {
             };
             let Some(mut group) = group else { continue };
             let Some(task) = group.next_task(self.state) else { continue };
-            match group.pick(&self.entries, &mut self.orders) {
-                Some(best) => {
-                    let volumes = volumes::local_volumes(self.state, task);
-                    let node_index = match volumes.is_empty() {
-                        true => best,
-                        false => {
-                            let holders = self.holders.of(&volumes, &self.entries);
-                            group.prefer_volumes(best, &holders, &self.entries, &mut self.orders)
-                        }
-                    };
-                    self.assign(
-                        task,
-                        node_index,
-                        group.service_index,
-                        &group.filters,
-                        "scheduler assigned task to node",
-                    );
-                    group.count_placed();
-                    turns.push_back(group);
+            let placement = self.volumes.placement(task);
+            let node_index = match &placement {
+                Placement::Anywhere => self.best(&mut group, task),
+                Placement::Preferably(nodes) => {
+                    self.best_of(nodes, &mut group).or_else(|| self.best(&mut group, task))
                 }
-                None => unplaced.push(group),
+                Placement::On(nodes, _) => self.best_of(nodes, &mut group),
+                Placement::Waits(_) => None,
+            };
+            match (node_index, placement) {
+                (Some(node_index), _) => {
+                    let message = "scheduler assigned task to node";
+                    self.assign(task, node_index, group.service_index, &group.filters, message);
+                    self.volumes.place(task, self.entries.get(node_index).0);
+                }
+                (None, Placement::Anywhere | Placement::Preferably(_)) => {
+                    unplaced.push(group);
+                    continue;
+                }
+                // Other tasks of the group may have their volumes elsewhere. If this call has taken
+                // the node's room, the next one explains that.
+                (None, Placement::On(..) | Placement::Waits(_)) => {
+                    if let Some(wait) = self.volumes.wait(task) {
+                        self.set_explanation(task, &wait.to_string());
+                    }
+                }
             }
+            group.end_turn();
+            turns.push_back(group);
         }
         unplaced
+    }
+
+    /// The best of all nodes. Among equal ones it is that with most of the task's volumes.
+    fn best(&mut self, group: &mut Group<'a>, task: &Task) -> Option<u32> {
+        let best = group.pick(&self.entries, &mut self.orders)?;
+        let volumes = local_volumes(self.state, task);
+        if volumes.is_empty() {
+            return Some(best);
+        }
+        let holders = self.holders.of(&volumes, &self.entries);
+        Some(group.prefer_volumes(best, &holders, &self.entries, &mut self.orders))
+    }
+
+    /// The best of these nodes that takes a task of the group.
+    fn best_of(&mut self, nodes: &[&Node], group: &mut Group<'a>) -> Option<u32> {
+        // Only the best of all follows the spread preferences.
+        let best = group.pick(&self.entries, &mut self.orders)?;
+        let (entries, service) = (&self.entries, group.service_index);
+        let nodes = nodes.iter().filter_map(|node| entries.find(&node.id));
+        let fit = nodes.filter(|node| entries.refusal(*node, service, &group.filters).is_none());
+        fit.min_by_key(|node| (*node != best, group.rank(*node, entries)))
     }
 
     fn assign(
@@ -282,7 +317,8 @@ impl<'a> Call<'a> {
         let err = refusals.no_suitable_node();
         let mut known = true;
         for task in group.rest(self.state) {
-            known &= self.set_explanation(task, &err);
+            let wait = self.volumes.wait(task).map(|wait| wait.to_string());
+            known &= self.set_explanation(task, wait.as_deref().unwrap_or(&err));
             if self.is_full() {
                 break;
             }

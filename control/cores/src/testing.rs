@@ -19,6 +19,19 @@ pub(crate) fn generic_resource(kind: &str, value: i64) -> docker::GenericResourc
     }
 }
 
+/// A writable mount of a named volume.
+pub(crate) fn volume(name: &str) -> docker::Mount {
+    let (typ, source) = (Some(docker::MountType::VOLUME), Some(name.to_owned()));
+    docker::Mount { typ, source, ..Default::default() }
+}
+
+/// The same of one that is labelled as disposable.
+pub(crate) fn disposable_volume(name: &str) -> docker::Mount {
+    let labels = Some([(shoal_model::DISPOSABLE_LABEL.to_owned(), "true".to_owned())].into());
+    let volume_options = Some(docker::MountVolumeOptions { labels, ..Default::default() });
+    docker::Mount { volume_options, ..volume(name) }
+}
+
 pub(crate) struct World {
     pub(crate) state: State,
     pub(crate) now: Timestamp,
@@ -48,6 +61,7 @@ impl World {
             ipv6_pool: "fd00:1::/48".parse().unwrap(),
             data_path_port: 51820,
             removed_nodes: BTreeMap::new(),
+            stranded_volumes: Vec::new(),
             unlock_key: None,
             root_rotation: None,
         })));
@@ -141,6 +155,7 @@ impl World {
             },
             down_since: None,
             grace: None,
+            volume_claims: Vec::new(),
             attachments: vec![],
             tls: None,
         })));

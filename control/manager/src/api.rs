@@ -14,3 +14,4 @@ mod services;
 mod status;
 mod swarm;
 mod validate;
+mod volumes;

@@ -167,6 +167,7 @@ pub(crate) fn create_with(
         ipv6_pool: unique_local_pool(),
         data_path_port,
         removed_nodes: BTreeMap::new(),
+        stranded_volumes: Vec::new(),
         unlock_key,
         root_rotation: None,
     };
@@ -188,6 +189,7 @@ pub(crate) fn create_with(
         overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
         down_since: None,
         grace: None,
+        volume_claims: Vec::new(),
         attachments: vec![],
         tls: None,
     };

@@ -27,6 +27,7 @@ pub(crate) fn node(id: &str) -> Node {
         overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
         down_since: None,
         grace: None,
+        volume_claims: Vec::new(),
         attachments: vec![],
         tls: None,
     }

@@ -49,6 +49,9 @@ pub struct AssignedTask {
     /// Id of its image, if the managers have chosen one ([`crate::Service::image_id`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_id: Option<String>,
+    /// Volumes that belong to this task. It does not start while a task that is to stop writes one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub own_volumes: Vec<String>,
 }
 
 fn without_credentials<S: Serializer>(tasks: &[AssignedTask], to: S) -> Result<S::Ok, S::Error> {

@@ -36,6 +36,14 @@ pub enum ControlCall {
         /// Also if it is not down.
         force: bool,
     },
+    /// Chooses the current copy of a local volume.
+    ChooseVolume {
+        /// Name of the volume.
+        name: String,
+        /// Id of the node whose copy counts from now on. `None`: an empty volume, on a node that
+        /// has no copy.
+        node: Option<String>,
+    },
     /// Creates a service.
     CreateService {
         /// Its specification.

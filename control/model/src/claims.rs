@@ -58,6 +58,8 @@ pub(crate) struct Claims {
     ended_tasks: BTreeSet<(Timestamp, String)>,
     /// Nodes with the address of a manager.
     managers: BTreeSet<String>,
+    /// Volumes, each with the nodes that claim it.
+    volumes: BTreeSet<(String, String)>,
 }
 
 impl Claims {
@@ -140,7 +142,27 @@ impl Claims {
         &self.managers
     }
 
+    pub(crate) fn nodes_with_volume(&self, volume: &str) -> impl Iterator<Item = &str> + use<'_> {
+        let first = (volume.to_owned(), String::new());
+        let rest = self.volumes.range(&first..);
+        rest.take_while(move |(name, _)| *name == first.0).map(|(_, node)| node.as_str())
+    }
+
+    fn update_volumes(&mut self, old: Option<&Node>, new: Option<&Node>) {
+        if old.map(|node| &node.volume_claims) == new.map(|node| &node.volume_claims) {
+            return;
+        }
+        let keys = |node: &Node| -> Vec<(String, String)> {
+            node.volume_claims.iter().map(|c| (c.volume.clone(), node.id.clone())).collect()
+        };
+        for key in old.into_iter().flat_map(keys) {
+            self.volumes.remove(&key);
+        }
+        self.volumes.extend(new.into_iter().flat_map(keys));
+    }
+
     pub(crate) fn update_node(&mut self, old: Option<&Node>, new: Option<&Node>) {
+        self.update_volumes(old, new);
         self.update_key(old, new);
         self.update_manager(old, new);
         let (before, after) = (attached(old), attached(new));

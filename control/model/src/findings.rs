@@ -82,6 +82,10 @@ pub enum Fault {
     SecretMissing,
     /// No suitable node has a driver that a service needs.
     PluginMissing,
+    /// A task cannot run where the current copy of its volume is.
+    VolumeUnavailable,
+    /// Tasks use different copies of one volume.
+    VolumeSplit,
     /// No node may take a task, for other reasons.
     NoSuitableNode,
     /// Tasks fail their health check.

@@ -35,6 +35,7 @@ mod task;
 mod templates;
 mod time;
 mod trace;
+mod volumes;
 
 pub use assignment::{
     AssignedTask, NodeAssignment, NodeTable, TableNetwork, TablePeer, TableService, TableTask,
@@ -90,6 +91,7 @@ pub use task::{
 };
 pub use time::Timestamp;
 pub use trace::{FlowTrace, TraceProtocol, TraceRequest, TraceStage};
+pub use volumes::{CurrentVolume, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, VolumeClaim};
 
 /// The Engine API's own types, for specifications and answers.
 pub use bollard_stubs::models as docker;

@@ -7,6 +7,7 @@ use crate::{
     progress::{JobStatus, UpdateStatus},
     task::PublishedPort,
     time::Timestamp,
+    volumes::VolumeClaim,
 };
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use serde::{Deserialize, Serialize};
@@ -61,6 +62,9 @@ pub struct Cluster {
     /// The next root, while nodes get certificates of it.
     #[serde(default)]
     pub root_rotation: Option<RootRotation>,
+    /// Claims of removed nodes. Their tasks wait until an operator has chosen another copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stranded_volumes: Vec<VolumeClaim>,
 }
 
 /// The next root of a rotation.
@@ -190,6 +194,9 @@ pub struct NodeDescription {
     /// only some.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
+    /// Those of them that do not tie tasks to this node, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disposable_volumes: Vec<String>,
     /// Address at which it listens for other nodes. `None`: an earlier version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_addr: Option<SocketAddr>,
@@ -279,6 +286,9 @@ pub struct Node {
     /// Its single containers on networks of the cluster, by the time of their request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attachments: Vec<ContainerAttachment>,
+    /// The volumes of which it has the current copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volume_claims: Vec<VolumeClaim>,
 }
 
 /// A single container on networks of the cluster. Its node requests the networks, and the allocator

@@ -57,7 +57,8 @@ pub(crate) fn description(engine: &EngineInfo) -> NodeDescription {
         plugins: engine.plugins.clone(),
         generic_resources: engine.generic_resources.clone(),
         volumes: Vec::new(), // the agent fills them in
-        control_addr: None,  // depends on the membership
+        disposable_volumes: Vec::new(),
+        control_addr: None, // depends on the membership
         listen_port: None,
         accepts_aes: false, // the agent asks the tunnel
     }

@@ -29,6 +29,7 @@ fn node(id: &str, version: u64, name: &str) -> Node {
         overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
         down_since: None,
         grace: None,
+        volume_claims: Vec::new(),
         attachments: vec![],
         tls: None,
     }

@@ -50,3 +50,14 @@ pub struct Listing {
     /// Plugins that returned no list, with the reason.
     pub warnings: Vec<String>,
 }
+
+/// A named volume whose content may be on this host only.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeldVolume {
+    /// Its name.
+    pub name: String,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// The host's directory that it is bound to, if it is. That may be on a file server.
+    pub directory: Option<PathBuf>,
+}

@@ -33,7 +33,7 @@ mod within;
 
 pub use error::VolumeError;
 pub use events::VolumeEvent;
-pub use info::{Listing, NewVolume, VolumeInfo};
+pub use info::{HeldVolume, Listing, NewVolume, VolumeInfo};
 pub use name::{ANONYMOUS_LABEL, anonymous_name, check_name, check_plugin_name};
 pub use options::{HIDDEN, check_options, masked};
 pub use plugins::PluginDirectories;

@@ -13,7 +13,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::error::VolumeError;
 use crate::events::{MAX_QUEUED, VolumeEvent};
-use crate::info::{Listing, NewVolume, VolumeInfo};
+use crate::info::{HeldVolume, Listing, NewVolume, VolumeInfo};
 use crate::name::{ANONYMOUS_LABEL, anonymous_name, check_name, check_plugin_name, directory_of};
 use crate::options::{check_options, masked};
 use crate::plugins::{Plugin, PluginDirectories, Plugins, RemoteVolume};
@@ -292,16 +292,21 @@ impl Volumes {
         names
     }
 
-    /// Names of the volumes whose content is on this host only, in order. The scheduler places
-    /// tasks by them. Anonymous volumes are left out.
-    pub fn local_names(&self) -> Vec<String> {
+    /// The volumes whose content may be on this host only, in order. The scheduler places tasks by
+    /// them. Anonymous volumes are left out.
+    pub fn held(&self) -> Vec<HeldVolume> {
         let table = self.shared.table.lock();
-        let held = table.values().filter(|volume| {
-            volume.is_local()
-                && !volume.record.labels.contains_key(ANONYMOUS_LABEL)
-                && volume.device().is_none_or(|device| device.is_of_this_host())
+        let held = table.values().filter_map(|volume| {
+            let device = volume.is_local().then(|| volume.device())?;
+            let is_held = !volume.record.labels.contains_key(ANONYMOUS_LABEL)
+                && device.as_ref().is_none_or(|device| device.is_of_this_host());
+            is_held.then(|| HeldVolume {
+                name: volume.name.clone(),
+                labels: volume.record.labels.clone(),
+                directory: device.filter(|d| d.bind.is_some()).map(|d| d.source.into()),
+            })
         });
-        held.map(|volume| volume.name.clone()).collect()
+        held.collect()
     }
 
     /// Removes a volume with its content. With `force`, a missing volume is no error, and a volume

@@ -120,7 +120,7 @@ fn a_plugin_gets_each_call_of_a_volume_s_life_once() {
     let listing = volumes.list();
     let names: Vec<_> = listing.volumes.iter().map(|v| (&*v.name, &*v.scope)).collect();
     assert_eq!(names, [("db", "global"), ("old", "global")]);
-    assert_eq!(volumes.local_names(), Vec::<String>::new(), "it is not on this host");
+    assert_eq!(volumes.held(), [], "it is not on this host");
     volumes.release("db", "c1", false);
     volumes.remove("db", false).unwrap();
     assert_eq!(

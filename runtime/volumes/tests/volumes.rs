@@ -49,7 +49,8 @@ fn a_volume_is_kept_while_a_container_uses_it_and_found_again() {
     let volumes = open(&home);
     volumes.add_user("db", "c1");
     volumes.add_user(&scratch, "c1");
-    assert_eq!(volumes.local_names(), ["db"], "anonymous volumes are left out");
+    let held: Vec<String> = volumes.held().into_iter().map(|volume| volume.name).collect();
+    assert_eq!(held, ["db"], "anonymous volumes are left out");
     assert_eq!(volumes.prune(|_| true).unwrap().0, Vec::<String>::new());
     for name in ["db", &scratch] {
         volumes.release(name, "c1", true);

@@ -178,6 +178,7 @@ fn make(id: &str) -> Change {
         overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
         down_since: None,
         grace: None,
+        volume_claims: Vec::new(),
         attachments: vec![],
         tls: None,
     })))

@@ -214,6 +214,8 @@ impl Config {
         let fault_weights =
             (0..kinds).map(|_| if rng.chance(300) { 0 } else { rng.between(1, 5) }).collect();
         let wide = rng.chance(200);
+        // Continents apart: round trips of 200 to 300 ms. Seeds that were saved keep their links.
+        let far = seed & FORMER == 0 && later(seed, 0xfa20_ff00).is_some_and(|mut r| r.chance(400));
         Config {
             managers,
             hosts,
@@ -236,7 +238,11 @@ impl Config {
             client_gap: tempo,
             fault_weights,
             net: NetConfig {
-                delay: if wide { (5 * MS, 60 * MS) } else { (MS / 10, 2 * MS) },
+                delay: match (far, wide) {
+                    (true, _) => (100 * MS, 150 * MS),
+                    (false, true) => (5 * MS, 60 * MS),
+                    (false, false) => (MS / 10, 2 * MS),
+                },
                 held_up: rng.between(0, 10),
                 lost: [0, 5, 50][rng.index(3)],
                 doubled: [0, 5, 50][rng.index(3)],

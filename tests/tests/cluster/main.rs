@@ -7,6 +7,7 @@ mod backup;
 mod cadvisor;
 mod compose;
 mod control;
+mod databases;
 mod direct;
 mod disk;
 mod dns;

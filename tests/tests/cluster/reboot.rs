@@ -42,7 +42,6 @@ fn tasks_ports_and_volumes_are_back_by_themselves_after_hosts_have_booted() {
     };
     create("boot-web", &["--replicas", &REPLICAS.to_string(), "-p", &format!("{PORT}:80")]);
     create("boot-all", &["--mode", "global"]);
-    // Without a constraint, another node would run the task with an empty volume after 3 s.
     let there = format!("node.hostname=={}", cluster.node(1).name());
     let volume = "type=volume,src=boot-rows,dst=/data";
     create("boot-rows", &["--constraint", &there, "--mount", volume]);

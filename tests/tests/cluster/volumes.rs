@@ -146,3 +146,25 @@ fn what_a_node_cannot_mount_is_said_by_the_task() {
         node.docker(&["volume", "rm", "-f", "odd"]).unwrap(); // made where the task was
     }
 }
+
+#[test]
+fn a_new_writer_starts_only_when_the_removed_one_has_left_the_volume() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    // It needs three seconds to stop, as a database that writes a checkpoint.
+    let script = "trap 'sleep 3; echo stop >>/data/log; exit' TERM; echo start >>/data/log; \
+                  while :; do sleep 0.2; done";
+    let (options, command) = (["--mount=src=one-writer,dst=/data"], ["sh", "-c", script]);
+    let first = scene.service("writer-old", 1, &options, &command).remove(0);
+    scene.docker(&["service", "rm", "writer-old"]);
+    let second = scene.service("writer-new", 1, &options, &command).remove(0);
+    let log = wait_for("three lines", patiently(), || {
+        let log = cluster.exec(&second, "cat /data/log")?.ok()?;
+        ensure!(log.lines().count() == 3, "{log}");
+        Ok(log)
+    });
+    assert_eq!((second.node, log.unwrap().as_str()), (first.node, "start\nstop\nstart"));
+    drop(scene);
+    let remove = || cluster.node(first.node).docker(&["volume", "rm", "one-writer"])?.ok();
+    wait_for("the volume to be free", patiently(), remove).unwrap();
+}

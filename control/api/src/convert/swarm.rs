@@ -156,6 +156,7 @@ mod tests {
             ipv6_pool: "fd00::/48".parse().unwrap(),
             data_path_port: 1,
             removed_nodes: std::collections::BTreeMap::new(),
+            stranded_volumes: Vec::new(),
             unlock_key: None,
             root_rotation: Some(RootRotation {
                 certificate: "new root".to_owned(),

@@ -52,6 +52,7 @@ impl Inner {
                 .expect("48 is a length"),
             data_path_port: 51820,
             removed_nodes: BTreeMap::new(),
+            stranded_volumes: Vec::new(),
             unlock_key: None,
             root_rotation: None,
         };
@@ -134,6 +135,7 @@ pub(super) fn node(id: &str, hostname: &str, role: Role, availability: Availabil
         overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
         down_since: None,
         grace: None,
+        volume_claims: Vec::new(),
         attachments: vec![],
         tls: Some(NodeTls { root: Some(root_digest()), trust: vec![root_digest()], since: None }),
     }

@@ -99,6 +99,10 @@ impl Swarm for MemorySwarm {
                 self.update_node(&id, version, spec).map(done)
             }
             ControlCall::RemoveNode { id, force } => self.remove_node(&id, force).map(done),
+            ControlCall::ChooseVolume { name, .. } => Err(ControlError::new(
+                ErrorKind::FailedPrecondition,
+                format!("no node of a cluster in memory has a volume {name}"),
+            )),
             ControlCall::CreateService { spec, auth } => self.create_service(*spec, auth),
             ControlCall::UpdateService { id, version, spec, rollback, auth } => {
                 self.update_service(&id, version, *spec, rollback, auth).map(done)

@@ -28,6 +28,9 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/nodes/{node}/update", post(update))
         .route("/shoal/volumes", get(volumes))
         .route("/shoal/nodes/{hostname}/volumes", get(volumes_of_node))
+        .route("/shoal/current-volumes", get(current_volumes))
+        .route("/shoal/current-volumes/{volume}/use", post(use_volume))
+        .route("/shoal/current-volumes/{volume}/start-empty", post(start_empty))
         .route("/shoal/load", get(load))
 }
 
@@ -88,6 +91,30 @@ async fn volumes_of_node(
 ) -> Answer {
     let cluster = cluster.ok_or_else(|| ApiError::unsupported("asking other nodes here is"))?;
     Ok(ok(cluster.volumes_of(&hostname).await?))
+}
+
+/// The current copies of the volumes that belong to tasks. Not part of Docker's API.
+async fn current_volumes(State(ctx): State<ApiContext>) -> Answer {
+    ctx.swarm.catch_up().await?;
+    Ok(ok(json!(ctx.read(shoal_cores::current_volumes)?)))
+}
+
+/// Makes the copy on the node `node` the current one.
+async fn use_volume(
+    State(ctx): State<ApiContext>,
+    Path(name): Path<String>,
+    params: Params,
+) -> Answer {
+    ctx.swarm.catch_up().await?;
+    let reference = params.get("node").filter(|node| !node.is_empty());
+    let reference = reference.ok_or_else(|| ApiError::bad("the parameter node is missing"))?;
+    let node = Some(id(&ctx, reference)?);
+    Ok(ok(json!({ "Node": ctx.swarm.call(ControlCall::ChooseVolume { name, node }).await? })))
+}
+
+/// Gives up the current copy, so that the task that waits for it starts with an empty volume.
+async fn start_empty(State(ctx): State<ApiContext>, Path(name): Path<String>) -> Answer {
+    Ok(ok(json!({ "Node": ctx.swarm.call(ControlCall::ChooseVolume { name, node: None }).await? })))
 }
 
 /// Tasks of each node and what they have reserved, by the node's id. Not part of Docker's API.

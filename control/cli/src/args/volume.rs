@@ -3,7 +3,7 @@
 use super::{FormatFlag, Listing, PruneAll};
 use clap::{Args, Subcommand};
 
-/// Commands on volumes of the daemon's node.
+/// Commands on volumes of the daemon's node, and on the current copies in a swarm.
 #[derive(Subcommand, Clone, Debug)]
 pub enum VolumeCommand {
     /// Create a volume
@@ -28,6 +28,21 @@ pub enum VolumeCommand {
         /// Force the removal of one or more volumes
         #[arg(short, long)]
         force: bool,
+        /// VOLUME
+        #[arg(required = true)]
+        volumes: Vec<String>,
+    },
+    /// List the node with the current copy of each volume that belongs to a task
+    Where,
+    /// Make a node's copy of a volume the current one; its tasks move there
+    Use {
+        /// VOLUME
+        volume: String,
+        /// NODE
+        node: String,
+    },
+    /// Give up a volume's data, so that the task that waits for it starts with an empty one
+    StartEmpty {
         /// VOLUME
         #[arg(required = true)]
         volumes: Vec<String>,

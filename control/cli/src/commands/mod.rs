@@ -11,6 +11,7 @@ mod container_spec;
 mod context;
 mod copy;
 mod create;
+mod current_volumes;
 mod dependency;
 mod dial;
 mod disk;

@@ -1,5 +1,5 @@
 //! `node ls|inspect|update|rm|ps`.
-use super::{each, filters, format_of, inspect, pairs, pretty, task};
+use super::{current_volumes, each, filters, format_of, inspect, pairs, pretty, task};
 use crate::{
     args::{Listing, NodeCommand},
     client::Client,
@@ -31,6 +31,7 @@ pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> 
         NodeCommand::Update { node, availability, role, label_add, label_rm } => {
             let current: Value = client.get(&format!("/nodes/{}", escape(&node))).await?;
             let mut spec = current["Spec"].clone();
+            let drains = availability.as_deref() == Some("drain");
             for (key, value) in [("Availability", availability), ("Role", role)] {
                 if let Some(value) = value {
                     spec[key] = value.into();
@@ -48,6 +49,9 @@ pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> 
             let (id, version) = (at(&current, "/ID"), &current["Version"]["Index"]);
             client.post(&format!("/nodes/{id}/update?version={version}"), &spec).await?;
             println!("{node}");
+            if drains {
+                current_volumes::warn_of_those_on(client, id).await;
+            }
             Ok(())
         }
         NodeCommand::Promote { nodes } => {

@@ -1,5 +1,5 @@
 //! `volume`.
-use super::{each, filters, format_of, inspect, pairs, prune};
+use super::{current_volumes, each, filters, format_of, inspect, pairs, prune};
 use crate::{
     args::{Listing, VolumeCommand, VolumeCreate},
     client::Client,
@@ -17,6 +17,13 @@ pub(crate) async fn run(client: &Client, command: VolumeCommand) -> CliResult<()
             inspect::several(client, &volumes, shown.format.as_deref(), path).await
         }
         VolumeCommand::Ls(listing) => ls(client, listing).await,
+        VolumeCommand::Where => current_volumes::list(client).await,
+        VolumeCommand::Use { volume, node } => {
+            current_volumes::choose(client, &volume, &node).await
+        }
+        VolumeCommand::StartEmpty { volumes } => {
+            each(&volumes, async |volume| current_volumes::start_empty(client, volume).await).await
+        }
         VolumeCommand::Prune(prune) => prune::volumes(client, &prune).await,
         VolumeCommand::Rm { force, volumes } => {
             each(&volumes, async |volume| {

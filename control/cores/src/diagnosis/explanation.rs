@@ -5,7 +5,7 @@ use super::{
     reports::{is_to_blame, span},
     services,
 };
-use crate::scheduler::candidates;
+use crate::{scheduler::candidates, volumes::Volumes};
 use shoal_model::{
     ExplainedNode, ExplainedTask, MadeBy, Meta, Node, NodeState, Service, ServiceExplanation,
     ServiceOptions, ServiceTaskCounts, State, Task, TaskState, TaskStatus, TaskTimes, Timestamp,
@@ -32,14 +32,18 @@ pub fn explain_service(
         let reason = why_unused(state, health, service, task)?;
         Some(explained(state, task, reason))
     });
-    let nodes = candidates(state, &next_task(state, service, now), now).into_iter();
-    let nodes = nodes.map(|candidate| ExplainedNode {
-        node: candidate.node.hostname().to_owned(),
-        tasks: candidate.of_service,
-        refusal: candidate.refusal.map(|(_, why)| why).unwrap_or_default(),
+    let (next, volumes) = (next_task(state, service, now), Volumes::of(state));
+    let by_volumes = volumes.refusals(&next);
+    let nodes = candidates(state, &next, now).into_iter().map(|candidate| {
+        let refusal = candidate.refusal.map(|(_, why)| why).or_else(|| by_volumes(candidate.node));
+        let node = candidate.node.hostname().to_owned();
+        ExplainedNode { node, tasks: candidate.of_service, refusal: refusal.unwrap_or_default() }
     });
+    let mut nodes: Vec<ExplainedNode> = nodes.collect();
+    nodes.sort_by_key(|node| !node.refusal.is_empty());
     let stopped = services::is_stopped(service, counts).then_some(id).into_iter().collect();
-    let mut findings = services::findings(state, service, counts, now, &Cell::new(usize::MAX));
+    let mut findings =
+        services::findings(state, &volumes, service, counts, now, &Cell::new(usize::MAX));
     findings.extend(nodes::of_service(state, id, &stopped));
     findings.extend(super::ports::findings(state, |other| other.id == id));
     Some(ServiceExplanation {
@@ -60,7 +64,7 @@ pub fn explain_service(
             .as_ref()
             .and_then(|status| update(state, service, status, &waiting, now))
             .unwrap_or_default(),
-        nodes: nodes.take(ServiceExplanation::MAX_ENTRIES).collect(),
+        nodes: nodes.into_iter().take(ServiceExplanation::MAX_ENTRIES).collect(),
     })
 }
 

@@ -1,5 +1,6 @@
 //! Nodes and managers, as the cluster's state describes them.
 use super::{finding, list, plural};
+use crate::liveness::HOST_SHUT_DOWN;
 use shoal_model::{
     Availability, Fault, Finding, Node, NodeState, Role, Severity, State, Task, Timestamp,
 };
@@ -23,7 +24,7 @@ pub(super) fn findings(state: &State, stopped: &BTreeSet<&str>, now: Timestamp) 
     let mut found = Vec::new();
     for node in state.nodes.values() {
         match node.status.state {
-            NodeState::Down => {
+            NodeState::Down | NodeState::Disconnected => {
                 found.push(with_tasks(down(state, node, &managers), state, node, stopped))
             }
             NodeState::Ready if has_no_address(node, now) => found.push(no_address(node)),
@@ -53,6 +54,10 @@ fn is_live(task: &Task) -> bool {
 /// Adds the tasks that are not replaced yet to the finding about a node that is down. Their services
 /// have no fault of their own.
 fn with_tasks(mut down: Finding, state: &State, node: &Node, stopped: &BTreeSet<&str>) -> Finding {
+    if node.is_alive() {
+        down.what.push_str("; its containers go on, and keep their place for two minutes");
+        return down;
+    }
     let live = state.tasks_of_node(&node.id).filter(|task| is_live(task));
     let services = live.filter_map(|task| state.services.get(&task.service_id));
     let services: BTreeMap<&str, bool> =
@@ -130,7 +135,11 @@ fn down(state: &State, node: &Node, managers: &Managers) -> Finding {
         Role::Manager if locks => "; if it has restarted, unlock it there: `shoal swarm unlock`",
         _ => "",
     };
-    let what = format!("it sends no heartbeats{effect}");
+    let what = match node.grace {
+        Some(grace) if grace.announced => format!("its daemon has ended{effect}"),
+        None if node.status.message == HOST_SHUT_DOWN => format!("{HOST_SHUT_DOWN}{effect}"),
+        _ => format!("it sends no heartbeats{effect}"),
+    };
     let remedy = format!(
         "start the host and its daemon, and let it reach the managers at port 2377/tcp{unlock}; if \
          it is gone for good, remove it: `shoal node rm --force {name}`"

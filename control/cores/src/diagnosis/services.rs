@@ -2,11 +2,12 @@
 mod slots;
 mod updates;
 
-use super::{explanation::why_waiting, finding, list, nodes::selector, plural};
+use super::{explanation::why_waiting, finding, list, nodes::selector, plural, volumes};
 use crate::{
     check_ports,
     filters::{Filters, Refusal, Refusals},
     spec::network_of,
+    volumes::Volumes,
 };
 use shoal_model::{
     Availability, Fault, Finding, Load, Mode, Node, NodeNetwork, NodeState, Service,
@@ -32,6 +33,7 @@ pub(super) const MAX_COMPARISONS: usize = 200_000;
 /// `comparisons`: how many comparisons with nodes are left for this status.
 pub(super) fn findings(
     state: &State,
+    copies: &Volumes<'_>,
     service: &Service,
     counts: ServiceTaskCounts,
     now: Timestamp,
@@ -40,11 +42,13 @@ pub(super) fn findings(
     let slots = &Slots::of(state, service, now);
     let case = Case { state, service, counts, slots, now, comparisons };
     let ended = case.failing().or_else(|| case.given_up());
-    let causes = [case.not_allocated(), case.without_node(), ended];
+    let unplaced = volumes::unavailable(state, copies, service).or_else(|| case.without_node());
+    let causes = [case.not_allocated(), unplaced, ended];
     let mut found: Vec<Finding> = causes.into_iter().flatten().collect();
     if found.is_empty() {
         found.extend(case.slow().or_else(|| case.incomplete()));
     }
+    found.extend(volumes::split(state, copies, service));
     found.extend(case.paused_update().or_else(|| case.rolled_back_update()));
     found
 }

@@ -19,6 +19,7 @@ mod replicated;
 mod restart;
 mod revision;
 mod slots;
+mod stacks;
 mod updater;
 mod work_queue;
 
@@ -147,6 +148,7 @@ impl Orchestrator {
 fn reconcile_node(plan: &mut Plan<'_>, node: &str) {
     orphans::mark_orphans(plan, node);
     enforcer::enforce(plan, node);
+    plan.claims.follow_node(plan.state, node);
 }
 
 fn reconcile_service(plan: &mut Plan<'_>, service: &str) {
@@ -155,6 +157,10 @@ fn reconcile_service(plan: &mut Plan<'_>, service: &str) {
         state.tasks_of_service(service).for_each(|task| plan.remove_without_service(task));
         return;
     };
+    plan.claims.follow_service(state, service);
+    if stacks::is_arriving(plan, service) {
+        return;
+    }
     match service.mode() {
         Mode::Replicated { replicas } => replicated::reconcile(plan, service, replicas),
         Mode::Global => global::reconcile(plan, service),

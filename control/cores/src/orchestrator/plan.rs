@@ -1,6 +1,6 @@
 //! Collects the changes of one call. Each object is changed at most once.
 use super::MAX_CHANGES;
-use crate::{constraints::Constraint, liveness::has_lost};
+use crate::{constraints::Constraint, liveness::has_lost, volumes::ClaimEdits};
 use shoal_model::{
     Availability, Change, MadeBy, Meta, Node, NodeState, Object, ObjectKind, Service, State, Task,
     TaskState, TaskStatus, TaskTimes, Timestamp, docker,
@@ -51,6 +51,7 @@ pub(super) struct Plan<'a> {
     pub(super) now: Timestamp,
     new_id: &'a mut dyn FnMut() -> String,
     changes: Vec<Change>,
+    pub(super) claims: ClaimEdits,
     touched: BTreeSet<String>,
     /// Services whose tasks were changed by a node's core. They are processed in the next call.
     unsettled: BTreeSet<String>,
@@ -73,6 +74,7 @@ impl<'a> Plan<'a> {
             now,
             new_id,
             changes: Vec::new(),
+            claims: ClaimEdits::default(),
             touched: BTreeSet::new(),
             unsettled: BTreeSet::new(),
             due: None,
@@ -81,8 +83,11 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// Claims come first: a task that has shown where its volume is may be deleted by this plan.
     pub(super) fn into_changes(self) -> Vec<Change> {
-        self.changes
+        let mut changes = self.claims.into_changes();
+        changes.extend(self.changes);
+        changes
     }
 
     pub(super) fn next_due(&self) -> Option<Timestamp> {
@@ -95,7 +100,7 @@ impl<'a> Plan<'a> {
     }
 
     pub(super) fn changes(&self) -> usize {
-        self.changes.len()
+        self.changes.len() + self.claims.count()
     }
 
     /// Whether further changes have to wait for the next call.

@@ -4,12 +4,12 @@
 //! is in progress or paused. If two nodes differ by two tasks or more, one task moves from the node
 //! with most to the suitable one with fewest. For that, another task is made in its slot for this
 //! node, and the old one stops when the new one runs. A failed move changes nothing, and the
-//! service is not moved for a while.
+//! service is not moved for a while. Tasks that are tied to their volumes never move.
 use super::{
     plan::{NewTask, Plan, SlotId},
     slots::{self, Slots, live},
 };
-use crate::{filters, generic::Generic, spec::host_ports};
+use crate::{filters, generic::Generic, spec::host_ports, volumes::is_tied};
 use shoal_model::{
     Load, MadeBy, Mode, Node, Service, State, Task, TaskState, UpdateStatus,
     bugs::{self, Bug},
@@ -106,7 +106,9 @@ fn move_one_task<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
     if last.is_some_and(|at| !plan.is_due(at.after(MOVE_INTERVAL))) {
         return false;
     }
-    let Some((task, node)) = next_move(plan, service, &running) else {
+    let stays = running.iter().any(|task| is_tied(plan.state, service, task));
+    let next = if stays { None } else { next_move(plan, service, &running) };
+    let Some((task, node)) = next else {
         drop_single_request(plan, service);
         return false;
     };

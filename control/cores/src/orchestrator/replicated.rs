@@ -7,8 +7,9 @@ use super::{
     slots::Slots,
     updater,
 };
+use crate::volumes::claimed_node;
 use shoal_model::{
-    MadeBy, Service, Task, TaskState,
+    MadeBy, Service, State, Task, TaskState,
     bugs::{self, Bug},
 };
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas: u64) {
     let mut slots = slots::of(plan, service);
     let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
-    for slot_id in surplus(&slots, replicas) {
+    for slot_id in surplus(plan.state, service, &slots, replicas) {
         for task in slots.remove(&slot_id).into_iter().flatten() {
             plan.remove(task);
         }
@@ -48,8 +49,13 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas:
 }
 
 /// Slots to remove: first idle ones, then those on the nodes with most tasks, then the highest
-/// numbers.
-fn surplus<'a>(slots: &Slots<'a>, replicas: usize) -> Vec<SlotId<'a>> {
+/// numbers. If one slot stays, it is that on the node with the current copy of its volume.
+fn surplus<'a>(
+    state: &State,
+    service: &Service,
+    slots: &Slots<'a>,
+    replicas: usize,
+) -> Vec<SlotId<'a>> {
     if slots.len() <= replicas {
         return Vec::new();
     }
@@ -73,6 +79,13 @@ fn surplus<'a>(slots: &Slots<'a>, replicas: usize) -> Vec<SlotId<'a>> {
         })
         .collect();
     ranked.sort();
+    if replicas == 1 {
+        let is_with_data = |task: &Task| {
+            claimed_node(state, service, task).is_some_and(|n| Some(n) == task.node_id.as_deref())
+        };
+        ranked
+            .sort_by_cached_key(|(.., slot_id)| !wanted(&slots[slot_id]).is_some_and(is_with_data));
+    }
     ranked.into_iter().skip(replicas).map(|(_, _, slot_id)| slot_id).collect()
 }
 

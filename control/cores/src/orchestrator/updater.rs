@@ -264,7 +264,9 @@ fn replace<'a>(
     slot: &[&'a Task],
 ) {
     let new = waiting_task(outdated.slot_id, plan.now, MadeBy::Update);
-    if settings.start_first {
+    // Two tasks at once would both write the slot's volume.
+    let has_data = |task: &Task| !crate::volumes::own_claims(plan.state, service, task).is_empty();
+    if settings.start_first && !live(slot).any(has_data) {
         // Tasks that do not run yet can stop at once.
         live(slot).filter(|t| t.status.state < TaskState::Running).for_each(|t| plan.retire(t));
         plan.create(service, NewTask { desired: TaskState::Running, ..new });

@@ -1,5 +1,6 @@
 //! Queue of the nodes and services to reconcile, with their due times.
 use super::{rebalance, slots};
+use crate::volumes::is_missing;
 use shoal_model::{
     Mode, ObjectKind, Service, State, Timestamp,
     bugs::{self, Bug},
@@ -32,6 +33,7 @@ impl Subject {
 /// a task         its service; its node, if the task lives and may be rejected there
 /// a service      itself; nodes with its tasks, which it may not allow any more
 /// a node         itself, services with tasks there, global services
+/// either of them nodes that miss a claimed volume; after a removal all nodes with claims
 /// a network      nothing
 /// the cluster    everything
 /// any of them    the services that are rebalanced
@@ -54,6 +56,9 @@ pub(super) struct WorkQueue {
     global: BTreeSet<String>,
     /// Services with rebalancing.
     rebalanced: BTreeSet<String>,
+    /// Nodes with claims on volumes, and those of them on which such a volume is missing.
+    claiming: BTreeSet<String>,
+    missing_volumes: BTreeSet<String>,
     due: BTreeMap<Subject, Timestamp>,
     times: BTreeSet<(Timestamp, Subject)>,
 }
@@ -67,6 +72,15 @@ impl WorkQueue {
         let Some(touched) = touched else { return self.queue_all(state) };
         let touched: BTreeSet<(ObjectKind, &str)> = touched.collect();
         self.rebalancing |= !touched.is_empty();
+        let is_removed = |(kind, id): &(ObjectKind, &str)| state.version_of(*kind, id).is_none();
+        let mut holders = touched
+            .iter()
+            .filter(|(kind, _)| matches!(kind, ObjectKind::Service | ObjectKind::Node));
+        if holders.clone().any(is_removed) {
+            self.nodes.extend(self.claiming.iter().cloned());
+        } else if holders.next().is_some() {
+            self.nodes.extend(self.missing_volumes.iter().cloned());
+        }
         for (kind, id) in touched {
             match kind {
                 ObjectKind::Task => self.touch_task(state, id),
@@ -86,6 +100,8 @@ impl WorkQueue {
             ..WorkQueue::default()
         };
         self.all_nodes = state.nodes_with_tasks().map(str::to_owned).collect();
+        state.nodes.keys().for_each(|id| self.note_claims(state, id));
+        self.all_nodes.extend(self.claiming.iter().cloned());
         self.all_services = state.services_with_tasks().map(str::to_owned).collect();
         self.all_services.extend(state.services.keys().map(str::to_owned));
         state.services.values().for_each(|service| self.update_lists(state, &service.id));
@@ -118,7 +134,15 @@ impl WorkQueue {
         );
     }
 
+    fn note_claims(&mut self, state: &State, id: &str) {
+        let node = state.nodes.get(id).filter(|node| !node.volume_claims.is_empty());
+        let misses = node.is_some_and(|n| n.volume_claims.iter().any(|claim| is_missing(claim, n)));
+        set_member(&mut self.claiming, id, node.is_some());
+        set_member(&mut self.missing_volumes, id, misses);
+    }
+
     fn touch_node(&mut self, state: &State, id: &str) {
+        self.note_claims(state, id);
         insert(&mut self.nodes, id);
         if bugs::active(Bug::IgnoreNodeChanges) {
             return;

@@ -1,7 +1,10 @@
 //! All nodes for one more task of a service, with the reasons of those that cannot take it. For
 //! operators: unlike the scheduler, this reads every node.
-use super::{order::Descriptor, volumes::local_volumes};
-use crate::filters::{Filters, Refusal};
+use super::order::Descriptor;
+use crate::{
+    filters::{Filters, Refusal},
+    volumes::local_volumes,
+};
 use shoal_model::{Load, Node, State, Task, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -19,8 +19,8 @@ pub(crate) struct Group<'a> {
     pub(crate) filters: Filters,
     /// Tasks that had no turn yet.
     turns: btree_set::Iter<'a, WaitingTask>,
-    /// Number of placed tasks.
-    placed: usize,
+    /// Number of tasks that were placed, or that wait for their volumes.
+    done: usize,
     order: usize,
     /// Nodes on which the service fails repeatedly.
     failing: BTreeSet<u32>,
@@ -78,7 +78,7 @@ impl<'a> Group<'a> {
             tasks,
             filters,
             turns: tasks.iter(),
-            placed: 0,
+            done: 0,
             order: number,
             failing,
             counts: vec![0; order.branches()],
@@ -107,14 +107,14 @@ impl<'a> Group<'a> {
         self.turns.find_map(|waiting| state.tasks.get_by_key(&waiting.id))
     }
 
-    /// Records that the task of this turn was placed.
-    pub(crate) fn count_placed(&mut self) {
-        self.placed += 1;
+    /// Records that the task of this turn was dealt with.
+    pub(crate) fn end_turn(&mut self) {
+        self.done += 1;
     }
 
-    /// Tasks that were not placed.
+    /// Tasks that were not dealt with.
     pub(crate) fn rest(&self, state: &'a State) -> impl Iterator<Item = &'a Task> + use<'a> {
-        let tasks = self.tasks.iter().skip(self.placed);
+        let tasks = self.tasks.iter().skip(self.done);
         tasks.filter_map(|waiting| state.tasks.get_by_key(&waiting.id))
     }
 
@@ -163,7 +163,7 @@ impl<'a> Group<'a> {
         nodes.min().map_or(best, |(_, _, node_index)| node_index)
     }
 
-    fn rank(&self, node_index: u32, entries: &NodeEntries<'_>) -> Rank {
+    pub(crate) fn rank(&self, node_index: u32, entries: &NodeEntries<'_>) -> Rank {
         Rank {
             failing: self.failing.contains(&node_index),
             of_service: entries.of_service(self.service_index, node_index),

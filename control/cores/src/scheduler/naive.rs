@@ -1,7 +1,8 @@
 //! The reference implementation: it makes the same decisions by checking all nodes and tasks for
 //! each task. The test compares the scheduler with it.
-use super::{Scheduler, order::Descriptor, volumes::local_volumes};
+use super::{Scheduler, order::Descriptor};
 use crate::filters::{Filters, Refusals};
+use crate::volumes::local_volumes;
 use proptest::prelude::*;
 use shoal_model::{
     Availability, Change, GenericResource, Load, Meta, Node, NodeDescription, NodeOverlay,
@@ -214,6 +215,7 @@ fn node(number: usize, (zone, rack, mood, cpus, gpus): NodeParameters) -> Node {
         },
         down_since: None,
         grace: None,
+        volume_claims: Vec::new(),
         attachments: vec![],
         tls: None,
     };
@@ -278,11 +280,8 @@ fn service(
         }),
         ..Default::default()
     };
-    let volume = |source: &str| docker::Mount {
-        typ: Some(docker::MountType::VOLUME),
-        source: Some(source.to_owned()),
-        ..Default::default()
-    };
+    // Other volumes leave the scheduler no choice, and have tests of their own.
+    let volume = crate::testing::disposable_volume;
     let container = docker::TaskSpecContainerSpec {
         mounts: Some(match port {
             0 => Vec::new(),

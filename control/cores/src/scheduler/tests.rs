@@ -55,17 +55,12 @@ fn tasks_of_the_service_count_before_all_tasks() {
 }
 
 fn volumes(sources: &[&str]) -> Option<docker::TaskSpecContainerSpec> {
-    let volume = |source: &&str| docker::Mount {
-        typ: Some(docker::MountType::VOLUME),
-        source: Some((*source).to_owned()),
-        ..Default::default()
-    };
-    let mounts = Some(sources.iter().map(volume).collect());
+    let mounts = Some(sources.iter().map(|name| crate::testing::disposable_volume(name)).collect());
     Some(docker::TaskSpecContainerSpec { mounts, ..Default::default() })
 }
 
 #[test]
-fn a_task_goes_to_the_node_with_its_volumes_unless_another_one_ranks_higher() {
+fn a_task_goes_to_the_node_with_its_disposable_volumes_unless_another_one_ranks_higher() {
     let mut world = cluster(3);
     let has = |world: &mut World, node: &str, volumes: &[&str]| {
         let volumes = volumes.iter().map(|v| (*v).to_owned()).collect();

@@ -228,6 +228,9 @@ impl Manager {
                 self.update_node(&id, version, spec).await.map(done)
             }
             ControlCall::RemoveNode { id, force } => self.remove_node(&id, force).await.map(done),
+            ControlCall::ChooseVolume { name, node } => {
+                self.choose_volume(&name, node.as_deref()).await.map(Value::from)
+            }
             ControlCall::CreateService { spec, auth } => {
                 self.create_service_with(*spec, auth).await.map(Value::from)
             }

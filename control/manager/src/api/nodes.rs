@@ -112,6 +112,9 @@ fn removal(state: &State, id: &str, now: Timestamp) -> Vec<Change> {
             cluster.removed_nodes.remove(&first);
         }
         cluster.removed_nodes.insert(id.to_owned(), ends);
+        if let Some(node) = state.nodes.get(id) {
+            shoal_cores::strand_volumes(&mut cluster, node);
+        }
         changes.push(Change::Put(Object::Cluster(Box::new(cluster))));
     }
     changes

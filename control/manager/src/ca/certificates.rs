@@ -161,6 +161,7 @@ impl CertificateIssuer {
             overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
             down_since: None,
             grace: None,
+            volume_claims: Vec::new(),
             attachments: vec![],
             tls: Some(tls),
         };

@@ -11,6 +11,7 @@ use crate::{
     objects::{Network, Node, Service},
     task::Task,
     time::Timestamp,
+    volumes::VolumeClaim,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,6 +38,16 @@ impl State {
     /// Nodes with the address of a manager, by id.
     pub fn managers(&self) -> impl Iterator<Item = &Node> {
         self.claims.managers().iter().filter_map(|id| self.nodes.get(id))
+    }
+
+    /// The claims on a volume, each with its node; `None` if that was removed.
+    pub fn volume_claims<'a>(&'a self, volume: &str) -> Vec<(&'a VolumeClaim, Option<&'a Node>)> {
+        let on = |claims: &'a [VolumeClaim], node: Option<&'a Node>| {
+            VolumeClaim::on(claims, volume).iter().map(move |claim| (claim, node))
+        };
+        let nodes = self.claims.nodes_with_volume(volume).filter_map(|id| self.nodes.get(id));
+        let stranded = self.cluster.iter().flat_map(|cluster| on(&cluster.stranded_volumes, None));
+        nodes.flat_map(|node| on(&node.volume_claims, Some(node))).chain(stranded).collect()
     }
 
     /// All secrets or all configs, by id.

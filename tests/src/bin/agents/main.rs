@@ -202,6 +202,7 @@ fn description(index: usize) -> NodeDescription {
         plugins: plugins.map(|(kind, name)| Plugin { kind, name: name.to_owned() }).to_vec(),
         generic_resources: Vec::new(),
         volumes: Vec::new(),
+        disposable_volumes: Vec::new(),
         control_addr: None,
         listen_port: None,
         accepts_aes: true,

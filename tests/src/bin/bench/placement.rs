@@ -257,6 +257,7 @@ fn node(number: usize) -> Node {
         manager_addr: None,
         down_since: None,
         grace: None,
+        volume_claims: Vec::new(),
         attachments: vec![],
         tls: None,
         overlay: NodeOverlay {

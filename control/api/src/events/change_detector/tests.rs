@@ -21,6 +21,7 @@ fn cluster(id: &str) -> Object {
         ipv6_pool: "fd00::/48".parse().unwrap(),
         data_path_port: 1,
         removed_nodes: BTreeMap::new(),
+        stranded_volumes: Vec::new(),
         unlock_key: None,
         root_rotation: None,
     }))
@@ -43,6 +44,7 @@ fn node(id: &str, role: Role) -> Node {
         overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
         down_since: None,
         grace: None,
+        volume_claims: Vec::new(),
         attachments: vec![],
         tls: None,
     }

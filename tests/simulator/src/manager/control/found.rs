@@ -29,6 +29,7 @@ impl World {
             ipv6_pool: "fd00:1::/48".parse().expect("a constant"),
             data_path_port: 51_820,
             removed_nodes: BTreeMap::new(),
+            stranded_volumes: Vec::new(),
             unlock_key: None,
             root_rotation: None,
         };
@@ -70,6 +71,7 @@ impl World {
             overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
             down_since: None,
             grace: None,
+            volume_claims: Vec::new(),
             attachments: vec![],
             tls: self.tls(host).map(|tls| NodeTls {
                 root: Some(tls.certificate.root.clone()),

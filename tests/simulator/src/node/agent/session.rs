@@ -44,8 +44,8 @@ impl World {
             self.after(delay, Event::Down { conn: id, message: Down::Closed });
         } else {
             self.join(host, m);
-            // TCP and TLS take three one-way delays before the first message.
-            let delay = (0..4).map(|_| self.net.delay(host, m)).sum();
+            // TCP, TLS and the server's first bytes take three round trips before the first message.
+            let delay = (0..7).map(|_| self.net.delay(host, m)).sum();
             self.after(delay, Event::Hello { conn: id });
             self.after(WELCOME, Event::ConnectTimeout { conn: id });
         }

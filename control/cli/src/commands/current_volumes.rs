@@ -1,0 +1,61 @@
+//! `volume where|use|start-empty`, and what a drain leaves behind.
+use crate::{
+    client::Client,
+    error::CliResult,
+    table::Table,
+    text::{at, escape},
+};
+use serde_json::Value;
+use shoal_model::CurrentVolume;
+
+const PATH: &str = "/shoal/current-volumes";
+
+pub(crate) async fn list(client: &Client) -> CliResult<()> {
+    let columns = [
+        ("VOLUME NAME", "Name"),
+        ("NODE", "Node"),
+        ("SERVICES", "Services"),
+        ("OLD COPIES", "OldCopies"),
+    ];
+    let mut table = Table::of(&columns, &[]);
+    for volume in client.get::<Vec<CurrentVolume>>(PATH).await? {
+        let removed = if volume.node_id.is_empty() { " (removed)" } else { "" };
+        let node = format!("{}{removed}", volume.node);
+        table.row(vec![
+            volume.name,
+            node,
+            volume.services.join(", "),
+            volume.old_copies.join(", "),
+        ]);
+    }
+    table.print_as(None)
+}
+
+pub(crate) async fn choose(client: &Client, volume: &str, node: &str) -> CliResult<()> {
+    let path = format!("{PATH}/{}/use?node={}", escape(volume), escape(node));
+    let answer: Value = client.ask(&path).await?;
+    println!("The current copy of {volume} is the one on {}.", at(&answer, "/Node"));
+    Ok(())
+}
+
+pub(crate) async fn start_empty(client: &Client, volume: &str) -> CliResult<()> {
+    let answer: Value = client.ask(&format!("{PATH}/{}/start-empty", escape(volume))).await?;
+    println!("{volume} starts empty on {}. No copy was deleted.", at(&answer, "/Node"));
+    Ok(())
+}
+
+/// Says which services wait from now on, because their volumes are on the node with this id. A
+/// daemon that cannot tell has no tasks that wait.
+pub(crate) async fn warn_of_those_on(client: &Client, node: &str) {
+    let all: Vec<CurrentVolume> = client.get(PATH).await.unwrap_or_default();
+    for volume in all.iter().filter(|volume| volume.node_id == node && !volume.services.is_empty())
+    {
+        let (name, services) = (&volume.name, volume.services.join(", "));
+        eprintln!(
+            "WARNING: volume {name} stays on {}, and its task of {services} waits for it; to go on \
+             elsewhere: `shoal volume use {name} NODE` with a copy, or `shoal volume start-empty \
+             {name}` without the data",
+            volume.node
+        );
+    }
+}

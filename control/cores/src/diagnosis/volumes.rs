@@ -1,0 +1,49 @@
+//! Tasks that wait for a volume, and tasks that run on another copy than the current one.
+use super::{finding, plural, services::is_stopped};
+use crate::volumes::{Volumes, mounts_volumes};
+use shoal_model::{Fault, Finding, Service, ServiceTaskCounts, Severity, State, Task};
+
+/// A task waits for the node of its volume.
+pub(super) fn unavailable(
+    state: &State,
+    volumes: &Volumes<'_>,
+    service: &Service,
+) -> Option<Finding> {
+    let tasks = with_volumes(state, service).filter(|task| task.awaits_scheduling());
+    let waits = tasks.filter_map(|task| Some((task, volumes.wait(task)?)));
+    // Without a remedy the wait ends by itself, or has its cause in another service.
+    let waits: Vec<_> = waits.filter(|(_, wait)| !wait.remedy.is_empty()).collect();
+    let (first, wait) = waits.iter().min_by_key(|(task, _)| (task.meta.created, task.slot))?;
+    let stopped = is_stopped(service, ServiceTaskCounts::of(state, service));
+    let severity = if stopped { Severity::Critical } else { Severity::Warning };
+    let what = format!("{} cannot start: {}", plural(waits.len(), "task"), wait.what);
+    let object = format!("service {}", service.name());
+    let found = finding(severity, Fault::VolumeUnavailable, &object, what, wait.remedy.clone());
+    Some(Finding { since: Some(first.meta.created), ..found })
+}
+
+/// A task began on its node before the volume had an owner, or under an earlier version. It is not
+/// moved unasked, because it may have written to its copy.
+pub(super) fn split(state: &State, volumes: &Volumes<'_>, service: &Service) -> Option<Finding> {
+    let (task, here, (volume, current)) = with_volumes(state, service).find_map(|task| {
+        let here = state.nodes.get(task.occupied_node().filter(|_| task.is_wanted())?)?;
+        Some((task, here.hostname(), volumes.elsewhere(task).into_iter().next()?))
+    })?;
+    let what = format!(
+        "its task on {here} has another copy of volume {volume} than the one that is written on {}",
+        current.hostname()
+    );
+    let remedy = format!(
+        "choose the right copy, and all its tasks move there: `shoal volume use {volume} NODE`; if \
+         each node is to have its own, give the volumes different names or the label \
+         shoal.volume.disposable=true"
+    );
+    let object = format!("service {}", service.name());
+    let found = finding(Severity::Warning, Fault::VolumeSplit, &object, what, remedy);
+    Some(Finding { since: Some(task.meta.created), ..found })
+}
+
+fn with_volumes<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> {
+    let mounts = service.spec.task_template.as_ref().is_some_and(mounts_volumes);
+    mounts.then(|| state.tasks_of_service(&service.id)).into_iter().flatten()
+}

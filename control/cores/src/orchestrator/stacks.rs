@@ -1,0 +1,36 @@
+//! Holds back the first tasks with volumes until their stack is complete. Clients create a stack's
+//! services one by one, and a new volume should be made where all that share it can run.
+use super::plan::Plan;
+use crate::volumes::mounts_volumes;
+use shoal_model::Service;
+use std::time::Duration;
+
+/// Label that clients give to the services of a stack.
+const STACK: &str = "com.docker.stack.namespace";
+
+/// A stack is complete if no service was added for this time. A client asks a registry in between.
+const QUIET: Duration = Duration::from_secs(2);
+
+/// A service does not wait longer, whatever is added.
+const MAX_WAIT: Duration = Duration::from_secs(30);
+
+/// Whether the service is to get no tasks yet.
+pub(super) fn is_arriving(plan: &mut Plan<'_>, service: &Service) -> bool {
+    let state = plan.state;
+    let waits = plan.now.since(service.meta.created) < MAX_WAIT
+        && stack(service).is_some()
+        && !service.mode().is_global()
+        && service.spec.task_template.as_ref().is_some_and(mounts_volumes)
+        && state.tasks_of_service(&service.id).next().is_none();
+    if !waits {
+        return false;
+    }
+    let siblings = state.services.values().filter(|other| stack(other) == stack(service));
+    let newest = siblings.map(|other| other.meta.created).max().unwrap_or_default();
+    // A time far in the future is that of a clock that was wrong.
+    newest.since(plan.now) < QUIET && !plan.is_due(newest.after(QUIET))
+}
+
+fn stack(service: &Service) -> Option<&String> {
+    service.spec.labels.as_ref()?.get(STACK)
+}

@@ -1,0 +1,24 @@
+//! Keeps a task with the current copy of its local volumes.
+//!
+//! A task *owns* a writable named volume if its service has one task, or if the name depends on the
+//! slot. Once the task's node reports that volume, the node gets a *claim*. From then on the owner
+//! and the tasks that share the volume run there or wait, until an operator chooses another copy.
+//! Volumes on servers and in plugins are never reported, and so never claimed.
+//!
+//! | module | content |
+//! |---|---|
+//! | `mounts` | which volumes a task mounts and owns |
+//! | `claims` | makes and drops claims, for the orchestrator |
+//! | `placement` | where a task may run and why it waits, for the scheduler |
+//! | `choice` | an operator's choice of a copy, and the list of current ones |
+mod choice;
+mod claims;
+mod mounts;
+mod placement;
+#[cfg(test)]
+mod tests;
+
+pub use choice::{VolumeError, choose_copy, current_volumes, strand_volumes};
+pub(crate) use claims::{ClaimEdits, claimed_node, is_missing, is_tied, own_claims};
+pub(crate) use mounts::{local_volumes, mounts_volumes, own_volumes};
+pub(crate) use placement::{Placement, Volumes};

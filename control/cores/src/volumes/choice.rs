@@ -1,0 +1,197 @@
+//! An operator's choice of the current copy of a volume, and the list of current copies.
+use super::{
+    claims::{self, ClaimEdits},
+    mounts,
+    placement::{Home, Volumes},
+};
+use crate::scheduler::candidates;
+use shoal_model::{
+    Change, Cluster, CurrentVolume, Node, Object, Service, State, Task, TaskState, Timestamp,
+    VolumeClaim,
+};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+/// Maximum number of claims of removed nodes. Beyond it the oldest are forgotten.
+const MAX_STRANDED: usize = 1_000;
+
+/// Why a copy cannot be chosen.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum VolumeError {
+    /// The node has no copy.
+    #[error(
+        "{node} has no local volume {volume}: create it there and restore the data into it first"
+    )]
+    NoCopy {
+        /// Name of the volume.
+        volume: String,
+        /// Host name of the node.
+        node: String,
+    },
+    /// Nothing is stuck, so the data would be given up without need.
+    #[error(
+        "no task waits for volume {0}; `shoal service ps --no-trunc SERVICE` names the volumes that \
+         a task waits for"
+    )]
+    NoneWaits(String),
+    /// An empty volume has nowhere to go.
+    #[error(
+        "no node can take the task with an empty volume {0}: the nodes that suit it, if any, have an \
+         old copy; remove that there with `shoal volume rm {0}`, or go on with it: `shoal volume use \
+         {0} NODE`"
+    )]
+    NoNode(String),
+    /// The node has too many claims.
+    #[error("{0} has the current copies of too many volumes: remove some that are not needed")]
+    Full(String),
+}
+
+/// Makes the copy on `node` the current one, or without a node an empty volume that a node without a
+/// copy is to make. If tasks wait for the volume, this concerns the copy that they wait for, else all
+/// current ones. Tasks on those are stopped. Returns the changes, which must be applied together,
+/// and the chosen node.
+///
+/// # Errors
+/// If there is no such copy, or no place or no need for an empty one.
+pub fn choose_copy<'a>(
+    state: &'a State,
+    volume: &str,
+    node: Option<&'a Node>,
+    now: Timestamp,
+) -> Result<(Vec<Change>, &'a Node), VolumeError> {
+    let volumes = Volumes::of(state);
+    let users: Vec<(&Service, &Task)> = users(state, volume).collect();
+    let waits = |(_, task): &&(&Service, &Task)| {
+        task.awaits_scheduling() && volumes.wait(task).is_some_and(|wait| !wait.remedy.is_empty())
+    };
+    let owns = |service, task| mounts::own_volumes(service, task).iter().any(|name| name == volume);
+    let waiting = users.iter().filter(waits).min_by_key(|(service, task)| !owns(service, task));
+    let chosen = match (node, waiting) {
+        (Some(node), _) if node.has_volume(volume) || node.has_unreported_volumes() => node,
+        (Some(node), _) => {
+            let (volume, node) = (volume.to_owned(), node.hostname().to_owned());
+            return Err(VolumeError::NoCopy { volume, node });
+        }
+        (None, Some((service, task))) => node_for_empty(state, service, task, volume, now)?,
+        (None, None) => return Err(VolumeError::NoneWaits(volume.to_owned())),
+    };
+    // The id of a node, or the host name of a removed one.
+    let awaited = waiting.and_then(|(service, task)| {
+        let mounted = *mounts::of_slot(service, &task.spec, task.slot).get(volume)?;
+        match volumes.home(service, task, volume, mounted)? {
+            Home::At(node) | Home::MissingOn(node) => Some(node.id.as_str()),
+            Home::Stranded(host) => Some(host),
+            Home::Undecided(_) => None,
+        }
+    });
+    let given_up = |place: &str| awaited.is_none_or(|awaited| awaited == place);
+    let claims = claims::current(state, volume).into_iter();
+    let moved =
+        claims.filter(|(claim, node)| given_up(node.map_or(&claim.removed_node, |n| &n.id)));
+    let mut services: BTreeSet<&str> = moved.map(|(claim, _)| claim.service.as_str()).collect();
+    services.extend(waiting.filter(|(s, task)| owns(s, task)).map(|(service, _)| service.name()));
+    if services.is_empty() {
+        services.insert("");
+    }
+    let mut edits = ClaimEdits::default();
+    if !services.iter().all(|service| edits.claim(state, chosen, volume, service)) {
+        return Err(VolumeError::Full(chosen.hostname().to_owned()));
+    }
+    let mut changes = edits.into_changes();
+    changes
+        .extend(without_stranded(state, |c| c.volume == volume && services.contains(&*c.service)));
+    for (_, task) in users {
+        let mut task = task.clone();
+        match task.occupied_node() {
+            Some(node) if node != chosen.id && given_up(node) => {
+                (task.desired, task.times.stop_requested) = (TaskState::Shutdown, Some(now));
+            }
+            // A placement that was decided before this choice is refused by the task's version.
+            None if task.awaits_scheduling() => task.status.err.clear(),
+            _ => continue,
+        }
+        changes.push(Change::Put(Object::Task(task.into())));
+    }
+    Ok((changes, chosen))
+}
+
+/// The wanted tasks that mount the volume.
+fn users<'a>(state: &'a State, volume: &str) -> impl Iterator<Item = (&'a Service, &'a Task)> {
+    state.services.values().flat_map(move |service| {
+        let wanted = state.tasks_of_service(&service.id).filter(|task| task.is_wanted());
+        let mounts =
+            move |t: &&Task| mounts::of_slot(service, &t.spec, t.slot).contains_key(volume);
+        wanted.filter(mounts).map(move |task| (service, task))
+    })
+}
+
+/// The best node for the task that has no copy of the volume. One with the current copies of its
+/// other volumes comes first, and one with old copies of them last.
+fn node_for_empty<'a>(
+    state: &'a State,
+    service: &Service,
+    task: &Task,
+    volume: &str,
+    now: Timestamp,
+) -> Result<&'a Node, VolumeError> {
+    let others = mounts::of_slot(service, &task.spec, task.slot).into_keys();
+    let others: Vec<String> = others.filter(|name| name != volume).collect();
+    let rank = |node: &&Node| {
+        let claimed = |name: &&String| !VolumeClaim::on(&node.volume_claims, name).is_empty();
+        let copies = others.iter().filter(|name| node.has_volume(name)).count();
+        (Reverse(others.iter().filter(claimed).count()), copies)
+    };
+    let fit = candidates(state, task, now).into_iter().filter(|node| node.refusal.is_none());
+    let empty = fit.map(|candidate| candidate.node).filter(|node| !node.has_volume(volume));
+    empty.min_by_key(rank).ok_or_else(|| VolumeError::NoNode(volume.to_owned()))
+}
+
+fn without_stranded(state: &State, is_over: impl Fn(&VolumeClaim) -> bool) -> Option<Change> {
+    let cluster = state.cluster.as_ref().filter(|c| c.stranded_volumes.iter().any(&is_over))?;
+    let mut cluster = cluster.clone();
+    cluster.stranded_volumes.retain(|claim| !is_over(claim));
+    Some(Change::Put(Object::Cluster(Box::new(cluster))))
+}
+
+/// Keeps the claims of a node that is removed. Its host may join again with the data.
+pub fn strand_volumes(cluster: &mut Cluster, node: &Node) {
+    let stranded = &mut cluster.stranded_volumes;
+    stranded.extend(
+        node.volume_claims
+            .iter()
+            .filter(|claim| claim.seen)
+            .map(|claim| VolumeClaim { removed_node: node.hostname().to_owned(), ..claim.clone() }),
+    );
+    stranded.sort_by_key(|claim| Reverse(claim.since));
+    stranded.truncate(MAX_STRANDED);
+    stranded.sort();
+}
+
+/// The current copies of all volumes, by name and node.
+pub fn current_volumes(state: &State) -> Vec<CurrentVolume> {
+    let stranded = state.cluster.iter().flat_map(|cluster| &cluster.stranded_volumes);
+    let all = state.nodes.values().flat_map(|node| &node.volume_claims).chain(stranded);
+    let names: BTreeSet<&str> = all.map(|claim| claim.volume.as_str()).collect();
+    let (volumes, mut list) = (Volumes::of(state), Vec::new());
+    for name in names {
+        let mut places: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
+        for (claim, node) in claims::current(state, name) {
+            let place = node.map_or((&*claim.removed_node, ""), |n| (n.hostname(), &*n.id));
+            let exists = state.service_named(&claim.service).is_some();
+            places.entry(place).or_default().extend(exists.then(|| claim.service.clone()));
+        }
+        let old =
+            volumes.copies(name).iter().filter(|n| !places.contains_key(&(n.hostname(), &n.id)));
+        let old: Vec<String> = old.map(|node| node.hostname().to_owned()).collect();
+        list.extend(places.into_iter().map(|((node, node_id), services)| CurrentVolume {
+            name: name.to_owned(),
+            node: node.to_owned(),
+            node_id: node_id.to_owned(),
+            services,
+            old_copies: old.clone(),
+        }));
+    }
+    list
+}

@@ -1,0 +1,223 @@
+//! Claims follow from where the owners of volumes run. So a cluster that had none gets them, too.
+use super::mounts::{self, mounts_volumes, own_volumes};
+use shoal_model::{Change, Node, NodeState, Object, Service, State, Task, TaskState, VolumeClaim};
+use std::{cmp::Reverse, collections::BTreeMap};
+
+/// Maximum size of a node's claims, bytes of JSON: some thousand. It leaves room for the node's
+/// description in a proposal. Further volumes are found only by the history of their tasks.
+const MAX_CLAIM_BYTES: usize = 256 << 10;
+
+/// What a claim takes in JSON besides its names.
+const CLAIM_OVERHEAD: usize = 64;
+
+/// A claim with its node; `None` if that was removed.
+pub(super) type Claim<'a> = (&'a VolumeClaim, Option<&'a Node>);
+
+/// The claims on a volume that count: one for each service, the newest first.
+pub(super) fn current<'a>(state: &'a State, volume: &str) -> Vec<Claim<'a>> {
+    let mut claims = state.volume_claims(volume);
+    claims.sort_by_key(|(claim, _)| (&claim.service, Reverse(claim.since)));
+    claims.dedup_by_key(|(claim, _)| claim.service.clone());
+    claims.sort_by_key(|(claim, _)| Reverse(claim.since));
+    claims
+}
+
+fn of_service<'a>(state: &'a State, service: &Service, volume: &str) -> Option<Claim<'a>> {
+    current(state, volume).into_iter().find(|(claim, _)| claim.service == service.name())
+}
+
+/// The nodes of the claims on the task's own volumes; `None` for one that was removed.
+pub(crate) fn own_claims<'a>(
+    state: &'a State,
+    service: &Service,
+    task: &Task,
+) -> Vec<Option<&'a Node>> {
+    let volumes = own_volumes(service, task);
+    volumes.iter().filter_map(|name| of_service(state, service, name)).map(|(_, n)| n).collect()
+}
+
+/// The node that has the current copy of the task's own volumes.
+pub(crate) fn claimed_node<'a>(
+    state: &'a State,
+    service: &Service,
+    task: &Task,
+) -> Option<&'a str> {
+    own_claims(state, service, task).into_iter().flatten().next().map(|node| node.id.as_str())
+}
+
+/// Whether the task has to stay with a volume: its own, or one that it shares with its owner.
+pub(crate) fn is_tied(state: &State, service: &Service, task: &Task) -> bool {
+    let mut volumes = mounts::of_slot(service, &task.spec, task.slot).into_iter();
+    volumes.any(|(name, volume)| {
+        let binds = |(claim, _): &Claim<'_>| has_owner(state, &claim.service, &name);
+        volume.is_owned_by(service) || current(state, &name).iter().any(binds)
+    })
+}
+
+/// Whether the service of this name exists, and has not been scaled so that its replicas share the
+/// volume.
+pub(super) fn has_owner(state: &State, service: &str, volume: &str) -> bool {
+    state.service_named(service).is_some_and(|service| {
+        mounts::of_service(service).get(volume).is_none_or(|volume| volume.is_owned_by(service))
+    })
+}
+
+/// What a task shows of a volume that it owns.
+#[derive(Clone, Copy)]
+pub(super) struct Use<'a> {
+    pub(super) service: &'a Service,
+    pub(super) task: &'a Task,
+    /// `None`: the task waits for one.
+    pub(super) node: Option<&'a Node>,
+    /// Whether the node has the volume. If not, the task is about to make it.
+    pub(super) made: bool,
+}
+
+fn is_live(task: &Task) -> bool {
+    task.desired <= TaskState::Running && !task.status.state.is_terminal()
+}
+
+/// For each volume of the service, the task that tells best where it is: a live one, else the last
+/// one that ran, else one that has no container yet. A node reports a volume before the container.
+/// So if it has none for a container's volume, the content is not on that node.
+pub(super) fn uses<'a>(state: &'a State, service: &'a Service) -> BTreeMap<String, Use<'a>> {
+    let mut best: BTreeMap<String, (_, Use<'a>)> = BTreeMap::new();
+    if !service.spec.task_template.as_ref().is_some_and(mounts_volumes) {
+        return BTreeMap::new();
+    }
+    for task in state.tasks_of_service(&service.id) {
+        let node = task.node_id.as_ref().filter(|_| task.is_assigned());
+        let node = node.and_then(|id| state.nodes.get(id));
+        let (live, status) = (is_live(task), &task.status);
+        let ran = task.times.running.is_some() || status.container.is_some();
+        let begins = task.desired <= TaskState::Running
+            && (status.state < TaskState::Ready || status.state == TaskState::Rejected && !ran);
+        for name in own_volumes(service, task) {
+            let has = |node: &Node| node.has_volume(&name) || ran && node.has_unreported_volumes();
+            let made = (live || ran) && node.is_some_and(has);
+            if !made && !begins {
+                continue;
+            }
+            let claimed = of_service(state, service, &name).and_then(|(_, node)| node);
+            let at_claim = claimed.map(|node| &node.id) == node.map(|node| &node.id);
+            // Of two live tasks the older one has the data, and of ended ones the newer.
+            let age = if live { -task.meta.created.0 } else { task.meta.created.0 };
+            let rank = (made, live, at_claim, age);
+            if best.get(&name).is_none_or(|(other, _)| rank > *other) {
+                best.insert(name, (rank, Use { service, task, node, made }));
+            }
+        }
+    }
+    best.into_iter().map(|(name, (_, used))| (name, used)).collect()
+}
+
+/// Whether a volume that was on the node is gone.
+pub(crate) fn is_missing(claim: &VolumeClaim, node: &Node) -> bool {
+    claim.seen && !node.has_volume(&claim.volume) && !node.has_unreported_volumes()
+}
+
+/// Whether a claim means nothing any more. A missing volume was removed on purpose if no task's
+/// history has it. But its claim stays while another node has an old copy that could be taken for it.
+pub(super) fn has_lapsed(state: &State, claim: &VolumeClaim, node: &Node) -> bool {
+    let disposable = node.description.iter().flat_map(|d| &d.disposable_volumes);
+    let used = |task: &Task| {
+        let service = state.services.get(&task.service_id).filter(|s| s.name() == claim.service);
+        task.times.running.is_some()
+            && service.is_some_and(|service| own_volumes(service, task).contains(&claim.volume))
+    };
+    disposable.into_iter().any(|name| *name == claim.volume)
+        || is_missing(claim, node)
+            && !state.tasks_of_node(&node.id).any(used)
+            && !state.nodes.values().any(|other| other.has_volume(&claim.volume))
+}
+
+/// Changed claims, by node. Each node is changed once, whatever the number of its claims.
+#[derive(Default)]
+pub(crate) struct ClaimEdits {
+    nodes: BTreeMap<String, Node>,
+    count: usize,
+}
+
+impl ClaimEdits {
+    /// Number of edits so far.
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
+    pub(crate) fn into_changes(self) -> Vec<Change> {
+        self.nodes.into_values().map(|node| Change::Put(Object::Node(Box::new(node)))).collect()
+    }
+
+    /// Claims the volumes of a service where its tasks have them. A claim moves only to a live task:
+    /// the last replica of several, or one that a leader of an earlier version has placed.
+    pub(crate) fn follow_service(&mut self, state: &State, service: &Service) {
+        for (volume, used) in uses(state, service) {
+            let Some(node) = used.node.filter(|_| used.made) else { continue };
+            let is_due = of_service(state, service, &volume).is_none_or(|(claim, at)| {
+                match at.is_some_and(|at| at.id == node.id) {
+                    true => !claim.seen,
+                    false => is_live(used.task),
+                }
+            });
+            if is_due {
+                self.claim(state, node, &volume, service.name());
+            }
+        }
+    }
+
+    /// Drops the node's claims that have lapsed, and those that others make needless.
+    pub(crate) fn follow_node(&mut self, state: &State, node: &str) {
+        let Some(node) = state.nodes.get(node) else { return };
+        for claim in &node.volume_claims {
+            let same = VolumeClaim::on(&node.volume_claims, &claim.volume);
+            let is_needless = state.service_named(&claim.service).is_none()
+                && same.iter().any(|other| other.since > claim.since);
+            let is_current = current(state, &claim.volume).iter().any(|(other, _)| *other == claim);
+            let lapsed = node.status.state == NodeState::Ready && has_lapsed(state, claim, node);
+            if is_needless || !is_current || lapsed {
+                self.remove(node, claim);
+            }
+        }
+    }
+
+    /// Makes the node's copy the current one for the service. Returns whether there is room.
+    pub(super) fn claim(
+        &mut self,
+        state: &State,
+        node: &Node,
+        volume: &str,
+        service: &str,
+    ) -> bool {
+        let present = &self.nodes.get(&node.id).unwrap_or(node).volume_claims;
+        let size = |claim: &VolumeClaim| claim.volume.len() + claim.service.len() + CLAIM_OVERHEAD;
+        if present.iter().map(size).sum::<usize>() >= MAX_CLAIM_BYTES {
+            return false;
+        }
+        for (claim, at) in state.volume_claims(volume) {
+            if let Some(at) = at.filter(|_| claim.service == service) {
+                self.remove(at, claim);
+            }
+        }
+        let claim = VolumeClaim {
+            volume: volume.to_owned(),
+            service: service.to_owned(),
+            since: state.version,
+            seen: node.has_volume(volume) || node.has_unreported_volumes(),
+            removed_node: String::new(),
+        };
+        let claims = self.of(node);
+        if let Err(at) = claims.binary_search(&claim) {
+            claims.insert(at, claim);
+        }
+        true
+    }
+
+    fn remove(&mut self, node: &Node, claim: &VolumeClaim) {
+        self.of(node).retain(|other| other != claim);
+    }
+
+    fn of(&mut self, node: &Node) -> &mut Vec<VolumeClaim> {
+        self.count += 1;
+        &mut self.nodes.entry(node.id.clone()).or_insert_with(|| node.clone()).volume_claims
+    }
+}

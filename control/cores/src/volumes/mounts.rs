@@ -1,0 +1,124 @@
+//! The named volumes that a task mounts, as far as their content may be on one node only.
+use crate::template::{Context, expand};
+use shoal_model::{DISPOSABLE_LABEL, Service, State, Task, docker};
+use std::collections::BTreeMap;
+
+/// A named volume of the driver `local`.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Mounted {
+    pub(super) writable: bool,
+    /// Whether each slot has another one.
+    per_slot: bool,
+    /// Whether it is labelled as disposable, or its options put it on a server or into memory.
+    exempt: bool,
+}
+
+impl Mounted {
+    /// Whether it belongs to one task of this service.
+    pub(super) fn is_owned_by(self, service: &Service) -> bool {
+        self.writable && (self.per_slot || service.is_single())
+    }
+}
+
+fn local_mounts(template: &docker::TaskSpec) -> impl Iterator<Item = &docker::Mount> {
+    let mounts = template.container_spec.iter().flat_map(|c| c.mounts.iter().flatten());
+    mounts.filter(|mount| {
+        let driver = driver(mount).and_then(|d| d.name.as_deref()).unwrap_or_default();
+        // Earlier versions stored a mount without a type as a volume.
+        mount.typ.is_none_or(|typ| typ == docker::MountType::VOLUME)
+            && ["", "local"].contains(&driver)
+            && mount.source.as_deref().is_some_and(|name| !name.is_empty())
+    })
+}
+
+fn driver(mount: &docker::Mount) -> Option<&docker::MountVolumeOptionsDriverConfig> {
+    mount.volume_options.as_ref()?.driver_config.as_ref()
+}
+
+fn is_exempt(mount: &docker::Mount) -> bool {
+    let labels = mount.volume_options.as_ref().and_then(|options| options.labels.as_ref());
+    let label = labels.and_then(|labels| labels.get(DISPOSABLE_LABEL));
+    let kind = driver(mount).and_then(|driver| driver.options.as_ref()?.get("type"));
+    label.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        || kind.is_some_and(|kind| ["nfs", "nfs4", "cifs", "smb3", "tmpfs"].contains(&&**kind))
+}
+
+/// Whether tasks of this template mount a named local volume.
+pub(crate) fn mounts_volumes(template: &docker::TaskSpec) -> bool {
+    local_mounts(template).next().is_some()
+}
+
+/// The volumes of a slot by name, with templates expanded. Names that depend on the task or its
+/// node are left out: no other task will look for them elsewhere.
+fn all(service: &Service, template: &docker::TaskSpec, slot: u64) -> BTreeMap<String, Mounted> {
+    let expanded = |source: &str, slot: u64, anything: &str| {
+        let context = Context {
+            service_id: service.id.clone(),
+            service_name: service.name().to_owned(),
+            service_labels: service.spec.labels.clone().into_iter().flatten().collect(),
+            node_id: anything.to_owned(),
+            node_hostname: anything.to_owned(),
+            node_os: anything.to_owned(),
+            node_architecture: anything.to_owned(),
+            task_id: anything.to_owned(),
+            task_name: anything.to_owned(),
+            // A task without a slot has its node's id there.
+            task_slot: if slot == 0 { anything.to_owned() } else { slot.to_string() },
+            log: None,
+        };
+        expand("a volume", source, &context).ok()
+    };
+    let mut volumes: BTreeMap<String, Mounted> = BTreeMap::new();
+    for mount in local_mounts(template) {
+        let source = mount.source.as_deref().unwrap_or_default();
+        let (name, per_slot) = if source.contains("{{") {
+            let name = expanded(source, slot, "a");
+            let Some(name) = name.filter(|a| expanded(source, slot, "b").as_ref() == Some(a))
+            else {
+                continue;
+            };
+            let per_slot = expanded(source, slot + 1, "a").as_ref() != Some(&name);
+            (name, per_slot)
+        } else {
+            (source.to_owned(), false)
+        };
+        let volume = volumes.entry(name).or_default();
+        volume.writable |= mount.read_only != Some(true);
+        volume.per_slot |= per_slot;
+        volume.exempt |= is_exempt(mount);
+    }
+    volumes
+}
+
+/// The volumes of a slot whose copies matter. A global service has none: it wants one on each node.
+pub(super) fn of_slot(
+    service: &Service,
+    template: &docker::TaskSpec,
+    slot: u64,
+) -> BTreeMap<String, Mounted> {
+    if service.mode().is_global() {
+        return BTreeMap::new();
+    }
+    let mut volumes = all(service, template, slot);
+    volumes.retain(|_, volume| !volume.exempt);
+    volumes
+}
+
+/// Those of the first slot, by the service's present specification.
+pub(super) fn of_service(service: &Service) -> BTreeMap<String, Mounted> {
+    let template = service.spec.task_template.as_ref();
+    template.map(|template| of_slot(service, template, 1)).unwrap_or_default()
+}
+
+/// Names of all local volumes that a task mounts, the disposable ones too.
+pub(crate) fn local_volumes(state: &State, task: &Task) -> Vec<String> {
+    let service = mounts_volumes(&task.spec).then(|| state.services.get(&task.service_id));
+    let volumes = service.flatten().map(|service| all(service, &task.spec, task.slot));
+    volumes.unwrap_or_default().into_keys().collect()
+}
+
+/// Names of the volumes that belong to the task.
+pub(crate) fn own_volumes(service: &Service, task: &Task) -> Vec<String> {
+    let volumes = of_slot(service, &task.spec, task.slot).into_iter();
+    volumes.filter(|(_, volume)| volume.is_owned_by(service)).map(|(name, _)| name).collect()
+}

@@ -1,0 +1,362 @@
+//! Where its volumes let a task run, and why it waits if it cannot.
+use super::{
+    claims::{self, Use, has_lapsed, has_owner, is_missing},
+    mounts::{self, Mounted, mounts_volumes},
+};
+use crate::{
+    constraints::Constraint,
+    diagnosis::list,
+    filters::{Filters, Refusal},
+};
+use shoal_model::{Availability, Load, Node, NodeState, Service, State, Task, TaskState};
+use std::{cell::OnceCell, collections::BTreeMap, fmt};
+
+/// The nodes that a task's volumes allow.
+pub(crate) enum Placement<'a> {
+    /// All.
+    Anywhere,
+    /// All, but these suit the other services that will share its new volumes.
+    Preferably(Vec<&'a Node>),
+    /// Only these, which have these volumes.
+    On(Vec<&'a Node>, Vec<String>),
+    /// None for now.
+    Waits(Wait),
+}
+
+/// Why a task waits for a volume.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Wait {
+    pub(crate) what: String,
+    /// The ways out. Empty if the wait ends by itself.
+    pub(crate) remedy: String,
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.remedy.as_str() {
+            "" => f.write_str(&self.what),
+            remedy => write!(f, "{}; {remedy}", self.what),
+        }
+    }
+}
+
+/// Where the copy of one volume is that a task needs.
+pub(super) enum Home<'a> {
+    At(&'a Node),
+    /// The node does not have it any more.
+    MissingOn(&'a Node),
+    /// On the removed node with this host name.
+    Stranded(&'a str),
+    /// A task of this service is about to make it.
+    Undecided(&'a Service),
+}
+
+/// Answers for one state. What needs all services or nodes is read once, when it is first needed.
+pub(crate) struct Volumes<'a> {
+    state: &'a State,
+    users: OnceCell<Users<'a>>,
+    copies: OnceCell<BTreeMap<&'a str, Vec<&'a Node>>>,
+    /// Owners that were placed since, by volume.
+    placed: BTreeMap<String, Vec<Use<'a>>>,
+}
+
+/// By volume.
+#[derive(Default)]
+struct Users<'a> {
+    owners: BTreeMap<String, Vec<Use<'a>>>,
+    /// Services with constraints that mount it.
+    constrained: BTreeMap<String, Vec<&'a Service>>,
+}
+
+/// The constraints of a service.
+struct Constraints(Vec<Constraint>);
+
+impl Constraints {
+    fn of(service: &Service) -> Constraints {
+        let placement = service.spec.task_template.iter().flat_map(|t| &t.placement);
+        let texts = placement.flat_map(|placement| placement.constraints.iter().flatten());
+        Constraints(texts.filter_map(|text| Constraint::parse(text).ok()).collect())
+    }
+
+    fn admit(&self, node: &Node) -> bool {
+        self.0.iter().all(|constraint| constraint.admits(node))
+    }
+}
+
+impl<'a> Volumes<'a> {
+    pub(crate) fn of(state: &'a State) -> Volumes<'a> {
+        Volumes { state, users: OnceCell::new(), copies: OnceCell::new(), placed: BTreeMap::new() }
+    }
+
+    /// Notes that the task was given this node, so that others follow it.
+    pub(crate) fn place(&mut self, task: &'a Task, node: &'a Node) {
+        let service = mounts_volumes(&task.spec).then(|| self.state.services.get(&task.service_id));
+        let Some(service) = service.flatten() else { return };
+        for name in mounts::own_volumes(service, task) {
+            let used = Use { service, task, node: Some(node), made: node.has_volume(&name) };
+            self.placed.entry(name).or_default().push(used);
+        }
+    }
+
+    /// The nodes that the task's volumes allow.
+    pub(crate) fn placement(&self, task: &Task) -> Placement<'a> {
+        let service = mounts_volumes(&task.spec).then(|| self.state.services.get(&task.service_id));
+        let Some(service) = service.flatten() else { return Placement::Anywhere };
+        let (mut at, mut unclaimed) = (Vec::<(String, &Node)>::new(), Vec::new());
+        let mut lost: Vec<(String, String)> = Vec::new();
+        for (name, volume) in mounts::of_slot(service, &task.spec, task.slot) {
+            match self.home(service, task, &name, volume) {
+                Some(Home::At(node)) => at.push((name, node)),
+                Some(Home::MissingOn(node)) => {
+                    lost.push((
+                        format!("was on {}, and is gone from there", node.hostname()),
+                        name,
+                    ));
+                }
+                Some(Home::Stranded(host)) => {
+                    lost.push((format!("is on {host}, which was removed from the swarm"), name));
+                }
+                Some(Home::Undecided(owner)) => {
+                    let what = format!("volume {name} is still to be made by {}", owner.name());
+                    return Placement::Waits(Wait { what, remedy: String::new() });
+                }
+                None if volume.is_owned_by(service) => unclaimed.push(name),
+                None => {}
+            }
+        }
+        if let Some((fate, name)) = lost.first() {
+            let what = format!("volume {name} {fate}");
+            let names: Vec<String> = lost.iter().map(|(_, name)| name.clone()).collect();
+            return Placement::Waits(self.wait_for(what, "restore it on a node", &names, &[]));
+        }
+        let Some((first, node)) = at.first() else {
+            return self.first_placement(service, unclaimed);
+        };
+        match at.iter().find(|(_, other)| other.id != node.id) {
+            None => Placement::On(vec![node], at.iter().map(|(name, _)| name.clone()).collect()),
+            Some((second, other)) => {
+                let (one, two) = (node.hostname(), other.hostname());
+                let what = format!("volume {first} is on {one}, and volume {second} on {two}");
+                let remedy = "copy one of them to the other's node and choose that copy with `shoal \
+                              volume use VOLUME NODE`, or start without one's data: `shoal volume \
+                              start-empty VOLUME`";
+                Placement::Waits(Wait { what, remedy: remedy.to_owned() })
+            }
+        }
+    }
+
+    /// Why the task cannot have a node because of its volumes. `None` if they are not the reason.
+    pub(crate) fn wait(&self, task: &Task) -> Option<Wait> {
+        let (nodes, volumes) = match self.placement(task) {
+            Placement::Anywhere | Placement::Preferably(_) => return None,
+            Placement::Waits(wait) => return Some(wait),
+            Placement::On(nodes, volumes) => (nodes, volumes),
+        };
+        let (filters, unused) = (Filters::of(self.state, task), Load::default());
+        let refusals = nodes.iter().map(|node| {
+            let load = self.state.load(&node.id).unwrap_or(&unused);
+            let of_service = || {
+                let mut spread = self.state.spread(&task.service_id.as_str().into());
+                spread.find(|(id, _)| id.as_str() == node.id).map_or(0, |(_, tasks)| tasks.into())
+            };
+            let refusal = filters.refusal(node, load, of_service)?;
+            Some((*node, refusal, filters.describe(refusal, task, node, load)))
+        });
+        let (node, refusal, why) = refusals.collect::<Option<Vec<_>>>()?.into_iter().next()?;
+        let host = node.hostname();
+        let back = match refusal {
+            Refusal::NotReady if node.status.state != NodeState::Ready => format!("start {host}"),
+            Refusal::NotReady if node.availability != Availability::Active => {
+                format!("let it take tasks: `shoal node update --availability active {host}`")
+            }
+            _ => format!("change the service or {host} so that they suit each other"),
+        };
+        let what = format!("{} on {host}, which cannot take the task: {why}", subject(&volumes));
+        Some(self.wait_for(what, &back, &volumes, &nodes))
+    }
+
+    /// Why its volumes do not let the task run on each of the nodes. `None` for those they allow.
+    pub(crate) fn refusals(&self, task: &Task) -> impl Fn(&Node) -> Option<String> + use<'a> {
+        let placement = self.placement(task);
+        move |node| match &placement {
+            Placement::On(nodes, volumes) if nodes.iter().all(|other| other.id != node.id) => {
+                let hosts: Vec<&str> = nodes.iter().map(|node| node.hostname()).collect();
+                Some(format!("{} on {}", subject(volumes), list(&hosts)))
+            }
+            Placement::Waits(wait) => Some(wait.what.clone()),
+            _ => None,
+        }
+    }
+
+    /// The volumes of a placed task whose current copy is on another node, with that node.
+    pub(crate) fn elsewhere(&self, task: &Task) -> Vec<(String, &'a Node)> {
+        let Some(service) = self.state.services.get(&task.service_id) else { return Vec::new() };
+        let volumes = mounts::of_slot(service, &task.spec, task.slot).into_iter();
+        let elsewhere = volumes.filter_map(|(name, volume)| {
+            // Its own claim would hide those of the others.
+            let claims = claims::current(self.state, &name).into_iter();
+            let mut others = claims.filter(|(claim, _)| claim.service != service.name());
+            let node = others.find_map(|(claim, node)| {
+                let is_other = |node: &&Node| Some(&node.id) != task.node_id.as_ref();
+                let node = node.filter(is_other)?;
+                let is_apart =
+                    volume.writable && self.are_apart(service, &claim.service, Some(node));
+                (has_owner(self.state, &claim.service, &name) && !is_apart).then_some(node)
+            })?;
+            Some((name, node))
+        });
+        elsewhere.collect()
+    }
+
+    fn wait_for(&self, what: String, back: &str, volumes: &[String], without: &[&Node]) -> Wait {
+        let (first, all) = (volumes.first().map_or("", String::as_str), volumes.join(" "));
+        let copies = self.copies(first).iter().filter(|n| without.iter().all(|w| w.id != n.id));
+        let copies: Vec<&str> = copies.map(|node| node.hostname()).collect();
+        let older = match copies.is_empty() {
+            true => String::new(),
+            false => format!(" (old ones are on {})", list(&copies)),
+        };
+        let remedy = format!(
+            "{back}, or choose another copy{older}: `shoal volume use {first} NODE`, or start \
+             without the data: `shoal volume start-empty {all}`"
+        );
+        Wait { what, remedy }
+    }
+
+    /// Where the task's copy of one volume is. `None` if any will do.
+    pub(super) fn home(
+        &self,
+        service: &Service,
+        task: &Task,
+        name: &str,
+        volume: Mounted,
+    ) -> Option<Home<'a>> {
+        let state = self.state;
+        let owns = volume.is_owned_by(service);
+        let mut claims = claims::current(state, name);
+        claims.retain(|(claim, node)| node.is_none_or(|node| !has_lapsed(state, claim, node)));
+        let of_claim = |&(claim, node): &claims::Claim<'a>| match node {
+            Some(node) if is_missing(claim, node) => Home::MissingOn(node),
+            Some(node) => Home::At(node),
+            None => Home::Stranded(&claim.removed_node),
+        };
+        let is_alone = owns || service.is_single();
+        if let Some(own) = claims.iter().find(|(c, _)| is_alone && c.service == service.name()) {
+            return Some(of_claim(own));
+        }
+        // These have no claim yet, or tell of a volume that is still to be made.
+        let owners = self.users().owners.get(name).into_iter().flatten();
+        let mut uses: Vec<&Use<'a>> =
+            self.placed.get(name).into_iter().flatten().chain(owners).collect();
+        uses.retain(|used| {
+            used.task.id != task.id && claims.iter().all(|(c, _)| c.service != used.service.name())
+        });
+        if let Some(own) = uses.iter().find(|used| used.made && used.service.id == service.id) {
+            return own.node.map(Home::At);
+        }
+        let is_shared =
+            |owner: &str, node| !(volume.writable && self.are_apart(service, owner, node));
+        claims.retain(|(claim, node)| {
+            (is_alone || has_owner(state, &claim.service, name)) && is_shared(&claim.service, *node)
+        });
+        let constraints = Constraints::of(service);
+        let suits = |node: Option<&Node>| node.is_some_and(|node| constraints.admit(node));
+        let exists = |owner: &str| state.service_named(owner).is_some();
+        let best =
+            claims.iter().min_by_key(|(claim, node)| (!suits(*node), !exists(&claim.service)));
+        if let Some(claim) = best {
+            return Some(of_claim(claim));
+        }
+        uses.retain(|used| is_shared(used.service.name(), used.node));
+        if let Some(made) = uses.iter().find(|used| used.made) {
+            return made.node.map(Home::At);
+        }
+        if owns {
+            // It goes along at once, but does not wait for another owner that cannot start.
+            let going_on = uses.iter().filter(|used| used.task.status.state != TaskState::Rejected);
+            return going_on.filter_map(|used| used.node).next().map(Home::At);
+        }
+        // The volume may turn out to be on a server, and then the tasks are spread.
+        uses.first().map(|used| Home::Undecided(used.service))
+    }
+
+    /// Whether the constraints of two services keep them on different nodes. Then each has a volume
+    /// of its own, as the members of a database cluster that are pinned to their hosts.
+    fn are_apart(&self, service: &Service, other: &str, node: Option<&Node>) -> bool {
+        let Some(other) = self.state.service_named(other) else { return false };
+        let (own, others) = (Constraints::of(service), Constraints::of(other));
+        other.id != service.id
+            && !own.0.is_empty()
+            && !others.0.is_empty()
+            && node.is_none_or(|node| !own.admit(node))
+            && !self.state.nodes.values().any(|node| own.admit(node) && others.admit(node))
+    }
+
+    /// For volumes without a claim. A copy that exists was put there for the task, unless the
+    /// constraints rule its node out.
+    fn first_placement(&self, service: &Service, volumes: Vec<String>) -> Placement<'a> {
+        let constraints = Constraints::of(service);
+        let mut holders: BTreeMap<&str, (usize, &Node)> = BTreeMap::new();
+        for node in volumes.iter().flat_map(|name| self.copies(name)) {
+            if constraints.admit(node) {
+                holders.entry(&node.id).or_insert((0, node)).0 += 1;
+            }
+        }
+        if let Some(most) = holders.values().map(|(copies, _)| *copies).max() {
+            let nodes = holders.into_values().filter(|(copies, _)| *copies == most);
+            let nodes: Vec<&Node> = nodes.map(|(_, node)| node).collect();
+            let held = volumes.into_iter().filter(|name| nodes[0].has_volume(name)).collect();
+            return Placement::On(nodes, held);
+        }
+        let users = volumes.iter().filter_map(|name| self.users().constrained.get(name)).flatten();
+        let others = users.filter(|other| other.id != service.id);
+        let others: Vec<Constraints> = others.map(|other| Constraints::of(other)).collect();
+        if others.is_empty() {
+            return Placement::Anywhere;
+        }
+        let suits_all = |node: &&Node| others.iter().all(|other| other.admit(node));
+        Placement::Preferably(self.state.nodes.values().filter(suits_all).collect())
+    }
+
+    /// The nodes that have a volume of this name.
+    pub(crate) fn copies(&self, volume: &str) -> &[&'a Node] {
+        let by_name = self.copies.get_or_init(|| {
+            let mut by_name: BTreeMap<&str, Vec<&Node>> = BTreeMap::new();
+            for node in self.state.nodes.values() {
+                let names = node.description.iter().flat_map(|description| &description.volumes);
+                for name in names.filter(|name| node.has_volume(name)) {
+                    by_name.entry(name).or_default().push(node);
+                }
+            }
+            by_name
+        });
+        by_name.get(volume).map_or(&[], Vec::as_slice)
+    }
+
+    fn users(&self) -> &Users<'a> {
+        self.users.get_or_init(|| {
+            let mut users = Users::default();
+            for service in self.state.services.values() {
+                for (name, used) in claims::uses(self.state, service) {
+                    users.owners.entry(name).or_default().push(used);
+                }
+                for name in mounts::of_service(service).into_keys() {
+                    if !Constraints::of(service).0.is_empty() {
+                        users.constrained.entry(name).or_default().push(service);
+                    }
+                }
+            }
+            users
+        })
+    }
+}
+
+/// `volume a is`, `volumes a, b are`.
+fn subject(volumes: &[String]) -> String {
+    match volumes {
+        [one] => format!("volume {one} is"),
+        _ => {
+            format!("volumes {} are", list(&volumes.iter().map(String::as_str).collect::<Vec<_>>()))
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Which node has the current copy of a local volume.
+use crate::objects::Node;
+use serde::{Deserialize, Serialize};
+
+/// Label of a volume. With the value `true` its content does not tie tasks to a node.
+pub const DISPOSABLE_LABEL: &str = "shoal.volume.disposable";
+
+/// Maximum number of volumes in a node's description. With the longest names they have 1 MiB, and
+/// the managers accept 2.9 MiB for a change of a node.
+pub const MAX_REPORTED_VOLUMES: usize = 4_096;
+
+/// Says that a node has the current copy of a volume that a service writes. Lists of claims are
+/// sorted, and have one for each volume and service.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct VolumeClaim {
+    /// Name of the volume.
+    pub volume: String,
+    /// Name of the service, so that the claim outlasts its removal. Empty if an operator chose the
+    /// copy before any service used it.
+    pub service: String,
+    /// Version of the state when it was made. Of two claims the newer one counts.
+    pub since: u64,
+    /// Whether the node has had the volume. Before that it is expected to make an empty one.
+    pub seen: bool,
+    /// Host name of the node, once that was removed from the cluster.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub removed_node: String,
+}
+
+impl VolumeClaim {
+    /// The claims on one volume in a sorted list.
+    pub fn on<'a>(claims: &'a [VolumeClaim], volume: &str) -> &'a [VolumeClaim] {
+        let rest = &claims[claims.partition_point(|claim| claim.volume.as_str() < volume)..];
+        &rest[..rest.partition_point(|claim| claim.volume == volume)]
+    }
+}
+
+impl Node {
+    /// Whether the node has a volume of this name whose content is there alone, and is to be kept.
+    pub fn has_volume(&self, name: &str) -> bool {
+        let lists = |names: &[String]| names.binary_search_by(|n| n.as_str().cmp(name)).is_ok();
+        self.description
+            .as_ref()
+            .is_some_and(|d| lists(&d.volumes) && !lists(&d.disposable_volumes))
+    }
+
+    /// Whether the node has volumes that it does not report.
+    pub fn has_unreported_volumes(&self) -> bool {
+        self.description.as_ref().is_some_and(|d| d.volumes.len() >= MAX_REPORTED_VOLUMES)
+    }
+}
+
+/// The current copy of a volume, as the API shows it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CurrentVolume {
+    /// Name of the volume.
+    pub name: String,
+    /// Host name of its node.
+    pub node: String,
+    /// Id of the node; empty if that was removed.
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    /// The existing services that write it.
+    pub services: Vec<String>,
+    /// Host names of the nodes with a volume of this name that is not current.
+    pub old_copies: Vec<String>,
+}
