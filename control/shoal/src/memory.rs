@@ -1,11 +1,12 @@
 //! Keeps the daemon going on a host that is short of memory.
-use std::{fs, io};
+use std::{fs, io, ptr};
 
 const SCORE: &str = "/proc/self/oom_score_adj";
 
 /// Lets the kernel kill containers before this process and those that it starts for the node, and
 /// keeps this program's code in memory once it has run. The kernel would otherwise read the code of
-/// each heartbeat from a disk that is busy with paging.
+/// each heartbeat from a disk that is busy with paging. The heap is not locked, since the allocator
+/// could then give none of it back.
 #[expect(unsafe_code, reason = "the standard library has no call that locks memory")]
 pub(crate) fn withstand_pressure() {
     // An operator's own choice stays. The value is that of Docker's unit.
@@ -14,9 +15,36 @@ pub(crate) fn withstand_pressure() {
     {
         tracing::debug!(%error, "the daemon may be killed before containers if memory runs out");
     }
-    // SAFETY: the call takes no pointer, and changes the content of no memory.
-    if unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_ONFAULT) } != 0 {
-        let error = io::Error::last_os_error();
-        tracing::debug!(%error, "the daemon's code may be paged out");
+    for (start, length) in code(&fs::read_to_string("/proc/self/maps").unwrap_or_default()) {
+        let start = ptr::without_provenance(start);
+        // SAFETY: the kernel checks the range, and neither reads nor changes its content.
+        if unsafe { libc::mlock2(start, length, libc::MLOCK_ONFAULT) } != 0 {
+            let error = io::Error::last_os_error();
+            tracing::debug!(%error, "the daemon's code may be paged out");
+        }
+    }
+}
+
+/// Start and length of the read-only mappings of files, from a table in the format of proc(5).
+fn code(maps: &str) -> impl Iterator<Item = (usize, usize)> {
+    maps.lines().filter(|line| line.contains(" /")).filter_map(|line| {
+        let (range, permissions) = line.split_once(' ')?;
+        let (start, end) = range.split_once('-').filter(|_| permissions.starts_with("r-"))?;
+        let [start, end] = [start, end].map(|address| usize::from_str_radix(address, 16).ok());
+        Some((start?, end?.checked_sub(start?)?))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn code_and_constants_are_locked_and_no_data() {
+        let maps = "1000-3000 r--p 00000000 fe:00 7 /usr/bin/shoal\n\
+                    3000-4000 r-xp 00002000 fe:00 7 /usr/bin/shoal\n\
+                    4000-5000 rw-p 00003000 fe:00 7 /usr/bin/shoal\n\
+                    5000-9000 rw-p 00000000 00:00 0 [heap]\n";
+        assert_eq!(code(maps).collect::<Vec<_>>(), [(0x1000, 0x2000), (0x3000, 0x1000)]);
     }
 }

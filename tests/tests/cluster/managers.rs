@@ -354,9 +354,8 @@ fn a_killed_leader_costs_a_moment_and_nothing_that_was_acknowledged() {
 
 #[test]
 fn tasks_of_a_worker_that_dies_with_the_leader_run_elsewhere_soon() {
-    /// A new leader gives far nodes 3 s to find it, and a node is down after 3 s more. The rest is
-    /// for an election.
-    const MAX_GAP: Duration = Duration::from_secs(8);
+    /// The label has tasks replaced after 3 s. The rest is for an election.
+    const MAX_GAP: Duration = Duration::from_secs(5);
     let cluster = cluster();
     let leader = leader(&cluster, 0).unwrap();
     let manager = cluster.node((0..MANAGERS).find(|index| *index != leader).unwrap());
@@ -365,7 +364,10 @@ fn tasks_of_a_worker_that_dies_with_the_leader_run_elsewhere_soon() {
     let fixed = ["service", "create", "-d", "--name", "mgr-both", "--restart-delay", "0s"];
     let started = Instant::now();
     manager
-        .docker(&[&fixed[..], &["--replicas", &replicas, WEB_IMAGE]].concat())
+        .docker(
+            &[&fixed[..], &["--label=shoal.failover=fast", "--replicas", &replicas, WEB_IMAGE]]
+                .concat(),
+        )
         .unwrap()
         .ok()
         .unwrap();

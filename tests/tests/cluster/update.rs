@@ -149,7 +149,7 @@ fn a_task_serves_while_it_is_healthy_and_is_replaced_when_it_is_not() {
 
 #[test]
 fn nodes_without_a_manager_keep_their_tasks_and_are_taken_back_with_them() {
-    /// Longer than the three heartbeat periods after which a node is down.
+    /// Longer than the three heartbeats after which a node is down.
     const AWAY: Duration = Duration::from_secs(4);
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);
@@ -163,9 +163,9 @@ fn nodes_without_a_manager_keep_their_tasks_and_are_taken_back_with_them() {
     cluster.client(0).http_get(&url).unwrap();
     cluster.node(0).start_daemon().unwrap();
     cluster.wait_until_ready(MEMBERS).unwrap();
-    // This node loses its manager for a shorter time.
+    // This node is down for a while, and not lost.
     cluster.cut(2).unwrap();
-    thread::sleep(Duration::from_secs(2));
+    thread::sleep(AWAY);
     cluster.heal(2).unwrap();
     thread::sleep(AWAY);
     let mut now = cluster.wait_for_tasks("upd-alone-web", 3, patiently()).unwrap();

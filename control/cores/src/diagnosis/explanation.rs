@@ -5,7 +5,7 @@ use super::{
     reports::{is_to_blame, span},
     services,
 };
-use crate::{scheduler::candidates, volumes::Volumes};
+use crate::{liveness::serves, scheduler::candidates, volumes::Volumes};
 use shoal_model::{
     ExplainedNode, ExplainedTask, MadeBy, Meta, Node, NodeState, Service, ServiceExplanation,
     ServiceOptions, ServiceTaskCounts, State, Task, TaskState, TaskStatus, TaskTimes, Timestamp,
@@ -109,7 +109,7 @@ fn why_unused(
     task: &Task,
 ) -> Option<String> {
     let node = task.node_id.as_ref().and_then(|id| state.nodes.get(id));
-    if node.is_none_or(|node| node.status.state == NodeState::Down) {
+    if node.is_none_or(|node| !serves(Some(service), node)) {
         return Some("its node is down".to_owned());
     }
     let publishes =
