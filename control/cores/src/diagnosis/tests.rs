@@ -489,7 +489,15 @@ fn when_thousands_of_services_wait_the_last_ones_are_found_without_a_look_at_eac
     let comparisons = Cell::new(5);
     let find = || {
         let counts = ServiceTaskCounts::of(state, service);
-        let found = super::services::findings(state, service, counts, now, &comparisons).remove(0);
+        let found = super::services::findings(
+            state,
+            &Volumes::of(state),
+            service,
+            counts,
+            now,
+            &comparisons,
+        )
+        .remove(0);
         (found.fault, found.severity, found.what)
     };
     let looked = find();

@@ -284,7 +284,8 @@ impl Agent {
                         }
                         FromManager::Unsubscribe(_)
                         | FromManager::ManagersInfo(_)
-                        | FromManager::ProbePaths(_) => {}
+                        | FromManager::ProbePaths(_)
+                        | FromManager::CheckTunnels(_) => {}
                     },
                     Ok(None) => return drop(end.send_replace(Some(Status::ok("")))),
                     Err(status) => return drop(end.send_replace(Some(status))),
