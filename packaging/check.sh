@@ -166,6 +166,7 @@ kernel() {
         ls /sys/class/net /sys/fs/bpf /sys/fs/cgroup
         cut -d" " -f2,3 /proc/mounts
         ls /run | grep shoal
+        cat /proc/[0-9]*/comm | grep shoal
         readlink /proc/[0-9]*/exe | grep shoal
         true'
 }
