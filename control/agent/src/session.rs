@@ -136,6 +136,7 @@ impl<B: SessionHandler> Session<B> {
         let max_retry_delay = timing.borrow().max_retry_delay;
         let channel = self.config.connect(manager, max_retry_delay).await?;
         let far = self.config.retransmission_time();
+        self.config.describe_round_trip();
         let known = self.handler.begin(assembler);
         let (tx, rx) = mpsc::channel(SEND_QUEUE);
         let mut description = self.config.description.subscribe();

@@ -39,7 +39,7 @@ use crate::{
 use raft_members::RaftMembers;
 use rotation::RootRotator;
 use shoal_model::{
-    Change, NodeState, Object, Role, State, manager_timeout, max_reconnect_interval,
+    Change, Node, NodeState, Object, Role, State, manager_timeout, max_reconnect_interval,
     reconnect_spread,
 };
 use statuses::StatusWriter;
@@ -51,9 +51,12 @@ use watchdog::{Heartbeats, Watchdog};
 /// How long the tasks of a term may take to end.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Additional time for nodes to find a lost leader's successor, which has not measured their round
-/// trips: ten of 300 ms. A node waits two longer, and needs four for each of two managers.
-const FAR_RETURN: Duration = Duration::from_secs(3);
+/// Round trips that a node needs to find a lost leader's successor: it waits two longer, and needs
+/// four for each of two managers.
+const RETURN_ROUND_TRIPS: u32 = 10;
+
+/// Longest round trip that a node is believed, milliseconds.
+const MAX_ROUND_TRIP_MS: u32 = 400;
 
 /// Pause after a term could not be started.
 const RETRY: Duration = Duration::from_millis(100);
@@ -139,18 +142,24 @@ async fn start(
     // All entries from before this term are applied already: `Leadership::ours` is set only then.
     edit::all(&store, |state| first_changes(state, shared, first)).await?;
     let no_cluster = || ManagerError::NoCluster(shared.dir.display().to_string());
-    let (cluster, nodes, tasks) = store.read(|state| {
-        let nodes = state.nodes.keys().cloned().collect::<Vec<_>>();
-        (state.cluster.clone(), nodes, state.tasks.len())
-    });
+    let (cluster, nodes, tasks) =
+        store.read(|state| (state.cluster.clone(), state.nodes.len(), state.tasks.len()));
     let cluster = cluster.ok_or_else(no_cluster)?;
     if cluster.id != shared.cluster_id {
         return Err(ManagerError::WrongCertificate);
     }
     let uptime = clock::Uptime::start();
-    let far = if previous_leader.is_some() { FAR_RETURN } else { Duration::ZERO };
-    let heartbeats = Heartbeats::new(uptime, time_to_return(nodes.len(), tasks, first) + far);
-    nodes.iter().for_each(|id| heartbeats.expect_return(id));
+    let heartbeats = Heartbeats::new(uptime, time_to_return(nodes, tasks, first));
+    store.read(|state| {
+        let round_trip = |node: &Node| node.description.as_ref().map_or(0, |d| d.round_trip_ms);
+        // A node that was near the last leader may be far from this one.
+        let of_managers = state.managers().map(round_trip).max().unwrap_or(0);
+        for node in state.nodes.values() {
+            let longest = round_trip(node).max(of_managers).min(MAX_ROUND_TRIP_MS);
+            let far = Duration::from_millis(longest.into()) * RETURN_ROUND_TRIPS;
+            heartbeats.expect_return(&node.id, far);
+        }
+    });
     // Nodes could not send heartbeats while there was no leader. But until the previous leader
     // failed, this manager received messages from it.
     if let Some(id) = previous_leader

@@ -206,6 +206,9 @@ pub struct NodeDescription {
     /// Whether its tunnel accepts AES-256-GCM beside WireGuard's own cipher.
     #[serde(default)]
     pub accepts_aes: bool,
+    /// Round trip to the leader when its session began, milliseconds, rounded down to a coarse step.
+    #[serde(default)]
+    pub round_trip_ms: u32,
 }
 
 /// A driver a node has.

@@ -60,6 +60,7 @@ pub(crate) fn description(engine: &EngineInfo) -> NodeDescription {
         disposable_volumes: Vec::new(),
         control_addr: None, // depends on the membership
         listen_port: None,
+        round_trip_ms: 0,
         accepts_aes: false, // the agent asks the tunnel
     }
 }

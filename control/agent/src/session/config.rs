@@ -29,6 +29,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 const CONNECT_ROUND_TRIPS: u32 = 3;
 /// Connecting that shows a longer round trip has lost a packet, or the manager was busy.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
+/// Round trips are reported in these steps, so that few sessions change the node's description.
+const ROUND_TRIP_STEP_MS: u32 = 50;
 /// Round trips that are added to the timeout of a call: four for each of two managers, the leader's
 /// own calls, and lost packets.
 const CALL_ROUND_TRIPS: u32 = 16;
@@ -174,6 +176,13 @@ impl SessionConfig {
         let channel = connect_within(limit, None, manager, tls).await?;
         self.selector().round_trip = (began.elapsed() / CONNECT_ROUND_TRIPS).min(MAX_ROUND_TRIP);
         Ok(channel)
+    }
+
+    /// Notes the last connection's round trip in the description, for the next leader.
+    pub(super) fn describe_round_trip(&self) {
+        let measured = u32::try_from(self.selector().round_trip.as_millis()).unwrap_or(u32::MAX);
+        let rounded = measured - measured % ROUND_TRIP_STEP_MS;
+        self.description.send_modify(|description| description.round_trip_ms = rounded);
     }
 
     /// The time that TCP may need to send a manager's message again.

@@ -80,8 +80,9 @@ impl Heartbeats {
     }
 
     /// Records that the node will connect to this manager, which has just become the leader.
-    pub(crate) fn expect_return(&self, node: &str) {
-        self.set(node, self.return_deadline);
+    /// A node that is far away has this much `more` time.
+    pub(crate) fn expect_return(&self, node: &str, more: Duration) {
+        self.set(node, self.return_deadline.after(more));
     }
 
     /// Records the end of the node's session. While all nodes reconnect, managers may refuse the
@@ -352,7 +353,7 @@ mod tests {
         let heartbeats = |time| Heartbeats::new(Uptime::start(), time);
         let last = |heartbeats: &Heartbeats| heartbeats.last.lock()["n"];
         let during = heartbeats(Duration::from_secs(60));
-        during.expect_return("n");
+        during.expect_return("n", Duration::ZERO);
         during.received("n");
         assert!(last(&during) < during.return_deadline, "a connected node has no extra time");
         during.session_ended("n");

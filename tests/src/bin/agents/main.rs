@@ -205,6 +205,7 @@ fn description(index: usize) -> NodeDescription {
         disposable_volumes: Vec::new(),
         control_addr: None,
         listen_port: None,
+        round_trip_ms: 0,
         accepts_aes: true,
     }
 }
