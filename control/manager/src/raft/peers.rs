@@ -74,6 +74,8 @@ enum ChannelKind {
 struct Connection {
     kind: ChannelKind,
     addr: SocketAddr,
+    /// The certificate with which it was opened. The other side refuses its calls once that expires.
+    certificate: Arc<NodeCertificate>,
     /// The result of the attempt, once it has ended.
     opened: watch::Receiver<Option<Result<Channel, String>>>,
     appends: AppendStream,
@@ -247,7 +249,7 @@ impl Peers {
     /// Begins to open a connection.
     fn open(&self, kind: ChannelKind, node: &str, addr: SocketAddr) -> Connection {
         let (own, node) = (self.credentials.borrow().clone(), node.to_owned());
-        let (result, opened) = watch::channel(None);
+        let (certificate, (result, opened)) = (Arc::clone(&own), watch::channel(None));
         let opening = async move {
             result.send_replace(Some(connect(kind, &own, &node, addr).await));
         };
@@ -256,14 +258,18 @@ impl Peers {
             ChannelKind::Raft => self.runtime.spawn(opening),
             ChannelKind::Logs | ChannelKind::Control => tokio::spawn(opening),
         };
-        Connection { kind, addr, opened, appends: AppendStream::default() }
+        Connection { kind, addr, certificate, opened, appends: AppendStream::default() }
     }
 
     fn connection(&self, kind: ChannelKind, node: &str, addr: SocketAddr) -> Arc<Connection> {
         let mut known = self.known();
         let peer = known.entry(node.to_owned()).or_default();
         match peer.connections.get(&kind) {
-            Some(connection) if connection.addr == addr && !connection.has_failed() => {
+            Some(connection)
+                if connection.addr == addr
+                    && !connection.has_failed()
+                    && Arc::ptr_eq(&connection.certificate, &self.credentials.borrow()) =>
+            {
                 connection.clone()
             }
             _ => {
