@@ -53,7 +53,10 @@ fn a_stack_keeps_its_tasks_between_the_clients_until_a_tag_moves() {
     let both = || (tasks("s_web"), tasks("s_db"));
 
     ok(&server, &deploy("always"));
+    // A service with a volume gets its task when the stack has been complete for two seconds.
+    std::thread::sleep(std::time::Duration::from_millis(2_100));
     let first = both();
+    assert!(!first.0.is_empty() && !first.1.is_empty(), "{first:?}");
     docker(&server, &deploy("always"));
     assert_eq!(both(), first, "after docker");
     ok(&server, &deploy("always"));
