@@ -70,6 +70,17 @@ fn a_node_that_returns_in_time_serves_with_the_same_tasks() {
 }
 
 #[test]
+fn scaling_down_removes_the_task_on_a_silent_node_first() {
+    let mut world = world();
+    world.scale("web", 3);
+    world.run();
+    silent(&mut world, 5, None);
+    world.scale("web", 2);
+    world.run();
+    assert_eq!(kept(&world), ["agent", "db"]);
+}
+
+#[test]
 fn a_daemon_that_ends_in_order_gets_two_minutes_and_all_its_tasks_serve() {
     let mut world = world();
     world.set_node("n2", daemon_ends);

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{filters, generic::Generic, spec::host_ports, volumes::is_tied};
 use shoal_model::{
-    Load, MadeBy, Mode, Node, Service, State, Task, TaskState, UpdateStatus,
+    Load, MadeBy, Mode, Node, NodeState, Service, State, Task, TaskState, UpdateStatus,
     bugs::{self, Bug},
     docker,
 };
@@ -150,7 +150,8 @@ fn tasks_if_stable<'a>(
         let mut wanted = live(slot);
         let Some(task) = wanted.next() else { continue };
         let runs = task.status.state == TaskState::Running && task.desired == TaskState::Running;
-        let steady = runs && !plan.is_lost(task) && plan.is_current(service, task);
+        let is_up = plan.node_of(task).is_some_and(|node| node.status.state != NodeState::Down);
+        let steady = runs && is_up && !plan.is_lost(task) && plan.is_current(service, task);
         if !steady || wanted.next().is_some() {
             return None;
         }

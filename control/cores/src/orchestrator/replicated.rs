@@ -9,7 +9,7 @@ use super::{
 };
 use crate::volumes::claimed_node;
 use shoal_model::{
-    MadeBy, Service, State, Task, TaskState,
+    MadeBy, NodeState, Service, State, Task, TaskState,
     bugs::{self, Bug},
 };
 use std::collections::BTreeMap;
@@ -60,7 +60,12 @@ fn surplus<'a>(
         return Vec::new();
     }
     let wanted = |slot: &[&'a Task]| slots::live(slot).next();
-    let idle = |t: Option<&Task>| t.is_none_or(|t| t.status.state != TaskState::Running);
+    let is_silent = |task: &Task| {
+        let node = task.node_id.as_ref().and_then(|id| state.nodes.get(id));
+        node.is_some_and(|node| node.status.state == NodeState::Down)
+    };
+    let idle =
+        |t: Option<&Task>| t.is_none_or(|t| t.status.state != TaskState::Running || is_silent(t));
     let mut order: Vec<(bool, SlotId<'_>, Option<&str>)> = slots
         .iter()
         .map(|(slot_id, tasks)| {

@@ -1,5 +1,5 @@
 //! At rest a global service has one wanted task on each suitable node, and none elsewhere. On a
-//! paused node running tasks continue, and new ones are not required.
+//! node that is paused, or silent and not lost, running tasks continue, and new ones are not required.
 use super::{Invariant, Rest, Step, Verdict, capacity, slots, tasks_by_slot};
 use shoal_model::{Availability, Mode, Node, NodeState, Service};
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ fn at_rest(rest: &Rest<'_>, service: &Service) -> Verdict {
             if wanted > 0 {
                 return Err(format!("{name} wants a task on {id}, which may have none"));
             }
-        } else if node.availability == Availability::Pause {
+        } else if node.availability == Availability::Pause || node.grace.is_some() {
             // With `start-first`, a new version may wait beside the old one for ever.
             let versions: BTreeSet<u64> =
                 tasks.iter().filter(|t| slots::is_wanted(t)).map(|t| t.spec_version).collect();
@@ -49,12 +49,12 @@ fn at_rest(rest: &Rest<'_>, service: &Service) -> Verdict {
     }
 }
 
-/// Whether the service may have a task on the node, paused or not.
+/// Whether the service may have a task on the node, paused, silent or not.
 pub(super) fn suits(service: &Service, node: &Node) -> bool {
     let template = service.spec.task_template.as_ref();
     let placement = template.and_then(|t| t.placement.as_ref());
     let constraints = placement.and_then(|p| p.constraints.as_deref()).unwrap_or_default();
-    node.status.state != NodeState::Down
+    (node.status.state != NodeState::Down || node.grace.is_some())
         && node.availability != Availability::Drain
         && constraints.iter().all(|c| capacity::satisfied(node, c))
 }
