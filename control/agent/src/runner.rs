@@ -196,8 +196,7 @@ impl RunnerContext {
                 if let Some(exit) = exit.filter(|exit| exit.oom || (1..128).contains(&exit.code)) {
                     return Err(ended(Ok(exit)));
                 }
-                let reason = "the container did not survive a restart of the node";
-                return Err(Stop::Ended(TaskState::Failed, reason.to_owned()));
+                return Err(Stop::Ended(TaskState::Failed, shoal_cores::NODE_RESTARTED.to_owned()));
             }
             _ => {
                 self.remove_container(container.take().as_deref()).await;

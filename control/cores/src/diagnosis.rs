@@ -31,6 +31,7 @@ pub use explanation::explain_service;
 pub use host::{DockerPresence, HostFacts, ManagerProbe, check_host};
 pub use nodes::NODE_LEFT;
 pub use own_node::{ManagerContact, OwnMembership, OwnNode, node_status, without_leader};
+pub use services::NODE_RESTARTED;
 
 use crate::volumes::Volumes;
 use shoal_model::{

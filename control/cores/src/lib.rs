@@ -49,8 +49,8 @@ pub use dependencies::{
 };
 pub use diagnosis::{
     DockerPresence, HealthReports, HostFacts, ManagerContact, ManagerProbe, NODE_LEFT,
-    OwnMembership, OwnNode, check_host, cluster_status, explain_service, node_status,
-    without_leader,
+    NODE_RESTARTED, OwnMembership, OwnNode, check_host, cluster_status, explain_service,
+    node_status, without_leader,
 };
 pub use drains::Drains;
 pub use images::{HeldImage, ImageAnswer, ImageDirectory, ImageSource, MAX_UPLOADS};

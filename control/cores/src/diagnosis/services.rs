@@ -18,6 +18,9 @@ use slots::Slots;
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
 pub(super) use updates::why_update_failed;
 
+/// Error of a task whose host has booted.
+pub const NODE_RESTARTED: &str = "the container did not survive a restart of the node";
+
 /// Failures within this time count together. The history usually has five tasks for each slot.
 const FAILURE_WINDOW: Duration = Duration::from_secs(600);
 /// From this number of failures of one slot on, a restart does not help.
@@ -224,6 +227,8 @@ impl<'a> Case<'a> {
         let restarts = !self.service.mode().is_job() && self.live().next().is_some();
         let failed = self.tasks().filter(|task| task.spec_version == version).filter_map(|task| {
             let failed = match task.status.state {
+                // That is no fault of the service.
+                TaskState::Failed if task.status.err == NODE_RESTARTED => false,
                 TaskState::Failed | TaskState::Rejected => true,
                 TaskState::Complete => restarts,
                 _ => false,

@@ -192,6 +192,15 @@ fn a_service_fails_since_its_first_failure_even_if_the_history_has_lost_that() {
 }
 
 #[test]
+fn a_service_is_not_blamed_for_hosts_that_boot() {
+    let mut scene = Scene::healthy();
+    scene.crash("web", 3, crate::NODE_RESTARTED);
+    scene.world.pass(5_000);
+    scene.world.run();
+    assert_eq!(scene.findings(), []);
+}
+
+#[test]
 fn the_remedy_for_a_lack_of_memory_names_the_limit() {
     for (limit, remedy) in [(Some(64 << 20), "limit of 64 MiB"), (None, "no memory limit")] {
         let mut scene = Scene::healthy();
