@@ -12,7 +12,7 @@ use std::{
 };
 
 /// Commit of the last release. To be changed after each release.
-pub(crate) const LAST_RELEASE: &str = "17c3fd8f";
+pub(crate) const LAST_RELEASE: &str = "29434cc4";
 
 /// Returns the program `given`, or builds that of a commit. A built program is kept for later runs.
 pub(crate) fn program(given: &str) -> anyhow::Result<PathBuf> {
