@@ -24,7 +24,7 @@ use std::{
 /// Largest program to publish, in bytes without symbols.
 const MAX_PROGRAM: u64 = 60_000_000;
 
-/// Files in `packaging/`, and where they are installed.
+/// Files in `xtask/packaging/`, and where they are installed.
 const FILES: [(&str, &str); 6] = [
     ("apparmor.profile", "etc/apparmor.d/shoal"),
     ("daemon.json", "etc/shoal/daemon.json"),
@@ -45,7 +45,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 const MAN_PAGES: &str = "usr/share/man/man1";
 const DOCUMENTATION: &str = "usr/share/doc/shoal";
 
-/// Scripts in `packaging/debian/`.
+/// Scripts in `xtask/packaging/debian/`.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
 /// Debian releases in which the package is checked.
@@ -119,9 +119,9 @@ fn lay_out(tree: &Path, inventory: &Inventory) -> anyhow::Result<()> {
     process::run(gzip.args(["--best", "--no-name", "--recursive"]).arg(pages).arg(licences))
 }
 
-/// Returns a file in `packaging/`.
+/// Returns a file in `xtask/packaging/`.
 fn source(name: &str) -> PathBuf {
-    workspace::root().join("packaging").join(name)
+    workspace::root().join("xtask/packaging").join(name)
 }
 
 fn write(path: &Path, content: &str) -> anyhow::Result<()> {

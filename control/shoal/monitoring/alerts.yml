@@ -1,5 +1,5 @@
 # Alerts for Shoal's nodes, for `rule_files` of Prometheus. They go by the metrics of every node's daemon
-# (design/api.md), scraped as the job "shoal".
+# (docs/design/api.md), scraped as the job "shoal".
 groups:
   - name: shoal
     rules:
@@ -86,4 +86,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "table {{ $labels.table }} of {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
-          description: "What happens at each table's bound is in design/loadbalancer.md."
+          description: "What happens at each table's bound is in docs/design/loadbalancer.md."

@@ -121,7 +121,7 @@ tests:
           - exp_labels: { severity: warning, instance: a, table: VIPS }
             exp_annotations:
               summary: "table VIPS of a is 95% full"
-              description: "What happens at each table's bound is in design/loadbalancer.md."
+              description: "What happens at each table's bound is in docs/design/loadbalancer.md."
       - alertname: ShoalHandshakesSlow
         eval_time: 20m
         exp_alerts:

@@ -4,7 +4,7 @@
 use shoal_tests::Outcome;
 use std::process::Command;
 
-const POSTRM: &str = include_str!("../../../packaging/debian/postrm");
+const POSTRM: &str = include_str!("../../../xtask/packaging/debian/postrm");
 
 /// What a purge says after these commands, and then all files that are left.
 fn purged(before: &str) -> String {

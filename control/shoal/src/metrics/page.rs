@@ -91,7 +91,7 @@ const ADVICE: [(&str, &str); 16] = [
     ),
     (
         "shoal_lb_table_entries",
-        "Near its maximum: [what happens there](../design/loadbalancer.md#bounds). `--lb-flows` \
+        "Near its maximum: [what happens there](design/loadbalancer.md#bounds). `--lb-flows` \
          enlarges `FLOWS`.",
     ),
     (
