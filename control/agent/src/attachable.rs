@@ -6,9 +6,9 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use chrono::DateTime;
-use shoal_engine::{IpamChoices, LocalNetwork, NetworkDriver, NetworkRequest};
 use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses, Network, config_from};
 use shoal_rpc::{AttachRequest, FindNetworkRequest};
+use shoal_standalone::{IpamChoices, LocalNetwork, NetworkDriver, NetworkRequest};
 use std::time::Duration;
 
 /// How long the managers may take to assign addresses.

@@ -19,13 +19,13 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use parking_lot::{Mutex, RwLock};
-use shoal_engine::{
-    Configuration, Endpoint, EndpointRequest, LocalNetwork, NetworkRequest, NodeNetworks,
-};
 use shoal_lb::{FlowSettings, Lb, LbConfig};
 use shoal_links::Links;
 use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses};
 use shoal_net::{DomainResolver, NetStatus};
+use shoal_standalone::{
+    Configuration, Endpoint, EndpointRequest, LocalNetwork, NetworkRequest, NodeNetworks,
+};
 use std::{
     collections::BTreeSet,
     ffi::OsString,

@@ -32,11 +32,11 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use ipnetwork::{IpNetwork, Ipv4Network};
 use parking_lot::Mutex;
-use shoal_engine::Configuration;
 use shoal_lb::{Counters, FlowUsage, Lb, LbConfig, LbError};
 use shoal_links::Links;
 use shoal_model::{NetAddresses, NodeTable, PortKey};
 use shoal_net::{NetStatus, NetTable};
+use shoal_standalone::Configuration;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,

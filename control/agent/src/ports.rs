@@ -8,10 +8,10 @@ mod relay;
 
 use anyhow::{Error, Result, bail};
 use rustix::process::{Resource, getrlimit};
-use shoal_engine::PortBinding;
 use shoal_lb::MAX_HOST_PORTS;
 use shoal_links::has_ipv6;
 use shoal_model::PortKey;
+use shoal_standalone::PortBinding;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     collections::BTreeMap,

@@ -23,11 +23,11 @@ use shoal_containers::{
     ContainerInfo, ContainerState, ExitStatus, HOST_NETNS, Health, HealthStatus, Runtime,
     RuntimeError, new_id,
 };
-use shoal_engine::expand_log_tag;
 use shoal_model::{
     AssignedTask, ContainerStatus, Content, NodeAssignment, NodeDescription, NodeNetwork,
     TaskState, TaskStatus, Timestamp,
 };
+use shoal_standalone::expand_log_tag;
 use std::{
     collections::BTreeSet,
     fs,

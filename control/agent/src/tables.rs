@@ -20,7 +20,6 @@ use crate::{direct::direct, services::service_entries};
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
 use serde::{Deserialize, Serialize};
 use shoal_dns::{NameTable, PublicZone};
-use shoal_engine::{ContainerLink, PortBinding};
 use shoal_lb::{
     BackendEntry, Caller, EndpointEntry, HostPortEntry, IngressTaskEntry, LbTable, LocalVeth,
     MasqueradeSettings, NodeSettings, PortEntry, Protocol, Subnet, VipEntry,
@@ -30,6 +29,7 @@ use shoal_model::{
     NetAddresses, NodeTable, PortKey, PortName, TableNetwork, TableService, TableTask,
 };
 use shoal_net::{NetEndpoint, NetPeer, NetTable};
+use shoal_standalone::{ContainerLink, PortBinding};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},

@@ -9,15 +9,15 @@ use crate::{
 };
 use parking_lot::RwLock;
 use shoal_containers::Runtime;
-use shoal_engine::Engine;
 use shoal_images::ImageStore;
 use shoal_model::{ControlError, GenericResource, Plugin, State};
 use shoal_registry::Puller;
+use shoal_standalone::Standalone;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 /// Settings that can change while the daemon runs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct EngineSettings {
+pub struct DaemonSettings {
     /// Labels of the daemon (`--label`).
     pub labels: BTreeMap<String, String>,
     /// Whether the daemon logs at debug level.
@@ -26,8 +26,8 @@ pub struct EngineSettings {
 
 /// The daemon's description of itself and its host, collected once at start.
 #[derive(Clone, Debug)]
-pub struct EngineInfo {
-    /// Id of this engine, the same after restarts.
+pub struct DaemonInfo {
+    /// Id of this daemon, the same after restarts.
     pub id: String,
     /// Host name.
     pub hostname: String,
@@ -48,8 +48,8 @@ pub struct EngineInfo {
     /// State directory.
     pub data_root: PathBuf,
     /// Settings, which clones share.
-    pub settings: Arc<RwLock<EngineSettings>>,
-    /// Drivers of this engine.
+    pub settings: Arc<RwLock<DaemonSettings>>,
+    /// Drivers of this daemon.
     pub plugins: Vec<Plugin>,
     /// Generic resources of the daemon (`--node-generic-resource`).
     pub generic_resources: Vec<GenericResource>,
@@ -76,12 +76,12 @@ pub struct ApiContext {
     pub images: Arc<ImageStore>,
     /// Pulls images from registries.
     pub puller: Arc<Puller>,
-    /// All containers of this node, and what the engine does not do with them.
+    /// All containers of this node, and what is the same for tasks and single containers.
     pub runtime: Runtime,
     /// Single containers: those that clients create. Also stops, starts and removes those of tasks.
-    pub containers: Engine,
+    pub containers: Standalone,
     /// This host.
-    pub engine: Arc<EngineInfo>,
+    pub daemon: Arc<DaemonInfo>,
     /// Plugins that allow or refuse requests.
     pub authorization: Authorization,
     /// Events of the cluster and of this node; [`crate::serve`] publishes them.
@@ -92,9 +92,9 @@ pub struct ApiContext {
 
 impl ApiContext {
     /// Replaces the settings that can change while the daemon runs, and reports it as an event.
-    pub fn set_settings(&self, settings: EngineSettings) {
-        let event = Event::reloaded(&self.engine.id, &self.engine.hostname, &settings);
-        *self.engine.settings.write() = settings;
+    pub fn set_settings(&self, settings: DaemonSettings) {
+        let event = Event::reloaded(&self.daemon.id, &self.daemon.hostname, &settings);
+        *self.daemon.settings.write() = settings;
         self.events.publish(event);
     }
 

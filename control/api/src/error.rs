@@ -6,10 +6,10 @@ use axum::{
 };
 use serde_json::json;
 use shoal_containers::RuntimeError;
-use shoal_engine::EngineError;
 use shoal_images::ImageError;
 use shoal_model::{ControlError, ErrorKind};
 use shoal_registry::RegistryError;
+use shoal_standalone::StandaloneError;
 use shoal_volumes::VolumeError;
 
 /// An error response. Docker's client prints the message after `Error response from daemon: `.
@@ -143,18 +143,18 @@ impl From<RuntimeError> for ApiError {
     }
 }
 
-impl From<EngineError> for ApiError {
-    fn from(e: EngineError) -> ApiError {
+impl From<StandaloneError> for ApiError {
+    fn from(e: StandaloneError) -> ApiError {
         match e {
-            EngineError::Runtime(e) => e.into(),
-            EngineError::Image(e) => e.into(),
-            EngineError::NotModified => ApiError::new(StatusCode::NOT_MODIFIED, ""),
-            EngineError::Invalid(text) => ApiError::bad(text),
-            EngineError::NotFound(text) => ApiError::not_found(text),
-            EngineError::Conflict(text) => ApiError::conflict(text),
-            EngineError::Forbidden(text) => ApiError::new(StatusCode::FORBIDDEN, text),
-            EngineError::Unsupported(text) => ApiError::new(StatusCode::NOT_IMPLEMENTED, text),
-            EngineError::Internal(text) => ApiError::internal(text),
+            StandaloneError::Runtime(e) => e.into(),
+            StandaloneError::Image(e) => e.into(),
+            StandaloneError::NotModified => ApiError::new(StatusCode::NOT_MODIFIED, ""),
+            StandaloneError::Invalid(text) => ApiError::bad(text),
+            StandaloneError::NotFound(text) => ApiError::not_found(text),
+            StandaloneError::Conflict(text) => ApiError::conflict(text),
+            StandaloneError::Forbidden(text) => ApiError::new(StatusCode::FORBIDDEN, text),
+            StandaloneError::Unsupported(text) => ApiError::new(StatusCode::NOT_IMPLEMENTED, text),
+            StandaloneError::Internal(text) => ApiError::internal(text),
         }
     }
 }
@@ -209,16 +209,16 @@ mod tests {
         let start = |code| RuntimeError::Start { id: text(), reason: text(), code };
         let image = ImageError::NotFound { reference: "a:latest".to_owned() };
         for (error, status) in [
-            (EngineError::NotModified, 304),
-            (EngineError::Invalid(text()), 400),
-            (EngineError::Forbidden(text()), 403),
-            (EngineError::NotFound(text()), 404),
-            (EngineError::Conflict(text()), 409),
-            (EngineError::Internal(text()), 500),
-            (EngineError::Unsupported(text()), 501),
-            (EngineError::Runtime(start(127)), 400),
-            (EngineError::Runtime(start(125)), 500),
-            (EngineError::Image(image), 404),
+            (StandaloneError::NotModified, 304),
+            (StandaloneError::Invalid(text()), 400),
+            (StandaloneError::Forbidden(text()), 403),
+            (StandaloneError::NotFound(text()), 404),
+            (StandaloneError::Conflict(text()), 409),
+            (StandaloneError::Internal(text()), 500),
+            (StandaloneError::Unsupported(text()), 501),
+            (StandaloneError::Runtime(start(127)), 400),
+            (StandaloneError::Runtime(start(125)), 500),
+            (StandaloneError::Image(image), 404),
         ] {
             assert_eq!(ApiError::from(error).status.as_u16(), status);
         }

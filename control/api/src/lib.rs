@@ -3,7 +3,7 @@
 //!
 //! Three layers: [`serve`] accepts connections and owns one task per connection; `routes` has one
 //! file per kind of object, each handler turning a request into a call on [`Swarm`], the image
-//! store, the engine for single containers or the container runtime; `convert` has the pure
+//! store, the single containers or the container runtime; `convert` has the pure
 //! functions that turn the cluster's state into Docker's JSON. Dropping a connection cancels its
 //! handler; a stream (logs, attach, exec) ends with it.
 
@@ -37,7 +37,7 @@ pub use authorization::Authorization;
 pub use backend::{LocalState, LogStream, Swarm, SwarmInfo};
 pub use balancing::Balancing;
 pub use cluster::NodeApis;
-pub use context::{ApiContext, EngineInfo, EngineSettings};
+pub use context::{ApiContext, DaemonInfo, DaemonSettings};
 pub use diagnosis::Diagnosis;
 pub use events::Events;
 pub use metrics::metrics_router;

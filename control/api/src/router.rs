@@ -63,7 +63,7 @@ fn versioned(ctx: &ApiContext) -> Router {
 /// Adds the checks of browsers' requests and of authorization plugins, and the headers of every
 /// response.
 fn authorized(ctx: &ApiContext, routes: Router) -> Router {
-    let server: Arc<str> = format!("Shoal/{} (linux)", ctx.engine.version).into();
+    let server: Arc<str> = format!("Shoal/{} (linux)", ctx.daemon.version).into();
     let ctx = ctx.clone();
     Router::new().fallback(move |request: Request| {
         respond(ctx.clone(), routes.clone(), server.clone(), request)
@@ -100,7 +100,7 @@ async fn respond(
     if let Some(uri) = without_repeated_slashes(request.uri()) {
         *request.uri_mut() = uri;
     }
-    let checked = if ctx.ui { browser::check(&request, &ctx.engine.hostname) } else { Ok(()) };
+    let checked = if ctx.ui { browser::check(&request, &ctx.daemon.hostname) } else { Ok(()) };
     let mut response = match checked {
         Ok(()) => ctx.authorization.check(request, |request| pass(routes, request)).await,
         Err(refusal) => {

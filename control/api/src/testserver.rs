@@ -1,10 +1,12 @@
 //! The server over a [`MemorySwarm`] on a socket of its own, and the real `docker` as its client.
 //! For tests; needs root, since the container runtime creates a cgroup.
-use crate::{ApiContext, Authorization, EngineInfo, Events, Listener, memory::MemorySwarm, serve};
+use crate::{ApiContext, Authorization, DaemonInfo, Events, Listener, memory::MemorySwarm, serve};
 use shoal_containers::{Runtime, RuntimeConfig};
-use shoal_engine::{AddressSettings, Engine, EngineConfig, testnetworks::MemoryNetworks};
 use shoal_images::ImageStore;
 use shoal_registry::{Puller, RegistryConfig};
+use shoal_standalone::{
+    AddressSettings, Standalone, StandaloneConfig, testnetworks::MemoryNetworks,
+};
 use std::{
     env, io,
     path::{Path, PathBuf},
@@ -147,7 +149,7 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
     let config = RuntimeConfig::new(dir.join("containers"), dir.join("exec"), cgroup);
     let runtime = Runtime::open(config, images.clone()).await;
     let runtime = runtime.expect("a container runtime can be opened: run the tests as root");
-    let containers = Engine::open(EngineConfig {
+    let containers = Standalone::open(StandaloneConfig {
         runtime: runtime.clone(),
         images: images.clone(),
         networks: Arc::new(MemoryNetworks::default()),
@@ -155,9 +157,9 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
         hostname: "alpha".to_owned(),
         addresses: AddressSettings::default(),
     });
-    let containers = containers.await.expect("a new engine has nothing to read");
-    let engine = containers.clone();
-    tokio::spawn(async move { engine.resume().await });
+    let containers = containers.await.expect("a new node has nothing to read");
+    let resumed = containers.clone();
+    tokio::spawn(async move { resumed.resume().await });
     // Tests reach only registries that they have started: requests to other hosts go to a proxy on
     // a closed port.
     let nowhere = Some("http://127.0.0.1:1".to_owned());
@@ -176,7 +178,7 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
         images,
         runtime,
         containers,
-        engine: Arc::new(EngineInfo {
+        daemon: Arc::new(DaemonInfo {
             id,
             hostname: "alpha".into(),
             kernel_version: "6.1.0".into(),

@@ -1,17 +1,17 @@
 //! Flags of `shoal daemon`, named as dockerd's where the meaning is the same, and of `shoal net`.
 use crate::{
-    engine, generic,
+    description, generic,
     sockets::{self, TcpAccess},
 };
 use anyhow::{Context, Error, Result, ensure};
 use clap::{Args, builder::BoolishValueParser};
 use ipnetwork::{Ipv4Network, Ipv6Network};
-use shoal_api::{EngineSettings, ServerTls, TlsFiles};
+use shoal_api::{DaemonSettings, ServerTls, TlsFiles};
 use shoal_containers::{ContainerDefaults, LogConfig, Ulimit};
-use shoal_engine::{AddressPool, AddressSettings};
 use shoal_lb::{FlowTimeout, parse_flows};
 use shoal_net::{CipherChoice, DomainResolver, EngineChoice, NetArguments, Offload};
 use shoal_registry::{InsecureRegistry, Mirror, RegistryConfig};
+use shoal_standalone::{AddressPool, AddressSettings};
 use std::{
     collections::BTreeMap,
     env,
@@ -158,9 +158,9 @@ impl DaemonArguments {
     }
 
     /// Settings that can change while the daemon runs.
-    pub(crate) fn settings(&self) -> Result<EngineSettings> {
+    pub(crate) fn settings(&self) -> Result<DaemonSettings> {
         let debug = self.level() == "debug";
-        Ok(EngineSettings { labels: engine::labels(&self.labels)?, debug })
+        Ok(DaemonSettings { labels: description::labels(&self.labels)?, debug })
     }
 
     /// Checks the values that are otherwise checked when they are used.

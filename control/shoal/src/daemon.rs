@@ -2,8 +2,8 @@
 //! metrics until it gets a signal. Containers, traffic and DNS continue without it.
 use crate::{
     arguments::{DNS_PORT, DaemonArguments},
+    description,
     docker_host::{self, DockerHost},
-    engine,
     forwarding::ForwardedApi,
     generic, limits,
     membership::{Host, Membership},
@@ -16,13 +16,13 @@ use rustix::fs::{FlockOperation, flock};
 use shoal_agent::{NodePlane, NodePlaneConfig};
 use shoal_api::{ApiContext, Authorization, Events, cluster_routers, serve_each};
 use shoal_containers::{Runtime, RuntimeConfig};
-use shoal_engine::{Engine, EngineConfig};
 use shoal_exchange::Exchange;
 use shoal_images::{ImageStore, Recovery};
 use shoal_lb::FlowSettings;
 use shoal_links::Links;
 use shoal_net::{CipherChoice, EngineChoice, Offload};
 use shoal_registry::Puller;
+use shoal_standalone::{Standalone, StandaloneConfig};
 use shoal_volumes::PluginDirectories;
 use std::{
     env,
@@ -68,15 +68,15 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         listeners.push(listener);
         socket_files.extend(file);
     }
-    let mut engine = engine::gather(&arguments.data_root, settings);
-    engine.generic_resources = generic::parse(&arguments.node_generic_resources)
+    let mut daemon = description::gather(&arguments.data_root, settings);
+    daemon.generic_resources = generic::parse(&arguments.node_generic_resources)
         .context("could not parse GenericResource")?;
     let served = hosts.iter().chain(&arguments.cluster_hosts);
-    engine.warnings = served.filter_map(|host| sockets::warning(host, &access)).collect();
+    daemon.warnings = served.filter_map(|host| sockets::warning(host, &access)).collect();
     if let Some(state) = docker_host.as_ref().and_then(DockerHost::state) {
-        engine.data_root = state.to_owned();
+        daemon.data_root = state.to_owned();
     }
-    let engine = Arc::new(engine);
+    let daemon = Arc::new(daemon);
     let images = arguments.data_root.join("images");
     let images = tokio::task::block_in_place(|| ImageStore::open(&images))?;
     if let Some(recovery) = images.recovery() {
@@ -127,12 +127,12 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         dns_listen: arguments.dns_listen,
     }));
     // It defines the node's own networks, which the data plane needs first.
-    let containers = Engine::open(EngineConfig {
+    let containers = Standalone::open(StandaloneConfig {
         runtime: runtime.clone(),
         images: Arc::clone(&images),
         networks: Arc::clone(&plane) as _,
         state_dir: arguments.data_root.clone(),
-        hostname: engine.hostname.clone(),
+        hostname: daemon.hostname.clone(),
         addresses: arguments.networks.addresses()?,
     })
     .await?;
@@ -145,7 +145,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         data_root: arguments.data_root.clone(),
         plane: Arc::clone(&plane),
         default_advertise: arguments.swarm_default_advertise_addr,
-        engine: Arc::clone(&engine),
+        daemon: Arc::clone(&daemon),
         runtime: runtime.clone(),
         images: Arc::clone(&images),
         puller: Arc::clone(&puller),
@@ -182,7 +182,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         puller,
         runtime,
         containers,
-        engine,
+        daemon,
         authorization,
         events,
         ui: arguments.ui,

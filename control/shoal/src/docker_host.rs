@@ -1,4 +1,4 @@
-//! Makes this host look like a Docker host: clients and containers find the engine's socket, state
+//! Makes this host look like a Docker host: clients and containers find the daemon's socket, state
 //! and pid file at Docker's paths. A third of all stack files mount some of them.
 //!
 //! An installed Docker daemon keeps what it has: its process, a socket that systemd holds for it,

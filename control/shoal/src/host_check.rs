@@ -44,7 +44,7 @@ pub(crate) async fn gather(
     });
     let uplink = host.links.uplink_for(data_path).await.ok();
     Ok(HostFacts {
-        hostname: host.engine.hostname.clone(),
+        hostname: host.daemon.hostname.clone(),
         missing,
         missing_controllers: missing_controllers(&enabled_controllers()),
         busy_ports,

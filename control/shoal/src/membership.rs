@@ -22,7 +22,7 @@ mod swarm;
 
 pub(crate) use member::Member;
 
-use crate::{engine::description, presence, record::Record, role};
+use crate::{description::description, presence, record::Record, role};
 use anyhow::Result;
 use errors::{
     LOCKED, NO_SWARM, PREPARED, WORKER, is_locked, is_wrong_key, not_resumed, unavailable,
@@ -31,7 +31,7 @@ use join_task::JoinTask;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use resume::Suspended;
 use shoal_agent::{Agent, AgentConfig, NodePlane, supervised};
-use shoal_api::EngineInfo;
+use shoal_api::DaemonInfo;
 use shoal_containers::Runtime;
 use shoal_exchange::Exchange;
 use shoal_identity::{CertificateDir, KeyLock, NodeCertificate};
@@ -57,7 +57,7 @@ pub(crate) struct Host {
     pub(crate) plane: Arc<NodePlane>,
     /// Default address or interface to advertise.
     pub(crate) default_advertise: Option<String>,
-    pub(crate) engine: Arc<EngineInfo>,
+    pub(crate) daemon: Arc<DaemonInfo>,
     pub(crate) runtime: Runtime,
     pub(crate) images: Arc<ImageStore>,
     pub(crate) puller: Arc<Puller>,
@@ -148,7 +148,7 @@ impl Membership {
             description: NodeDescription {
                 control_addr: Some(record.advertise),
                 listen_port: Some(record.listen().port()).filter(|p| *p != record.advertise.port()),
-                ..description(&self.host.engine)
+                ..description(&self.host.daemon)
             },
             images: Arc::clone(&self.host.images),
             puller: Arc::clone(&self.host.puller),
@@ -221,7 +221,7 @@ impl Membership {
         self.member().and_then(|member| member.manager().as_ref().map(look))
     }
 
-    /// Sends changed labels of the engine to the managers.
+    /// Sends changed labels of the daemon to the managers.
     pub(crate) fn set_engine_labels(&self, labels: BTreeMap<String, String>) {
         self.with_agent(|agent| agent.set_engine_labels(labels));
     }

@@ -3,10 +3,10 @@
 use super::Plane;
 use crate::tables::{ChildInterface, LocalEndpoint};
 use anyhow::{Context, Error, Result};
-use shoal_engine::{LocalNetwork, NetworkDriver};
 use shoal_links::{
     Attachment, ChildKind, ChildSpec, IpVlanMode, Links, LinksError, MacVlanMode, NetNs, has_ipv6,
 };
+use shoal_standalone::{LocalNetwork, NetworkDriver};
 use std::collections::BTreeSet;
 
 impl Plane {

@@ -6,8 +6,8 @@ use crate::{
     tables::{ChildInterface, LocalEndpoint},
 };
 use shoal_containers::{AttachedAddress, AttachedNetwork};
-use shoal_engine::{Configuration, EngineError, NetworkRequest, define_node_local};
 use shoal_model::{AssignedTask, NetAddresses};
+use shoal_standalone::{Configuration, NetworkRequest, StandaloneError, define_node_local};
 use std::collections::BTreeMap;
 
 impl Plane {
@@ -30,7 +30,7 @@ impl Plane {
     pub(crate) fn node_local_requests(
         &self,
         assigned: &AssignedTask,
-    ) -> Result<Vec<NetworkRequest>, EngineError> {
+    ) -> Result<Vec<NetworkRequest>, StandaloneError> {
         let desired = self.desired.lock();
         let networks = assigned.networks.iter().filter(|network| network.is_node_local());
         let requests = networks.map(|network| {

@@ -2,8 +2,8 @@
 use super::{DesiredState, Plane};
 use crate::ports::{InUse, UDP};
 use anyhow::Result;
-use shoal_engine::PortBinding;
 use shoal_model::PortKey;
+use shoal_standalone::PortBinding;
 use std::collections::BTreeSet;
 
 impl Plane {

@@ -10,9 +10,9 @@ use crate::tables::{
 };
 use anyhow::{Context, Error, Result, bail};
 use shoal_dns::NAME_SERVER;
-use shoal_engine::{Endpoint, EndpointRequest, LocalNetwork, NetworkDriver, NetworkRequest};
 use shoal_links::{Attachment, NetNs, VethSpec};
 use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses};
+use shoal_standalone::{Endpoint, EndpointRequest, LocalNetwork, NetworkDriver, NetworkRequest};
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 use tokio::time::timeout;
 

@@ -10,12 +10,12 @@ use crate::tables::{
 };
 use anyhow::{Context, Result};
 use shoal_common::{Durability, replace_file};
-use shoal_engine::{NetworkRequest, PortBinding};
 use shoal_links::{
     Attachment, HOST_VETH_ADDRESSES, NetNs, VETH_PREFIX, VethSpec, has_ipv6, host_ifname,
     namespaces,
 };
 use shoal_model::{AssignedTask, NetAddresses, Network, NodeNetwork, PublishedPort};
+use shoal_standalone::{NetworkRequest, PortBinding};
 use std::{collections::BTreeSet, fs, net::IpAddr, path::PathBuf};
 
 /// A container to attach.

@@ -2,8 +2,8 @@
 //! single containers have on their own networks with a parent. Pure.
 use super::single::{ChildInterface, SPARE_IFNAME, SingleContainer};
 use super::{CONTAINER_IFNAME, LocalEndpoint};
-use shoal_engine::NetworkRequest;
 use shoal_model::{NetAddresses, NodeTable};
+use shoal_standalone::NetworkRequest;
 use std::{collections::BTreeSet, sync::Arc};
 
 /// A task's interfaces on node-local networks, on which it has these addresses. `has_veth`: whether

@@ -7,9 +7,9 @@ use super::{BRIDGE, Endpoints, LocalEndpoint, subnets};
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
 pub(crate) use link_local::link_local_endpoints;
 pub(crate) use record::{CONTAINER_IFNAME, ChildInterface, SPARE_IFNAME, SingleContainer};
-use shoal_engine::{Endpoint, EndpointNetwork, LocalNetwork, NetworkDriver, NetworkRequest};
 use shoal_links::Attachment;
 use shoal_model::{NetAddresses, NodeTable, ServiceOptions, TableNetwork, TableService, TableTask};
+use shoal_standalone::{Endpoint, EndpointNetwork, LocalNetwork, NetworkDriver, NetworkRequest};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -289,7 +289,7 @@ mod tests {
     use super::*;
     use crate::tables::{NodeLinks, lb_table, net_table, tests};
     use chrono::DateTime;
-    use shoal_engine::{ContainerLink, IpamChoices, PortBinding};
+    use shoal_standalone::{ContainerLink, IpamChoices, PortBinding};
     use std::slice;
 
     fn network(name: &str, subnet: &str) -> LocalNetwork {

@@ -56,7 +56,7 @@ impl Cluster {
         // Clients act when the response begins, and want the events of what they do.
         follower.follow(first).await;
         let (head, own) = response.into_parts();
-        let (name, events) = (self.ctx.engine.hostname.clone(), follower.events.clone());
+        let (name, events) = (self.ctx.daemon.hostname.clone(), follower.events.clone());
         tokio::spawn(async move {
             if let Some(error) = copy(&name, own, &events).await {
                 // Fails if the client has left.

@@ -14,8 +14,8 @@ use shoal_common::durations;
 use shoal_containers::{
     ContainerInfo, ContainerSpec, ContainerState, HOST_NETNS, Health, HealthStatus, MountPoint,
 };
-use shoal_engine::parse_link;
 use shoal_model::Timestamp;
+use shoal_standalone::parse_link;
 use std::{borrow::Cow, path::Path};
 
 /// A container's state, as Docker names it.

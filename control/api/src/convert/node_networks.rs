@@ -5,8 +5,8 @@ use crate::times::{ZERO, rfc3339};
 use chrono::{DateTime, Utc};
 use ipnetwork::{IpNetwork, Ipv4Network};
 use serde_json::{Map, Value, json};
-use shoal_engine::{Configuration, LocalNetwork};
 use shoal_model::{Balancer, Timestamp, docker};
+use shoal_standalone::{Configuration, LocalNetwork};
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// Docker's own networks, which cannot be created or removed, with their drivers.
@@ -17,21 +17,21 @@ pub(crate) fn is_predefined(name: &str) -> bool {
     PREDEFINED.iter().any(|(known, _)| *known == name)
 }
 
-/// Names and ids of Docker's own networks. The ids are derived from `engine`, this engine's id, so
+/// Names and ids of Docker's own networks. The ids are derived from `daemon`, this daemon's id, so
 /// they differ between hosts. The id of `bridge` is the one among `local`.
-pub(crate) fn predefined_ids(engine: &str, local: &[LocalNetwork]) -> Vec<(&'static str, String)> {
+pub(crate) fn predefined_ids(daemon: &str, local: &[LocalNetwork]) -> Vec<(&'static str, String)> {
     let one = |(name, _): (&'static str, &str)| {
         let known = local.iter().find(|network| network.name == name);
-        let derived = || derived_id(&format!("{engine} {name}"));
+        let derived = || derived_id(&format!("{daemon} {name}"));
         (name, known.map_or_else(derived, |network| network.id.clone()))
     };
     PREDEFINED.map(one).into()
 }
 
 /// The networks of this node: `local`, and Docker's own, which clients expect on every host.
-pub(crate) fn of_node(engine: &str, local: &[LocalNetwork]) -> Vec<Value> {
+pub(crate) fn of_node(daemon: &str, local: &[LocalNetwork]) -> Vec<Value> {
     let mut out: Vec<Value> = local.iter().map(of_engine).collect();
-    for ((name, id), (_, driver)) in predefined_ids(engine, local).into_iter().zip(PREDEFINED) {
+    for ((name, id), (_, driver)) in predefined_ids(daemon, local).into_iter().zip(PREDEFINED) {
         if !local.iter().any(|network| network.name == name) {
             out.push(network(&id, name, driver, ZERO));
         }
@@ -233,8 +233,8 @@ mod tests {
     use super::*;
     use crate::convert::containers::tests::of_task;
     use shoal_containers::{AttachedAddress, AttachedNetwork};
-    use shoal_engine::{IpamChoices, NetworkDriver};
     use shoal_model::{BalancedService, BalancedTask, BalancedVip};
+    use shoal_standalone::{IpamChoices, NetworkDriver};
 
     #[test]
     fn services_are_those_with_addresses_on_the_network() {
@@ -286,8 +286,8 @@ mod tests {
 
     #[test]
     fn docker_s_own_networks_have_ids_that_stay_and_differ_between_hosts() {
-        let ids = |engine| -> Vec<String> {
-            of_node(engine, &[]).iter().map(|n| n["Id"].as_str().unwrap().to_owned()).collect()
+        let ids = |daemon| -> Vec<String> {
+            of_node(daemon, &[]).iter().map(|n| n["Id"].as_str().unwrap().to_owned()).collect()
         };
         assert_eq!(ids("a"), ids("a"));
         let mut all = [ids("a"), ids("b")].concat();

@@ -1,5 +1,5 @@
 //! Events, their JSON, and filters on them.
-use crate::{context::EngineSettings, error::ApiError, filters::Filters};
+use crate::{context::DaemonSettings, error::ApiError, filters::Filters};
 use serde_json::{Value, json};
 use shoal_images::Reference;
 use shoal_model::Timestamp;
@@ -54,7 +54,7 @@ impl Event {
     }
 
     /// The daemon has read its configuration again.
-    pub(crate) fn reloaded(id: &str, hostname: &str, settings: &EngineSettings) -> Event {
+    pub(crate) fn reloaded(id: &str, hostname: &str, settings: &DaemonSettings) -> Event {
         let labels: Vec<_> = settings.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
         let attributes = [
             ("name", hostname.to_owned()),
@@ -237,7 +237,7 @@ pub(super) mod tests {
     #[test]
     fn a_reload_is_an_event_of_the_daemon() {
         let labels = BTreeMap::from([("rack".to_owned(), "r1".to_owned())]);
-        let settings = EngineSettings { labels, debug: true };
+        let settings = DaemonSettings { labels, debug: true };
         let event = Event::reloaded("e1", "alpha", &settings);
         let attributes = json!({ "name": "alpha", "debug": "true", "labels": "[\"rack=r1\"]" });
         assert_eq!(event.json()["Actor"], json!({ "ID": "e1", "Attributes": attributes }));

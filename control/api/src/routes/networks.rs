@@ -63,7 +63,7 @@ fn on_manager<R: Default>(
 
 /// Names and ids of Docker's own networks on this node.
 pub(super) fn predefined_ids(ctx: &ApiContext) -> Vec<(&'static str, String)> {
-    node_networks::predefined_ids(&ctx.engine.id, &ctx.containers.networks())
+    node_networks::predefined_ids(&ctx.daemon.id, &ctx.containers.networks())
 }
 
 /// Ids and names of the networks that clients have created on this node, and of its bridge.
@@ -84,7 +84,7 @@ fn running(ctx: &ApiContext) -> Vec<ContainerView> {
 /// manager has them in the cluster's state. There, a removed network is missing at once, and not
 /// when its last containers have stopped.
 fn of_this_node(ctx: &ApiContext, running: &[ContainerView]) -> Vec<Value> {
-    let mut networks = node_networks::of_node(&ctx.engine.id, &ctx.containers.networks());
+    let mut networks = node_networks::of_node(&ctx.daemon.id, &ctx.containers.networks());
     networks.extend(ctx.containers.configurations().iter().map(node_networks::of_configuration));
     if !ctx.swarm.info().control_available {
         let attached = node_networks::attached(running, &networks);

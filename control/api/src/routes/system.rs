@@ -1,7 +1,7 @@
 //! Ping, version, info.
 use super::ok;
 use crate::{
-    context::{ApiContext, EngineInfo},
+    context::{ApiContext, DaemonInfo},
     convert::{self, generic_resources},
     error::Answer,
     events::now,
@@ -39,7 +39,7 @@ async fn ping(State(ctx): State<ApiContext>, method: Method) -> impl IntoRespons
 }
 
 async fn version(State(ctx): State<ApiContext>) -> Answer {
-    let e = &ctx.engine;
+    let e = &ctx.daemon;
     let (api, min) = (API_VERSION.to_string(), MIN_API_VERSION.to_string());
     Ok(ok(json!({
         "Platform": { "Name": "Shoal" },
@@ -81,7 +81,7 @@ pub(super) fn go_arch(machine: &str) -> &str {
 }
 
 async fn info(State(ctx): State<ApiContext>, Extension(version): Extension<ApiVersion>) -> Answer {
-    let e = ctx.engine.clone();
+    let e = ctx.daemon.clone();
     let containers = ctx.runtime.list();
     let count = |state: &str| {
         containers.iter().filter(|c| convert::containers::state_word(c) == state).count()
@@ -142,7 +142,7 @@ fn object(value: Value) -> Map<String, Value> {
     }
 }
 
-fn host(e: &EngineInfo) -> Map<String, Value> {
+fn host(e: &DaemonInfo) -> Map<String, Value> {
     let settings = e.settings.read();
     let labels: Vec<_> = settings.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
     object(json!({
@@ -166,7 +166,7 @@ fn host(e: &EngineInfo) -> Map<String, Value> {
     }))
 }
 
-fn plugins(e: &EngineInfo, kind: PluginKind) -> Vec<&str> {
+fn plugins(e: &DaemonInfo, kind: PluginKind) -> Vec<&str> {
     e.plugins.iter().filter(|p| p.kind == kind).map(|p| p.name.as_str()).collect()
 }
 

@@ -5,7 +5,7 @@ use shoal_api::memory::MemorySwarm;
 use shoal_containers::{ContainerSpec, new_id};
 use shoal_images::testimage::docker_archive;
 
-fn engine() -> Fixture {
+fn daemon() -> Fixture {
     Fixture::new(MemorySwarm::new())
 }
 
@@ -36,7 +36,7 @@ fn load(f: &Fixture, tag: &str, layers: &[Vec<u8>]) -> String {
 
 #[test]
 fn a_saved_image_is_loaded_with_the_same_id() {
-    let f = engine();
+    let f = daemon();
     let id = load(&f, "app:1", &[layer("a", 1_000_000), layer("b", 10)]);
     docker(&f, &["tag", "app:1", "other:1"], b"");
     let archive = docker(&f, &["save", "app", "other:1"], b"");
@@ -60,7 +60,7 @@ fn a_saved_image_is_loaded_with_the_same_id() {
 
 #[test]
 fn a_container_becomes_an_image_with_its_configuration_and_the_changes() {
-    let f = engine();
+    let f = daemon();
     let import = [
         "import",
         "-m",
@@ -109,13 +109,13 @@ fn a_container_becomes_an_image_with_its_configuration_and_the_changes() {
 
 #[test]
 fn an_image_of_a_container_lacks_what_the_container_lacks() {
-    let f = engine();
+    let f = daemon();
     load(&f, "base:1", &[layer("a", 10)]);
     let spec = ContainerSpec {
         id: new_id(),
         name: "web".to_owned(),
         image: "base:1".to_owned(),
-        // The engine stores a missing entry point like this.
+        // The daemon stores a missing entry point like this.
         entrypoint: Some(Vec::new()),
         command: Some(vec!["run".to_owned()]),
         ..ContainerSpec::default()
@@ -131,7 +131,7 @@ fn an_image_of_a_container_lacks_what_the_container_lacks() {
 
 #[test]
 fn a_refused_archive_has_its_reason_in_the_answer_s_last_line() {
-    let f = engine();
+    let f = daemon();
     let refused = f.post("/images/load", json!("no archive"));
     assert_eq!(refused.status, 200);
     let message = refused.json()["errorDetail"]["message"].to_string();
@@ -140,7 +140,7 @@ fn a_refused_archive_has_its_reason_in_the_answer_s_last_line() {
 
 #[test]
 fn shared_layers_count_once_and_a_prune_frees_only_what_no_other_image_has() {
-    let f = engine();
+    let f = daemon();
     let one = load(&f, "one:1", &[layer("base", 1_000), layer("one", 10)]);
     load(&f, "two:1", &[layer("base", 1_000), layer("two", 20)]);
     let usage = f.get("/system/df?type=image&type=volume").json();
@@ -168,7 +168,7 @@ fn shared_layers_count_once_and_a_prune_frees_only_what_no_other_image_has() {
 
 #[test]
 fn a_failed_push_is_the_last_line_of_its_progress() {
-    let f = engine();
+    let f = daemon();
     let answer = f.post("/images/127.0.0.1:1/team/web/push?tag=1", Value::Null);
     assert_eq!(answer.status, 200);
     let lines: Vec<Value> =
@@ -181,7 +181,7 @@ fn a_failed_push_is_the_last_line_of_its_progress() {
 
 #[test]
 fn a_search_has_limits() {
-    let f = engine();
+    let f = daemon();
     assert_eq!(f.get("/images/search?term=web&limit=101").status, 400);
     let automated = filter(json!({ "is-automated": ["true"] }));
     assert_eq!(f.get(&format!("/images/search?term=web&filters={automated}")).json(), json!([]));
@@ -189,7 +189,7 @@ fn a_search_has_limits() {
 
 #[test]
 fn lists_of_images_have_the_form_of_the_client_s_version() {
-    let f = engine();
+    let f = daemon();
     let unnamed = load(&f, "app:1", &[layer("a", 10)]);
     load(&f, "app:1", &[layer("b", 20)]);
     let listed = |version: &str| {
@@ -210,7 +210,7 @@ fn lists_of_images_have_the_form_of_the_client_s_version() {
 
 #[test]
 fn a_list_of_images_counts_their_containers() {
-    let f = engine();
+    let f = daemon();
     load(&f, "app:1", &[layer("a", 10)]);
     let spec = ContainerSpec {
         id: new_id(),

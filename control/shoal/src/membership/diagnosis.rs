@@ -106,7 +106,7 @@ impl Membership {
         };
         let health = member.as_ref().map_or_else(alone, |member| member.agent.health());
         look(&OwnNode {
-            hostname: &self.host.engine.hostname,
+            hostname: &self.host.daemon.hostname,
             membership,
             session_error: &session_error,
             manager_error: &self.manager_error(),

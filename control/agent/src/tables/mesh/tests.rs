@@ -67,7 +67,7 @@ fn the_nodes_own_ports_are_in_no_map_whatever_the_managers_send() {
     table.services[0].options.transport = Transport::Direct;
     table.services.truncate(1);
     let binding =
-        shoal_engine::PortBinding { protocol: 6, published: 2_377, target: 80, host_ip: None };
+        shoal_standalone::PortBinding { protocol: 6, published: 2_377, target: 80, host_ip: None };
     local.get_mut("t11").unwrap().ports = vec![binding];
     let counts = |own_ports| {
         let lb = lb_table(&table, &NodeLinks { own_ports, ..node() }, &local);

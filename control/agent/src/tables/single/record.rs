@@ -2,9 +2,9 @@
 //! addresses and routes. Pure.
 use super::{link_local, network_key, single_attachments};
 use serde::{Deserialize, Serialize};
-use shoal_engine::{ContainerLink, LocalNetwork, NetworkRequest};
 use shoal_links::{Attachment, child_mac};
 use shoal_model::NetAddresses;
+use shoal_standalone::{ContainerLink, LocalNetwork, NetworkRequest};
 use std::{mem, net::Ipv4Addr, slice};
 
 /// Name of a container's veth, in the container.

@@ -3,13 +3,13 @@
 use super::{ContainerView, links, network_mode};
 use serde_json::{Map, Value, json};
 use shoal_containers::{HealthCheck, Mount, Propagation, Ulimit};
-use shoal_engine::complete_host_config;
+use shoal_standalone::complete_host_config;
 use std::time::Duration;
 
 /// Beginning of the MAC addresses that a node chooses. Clients copy them from earlier containers.
 const OWN_MAC: &str = "06:";
 
-/// `Config`. The engine stores that of a single container completely.
+/// `Config`. That of a single container is stored completely.
 pub(super) fn config(view: &ContainerView) -> Value {
     let mut config = match view.request() {
         Some(request) => request["Config"].clone(),

@@ -3,7 +3,7 @@ use super::{ContainerView, config, network_mode};
 use crate::{convert::node_networks::derived_id, router::ApiVersion};
 use serde_json::{Map, Value, json};
 use shoal_containers::{AttachedNetwork, ContainerInfo};
-use shoal_engine::{Endpoint, EndpointNetwork, endpoint_id};
+use shoal_standalone::{Endpoint, EndpointNetwork, endpoint_id};
 use std::net::IpAddr;
 
 /// From this version on, `Aliases` has only what a client has asked for; `DNSNames` has all names.
@@ -126,7 +126,7 @@ fn of_request(view: &ContainerView, request: &Value) -> Map<String, Value> {
     };
     let mut out = Map::new();
     for network in &endpoint.networks {
-        // The engine stores the names with the container when it starts.
+        // The names are stored with the container when it starts.
         let id = &network.network_id;
         let stored = view.info.spec.networks.iter().find(|(_, attached)| attached.id == *id);
         let name = stored.map(|(name, _)| name).or_else(|| view.network_names.get(id));

@@ -2,7 +2,7 @@ use super::*;
 use crate::router::ApiVersion;
 use serde_json::json;
 use shoal_containers::{ExitStatus, Mount, VolumeMount};
-use shoal_engine::{Endpoint, EndpointNetwork, PortBinding};
+use shoal_standalone::{Endpoint, EndpointNetwork, PortBinding};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 const NETWORK: &str = "aaaa";

@@ -8,9 +8,9 @@ use crate::{
 };
 use axum::{Extension, body::Body, extract::State};
 use serde_json::{Value, json};
-use shoal_engine::Created;
 use shoal_model::{docker, gojson::Parsed};
 use shoal_registry::Platform;
+use shoal_standalone::Created;
 
 /// First API version with `platform`.
 const HAS_PLATFORM: ApiVersion = ApiVersion(1, 41);
@@ -150,7 +150,7 @@ fn is_unset(body: &Value, path: &str) -> bool {
 }
 
 /// Fails if the image is stored for another platform. The client then pulls it, as if it were
-/// missing. A missing image is the engine's to report.
+/// missing. A missing image is reported at the creation.
 async fn check_platform(ctx: &ApiContext, image: &str, platform: &str) -> Result<(), ApiError> {
     let wanted: Platform = platform.parse().map_err(ApiError::bad)?;
     let (images, name) = (ctx.images.clone(), image.to_owned());

@@ -90,7 +90,7 @@ pub(super) async fn inspect(
     let details = Details {
         restarts: ctx.containers.restart_count(&container.info.id),
         execs: execs.of(&container.info.id),
-        data_root: &ctx.engine.data_root,
+        data_root: &ctx.daemon.data_root,
         version,
     };
     Ok(ok(convert::container(&container, &details)))

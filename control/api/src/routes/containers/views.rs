@@ -9,8 +9,8 @@ use crate::{
 };
 use serde_json::Value;
 use shoal_containers::{ContainerInfo, ContainerState};
-use shoal_engine::{Endpoint, PortBinding, link_leads_to};
 use shoal_model::PublishedPort;
+use shoal_standalone::{Endpoint, PortBinding, link_leads_to};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, Ipv6Addr},
@@ -30,7 +30,7 @@ pub(in crate::routes) fn without_images(
         let ports = published(ctx, &info, endpoint.as_ref());
         let own_links = link_names.get(&info.id).cloned().unwrap_or_default();
         ContainerView {
-            published: if ctx.engine.has_ipv6 { in_both_families(ports) } else { ports },
+            published: if ctx.daemon.has_ipv6 { in_both_families(ports) } else { ports },
             info,
             image: Arc::default(),
             image_is_current: true,
@@ -74,7 +74,7 @@ pub(crate) fn linked_path(ctx: &ApiContext, path: &str) -> Option<String> {
 /// Names of this node's own networks, by id.
 fn network_names(ctx: &ApiContext) -> BTreeMap<String, String> {
     let local = ctx.containers.networks();
-    let predefined = node_networks::predefined_ids(&ctx.engine.id, &local);
+    let predefined = node_networks::predefined_ids(&ctx.daemon.id, &local);
     let predefined = predefined.into_iter().map(|(name, id)| (id, name.to_owned()));
     predefined.chain(local.into_iter().map(|network| (network.id, network.name))).collect()
 }

@@ -1,0 +1,114 @@
+//! The first process of a container: command, environment, terminal, health check.
+
+use std::time::Duration;
+
+use shoal_containers::{ContainerSpec, HealthSpec, TerminalSize, parse_signal};
+use shoal_model::docker;
+
+use crate::error::{StandaloneError, invalid};
+
+/// Shortest time in a health check, in nanoseconds.
+const MIN_HEALTH_TIME: i64 = 1_000_000;
+/// Grace period for `StopTimeout` −1, which means that the container is never killed.
+const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+/// Sets what the request says itself. The runtime takes the rest from the image.
+pub(super) fn convert(
+    config: &docker::ContainerCreateBody,
+    host: &docker::HostConfig,
+    spec: &mut ContainerSpec,
+) -> Result<(), StandaloneError> {
+    let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    let list = |list: &Option<Vec<String>>| list.clone().unwrap_or_default();
+    spec.working_dir = given(&config.working_dir);
+    if let Some(path) = spec.working_dir.as_ref().filter(|path| !path.starts_with('/')) {
+        return invalid(format!(
+            "the working directory '{path}' is invalid, it needs to be an absolute path"
+        ));
+    }
+    spec.user = given(&config.user);
+    spec.groups = list(&host.group_add);
+    spec.env = list(&config.env);
+    if let Some(entry) = spec.env.iter().find(|entry| entry.is_empty() || entry.starts_with('=')) {
+        return invalid(format!("invalid environment variable: {entry}"));
+    }
+    spec.labels = config.labels.clone().into_iter().flatten().collect();
+    spec.tty = config.tty == Some(true);
+    spec.open_stdin = config.open_stdin == Some(true);
+    spec.stdin_once = config.stdin_once == Some(true);
+    spec.terminal_size = terminal_size(host.console_size.as_deref().unwrap_or_default())?;
+    spec.stop_signal = given(&config.stop_signal);
+    if let Some(signal) = spec.stop_signal.as_ref().filter(|name| parse_signal(name).is_none()) {
+        return invalid(format!("invalid signal: {signal}"));
+    }
+    if let Some(seconds) = config.stop_timeout {
+        spec.stop_grace = u64::try_from(seconds).map_or(NEVER, Duration::from_secs);
+    }
+    spec.health = match &config.healthcheck {
+        Some(check) => Some(health(check, config.shell.as_deref().unwrap_or_default())?),
+        None => None,
+    };
+    spec.read_only = host.readonly_rootfs == Some(true);
+    spec.init = host.init;
+    Ok(())
+}
+
+/// `ConsoleSize` is height and width; zero means that it is unknown.
+fn terminal_size(size: &[usize]) -> Result<Option<TerminalSize>, StandaloneError> {
+    match size {
+        [] | [0, 0] => Ok(None),
+        [rows, columns] => match (u16::try_from(*rows), u16::try_from(*columns)) {
+            (Ok(rows), Ok(columns)) => Ok(Some(TerminalSize { rows, columns })),
+            _ => invalid(format!("invalid ConsoleSize: {rows} x {columns}")),
+        },
+        _ => invalid("invalid ConsoleSize: it is a list of height and width"),
+    }
+}
+
+/// Zero and missing fields are inherited from the image.
+fn health(check: &docker::HealthConfig, shell: &[String]) -> Result<HealthSpec, StandaloneError> {
+    for (name, time) in [
+        ("Interval", check.interval),
+        ("Timeout", check.timeout),
+        ("StartPeriod", check.start_period),
+        ("StartInterval", check.start_interval),
+    ] {
+        if time.is_some_and(|time| time != 0 && time < MIN_HEALTH_TIME) {
+            return invalid(format!("{name} in Healthcheck cannot be less than 1ms"));
+        }
+    }
+    if check.retries.is_some_and(|retries| retries < 0) {
+        return invalid("Retries in Healthcheck cannot be negative");
+    }
+    let time = |ns: Option<i64>| ns.and_then(|ns| u64::try_from(ns).ok()).map(Duration::from_nanos);
+    let mut test = check.test.clone().unwrap_or_default();
+    // The runtime only knows the image's shell.
+    if !shell.is_empty() && test.first().is_some_and(|kind| kind == "CMD-SHELL") {
+        let command = test.split_off(1);
+        test = [&["CMD".to_owned()][..], shell, &command[..]].concat();
+    }
+    Ok(HealthSpec {
+        test,
+        interval: time(check.interval),
+        timeout: time(check.timeout),
+        start_period: time(check.start_period),
+        start_interval: time(check.start_interval),
+        retries: check.retries.and_then(|retries| u32::try_from(retries).ok()),
+    })
+}
+
+/// A path without `.`, `..` and double slashes, as Go's `path.Clean` writes it.
+pub(super) fn clean(path: &str) -> String {
+    let mut parts: Vec<&str> = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => {
+                parts.pop();
+            }
+            part => parts.push(part),
+        }
+    }
+    let root = if path.starts_with('/') { "/" } else { "" };
+    format!("{root}{}", parts.join("/"))
+}

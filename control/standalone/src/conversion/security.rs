@@ -1,0 +1,74 @@
+//! Privileges: capabilities, `SecurityOpt`, hidden paths, kernel parameters.
+
+use std::collections::BTreeSet;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use shoal_containers::{ContainerSpec, Seccomp};
+use shoal_model::docker;
+use shoal_options::{Host, capabilities, check_sysctl, seccomp};
+
+use crate::error::{StandaloneError, invalid, unsupported};
+
+/// The only AppArmor profile that containers can have, Docker's.
+const APP_ARMOR: &str = "docker-default";
+
+pub(super) fn convert(
+    host: &docker::HostConfig,
+    spec: &mut ContainerSpec,
+) -> Result<(), StandaloneError> {
+    spec.privileged = host.privileged == Some(true);
+    spec.cap_add = host.cap_add.clone().unwrap_or_default();
+    spec.cap_drop = host.cap_drop.clone().unwrap_or_default();
+    capabilities(&spec.cap_add, &spec.cap_drop, true).map_err(StandaloneError::Invalid)?;
+    spec.masked_paths = host.masked_paths.clone();
+    spec.read_only_paths = host.readonly_paths.clone();
+    for (name, value) in host.sysctls.iter().flatten() {
+        check_sysctl(name, value).map_err(StandaloneError::Invalid)?;
+        spec.sysctls.insert(name.clone(), value.clone());
+    }
+    host.security_opt.iter().flatten().try_for_each(|text| option(text, spec))
+}
+
+/// An entry of `SecurityOpt`: `KEY=VALUE`, or in an older form `KEY:VALUE`.
+fn option(text: &str, spec: &mut ContainerSpec) -> Result<(), StandaloneError> {
+    let parts = text.split_once('=').or_else(|| text.split_once(':'));
+    // Docker numbers its messages: the first is for entries without a value.
+    let number = if parts.is_some() { 2 } else { 1 };
+    let wrong = || invalid(format!("invalid --security-opt {number}: {text:?}"));
+    match parts.unwrap_or((text, "")) {
+        ("no-new-privileges", "") if parts.is_none() => spec.no_new_privileges = true,
+        ("no-new-privileges", value) => match value {
+            "1" | "t" | "T" | "true" | "TRUE" | "True" => spec.no_new_privileges = true,
+            "0" | "f" | "F" | "false" | "FALSE" | "False" => spec.no_new_privileges = false,
+            _ => return wrong(),
+        },
+        ("seccomp", "unconfined") => spec.seccomp = Seccomp::Unconfined,
+        ("seccomp", "" | "builtin") if parts.is_some() => spec.seccomp = Seccomp::Default,
+        ("seccomp", profile) if parts.is_some() => {
+            let encoded = STANDARD.encode(profile);
+            // The conditions for capabilities and kernels are evaluated at the start.
+            seccomp(&encoded, &BTreeSet::new(), &Host::default())
+                .map_err(StandaloneError::Invalid)?;
+            spec.seccomp = Seccomp::Profile(encoded);
+        }
+        ("apparmor", "unconfined") => spec.no_app_armor = true,
+        ("apparmor", "" | APP_ARMOR) if parts.is_some() => spec.no_app_armor = false,
+        ("apparmor", profile) if parts.is_some() => {
+            return unsupported(&format!("the AppArmor profile {profile:?}"));
+        }
+        // Docker's command line resolves this itself.
+        ("systempaths", "unconfined") => {
+            spec.masked_paths = Some(Vec::new());
+            spec.read_only_paths = Some(Vec::new());
+        }
+        // Labels of SELinux have no effect on hosts without it.
+        ("label", _) if parts.is_some() => {}
+        ("disable", "") => {}
+        ("writable-cgroups", "") if parts.is_none() => spec.writable_cgroups = true,
+        ("writable-cgroups", "true") => spec.writable_cgroups = true,
+        ("writable-cgroups", "false") => spec.writable_cgroups = false,
+        _ => return wrong(),
+    }
+    Ok(())
+}

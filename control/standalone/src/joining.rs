@@ -1,0 +1,292 @@
+//! Connects a container to its networks before it is started, and disconnects it after its end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+
+use shoal_containers::{AttachedNetwork, ContainerInfo, ContainerSpec, ContainerState, HOST_NETNS};
+
+use crate::conversion::NetworkMode;
+use crate::definition::HOST_BINDING;
+use crate::endpoints::{self, Names, attach_error, endpoint_id};
+use crate::error::{StandaloneError, invalid};
+use crate::hosts::{self, HostEntry};
+use crate::inside::RESOLV_CONF;
+use crate::networks::{Endpoint, EndpointRequest, LocalNetwork, NetworkRequest};
+use crate::ports::{self, Published};
+use crate::request::{BRIDGE, Request};
+use crate::resolv::{self, Reach, resolv_conf};
+use crate::standalone::{Shared, is_running};
+
+/// The resolvers behind systemd-resolved, whose own address containers cannot reach.
+const BEHIND_RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
+/// Maximum number of attempts to find a free port in the ranges of a request.
+const PORT_ATTEMPTS: u32 = 100;
+
+/// What a container's specification gets from its networks at each start.
+pub(crate) struct Joined {
+    netns: Option<PathBuf>,
+    networks: BTreeMap<String, AttachedNetwork>,
+    hosts: Vec<HostEntry>,
+    /// Environment variables for linked containers.
+    link_env: Vec<String>,
+    resolv_conf: Option<String>,
+    /// Host name and domain name of another container whose networks it uses.
+    names: Option<(Option<String>, Option<String>)>,
+}
+
+impl Joined {
+    /// Writes it into the specification.
+    pub(crate) fn apply(self, spec: &mut ContainerSpec) {
+        spec.netns = self.netns;
+        spec.networks = self.networks;
+        spec.hosts = self.hosts;
+        spec.link_env = self.link_env;
+        spec.resolv_conf = self.resolv_conf;
+        if let Some((hostname, domainname)) = self.names {
+            spec.hostname = hostname;
+            spec.domainname = domainname;
+        }
+    }
+}
+
+/// The networks that a container is to have.
+pub(crate) struct Wanted {
+    pub(crate) networks: Vec<LocalNetwork>,
+    pub(crate) requests: Vec<NetworkRequest>,
+    /// Name and requested aliases, by the network's id.
+    pub(crate) asked: BTreeMap<String, (String, Vec<String>)>,
+}
+
+/// The entries for a container itself in its `/etc/hosts`.
+pub(crate) fn own_entries(info: &ContainerInfo, endpoint: &Endpoint) -> Vec<HostEntry> {
+    let addresses = endpoint.networks.iter().flat_map(|at| {
+        [Some(IpAddr::from(at.v4)), at.v6.map(|(address, _)| IpAddr::from(address))]
+    });
+    let addresses: Vec<IpAddr> = addresses.flatten().collect();
+    let hostname = info.spec.hostname.as_deref().unwrap_or(&info.id);
+    hosts::own(&addresses, hostname, info.spec.domainname.as_deref())
+}
+
+impl Shared {
+    /// Connects a container to its networks. Nothing stays connected after an error.
+    pub(crate) async fn join(
+        &self,
+        info: &ContainerInfo,
+        request: &Request,
+    ) -> Result<Joined, StandaloneError> {
+        self.check_ipc(request)?;
+        let host = &request.host_config;
+        let hostname = info.spec.hostname.as_deref().unwrap_or(&info.id);
+        let domain = info.spec.domainname.as_deref();
+        match NetworkMode::of(request) {
+            NetworkMode::Container(other) => self.join_container(info, &other),
+            NetworkMode::Host => {
+                let file = read(RESOLV_CONF).await;
+                let loopback = IpAddr::from(Ipv4Addr::LOCALHOST);
+                Ok(Joined {
+                    netns: Some(HOST_NETNS.into()),
+                    networks: BTreeMap::new(),
+                    hosts: hosts::extra(host, Some(loopback))?,
+                    link_env: Vec::new(),
+                    resolv_conf: Some(resolv_conf(&file, host, Reach::Host)),
+                    names: None,
+                })
+            }
+            NetworkMode::Networks if !endpoints::wanted(request).is_empty() => {
+                let joined = self.join_networks(info, request).await;
+                if joined.is_err() {
+                    self.plane.detach(&info.id).await;
+                    self.networks.release(&info.id);
+                }
+                joined
+            }
+            NetworkMode::None | NetworkMode::Networks => {
+                let file = read(RESOLV_CONF).await;
+                let gateway = self.networks.bridge_gateway();
+                let mut entries = hosts::own(&[], hostname, domain);
+                entries.extend(hosts::extra(host, Some(gateway.into()))?);
+                Ok(Joined {
+                    netns: None,
+                    networks: BTreeMap::new(),
+                    hosts: entries,
+                    link_env: Vec::new(),
+                    resolv_conf: Some(resolv_conf(&file, host, Reach::Host)),
+                    names: None,
+                })
+            }
+        }
+    }
+
+    /// Refuses the IPC namespace of a container that does not share it. The runtime could join it
+    /// all the same. The runtime reports a container that is missing or does not run.
+    fn check_ipc(&self, request: &Request) -> Result<(), StandaloneError> {
+        let mode = request.host_config.ipc_mode.as_deref().unwrap_or_default();
+        let other = mode.strip_prefix("container:").and_then(|id| self.runtime.inspect(id).ok());
+        let Some(ContainerInfo { id, spec, .. }) = other else { return Ok(()) };
+        let own = Request::of(&spec)?.and_then(|request| request.host_config.ipc_mode);
+        match own.as_deref() {
+            Some("private" | "none") => invalid(format!(
+                "failed to join IPC namespace: container {id}: non-shareable IPC (hint: use IpcMode:shareable for the donor container)"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Uses the networks, host name and files of another container.
+    fn join_container(&self, info: &ContainerInfo, other: &str) -> Result<Joined, StandaloneError> {
+        let other = self.runtime.inspect(other).map_err(|error| {
+            StandaloneError::Internal(format!("joining network namespace of container: {error}"))
+        })?;
+        if other.id == info.id {
+            return invalid("cannot join own network namespace");
+        }
+        let of_process = || other.pid.map(|pid| PathBuf::from(format!("/proc/{pid}/ns/net")));
+        let of_endpoint = self.plane.endpoint(&other.id).map(|endpoint| endpoint.netns);
+        let netns = of_endpoint.or_else(of_process);
+        let Some(netns) = netns.filter(|_| is_running(&other)) else {
+            let state = match other.state {
+                ContainerState::Running => "starting",
+                _ if other.has_never_run() => "created",
+                _ => "exited",
+            };
+            return Err(StandaloneError::Conflict(format!(
+                "cannot join network namespace of a non running container: container {} is {state}",
+                other.name
+            )));
+        };
+        let ContainerSpec { hosts, resolv_conf, hostname, domainname, .. } = other.spec;
+        let names = Some((hostname, domainname));
+        Ok(Joined {
+            netns: Some(netns),
+            networks: BTreeMap::new(),
+            hosts,
+            link_env: Vec::new(),
+            resolv_conf,
+            names,
+        })
+    }
+
+    async fn join_networks(
+        &self,
+        info: &ContainerInfo,
+        request: &Request,
+    ) -> Result<Joined, StandaloneError> {
+        let host = &request.host_config;
+        let wanted = self.wanted(info, request, &info.name).await;
+        let wanted = wanted.map_err(endpoints::set_up_error)?;
+        let Wanted { networks, requests, asked } = wanted;
+        // An interface on a network's parent has a MAC address of its own.
+        let shared = networks.iter().zip(endpoints::wanted(request));
+        let shared = shared.filter(|(network, _)| !network.driver.has_parent());
+        let mac = endpoints::mac_address(shared.map(|(_, attachment)| attachment))?;
+        let resolvers = host.dns.iter().flatten().filter_map(|server| server.parse().ok());
+        let attach = EndpointRequest {
+            container: info.id.clone(),
+            name: info.name.clone(),
+            mac,
+            networks: requests,
+            ports: Vec::new(),
+            resolvers: resolvers.collect(),
+        };
+        let mut published = ports::published(&request.config, host)?;
+        let address = networks.iter().find_map(|network| network.options.get(HOST_BINDING));
+        let address: Option<IpAddr> = address.and_then(|address| address.parse().ok());
+        for port in &mut published {
+            port.binding.host_ip = port.binding.host_ip.or(address);
+        }
+        let endpoint = self.attach(attach, published).await?;
+        let mut entries = own_entries(info, &endpoint);
+        entries.extend(hosts::extra(host, endpoint.host)?);
+        entries.extend(self.links(info, request, &networks)?);
+        let link_env = self.link_variables(info, request, &networks)?;
+        let resolv_conf = Some(self.resolv_conf(request, &networks).await);
+        let attached = endpoints::attached(&endpoint, &asked);
+        for network in networks {
+            self.networks.publish("connect", network, Some(&info.id));
+        }
+        let netns = Some(endpoint.netns);
+        Ok(Joined { netns, networks: attached, hosts: entries, link_env, resolv_conf, names: None })
+    }
+
+    /// Finds the networks of a request and records that the container uses them. `known` is the name
+    /// that the data plane knows; a container may have been renamed since it was attached.
+    pub(crate) async fn wanted(
+        &self,
+        info: &ContainerInfo,
+        request: &Request,
+        known: &str,
+    ) -> Result<Wanted, StandaloneError> {
+        let wanted = endpoints::wanted(request);
+        let references: Vec<&str> = wanted.iter().map(|(name, _)| *name).collect();
+        let networks = self.networks.reserve(&info.id, &info.name, &references).await?;
+        let hostname = info.spec.hostname.as_deref().unwrap_or_default();
+        let short = info.id.get(..12).unwrap_or(&info.id);
+        let names = Names { known: [known, short], own: [&info.name, hostname] };
+        let without_v6 = endpoints::disable_v6(&info.spec.sysctls);
+        let (mut requests, mut asked) = (Vec::new(), BTreeMap::new());
+        for (network, (_, settings)) in networks.iter().zip(wanted) {
+            let aliases = settings.aliases.clone().unwrap_or_default();
+            asked.insert(network.id.clone(), (network.name.clone(), aliases));
+            let links = self.name_links(request, network);
+            let request = endpoints::network_request(network.clone(), settings, names)?;
+            requests.push(NetworkRequest { without_v6, links, ..request });
+        }
+        Ok(Wanted { networks, requests, asked })
+    }
+
+    /// Asks the data plane, with other numbers from the ranges of ports while it refuses them.
+    async fn attach(
+        &self,
+        mut request: EndpointRequest,
+        mut published: Vec<Published>,
+    ) -> Result<Endpoint, StandaloneError> {
+        let mut taken = BTreeSet::new();
+        if published.iter().any(Published::is_range) {
+            let others = self.runtime.list().into_iter().filter_map(|c| self.plane.endpoint(&c.id));
+            let ports = others.flat_map(|endpoint| endpoint.ports);
+            taken.extend(ports.map(|port| (port.protocol, port.published)));
+        }
+        ports::choose(&mut published, &taken);
+        let mut attempt = 1;
+        loop {
+            request.ports = published.iter().map(|port| port.binding.clone()).collect();
+            let error = match self.plane.attach(request.clone()).await {
+                Ok(endpoint) => return Ok(endpoint),
+                Err(error) => format!("{error:#}"),
+            };
+            if attempt == PORT_ATTEMPTS || !ports::choose_again(&mut published, &mut taken, &error)
+            {
+                let network = request.networks.first().map(|first| first.network.id.as_str());
+                let id = endpoint_id(network.unwrap_or_default(), &request.container);
+                return Err(attach_error(&request.name, &id, &error));
+            }
+            attempt += 1;
+        }
+    }
+
+    /// The file for a container on these networks. Only users' networks have names of containers.
+    pub(crate) async fn resolv_conf(&self, request: &Request, networks: &[LocalNetwork]) -> String {
+        let mut file = read(RESOLV_CONF).await;
+        if resolv::is_local(&file) {
+            let other = read(BEHIND_RESOLVED).await;
+            file = if other.is_empty() { file } else { other };
+        }
+        let named = networks.iter().any(|network| network.name != BRIDGE);
+        let reach = if named { Reach::NameServer } else { Reach::Outside };
+        resolv_conf(&file, &request.host_config, reach)
+    }
+
+    /// Disconnects a container that does not run from its networks.
+    pub(crate) async fn leave(&self, id: &str) {
+        self.plane.detach(id).await;
+        for network in self.networks.release(id) {
+            self.networks.publish("disconnect", network, Some(id));
+        }
+    }
+}
+
+/// A file of the host. Empty if it cannot be read.
+async fn read(path: &str) -> String {
+    tokio::fs::read_to_string(path).await.unwrap_or_default()
+}

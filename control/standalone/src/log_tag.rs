@@ -1,0 +1,36 @@
+//! The tag of a container's log entries.
+
+use shoal_containers::{ContainerSpec, Runtime};
+use shoal_cores::template::{LogContext, expand_tag};
+
+use crate::error::StandaloneError;
+
+/// Expands the tag of a container's log entries, which may be one of the node's default options. It
+/// may be a template over the container's properties. `hostname` is the node's.
+///
+/// # Errors
+/// If the template is invalid, or the image does not exist.
+pub async fn expand_log_tag(
+    spec: &mut ContainerSpec,
+    runtime: &Runtime,
+    hostname: &str,
+) -> Result<(), StandaloneError> {
+    runtime.defaults().apply(spec)?;
+    let Some(template) = spec.log.tag.clone().filter(|tag| tag.contains("{{")) else {
+        return Ok(());
+    };
+    let resolved = runtime.resolve(spec.clone()).await?;
+    let log = LogContext {
+        id: spec.id.clone(),
+        name: spec.name.clone(),
+        image_id: resolved.image_id,
+        image: spec.image.clone(),
+        command: resolved.command.join(" "),
+        hostname: hostname.to_owned(),
+        labels: spec.labels.clone(),
+    };
+    let tag =
+        expand_tag(&template, log).map_err(|error| StandaloneError::Invalid(error.to_string()))?;
+    spec.log.tag = Some(tag);
+    Ok(())
+}
