@@ -40,7 +40,7 @@ pub fn get(url: &str) -> anyhow::Result<Response> {
     exchange(stream, "GET", authority, path, "").with_context(|| format!("no answer from {url}"))
 }
 
-/// Sends a request to an engine's API at a unix socket.
+/// Sends a request to a daemon's API at a unix socket.
 pub fn api(socket: &Path, method: &str, path: &str, body: &str) -> anyhow::Result<Response> {
     let stream = UnixStream::connect(socket)
         .with_context(|| format!("cannot connect to {}", socket.display()))?;

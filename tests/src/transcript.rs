@@ -3,7 +3,7 @@
 //! A transcript is a text file. A line `$ COMMAND` starts a command, and lines `> MORE` directly
 //! after it continue it. The lines that follow are its output, standard error after standard
 //! output, and `[exit N]` if it fails. `#` starts a comment. A line that begins with `[docker] ` or
-//! `[shoal] ` is printed by that engine only.
+//! `[shoal] ` is printed by that daemon only.
 //!
 //! What differs from run to run is replaced in the output, `<id>` for example, and columns are
 //! separated by three spaces.
@@ -13,8 +13,8 @@ use regex::Regex;
 use serde_json::Value;
 use std::{fmt::Write as _, sync::LazyLock};
 
-/// Names of the engines in transcripts.
-const ENGINES: [&str; 2] = ["docker", "shoal"];
+/// Names of the daemons in transcripts.
+const DAEMONS: [&str; 2] = ["docker", "shoal"];
 
 /// Patterns in the output, in the order of their replacement.
 const RULES: [(&str, &str); 20] = [
@@ -63,8 +63,8 @@ struct Step {
 }
 
 impl Transcript {
-    /// Parses a transcript, with the output expected of this engine: `docker` or `shoal`.
-    pub fn parse(text: &str, engine: &str) -> Self {
+    /// Parses a transcript, with the output expected of this daemon: `docker` or `shoal`.
+    pub fn parse(text: &str, daemon: &str) -> Self {
         let mut steps: Vec<Step> = Vec::new();
         let mut in_comment = true;
         for line in text.lines() {
@@ -76,7 +76,7 @@ impl Transcript {
             } else if let Some(step) = steps.last_mut().filter(|_| !in_comment) {
                 match line.strip_prefix("> ") {
                     Some(more) if step.expected.is_empty() => step.command += &format!("\n{more}"),
-                    _ => step.expected.extend(printed_by(engine, line)),
+                    _ => step.expected.extend(printed_by(daemon, line)),
                 }
             }
         }
@@ -102,11 +102,11 @@ impl Transcript {
     }
 }
 
-/// Returns an expected line as `engine` prints it. `None` if only another engine prints it.
-fn printed_by(engine: &str, line: &str) -> Option<String> {
-    for other in ENGINES {
+/// Returns an expected line as `daemon` prints it. `None` if only another daemon prints it.
+fn printed_by(daemon: &str, line: &str) -> Option<String> {
+    for other in DAEMONS {
         if let Some(rest) = line.strip_prefix(&format!("[{other}]")) {
-            return (other == engine).then(|| rest.strip_prefix(' ').unwrap_or(rest).to_owned());
+            return (other == daemon).then(|| rest.strip_prefix(' ').unwrap_or(rest).to_owned());
         }
     }
     Some(line.to_owned())
@@ -169,9 +169,9 @@ mod tests {
     }
 
     #[test]
-    fn a_transcript_has_what_each_engine_prints() {
-        let expected = |engine: &str| {
-            let steps = Transcript::parse(TEXT, engine).0.into_iter();
+    fn a_transcript_has_what_each_daemon_prints() {
+        let expected = |daemon: &str| {
+            let steps = Transcript::parse(TEXT, daemon).0.into_iter();
             steps.map(|step| (step.command, step.expected.join("|"))).collect::<Vec<_>>()
         };
         let step = |command: &str, output: &str| (command.to_owned(), output.to_owned());

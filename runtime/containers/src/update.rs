@@ -109,7 +109,7 @@ fn same_limits(one: &ContainerSpec, other: &ContainerSpec) -> bool {
         && one.cpuset_mems == other.cpuset_mems
 }
 
-/// The part of the request that a client can update. The rest is the notes of the engine, whose
+/// The part of the request that a client can update. The rest is the notes of the caller, whose
 /// changes are no event.
 fn host_config(spec: &ContainerSpec) -> Option<&Value> {
     spec.request.as_ref()?.get("HostConfig")

@@ -66,12 +66,12 @@ fn run(node: &Node, here: &Path, script: &str) -> anyhow::Result<Outcome> {
 }
 
 /// Runs a transcript on the only node of a cluster. Returns the differences.
-fn differences(cluster: &Cluster, file: &Path, engine: &str) -> anyhow::Result<String> {
+fn differences(cluster: &Cluster, file: &Path, daemon: &str) -> anyhow::Result<String> {
     cluster.load_image(&web_image()?)?;
     let here = cluster.directory().join("here");
     fs::create_dir(&here)?;
     let text = fs::read_to_string(file).with_context(|| format!("{}", file.display()))?;
-    Transcript::parse(&text, engine).differences(|script| run(cluster.node(0), &here, script))
+    Transcript::parse(&text, daemon).differences(|script| run(cluster.node(0), &here, script))
 }
 
 /// Runs a transcript with Shoal.

@@ -1,4 +1,4 @@
-//! Sends archives of images to an engine.
+//! Sends archives of images to a daemon.
 
 use super::messages::{self, Shown};
 use crate::{client::Client, error::CliResult};

@@ -2,7 +2,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `side` | reads what an engine and its swarm have |
+//! | `side` | reads what a daemon and its swarm have |
 //! | `plan` | compares both sides; pure |
 //! | `service` | specifications of a service while it is moved; pure |
 //! | `change` | takes the steps of a plan |
@@ -26,28 +26,28 @@ use plan::{Options, Plan, Step};
 use side::Side;
 use std::time::Duration;
 
-/// Moves services from Docker's engines to the one of `client`.
+/// Moves services from Docker's daemons to the one of `client`.
 pub(crate) async fn run(client: &Client, migrate: Migrate) -> CliResult<()> {
     let mut here = Side::read(client).await?;
     here.read_node_volumes(client).await;
-    let (mut clients, mut engines) = (Vec::new(), Vec::new());
+    let (mut clients, mut daemons) = (Vec::new(), Vec::new());
     for host in &migrate.from {
         let client = docker(host, client.settings())?;
         let side = Side::read(&client).await?;
-        if side.engine == here.engine {
+        if side.id == here.id {
             return Err(CliError::usage(format!(
-                "{host} is the engine to move to: give Docker's with --from, and Shoal's with --host"
+                "{host} is the daemon to move to: give Docker's with --from, and Shoal's with --host"
             )));
         }
         clients.push(client);
-        engines.push(side);
+        daemons.push(side);
     }
     let options = Options {
         names: migrate.names,
         secrets: migrate.secrets.into_iter().collect(),
         keep_running: migrate.keep_running,
     };
-    let plan = plan::plan(&engines, &here, &options);
+    let plan = plan::plan(&daemons, &here, &options);
     // Before the steps, as some warn of what the steps do.
     for note in &plan.notes {
         println!("Note: {note}.");
@@ -79,7 +79,7 @@ pub(crate) async fn run(client: &Client, migrate: Migrate) -> CliResult<()> {
     finish(&plan, failed.len())
 }
 
-/// A client for requests without an API version: Docker's engines answer with their newest.
+/// A client for requests without an API version: Docker's daemons answer with their newest.
 fn docker(host: &str, settings: &Settings) -> CliResult<Client> {
     let flags = Connection { host: Some(with_socket(host)), ..Connection::default() };
     Ok(Client::new(&flags, settings.clone())?.without_version())
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_behind_ssh_is_asked_for_dockers_engine() {
+    fn a_host_behind_ssh_is_asked_for_dockers_daemon() {
         let with_docker = "ssh://me@h:22/var/run/docker.sock";
         for host in ["ssh://me@h:22", "ssh://me@h:22/", with_docker] {
             assert_eq!(with_socket(host), with_docker);

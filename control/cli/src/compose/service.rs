@@ -261,7 +261,7 @@ impl Context<'_> {
             )?;
             let aliases = [vec![self.name.to_owned()], texts(&options["aliases"])?].concat();
             let target = self.objects.name("networks", name)?;
-            // The engines' own networks have no names of services.
+            // The nodes' own networks have no names of services.
             let own = ["host", "bridge", "none"].contains(&target.as_str());
             let aliases = if own { Vec::new() } else { aliases };
             Ok::<_, String>(json!({ "Target": target, "Aliases": aliases }))

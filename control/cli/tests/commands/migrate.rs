@@ -40,5 +40,5 @@ fn a_dry_run_changes_nothing_and_a_second_run_finds_nothing_to_do() {
 
     assert!(ok(&here, &migrate).contains("There is nothing to move."));
     let (done, _, refusal) = outcome(&docker, &migrate);
-    assert!(!done && refusal.contains("is the engine to move to"), "{refusal}");
+    assert!(!done && refusal.contains("is the daemon to move to"), "{refusal}");
 }

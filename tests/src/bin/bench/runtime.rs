@@ -2,7 +2,7 @@
 //! containers and tasks from it.
 
 mod bundle;
-mod engine;
+mod daemon;
 mod image;
 mod memory;
 mod pull;

@@ -5,7 +5,7 @@
 //! it.
 //!
 //! A bundle with images is a tar. It has the JSON first, in [`ENTRY`], and then the images as an OCI
-//! layout. So the rest of the file is what an engine loads.
+//! layout. So the rest of the file is what a daemon loads.
 
 use crate::{
     compose::{OWN, Stack},

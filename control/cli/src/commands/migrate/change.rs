@@ -40,7 +40,7 @@ const MAX_SECRET: usize = 1 << 20;
 /// Both sides of a move.
 pub(crate) struct Changes<'a> {
     pub(crate) here: &'a Client,
-    /// Docker's engines, in the order of the plan's.
+    /// Docker's daemons, in the order of the plan's.
     pub(crate) docker: &'a [Client],
     /// For the tasks of one service to start or to end.
     pub(crate) timeout: Duration,
@@ -64,7 +64,7 @@ impl Changes<'_> {
                 self.create("secrets", &request).await
             }
             Step::Labels { node, labels } => in_sequence(|| self.label(node, labels)).await,
-            Step::Image { name, engine } => self.copy_image(name, &self.docker[*engine]).await,
+            Step::Image { name, daemon } => self.copy_image(name, &self.docker[*daemon]).await,
             Step::Service(moved) => self.service(moved).await,
         }
     }
@@ -89,8 +89,8 @@ impl Changes<'_> {
             Content::File(file) => {
                 fs::read(file).map_err(|e| CliError::io(format!("read {}", file.display()), e))
             }
-            Content::Container { engine, container, path } => {
-                read_file(&self.docker[*engine], container, path).await
+            Content::Container { daemon, container, path } => {
+                read_file(&self.docker[*daemon], container, path).await
             }
         }
     }

@@ -62,10 +62,10 @@ pub(crate) enum Step {
         spec: Value,
         content: Content,
     },
-    /// Copy an image from Docker. The number is that of the engine that has it.
+    /// Copy an image from Docker. The number is that of the daemon that has it.
     Image {
         name: String,
-        engine: usize,
+        daemon: usize,
     },
     Service(Box<Move>),
 }
@@ -74,9 +74,9 @@ pub(crate) enum Step {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Content {
     File(PathBuf),
-    /// A file in a container of one of Docker's engines.
+    /// A file in a container of one of Docker's daemons.
     Container {
-        engine: usize,
+        daemon: usize,
         container: String,
         path: String,
     },
@@ -142,10 +142,10 @@ impl Move {
     }
 }
 
-/// Compares Docker's engines with the one here. The swarm is that of the first manager among them.
-pub(crate) fn plan(engines: &[Side], here: &Side, options: &Options) -> Plan {
+/// Compares Docker's daemons with the one here. The swarm is that of the first manager among them.
+pub(crate) fn plan(daemons: &[Side], here: &Side, options: &Options) -> Plan {
     let mut plan = Plan::default();
-    let swarm = engines.iter().find(|engine| engine.manager);
+    let swarm = daemons.iter().find(|daemon| daemon.manager);
     let wanted = |service: &&Value| is_wanted(&service["Spec"], &options.names);
     let services = swarm.map(|swarm| swarm.services.as_slice()).unwrap_or_default();
     let mut services: Vec<&Value> = services.iter().filter(wanted).collect();
@@ -156,13 +156,13 @@ pub(crate) fn plan(engines: &[Side], here: &Side, options: &Options) -> Plan {
             plan.left.push(format!("{}: Docker has no service or stack of this name", name[0]));
         }
     }
-    if let Some(engine) = engines.iter().find(|engine| engine.hostname == here.hostname) {
-        volumes::give(&mut plan, engine, swarm, here);
+    if let Some(daemon) = daemons.iter().find(|daemon| daemon.hostname == here.hostname) {
+        volumes::give(&mut plan, daemon, swarm, here);
     }
     match (swarm, here.manager) {
         (Some(swarm), true) => {
             let chosen = (!options.names.is_empty()).then_some(&services[..]);
-            Cluster { engines, swarm, here, options, chosen }.plan(&mut plan, &services);
+            Cluster { daemons, swarm, here, options, chosen }.plan(&mut plan, &services);
         }
         (None, _) => {
             plan.notes.push("the services are moved on a manager of Docker's swarm".to_owned());

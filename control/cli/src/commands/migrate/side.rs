@@ -1,4 +1,4 @@
-//! What one engine has, with its swarm if it is a manager.
+//! What one daemon has, with its swarm if it is a manager.
 
 use super::service::{Places, recorded_places};
 use crate::{
@@ -12,11 +12,11 @@ use futures_util::future::join_all;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The objects of one engine, as its API describes them.
+/// The objects of one daemon, as its API describes them.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Side {
-    /// Id of the engine.
-    pub(crate) engine: String,
+    /// Id of the daemon.
+    pub(crate) id: String,
     pub(crate) hostname: String,
     /// Id of its node in the swarm.
     pub(crate) node_id: String,
@@ -28,7 +28,7 @@ pub(crate) struct Side {
     /// Names with tags.
     pub(crate) images: BTreeSet<String>,
     pub(crate) nodes: Vec<Value>,
-    /// Also those that every engine has (`host`), if a service uses them.
+    /// Also those that every daemon has (`host`), if a service uses them.
     pub(crate) networks: Vec<Value>,
     pub(crate) configs: Vec<Value>,
     pub(crate) secrets: Vec<Value>,
@@ -49,7 +49,7 @@ impl Side {
         let images: Vec<Value> = client.get("/images/json").await?;
         let tags = images.iter().flat_map(|image| list(image, "/RepoTags"));
         let mut side = Side {
-            engine: at(&info, "/ID").to_owned(),
+            id: at(&info, "/ID").to_owned(),
             hostname: at(&info, "/Name").to_owned(),
             node_id: at(&info, "/Swarm/NodeID").to_owned(),
             manager: info.pointer("/Swarm/ControlAvailable") == Some(&Value::Bool(true)),
@@ -69,7 +69,7 @@ impl Side {
         side.set_tasks(client.get("/tasks").await?);
         let attached = side.services.iter().flat_map(|service| attachments(&service["Spec"]));
         let attached: BTreeSet<String> = attached.map(|a| at(a, "/Target").to_owned()).collect();
-        // Lists do not contain the engine's own networks as services name them.
+        // Lists do not contain the daemon's own networks as services name them.
         for id in attached {
             if side.networks.iter().all(|network| at(network, "/Id") != id) {
                 let path = format!("/networks/{}?scope=swarm", escape(&id));

@@ -1,6 +1,6 @@
-//! Memory of an engine without containers, and of the process that it has for each container.
+//! Memory of a daemon without containers, and of the process that it has for each container.
 
-use super::engine::Engine;
+use super::daemon::Daemon;
 use crate::{
     report::{Aim, Row, median, middle},
     usage::{private_mib, proportional_mib},
@@ -15,9 +15,9 @@ const CONTAINERS: usize = 9;
 /// How long daemons and shims may still work after they have answered.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// What an engine uses, in MiB.
+/// What a daemon uses, in MiB.
 struct Memory {
-    /// All processes of the engine without containers.
+    /// All its processes, without containers.
     daemon: f64,
     /// Private memory of a container's shim.
     shim: f64,
@@ -26,8 +26,8 @@ struct Memory {
 pub(super) fn rows(runs: usize) -> anyhow::Result<Vec<Row>> {
     let (mut daemons, mut shims) = (Vec::new(), Vec::new());
     for _ in 0..runs {
-        let ours = measure(Engine::shoal()?)?;
-        let peer = measure(Engine::docker()?)?;
+        let ours = measure(Daemon::shoal()?)?;
+        let peer = measure(Daemon::docker()?)?;
         daemons.push([ours.daemon, peer.daemon]);
         shims.push([ours.shim, peer.shim]);
     }
@@ -41,20 +41,20 @@ pub(super) fn rows(runs: usize) -> anyhow::Result<Vec<Row>> {
     ])
 }
 
-/// Measures an engine that has just been started, and removes it.
-fn measure(engine: Engine) -> anyhow::Result<Memory> {
+/// Measures a daemon that has just been started, and removes it.
+fn measure(daemon: Daemon) -> anyhow::Result<Memory> {
     thread::sleep(SETTLE);
-    let daemon: anyhow::Result<f64> = engine.processes()?.into_iter().map(proportional_mib).sum();
-    let daemon = daemon?;
-    engine.load_image()?;
-    engine.start_containers(CONTAINERS)?;
+    let idle: anyhow::Result<f64> = daemon.processes()?.into_iter().map(proportional_mib).sum();
+    let idle = idle?;
+    daemon.load_image()?;
+    daemon.start_containers(CONTAINERS)?;
     thread::sleep(SETTLE);
-    let shims: Vec<u32> = engine.processes()?.into_iter().filter(|pid| is_shim(*pid)).collect();
+    let shims: Vec<u32> = daemon.processes()?.into_iter().filter(|pid| is_shim(*pid)).collect();
     ensure!(shims.len() == CONTAINERS, "{CONTAINERS} containers have {} shims", shims.len());
     let private = shims.into_iter().map(private_mib).collect::<anyhow::Result<Vec<f64>>>()?;
     let shim = median(private)?.value;
-    engine.remove()?;
-    Ok(Memory { daemon, shim })
+    daemon.remove()?;
+    Ok(Memory { daemon: idle, shim })
 }
 
 /// Whether this is `shoal shim` or containerd's shim.

@@ -1,7 +1,7 @@
-//! `docker run`, and many containers started at once, on hosts that have the image. Both engines
+//! `docker run`, and many containers started at once, on hosts that have the image. Both daemons
 //! have their default network, so a container gets an address and access to other networks.
 
-use super::engine::Engine;
+use super::daemon::Daemon;
 use crate::report::{Aim, Row, middle};
 use shoal_tests::{Outcome, WEB_IMAGE};
 use std::time::Instant;
@@ -13,14 +13,14 @@ const MANY_AIM: f64 = 0.5;
 const SINGLE: usize = 5;
 
 pub(super) fn rows(runs: usize) -> anyhow::Result<Vec<Row>> {
-    let engines = [Engine::shoal()?, Engine::docker()?];
-    for engine in &engines {
-        engine.load_image()?;
+    let daemons = [Daemon::shoal()?, Daemon::docker()?];
+    for daemon in &daemons {
+        daemon.load_image()?;
         // Not measured: the first container needs programs that are not in memory yet.
-        run(engine)?;
+        run(daemon)?;
     }
-    let in_turn = |measure: fn(&Engine) -> anyhow::Result<f64>| -> anyhow::Result<[f64; 2]> {
-        Ok([measure(&engines[0])?, measure(&engines[1])?])
+    let in_turn = |measure: fn(&Daemon) -> anyhow::Result<f64>| -> anyhow::Result<[f64; 2]> {
+        Ok([measure(&daemons[0])?, measure(&daemons[1])?])
     };
     let (mut single, mut many) = (Vec::new(), Vec::new());
     for _ in 0..runs {
@@ -29,7 +29,7 @@ pub(super) fn rows(runs: usize) -> anyhow::Result<Vec<Row>> {
         }
         many.push(in_turn(start_many)?);
     }
-    engines.into_iter().try_for_each(Engine::remove)?;
+    daemons.into_iter().try_for_each(Daemon::remove)?;
     let row = |what: String, times, most| {
         let [ours, peer] = middle(times)?;
         anyhow::Ok(Row { what, unit: "s", ours, aim: Aim::RatioAtMost { peer, most } })
@@ -45,17 +45,17 @@ pub(super) fn rows(runs: usize) -> anyhow::Result<Vec<Row>> {
 }
 
 /// Returns the time from the start of the client to its end. The container is removed by then.
-fn run(engine: &Engine) -> anyhow::Result<f64> {
+fn run(daemon: &Daemon) -> anyhow::Result<f64> {
     let start = Instant::now();
-    Outcome::of(engine.client().args(["run", "--rm", WEB_IMAGE, "true"]))?.ok()?;
+    Outcome::of(daemon.client().args(["run", "--rm", WEB_IMAGE, "true"]))?.ok()?;
     Ok(start.elapsed().as_secs_f64())
 }
 
 /// Returns the time until all containers are created and started.
-fn start_many(engine: &Engine) -> anyhow::Result<f64> {
+fn start_many(daemon: &Daemon) -> anyhow::Result<f64> {
     let start = Instant::now();
-    let ids = engine.start_containers(MANY)?;
+    let ids = daemon.start_containers(MANY)?;
     let taken = start.elapsed().as_secs_f64();
-    engine.remove_containers(ids)?;
+    daemon.remove_containers(ids)?;
     Ok(taken)
 }

@@ -1,6 +1,6 @@
 //! A service of ten tasks on one node that has the image, started by Shoal and by Docker Swarm.
 
-use super::engine::call;
+use super::daemon::call;
 use crate::{
     control::{swarm, until},
     report::{Aim, Row, median},

@@ -17,7 +17,7 @@ const SECRETS: &str = "/run/secrets";
 
 /// Everything that the plan of a cluster's objects depends on.
 pub(super) struct Cluster<'a> {
-    pub(super) engines: &'a [Side],
+    pub(super) daemons: &'a [Side],
     pub(super) swarm: &'a Side,
     pub(super) here: &'a Side,
     pub(super) options: &'a Options,
@@ -171,16 +171,16 @@ impl Cluster<'_> {
         }
         for task in &self.swarm.tasks {
             let node = at(task, "/NodeID");
-            let engine = self.engines.iter().position(|engine| engine.node_id == node);
+            let daemon = self.daemons.iter().position(|daemon| daemon.node_id == node);
             let used = list(task, "/Spec/ContainerSpec/Secrets").iter();
             let mut files = used.filter(|used| at(used, "/SecretID") == id);
-            if let (Some(engine), Some(file)) = (engine, files.next()) {
+            if let (Some(daemon), Some(file)) = (daemon, files.next()) {
                 let path = match at(file, "/File/Name") {
                     path if path.starts_with('/') => path.to_owned(),
                     name => format!("{SECRETS}/{name}"),
                 };
                 let container = at(task, "/Status/ContainerStatus/ContainerID").to_owned();
-                return Ok(Content::Container { engine, container, path });
+                return Ok(Content::Container { daemon, container, path });
             }
         }
         Err("no container of the daemons given with --from has it".to_owned())

@@ -86,9 +86,9 @@ impl Cluster<'_> {
         if image.contains('@') || self.here.images.contains(&name) || planned.contains(&name) {
             return;
         }
-        if let Some(engine) = self.engines.iter().position(|e| e.images.contains(&name)) {
+        if let Some(daemon) = self.daemons.iter().position(|e| e.images.contains(&name)) {
             planned.insert(name.clone());
-            plan.steps.push(Step::Image { name, engine });
+            plan.steps.push(Step::Image { name, daemon });
         }
     }
 

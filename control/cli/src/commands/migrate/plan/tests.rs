@@ -43,7 +43,7 @@ fn docker() -> Side {
     });
     let port = json!([{ "PublishedPort": 8080, "TargetPort": 80, "PublishMode": "ingress" }]);
     Side {
-        engine: "docker".into(),
+        id: "docker".into(),
         hostname: "node1".into(),
         node_id: "n1".into(),
         manager: true,
@@ -87,7 +87,7 @@ fn shoal() -> Side {
     })];
     let node_volumes = [("node2".to_owned(), Ok(Vec::new()))].into();
     Side {
-        engine: "shoal".into(),
+        id: "shoal".into(),
         nodes: nodes.into(),
         networks,
         node_volumes,
@@ -197,9 +197,9 @@ fn a_subnet_that_is_in_use_here_is_not_taken_over() {
 
 #[test]
 fn a_worker_s_volumes_are_moved_without_managers() {
-    let engines = [Side { manager: false, ..docker() }];
+    let daemons = [Side { manager: false, ..docker() }];
     let here = Side { manager: false, ..shoal() };
-    let plan = plan(&engines, &here, &Options::default());
+    let plan = plan(&daemons, &here, &Options::default());
     assert_eq!(plan.steps.len(), 1);
     assert!(plan.notes[0].contains("on a manager"), "{:?}", plan.notes);
 }

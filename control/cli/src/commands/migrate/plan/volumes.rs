@@ -17,9 +17,9 @@ pub(super) const ANONYMOUS: &str = "com.docker.volume.anonymous";
 const SERVICE_ID: &str = "com.docker.swarm.service.id";
 
 /// Gives the volumes of this host's Docker to Shoal. Both then use the same files.
-pub(super) fn give(plan: &mut Plan, engine: &Side, swarm: Option<&Side>, here: &Side) {
+pub(super) fn give(plan: &mut Plan, daemon: &Side, swarm: Option<&Side>, here: &Side) {
     let outdated = swarm.map(|swarm| of_slots_elsewhere(swarm, &here.hostname)).unwrap_or_default();
-    for volume in engine.volumes.iter().filter(|volume| !is_anonymous(volume)) {
+    for volume in daemon.volumes.iter().filter(|volume| !is_anonymous(volume)) {
         let name = at(volume, "/Name");
         match named(&here.volumes, name) {
             Some(present) if leads_to(present, volume) => {}
@@ -30,7 +30,7 @@ pub(super) fn give(plan: &mut Plan, engine: &Side, swarm: Option<&Side>, here: &
             None if outdated.contains(name) => {}
             None => {
                 let mut labels = volume["Labels"].clone();
-                labels[MOVED_FROM] = engine.engine.as_str().into();
+                labels[MOVED_FROM] = daemon.id.as_str().into();
                 plan.steps.push(Step::Volume(json!({
                     "Name": name,
                     "Driver": at(volume, "/Driver"),
@@ -277,15 +277,15 @@ impl Cluster<'_> {
         if host == self.here.hostname && planned.iter().any(creates) {
             return Ok(true);
         }
-        let engine = self.engines.iter().find(|engine| engine.hostname == host);
-        let dockers = engine.and_then(|engine| named(&engine.volumes, name));
+        let daemon = self.daemons.iter().find(|daemon| daemon.hostname == host);
+        let dockers = daemon.and_then(|daemon| named(&daemon.volumes, name));
         let defined = Some(definition(mount)).filter(|d| !at(d, "/Options/device").is_empty());
         match (self.volume(host, name)?, dockers.or(defined.as_ref())) {
             (Some(volume), Some(dockers)) if leads_to(volume, dockers) => Ok(true),
             (Some(volume), _) if dockers.is_none() && was_moved(volume) => Ok(true),
             (Some(_), _) => Err(other_files(name, host)),
             // Docker has never made it, or the mount names the directory.
-            (None, _) if dockers.is_none() && (engine.is_some() || defined.is_some()) => Ok(false),
+            (None, _) if dockers.is_none() && (daemon.is_some() || defined.is_some()) => Ok(false),
             (None, _) => Err(format!(
                 "its volume {name} is on {host}: let that node join, and run `shoal migrate` there \
                  first, with that host's Docker"
@@ -335,7 +335,7 @@ impl Cluster<'_> {
         let any = (1, String::new());
         let mounts = volume_mounts(&service["Spec"]);
         let given = mounts.filter(|mount| Name::of(service, mount, &any) == Name::OfTask);
-        let containers = self.engines.iter().flat_map(|engine| &engine.containers);
+        let containers = self.daemons.iter().flat_map(|daemon| &daemon.containers);
         let containers = containers.filter(|c| c["Labels"][SERVICE_ID] == service["ID"]);
         let found = containers.flat_map(|c| list(c, "/Mounts")).filter(|m| is_anonymous(m));
         let given = given.map(|mount| at(mount, "/Target"));

@@ -1,4 +1,4 @@
-//! Shoal and Debian's Docker, each as the only engine of a host, with the default settings.
+//! Shoal and Debian's Docker, each as the only daemon of a host, with the default settings.
 
 use crate::control::docker;
 use anyhow::{Context as _, ensure};
@@ -11,23 +11,23 @@ use std::{
     thread,
 };
 
-/// An engine on a host of its own.
-pub(super) struct Engine {
+/// A daemon on a host of its own.
+pub(super) struct Daemon {
     cluster: Cluster,
     socket: PathBuf,
 }
 
-impl Engine {
-    pub(super) fn shoal() -> anyhow::Result<Engine> {
+impl Daemon {
+    pub(super) fn shoal() -> anyhow::Result<Daemon> {
         let cluster = Cluster::builder().start()?;
         let socket = cluster.node(0).api_socket();
-        Ok(Engine { cluster, socket })
+        Ok(Daemon { cluster, socket })
     }
 
-    pub(super) fn docker() -> anyhow::Result<Engine> {
+    pub(super) fn docker() -> anyhow::Result<Daemon> {
         let cluster = docker()?;
         let socket = cluster.node(0).api_socket();
-        Ok(Engine { cluster, socket })
+        Ok(Daemon { cluster, socket })
     }
 
     /// Loads [`WEB_IMAGE`].
@@ -37,7 +37,7 @@ impl Engine {
         Outcome::of(self.client().args(["load", "-i"]).arg(archive))?.ok().map(drop)
     }
 
-    /// Returns a command of the docker client. Both engines get the same client.
+    /// Returns a command of the docker client. Both daemons get the same client.
     pub(super) fn client(&self) -> Command {
         self.cluster.node(0).docker_command()
     }
@@ -75,7 +75,7 @@ impl Engine {
     }
 }
 
-/// Sends a request to an engine's API, which must succeed. Returns the response's body.
+/// Sends a request to a daemon's API, which must succeed. Returns the response's body.
 pub(super) fn call(socket: &Path, method: &str, path: &str, body: &str) -> anyhow::Result<String> {
     let answer = engine_api(socket, method, path, body)?;
     ensure!(answer.status < 300, "{method} {path} answers {}: {}", answer.status, answer.body);
