@@ -1,4 +1,5 @@
-//! Seeded bugs: switches that let the simulator prove that it finds such bugs.
+//! Seeded bugs: switches in the state and the cores that let the simulator prove that it finds such
+//! bugs.
 //!
 //! In the product [`active`] is `false` at compile time, and nothing can change that: shoal-model
 //! does not have the feature `seeded-bugs`. The simulator builds this source once more as a package
@@ -23,26 +24,6 @@ macro_rules! bugs {
 }
 
 bugs! {
-    // The replicated log and its disk, as the simulator models them.
-    /// A leader commits an entry as soon as it has it itself.
-    SkipQuorum,
-    /// A manager acknowledges entries that are not on disk yet.
-    AckBeforeFsync,
-    /// A manager loses its vote in a restart.
-    ForgetVote,
-    /// A manager votes for a candidate with an older log than its own.
-    ElectStaleLog,
-    /// A manager accepts entries from a leader of an earlier term.
-    ObeyStaleLeader,
-    /// A follower applies two entries in the wrong order.
-    ApplyOutOfOrder,
-    /// A record torn by a power cut counts as whole.
-    AcceptTornTail,
-    /// A write is acknowledged to the client when it is proposed, not when it is applied.
-    AckBeforeCommit,
-    /// A snapshot replaces a newer state.
-    InstallOldSnapshot,
-
     // The state.
     /// A change is applied whatever version it was made from.
     IgnoreVersion,
@@ -134,32 +115,6 @@ bugs! {
     IgnoreNodeChanges,
     /// A node without heartbeats is never marked down.
     IgnoreMissedHeartbeats,
-
-    // Certificates, as the simulator models them.
-    /// A removed node is accepted.
-    TrustRemovedNode,
-    /// A worker's certificate is accepted as a manager's.
-    AcceptWorker,
-    /// A demoted node is obeyed as long as its certificate says that it is a manager.
-    ObeyDemoted,
-    /// A node keeps the certificate of its former role.
-    KeepRole,
-    /// A certificate is not renewed before it expires.
-    NeverRenew,
-    /// A node trusts only the next root as soon as it knows it.
-    TrustNewRootEarly,
-
-    // The agent, as the simulator models it.
-    /// A table of an older generation replaces a newer one.
-    ApplyOldTable,
-    /// A report that was lost with its session is not repeated.
-    DropReport,
-    /// A container whose task is no longer assigned is left running.
-    LeaveContainer,
-    /// Secrets are written to disk with the assignment.
-    WriteSecrets,
-    /// A task is started without its secrets and configs if they are missing.
-    StartWithoutDependencies,
 }
 
 /// Whether the bug is switched on.

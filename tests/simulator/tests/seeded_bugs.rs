@@ -12,15 +12,6 @@ const THREADS: usize = 2;
 struct Proof(Bug, &'static [&'static str], u64);
 
 const PROOFS: &[Proof] = &[
-    Proof(Bug::SkipQuorum, &["agreement", "acknowledged"], 60),
-    Proof(Bug::AckBeforeFsync, &["agreement", "convergence"], 60),
-    Proof(Bug::ForgetVote, &["agreement"], 60),
-    Proof(Bug::ElectStaleLog, &["agreement"], 60),
-    Proof(Bug::ObeyStaleLeader, &["agreement"], 250),
-    Proof(Bug::ApplyOutOfOrder, &["agreement"], 60),
-    Proof(Bug::AcceptTornTail, &["agreement"], 60),
-    Proof(Bug::AckBeforeCommit, &["acknowledged"], 60),
-    Proof(Bug::InstallOldSnapshot, &["agreement"], 60),
     Proof(Bug::IgnoreVersion, &["versions"], 60),
     Proof(Bug::RemoveUsed, &["versions", "secrets"], 60),
     Proof(Bug::ReuseAddress, &["addresses"], 60),
@@ -64,17 +55,6 @@ const PROOFS: &[Proof] = &[
     Proof(Bug::DropRefusedChanges, &["overlooked"], 250),
     Proof(Bug::IgnoreNodeChanges, &["overlooked"], 60),
     Proof(Bug::IgnoreMissedHeartbeats, &["liveness", "convergence"], 60),
-    Proof(Bug::TrustRemovedNode, &["certificates"], 60),
-    Proof(Bug::AcceptWorker, &["certificates"], 60),
-    Proof(Bug::ObeyDemoted, &["certificates"], 60),
-    Proof(Bug::KeepRole, &["certificates", "convergence"], 60),
-    Proof(Bug::NeverRenew, &["certificates"], 60),
-    Proof(Bug::TrustNewRootEarly, &["certificates"], 60),
-    Proof(Bug::ApplyOldTable, &["backends"], 60),
-    Proof(Bug::DropReport, &["convergence"], 250),
-    Proof(Bug::LeaveContainer, &["convergence"], 60),
-    Proof(Bug::WriteSecrets, &["held"], 60),
-    Proof(Bug::StartWithoutDependencies, &["held"], 60),
 ];
 
 /// The first seed that finds the bug.

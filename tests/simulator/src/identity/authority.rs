@@ -1,10 +1,7 @@
 //! The managers' part: signing certificates, and accepting connections.
 use super::{BACKDATE, Certificate, Tls};
 use crate::{event::Event, stats::Count, world::World};
-use shoal_model::{
-    Cluster, NodeTls, Role, State, Timestamp,
-    bugs::{self, Bug},
-};
+use shoal_model::{Cluster, NodeTls, Role, State, Timestamp};
 
 /// Certificate and roots for a node.
 #[derive(Clone)]
@@ -35,7 +32,7 @@ pub(crate) fn proof(cluster: &Cluster, tls: &Tls) -> NodeTls {
 /// Whether a manager accepts a node with a valid certificate.
 pub(crate) fn is_member(state: &State, node: &str) -> bool {
     let removed = state.cluster.as_ref().is_some_and(|c| c.removed_nodes.contains_key(node));
-    state.nodes.contains_key(node) && !removed || bugs::active(Bug::TrustRemovedNode)
+    state.nodes.contains_key(node) && !removed
 }
 
 impl World {
@@ -107,11 +104,10 @@ impl World {
         let node = &tls.certificate.node;
         let state = &self.peers[m].state;
         let removed = state.cluster.as_ref().is_some_and(|c| c.removed_nodes.contains_key(node));
-        let of_manager = tls.certificate.role == Role::Manager || bugs::active(Bug::AcceptWorker);
+        let of_manager = tls.certificate.role == Role::Manager;
         let leader = self.peers[m].leader;
         let is_accepted = match state.nodes.get(node).map(|n| n.role) {
             Some(Role::Manager) => true,
-            Some(Role::Worker) if bugs::active(Bug::ObeyDemoted) => true,
             // Without a leader, or if that host is the leader, the manager may not know of the
             // promotion yet.
             Some(Role::Worker) => leader.is_none_or(|leader| leader == host),
@@ -133,8 +129,7 @@ impl World {
         let node = self.agents[host].node_id.clone();
         let tls = asked.and_then(|leader| {
             let state = &self.peers[leader].state;
-            let gone = bugs::active(Bug::TrustRemovedNode).then_some(Role::Worker);
-            let role = state.nodes.get(&node).map(|n| n.role).or(gone)?;
+            let role = state.nodes.get(&node)?.role;
             self.sign(leader, &node, role)
         });
         if tls.is_some() {

@@ -6,10 +6,7 @@ use crate::{
     time::{Ns, SEC},
     world::World,
 };
-use shoal_model::{
-    Role, Timestamp,
-    bugs::{self, Bug},
-};
+use shoal_model::{Role, Timestamp};
 
 /// Pauses after failures. The product always pauses for a second; doubling costs less when a node
 /// is isolated for hours.
@@ -65,10 +62,6 @@ impl World {
         }
         if now < node_identity.renewal {
             return self.arm(host);
-        }
-        let ordered = node_identity.renewal == Timestamp::default();
-        if bugs::active(Bug::NeverRenew) && !ordered {
-            return;
         }
         self.ask_for_certificate(host);
     }
@@ -139,8 +132,7 @@ impl World {
     pub(crate) fn handle_role(&mut self, host: usize, role: Role) {
         let Some(node_identity) = self.node_identity(host) else { return };
         node_identity.role = Some(role);
-        if node_identity.misses_its_role() && !node_identity.asking && !bugs::active(Bug::KeepRole)
-        {
+        if node_identity.misses_its_role() && !node_identity.asking {
             self.renew_now(host);
             self.arm(host);
         }
@@ -162,8 +154,6 @@ impl World {
 
     /// Handles the trusted roots, as sent by a manager.
     pub(crate) fn handle_roots(&mut self, host: usize, roots: Vec<String>) {
-        let too_soon = bugs::active(Bug::TrustNewRootEarly);
-        let roots = if too_soon { roots.into_iter().skip(1).collect() } else { roots };
         let Some(node_identity) = self.node_identity(host).filter(|_| !roots.is_empty()) else {
             return;
         };
@@ -192,8 +182,7 @@ impl World {
         let (Some(wanted), Some(tls)) = (&node_identity.wanted, &mut node_identity.tls) else {
             return;
         };
-        let too_soon = bugs::active(Bug::TrustNewRootEarly);
-        if *wanted != tls.trust && (tls.certificate.chains_to(wanted) || too_soon) {
+        if *wanted != tls.trust && tls.certificate.chains_to(wanted) {
             tls.trust.clone_from(wanted);
             self.identity_changed(host);
         }

@@ -2,7 +2,6 @@
 
 use super::{Entry, Op, Payload, Snapshot, Then};
 use crate::{event::Event, stats::Count, time::MS, world::World};
-use shoal_model::bugs::{self, Bug};
 use std::rc::Rc;
 
 impl World {
@@ -26,13 +25,7 @@ impl World {
         if peer.commit <= peer.applied {
             return;
         }
-        let mut order = vec![peer.applied + 1];
-        let swapped = peer.applied + 2;
-        if bugs::active(Bug::ApplyOutOfOrder) && !peer.is_leader() && peer.commit >= swapped {
-            order.insert(0, swapped);
-        }
-        for index in order {
-            let Some(entry) = self.peers[m].log.get(index).cloned() else { break };
+        if let Some(entry) = peer.log.get(peer.applied + 1).cloned() {
             self.apply_entry(m, &entry);
         }
         self.snapshot_if_due(m);
@@ -78,9 +71,6 @@ impl World {
         let peer = &mut self.peers[m];
         let last = snapshot.index;
         if last <= peer.commit {
-            if bugs::active(Bug::InstallOldSnapshot) {
-                peer.state = snapshot.state.clone();
-            }
             return self.write(m, Op::Barrier, Then::Acknowledge { to: from, term, last });
         }
         peer.log.rebase(last, snapshot.term);

@@ -1,7 +1,6 @@
 //! A manager's disk. Writes are durable after a flush.
-use super::{Entry, Log, Payload, Snapshot};
+use super::{Entry, Log, Snapshot};
 use crate::rng::Rng;
-use shoal_model::bugs::{self, Bug};
 use std::{collections::VecDeque, rc::Rc};
 
 /// Content after a crash.
@@ -119,12 +118,8 @@ impl Disk {
             {
                 // The records before the torn one are whole. The torn one fails its checksum and is
                 // dropped.
-                entries.truncate(rng.index(entries.len()) + 1);
-                let broken = entries.pop();
+                entries.truncate(rng.index(entries.len()));
                 torn = 1;
-                if bugs::active(Bug::AcceptTornTail) {
-                    entries.extend(broken.as_deref().map(first_half));
-                }
                 self.image.take(Op::Append(entries));
             }
             break;
@@ -132,17 +127,6 @@ impl Disk {
         self.flushing = 0;
         torn
     }
-}
-
-/// A torn record as a reader without checksums would see it.
-fn first_half(entry: &Entry) -> Rc<Entry> {
-    let mut entry = entry.clone();
-    if let Payload::Batch(batch) = &mut entry.payload
-        && let Some(last) = batch.last_mut()
-    {
-        last.changes.truncate(last.changes.len() / 2);
-    }
-    Rc::new(entry)
 }
 
 impl Image {
@@ -166,6 +150,7 @@ impl Image {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::Payload;
 
     fn entry(index: u64) -> Rc<Entry> {
         Rc::new(Entry { term: 1, index, payload: Payload::Blank })

@@ -7,7 +7,6 @@ use crate::{
     time::{MS, Ns},
     world::World,
 };
-use shoal_model::bugs::{self, Bug};
 use std::collections::BTreeSet;
 
 /// Minimum and maximum election timeout. An election begins within a second of the leader's loss.
@@ -139,7 +138,7 @@ impl World {
         let newer = last >= (peer.log.last_term(), peer.log.last());
         let free = peer.voted.is_none_or(|v| v == from);
         let stands = term == peer.term && !peer.is_leader();
-        if stands && free && (newer || bugs::active(Bug::ElectStaleLog)) {
+        if stands && free && newer {
             self.peers[m].voted = Some(from);
             self.write(m, Op::Vote { term, voted: Some(from) }, Then::Grant { to: from, term });
         } else {

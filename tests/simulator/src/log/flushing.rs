@@ -2,24 +2,14 @@
 
 use super::{Message, Op, Peer, Role, Then};
 use crate::{event::Event, stats::Count, time::SEC, world::World};
-use shoal_model::bugs::{self, Bug};
 
 impl World {
     pub(super) fn write(&mut self, m: usize, op: Op, then: Then) {
-        let vote = matches!(op, Op::Vote { .. });
-        if vote && bugs::active(Bug::ForgetVote) {
-            return self.carry_on(m, then);
-        }
         if matches!(op, Op::Barrier) && self.peers[m].disk.is_idle() {
             return self.carry_on(m, then);
         }
-        let early = !vote && bugs::active(Bug::AckBeforeFsync);
-        let begin = self.peers[m].disk.write(op, if early { Then::Nothing } else { then });
-        if begin {
+        if self.peers[m].disk.write(op, then) {
             self.flush(m);
-        }
-        if early {
-            self.carry_on(m, then);
         }
     }
 

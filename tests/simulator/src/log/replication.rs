@@ -7,7 +7,6 @@ use crate::{
     time::{MS, Ns},
     world::World,
 };
-use shoal_model::bugs::{self, Bug};
 use std::rc::Rc;
 
 /// Interval of retransmissions.
@@ -159,8 +158,7 @@ impl World {
         commit: u64,
     ) {
         let own = self.peers[m].term;
-        let stale = term < own;
-        if stale && !bugs::active(Bug::ObeyStaleLeader) {
+        if term < own {
             let last = self.peers[m].log.last();
             return self.send(
                 m,
@@ -168,9 +166,7 @@ impl World {
                 Message::Appended { term: own, good: false, last, commit: 0 },
             );
         }
-        if !stale {
-            self.follow(m, term, Some(from));
-        }
+        self.follow(m, term, Some(from));
         let peer = &mut self.peers[m];
         let fits = before.0 < peer.log.base() || peer.log.term_at(before.0) == Some(before.1);
         if !fits {
@@ -221,10 +217,7 @@ impl World {
         let Role::Leader(progress) = &peer.role else { return };
         let mut matched = progress.matched.clone();
         matched.sort_unstable_by(|a, b| b.cmp(a));
-        let safe = match bugs::active(Bug::SkipQuorum) {
-            true => progress.matched[m],
-            false => matched[majority - 1],
-        };
+        let safe = matched[majority - 1];
         // Only entries of the present term are committed by counting (Raft, 5.4.2).
         if safe > peer.commit && peer.log.term_at(safe) == Some(peer.term) {
             peer.commit = safe;

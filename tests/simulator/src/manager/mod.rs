@@ -18,10 +18,7 @@ use crate::{
 };
 use reconciler::Reconciler;
 use shoal_cores::{Report, Tables};
-use shoal_model::{
-    ApplyError, Change, NodeState, Object, Timestamp,
-    bugs::{self, Bug},
-};
+use shoal_model::{ApplyError, Change, NodeState, Object, Timestamp};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     rc::Rc,
@@ -110,12 +107,6 @@ impl World {
             read: self.peers[m].state.version,
             changes,
         };
-        if let Waiter::Client { client, request } = waiter
-            && bugs::active(Bug::AckBeforeCommit)
-        {
-            let version = txn.read + 1;
-            self.reply(m, client, request, Reply::Done { version, txn: txn.id });
-        }
         let Some(leadership) = &mut self.leaderships[m] else { return };
         leadership.waiting.push_back(Proposal { txn, waiter });
         self.next_entry(m);
@@ -191,11 +182,7 @@ impl World {
                     Ok(version) => Reply::Done { version, txn },
                     Err(error) => Reply::Refused(Refusal::of(error)),
                 };
-                let early =
-                    matches!(reply, Reply::Done { .. }) && bugs::active(Bug::AckBeforeCommit);
-                if !early {
-                    self.reply(m, client, request, reply);
-                }
+                self.reply(m, client, request, reply);
             }
         }
     }

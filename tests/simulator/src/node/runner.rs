@@ -7,11 +7,7 @@ use crate::{
     time::{MINUTE, MS, Ns, SEC},
     world::World,
 };
-use shoal_model::{
-    DependencyKind, NodeAssignment, Payload, Task, TaskState,
-    bugs::{self, Bug},
-    references,
-};
+use shoal_model::{DependencyKind, NodeAssignment, Payload, Task, TaskState, references};
 use std::{mem, rc::Rc, sync::Arc};
 
 /// Time between the removal of a task as a backend and its stop signal.
@@ -170,7 +166,6 @@ impl World {
         for (kind, id) in task.into_iter().flat_map(|task| references(&task.spec)) {
             match agent.knows().find(|known| known.kind == kind && known.id == id) {
                 Some(known) => files.push(known.clone()),
-                None if bugs::active(Bug::StartWithoutDependencies) => {}
                 None => return Err((kind, id.to_owned())),
             }
         }

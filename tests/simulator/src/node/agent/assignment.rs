@@ -6,17 +6,14 @@ use crate::{
     time::{MS, SEC},
     world::World,
 };
-use shoal_model::{
-    NodeAssignment,
-    bugs::{self, Bug},
-};
+use shoal_model::NodeAssignment;
 use std::{collections::BTreeMap, rc::Rc};
 
 impl World {
     pub(super) fn assigned(&mut self, host: usize, assignment: Rc<NodeAssignment>) {
         let agent = &mut self.agents[host];
         let newer = agent.assignment.as_ref().map_or(0, |a| a.generation);
-        if assignment.generation >= newer || bugs::active(Bug::ApplyOldTable) {
+        if assignment.generation >= newer {
             agent.previous = agent.assignment.replace(assignment.clone());
             agent.has_session_assignment = true;
             let kept = to_keep(assignment);
@@ -32,14 +29,12 @@ impl World {
         let Some(assignment) = agent.assignment.clone() else { return };
         let older =
             agent.plane.wanted.as_ref().is_some_and(|a| a.generation > assignment.generation);
-        if !older || bugs::active(Bug::ApplyOldTable) {
+        if !older {
             agent.plane.wanted = Some(assignment.clone());
         }
         let mut orders: BTreeMap<Rc<str>, Order> = BTreeMap::new();
-        if !bugs::active(Bug::LeaveContainer) {
-            for gone in agent.containers.keys().chain(agent.runners.keys()) {
-                orders.insert(gone.clone(), Order::Gone);
-            }
+        for gone in agent.containers.keys().chain(agent.runners.keys()) {
+            orders.insert(gone.clone(), Order::Gone);
         }
         for (at, task) in assignment.tasks.iter().enumerate() {
             orders.insert(task.task.id.as_str().into(), Order::Assigned(assignment.clone(), at));
@@ -96,7 +91,7 @@ impl World {
 
 /// The assignment as it is written to disk, without secrets and configs.
 fn to_keep(assignment: Rc<NodeAssignment>) -> Rc<NodeAssignment> {
-    if assignment.dependencies.is_empty() || bugs::active(Bug::WriteSecrets) {
+    if assignment.dependencies.is_empty() {
         return assignment;
     }
     Rc::new(NodeAssignment { dependencies: Vec::new(), ..(*assignment).clone() })

@@ -8,10 +8,7 @@ use crate::{
     time::{MS, Ns, SEC},
     world::World,
 };
-use shoal_model::{
-    Change, Object,
-    bugs::{self, Bug},
-};
+use shoal_model::{Change, Object};
 use std::mem;
 
 /// Pauses between attempts to connect, and timeouts (`control/agent/src/session.rs`).
@@ -149,9 +146,7 @@ impl World {
                 let agent = &mut self.agents[host];
                 agent.rows = rows;
                 if !mem::replace(&mut agent.connected, true) {
-                    if !bugs::active(Bug::DropReport) {
-                        agent.unsent = agent.reports.keys().cloned().collect();
-                    }
+                    agent.unsent = agent.reports.keys().cloned().collect();
                     self.report_soon(host);
                     self.applied(host);
                 }
