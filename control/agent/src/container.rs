@@ -9,12 +9,12 @@ use ipnetwork::IpNetwork;
 use shoal_containers::{
     AttachedAddress, AttachedNetwork, ContainerSpec, HealthSpec, Replaced, Seccomp, Ulimit,
 };
-use shoal_cores::template::{Context, expand_container};
 use shoal_dns::NAME_SERVER;
 use shoal_model::{
     AssignedTask, GenericResource, NetAddresses, NodeDescription, NodeNetwork, Task,
     docker::{self, TaskSpecRestartPolicyConditionEnum as Condition},
 };
+use shoal_spec::{expand_container, task_context};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
@@ -67,8 +67,7 @@ pub(crate) fn container_spec(
     let node_network = node_network_of(&assigned.task.spec);
     let task = &assigned.task;
     let mut spec = task.spec.container_spec.clone().unwrap_or_default();
-    let platform = (description.os.as_str(), description.architecture.as_str());
-    let context = Context::new(assigned, node_id, &description.hostname, platform);
+    let context = task_context(assigned, node_id, description);
     expand_container(&mut spec, &context).map_err(|e| e.to_string())?;
     let files = files(&spec, &context, payloads)?;
     let image = spec.image.unwrap_or_default();

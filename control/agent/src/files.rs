@@ -1,10 +1,10 @@
 //! The files of a task: its secrets and configs, with templates expanded. Pure.
 use shoal_containers::{FileContent, FileSpec};
-use shoal_cores::template::{Context, Sources, expand_payload};
 use shoal_model::{
     DependencyKind, NodeAssignment, Payload, Reference, container_references, docker,
     file_references,
 };
+use shoal_template::{Context, Sources, expand_payload};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Default permission bits of a file (Docker's client sends the same).

@@ -27,7 +27,7 @@ use shoal_model::{
     AssignedTask, ContainerStatus, Content, NodeAssignment, NodeDescription, NodeNetwork,
     TaskState, TaskStatus, Timestamp,
 };
-use shoal_standalone::expand_log_tag;
+use shoal_spec::expand_log_tag;
 use std::{
     collections::BTreeSet,
     fs,

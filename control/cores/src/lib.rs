@@ -35,7 +35,6 @@ mod spec;
 mod subnets;
 mod tables;
 mod task_counts;
-pub mod template;
 #[cfg(test)]
 mod testing;
 mod volumes;

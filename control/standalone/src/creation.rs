@@ -5,12 +5,12 @@ use std::sync::Arc;
 use shoal_containers::{ContainerSpec, RuntimeError, new_id};
 use shoal_images::{Image, host_architecture};
 use shoal_model::{docker, gojson};
+use shoal_spec::expand_log_tag;
 use tokio::task::spawn_blocking;
 
 use crate::conversion::{NetworkMode, convert};
 use crate::error::StandaloneError;
 use crate::image::inherit;
-use crate::log_tag::expand_log_tag;
 use crate::names;
 use crate::request::Request;
 use crate::standalone::{Shared, Standalone, to_completion};

@@ -3,6 +3,7 @@
 
 use shoal_containers::RuntimeError;
 use shoal_images::ImageError;
+use shoal_spec::SpecError;
 
 /// Why an operation failed. Each variant stands for a status of Docker's API.
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +35,15 @@ pub enum StandaloneError {
     /// The host or a file is at fault (500).
     #[error("{0}")]
     Internal(String),
+}
+
+impl From<SpecError> for StandaloneError {
+    fn from(error: SpecError) -> StandaloneError {
+        match error {
+            SpecError::Invalid(reason) => StandaloneError::Invalid(reason),
+            SpecError::Runtime(error) => StandaloneError::Runtime(error),
+        }
+    }
 }
 
 /// An invalid request, as a result.

@@ -33,7 +33,6 @@ mod life;
 mod link_variables;
 mod links;
 mod local_networks;
-mod log_tag;
 mod names;
 mod networks;
 mod order;
@@ -57,7 +56,6 @@ pub use error::StandaloneError;
 pub use hosts::link as parse_link;
 pub use links::leads_to as link_leads_to;
 pub use local_networks::NetworkEvent;
-pub use log_tag::expand_log_tag;
 pub use networks::{
     ContainerLink, Endpoint, EndpointNetwork, EndpointRequest, IpamChoices, LocalNetwork,
     NetworkDriver, NetworkRequest, NodeNetworks, PortBinding,

@@ -1,6 +1,6 @@
 //! The named volumes that a task mounts, as far as their content may be on one node only.
-use crate::template::{Context, expand};
 use shoal_model::{DISPOSABLE_LABEL, Service, State, Task, docker};
+use shoal_template::{Context, expand};
 use std::collections::BTreeMap;
 
 /// A named volume of the driver `local`.

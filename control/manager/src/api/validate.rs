@@ -4,13 +4,12 @@ use crate::{
     api::dependencies::refused,
     error::{invalid, not_found},
 };
-use shoal_cores::{
-    Constraint, check_references, network_of, requested_ports, template::check_service, uses_vip,
-};
+use shoal_cores::{Constraint, check_references, network_of, requested_ports, uses_vip};
 use shoal_model::{
     ControlError, INTERFACE_OPTIONS, Network, NodeNetwork, ObjectKind, ServiceOptions, State,
     attachments, docker, protocol_number,
 };
+use shoal_spec::check_service;
 use std::collections::BTreeSet;
 
 mod container;

@@ -1,9 +1,9 @@
 //! Checks log drivers.
 use super::Verdict;
 use crate::error::invalid;
-use shoal_cores::template::{LogContext, expand_tag};
 use shoal_model::docker;
 use shoal_options::LogConfig;
+use shoal_template::{LogContext, expand_tag};
 
 /// Checks a log driver with all its options.
 pub(super) fn driver(driver: &docker::TaskSpecLogDriver) -> Verdict {

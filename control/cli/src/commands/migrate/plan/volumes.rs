@@ -8,7 +8,7 @@ use crate::{
     text::{at, list, number},
 };
 use serde_json::{Value, json};
-use shoal_cores::template::{Context, expand};
+use shoal_template::{Context, expand};
 use std::collections::BTreeSet;
 
 /// Label of volumes without a name.

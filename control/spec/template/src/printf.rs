@@ -1,6 +1,6 @@
 //! Go's `printf`. A format that does not match its arguments is an error; Go writes a description
 //! instead.
-use super::{
+use crate::{
     buffer::{Buffer, Full},
     functions::bytes,
     machine::Machine,

@@ -1,5 +1,5 @@
 //! Splits a template into text and the tokens of actions.
-use super::{Fault, MAX_TOKENS, quoted, value::Text};
+use crate::{Fault, MAX_TOKENS, quoted, value::Text};
 use std::rc::Rc;
 use zeroize::Zeroizing;
 

@@ -1,5 +1,5 @@
 //! Parses tokens into a tree.
-use super::{
+use crate::{
     Fault, MAX_DEPTH, MAX_VARIABLES,
     functions::Function,
     lexer::{Lexeme, Piece, Token},

@@ -1,5 +1,5 @@
 //! Functions from strings to strings.
-use super::{
+use crate::{
     buffer::{Buffer, Full},
     functions::{Made, bytes, exactly, size, write, write_bytes},
     machine::Machine,

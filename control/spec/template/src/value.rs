@@ -1,5 +1,5 @@
 //! Values of templates and their conversion to text.
-use super::{
+use crate::{
     buffer::{Buffer, Full},
     context::{Context, Part},
 };

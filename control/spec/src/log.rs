@@ -1,9 +1,9 @@
 //! The tag of a container's log entries.
 
 use shoal_containers::{ContainerSpec, Runtime};
-use shoal_cores::template::{LogContext, expand_tag};
+use shoal_template::{LogContext, expand_tag};
 
-use crate::error::StandaloneError;
+use crate::error::SpecError;
 
 /// Expands the tag of a container's log entries, which may be one of the node's default options. It
 /// may be a template over the container's properties. `hostname` is the node's.
@@ -14,7 +14,7 @@ pub async fn expand_log_tag(
     spec: &mut ContainerSpec,
     runtime: &Runtime,
     hostname: &str,
-) -> Result<(), StandaloneError> {
+) -> Result<(), SpecError> {
     runtime.defaults().apply(spec)?;
     let Some(template) = spec.log.tag.clone().filter(|tag| tag.contains("{{")) else {
         return Ok(());
@@ -29,8 +29,7 @@ pub async fn expand_log_tag(
         hostname: hostname.to_owned(),
         labels: spec.labels.clone(),
     };
-    let tag =
-        expand_tag(&template, log).map_err(|error| StandaloneError::Invalid(error.to_string()))?;
+    let tag = expand_tag(&template, log).map_err(|error| SpecError::Invalid(error.to_string()))?;
     spec.log.tag = Some(tag);
     Ok(())
 }

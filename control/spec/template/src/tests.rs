@@ -399,63 +399,6 @@ fn work_is_bounded() {
     assert!(long.unwrap_err().contains("it expands to more than 1024000 bytes"));
 }
 
-#[test]
-fn a_service_is_checked_as_its_container_will_be_expanded() {
-    use shoal_model::docker;
-    let volume = docker::MountVolumeOptions {
-        labels: Some([("slot".to_owned(), "{{.Task.Slot}}".to_owned())].into()),
-        ..Default::default()
-    };
-    let mount = docker::Mount {
-        source: Some("data-{{.Task.Slot}}".into()),
-        target: Some("/data/{{.Service.Name}}".into()),
-        volume_options: Some(volume),
-        ..Default::default()
-    };
-    let container = docker::TaskSpecContainerSpec {
-        env: Some(vec![
-            "{{.No}}=x".into(),
-            "A={{.Node.Hostname}}={{.Service.Labels.tier}}".into(),
-            "BARE".into(),
-        ]),
-        hostname: Some("{{.Service.Name}}-{{.Task.Slot}}".into()),
-        mounts: Some(vec![mount]),
-        ..Default::default()
-    };
-    let service = |container, label: &str| docker::ServiceSpec {
-        name: Some("web".into()),
-        labels: Some([(label.to_owned(), "front".to_owned())].into()),
-        task_template: Some(docker::TaskSpec {
-            container_spec: Some(container),
-            ..Default::default()
-        }),
-        ..Default::default()
-    };
-    let mut expanded = container.clone();
-    expand_container(&mut expanded, &context()).unwrap();
-    assert_eq!(expanded.env.as_deref().unwrap(), ["{{.No}}=x", "A=host-1=front", "BARE"]);
-    assert_eq!(expanded.hostname.as_deref(), Some("web-3"));
-    let mount = &expanded.mounts.as_ref().unwrap()[0];
-    assert_eq!(
-        (mount.source.as_deref(), mount.target.as_deref()),
-        (Some("data-3"), Some("/data/web"))
-    );
-    assert_eq!(mount.volume_options.as_ref().unwrap().labels.as_ref().unwrap()["slot"], "3");
-    let checked = check_service(&service(container.clone(), "tier")).unwrap();
-    assert_eq!(checked.hostname.as_deref(), Some("web-1"));
-    let error = check_service(&service(container.clone(), "other")).unwrap_err().to_string();
-    let expected = "template of variable A, line 1, column 22: map has no entry for key \"tier\"";
-    assert_eq!(error, expected);
-    let bad = docker::TaskSpecContainerSpec {
-        hostname: Some("{{.Host}}".into()),
-        env: None,
-        ..container
-    };
-    let error = check_service(&service(bad, "tier")).unwrap_err().to_string();
-    assert!(error.starts_with("template of the host name, line 1"), "{error}");
-    assert!(check_service(&docker::ServiceSpec::default()).is_ok());
-}
-
 /// Words that templates are made of.
 fn word() -> impl Strategy<Value = &'static str> {
     prop::sample::select(vec![

@@ -1,5 +1,5 @@
 //! Executes a parsed template.
-use super::{
+use crate::{
     Fault, MAX_STEPS, MAX_WORK,
     buffer::{Buffer, Full},
     context::{Context, Part, Sources},

@@ -1,10 +1,11 @@
 //! Docker's templates for services, secrets and configs, which are Go's `text/template`.
 //!
 //! A service's environment variables, host name and mounts are templates with the [`Context`] of a
-//! task ([`expand_container`]). Secrets and configs with a templating driver also have [`Sources`]
-//! ([`expand_payload`]). Nodes expand them. The manager expands a service for an imaginary task, to
-//! refuse invalid templates ([`check_service`]). The tag of a log is a template with its
-//! container's data ([`expand_tag`]).
+//! task ([`expand`]). Secrets and configs with a templating driver also have [`Sources`]
+//! ([`expand_payload`]). The tag of a log is a template with its container's data ([`expand_tag`]).
+//!
+//! The crate is pure and runs no tokio task. It is apart from `shoal-spec` and uses no other crate
+//! of the workspace, because the cores and the command line need it without the container runtime.
 //!
 //! **Why not a crate.** The crate for Go's templates, `gtmpl` (0.7.1), supports only UTF-8, but a
 //! secret is any bytes. It copies values that must be overwritten. It executes the `else` of every
@@ -26,7 +27,6 @@
 //! been read, and in templates of secrets.
 
 mod buffer;
-mod container;
 mod context;
 mod functions;
 mod lexer;
@@ -38,14 +38,13 @@ mod tests;
 mod texts;
 mod value;
 
-pub use container::{check_service, expand_container};
 pub use context::{Context, LogContext, Sources};
 
 use machine::Machine;
 use zeroize::Zeroizing;
 
 /// Maximum size of a template, bytes: the largest config.
-pub const MAX_TEMPLATE: usize = shoal_model::MAX_CONFIG_SIZE;
+pub const MAX_TEMPLATE: usize = 1000 * 1024;
 /// Maximum number of tokens in actions. They need some MiB while the template is processed.
 pub const MAX_TOKENS: usize = 50_000;
 /// Maximum nesting of control structures and parentheses. Each `else if` counts.
@@ -58,7 +57,7 @@ pub const MAX_STEPS: usize = 100_000;
 /// Maximum number of bytes that functions read and write in one expansion.
 pub const MAX_WORK: usize = 64 << 20;
 /// Maximum size of an expanded secret or config, bytes: the largest config.
-pub const MAX_OUTPUT: usize = shoal_model::MAX_CONFIG_SIZE;
+pub const MAX_OUTPUT: usize = 1000 * 1024;
 /// Maximum size of an expanded field of a service, bytes: the kernel's limit for one environment
 /// variable (`MAX_ARG_STRLEN`).
 pub const MAX_FIELD: usize = 128 << 10;

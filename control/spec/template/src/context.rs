@@ -1,6 +1,5 @@
 //! Data for templates.
-use super::value::{Text, Value};
-use shoal_model::AssignedTask;
+use crate::value::{Text, Value};
 use std::collections::BTreeMap;
 
 /// Data of a task, its service and its node (SwarmKit's `template.Context`).
@@ -71,34 +70,6 @@ impl LogContext {
             _ => return None,
         };
         Some(Value::Text(Text::Lent(text.as_bytes())))
-    }
-}
-
-impl Context {
-    /// Data of a task on a node.
-    pub fn new(
-        assigned: &AssignedTask,
-        node_id: &str,
-        hostname: &str,
-        (os, architecture): (&str, &str),
-    ) -> Context {
-        let task = &assigned.task;
-        Context {
-            service_id: task.service_id.clone(),
-            service_name: assigned.service_name.clone(),
-            service_labels: assigned.service_labels.clone(),
-            node_id: node_id.to_owned(),
-            node_hostname: hostname.to_owned(),
-            node_os: os.to_owned(),
-            node_architecture: architecture.to_owned(),
-            task_id: task.id.clone(),
-            task_name: task.name.clone(),
-            task_slot: match task.slot {
-                0 => node_id.to_owned(),
-                slot => slot.to_string(),
-            },
-            log: None,
-        }
     }
 }
 

@@ -1,5 +1,5 @@
 //! Functions of templates. They return the reason of an error; the machine adds the position.
-use super::{
+use crate::{
     buffer::{Buffer, Full},
     machine::Machine,
     printf, quoted,

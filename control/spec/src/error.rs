@@ -1,0 +1,14 @@
+//! Why a specification is refused, in Docker's wording where Docker has one.
+
+use shoal_containers::RuntimeError;
+
+/// Why a part of a request cannot become a part of a container.
+#[derive(Debug, thiserror::Error)]
+pub enum SpecError {
+    /// It is invalid on every node.
+    #[error("{0}")]
+    Invalid(String),
+    /// The container runtime returned an error.
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
+}

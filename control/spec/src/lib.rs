@@ -1,0 +1,17 @@
+//! Checks Docker's types, and converts them to the parts of a container's specification.
+//!
+//! A task and a single container have different life cycles and different requests, but the same
+//! mounts, health checks, limits, logs and files in `/etc`. Each of these is read here, once, for
+//! the manager, the agent and single containers. The interpreter of templates is the crate
+//! `shoal-template`, in `template/`.
+//!
+//! All is pure but [`expand_log_tag`], which asks the runtime for the container's image. The crate
+//! runs no tokio task.
+
+mod error;
+mod log;
+mod templates;
+
+pub use error::SpecError;
+pub use log::expand_log_tag;
+pub use templates::{check_service, expand_container, task_context};
