@@ -1,13 +1,13 @@
 //! Global services: one task on each suitable node, including later ones.
 use super::{
-    plan::{NewTask, Plan, SlotId, is_invalid},
+    plan::{Plan, SlotId, is_invalid},
     reaper,
     reconcile_slot::{reconcile_slot, retire_replaced},
     slots, updater,
 };
 use crate::filters;
 use shoal_model::{
-    Availability, MadeBy, Node, NodeState, Service, Task, TaskState,
+    Availability, Node, NodeState, Service, Task, TaskState,
     bugs::{self, Bug},
 };
 
@@ -32,19 +32,7 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service) {
             retire_replaced(plan, service, tasks);
         } else if tasks.is_empty() {
             if !plan.is_full() && !bugs::active(Bug::SkipNode) {
-                let (desired, not_before, made_by) = (TaskState::Running, plan.now, MadeBy::Scale);
-                plan.create(
-                    service,
-                    NewTask {
-                        slot_id,
-                        node: None,
-                        desired,
-                        not_before,
-                        made_by,
-                        restarts: 0,
-                        failing_since: None,
-                    },
-                );
+                plan.fill(service, slot_id);
             }
         } else {
             outdated.extend(reconcile_slot(plan, service, slot_id, tasks));

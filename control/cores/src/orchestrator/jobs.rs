@@ -1,14 +1,14 @@
 //! Jobs: tasks that must complete once. Every update of the service begins a new iteration.
 use super::{
     global::{is_on_hold, may_run, reconcile_paused},
-    plan::{NewTask, Plan, SlotId, is_invalid},
+    plan::{Plan, SlotId, is_invalid},
     reaper,
     reconcile_slot::restart_at,
     restart,
     slots::{self, Slots, live},
 };
 use shoal_model::{
-    MadeBy, NodeState, Service, Task, TaskState,
+    NodeState, Service, Task, TaskState,
     bugs::{self, Bug},
 };
 
@@ -45,7 +45,7 @@ pub(super) fn replicated<'a>(
     let more = u64::from(bugs::active(Bug::ExceedConcurrent));
     let most = usize::try_from((concurrent + more).saturating_sub(under_way)).unwrap_or(usize::MAX);
     for slot_id in free.take(most.min(plan.remaining())) {
-        create(plan, service, slot_id);
+        plan.fill(service, slot_id);
     }
     reaper::reap(plan, service, &slots);
 }
@@ -66,7 +66,7 @@ pub(super) fn global<'a>(plan: &mut Plan<'a>, service: &'a Service) {
             && node.status.state == NodeState::Ready
             && !plan.is_full()
         {
-            create(plan, service, slot_id);
+            plan.fill(service, slot_id);
         }
     }
     reaper::reap(plan, service, &slots);
@@ -159,22 +159,6 @@ fn reconcile_paused_unless_done(plan: &mut Plan<'_>, slot: &[&Task]) {
     if !slot.iter().any(|t| is_done(t)) {
         reconcile_paused(plan, slot);
     }
-}
-
-fn create(plan: &mut Plan<'_>, service: &Service, slot_id: SlotId<'_>) {
-    let (desired, not_before, made_by) = (TaskState::Running, plan.now, MadeBy::Scale);
-    plan.create(
-        service,
-        NewTask {
-            slot_id,
-            node: None,
-            desired,
-            not_before,
-            made_by,
-            restarts: 0,
-            failing_since: None,
-        },
-    );
 }
 
 #[cfg(test)]

@@ -158,6 +158,20 @@ impl<'a> Plan<'a> {
         self.changes.push(Change::Put(Object::Task(task.into())));
     }
 
+    /// Creates the first task of a slot, which is to run at once.
+    pub(super) fn fill(&mut self, service: &Service, slot_id: SlotId<'_>) {
+        let first = NewTask {
+            slot_id,
+            node: None,
+            desired: TaskState::Running,
+            not_before: self.now,
+            made_by: MadeBy::Scale,
+            restarts: 0,
+            failing_since: None,
+        };
+        self.create(service, first);
+    }
+
     /// The service's template, shared by all its tasks.
     fn template(&mut self, service: &Service) -> Arc<docker::TaskSpec> {
         if let Some(shared) = self.state.template(&service.id, service.spec_version) {

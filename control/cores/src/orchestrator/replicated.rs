@@ -1,6 +1,6 @@
 //! Replicated services: a slot for each replica, with one live task in each.
 use super::{
-    plan::{NewTask, Plan, SlotId},
+    plan::{Plan, SlotId},
     reaper,
     reconcile_slot::reconcile_slot,
     slots,
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::volumes::claimed_node;
 use shoal_model::{
-    MadeBy, NodeState, Service, State, Task, TaskState,
+    NodeState, Service, State, Task, TaskState,
     bugs::{self, Bug},
 };
 use std::collections::BTreeMap;
@@ -32,19 +32,7 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas:
     let twice = |slot_id: &SlotId<'_>| bugs::active(Bug::DoubleSlot) && *slot_id == SlotId::Slot(1);
     let free = (1..).map(SlotId::Slot).filter(|p| !slots.contains_key(p) || twice(p));
     for slot_id in free.take(missing) {
-        let (desired, not_before, made_by) = (TaskState::Running, plan.now, MadeBy::Scale);
-        plan.create(
-            service,
-            NewTask {
-                slot_id,
-                node: None,
-                desired,
-                not_before,
-                made_by,
-                restarts: 0,
-                failing_since: None,
-            },
-        );
+        plan.fill(service, slot_id);
     }
 }
 
