@@ -3,7 +3,8 @@
 //!
 //! | module | findings about |
 //! |---|---|
-//! | `nodes` | nodes that are down, paused, drained, or of another version; managers |
+//! | `nodes` | nodes that are down, paused or drained; managers |
+//! | `versions` | nodes of different versions |
 //! | `reports` | disks, clocks, certificates, paths and ejected tasks, which only the nodes know |
 //! | `oom_kills` | running containers whose processes are killed for lack of memory |
 //! | `paths` | which node is to blame when several paths have a problem |
@@ -25,6 +26,7 @@ mod reports;
 mod services;
 #[cfg(test)]
 mod tests;
+mod versions;
 mod volumes;
 
 pub use explanation::explain_service;
@@ -32,6 +34,7 @@ pub use host::{DockerPresence, HostFacts, ManagerProbe, check_host};
 pub use nodes::NODE_LEFT;
 pub use own_node::{ManagerContact, OwnMembership, OwnNode, node_status, without_leader};
 pub use services::NODE_RESTARTED;
+pub use versions::versions_in_use;
 
 use crate::volumes::Volumes;
 use shoal_model::{
@@ -61,6 +64,7 @@ pub fn cluster_status(state: &State, health: &HealthReports, now: Timestamp) -> 
         findings.extend(services::findings(state, &volumes, service, counts, now, &comparisons));
     }
     findings.extend(nodes::findings(state, &stopped, now));
+    findings.extend(versions::findings(state));
     let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
     let ready = state.nodes.values().filter(|node| node.status.state == NodeState::Ready);
     let managers = state.nodes.values().filter(|node| node.role == Role::Manager);
@@ -71,7 +75,8 @@ pub fn cluster_status(state: &State, health: &HealthReports, now: Timestamp) -> 
         services: count(state.services.len()),
         running_tasks,
     };
-    ClusterStatus::new(now, Some(counts), findings)
+    let versions = versions_in_use(state);
+    ClusterStatus { versions, ..ClusterStatus::new(now, Some(counts), findings) }
 }
 
 /// A finding without a time.

@@ -49,7 +49,7 @@ pub use dependencies::{
 pub use diagnosis::{
     DockerPresence, HealthReports, HostFacts, ManagerContact, ManagerProbe, NODE_LEFT,
     NODE_RESTARTED, OwnMembership, OwnNode, check_host, cluster_status, explain_service,
-    node_status, without_leader,
+    node_status, versions_in_use, without_leader,
 };
 pub use drains::Drains;
 pub use images::{HeldImage, ImageAnswer, ImageDirectory, ImageSource, MAX_UPLOADS};

@@ -147,6 +147,25 @@ pub struct ClusterCounts {
     pub running_tasks: u64,
 }
 
+/// A version of Shoal, and the nodes that run it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VersionInUse {
+    /// The version with its commit, as the nodes report it.
+    pub version: String,
+    /// Number of its nodes.
+    pub count: u64,
+    /// Host names of the first [`Self::MAX_NODES`] of them.
+    pub nodes: Vec<String>,
+}
+
+impl VersionInUse {
+    /// Maximum number of versions in a status.
+    pub const MAX_VERSIONS: usize = 16;
+    /// Maximum number of names for each version.
+    pub const MAX_NODES: usize = 1_000;
+}
+
 /// Whether all is well, and if not, what is wrong.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -156,6 +175,9 @@ pub struct ClusterStatus {
     /// The cluster's sizes. `None`: no leader answered, and the status is only what one node knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterCounts>,
+    /// The versions of the cluster's nodes, the newest first. Empty without `cluster`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<VersionInUse>,
     /// What is wrong, the worst first.
     pub findings: Vec<Finding>,
     /// Number of further findings, which are left out.
@@ -179,7 +201,15 @@ impl ClusterStatus {
         let omitted = findings.len().saturating_sub(Self::MAX_FINDINGS);
         findings.truncate(Self::MAX_FINDINGS);
         let omitted = u64::try_from(omitted).unwrap_or(u64::MAX);
-        ClusterStatus { time_nano, cluster, findings, omitted }
+        ClusterStatus { time_nano, cluster, versions: Vec::new(), findings, omitted }
+    }
+
+    /// The same status with further findings.
+    #[must_use]
+    pub fn with_findings(mut self, more: impl IntoIterator<Item = Finding>) -> ClusterStatus {
+        self.findings.extend(more);
+        let sorted = ClusterStatus::new(self.time_nano, self.cluster, self.findings);
+        ClusterStatus { versions: self.versions, omitted: sorted.omitted + self.omitted, ..sorted }
     }
 
     /// Whether something has to be done.

@@ -55,7 +55,7 @@ pub use dependency::{
 pub use failures::{FAILURE_WINDOW, Failures, MAX_FAILURES};
 pub use findings::{
     ClusterCounts, ClusterStatus, ExplainedNode, ExplainedTask, Fault, Finding, HostCheckRequest,
-    ServiceExplanation, Severity,
+    ServiceExplanation, Severity, VersionInUse,
 };
 pub use generic::GenericResource;
 pub use index::WaitingTask;

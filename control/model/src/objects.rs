@@ -180,7 +180,7 @@ pub struct NodeDescription {
     pub nano_cpus: i64,
     /// Memory, bytes.
     pub memory_bytes: i64,
-    /// Version of this program on the node.
+    /// Version of this program on the node, with its commit.
     pub engine_version: String,
     /// Labels of the daemon (`--label`).
     pub engine_labels: BTreeMap<String, String>,

@@ -33,7 +33,6 @@ pub(super) fn findings(state: &State, stopped: &BTreeSet<&str>, now: Timestamp) 
         }
         found.extend(inactive(state, node, now));
     }
-    found.extend(versions(state));
     found
 }
 
@@ -198,21 +197,4 @@ fn inactive(state: &State, node: &Node, now: Timestamp) -> Option<Finding> {
     let object = format!("node {}", node.hostname());
     let inactive = finding(severity, Fault::NodeInactive, &object, what, remedy);
     Some(Finding { since: Some(since), ..inactive })
-}
-
-fn versions(state: &State) -> Option<Finding> {
-    let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for node in state.nodes.values().filter(|node| node.status.state == NodeState::Ready) {
-        if let Some(description) = &node.description {
-            nodes.entry(&description.engine_version).or_default().push(&description.hostname);
-        }
-    }
-    if nodes.len() < 2 {
-        return None;
-    }
-    let versions = nodes.iter().map(|(version, names)| format!("{version} on {}", list(names)));
-    let what =
-        format!("its nodes run different versions: {}", versions.collect::<Vec<_>>().join("; "));
-    let remedy = "install the same version on all nodes, in any order";
-    Some(finding(Severity::Notice, Fault::VersionsDiffer, "cluster", what, remedy))
 }

@@ -2,7 +2,9 @@
 //! nodes report their health to it.
 use crate::{Control, Manager, api::forward::ManagerCall, clock, error::not_found};
 use futures_util::future::join_all;
-use shoal_cores::{HealthReports, ManagerContact, cluster_status, explain_service};
+use shoal_cores::{
+    HealthReports, ManagerContact, cluster_status, explain_service, versions_in_use,
+};
 use shoal_model::{
     ClusterStatus, ControlError, ErrorKind, Node, ObjectKind, ServiceExplanation, State, Timestamp,
 };
@@ -53,6 +55,10 @@ impl Control {
                 let no_reports = HealthReports::new();
                 let status = |state: &State| cluster_status(state, &no_reports, clock::now());
                 Ok(self.0.store().read(status))
+            }
+            // The leader is of an earlier version, which does not list the versions.
+            Ok(status @ ClusterStatus { .. }) if status.versions.is_empty() => {
+                Ok(ClusterStatus { versions: self.0.store().read(versions_in_use), ..status })
             }
             answer => answer,
         }

@@ -47,10 +47,9 @@ impl ImageSources {
     }
 
     /// Adds the findings about the nodes' images to a status.
-    pub(crate) fn complete(&self, state: &State, mut status: ClusterStatus) -> ClusterStatus {
-        status.findings.extend(self.streams().directory.findings(state));
-        let sorted = ClusterStatus::new(status.time_nano, status.cluster, status.findings);
-        ClusterStatus { omitted: sorted.omitted + status.omitted, ..sorted }
+    pub(crate) fn complete(&self, state: &State, status: ClusterStatus) -> ClusterStatus {
+        let findings = self.streams().directory.findings(state);
+        status.with_findings(findings)
     }
 
     /// Nodes that have an image.

@@ -27,8 +27,7 @@ impl Diagnosis for Membership {
             let only_manager = OwnNode { session_error: "", health: None, ..node.clone() };
             node_status(&only_manager, now())
         });
-        let findings = status.findings.into_iter().chain(own.findings).collect();
-        ClusterStatus::new(status.time_nano, status.cluster, findings)
+        status.with_findings(own.findings)
     }
 
     async fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ControlError> {
