@@ -55,7 +55,7 @@ pub struct DaemonInfo {
     pub generic_resources: Vec<GenericResource>,
     /// What is dangerous about the daemon's settings, for `docker info`.
     pub warnings: Vec<String>,
-    /// Version of this program.
+    /// Version of this program, with its commit.
     pub version: String,
     /// Commit that it was built from; empty if unknown.
     pub git_commit: String,

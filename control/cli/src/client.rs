@@ -33,6 +33,8 @@ pub(crate) struct Client {
     endpoint: Endpoint,
     /// API version of its requests. Empty: the daemon's newest.
     version: String,
+    /// Version of this program, with its commit.
+    program_version: &'static str,
     /// `HttpHeaders` of the settings.
     headers: HeaderMap,
     settings: Settings,
@@ -40,7 +42,11 @@ pub(crate) struct Client {
 
 impl Client {
     /// A client of the daemon that flags, environment or the current context name.
-    pub(crate) fn new(flags: &Connection, settings: Settings) -> CliResult<Client> {
+    pub(crate) fn new(
+        flags: &Connection,
+        settings: Settings,
+        program_version: &'static str,
+    ) -> CliResult<Client> {
         let endpoint = Endpoint::new(flags, &settings)?;
         let version = variable("DOCKER_API_VERSION").unwrap_or_else(|| API_VERSION.to_owned());
         let mut headers = HeaderMap::new();
@@ -51,7 +57,7 @@ impl Client {
             let name: Result<HeaderName, _> = name.parse();
             headers.insert(name.map_err(|e| invalid(e.to_string()))?, value);
         }
-        Ok(Client { endpoint, version, headers, settings })
+        Ok(Client { endpoint, version, program_version, headers, settings })
     }
 
     /// Leaves out the API version, for daemons that do not have this client's.
@@ -67,6 +73,11 @@ impl Client {
     /// The API version of its requests.
     pub(crate) fn version(&self) -> &str {
         &self.version
+    }
+
+    /// The version of this program, with its commit.
+    pub(crate) fn program_version(&self) -> &'static str {
+        self.program_version
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -103,7 +114,7 @@ impl Client {
             .method(method)
             .uri(path)
             .header(header::HOST, "docker")
-            .header(header::USER_AGENT, concat!("shoal/", env!("CARGO_PKG_VERSION")));
+            .header(header::USER_AGENT, format!("shoal/{}", self.program_version));
         for (name, value) in &self.headers {
             request = request.header(name, value);
         }

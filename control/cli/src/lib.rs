@@ -93,9 +93,10 @@ fn of_flag(refusal: &clap::Error) -> bool {
 }
 
 /// Runs a command against the daemon that `connection` names. Output goes to standard output,
-/// errors to standard error in Docker's form; the exit code is Docker's.
-pub async fn run(connection: Connection, command: Command) -> ExitCode {
-    match commands::run(connection, command).await {
+/// errors to standard error in Docker's form; the exit code is Docker's. `version` is that of the
+/// program, with its commit after a `+`.
+pub async fn run(connection: Connection, command: Command, version: &'static str) -> ExitCode {
+    match commands::run(connection, command, version).await {
         Ok(code) => ExitCode::from(code),
         Err(e) => {
             if !e.is_silent() {

@@ -386,6 +386,7 @@ impl RegistryArguments {
             http_proxy: self.http_proxy,
             https_proxy: self.https_proxy,
             no_proxy: self.no_proxy,
+            user_agent: format!("shoal/{}", crate::version::VERSION),
             ..RegistryConfig::default()
         }
     }

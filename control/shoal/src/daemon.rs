@@ -167,7 +167,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     // The API does not wait for containers that are started again.
     let restarted = containers.clone();
     let restarts = tokio::spawn(async move { restarted.resume().await });
-    tracing::info!(?hosts, "the daemon serves");
+    tracing::info!(?hosts, version = %crate::version::VERSION, "the daemon serves");
     let events = Events::default();
     let swarm = Arc::clone(&membership) as _;
     let balancing = Arc::clone(&membership) as _;

@@ -1,4 +1,5 @@
 //! The daemon's description of itself and its host.
+use crate::version;
 use anyhow::{Result, bail};
 use parking_lot::RwLock;
 use rustix::system::uname;
@@ -39,8 +40,8 @@ pub(crate) fn gather(data_root: &Path, settings: DaemonSettings) -> DaemonInfo {
         plugins: plugins(has_journal()),
         generic_resources: Vec::new(),
         warnings: Vec::new(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        git_commit: option_env!("SHOAL_GIT_COMMIT").unwrap_or_default().to_owned(),
+        version: version::VERSION.to_owned(),
+        git_commit: version::commit().to_owned(),
     }
 }
 

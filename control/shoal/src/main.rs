@@ -31,14 +31,16 @@ mod role;
 mod roots;
 mod sockets;
 mod teardown;
+mod version;
 
 use arguments::{DaemonArguments, NetCommand};
 use configuration::Configuration;
 use reload::Reload;
+use version::VERSION;
 
 /// Containers on a cluster of hosts: Swarm mode with eBPF load balancing and a WireGuard overlay.
 #[derive(Parser)]
-#[command(name = "shoal", version, propagate_version = true)]
+#[command(name = "shoal", version = VERSION, propagate_version = true)]
 struct Cli {
     #[command(flatten)]
     connection: shoal_cli::Connection,
@@ -113,7 +115,7 @@ fn main() -> ExitCode {
             Command::ManPages { directory } => reference::man_pages(Cli::command(), &directory),
             Command::Client(command) => match command.restore() {
                 Some(arguments) => restore::run(arguments).await,
-                None => return Ok(shoal_cli::run(cli.connection, command).await),
+                None => return Ok(shoal_cli::run(cli.connection, command, VERSION).await),
             },
         }
         .map(|()| ExitCode::SUCCESS)

@@ -1,6 +1,7 @@
 //! Prometheus metrics at `/metrics`. Each scrape reads the sources: BPF maps, the last status of
 //! the `shoal net` process, the state of agent and manager.
 mod balancer;
+mod build;
 mod cluster;
 mod findings;
 mod histogram;
@@ -9,6 +10,7 @@ mod node;
 mod page;
 
 use crate::membership::Membership;
+use build::of_build;
 use cluster::of_manager;
 use findings::of_status;
 use node::of_agent;
@@ -58,7 +60,8 @@ fn text(membership: &Membership) -> String {
     let gathered = membership.with_agent(|agent| of_agent(&registry, agent));
     let of_cluster = membership.with_manager(|manager| of_manager(&registry, manager));
     let findings = Some(of_status(&Families(&registry), &membership.local_status()));
-    for result in [gathered, of_cluster, findings].into_iter().flatten() {
+    let build = Some(of_build(&Families(&registry)));
+    for result in [gathered, of_cluster, findings, build].into_iter().flatten() {
         if let Err(error) = result {
             tracing::warn!("metrics are not complete: {error:#}");
         }

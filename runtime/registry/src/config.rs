@@ -32,6 +32,8 @@ pub struct RegistryConfig {
     pub https_proxy: Option<String>,
     /// Hosts that are reached without these proxies (`--no-proxy`).
     pub no_proxy: Option<String>,
+    /// The header `User-Agent` of all requests.
+    pub user_agent: String,
 }
 
 impl Default for RegistryConfig {
@@ -44,6 +46,7 @@ impl Default for RegistryConfig {
             http_proxy: None,
             https_proxy: None,
             no_proxy: None,
+            user_agent: "shoal".to_owned(),
         }
     }
 }

@@ -24,7 +24,6 @@ use crate::tls;
 pub(crate) const DOCKER_HUB: &str = "docker.io";
 const DOCKER_HUB_HOST: &str = "registry-1.docker.io";
 const DOCKER_HUB_SEARCH: &str = "index.docker.io";
-const USER_AGENT: &str = concat!("shoal/", env!("CARGO_PKG_VERSION"));
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a registry may send nothing before a request fails.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -195,7 +194,7 @@ impl Registries {
         let tls = tls::config(certificates::read(directory, registry)?, check);
         let mut builder = Client::builder()
             .tls_backend_preconfigured(tls.map_err(|e| unusable(&e))?)
-            .user_agent(USER_AGENT)
+            .user_agent(&config.user_agent)
             .redirect(Policy::none()) // the module `redirect` follows them
             .connect_timeout(CONNECT_TIMEOUT);
         if let Some(limit) = read_timeout {

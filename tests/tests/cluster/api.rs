@@ -19,6 +19,28 @@ fn version_and_info_name_the_server() {
 }
 
 #[test]
+fn the_program_has_one_version_wherever_it_is_shown() {
+    let cluster = cluster();
+    let (scene, node) = (Scene::on(&cluster), cluster.node(0));
+    let shoal = |args: &[&str]| node.shoal(args).unwrap().ok().unwrap();
+    let printed = shoal(&["--version"]);
+    let version = printed.strip_prefix("shoal ").unwrap();
+    assert!(!version.starts_with("0.1.0"), "that is the version of the internal crates");
+    let commit = version.split_once('+').map_or("", |(_, commit)| commit);
+    let both = "{{.Client.Version}}/{{.Client.GitCommit}}/{{.Server.GitCommit}}";
+    assert_eq!(shoal(&["version", "--format", both]), format!("{version}/{commit}/{commit}"));
+    let shown = scene.docker(&["version"]);
+    assert!(shown.split_once("Shoal:").unwrap().1.contains(version), "{shown}");
+    for shown in [scene.docker(&["info"]), shoal(&["info"])] {
+        assert!(shown.contains(&format!(" Shoal Version: {version}\n")), "{shown}");
+    }
+    let of_node = ["node", "inspect", "-f", "{{.Description.Engine.EngineVersion}}", "self"];
+    assert_eq!(scene.docker(&of_node), version);
+    let metric = format!("shoal_build_info{{commit=\"{commit}\",version=\"{version}\"}} 1");
+    assert!(node.metrics().unwrap().contains(&metric), "{metric}");
+}
+
+#[test]
 fn a_services_life_by_the_docker_client() {
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);

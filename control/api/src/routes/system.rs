@@ -149,6 +149,8 @@ fn host(e: &DaemonInfo) -> Map<String, Value> {
         "ID": e.id,
         "Name": e.hostname,
         "ServerVersion": ENGINE_VERSION,
+        // `docker info` prints these pairs, and clients decide nothing by them.
+        "SystemStatus": [["Shoal Version", e.version]],
         "KernelVersion": e.kernel_version,
         "OperatingSystem": e.operating_system,
         "OSVersion": e.os_version,

@@ -363,6 +363,7 @@ fn the_engine_s_version_is_one_that_clients_accept() {
     assert_eq!((&version["Version"], &info["ServerVersion"]), (&json!("28.5.2"), &json!("28.5.2")));
     let components = version["Components"].as_array().unwrap();
     assert!(components.iter().any(|c| c["Name"] == "Shoal" && c["Version"] == "0.1.0"));
+    assert_eq!(info["SystemStatus"], json!([["Shoal Version", "0.1.0"]]));
     for field in ["CgroupVersion", "OSVersion", "NFd", "NGoroutines", "SwapLimit", "RegistryConfig"]
     {
         assert!(!info[field].is_null(), "{field}");

@@ -15,5 +15,5 @@ struct Cli {
 #[tokio::main]
 async fn main() -> ExitCode {
     let cli: Cli = shoal_cli::parse();
-    shoal_cli::run(cli.connection, cli.command).await
+    shoal_cli::run(cli.connection, cli.command, "0.0.0+0123abcd").await
 }

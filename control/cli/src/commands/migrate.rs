@@ -19,7 +19,6 @@ use crate::{
     args::{Connection, Migrate},
     client::Client,
     error::{CliError, CliResult},
-    settings::Settings,
 };
 use change::Changes;
 use plan::{Options, Plan, Step};
@@ -32,7 +31,7 @@ pub(crate) async fn run(client: &Client, migrate: Migrate) -> CliResult<()> {
     here.read_node_volumes(client).await;
     let (mut clients, mut daemons) = (Vec::new(), Vec::new());
     for host in &migrate.from {
-        let client = docker(host, client.settings())?;
+        let client = docker(host, client)?;
         let side = Side::read(&client).await?;
         if side.id == here.id {
             return Err(CliError::usage(format!(
@@ -80,9 +79,9 @@ pub(crate) async fn run(client: &Client, migrate: Migrate) -> CliResult<()> {
 }
 
 /// A client for requests without an API version: Docker's daemons answer with their newest.
-fn docker(host: &str, settings: &Settings) -> CliResult<Client> {
+fn docker(host: &str, own: &Client) -> CliResult<Client> {
     let flags = Connection { host: Some(with_socket(host)), ..Connection::default() };
-    Ok(Client::new(&flags, settings.clone())?.without_version())
+    Ok(Client::new(&flags, own.settings().clone(), own.program_version())?.without_version())
 }
 
 /// Adds Docker's socket to a host that is reached by SSH. Shoal's would be the default there.

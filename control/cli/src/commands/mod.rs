@@ -79,7 +79,11 @@ type Parsed<T> = Result<T, String>;
 const PARALLEL: usize = 50;
 
 /// Runs a command and returns its exit code.
-pub(crate) async fn run(connection: Connection, command: Command) -> CliResult<u8> {
+pub(crate) async fn run(
+    connection: Connection,
+    command: Command,
+    version: &'static str,
+) -> CliResult<u8> {
     if connection.host.is_some() && connection.context.is_some() {
         let text = "conflicting options: cannot specify both --host and --context";
         return Err(CliError::usage(text));
@@ -92,7 +96,7 @@ pub(crate) async fn run(connection: Connection, command: Command) -> CliResult<u
         }
         command => command,
     };
-    let client = &Client::new(&connection, settings)?;
+    let client = &Client::new(&connection, settings, version)?;
     match command {
         Command::Version(shown) => system::version(client, shown.format.as_deref()).await?,
         Command::Info(shown) => system::info(client, shown.format.as_deref()).await?,

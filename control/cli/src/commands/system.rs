@@ -24,15 +24,19 @@ fn architecture() -> &'static str {
 }
 
 pub(crate) async fn version(client: &Client, format: Option<&str>) -> CliResult<()> {
+    let version = client.program_version();
+    let commit = version.split_once('+').map_or("", |(_, commit)| commit);
     if format.is_some() {
         let server: Value = client.get("/version").await?;
-        let own = json!({ "Version": env!("CARGO_PKG_VERSION"), "ApiVersion": client.version() });
+        let own =
+            json!({ "Version": version, "GitCommit": commit, "ApiVersion": client.version() });
         formatted(format, || json!({ "Client": own, "Server": server }))?;
         return Ok(());
     }
     println!("Client:");
-    println!(" Version:           {}", env!("CARGO_PKG_VERSION"));
+    println!(" Version:           {version}");
     println!(" API version:       {}", client.version());
+    println!(" Git commit:        {commit}");
     println!(" OS/Arch:           {}/{}", std::env::consts::OS, architecture());
     let v: Value = client.get("/version").await?;
     println!("\nServer: {}", at(&v, "/Platform/Name"));
@@ -64,6 +68,9 @@ pub(crate) async fn info(client: &Client, format: Option<&str>) -> CliResult<()>
     println!(" Images: {}", number(&i, "/Images"));
     println!(" Server Version: {}", at(&i, "/ServerVersion"));
     println!(" Storage Driver: {}", at(&i, "/Driver"));
+    for pair in list(&i, "/SystemStatus") {
+        println!(" {}: {}", at(pair, "/0"), at(pair, "/1"));
+    }
     println!(" Logging Driver: {}", at(&i, "/LoggingDriver"));
     println!(" Cgroup Driver: {}", at(&i, "/CgroupDriver"));
     swarm(&i);

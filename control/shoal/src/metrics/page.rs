@@ -2,6 +2,7 @@
 use super::{
     Families, Register,
     balancer::{connection_table, load_balancer, service_status},
+    build::of_build,
     cluster::sizes,
     findings::of_status,
     node::{of_net, tasks},
@@ -229,6 +230,7 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     service_status(families, &Default::default())?;
     of_net(families, &Default::default())?;
     sizes(families, BTreeMap::new(), BTreeMap::new(), &[])?;
+    of_build(families)?;
     of_status(families, &Default::default())
 }
 

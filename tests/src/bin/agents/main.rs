@@ -197,7 +197,7 @@ fn description(index: usize) -> NodeDescription {
         architecture: std::env::consts::ARCH.to_owned(),
         nano_cpus: CORES * 1_000_000_000,
         memory_bytes: MEMORY,
-        engine_version: env!("CARGO_PKG_VERSION").to_owned(),
+        engine_version: "simulated".to_owned(),
         engine_labels: BTreeMap::new(),
         plugins: plugins.map(|(kind, name)| Plugin { kind, name: name.to_owned() }).to_vec(),
         generic_resources: Vec::new(),
