@@ -11,7 +11,7 @@ use std::{
     io,
     os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
     thread,
 };
 
@@ -178,6 +178,9 @@ pub fn namespaces(dir: &Path) -> Result<Vec<String>, LinksError> {
 
 /// Makes `dir` a shared mount of its own, unless its mount is shared already.
 fn share(dir: &Path) -> io::Result<()> {
+    // Containers start at the same time. A second mount would hide the namespaces in the first.
+    static SHARING: Mutex<()> = Mutex::new(());
+    let _alone = SHARING.lock().unwrap_or_else(PoisonError::into_inner);
     match mount_change(dir, MountPropagationFlags::SHARED) {
         Ok(()) => Ok(()),
         // The directory is not a mount point but on the mount of a parent directory.
@@ -244,6 +247,35 @@ fn socket_netns_cookie(socket: BorrowedFd<'_>) -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::sync::Barrier;
+
+    #[test]
+    fn namespaces_that_are_created_at_once_on_a_private_mount_share_one_mount() {
+        const AT_ONCE: usize = 8;
+        let top = std::env::temp_dir().join(format!("shoal-links-once-{}", std::process::id()));
+        let round = |dir: &Path| {
+            let barrier = Barrier::new(AT_ONCE);
+            thread::scope(|scope| {
+                for name in 0..AT_ONCE {
+                    let (barrier, path) = (&barrier, dir.join(name.to_string()));
+                    scope.spawn(move || {
+                        barrier.wait();
+                        NetNs::create(&path).unwrap();
+                    });
+                }
+            });
+            let table = fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
+            table.lines().filter(|line| line.split(' ').nth(4) == dir.to_str()).count()
+        };
+        let mounts = on_a_thread(|| {
+            // SAFETY: only the mounts of this thread change, and the thread ends here.
+            unsafe { unshare_unsafe(UnshareFlags::NEWNS) }?;
+            mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+            Ok(["a", "b", "c", "d"].map(|dir| round(&top.join(dir))))
+        });
+        fs::remove_dir_all(&top).unwrap();
+        assert_eq!(mounts.expect("needs CAP_SYS_ADMIN"), [1; 4]);
+    }
 
     #[test]
     fn a_directory_is_on_the_mount_with_the_longest_point_above_it() {
