@@ -2,6 +2,7 @@
 //! it. Each test has its own cluster.
 
 mod open_connections;
+mod versions;
 
 use crate::{
     fixture::Scene,
