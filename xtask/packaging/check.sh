@@ -1,10 +1,10 @@
 #!/bin/bash
-# Installs the Debian package in a bare Debian, as a new user would: first stack, upgrade under load, removal, purge.
-# Then installs the tarball.
+# Installs the Debian package in a bare Debian, as a new user would: first stack, upgrade under load and back, removal,
+# purge. Then installs the tarball.
 #
 #   check.sh ROOT.tar OLD NEW.deb NEW.tar.xz DOCKER        (absolute paths)
 #
-# OLD is the package to upgrade from, or the program of a version that had no package.
+# OLD is the package to upgrade from and to return to, or the program of a version that had no package.
 #
 # systemd runs in namespaces of its own, with a root file system in memory. This script is the host outside. All of it
 # ends with the script.
@@ -27,7 +27,12 @@ boot() {
     cd "$work/root"
     tar -xpf "$root"
     install "$docker" usr/local/bin/docker
-    if is_package "$old"; then cp "$old" old.deb; else cp "$old" old; fi
+    if is_package "$old"; then
+        cp "$old" old.deb
+        dpkg-deb --fsys-tarfile old.deb | tar -xO ./usr/bin/shoal >old
+    else
+        cp "$old" old
+    fi
     cp "$new" new.deb
     cp "$work/image.tar" .
     echo node >etc/hostname
@@ -57,6 +62,8 @@ boot() {
     ln -s /dev/null run/systemd/system/console-getty.service
     pivot_root . mnt
     umount -l mnt
+    # systemd does this on a host, but not in a container.
+    mount --make-rshared /
     exec env -i container=shoal PATH=/usr/sbin:/usr/bin:/sbin:/bin setpriv \
         --bounding-set -sys_time,-sys_module,-sys_rawio,-sys_boot,-syslog,-wake_alarm,-mac_admin,-mac_override \
         /sbin/init </dev/null >/dev/null 2>&1
@@ -143,13 +150,37 @@ load() {
     echo "$sent $lost" >"$work/load"
 }
 
-# First processes of the containers.
-containers() {
-    node docker ps --quiet --no-trunc | sort
+# Keeps one connection open until there is a file `stop`: its request gets another header every second.
+slow_request() {
+    exec 3<>"/dev/tcp/$NODE/8080"
+    printf 'GET / HTTP/1.0\r\n' >&3
+    touch "$work/connected"
+    while [ ! -e "$work/stop" ]; do
+        printf 'A: b\r\n' >&3
+        sleep 1
+    done
+    printf '\r\n' >&3
+    timeout 10 grep -q hello <&3
 }
 
+# The containers with their first processes.
+containers() {
+    node sh -c 'docker ps --quiet | xargs docker inspect --format "{{.Id}} {{.State.Pid}}"' | sort
+}
+
+# What an operator has created, without times.
+objects() {
+    node sh -ec 'docker service ls --format "{{.ID}} {{.Name}} {{.Replicas}} {{.Ports}}"
+        docker network ls --format "{{.ID}} {{.Name}}"
+        docker secret ls --format "{{.ID}} {{.Name}}"
+        docker volume ls --quiet
+        docker image ls --format "{{.ID}} {{.Repository}}"' | sort
+}
+
+# Whether this many containers run, and all tasks are known to.
 all_run() {
-    [ "$(containers | wc -l)" = 3 ]
+    [ "$(containers | wc -l)" = "$1" ] &&
+        node docker service ls --format '{{.Replicas}}' | awk -F/ '$1 != $2 { exit 1 }'
 }
 
 # All files but those that dpkg, systemd and groupadd write for themselves.
@@ -171,7 +202,12 @@ kernel() {
         true'
 }
 
-# Fails if a list is not as it was before the installation.
+# Keeps a list for `same`.
+remember() {
+    "$1" >"$work/$1.before"
+}
+
+# Fails if a list is not as it was remembered.
 same() {
     "$1" >"$work/$1.now"
     diff "$work/$1.before" "$work/$1.now" >&2 || fail "$2"
@@ -194,42 +230,97 @@ first_stack() {
     [ $SECONDS -lt 60 ] || fail "the first stack needs more than a minute"
 }
 
-# The same with Docker's client, which every version serves.
+# The same with Docker's client, which every version serves, and a single container.
 stack_by_docker() {
     node docker load --quiet --input /image.tar >/dev/null
     node docker swarm init --advertise-addr $NODE >/dev/null
     echo "$STACK" | node docker stack deploy --detach=true --compose-file - shop >/dev/null
+    node docker run --detach --name single --restart always web:1 >/dev/null
     wait_for answers
+    wait_for all_run 3
 }
 
-install_old() {
-    if is_package "$old"; then
-        apt install /old.deb
-    else
-        node install /old /usr/local/bin/shoal
-        # Like a shell's `shoal daemon &`: its processes are in a cgroup of their own, and outlive it.
-        node systemd-run --quiet --unit by-hand --property KillMode=process /usr/local/bin/shoal daemon
-        wait_for node docker version
-    fi
+install_by_hand() {
+    node install /old /usr/local/bin/shoal
+    # Like a shell's `shoal daemon &`: its processes are in a cgroup of their own, and outlive it.
+    node systemd-run --quiet --unit by-hand --property KillMode=process /usr/local/bin/shoal daemon
+    wait_for node docker version
 }
 
 # The steps of docs/operations.md.
-upgrade() {
-    if ! is_package "$old"; then
-        node systemctl stop by-hand
-        node rm /usr/local/bin/shoal
-    fi
+replace_by_package() {
+    node systemctl stop by-hand
+    node rm /usr/local/bin/shoal
     apt install /new.deb
 }
 
 # Whether the daemon and `shoal net` run the installed program.
-is_upgraded() {
+runs_installed() {
     # shellcheck disable=SC2016 # the inner shell expands them
     node sh -c 'for process in /proc/[0-9]*; do
         case $(tr "\0" " " <$process/cmdline) in
         *shoal\ daemon\ | *\ net\ --*) [ $process = /proc/$$ ] || readlink $process/exe ;;
         esac
     done' | tr '\n' ' ' | grep -qx '/usr/bin/shoal /usr/bin/shoal '
+}
+
+# Whether the node is ready, with the version of the installed program.
+is_listed() {
+    [ "$(node docker node ls --format '{{.Status}} shoal {{.EngineVersion}}')" = "Ready $(node shoal --version)" ]
+}
+
+# Runs a command that installs another version. Requests, a connection, containers and all objects must outlast it.
+under_load() {
+    what=$1
+    shift
+    remember containers
+    remember objects
+    rm -f "$work/stop" "$work/connected"
+    slow_request &
+    connection=$!
+    wait_for test -e "$work/connected"
+    load &
+    requests=$!
+    "$@"
+    wait_for is_listed
+    wait_for runs_installed
+    sleep 2
+    touch "$work/stop"
+    wait $requests
+    read -r sent lost <"$work/load"
+    [ "$lost" = 0 ] || fail "$what: $lost of $sent requests were lost"
+    wait $connection || fail "$what: an open connection has ended"
+    same containers "$what: containers were replaced"
+    same objects "$what: objects have changed"
+    step "$what: $(node shoal --version); $sent requests meanwhile, none lost"
+}
+
+# Starts a service with a secret and a volume, which gets a file. So the running version writes its data format.
+add_service() {
+    echo "$1" | node docker secret create "$1" - >/dev/null
+    node docker service create --detach --name "$1" --secret "$1" --mount "src=$1,dst=/data" --stop-grace-period 1s \
+        --no-resolve-image web:1 >/dev/null
+    wait_for all_run "$2"
+    in_service "$1" busybox cp "/run/secrets/$1" /data/file
+}
+
+in_service() {
+    service=$1
+    shift
+    node docker exec "$(node docker ps --quiet --filter "label=com.docker.swarm.service.name=$service")" "$@"
+}
+
+# Replaces the task of such a service. The new one must get the secret and the data, whichever version has stored them.
+renew_service() {
+    before=$(in_service "$1" busybox hostname)
+    node docker service update --detach --force "$1" >/dev/null
+    wait_for has_other_task "$1" "$before"
+    in_service "$1" busybox cmp "/run/secrets/$1" /data/file || fail "$1 has lost its secret or its data"
+    wait_for all_run "$2"
+}
+
+has_other_task() {
+    now=$(in_service "$1" busybox hostname) && [ "$now" != "$2" ]
 }
 
 # A purge keeps volumes and the cluster's state. With `bound`, a directory is mounted in the data, and all of it stays.
@@ -288,8 +379,8 @@ ip address add $OUTSIDE/24 dev outside
 ip link set outside up
 nsenter --target "$init" --net ip address add $NODE/24 dev eth0
 nsenter --target "$init" --net ip link set eth0 up
-files >"$work/files.before"
-kernel >"$work/kernel.before"
+remember files
+remember kernel
 step "$(node sed -n 's/^PRETTY_NAME="\(.*\)"/\1/p' /etc/os-release) runs"
 
 SECONDS=0
@@ -298,29 +389,34 @@ first_stack
 step "installed, and the first stack answers"
 purge
 
-install_old
+install_by_hand
 stack_by_docker
-node docker run --detach --name single --restart always web:1 >/dev/null
-step "the earlier version serves the stack"
+step "the earlier program, installed by hand, serves the stack"
+under_load "replaced by the package" replace_by_package
 
-wait_for all_run
-containers >"$work/containers"
-load &
-requests=$!
-upgrade
-wait_for node docker node ls
-wait_for is_upgraded
-sleep 2
-touch "$work/stop"
-wait $requests
-read -r sent lost <"$work/load"
-[ "$lost" = 0 ] || fail "$lost of $sent requests were lost during the upgrade"
-containers | diff "$work/containers" - >&2 || fail "the upgrade has replaced containers"
-step "upgraded; $sent requests meanwhile, none lost"
+if is_package "$old"; then
+    purge
+    apt install /old.deb
+    stack_by_docker
+    step "the earlier package serves the stack"
+    under_load upgraded apt install /new.deb
+    add_service of-new 4
+    under_load returned apt install --allow-downgrades /old.deb
+    renew_service of-new 4
+    add_service of-old 5
+    step "the earlier version runs what the new one has stored"
+    under_load "upgraded again" apt install /new.deb
+    renew_service of-new 5
+    renew_service of-old 5
+    wait_for node shoal status
+    node docker service rm of-new of-old >/dev/null
+    wait_for all_run 3
+    step "the new version runs what both have stored"
+fi
 
 node systemctl restart shoal-containers
 wait_for answers
-wait_for all_run
+wait_for all_run 3
 step "all containers stopped and started again"
 
 apt remove shoal
