@@ -29,10 +29,11 @@ fn filter(level: &str) -> EnvFilter {
 /// The level is that of Shoal's own messages. Libraries log no details: one of them alone has
 /// thousands of lines about each BPF object. OpenRaft reports each of its steps as information, and
 /// each failed call as several errors. The store itself says when a manager does not answer, and
-/// why it has failed.
+/// why it has failed. hickory has a line for each malformed query, by which any container could fill
+/// the log.
 fn directives(level: &str) -> String {
     let libraries = if matches!(level, "trace" | "debug") { "info" } else { level };
-    format!("{libraries},openraft=off,shoal={level}")
+    format!("{libraries},openraft=off,hickory=off,shoal={level}")
 }
 
 #[cfg(test)]

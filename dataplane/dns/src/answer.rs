@@ -1,7 +1,16 @@
 //! Answers from the name table. Pure.
 use crate::{
-    message::{CLASS_ANY, CLASS_IN, MAX_NAME, Query, Response, code, encode, kind, reverse},
+    name,
+    query::Query,
+    response::Response,
     table::{Location, NameTable, TASK_TTL, VIP_TTL},
+};
+use hickory_proto::{
+    op::ResponseCode,
+    rr::{
+        Name, RData, RecordType,
+        rdata::{PTR, SRV},
+    },
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -13,8 +22,8 @@ const LOCALHOST: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6
 pub(crate) enum Found<'t> {
     /// The name's addresses of both families. It has no other records.
     Addresses { addresses: &'t [IpAddr], ttl: u32 },
-    /// The encoded name of an address.
-    Pointer(Vec<u8>),
+    /// The name of an address.
+    Pointer(Name),
     /// Where a service listens.
     Locations { all: Vec<Location<'t>>, ttl: u32 },
     /// There is no such name, and no resolver knows better.
@@ -27,13 +36,12 @@ impl<'t> Found<'t> {
     pub(crate) fn look_up(
         table: &'t NameTable,
         networks: &[String],
-        query: &Query<'_>,
+        query: &Query,
     ) -> Option<Found<'t>> {
-        if !matches!(query.class, CLASS_IN | CLASS_ANY) {
+        if !query.is_for_internet() {
             return None;
         }
-        let mut buffer = [0; MAX_NAME];
-        let name = query.name(&mut buffer)?;
+        let name = query.text()?;
         if name == "localhost" || name.ends_with(".localhost") {
             return Some(Found::Addresses { addresses: &LOCALHOST, ttl: VIP_TTL });
         }
@@ -46,26 +54,26 @@ impl<'t> Found<'t> {
                 false => Found::Locations { all, ttl },
             });
         }
-        let address = reverse(name)?;
+        let address = name::address_in(query.name())?;
         let name = match address.is_loopback() {
             true => Some("localhost".to_owned()),
             false => table.name(networks, address),
         };
         match name {
-            Some(name) => encode(&name).map(Found::Pointer),
+            Some(name) => name::from_text(&name).map(Found::Pointer),
             None => table.has_address(networks, address).then_some(Found::Nothing),
         }
     }
 
     /// Completes the response. Of several addresses another one is the first each time, since many
     /// clients use only that.
-    pub(crate) fn write(&self, query: &Query<'_>, mut response: Response<'_>) {
+    pub(crate) fn write(&self, query: &Query, mut response: Response<'_>) -> Vec<u8> {
         match self {
             Found::Addresses { addresses, ttl } => {
-                let wanted = |address: &&IpAddr| match query.kind {
-                    kind::A => address.is_ipv4(),
-                    kind::AAAA => address.is_ipv6(),
-                    kind::ANY => true,
+                let wanted = |address: &&IpAddr| match query.kind() {
+                    RecordType::A => address.is_ipv4(),
+                    RecordType::AAAA => address.is_ipv6(),
+                    RecordType::ANY => true,
                     _ => false,
                 };
                 let count = addresses.iter().filter(wanted).count();
@@ -73,32 +81,32 @@ impl<'t> Found<'t> {
                     response.no_data(*ttl);
                 } else {
                     let all = addresses.iter().filter(wanted).cycle().skip(query.turn() % count);
-                    all.take(count).for_each(|address| response.address(*address, *ttl));
+                    all.take(count).for_each(|address| response.answer(*ttl, (*address).into()));
                 }
             }
-            Found::Pointer(name) if matches!(query.kind, kind::PTR | kind::ANY) => {
-                response.answer(kind::PTR, TASK_TTL, name);
+            Found::Pointer(name) if matches!(query.kind(), RecordType::PTR | RecordType::ANY) => {
+                response.answer(TASK_TTL, RData::PTR(PTR(name.clone())));
             }
             Found::Pointer(_) => response.no_data(TASK_TTL),
-            Found::Locations { all, ttl } if matches!(query.kind, kind::SRV | kind::ANY) => {
+            Found::Locations { all, ttl }
+                if matches!(query.kind(), RecordType::SRV | RecordType::ANY) =>
+            {
                 for Location { host, port, .. } in all {
                     // Without a preference: priority and weight are 0.
-                    let numbers = [0, 0, *port].into_iter().flat_map(u16::to_be_bytes);
-                    let data: Vec<u8> = numbers.chain(host.iter().copied()).collect();
-                    response.answer(kind::SRV, *ttl, &data);
+                    response.answer(*ttl, RData::SRV(SRV::new(0, 0, *port, host.clone())));
                 }
                 for Location { host, addresses, .. } in all {
                     for address in *addresses {
-                        response.additional_address(host, *address, *ttl);
+                        response.additional(host, *ttl, (*address).into());
                     }
                 }
             }
             Found::Locations { ttl, .. } => response.no_data(*ttl),
             Found::Nothing => {
                 response.no_data(TASK_TTL);
-                return response.finish(code::NO_SUCH_NAME);
+                return response.finish(ResponseCode::NXDomain);
             }
         }
-        response.finish(code::NO_ERROR);
+        response.finish(ResponseCode::NoError)
     }
 }

@@ -1,5 +1,5 @@
 //! Responses of resolvers, kept for as long as they may be. Pure.
-use crate::message::{lifetime, map_ttls};
+use crate::relayed::{lifetime, map_ttls};
 use std::{
     collections::HashMap,
     time::{Duration, Instant},
@@ -12,7 +12,7 @@ const MAX_LENGTH: usize = 1_232;
 /// Longest time for which a response is kept.
 const MAX_LIFETIME: Duration = Duration::from_secs(3_600);
 
-/// A bounded cache, by [`crate::message::Query::cache_key`]. New and used responses are in the
+/// A bounded cache, by [`crate::query::Query::cache_key`]. New and used responses are in the
 /// first half. When it is full it becomes the second half, and the responses there are forgotten.
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
@@ -62,17 +62,13 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Query, Response, code};
+    use crate::response;
 
     const QUERY: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x01a\0\0\x01\0\x01";
 
     /// A response with one address, which lives for `ttl` seconds.
     fn response(ttl: u32) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        let mut response = Response::new(Query::parse(QUERY).unwrap(), 512, &mut bytes);
-        response.address([192, 0, 2, 1].into(), ttl);
-        response.finish(code::NO_ERROR);
-        bytes
+        response::tests::response(QUERY, 1, ttl)
     }
 
     #[test]

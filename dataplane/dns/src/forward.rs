@@ -4,11 +4,9 @@
 //! Queries and responses are passed on as they are, over the client's transport. Resolvers are
 //! queried one after the other, as by the C library: the first may know names that the others do
 //! not. Names of some domains can have resolvers of their own ([`DomainResolver`]).
-use crate::{
-    cache::Cache,
-    listener::{Transport, read_message, write_message},
-    message::{MAX_NAME, Query, code, code_of, encode},
-};
+use crate::{cache::Cache, name, query::Query, relayed};
+use hickory_proto::op::ResponseCode;
+use hickory_server::net::xfer::Protocol;
 use parking_lot::Mutex;
 use std::{
     fmt, io,
@@ -18,6 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpSocket, UdpSocket},
     sync::Semaphore,
     time::timeout,
@@ -66,7 +65,7 @@ impl FromStr for DomainResolver {
             Ok(ip) => SocketAddr::new(ip, DNS_PORT),
             Err(_) => address.parse().map_err(|_| invalid())?,
         };
-        match encode(&domain).is_some() && !domain.is_empty() {
+        match name::from_text(&domain).is_some() && !domain.is_empty() {
             true => Ok(DomainResolver { domain, resolver }),
             false => Err(invalid()),
         }
@@ -124,9 +123,8 @@ impl Forwarder {
     }
 
     /// The resolvers for a query: those of the longest domain that its name is in.
-    fn resolvers(&self, query: &Query<'_>) -> &[SocketAddr] {
-        let mut buffer = [0; MAX_NAME];
-        let name = query.name(&mut buffer).unwrap_or_default();
+    fn resolvers(&self, query: &Query) -> &[SocketAddr] {
+        let name = query.text().unwrap_or_default();
         let contains = |domain: &str| {
             let before = name.strip_suffix(domain);
             before.is_some_and(|before| before.is_empty() || before.ends_with('.'))
@@ -137,32 +135,27 @@ impl Forwarder {
     }
 
     /// Whether there is a resolver for this query.
-    pub(crate) fn has_resolver(&self, query: &Query<'_>) -> bool {
+    pub(crate) fn has_resolver(&self, query: &Query) -> bool {
         !self.resolvers(query).is_empty()
     }
 
     /// The response to the same query a short while ago, as long as it is valid.
-    pub(crate) fn cached(&self, query: &Query<'_>) -> Option<Vec<u8>> {
+    pub(crate) fn cached(&self, query: &Query) -> Option<Vec<u8>> {
         let mut response = self.cache.lock().get(&query.cache_key()?, Instant::now())?;
-        query.adopt(&mut response);
+        relayed::adopt(&mut response, query);
         Some(response)
     }
 
     /// Queries the resolvers. `permits` are the client's. `None`: no resolver has answered.
-    pub(crate) async fn ask(
-        &self,
-        query: &Query<'_>,
-        transport: Transport,
-        permits: &Semaphore,
-    ) -> Option<Vec<u8>> {
+    pub(crate) async fn ask(&self, query: &Query, permits: &Semaphore) -> Option<Vec<u8>> {
         let turn = async { (permits.acquire().await, self.permits.acquire().await) };
         let _turn = timeout(TIMEOUT, turn).await.ok()?;
         let mut failure = None;
         for resolver in self.resolvers(query) {
-            match self.exchange(*resolver, query, transport).await {
-                Ok(response) => match code_of(&response) {
+            match self.exchange(*resolver, query).await {
+                Ok(response) => match relayed::header(&response)?.response_code {
                     // Another resolver may know more.
-                    code::SERVER_FAILURE | code::REFUSED => failure = Some(response),
+                    ResponseCode::ServFail | ResponseCode::Refused => failure = Some(response),
                     _ => {
                         if let Some(key) = query.cache_key() {
                             self.cache.lock().put(key, &response, Instant::now());
@@ -176,32 +169,27 @@ impl Forwarder {
         failure
     }
 
-    async fn exchange(
-        &self,
-        resolver: SocketAddr,
-        query: &Query<'_>,
-        transport: Transport,
-    ) -> io::Result<Vec<u8>> {
+    async fn exchange(&self, resolver: SocketAddr, query: &Query) -> io::Result<Vec<u8>> {
         // Another id than the client's, since clients can guess those of each other.
-        let id: [u8; 2] = rand::random();
+        let id: u16 = rand::random();
         let mut message = query.message().to_vec();
-        message[..2].copy_from_slice(&id);
+        message[..2].copy_from_slice(&id.to_be_bytes());
         let exchange = async {
-            match transport {
-                Transport::Udp => self.over_udp(resolver, query, id, &message).await,
-                Transport::Tcp => self.over_tcp(resolver, query, id, &message).await,
+            match query.protocol {
+                Protocol::Udp => self.over_udp(resolver, query, id, &message).await,
+                _ => self.over_tcp(resolver, query, id, &message).await,
             }
         };
         let mut response = timeout(TIMEOUT, exchange).await??;
-        query.adopt(&mut response);
+        relayed::adopt(&mut response, query);
         Ok(response)
     }
 
     async fn over_udp(
         &self,
         resolver: SocketAddr,
-        query: &Query<'_>,
-        id: [u8; 2],
+        query: &Query,
+        id: u16,
         message: &[u8],
     ) -> io::Result<Vec<u8>> {
         let any: IpAddr = match resolver {
@@ -224,7 +212,7 @@ impl Forwarder {
             let answered = async {
                 loop {
                     let length = socket.recv(&mut response).await?;
-                    if query.is_answered_by(id, &response[..length]) {
+                    if relayed::answers(&response[..length], query, id) {
                         return io::Result::Ok(length);
                     }
                 }
@@ -239,8 +227,8 @@ impl Forwarder {
     async fn over_tcp(
         &self,
         resolver: SocketAddr,
-        query: &Query<'_>,
-        id: [u8; 2],
+        query: &Query,
+        id: u16,
         message: &[u8],
     ) -> io::Result<Vec<u8>> {
         let socket = match &self.sockets {
@@ -249,9 +237,12 @@ impl Forwarder {
             None => TcpSocket::new_v4()?,
         };
         let mut stream = socket.connect(resolver).await?;
-        write_message(&mut stream, message).await?;
-        let response = read_message(&mut stream).await?;
-        match query.is_answered_by(id, &response) {
+        // Each message follows its length, in the same packet (RFC 7766, section 8).
+        let length = u16::try_from(message.len()).map_err(io::Error::other)?;
+        stream.write_all(&[&length.to_be_bytes(), message].concat()).await?;
+        let mut response = vec![0; stream.read_u16().await?.into()];
+        stream.read_exact(&mut response).await?;
+        match relayed::answers(&response, query, id) {
             true => Ok(response),
             false => Err(io::ErrorKind::InvalidData.into()),
         }

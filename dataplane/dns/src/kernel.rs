@@ -5,7 +5,7 @@
 //! has another number, which ends all answers from the last one at once.
 mod entry;
 
-use crate::{answer::Found, message::Query};
+use crate::{answer::Found, query::Query};
 use aya::{
     Ebpf,
     maps::{Array, HashMap, Map, MapData, MapError, PerCpuArray, SkStorage},
@@ -109,7 +109,7 @@ impl KernelAnswers {
         &self,
         server: &KernelServer,
         table: u64,
-        query: &Query<'_>,
+        query: &Query,
         found: &Found<'_>,
     ) {
         let Some((key, answer)) = entry::entry(table, server.networks, query, found) else {

@@ -2,6 +2,16 @@
 //! container at 127.0.0.11 in its network namespace; the kernel repeats its answers. [`Forwarder`]
 //! queries resolvers for all other names. [`PublicZone`] has the names for clients outside the
 //! cluster, and is pure, too. The `shoal net` process runs them (`shoal-net`, `containers.rs`).
+//!
+//! The name servers run on hickory. Their tokio tasks are on one thread, `dns`, which ends with the
+//! [`NameServerState`]:
+//!
+//! - two for each name server: one accepts connections, and hickory's receives datagrams;
+//! - one for each datagram, which answers without waiting;
+//! - one for each query over UDP that is forwarded;
+//! - one for each TCP connection, with all its queries.
+//!
+//! Dropping a [`NameServerHandle`] cancels the tasks of its server, and their clients get no response.
 
 mod answer;
 mod cache;
@@ -9,8 +19,11 @@ mod forward;
 mod kernel;
 mod listener;
 mod map_change;
-mod message;
+mod name;
 mod ports;
+mod query;
+mod relayed;
+mod response;
 mod server;
 mod table;
 mod zone;

@@ -4,12 +4,16 @@ use crate::{
     answer::Found,
     forward::{Forwarder, MAX_CONTAINER_QUERIES},
     kernel::{KernelAnswers, KernelServer},
-    listener::{self, Outcome, Responder, Transport, read_query},
-    message::{self, Explanation, MAX_NAME, MIN_UDP, Query, Response, code, kind},
+    listener::{Listeners, Outcome, Responder},
+    query::{MIN_UDP, Query},
+    relayed,
+    response::{Explanation, Response},
     table::{NameTable, TASK_TTL},
     zone::PublicZone,
 };
 use aya::programs::tc::SchedClassifierLink;
+use hickory_proto::{op::ResponseCode, rr::RecordType};
+use hickory_server::{net::xfer::Protocol, server::Request};
 use parking_lot::RwLock;
 use std::{
     io,
@@ -19,10 +23,8 @@ use std::{
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
-use tokio::{
-    sync::{Semaphore, watch},
-    task::JoinHandle,
-};
+use tokio::sync::Semaphore;
+use tokio_util::sync::DropGuard;
 
 /// Address of the name server in every container, as in Docker.
 pub const NAME_SERVER: SocketAddr =
@@ -40,11 +42,10 @@ pub struct NameServerState {
     table: RwLock<CurrentTable>,
     /// `None`: the name servers answer all queries themselves.
     kernel: Option<KernelAnswers>,
-    /// Whether another process has taken over.
-    replaced: watch::Sender<bool>,
+    pub(crate) listeners: Listeners,
     zone: RwLock<Arc<PublicZone>>,
     forwarder: RwLock<Arc<Forwarder>>,
-    /// Queries that the name servers answered without resolvers, or ignored. Each query is in one of
+    /// Queries that the name servers answered without resolvers. Each query is in one of
     /// these counters, so that none of them ever decreases, nor their sum.
     answered: AtomicU64,
     forwarded: AtomicU64,
@@ -81,7 +82,7 @@ impl NameServerState {
         NameServerState {
             table: RwLock::default(),
             kernel: None,
-            replaced: watch::Sender::new(false),
+            listeners: Listeners::default(),
             zone: RwLock::default(),
             forwarder: RwLock::new(Arc::new(forwarder)),
             answered: AtomicU64::new(0),
@@ -104,18 +105,12 @@ impl NameServerState {
     }
 
     /// Leaves all further queries to another process, which has taken over and has the same sockets.
-    /// Its table may soon be a later one.
+    /// Its table may soon be a later one. Blocks until the name servers' thread has had a turn.
     pub fn end_answers(&self) {
         if let Some(kernel) = &self.kernel {
             kernel.end();
         }
-        self.replaced.send_replace(true);
-    }
-
-    /// Completes when another process has taken over.
-    pub(crate) async fn replaced(&self) {
-        // Cannot fail: `self` holds the sender.
-        let _ = self.replaced.subscribe().wait_for(|replaced| *replaced).await;
+        self.listeners.leave_sockets();
     }
 
     /// Replaces the whole name table. All later responses are from the new one.
@@ -193,21 +188,15 @@ pub struct NameServer {
 /// A running name server. Dropping the handle ends it and closes its sockets.
 #[derive(Debug)]
 pub struct NameServerHandle {
-    task: JoinHandle<()>,
-    /// The kernel's program for this server. It is detached with the handle, and not with the task,
-    /// which ends later: until then the container's next server could not attach the same program.
+    _tasks: DropGuard,
+    /// The kernel's program for this server. It is detached with the handle, and not with the tasks,
+    /// which end later: until then the container's next server could not attach the same program.
     _program: Option<SchedClassifierLink>,
 }
 
 impl NameServerHandle {
-    pub(crate) fn new(task: JoinHandle<()>) -> NameServerHandle {
-        NameServerHandle { task, _program: None }
-    }
-}
-
-impl Drop for NameServerHandle {
-    fn drop(&mut self) {
-        self.task.abort();
+    pub(crate) fn new(tasks: DropGuard) -> NameServerHandle {
+        NameServerHandle { _tasks: tasks, _program: None }
     }
 }
 
@@ -249,8 +238,9 @@ impl NameServer {
         tcp: TcpListener,
     ) -> Result<NameServerHandle, NameServerError> {
         let program = self.in_kernel.as_mut().and_then(|server| server.link.take());
-        let task = listener::serve(self, udp, tcp).map_err(NameServerError::Socket)?;
-        Ok(NameServerHandle { task, _program: program })
+        let state = Arc::clone(&self.state);
+        let tasks = state.listeners.serve(self, udp, tcp).map_err(NameServerError::Socket)?;
+        Ok(NameServerHandle { _tasks: tasks, _program: program })
     }
 
     fn forwarder(&self) -> Option<Arc<Forwarder>> {
@@ -262,24 +252,24 @@ impl NameServer {
     }
 
     /// Completes a resolver's response to this query.
-    fn deliver(&self, query: &Query<'_>, transport: Transport, mut response: Vec<u8>) -> Vec<u8> {
-        let mut buffer = [0; MAX_NAME];
-        if message::is_negative(&response)
-            && let Some(name) = query.name(&mut buffer)
+    fn deliver(&self, query: &Query, mut response: Vec<u8>) -> Vec<u8> {
+        if relayed::header(&response).is_some_and(|header| header.counts.answers == 0)
+            && let Some(name) = query.text()
             && self.state.table.read().names.may_have(&self.networks, name)
         {
             // The client must not remember for hours that a service does not exist.
-            message::map_ttls(&mut response, |ttl| ttl.min(TASK_TTL));
+            relayed::map_ttls(&mut response, |ttl| ttl.min(TASK_TTL));
         }
-        query.shorten(response, transport.limit(query))
+        relayed::shorten(response, query)
     }
 
     /// Stores what was found for a query in the kernel, which then answers the next such query. Not
     /// for queries and responses that it leaves to this server.
-    fn store_in_kernel(&self, table: u64, query: &Query<'_>, found: &Found<'_>, response: &[u8]) {
-        let is_plain = query.edns.is_none_or(|edns| !edns.has_options)
+    fn store_in_kernel(&self, table: u64, query: &Query, found: &Found<'_>, response: &[u8]) {
+        let is_plain = query.protocol == Protocol::Udp
+            && query.is_plain()
             && response.len() <= MIN_UDP
-            && !message::is_truncated(response);
+            && relayed::header(response).is_some_and(|header| !header.truncation);
         if is_plain
             && let Some(server) = &self.in_kernel
             && let Some(kernel) = &self.state.kernel
@@ -290,69 +280,54 @@ impl NameServer {
 }
 
 impl Responder for NameServer {
-    fn answer(&self, message: &[u8], transport: Transport, response: &mut Vec<u8>) -> Outcome {
-        let query = match read_query(message, response) {
+    fn answer(&self, request: &Request) -> Outcome {
+        let query = match Query::new(request) {
             Ok(query) => query,
-            Err(outcome) => {
+            Err(refusal) => {
                 self.state.answered.fetch_add(1, Relaxed);
-                return outcome;
+                return Outcome::Response(refusal);
             }
         };
         let CurrentTable { number, names } = self.state.table.read().clone();
-        let limit = transport.limit(&query);
         if let Some(found) = Found::look_up(&names, &self.networks, &query) {
             self.state.answered.fetch_add(1, Relaxed);
-            found.write(&query, Response::new(query, limit, response));
-            if transport == Transport::Udp {
-                self.store_in_kernel(number, &query, &found, response);
-            }
-            return Outcome::Answered;
+            let response = found.write(&query, Response::new(&query));
+            self.store_in_kernel(number, &query, &found, &response);
+            return Outcome::Response(response);
         }
         let forwarder = self.forwarder().filter(|forwarder| forwarder.has_resolver(&query));
         if let Some(forwarder) = forwarder {
             let Some(cached) = forwarder.cached(&query) else {
                 self.state.forwarded.fetch_add(1, Relaxed);
-                return Outcome::Forward;
+                return Outcome::Forward(Box::new(query));
             };
             self.state.cached.fetch_add(1, Relaxed);
-            *response = self.deliver(&query, transport, cached);
-            return Outcome::Answered;
+            return Outcome::Response(self.deliver(&query, cached));
         }
         self.state.refused.fetch_add(1, Relaxed);
-        let response = Response::new(query, limit, response);
-        match &self.upstream {
+        let response = Response::new(&query);
+        Outcome::Response(match &self.upstream {
             // The client is to try its search domains.
-            _ if is_host_name(&query) => response.finish(code::NO_SUCH_NAME),
-            Upstream::Nothing => response.finish_with(code::SERVER_FAILURE, Some(INTERNAL)),
-            _ => response.finish_with(code::SERVER_FAILURE, Some(NO_RESOLVER)),
-        }
-        Outcome::Answered
+            _ if is_host_name(&query) => response.finish(ResponseCode::NXDomain),
+            Upstream::Nothing => response.fail(INTERNAL),
+            _ => response.fail(NO_RESOLVER),
+        })
     }
 
-    async fn forward(&self, message: Vec<u8>, transport: Transport) -> Vec<u8> {
-        let Ok(query) = Query::parse(&message) else { return Vec::new() };
+    async fn forward(&self, query: &Query) -> Vec<u8> {
         if let Some(forwarder) = self.forwarder()
-            && let Some(response) = forwarder.ask(&query, transport, &self.permits).await
+            && let Some(response) = forwarder.ask(query, &self.permits).await
         {
-            return self.deliver(&query, transport, response);
+            return self.deliver(query, response);
         }
-        let mut response = Vec::new();
-        Response::new(query, transport.limit(&query), &mut response)
-            .finish_with(code::SERVER_FAILURE, Some(NO_RESPONSE));
-        response
-    }
-
-    async fn replaced(&self) {
-        self.state.replaced().await;
+        Response::new(query).fail(NO_RESPONSE)
     }
 }
 
 /// Whether a query is for the addresses of a name without a dot.
-fn is_host_name(query: &Query<'_>) -> bool {
-    let mut buffer = [0; MAX_NAME];
-    let name = query.name(&mut buffer);
-    matches!(query.kind, kind::A | kind::AAAA)
-        && name.is_some_and(|name| !name.is_empty() && !name.contains('.'))
+fn is_host_name(query: &Query) -> bool {
+    matches!(query.kind(), RecordType::A | RecordType::AAAA)
+        && query.text().is_some_and(|name| !name.is_empty() && !name.contains('.'))
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ mod change;
 
 pub use change::NameChange;
 
-use crate::{message::encode, ports::NamedPorts};
+use crate::{name::from_text, ports::NamedPorts};
+use hickory_proto::rr::Name;
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
 use shoal_model::{NetAddresses, NodeTable, PortName, TableService};
@@ -51,8 +52,8 @@ struct Entry {
 /// Where a service listens.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Location<'t> {
-    /// The encoded name of its VIP or of a task.
-    pub(crate) host: Vec<u8>,
+    /// The name of its VIP or of a task.
+    pub(crate) host: Name,
     pub(crate) port: u16,
     /// The host's addresses.
     pub(crate) addresses: &'t [IpAddr],
@@ -122,7 +123,11 @@ impl NameTable {
         let all = hosts.into_iter().flat_map(|host| ports.iter().map(move |port| (host, *port)));
         let all = all.filter_map(|(host, port)| {
             let addresses = &network.names.get(&host.to_ascii_lowercase())?.addresses;
-            Some(Location { host: encode(&format!("{host}.{}", network.name))?, port, addresses })
+            Some(Location {
+                host: from_text(&format!("{host}.{}", network.name))?,
+                port,
+                addresses,
+            })
         });
         Some((all.collect(), entry.ttl))
     }

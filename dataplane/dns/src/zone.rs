@@ -5,16 +5,20 @@
 //! [`PublicZone`] is pure. [`serve_public`] serves it on one address of the node.
 use crate::{
     answer::Found,
-    listener::{self, Outcome, Responder, Transport, read_query},
+    listener::{Outcome, Responder},
     map_change::MapChange,
-    message::{
-        CLASS_ANY, CLASS_IN, MAX_NAME, MAX_UDP_QUERY, Query, Response, code, encode, kind,
-        start_of_authority,
-    },
+    name::from_text,
     ports::NamedPorts,
+    query::{MAX_UDP_QUERY, Query},
+    response::{Response, start_of_authority},
     server::{NameServerError, NameServerHandle, NameServerState},
     table::{Location, TASK_TTL, named_ports, split_service},
 };
+use hickory_proto::{
+    op::ResponseCode,
+    rr::{RData, RecordType, rdata::NS},
+};
+use hickory_server::{net::xfer::Protocol, server::Request};
 use serde::{Deserialize, Serialize};
 use shoal_model::{PortName, TableService};
 use std::{
@@ -23,12 +27,10 @@ use std::{
     sync::Arc,
 };
 
-/// The zone's name, as text and encoded.
+/// The zone's name.
 const ZONE: &str = "shoal";
-const ENCODED_ZONE: &[u8] = b"\x05shoal\0";
 /// Name of the zone's server within the zone.
 const SERVER: &str = "ns";
-const ENCODED_SERVER: &[u8] = b"\x02ns\x05shoal\0";
 
 /// What clients outside the cluster can resolve.
 ///
@@ -93,23 +95,23 @@ impl PublicZone {
     }
 
     /// Completes the response to a client of the server at `own`.
-    fn answer(&self, own: IpAddr, query: &Query<'_>, response: Response<'_>) {
-        let mut buffer = [0; MAX_NAME];
-        let name = query.name(&mut buffer).and_then(|name| name.strip_suffix(ZONE));
-        let name = match name.filter(|_| matches!(query.class, CLASS_IN | CLASS_ANY)) {
+    fn answer(&self, own: IpAddr, query: &Query, response: Response<'_>) -> Vec<u8> {
+        let name = query.text().and_then(|name| name.strip_suffix(ZONE));
+        let name = match name.filter(|_| query.is_for_internet()) {
             Some("") => None,
             Some(name) if name.ends_with('.') => Some(&name[..name.len() - 1]),
-            _ => return response.finish(code::REFUSED),
+            _ => return response.finish(ResponseCode::Refused),
         };
-        let mut response = response.in_zone(ENCODED_ZONE);
-        match (name, query.kind) {
-            (None, kind::SOA) => {
-                let soa = start_of_authority(ENCODED_SERVER, TASK_TTL);
-                response.answer(kind::SOA, TASK_TTL, &soa);
+        let [zone, server] =
+            [ZONE, &format!("{SERVER}.{ZONE}")].map(|name| from_text(name).expect("it is a name"));
+        let mut response = response.in_zone(&zone);
+        match (name, query.kind()) {
+            (None, RecordType::SOA) => {
+                response.answer(TASK_TTL, start_of_authority(&server, TASK_TTL));
             }
-            (None, kind::NS) => {
-                response.answer(kind::NS, TASK_TTL, ENCODED_SERVER);
-                response.additional_address(ENCODED_SERVER, own, TASK_TTL);
+            (None, RecordType::NS) => {
+                response.answer(TASK_TTL, RData::NS(NS(server.clone())));
+                response.additional(&server, TASK_TTL, own.into());
             }
             (None, _) => response.no_data(TASK_TTL),
             (Some(SERVER), _) => {
@@ -118,7 +120,7 @@ impl PublicZone {
             }
             (Some(name), _) => return self.find(name).write(query, response),
         }
-        response.finish(code::NO_ERROR);
+        response.finish(ResponseCode::NoError)
     }
 
     fn find(&self, name: &str) -> Found<'_> {
@@ -127,7 +129,7 @@ impl PublicZone {
         }
         let found = split_service(name).and_then(|(port, protocol, service)| {
             let PublicName { addresses, ports } = self.names.get(service)?;
-            let host = encode(&format!("{service}.{ZONE}"))?;
+            let host = from_text(&format!("{service}.{ZONE}"))?;
             let location = |port| Location { host: host.clone(), port, addresses };
             let all: Vec<Location<'_>> = ports.find(port, protocol).map(location).collect();
             (!all.is_empty()).then_some(Found::Locations { all, ttl: TASK_TTL })
@@ -160,35 +162,29 @@ pub fn serve_public(
 ) -> Result<NameServerHandle, NameServerError> {
     let start = || {
         let own = udp.local_addr()?.ip();
-        let server = PublicServer { state, own };
-        listener::serve(server, udp, tcp)
+        let server = PublicServer { state: Arc::clone(&state), own };
+        state.listeners.serve(server, udp, tcp)
     };
     start().map(NameServerHandle::new).map_err(NameServerError::Socket)
 }
 
 impl Responder for PublicServer {
-    fn answer(&self, message: &[u8], transport: Transport, response: &mut Vec<u8>) -> Outcome {
-        let query = match read_query(message, response) {
+    fn answer(&self, request: &Request) -> Outcome {
+        let query = match Query::new(request) {
             Ok(query) => query,
-            Err(outcome) => return outcome,
+            Err(refusal) => return Outcome::Response(refusal),
         };
-        let limit = match transport {
+        let response = match query.protocol {
             // Longer responses could be fragmented, and would make an attack with forged source
             // addresses worthwhile.
-            Transport::Udp => transport.limit(&query).min(MAX_UDP_QUERY.into()),
-            Transport::Tcp => transport.limit(&query),
+            Protocol::Udp => Response::new(&query).at_most(MAX_UDP_QUERY.into()),
+            _ => Response::new(&query),
         };
-        let response = Response::new(query, limit, response);
-        self.state.zone().answer(self.own, &query, response);
-        Outcome::Answered
+        Outcome::Response(self.state.zone().answer(self.own, &query, response))
     }
 
     /// Never called: all queries are answered at once.
-    async fn forward(&self, _: Vec<u8>, _: Transport) -> Vec<u8> {
-        Vec::new()
-    }
-
-    async fn replaced(&self) {
-        self.state.replaced().await;
+    async fn forward(&self, query: &Query) -> Vec<u8> {
+        Response::new(query).finish(ResponseCode::Refused)
     }
 }

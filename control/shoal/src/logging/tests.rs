@@ -14,11 +14,12 @@ fn only_shoals_own_messages_have_details_and_errors_alone_are_errors_alone() {
                 enabled!(target: "openraft::core", Level::INFO),
                 enabled!(target: "openraft::core", Level::WARN),
                 enabled!(target: "openraft::replication", Level::ERROR),
+                enabled!(target: "hickory_server::server", Level::WARN),
             ]
         })
     };
-    assert_eq!(logged("debug"), [true, true, false, true, false, false, false]);
-    assert_eq!(logged("info"), [false, true, false, true, false, false, false]);
-    assert_eq!(logged("warn"), [false; 7]);
-    assert_eq!(logged("error"), [false; 7]);
+    assert_eq!(logged("debug"), [true, true, false, true, false, false, false, false]);
+    assert_eq!(logged("info"), [false, true, false, true, false, false, false, false]);
+    assert_eq!(logged("warn"), [false; 8]);
+    assert_eq!(logged("error"), [false; 8]);
 }

@@ -1,8 +1,10 @@
 //! An answer of the name server in the form that the kernel needs. Pure.
 use crate::{
     answer::Found,
-    message::{HEADER, MIN_UDP, Query, Response, kind},
+    query::{MIN_UDP, Query, TYPE_AND_CLASS},
+    response::Response,
 };
+use hickory_proto::{op::Header, rr::RecordType, serialize::binary::EncodedSize as _};
 use shoal_maps::{
     MAX_ANSWER_RECORDS, MAX_ANSWERED_NAME, NameAnswer, NameKey, OPT_LENGTH, lower_case,
 };
@@ -13,24 +15,22 @@ use std::array;
 pub(super) fn entry(
     table: u64,
     networks: u64,
-    query: &Query<'_>,
+    query: &Query,
     found: &Found<'_>,
 ) -> Option<(NameKey, NameAnswer)> {
-    let (name, kind_class) = query.question().split_last_chunk::<4>()?;
+    let (name, kind_class) = query.question().split_last_chunk::<TYPE_AND_CLASS>()?;
     // Addresses of both families have records of different lengths.
-    if name.len() > MAX_ANSWERED_NAME || query.kind == kind::ANY {
+    if name.len() > MAX_ANSWERED_NAME || query.kind() == RecordType::ANY {
         return None;
     }
-    let message = query.plain();
-    let plain = Query::parse(&message).ok()?;
-    let mut response = Vec::new();
-    found.write(&plain, Response::new(plain, u16::MAX.into(), &mut response));
+    let plain = query.without_choices();
+    let response = found.write(&plain, Response::new(&plain));
     if response.len() > MIN_UDP {
         return None;
     }
     let (rest, opt) = response.split_last_chunk::<OPT_LENGTH>()?;
-    let (header, _) = rest.split_first_chunk::<HEADER>()?;
-    let records = rest.get(HEADER + query.question().len()..).filter(|all| !all.is_empty())?;
+    let (header, _) = rest.split_first_chunk::<{ Header::LEN }>()?;
+    let records = rest.get(Header::LEN + query.question().len()..).filter(|all| !all.is_empty())?;
     let [_, _, flags, more_flags, _, _, counts @ ..] = *header;
     let [answers, more_answers, .., additional] = counts;
     let addresses = match found {

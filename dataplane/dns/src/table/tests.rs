@@ -134,14 +134,14 @@ fn ports_have_names_or_numbers_and_lead_to_the_vip_or_to_each_task() {
     let (networks, table) = (["a".to_owned()], table());
     let find = |name: &str| {
         let (all, ttl) = table.locations(&networks, name)?;
-        let all = all.iter().map(|at| (at.host.clone(), at.port, at.addresses.len()));
+        let all = all.iter().map(|at| (at.host.to_ascii(), at.port, at.addresses.len()));
         Some((all.collect::<Vec<_>>(), ttl))
     };
-    let vip = (encode("Web.app").unwrap(), 80, 2);
+    let vip = ("Web.app.".to_owned(), 80, 2);
     for name in ["_http._tcp.web", "_80._tcp.web.app", "_http._tcp.web.app"] {
         assert_eq!(find(name), Some((vec![vip.clone()], VIP_TTL)), "{name}");
     }
-    let tasks = ["web.1.t1.app", "web.2.t2.app"].map(|task| (encode(task).unwrap(), 80, 1));
+    let tasks = ["web.1.t1.app", "web.2.t2.app"].map(|task| (format!("{task}."), 80, 1));
     assert_eq!(find("_http._tcp.tasks.web"), Some((tasks.to_vec(), TASK_TTL)));
     assert_eq!(find("_http._udp.web"), Some((vec![], VIP_TTL)));
     assert_eq!(find("_http._tcp.example"), None);

@@ -1,9 +1,9 @@
-//! Tests of the name server on loopback sockets. Messages are read and written by another
-//! implementation, hickory.
+//! Tests of the name server on loopback sockets. Clients and resolvers use hickory's messages.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 
 mod answers;
+mod bounds;
 mod changes;
 mod fixture;
 mod forwarding;
