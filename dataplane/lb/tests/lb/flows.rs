@@ -39,7 +39,7 @@ fn flow(seen: u64) -> Flow {
 fn open(bench: &Bench, size: u32) -> shoal_lb::Lb {
     let flows = FlowSettings { size, ..FlowSettings::default() };
     let config = LbConfig { flows, ..bench.config.clone() };
-    shoal_lb::Lb::open_with_hook(bench.hook, &config).map_err(|e| crate::bench::chain(&e)).unwrap()
+    shoal_lb::Lb::open_with_hook(bench.hook, &config).map_err(crate::bench::chain).unwrap()
 }
 
 /// A time at which the machine was running, ns since its start.

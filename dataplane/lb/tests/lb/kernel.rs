@@ -367,7 +367,7 @@ fn programs_stay_on_interfaces_over_restarts_and_are_detached_on_request() {
         assert_eq!(lb.attached_containers().unwrap(), Vec::<String>::new());
         lb.detach_container("shv-1").unwrap();
 
-        let error = chain(&lb.attach_container("shv-none").unwrap_err());
+        let error = chain(lb.attach_container("shv-none").unwrap_err());
         assert!(error.starts_with("cannot attach from_container to network interface shv-none: "));
         assert!(error.contains("No such device"), "{error}");
     });

@@ -1,12 +1,14 @@
 //! The process's table: applying, saving and restoring it.
 use super::{Applied, NetError, Process};
 use crate::{change::TableChange, protocol::NetTable, resolvers};
-use shoal_common::{Durability, replace_file};
 use shoal_dns::Forwarder;
 use shoal_overlay::{Cipher, OverlayAddresses, Peer, decode_public_key};
 use std::{
-    fs, io,
+    fs::{self, OpenOptions},
+    io::{self, Write as _},
     net::{IpAddr, Ipv4Addr},
+    os::unix::fs::OpenOptionsExt as _,
+    path::Path,
     time::{Duration, Instant},
 };
 
@@ -109,10 +111,7 @@ impl Process {
         if state.is_saved {
             return;
         }
-        let saved = serde_json::to_vec(&state.table).map_err(io::Error::from);
-        let saved =
-            saved.and_then(|json| replace_file(&self.table_file, &json, Durability::ProcessEnd));
-        if let Err(error) = saved {
+        if let Err(error) = write(&state.table, &self.table_file) {
             tracing::warn!(%error, file = %self.table_file.display(), "cannot save the table");
         }
         (state.is_saved, state.last_save) = (true, Some(Instant::now()));
@@ -129,6 +128,20 @@ impl Process {
         self.names.set_forwarder(Forwarder::new(&now).for_domains(&self.domain_resolvers));
         state.resolvers = now;
     }
+}
+
+/// Replaces the file by a rename, so that the next process finds a whole table.
+fn write(table: &NetTable, file: &Path) -> io::Result<()> {
+    // Always the same name, so that killed processes leave one such file at most.
+    let open = |path: &Path| {
+        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
+    };
+    let directory = file.parent().unwrap_or(file);
+    let mut new =
+        tempfile::Builder::new().prefix("table.json.new").rand_bytes(0).make_in(directory, open)?;
+    new.write_all(&serde_json::to_vec(table)?)?;
+    new.persist(file)?;
+    Ok(())
 }
 
 /// `own`: this node's overlay address. `accepts_aes`: whether this node accepts AES-256-GCM.
@@ -158,7 +171,7 @@ mod tests {
     use shoal_dns::NameServerState;
     use shoal_links::{Links, NetNs};
     use shoal_overlay::{EngineConfig, PrivateKey};
-    use std::{os::unix::fs::symlink, path::Path, process::Command, sync::Arc};
+    use std::{os::unix::fs::symlink, process::Command, sync::Arc};
     use tokio::sync::{Mutex, Notify, mpsc, watch};
 
     const MTU: u32 = 1_420;

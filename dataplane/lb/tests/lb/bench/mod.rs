@@ -5,9 +5,13 @@ use rustix::{
     mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount},
     thread::{UnshareFlags, unshare_unsafe},
 };
-pub use shoal_common::chain;
 use shoal_lb::{FlowSettings, Hook, Lb, LbConfig, cgroup_root, probe_host};
 use std::{fs, path::Path, process::Command, thread, time::Duration};
+
+/// An error with all its causes.
+pub fn chain(error: impl Into<anyhow::Error>) -> String {
+    format!("{:#}", error.into())
+}
 
 /// The environment of one test.
 pub struct Bench {
@@ -19,7 +23,7 @@ pub struct Bench {
 
 impl Bench {
     pub fn open(&self) -> Lb {
-        Lb::open_with_hook(self.hook, &self.config).map_err(|e| chain(&e)).unwrap()
+        Lb::open_with_hook(self.hook, &self.config).map_err(chain).unwrap()
     }
 
     /// Opens the load balancer like a version with other programs, which adopts no attached ones.
