@@ -2,10 +2,10 @@
 //! outside the cluster.
 use crate::protocol::NetEndpoint;
 use shoal_dns::{
-    Forwarder, NAME_SERVER, NameServer, NameServerHandle, NameServerState, SocketFactory,
-    serve_public,
+    Forwarder, NAME_SERVER, NameServer, NameServerError, NameServerHandle, NameServerState,
+    SocketFactory, serve_public,
 };
-use shoal_links::NetNs;
+use shoal_links::{LinksError, NetNs};
 use std::{
     collections::{BTreeMap, HashMap},
     io,
@@ -15,6 +15,19 @@ use std::{
 };
 use tokio::net::TcpSocket;
 
+/// Why a name server did not start.
+#[derive(Debug, thiserror::Error)]
+enum ServeError {
+    #[error("cannot bind {0}: {1}")]
+    Bind(SocketAddr, io::Error),
+    #[error(transparent)]
+    Duplicate(io::Error),
+    #[error(transparent)]
+    Namespace(#[from] LinksError),
+    #[error(transparent)]
+    Server(#[from] NameServerError),
+}
+
 /// Sockets of a name server.
 pub(crate) struct Sockets {
     udp: UdpSocket,
@@ -23,21 +36,21 @@ pub(crate) struct Sockets {
 
 impl Sockets {
     /// Binds the sockets in the container's namespace.
-    fn bind(endpoint: &NetEndpoint) -> Result<Sockets, String> {
-        let netns = NetNs::open(&endpoint.netns).map_err(|e| e.to_string())?;
-        netns.run_in(|| Sockets::bind_to(NAME_SERVER)).map_err(|e| e.to_string())?
+    fn bind(endpoint: &NetEndpoint) -> Result<Sockets, ServeError> {
+        let netns = NetNs::open(&endpoint.netns)?;
+        netns.run_in(|| Sockets::bind_to(NAME_SERVER))?
     }
 
-    fn bind_to(address: SocketAddr) -> Result<Sockets, String> {
+    fn bind_to(address: SocketAddr) -> Result<Sockets, ServeError> {
         let bind =
             || Ok(Sockets { udp: UdpSocket::bind(address)?, tcp: TcpListener::bind(address)? });
-        bind().map_err(|e: io::Error| format!("cannot bind {address}: {e}"))
+        bind().map_err(|error| ServeError::Bind(address, error))
     }
 
     /// The same sockets, for a server that closes them.
-    fn duplicate(&self) -> Result<(UdpSocket, TcpListener), String> {
+    fn duplicate(&self) -> Result<(UdpSocket, TcpListener), ServeError> {
         let duplicate = || Ok((self.udp.try_clone()?, self.tcp.try_clone()?));
-        duplicate().map_err(|e: io::Error| e.to_string())
+        duplicate().map_err(ServeError::Duplicate)
     }
 
     pub(crate) fn as_fds(&self) -> [BorrowedFd<'_>; 2] {
@@ -121,7 +134,8 @@ impl NameServers {
                     let all = (endpoint.clone(), served, sockets);
                     self.served.insert(endpoint.task.clone(), all);
                 }
-                Err(reason) => {
+                Err(error) => {
+                    let reason = error.to_string();
                     tracing::warn!(
                         task = endpoint.task,
                         reason,
@@ -143,12 +157,13 @@ impl NameServers {
         let received = self.received.remove(&key);
         let started = received.map_or_else(|| Sockets::bind_to(address), Ok).and_then(|sockets| {
             let (udp, tcp) = sockets.duplicate()?;
-            let handle = serve_public(Arc::clone(names), udp, tcp).map_err(|e| e.to_string())?;
+            let handle = serve_public(Arc::clone(names), udp, tcp)?;
             Ok((handle, sockets))
         });
         match started {
             Ok(server) => drop(self.public.insert(key, server)),
-            Err(reason) => {
+            Err(error) => {
+                let reason = error.to_string();
                 // The next table tries again.
                 tracing::warn!(%address, reason, "cannot serve names to clients outside");
                 self.failed.insert(key, reason);
@@ -177,7 +192,7 @@ fn serve(
     names: &Arc<NameServerState>,
     endpoint: &NetEndpoint,
     sockets: Sockets,
-) -> Result<(NameServerHandle, Sockets), String> {
+) -> Result<(NameServerHandle, Sockets), ServeError> {
     let (udp, tcp) = sockets.duplicate()?;
     let mut server = NameServer::new(Arc::clone(names), endpoint.networks.clone());
     if !endpoint.outbound {
@@ -186,7 +201,7 @@ fn serve(
     // Queries to its own resolvers are packets of the container. So they do not leave an internal
     // network, either.
     if !endpoint.resolvers.is_empty() {
-        let netns = NetNs::open(&endpoint.netns).map_err(|e| e.to_string())?;
+        let netns = NetNs::open(&endpoint.netns)?;
         let own: Vec<_> = endpoint.resolvers.iter().map(|ip| SocketAddr::new(*ip, 53)).collect();
         let forwarder = Forwarder::with_sockets(Arc::new(InNamespace(netns)), &own);
         server = server.forwarding_to(forwarder);
@@ -196,7 +211,7 @@ fn serve(
         let task = &endpoint.task;
         tracing::debug!(task, %error, "the kernel answers no DNS queries of a container");
     }
-    Ok((server.serve(udp, tcp).map_err(|e| e.to_string())?, sockets))
+    Ok((server.serve(udp, tcp)?, sockets))
 }
 
 #[cfg(test)]

@@ -4,6 +4,15 @@
 //! The daemon starts it and sends it a [`NetTable`] over a unix socket ([`NetClient`]), and after
 //! that only differences. The process saves its table on disk, and uses it after a restart of its
 //! own.
+//!
+//! [`run`] accepts control connections, checks the engine and hands over. It starts these tokio tasks:
+//!
+//! - one for each control connection, which ends with the connection;
+//! - one that answers `wg show`, which is cancelled for a handover;
+//! - one that waits 10 s before an earlier version may take over, if one has asked for that.
+//!
+//! The engine (`shoal-overlay`) and the name servers (`shoal-dns`) have threads of their own.
+//! [`NetClient`] starts only a blocking task, which waits for the end of the process.
 
 mod change;
 mod cipher;

@@ -1,6 +1,5 @@
 //! The process.
 //!
-//! Tasks: one for each control connection, which ends with the connection, and the name servers.
 //! All state is behind one lock, which is held while a table is applied, so tables are applied one
 //! by one.
 mod key;

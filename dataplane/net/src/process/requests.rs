@@ -1,5 +1,5 @@
 //! Answers requests at the control socket.
-use super::Process;
+use super::{Process, table::TableError};
 use crate::{
     engine::AnyEngine,
     protocol::{NetStatus, PeerReport, Reply, Request, codec},
@@ -23,12 +23,12 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
     let mut frames = Framed::new(stream, codec());
     // Number of the last table of this connection.
     let mut sent = None;
-    let applied = |sent: &mut Option<u64>, result| match result {
+    let applied = |sent: &mut Option<u64>, result: Result<u64, TableError>| match result {
         Ok(number) => {
             *sent = Some(number);
             (Reply::Done, false)
         }
-        Err(reason) => (Reply::Refused(reason), false),
+        Err(error) => (Reply::Refused(error.reason()), false),
     };
     let (mut opening, mut caller_lags) = (process.way_back.opening(), true);
     loop {

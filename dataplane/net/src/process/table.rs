@@ -2,7 +2,8 @@
 use super::{Applied, NetError, Process};
 use crate::{change::TableChange, protocol::NetTable, resolvers};
 use shoal_dns::Forwarder;
-use shoal_overlay::{Cipher, OverlayAddresses, Peer, decode_public_key};
+use shoal_links::LinksError;
+use shoal_overlay::{Cipher, KeyError, OverlayAddresses, OverlayError, Peer, decode_public_key};
 use std::{
     fs::{self, OpenOptions},
     io::{self, Write as _},
@@ -19,6 +20,31 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// they are needed.
 const KEEPALIVE: u16 = 25;
 
+/// Why a table was not applied.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TableError {
+    #[error("it is the difference to another table than the one in force")]
+    OtherBase,
+    #[error("table of generation {given} is older than the one in force, {in_force}")]
+    Outdated { given: u64, in_force: u64 },
+    #[error("public key of node {hostname}")]
+    PublicKey { hostname: String, source: KeyError },
+    #[error(transparent)]
+    Links(#[from] LinksError),
+    #[error(transparent)]
+    Engine(#[from] OverlayError),
+}
+
+impl TableError {
+    /// The text with its cause, as the daemon gets it.
+    pub(super) fn reason(&self) -> String {
+        match std::error::Error::source(self) {
+            Some(source) => format!("{self}: {source}"),
+            None => self.to_string(),
+        }
+    }
+}
+
 impl Process {
     /// Restores the last table, if there is one.
     pub(super) async fn resume(&self, mtu: u32) -> Result<(), NetError> {
@@ -26,9 +52,9 @@ impl Process {
         let table: Option<NetTable> = last.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         match table {
             Some(table) => {
-                if let Err(reason) = self.apply(table).await {
+                if let Err(error) = self.apply(table).await {
                     tracing::warn!(
-                        reason,
+                        reason = error.reason(),
                         "cannot apply the saved table; waiting for the daemon to send one"
                     );
                 }
@@ -42,7 +68,7 @@ impl Process {
     }
 
     /// Applies a table. Returns its number.
-    pub(super) async fn apply(&self, table: NetTable) -> Result<u64, String> {
+    pub(super) async fn apply(&self, table: NetTable) -> Result<u64, TableError> {
         let mut state = self.state.lock().await;
         self.replace_table(&mut state, table).await
     }
@@ -52,37 +78,30 @@ impl Process {
         &self,
         number: Option<u64>,
         change: TableChange,
-    ) -> Result<u64, String> {
+    ) -> Result<u64, TableError> {
         let mut state = self.state.lock().await;
         if number != Some(state.number) {
-            return Err("it is the difference to another table than the one in force".into());
+            return Err(TableError::OtherBase);
         }
         let mut table = state.table.clone();
         table.change(change);
         self.replace_table(&mut state, table).await
     }
 
-    async fn replace_table(&self, state: &mut Applied, table: NetTable) -> Result<u64, String> {
-        if table.generation < state.table.generation {
-            return Err(format!(
-                "table of generation {} is older than the one in force, {}",
-                table.generation, state.table.generation
-            ));
+    async fn replace_table(&self, state: &mut Applied, table: NetTable) -> Result<u64, TableError> {
+        let (given, in_force) = (table.generation, state.table.generation);
+        if given < in_force {
+            return Err(TableError::Outdated { given, in_force });
         }
-        let text = |e: &dyn std::error::Error| match e.source() {
-            Some(source) => format!("{e}: {source}"),
-            None => e.to_string(),
-        };
-        let set_up = self.links.set_up(&self.device, table.mtu, &table.addresses).await;
-        state.ifindex = set_up.map_err(|e| text(&e))?;
-        self.engine.set_mtu(table.mtu).map_err(|e| text(&e))?;
+        state.ifindex = self.links.set_up(&self.device, table.mtu, &table.addresses).await?;
+        self.engine.set_mtu(table.mtu)?;
         let own = table.addresses.iter().find_map(|address| match address {
             IpAddr::V4(v4) => Some(*v4),
             IpAddr::V6(_) => None,
         });
         let peers = table.peers.iter().map(|p| peer(p, own, self.accepts_aes));
         let peers: Result<Vec<Peer>, _> = peers.collect();
-        self.engine.set_peers(peers?).map_err(|e| text(&e))?;
+        self.engine.set_peers(peers?)?;
         self.names.set(table.names.clone());
         self.names.set_zone(table.zone.clone());
         self.follow_host(state);
@@ -145,9 +164,13 @@ fn write(table: &NetTable, file: &Path) -> io::Result<()> {
 }
 
 /// `own`: this node's overlay address. `accepts_aes`: whether this node accepts AES-256-GCM.
-fn peer(peer: &crate::NetPeer, own: Option<Ipv4Addr>, accepts_aes: bool) -> Result<Peer, String> {
+fn peer(
+    peer: &crate::NetPeer,
+    own: Option<Ipv4Addr>,
+    accepts_aes: bool,
+) -> Result<Peer, TableError> {
     let public_key = decode_public_key(&peer.public_key)
-        .map_err(|e| format!("public key of node {}: {e}", peer.hostname))?;
+        .map_err(|source| TableError::PublicKey { hostname: peer.hostname.clone(), source })?;
     Ok(Peer {
         public_key,
         endpoint: Some(peer.endpoint),
