@@ -20,8 +20,7 @@ use std::{
 };
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-/// A request to the thread. The caller waits for the reply, so the queue is never longer than the
-/// number of callers.
+/// A request to the thread.
 enum Request {
     SetPeers(Vec<Peer>, SyncSender<Result<(), OverlayError>>),
     SetMtu(u16, SyncSender<()>),
@@ -39,6 +38,9 @@ pub struct KernelEngine {
     device: String,
     listen_port: u16,
     public_key: [u8; 32],
+    /// Holds at most one request for each calling thread, since a caller waits for its reply. Only
+    /// `Stop` has none, and the thread ends at the first. A bounded channel would have to block,
+    /// which tokio forbids in the callers' runtime.
     requests: UnboundedSender<Request>,
     thread: Option<JoinHandle<()>>,
 }
