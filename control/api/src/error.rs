@@ -206,7 +206,8 @@ mod tests {
     #[test]
     fn errors_of_single_containers_have_docker_s_status() {
         let text = || "x".to_owned();
-        let start = |code| RuntimeError::Start { id: text(), reason: text(), code };
+        let step = shoal_containers::FailedStep::Setup;
+        let start = |code| RuntimeError::Start { id: text(), reason: text(), code, step };
         let image = ImageError::NotFound { reference: "a:latest".to_owned() };
         for (error, status) in [
             (StandaloneError::NotModified, 304),

@@ -10,6 +10,15 @@ use shoal_volumes::VolumeError;
 const CREATE_FAILED: &str = "failed to create task for container: failed to create shim task: OCI runtime create failed: runc create failed: unable to start container process";
 const EXEC_FAILED: &str = "OCI runtime exec failed: exec failed: unable to start container process";
 
+/// The step at which the start of a process failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FailedStep {
+    /// Finding its program or its working directory. In Docker these errors are runc's.
+    Program,
+    /// Anything else.
+    Setup,
+}
+
 /// Why an operation on a container failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RuntimeError {
@@ -67,6 +76,8 @@ pub enum RuntimeError {
         reason: String,
         /// Exit code.
         code: i32,
+        /// What failed.
+        step: FailedStep,
     },
     /// A process could not be started in a container. `code` as for `Start`.
     #[error("{reason}")]
@@ -75,6 +86,8 @@ pub enum RuntimeError {
         reason: String,
         /// Exit code.
         code: i32,
+        /// What failed.
+        step: FailedStep,
     },
     /// The operation needs a running container.
     #[error("container {id} is not running")]
@@ -187,14 +200,14 @@ pub enum RuntimeError {
 impl RuntimeError {
     /// The text for Docker's clients: completely in Docker's words where Docker has some.
     pub fn client_message(&self) -> String {
-        let of_program =
-            |reason: &str| reason.starts_with("exec: ") || reason.starts_with("chdir to cwd ");
         match self {
-            Self::Start { reason, .. } if of_program(reason) => {
+            Self::Start { reason, step: FailedStep::Program, .. } => {
                 format!("{CREATE_FAILED}: {reason}")
             }
             Self::Start { reason, .. } => reason.clone(),
-            Self::Exec { reason, .. } if of_program(reason) => format!("{EXEC_FAILED}: {reason}"),
+            Self::Exec { reason, step: FailedStep::Program, .. } => {
+                format!("{EXEC_FAILED}: {reason}")
+            }
             other => other.to_string(),
         }
     }

@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use crate::error::RuntimeError;
+use crate::error::{FailedStep, RuntimeError};
 use crate::info::Stream;
 use crate::monitor::{read_frame, read_reply, send, write_frame};
 use crate::oci::{Identity, process_object};
@@ -169,7 +169,7 @@ fn check_directory(container: &Container, cwd: &str) -> Result<(), RuntimeError>
     };
     // runc's words.
     let reason = format!("chdir to cwd ({cwd:?}) set in config.json failed: {reason}");
-    Err(RuntimeError::Exec { reason, code: 127 })
+    Err(RuntimeError::Exec { reason, code: 127, step: FailedStep::Program })
 }
 
 /// Finds a user by the files in a container's root.
@@ -177,8 +177,11 @@ fn find_user(shared: &Shared, container: &Container, name: &str) -> Result<User,
     let stored = container.stored();
     let image = shared.images.resolve(&stored.image_id)?;
     let rootfs = shared.images.prepare(&image, container.id())?;
-    user::resolve_in(&rootfs, name, &stored.spec.groups)
-        .map_err(|reason| RuntimeError::Exec { reason, code: 126 })
+    user::resolve_in(&rootfs, name, &stored.spec.groups).map_err(|reason| RuntimeError::Exec {
+        reason,
+        code: 126,
+        step: FailedStep::Setup,
+    })
 }
 
 fn request(

@@ -88,7 +88,7 @@ pub use cgroup::{remove_parent as remove_cgroup_parent, v2_root as cgroup_v2_roo
 pub use config::RuntimeConfig;
 pub use defaults::ContainerDefaults;
 pub use disk_limits::{DiskLimit, DiskMeasure};
-pub use error::RuntimeError;
+pub use error::{FailedStep, RuntimeError};
 pub use events::ContainerEvent;
 pub use exec::{ExecInput, ExecSession};
 pub use files::{FileContent, FileSpec};

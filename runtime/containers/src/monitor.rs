@@ -265,7 +265,9 @@ pub(crate) async fn read_reply(
     match reply {
         Some(Reply::Ok) => Ok(None),
         Some(Reply::Running(pid)) => Ok(Some(pid)),
-        Some(Reply::Failed(f)) => Err(RuntimeError::Exec { reason: f.reason, code: f.code }),
+        Some(Reply::Failed(f)) => {
+            Err(RuntimeError::Exec { step: f.step(), reason: f.reason, code: f.code })
+        }
         None => Err(failed(container, "it closed the connection without an answer".to_owned())),
     }
 }

@@ -48,7 +48,7 @@ use crate::spec::{ContainerSpec, TerminalSize, short};
 use crate::start;
 use crate::table::Table;
 use crate::volumes;
-use crate::wire::Request;
+use crate::wire::{Failure, Request};
 
 /// The containers of one node. Cheap to clone; all clones refer to the same runtime.
 #[derive(Clone)]
@@ -487,6 +487,7 @@ fn private_directory(directory: &Path) -> Result<(), RuntimeError> {
 }
 
 /// A start error with the container's short id.
-pub(crate) fn start_error(container: &Container, reason: String, code: i32) -> RuntimeError {
-    RuntimeError::Start { id: short(container.id()).to_owned(), reason, code }
+pub(crate) fn start_error(container: &Container, failure: Failure) -> RuntimeError {
+    let (step, Failure { reason, code }) = (failure.step(), failure);
+    RuntimeError::Start { id: short(container.id()).to_owned(), reason, code, step }
 }

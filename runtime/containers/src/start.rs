@@ -128,7 +128,7 @@ pub(crate) async fn start(
     }
     if container.removing.load(Ordering::Relaxed) {
         let reason = "container is marked for removal and cannot be started".to_owned();
-        return Err(start_error(&container, reason, 125));
+        return Err(start_error(&container, Failure::of_setup(reason)));
     }
     drop(container.root.lock().await);
     let _starting = container.starting.write().await;
@@ -211,13 +211,13 @@ async fn launch(
             let log = container.dirs.shim_log();
             let reason =
                 format!("the shim ended without reporting a result; see its log {}", log.display());
-            Reply::Failed(Failure { reason, code: 125 })
+            Reply::Failed(Failure::of_setup(reason))
         }),
-        Ok(Err(e)) => Reply::Failed(Failure { reason: e.to_string(), code: 125 }),
+        Ok(Err(e)) => Reply::Failed(Failure::of_setup(e.to_string())),
         Err(_) => {
             shim.start_kill().at("kill the shim in", &container.dirs.bundle)?;
             let reason = format!("the shim did not answer within {} s", START_TIMEOUT.as_secs());
-            Reply::Failed(Failure { reason, code: 125 })
+            Reply::Failed(Failure::of_setup(reason))
         }
     };
     match reply {
@@ -231,7 +231,7 @@ async fn launch(
             if tokio::time::timeout(END, shim.wait()).await.is_err() {
                 tokio::spawn(async move { drop(shim.wait().await) });
             }
-            Err(start_error(container, failure.reason, failure.code))
+            Err(start_error(container, failure))
         }
     }
 }
@@ -240,6 +240,7 @@ async fn launch(
 fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<File, RuntimeError> {
     let (dirs, stored) = (&container.dirs, container.stored());
     let (spec, process) = (&stored.spec, &stored.process);
+    let failed = |reason: String| start_error(container, Failure::of_setup(reason));
     let lock = dirs
         .lock_with_timeout()?
         .ok_or_else(|| RuntimeError::AlreadyRunning { id: spec.id.clone() })?;
@@ -255,8 +256,7 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
     check_targets(spec, &rootfs)?;
     let mut volumes = volumes::attach(&shared.volumes, dirs, spec, &rootfs)?;
     volumes.extend(image_mounts::attach(&shared.images, dirs, spec)?);
-    let user = user::resolve_in(&rootfs, &process.user, &spec.groups)
-        .map_err(|reason| start_error(container, reason, 125))?;
+    let user = user::resolve_in(&rootfs, &process.user, &spec.groups).map_err(failed)?;
     let capabilities = privileges::capabilities_of(spec, true)?;
     let cwd = workdir::make(spec, &process.cwd, &rootfs)?;
     let host_network = spec.netns.as_deref().is_some_and(is_own_network);
@@ -271,13 +271,11 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
         world_readable(&dirs.data.join(name))?;
     }
     let app_armor = privileges::app_armor(spec);
-    let joined =
-        namespaces::joined(shared, spec).map_err(|reason| start_error(container, reason, 125))?;
-    let devices = devices::find(spec).map_err(|reason| start_error(container, reason, 125))?;
+    let joined = namespaces::joined(shared, spec).map_err(failed)?;
+    let devices = devices::find(spec).map_err(failed)?;
     let unified = !shared.cgroups.hybrid();
     let mut limits = limits::limits(spec, unified);
-    limits
-        .extend(disk_limits(spec, unified).map_err(|reason| start_error(container, reason, 125))?);
+    limits.extend(disk_limits(spec, unified).map_err(failed)?);
     let parts = oci::Parts {
         spec,
         process,

@@ -6,6 +6,7 @@ use std::io::{self, Read, Write};
 
 use serde::{Deserialize, Serialize};
 
+use crate::error::FailedStep;
 use crate::spec::TerminalSize;
 
 /// Length of a frame's header in bytes.
@@ -117,6 +118,19 @@ pub(crate) enum Reply {
 pub(crate) struct Failure {
     pub(crate) reason: String,
     pub(crate) code: i32,
+}
+
+impl Failure {
+    /// A failure that is not due to the program: Docker's client ends with 125.
+    pub(crate) fn of_setup(reason: impl Into<String>) -> Failure {
+        Failure { reason: reason.into(), code: 125 }
+    }
+
+    /// What the process failed at. Shims of all versions say that only by their words, which are
+    /// read here and nowhere else.
+    pub(crate) fn step(&self) -> FailedStep {
+        if self.reason.starts_with("exec: ") { FailedStep::Program } else { FailedStep::Setup }
+    }
 }
 
 /// Encodes a frame's header.

@@ -203,6 +203,7 @@ fn escape(path: &Path, reason: &str) -> ImageError {
     ImageError::corrupt(format!("entry {path:?}"), reason, REMEDY_BUILD)
 }
 
+/// The tar crate reports some truncated archives only by its words, which are read here alone.
 fn unreadable(e: io::Error) -> ImageError {
     if e.kind() == io::ErrorKind::StorageFull {
         return ImageError::DiskFull { what: "the image archive".to_owned() };

@@ -19,12 +19,12 @@ use rustix::thread::CapabilitySet;
 use serde_json::Value;
 
 use super::ShimConfig;
-use super::executor::{ContainerExecutor, failure};
+use super::executor::{ContainerExecutor, failure, failure_with_cause};
 use super::late_binds::LateBinds;
 use super::notes::note;
 use super::privileges::FinalPrivileges;
 use super::propagation::MountCopies;
-use super::{cause, console, device_filter, loopback, nodes};
+use super::{console, device_filter, loopback, nodes};
 use crate::cgroup::Hierarchies;
 use crate::disk::{read_json, write_json};
 use crate::info::Stream;
@@ -64,7 +64,7 @@ pub(super) fn start(config: &ShimConfig, cgroups: &Hierarchies) -> Result<Runnin
     remove_state().map_err(|e| failure_of(&e))?;
     fs::create_dir(STATE).map_err(|e| failure_of(&e))?;
     let bundle = std::env::current_dir().map_err(|e| failure_of(&e))?;
-    let (uid, privileges) = adjust_config().map_err(|e| failure(&chain(&*e)))?;
+    let (uid, privileges) = adjust_config().map_err(|e| Failure::of_setup(chain(&*e)))?;
     let mut builder = ContainerBuilder::new(config.id.clone(), SyscallType::default())
         .with_root_path(bundle.join(STATE))
         .map_err(|e| failure_of(&e))?
@@ -102,27 +102,30 @@ pub(super) fn start(config: &ShimConfig, cgroups: &Hierarchies) -> Result<Runnin
     let cgroup_guard = cgroup_guard.transpose().map_err(|e| failure_of(&e))?;
     let copies = MountCopies::create(&config.propagation_changes).map_err(|e| failure_of(&e))?;
     let late_binds = LateBinds::open(&config.late_binds)
-        .map_err(|e| failure(&format!("cannot open the source of a mount: {e}")))?;
+        .map_err(|e| Failure::of_setup(format!("cannot open the source of a mount: {e}")))?;
     let (executed, executing) = pipe_with(PipeFlags::CLOEXEC).map_err(|e| failure_of(&e))?;
     let built = builder.as_init(&bundle).with_systemd(false).with_detach(true).build();
     drop((cgroup_guard, executing));
-    let mut container = built.map_err(|e| failure(&with_cause(&e)))?;
+    let mut container = built.map_err(|e| failure_with_cause(&e))?;
     let pid = container.pid().map(|p| p.as_raw());
-    let pid = pid.ok_or_else(|| failure("libcontainer gave no process id"))?;
+    let pid = pid.ok_or_else(|| Failure::of_setup("libcontainer gave no process id"))?;
     if config.isolated {
         loopback::set_up(pid)
-            .map_err(|e| failure(&format!("cannot set up the loopback interface: {e}")))?;
+            .map_err(|e| Failure::of_setup(format!("cannot set up the loopback interface: {e}")))?;
     }
-    nodes::make_usable(pid)
-        .map_err(|e| failure(&format!("cannot make the root's device nodes usable: {e}")))?;
-    late_binds.attach(pid).map_err(|e| failure(&format!("cannot make a bind mount: {e}")))?;
+    nodes::make_usable(pid).map_err(|e| {
+        Failure::of_setup(format!("cannot make the root's device nodes usable: {e}"))
+    })?;
+    late_binds
+        .attach(pid)
+        .map_err(|e| Failure::of_setup(format!("cannot make a bind mount: {e}")))?;
     copies
         .attach(pid)
-        .map_err(|e| failure(&format!("cannot set the propagation of a bind: {e}")))?;
+        .map_err(|e| Failure::of_setup(format!("cannot set the propagation of a bind: {e}")))?;
     cgroups.write_limits(&config.cgroup, &config.limits).map_err(|e| failure_of(&e))?;
     if let Some(program) = config.device_filter.as_ref().filter(|program| !program.is_empty()) {
         device_filter::attach(&cgroups.v2_node(&config.cgroup), program)
-            .map_err(|e| failure(&format!("cannot limit the container's devices: {e}")))?;
+            .map_err(|e| Failure::of_setup(format!("cannot limit the container's devices: {e}")))?;
     }
     let mut terminal = None;
     if let Some(listener) = listener {
@@ -232,20 +235,8 @@ fn own_limit(name: &str) -> Option<u64> {
     getrlimit(resource).maximum
 }
 
-/// An error of libcontainer together with the cause that it only logged.
-pub(super) fn with_cause(error: &dyn Error) -> String {
-    let text = chain(error);
-    match cause::first() {
-        // The text already has the executor's message.
-        Some(cause) if !text.contains("exec: \"") && !text.contains(&cause) => {
-            format!("{cause} ({text})")
-        }
-        _ => text,
-    }
-}
-
 pub(super) fn failure_of(error: &(impl Error + 'static)) -> Failure {
-    failure(&chain(error))
+    Failure::of_setup(chain(error))
 }
 
 fn remove_state() -> io::Result<()> {

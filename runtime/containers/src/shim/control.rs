@@ -158,7 +158,7 @@ fn signal(shared: &Shared, number: i32) -> io::Result<()> {
 fn replied(result: io::Result<()>) -> Reply {
     match result {
         Ok(()) => Reply::Ok,
-        Err(e) => Reply::Failed(Failure { reason: e.to_string(), code: 125 }),
+        Err(e) => Reply::Failed(Failure::of_setup(e.to_string())),
     }
 }
 

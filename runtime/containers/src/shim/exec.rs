@@ -191,7 +191,7 @@ impl Session {
             }
             Some(Status::Exited(_)) | None => {
                 let reason = "the exec helper ended without reporting a result".to_owned();
-                return write_reply(&mut stream, &Reply::Failed(Failure { reason, code: 125 }));
+                return write_reply(&mut stream, &Reply::Failed(Failure::of_setup(reason)));
             }
         };
         // Opened before a kill request can arrive, since the process id may be reused later.

@@ -1,6 +1,7 @@
 //! The last step inside a container: finds the program, applies the final privileges, executes.
 //! Errors have Docker's wording.
 
+use std::error::Error;
 use std::fs;
 use std::os::fd::RawFd;
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +11,9 @@ use libcontainer::oci_spec::runtime::Spec;
 use libcontainer::workload::{Executor, ExecutorError, ExecutorValidationError};
 use rustix::fs::fchown;
 use rustix::process::getuid;
+use shoal_common::chain;
 
+use super::cause;
 use super::console;
 use super::execute::execute;
 use super::init;
@@ -19,6 +22,40 @@ use super::reaper;
 use crate::spec::TerminalSize;
 use crate::wire::Failure;
 use crate::workdir;
+
+/// How the errors of [`find`] begin.
+const OF_PROGRAM: &str = "exec: \"";
+
+/// Why a file cannot be executed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Unusable {
+    NotInPath,
+    Missing,
+    Denied,
+    Directory,
+}
+
+impl Unusable {
+    const ALL: [Unusable; 4] = [Self::NotInPath, Self::Missing, Self::Denied, Self::Directory];
+
+    /// The words of Go's `exec` package, which Docker prints.
+    fn words(self) -> &'static str {
+        match self {
+            Self::NotInPath => "executable file not found in $PATH",
+            Self::Missing => "no such file or directory",
+            Self::Denied => "permission denied",
+            Self::Directory => "is a directory",
+        }
+    }
+
+    /// The exit code of Docker's client.
+    fn code(self) -> i32 {
+        match self {
+            Self::NotInPath | Self::Missing => 127,
+            Self::Denied | Self::Directory => 126,
+        }
+    }
+}
 
 /// Executes a container's process.
 #[derive(Clone, Default)]
@@ -90,21 +127,29 @@ impl Executor for ContainerExecutor {
     }
 }
 
-/// Extracts the part of a nested error's text that is meant for the user, and the exit code that
-/// Docker's client uses for it.
+/// Extracts the part of libcontainer's error that is meant for the user, and the exit code that
+/// Docker's client uses for it. libcontainer passes the executor's errors out of the container only
+/// as a text, so this is the one place that reads their words.
 pub(super) fn failure(text: &str) -> Failure {
-    let reason = text.find("exec: \"").map_or(text, |at| &text[at..]).trim_end_matches('\0');
-    let reason = reason.lines().next().unwrap_or(reason).to_owned();
-    let code = if reason.contains("executable file not found")
-        || reason.contains("no such file or directory")
-    {
-        127
-    } else if reason.contains("permission denied") || reason.contains("is a directory") {
-        126
-    } else {
-        125
-    };
-    Failure { reason, code }
+    let reason = text.find(OF_PROGRAM).map_or(text, |at| &text[at..]).trim_end_matches('\0');
+    let reason = reason.lines().next().unwrap_or(reason);
+    // The last words count: the program's name is before them, and may be anything.
+    let found = Unusable::ALL.into_iter().filter_map(|why| Some((reason.rfind(why.words())?, why)));
+    match found.max_by_key(|(at, _)| *at) {
+        Some((_, why)) => Failure { reason: reason.to_owned(), code: why.code() },
+        None => Failure::of_setup(reason),
+    }
+}
+
+/// The same, together with the cause that libcontainer only logged.
+pub(super) fn failure_with_cause(error: &dyn Error) -> Failure {
+    let text = chain(error);
+    match cause::first() {
+        Some(cause) if !text.contains(OF_PROGRAM) && !text.contains(&cause) => {
+            failure(&format!("{cause} ({text})"))
+        }
+        _ => failure(&text),
+    }
 }
 
 fn arguments(spec: &Spec) -> &[String] {
@@ -125,33 +170,31 @@ fn terminal_size(spec: &Spec) -> Option<TerminalSize> {
 
 /// Finds the program's path. Errors have the wording of Go's `exec` package, which Docker prints.
 fn find(program: &str, search_path: &str) -> Result<PathBuf, String> {
+    let failed = |why: Unusable| match why {
+        Unusable::Missing => format!("exec: {program:?}: stat {program}: {}", why.words()),
+        _ => format!("exec: {program:?}: {}", why.words()),
+    };
     if program.contains('/') {
-        return match check(Path::new(program)) {
-            Ok(()) => Ok(program.into()),
-            Err("no such file or directory") => {
-                Err(format!("exec: {program:?}: stat {program}: no such file or directory"))
-            }
-            Err(reason) => Err(format!("exec: {program:?}: {reason}")),
-        };
+        return check(Path::new(program)).map(|()| program.into()).map_err(failed);
     }
-    let mut denied = false;
+    let mut why = Unusable::NotInPath;
     for directory in search_path.split(':') {
         let path = Path::new(if directory.is_empty() { "." } else { directory }).join(program);
         match check(&path) {
             Ok(()) => return Ok(path),
-            Err(reason) => denied |= reason == "permission denied",
+            Err(Unusable::Denied) => why = Unusable::Denied,
+            Err(_) => {}
         }
     }
-    let reason = if denied { "permission denied" } else { "executable file not found in $PATH" };
-    Err(format!("exec: {program:?}: {reason}"))
+    Err(failed(why))
 }
 
-fn check(path: &Path) -> Result<(), &'static str> {
+fn check(path: &Path) -> Result<(), Unusable> {
     match fs::metadata(path) {
-        Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => Err("permission denied"),
-        Err(_) => Err("no such file or directory"),
-        Ok(m) if m.is_dir() => Err("is a directory"),
-        Ok(m) if m.permissions().mode() & 0o111 == 0 => Err("permission denied"),
+        Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => Err(Unusable::Denied),
+        Err(_) => Err(Unusable::Missing),
+        Ok(m) if m.is_dir() => Err(Unusable::Directory),
+        Ok(m) if m.permissions().mode() & 0o111 == 0 => Err(Unusable::Denied),
         Ok(_) => Ok(()),
     }
 }
@@ -173,6 +216,8 @@ mod tests {
         assert_eq!(failure.reason, "exec: \"x\": executable file not found in $PATH");
         assert_eq!(failure.code, 127);
         assert_eq!(super::failure("exec: \"/etc\": is a directory").code, 126);
+        let misleading = "exec: \"/no such file or directory\": permission denied";
+        assert_eq!(super::failure(misleading).code, 126);
         assert_eq!(super::failure("cannot mount").code, 125);
     }
 

@@ -17,9 +17,9 @@ use serde_json::Value;
 
 use super::ShimConfig;
 use super::cause;
-use super::container::{CgroupGuard, OomScore, adjust_process, with_cause};
+use super::container::{CgroupGuard, OomScore, adjust_process};
 use super::descendants::end_with_probe;
-use super::executor::{ContainerExecutor, failure};
+use super::executor::{ContainerExecutor, failure_with_cause};
 use super::privileges::FinalPrivileges;
 use super::session::{allow_files, exit_code, plain_identity, wait_for};
 use crate::cgroup::Hierarchies;
@@ -63,7 +63,7 @@ pub(super) fn run(bundle: &Path, session: &Path, status: &Path) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(e) => {
-            send_status(&mut status, &Status::Failed(failure(&with_cause(&*e))));
+            send_status(&mut status, &Status::Failed(failure_with_cause(&*e)));
             ExitCode::FAILURE
         }
     }

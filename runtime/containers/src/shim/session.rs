@@ -125,9 +125,8 @@ struct Session {
 }
 
 fn start(config: &ShimConfig, cgroups: &Hierarchies, dirs: &Dirs) -> Result<Session, Failure> {
-    let sinks = Sinks::open(&dirs.log(&config.id), &config.log, &config.source).map_err(|e| {
-        Failure { reason: format!("log driver {}: {e}", config.log.driver.name()), code: 125 }
-    })?;
+    let sinks = Sinks::open(&dirs.log(&config.id), &config.log, &config.source)
+        .map_err(|e| Failure::of_setup(format!("log driver {}: {e}", config.log.driver.name())))?;
     let listener = listen(Path::new(SOCKET)).map_err(|e| failure_of(&e))?;
     let mut running = container::start(config, cgroups)?;
     // The exec helper sets the container's limit again, which it only knows from the configuration.
@@ -223,7 +222,7 @@ fn end(config: &ShimConfig, dirs: &Dirs, status: &ExitStatus) {
 }
 
 fn refuse(report: &mut File, reason: String) -> ExitCode {
-    send_reply(report, &Reply::Failed(Failure { reason, code: 125 }));
+    send_reply(report, &Reply::Failed(Failure::of_setup(reason)));
     ExitCode::FAILURE
 }
 

@@ -285,7 +285,7 @@ async fn what_cannot_be_executed_is_reported_in_dockers_words() {
     let id = run(&runtime, script("up", "exec sleep 100")).await;
     let spec = ExecSpec { cmd: command(&["nosuch"]).unwrap(), ..ExecSpec::default() };
     match runtime.exec(&id, spec).await.unwrap_err() {
-        RuntimeError::Exec { reason, code } => {
+        RuntimeError::Exec { reason, code, .. } => {
             assert_eq!(reason, "exec: \"nosuch\": executable file not found in $PATH");
             assert_eq!(code, 127);
         }
@@ -294,7 +294,7 @@ async fn what_cannot_be_executed_is_reported_in_dockers_words() {
     for (directory, want) in [("/no", "no such file or directory"), ("/plain", "not a directory")] {
         let spec = ExecSpec { working_dir: Some(directory.to_owned()), ..shell("true") };
         match runtime.exec(&id, spec).await.unwrap_err() {
-            RuntimeError::Exec { reason, code } => {
+            RuntimeError::Exec { reason, code, .. } => {
                 let words =
                     format!("chdir to cwd ({directory:?}) set in config.json failed: {want}");
                 assert_eq!((reason, code), (words, 127));
