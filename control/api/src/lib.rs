@@ -1,12 +1,16 @@
 //! The Docker Engine API (1.24 to 1.51) of one node, over HTTP/1.1 and HTTP/2 on unix and TCP
 //! sockets.
 //!
-//! Three layers: [`serve`] accepts connections and owns one task per connection; `routes` has one
+//! Three layers: [`serve()`] accepts connections and owns one task per connection; `routes` has one
 //! file per kind of object, each handler turning a request into a call on [`Swarm`], the image
 //! store, the single containers or the container runtime; `convert` has the pure
 //! functions that turn the cluster's state into Docker's JSON. Dropping a connection cancels its
 //! handler; a stream (logs, attach, exec) ends with it.
+//!
+//! Modules do not import each other in a circle: `serve` uses `router`, that `routes`, and they use
+//! `context`, which knows none of them. `tests/routes/layers.rs` has the whole order.
 
+mod api_version;
 mod authorization;
 mod backend;
 mod balancing;
@@ -14,6 +18,7 @@ mod browser;
 mod cluster;
 mod context;
 mod convert;
+mod daemon;
 mod diagnosis;
 mod error;
 mod events;
@@ -23,8 +28,10 @@ mod lookup;
 pub mod memory;
 mod metrics;
 mod params;
+mod pass;
 mod router;
 mod routes;
+mod serve;
 mod server;
 mod session;
 mod stream;
@@ -37,12 +44,12 @@ pub use authorization::Authorization;
 pub use backend::{LocalState, LogStream, Swarm, SwarmInfo};
 pub use balancing::Balancing;
 pub use cluster::NodeApis;
-pub use context::{ApiContext, DaemonInfo, DaemonSettings};
+pub use context::ApiContext;
+pub use daemon::{DaemonInfo, DaemonSettings};
 pub use diagnosis::Diagnosis;
 pub use events::Events;
 pub use metrics::metrics_router;
 pub use router::{cluster_routers, router};
-pub use server::{
-    Listener, ServerTls, TlsFiles, serve, serve_connection, serve_each, serve_metrics,
-};
+pub use serve::{serve, serve_each};
+pub use server::{Listener, ServerTls, TlsFiles, serve_connection, serve_metrics};
 pub use tunnel::Tunnel;

@@ -75,6 +75,21 @@ impl Params {
         let bad = |e| ApiError::bad(format!("invalid {kind} version '{text}': {e}"));
         text.parse().map_err(bad)
     }
+
+    /// `h` and `w` of a resize.
+    pub(crate) fn terminal_size(&self) -> Result<(u16, u16), ApiError> {
+        Ok((self.terminal_side("h", "height")?, self.terminal_side("w", "width")?))
+    }
+
+    fn terminal_side(&self, key: &str, name: &str) -> Result<u16, ApiError> {
+        let text = self.get(key).unwrap_or_default();
+        text.parse().map_err(|_| {
+            let digits = text.strip_prefix('-').unwrap_or(text);
+            let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+            let reason = if is_number { "value out of range" } else { "invalid syntax" };
+            ApiError::bad(format!("invalid resize {name} {text:?}: {reason}"))
+        })
+    }
 }
 
 /// Maximum length of the JSON body of a request to this path, bytes.

@@ -1,6 +1,6 @@
 //! Accepts connections. There is one task per listener and one per connection, all owned by
-//! [`serve`]. When `shutdown` completes, idle connections are closed, and requests in progress have
-//! [`GRACE`] to end.
+//! [`serve_listeners`]. When `shutdown` completes, idle connections are closed, and requests in
+//! progress have [`GRACE`] to end.
 //!
 //! A client chooses the version of HTTP: by TLS's negotiation (ALPN), or by its first bytes. With
 //! HTTP/2 each request has a task as well, which ends with its connection. Hijacked streams exist
@@ -11,12 +11,7 @@ mod limiter;
 mod tls;
 mod unread;
 
-use crate::{
-    browser::VerifiedHost,
-    context::ApiContext,
-    events::{follow, follow_node, restarted},
-    router::router,
-};
+use crate::browser::VerifiedHost;
 use axum::{Extension, body::Body, response::Response};
 pub(crate) use client::ClientConnection;
 use client::{MonitoredBody, Receiver, Socket};
@@ -35,7 +30,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, UnixListener},
     sync::watch,
-    task::{JoinHandle, JoinSet},
+    task::JoinSet,
     time::timeout,
 };
 use tower::ServiceExt;
@@ -90,17 +85,6 @@ impl Listener {
     }
 }
 
-/// Serves the API on all listeners until `shutdown` completes.
-pub async fn serve(
-    listeners: Vec<Listener>,
-    ctx: ApiContext,
-    shutdown: impl Future<Output = ()>,
-) -> io::Result<()> {
-    let routes = router(ctx.clone());
-    let listeners = listeners.into_iter().map(|listener| (listener, routes.clone()));
-    serve_each(listeners.collect(), ctx, shutdown).await
-}
-
 /// Serves a connection that another node has forwarded, until it is closed.
 pub async fn serve_connection(
     connection: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -119,18 +103,10 @@ pub async fn serve_connection(
 }
 
 /// Serves routes on each listener until `shutdown` completes.
-pub async fn serve_each(
+pub(crate) async fn serve_listeners(
     listeners: Vec<(Listener, axum::Router)>,
-    ctx: ApiContext,
     shutdown: impl Future<Output = ()>,
-) -> io::Result<()> {
-    if listeners.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "no socket to serve the API on"));
-    }
-    let (events, swarm) = (ctx.events.clone(), Arc::clone(&ctx.swarm));
-    let of_cluster = restarted(move || follow(events.clone(), Arc::clone(&swarm)));
-    let of_node = restarted(move || follow_node(&ctx));
-    let events = [tokio::spawn(of_cluster), tokio::spawn(of_node)];
+) {
     let limiter = ConnectionLimiter::new(MAX_CONNECTIONS);
     let (stop, stopped) = watch::channel(false);
     let mut accepting = JoinSet::new();
@@ -139,13 +115,11 @@ pub async fn serve_each(
     }
     drop(stopped);
     shutdown.await;
-    events.iter().for_each(JoinHandle::abort);
     stop.send_replace(true);
     if timeout(GRACE, async { while accepting.join_next().await.is_some() {} }).await.is_err() {
         tracing::info!("requests that did not end within the grace period are cancelled");
         accepting.shutdown().await;
     }
-    Ok(())
 }
 
 /// Serves the routes of metrics until the future is dropped. As with the API, idle connections are

@@ -1,11 +1,7 @@
 //! The load balancers of all nodes: each has counters and flows of its own, and a connection is in
 //! those of one node only. The web page asks for all of them.
 use super::{Cluster, refusal};
-use crate::{
-    error::Answer,
-    params::Params,
-    router::{pass, split},
-};
+use crate::{api_version::split, error::Answer, params::Params, pass::pass};
 use axum::{
     Json, Router,
     extract::{FromRequestParts, Request},

@@ -4,7 +4,7 @@
 //! client follows the nodes, and one task per node copies its events. They end when the client has
 //! left.
 use super::{Cluster, containers::NODE_LABEL};
-use crate::{error::Answer, events::EventFilter, params::Params, router::pass};
+use crate::{error::Answer, events::EventFilter, params::Params, pass::pass};
 use axum::{
     body::{Body, Bytes},
     extract::{FromRequestParts, Request},

@@ -2,7 +2,7 @@
 use super::{Cluster, NodeAnswer};
 use crate::{
     error::{Answer, ApiError},
-    router::pass,
+    pass::pass,
 };
 use axum::{
     body::{Body, to_bytes},

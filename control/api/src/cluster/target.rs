@@ -1,5 +1,5 @@
 //! What a request is about, by its path. Pure.
-use crate::{error::ApiError, router::split};
+use crate::{api_version::split, error::ApiError};
 use axum::{
     extract::Request,
     http::{Method, Uri},

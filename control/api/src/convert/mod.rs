@@ -75,3 +75,14 @@ pub(crate) fn generic_resources(
 fn version(meta: &Meta) -> Option<docker::ObjectVersion> {
     Some(docker::ObjectVersion { index: Some(meta.version) })
 }
+
+/// An id of 64 hex digits, derived from a text (four FNV-1a hashes).
+fn derived_id(text: &str) -> String {
+    let part = |salt: u8| {
+        let bytes = text.bytes().chain([salt]);
+        bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        })
+    };
+    (0..4).map(|salt| format!("{:016x}", part(salt))).collect()
+}

@@ -1,6 +1,6 @@
 //! Networks that a node knows without a manager: its own, and those of its containers. A worker has
 //! no others, since only managers have the cluster's list.
-use super::{containers::ContainerView, networks::endpoint};
+use super::{containers::ContainerView, derived_id, networks::endpoint};
 use crate::times::{ZERO, rfc3339};
 use chrono::{DateTime, Utc};
 use ipnetwork::{IpNetwork, Ipv4Network};
@@ -125,17 +125,6 @@ pub(crate) fn names_for_ids(spec: &mut docker::ServiceSpec, predefined: &[(&str,
             attachment.target = Some((*name).to_owned());
         }
     }
-}
-
-/// An id of 64 hex digits, derived from a text (four FNV-1a hashes).
-pub(crate) fn derived_id(text: &str) -> String {
-    let part = |salt: u8| {
-        let bytes = text.bytes().chain([salt]);
-        bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        })
-    };
-    (0..4).map(|salt| format!("{:016x}", part(salt))).collect()
 }
 
 /// The containers on a network, in the form of its `Containers`. Each has its own settings in the

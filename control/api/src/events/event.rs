@@ -1,5 +1,5 @@
 //! Events, their JSON, and filters on them.
-use crate::{context::DaemonSettings, error::ApiError, filters::Filters};
+use crate::{daemon::DaemonSettings, error::ApiError, filters::Filters};
 use serde_json::{Value, json};
 use shoal_images::Reference;
 use shoal_model::Timestamp;

@@ -1,22 +1,28 @@
 //! Events of this node's containers, images, volumes and networks in Docker's form.
-use super::event::{Event, Scope};
-use crate::context::ApiContext;
+use super::{
+    Events,
+    event::{Event, Scope},
+};
 use chrono::{DateTime, Utc};
-use shoal_containers::{ContainerEvent, MountPoint};
-use shoal_images::ImageEvent;
+use shoal_containers::{ContainerEvent, MountPoint, Runtime};
+use shoal_images::{ImageEvent, ImageStore};
 use shoal_model::Timestamp;
-use shoal_standalone::NetworkEvent;
+use shoal_standalone::{NetworkEvent, Standalone};
 use shoal_volumes::VolumeEvent;
 use std::collections::BTreeMap;
 use tokio::sync::broadcast::error::RecvError;
 
 /// Publishes the events of this node from now on. The future never completes.
-pub(crate) fn follow(ctx: &ApiContext) -> impl Future<Output = ()> + Send + use<> {
-    let (runtime, publisher) = (ctx.runtime.clone(), ctx.events.clone());
+pub(crate) fn follow(
+    publisher: Events,
+    runtime: Runtime,
+    images: &ImageStore,
+    standalone: &Standalone,
+) -> impl Future<Output = ()> + Send + use<> {
     let mut containers = runtime.events();
-    let mut images = ctx.images.events();
+    let mut images = images.events();
     let mut volumes = runtime.volumes().events();
-    let mut networks = ctx.containers.network_events();
+    let mut networks = standalone.network_events();
     async move {
         loop {
             let event = tokio::select! {

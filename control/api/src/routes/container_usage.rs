@@ -1,11 +1,11 @@
 //! What containers use of the host: statistics, processes and disk space.
 use super::ok;
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     convert::stats::stats as convert,
     error::{Answer, ApiError},
     params::Params,
-    router::ApiVersion,
     stream,
 };
 use axum::{

@@ -11,7 +11,7 @@ mod wait;
 mod websocket;
 
 use super::{created, exec, no_content, ok};
-use crate::{context::ApiContext, error::ApiError, params::Params};
+use crate::{context::ApiContext, error::ApiError};
 use axum::{
     Router,
     routing::{any, delete, get, post},
@@ -47,19 +47,4 @@ pub(super) fn routes() -> Router<ApiContext> {
 
 async fn checkpoints() -> ApiError {
     ApiError::unsupported("checkpoints of containers are")
-}
-
-/// `h` and `w` of a resize.
-pub(super) fn terminal_size(params: &Params) -> Result<(u16, u16), ApiError> {
-    Ok((terminal_side(params, "h", "height")?, terminal_side(params, "w", "width")?))
-}
-
-fn terminal_side(params: &Params, key: &str, name: &str) -> Result<u16, ApiError> {
-    let text = params.get(key).unwrap_or_default();
-    text.parse().map_err(|_| {
-        let digits = text.strip_prefix('-').unwrap_or(text);
-        let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-        let reason = if is_number { "value out of range" } else { "invalid syntax" };
-        ApiError::bad(format!("invalid resize {name} {text:?}: {reason}"))
-    })
 }

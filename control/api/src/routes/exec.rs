@@ -5,12 +5,12 @@
 mod launch;
 mod table;
 
-use super::{containers, created, done, ok};
+use super::{created, done, ok};
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     error::{Answer, ApiError},
     params::{self, Params},
-    router::ApiVersion,
     server::ClientConnection,
     session,
 };
@@ -174,7 +174,7 @@ async fn resize(
     Path(id): Path<String>,
     params: Params,
 ) -> Answer {
-    let (rows, columns) = containers::terminal_size(&params)?;
+    let (rows, columns) = params.terminal_size()?;
     let failed = |e| ApiError::internal(format!("cannot resize the terminal of exec {id}: {e}"));
     execs.running(&id).await?.resize(rows, columns).await.map_err(failed)?;
     Ok(done())

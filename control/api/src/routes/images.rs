@@ -4,19 +4,21 @@ mod commit;
 mod config;
 mod filter;
 mod inspect;
+mod reference;
 mod transfer;
 mod usage;
 
 pub(super) use commit::import;
+pub(super) use reference::reference;
 
-use super::{auth, created, ok, progress, pull};
+use super::{auth, created, ok, progress};
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     error::{Answer, ApiError},
     events::now,
     filters::Filters,
     params::{self, Params},
-    router::ApiVersion,
     server::ClientConnection,
     times,
 };
@@ -289,7 +291,7 @@ async fn prune(State(ctx): State<ApiContext>, params: Params) -> Answer {
 /// Pushes an image, or without a tag all images of its repository.
 async fn push(ctx: &ApiContext, name: &str, params: &Params, headers: &HeaderMap) -> Answer {
     check_platforms(ctx, name, &platforms(params, "platform")?).await?;
-    let image = pull::reference(name, params.get("tag"))?;
+    let image = reference(name, params.get("tag"))?;
     let request = PushRequest { image, credentials: auth::of_request(headers) };
     let pusher = Pusher::new(ctx.puller.registries().clone(), ctx.images.clone());
     progress::stream(|reporter| async move {

@@ -1,14 +1,14 @@
 //! Pulling images, and looking them up at their registries.
 use super::{
     auth,
-    images::{self, blocking},
+    images::{self, blocking, reference},
     ok, progress,
 };
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     error::{Answer, ApiError},
     params::{self, Params},
-    router::ApiVersion,
     server::ClientConnection,
 };
 use axum::{
@@ -58,20 +58,6 @@ async fn create(
         Ok::<Vec<Value>, ApiError>(Vec::new())
     })
     .await
-}
-
-/// `name` with the `tag` parameter, which may be a digest. Without a tag the whole repository is
-/// meant: clients that want `latest` send it.
-pub(super) fn reference(name: &str, tag: Option<&str>) -> Result<Reference, ApiError> {
-    let name = Reference::parse_untagged(name.trim_end_matches(':'))?;
-    let repository = &name.repository;
-    Ok(match tag.filter(|tag| !tag.is_empty()) {
-        None => name,
-        Some(digest) if digest.starts_with("sha256:") => {
-            Reference::parse(&format!("{repository}@{digest}"))?
-        }
-        Some(tag) => Reference::parse(&format!("{repository}:{tag}"))?,
-    })
 }
 
 /// Returns an image's digest, by which clients pin the image of a service. An image that was loaded
@@ -149,24 +135,5 @@ pub(super) async fn pin(
     match ctx.puller.registries().inspect(&name, &credentials).await {
         Ok(found) => *image = format!("{}@{}", name.familiar(), found.digest),
         Err(error) => tracing::warn!(image, %error, "the image's digest could not be pinned"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tags_and_digests_come_with_the_name_or_beside_it() {
-        let digest = format!("sha256:{}", "a".repeat(64));
-        let read = |name, tag| reference(name, tag).unwrap().familiar();
-        assert_eq!(read("web", Some("1")), "web:1");
-        assert_eq!(read("web:2", None), "web:2");
-        assert_eq!(
-            (read("web:", None), read("r:5000/web", Some(""))),
-            ("web".into(), "r:5000/web".into())
-        );
-        assert_eq!(read("r:5000/web", Some("latest")), "r:5000/web:latest");
-        assert_eq!(read("r:5000/web", Some(&digest)), format!("r:5000/web@{digest}"));
     }
 }

@@ -1,6 +1,7 @@
 //! Services.
 use super::{auth, created, done, networks, ok, ok_blocking, pull, tasks};
 use crate::{
+    api_version::ApiVersion,
     cluster::Cluster,
     context::ApiContext,
     convert::{canonical, node_networks, services::ServiceView, volume_options},
@@ -8,7 +9,6 @@ use crate::{
     filters::{Filters, in_labels},
     lookup,
     params::{self, Params},
-    router::ApiVersion,
 };
 use axum::{
     Extension, Router,

@@ -1,11 +1,12 @@
 //! Ping, version, info.
 use super::ok;
 use crate::{
-    context::{ApiContext, DaemonInfo},
+    api_version::{API_VERSION, ApiVersion, ENGINE_VERSION, MIN_API_VERSION},
+    context::ApiContext,
     convert::{self, generic_resources},
+    daemon::DaemonInfo,
     error::Answer,
     events::now,
-    router::{API_VERSION, ApiVersion, ENGINE_VERSION, MIN_API_VERSION},
 };
 use axum::{
     Extension, Router,

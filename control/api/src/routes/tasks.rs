@@ -1,13 +1,13 @@
 //! Tasks, and the logs of tasks and services.
 use super::{ok, ok_blocking};
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     convert::tasks::TaskViews,
     error::{Answer, ApiError},
     filters::Filters,
     lookup,
     params::Params,
-    router::ApiVersion,
     stream,
 };
 use axum::{

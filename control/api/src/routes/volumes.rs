@@ -1,12 +1,12 @@
 //! Volumes of this node.
 use super::{created, no_content, ok};
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     error::{Answer, ApiError},
     events::Event,
     filters::Filters,
     params::{self, Params},
-    router::ApiVersion,
     times,
 };
 use axum::{

@@ -9,6 +9,7 @@ mod docker_client;
 mod fixture;
 mod half_close;
 mod images;
+mod layers;
 mod networks;
 mod router;
 mod specification;

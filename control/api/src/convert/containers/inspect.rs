@@ -1,6 +1,6 @@
 //! A container as `GET /containers/{id}/json` returns it.
 use super::{ContainerView, config, health, is_active, networks, state_word, time};
-use crate::router::ApiVersion;
+use crate::api_version::ApiVersion;
 use serde_json::{Value, json};
 use shoal_containers::ContainerState;
 use std::path::Path;

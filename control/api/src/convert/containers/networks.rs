@@ -1,6 +1,6 @@
 //! `NetworkSettings` of containers.
 use super::{ContainerView, config, network_mode};
-use crate::{convert::node_networks::derived_id, router::ApiVersion};
+use crate::{api_version::ApiVersion, convert::derived_id};
 use serde_json::{Map, Value, json};
 use shoal_containers::{AttachedNetwork, ContainerInfo};
 use shoal_standalone::{Endpoint, EndpointNetwork, endpoint_id};

@@ -1,5 +1,5 @@
 use super::*;
-use crate::router::ApiVersion;
+use crate::api_version::ApiVersion;
 use serde_json::json;
 use shoal_containers::{ExitStatus, Mount, VolumeMount};
 use shoal_standalone::{Endpoint, EndpointNetwork, PortBinding};

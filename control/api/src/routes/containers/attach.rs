@@ -1,10 +1,10 @@
 //! Attaches clients to the first process of a container.
 use super::logs;
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     error::{Answer, ApiError},
     params::Params,
-    router::ApiVersion,
     server::ClientConnection,
     session::{self, Input, InputEnd, Session, SessionEnd},
     stream,

@@ -1,10 +1,10 @@
 //! Creates containers.
 use super::created;
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     error::{Answer, ApiError},
     params::{self, Params},
-    router::ApiVersion,
 };
 use axum::{Extension, body::Body, extract::State};
 use serde_json::{Value, json};

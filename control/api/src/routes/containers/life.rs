@@ -1,10 +1,10 @@
 //! Starts, stops, changes and removes containers.
-use super::{no_content, ok, terminal_size};
+use super::{no_content, ok};
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     error::{Answer, ApiError},
     params::{self, Params},
-    router::ApiVersion,
 };
 use axum::{
     Extension,
@@ -127,7 +127,7 @@ pub(super) async fn resize(
     Path(id): Path<String>,
     params: Params,
 ) -> Answer {
-    let (rows, columns) = terminal_size(&params)?;
+    let (rows, columns) = params.terminal_size()?;
     ctx.runtime.resize(&id, rows, columns).await?;
     Ok(StatusCode::OK.into_response())
 }

@@ -6,12 +6,12 @@ use super::{
     views::{measure, views},
 };
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     convert::containers::{self as convert, ContainerView, Details},
     error::{Answer, ApiError},
     filters::Filters,
     params::Params,
-    router::ApiVersion,
 };
 use axum::{
     Extension,

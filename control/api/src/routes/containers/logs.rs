@@ -1,9 +1,9 @@
 //! Logs of containers.
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     error::{Answer, ApiError},
     params::Params,
-    router::ApiVersion,
     stream::{self, Prefix},
 };
 use axum::{

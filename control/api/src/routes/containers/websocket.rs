@@ -2,11 +2,11 @@
 //! and error output are not distinguished.
 use super::attach::{Attached, Streams};
 use crate::{
+    api_version::ApiVersion,
     browser,
     context::ApiContext,
     error::{Answer, ApiError},
     params::Params,
-    router::ApiVersion,
     server::ClientConnection,
 };
 use axum::{

@@ -1,6 +1,6 @@
 //! An image as `GET /images/{name}/json` returns it.
 use super::{HAS_ONE_SIZE, blocking, ok};
-use crate::{context::ApiContext, error::Answer, router::ApiVersion, times};
+use crate::{api_version::ApiVersion, context::ApiContext, error::Answer, times};
 use serde_json::{Value, json};
 use shoal_images::Image;
 use std::path::PathBuf;

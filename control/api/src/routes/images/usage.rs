@@ -1,11 +1,11 @@
 //! Disk usage: `docker system df`, and the sizes that images share.
 use super::{blocking, created_at, summary};
 use crate::{
+    api_version::ApiVersion,
     context::ApiContext,
     convert::containers as convert,
     error::{Answer, ApiError},
     params::Params,
-    router::ApiVersion,
     routes::{containers, ok, volumes},
 };
 use axum::{Extension, extract::State};
