@@ -1,7 +1,7 @@
 //! The agent of a node. It owns the data plane, the session with the manager, and one runner for
 //! each task.
 //!
-//! Tokio tasks: the loops of the cluster's data plane, the session, the dispatcher, the image
+//! Tokio tasks: the loops of the cluster's data plane, the session, the dispatcher, the
 //! server for other nodes, the health monitor, and the runners. One that panics is started again.
 //! [`Agent::shutdown`] ends them all. Containers, traffic and DNS continue without them.
 use crate::{
@@ -34,6 +34,7 @@ use shoal_model::{
     Overlay, PublishedPort, Role, TaskState, TraceRequest,
 };
 use shoal_net::NetStatus;
+use shoal_peer::PeerServer;
 use shoal_registry::Puller;
 use std::{
     collections::BTreeMap,
@@ -69,8 +70,9 @@ pub struct AgentConfig {
     pub puller: Arc<Puller>,
     /// Exchanges images with other nodes.
     pub exchange: Arc<Exchange>,
-    /// Address on which a worker serves its images to other nodes. On a manager, the manager's
-    /// server does that.
+    /// The node's server for other nodes.
+    pub server: Arc<PeerServer>,
+    /// Address on which a worker serves other nodes. On a manager, the manager's server does that.
     pub listen: SocketAddr,
     /// Address and port at which other nodes reach this node's control port.
     pub control_addr: SocketAddr,
@@ -209,9 +211,9 @@ impl Agent {
         ));
         let (listen, advertise) = (config.listen, config.control_addr);
         tasks.spawn(supervised(
-            "the exchange of images",
-            (config.exchange, session_config.certificate.clone()),
-            move |(exchange, certificate)| exchange.serve(listen, advertise, certificate),
+            "the server for other nodes",
+            (config.server, session_config.certificate.clone()),
+            move |(server, certificate)| server.serve(listen, advertise, certificate),
         ));
         tasks.spawn(supervised(
             "assignments",

@@ -39,7 +39,7 @@ const LEVEL: i32 = 1;
 type Piece = Result<ContentPiece, Status>;
 
 /// The gRPC service.
-pub(crate) struct Uploads {
+pub struct Uploads {
     exchange: Arc<Exchange>,
     streams: Arc<Semaphore>,
 }

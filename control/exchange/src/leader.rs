@@ -99,8 +99,9 @@ impl Exchange {
         let (messages, queued) = mpsc::channel(QUEUE);
         let mut client = ImagesClient::new(channel.clone());
         let mut answers = client.share(ReceiverStream::new(queued)).await?.into_inner();
-        let (mut changes, mut addr) = (self.images.watch(), self.addr.subscribe());
+        let (mut changes, mut addr) = (self.images.watch(), self.addr.clone());
         changes.borrow_and_update();
+        addr.borrow_and_update();
         let mut sent = Inventory::default();
         self.send_changes(&mut sent, &messages).await?;
         let (requests, mut queued_requests) = mpsc::unbounded_channel();

@@ -21,6 +21,7 @@ use shoal_images::{ImageStore, Recovery};
 use shoal_lb::FlowSettings;
 use shoal_links::Links;
 use shoal_net::{CipherChoice, EngineChoice, Offload};
+use shoal_peer::{PeerServer, api_server};
 use shoal_registry::Puller;
 use shoal_standalone::{Standalone, StandaloneConfig};
 use shoal_volumes::PluginDirectories;
@@ -35,7 +36,11 @@ use std::{
     path::Path,
     sync::Arc,
 };
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::watch,
+};
+use tonic::service::Routes;
 
 /// Runs until SIGTERM or SIGINT.
 pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()> {
@@ -136,10 +141,13 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         addresses: arguments.networks.addresses()?,
     })
     .await?;
-    let exchange = Exchange::new(Arc::clone(&images));
+    let (addr, served_at) = watch::channel(None);
+    let exchange = Exchange::new(Arc::clone(&images), served_at);
     let forwarded = Arc::new(ForwardedApi::default());
-    let for_managers = shoal_proxy::api_server(Arc::clone(&forwarded) as _);
-    exchange.add_services(move |routes| routes.add_service(for_managers.clone()));
+    // What every node serves to other nodes.
+    let services = Routes::default()
+        .add_service(exchange.service())
+        .add_service(api_server(Arc::clone(&forwarded) as _));
     let membership = Membership::resume(Host {
         state_dir,
         data_root: arguments.data_root.clone(),
@@ -150,6 +158,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         images: Arc::clone(&images),
         puller: Arc::clone(&puller),
         exchange,
+        server: PeerServer::new(services, addr),
         links: Links::new()?,
     })
     .await;

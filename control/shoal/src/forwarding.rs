@@ -5,7 +5,7 @@
 use crate::membership::Membership;
 use axum::Router;
 use shoal_api::{Swarm, serve_connection};
-use shoal_proxy::{Connection, NodeApi};
+use shoal_peer::{Connection, NodeApi};
 use std::sync::{Arc, OnceLock, Weak};
 
 /// This node's API for managers.

@@ -39,6 +39,7 @@ use shoal_images::ImageStore;
 use shoal_links::Links;
 use shoal_manager::{Control, Manager, ManagerConfig};
 use shoal_model::{ControlError, NodeDescription, Role};
+use shoal_peer::PeerServer;
 use shoal_registry::Puller;
 use std::{
     collections::BTreeMap,
@@ -62,6 +63,7 @@ pub(crate) struct Host {
     pub(crate) images: Arc<ImageStore>,
     pub(crate) puller: Arc<Puller>,
     pub(crate) exchange: Arc<Exchange>,
+    pub(crate) server: Arc<PeerServer>,
     pub(crate) links: Links,
 }
 
@@ -153,6 +155,7 @@ impl Membership {
             images: Arc::clone(&self.host.images),
             puller: Arc::clone(&self.host.puller),
             exchange: Arc::clone(&self.host.exchange),
+            server: Arc::clone(&self.host.server),
             listen: record.listen(),
             control_addr: record.advertise,
             data_path_addr: record.data_path,
@@ -264,7 +267,7 @@ impl Membership {
 
     fn manager_config(&self, listen: SocketAddr, advertise: SocketAddr) -> ManagerConfig {
         let state_dir = self.host.state_dir.clone();
-        let routes = self.host.exchange.routes();
+        let routes = self.host.server.routes();
         ManagerConfig { state_dir, listen, advertise, unlock_key: None, routes }
     }
 }

@@ -11,10 +11,10 @@ use crate::membership::{Host, Member};
 use anyhow::{Context, Result, bail};
 use shoal_agent::{DesiredTls, renew};
 use shoal_cores::renewal_at;
-use shoal_exchange::Exchange;
 use shoal_identity::{CertificateDir, KeyLock, NodeCertificate, Trust, chain};
 use shoal_manager::{Manager, ManagerConfig};
 use shoal_model::Role;
+use shoal_peer::PeerServer;
 use std::{
     error::Error,
     io::ErrorKind,
@@ -42,7 +42,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(600);
 pub(crate) struct RoleContext {
     data_root: PathBuf,
     state_dir: PathBuf,
-    exchange: Arc<Exchange>,
+    server: Arc<PeerServer>,
 }
 
 impl RoleContext {
@@ -50,7 +50,7 @@ impl RoleContext {
         RoleContext {
             data_root: host.data_root.clone(),
             state_dir: host.state_dir.clone(),
-            exchange: Arc::clone(&host.exchange),
+            server: Arc::clone(&host.server),
         }
     }
 
@@ -60,7 +60,7 @@ impl RoleContext {
             listen: member.listen(),
             advertise: member.record.advertise,
             unlock_key: member.unlock_key(),
-            routes: self.exchange.routes(),
+            routes: self.server.routes(),
         }
     }
 }
@@ -223,7 +223,7 @@ async fn apply_requirements(
     match (certificate.identity().role, member.manager()) {
         (Role::Manager, None) => {
             // The agent has listened on this port until now.
-            context.exchange.wait_until_port_is_free().await;
+            context.server.wait_until_port_is_free().await;
             let manager = start_manager(member, context, certificate).await?;
             tracing::info!("the node is a manager now");
             member.set_manager(Some(manager.clone()));

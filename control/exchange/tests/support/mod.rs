@@ -11,6 +11,7 @@ use shoal_identity::{
 };
 use shoal_images::{Cancel, ImageStore, Intake, NewImage, Reference, host_architecture};
 use shoal_manager::{InitRequest, Manager, ManagerConfig};
+use shoal_peer::PeerServer;
 use shoal_rpc::{
     ContentPiece, ContentRequest, HeldImage, ImageMessage, ImagesHeld, IssueRequest,
     certificates_client::CertificatesClient,
@@ -66,6 +67,7 @@ pub(crate) fn image_of(files: &[&[u8]]) -> (Vec<u8>, Vec<Vec<u8>>) {
 pub(crate) struct Node {
     pub(crate) images: Arc<ImageStore>,
     exchange: Arc<Exchange>,
+    server: Arc<PeerServer>,
     certificate: watch::Sender<Arc<NodeCertificate>>,
     addr: SocketAddr,
     tasks: JoinSet<()>,
@@ -79,13 +81,20 @@ impl Node {
         (dir, Arc::new(images))
     }
 
+    fn exchange(images: &Arc<ImageStore>) -> (Arc<Exchange>, Arc<PeerServer>) {
+        let (addr, served_at) = watch::channel(None);
+        let exchange = Exchange::new(images.clone(), served_at);
+        let server = PeerServer::new(Routes::new(exchange.service()), addr);
+        (exchange, server)
+    }
+
     fn id(&self) -> String {
         self.certificate.borrow().identity().node_id.clone()
     }
 
     async fn start(
         (dir, images): (TempDir, Arc<ImageStore>),
-        exchange: Arc<Exchange>,
+        (exchange, server): (Arc<Exchange>, Arc<PeerServer>),
         certificate: NodeCertificate,
         (addr, leader): (SocketAddr, SocketAddr),
     ) -> Node {
@@ -94,12 +103,12 @@ impl Node {
         let certificate = watch::Sender::new(Arc::new(certificate));
         let mut tasks = JoinSet::new();
         tasks.spawn(exchange.clone().share(channel, certificate.subscribe()));
-        Node { images, exchange, certificate, addr, tasks, dir }
+        Node { images, exchange, server, certificate, addr, tasks, dir }
     }
 
     fn serve(&mut self) {
         let certificate = self.certificate.subscribe();
-        self.tasks.spawn(self.exchange.clone().serve(self.addr, self.addr, certificate));
+        self.tasks.spawn(self.server.clone().serve(self.addr, self.addr, certificate));
     }
 
     fn add(&self, new: NewImage, layers: &[Vec<u8>]) -> String {
@@ -194,18 +203,18 @@ impl Cluster {
     pub(crate) async fn start_without_serving() -> Cluster {
         let dir = TempDir::new().unwrap();
         let (images_dir, images) = Node::store();
-        let exchange = Exchange::new(images.clone());
+        let (exchange, server) = Node::exchange(&images);
         let config = ManagerConfig {
             state_dir: dir.path().to_owned(),
             listen: "127.0.0.1:0".parse().unwrap(),
             advertise: "127.0.0.1:2377".parse().unwrap(),
             unlock_key: None,
-            routes: exchange.routes(),
+            routes: server.routes(),
         };
         let leader = Manager::init(config, InitRequest::default()).await.unwrap();
         let (addr, certificate) = (leader.listening(), leader.certificate());
         let store = (images_dir, images);
-        let manager = Node::start(store, exchange, certificate, (addr, addr)).await;
+        let manager = Node::start(store, (exchange, server), certificate, (addr, addr)).await;
         Cluster { manager, leader, _dir: dir }
     }
 
@@ -233,7 +242,7 @@ impl Cluster {
     /// A worker that shares its images and serves them.
     pub(crate) async fn worker(&self) -> Node {
         let store = Node::store();
-        let exchange = Exchange::new(store.1.clone());
+        let exchange = Node::exchange(&store.1);
         let addresses = (free(), self.leader.listening());
         let mut node = Node::start(store, exchange, self.join().await, addresses).await;
         node.serve();

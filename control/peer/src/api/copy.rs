@@ -1,5 +1,5 @@
 //! Copies bytes between a connection and the messages that carry them.
-use crate::{Connection, PIECE};
+use super::{Connection, PIECE};
 use bytes::BytesMut;
 use shoal_rpc::ConnectionData;
 use tokio::{

@@ -1,5 +1,5 @@
-//! A worker's server. On a manager its server has the same service.
-use crate::Exchange;
+//! Serves a node's services: on a worker at a listener of its own, on a manager in the manager's
+//! server.
 use shoal_identity::{Members, MembershipStatus, NodeCertificate, chain, server_config};
 use shoal_model::Role;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -8,6 +8,7 @@ use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
+use tonic::service::Routes;
 
 /// Pause after the port could not be bound: a former manager on this node may still be shutting
 /// down.
@@ -17,8 +18,8 @@ const FREE_WAIT: Duration = Duration::from_secs(5);
 /// How long nodes wait for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A worker does not know the cluster's members. It accepts any certificate of the cluster first,
-/// and asks a manager before it sends content (see `layers.rs`).
+/// A worker does not know the cluster's members. It accepts any certificate of the cluster, and each
+/// service has to check that its caller still is a member or a manager.
 struct Certified;
 
 impl Members for Certified {
@@ -31,7 +32,27 @@ impl Members for Certified {
     }
 }
 
-impl Exchange {
+/// A node's server for other nodes. It outlives memberships.
+#[derive(Debug)]
+pub struct PeerServer {
+    services: Routes,
+    addr: watch::Sender<Option<SocketAddr>>,
+    /// Whether [`PeerServer::serve`] listens at the port.
+    listening: watch::Sender<bool>,
+}
+
+impl PeerServer {
+    /// Creates the server of `services`. It writes to `addr` where other nodes reach them, or `None`
+    /// while the port cannot be bound.
+    pub fn new(services: Routes, addr: watch::Sender<Option<SocketAddr>>) -> Arc<PeerServer> {
+        Arc::new(PeerServer { services, addr, listening: watch::Sender::default() })
+    }
+
+    /// The services. A manager's server includes them in its own routes.
+    pub fn routes(&self) -> Routes {
+        self.services.clone()
+    }
+
     /// Serves other nodes at `listen` while this node is a worker. Never returns while the
     /// certificate's sender lives. Other nodes reach it at `advertise`.
     pub async fn serve(
@@ -55,8 +76,8 @@ impl Exchange {
                     if !failed {
                         tracing::warn!(
                             %listen, %error,
-                            "cannot serve images to other nodes, because the port cannot be bound; free the port, or join \
-                             with another --listen-addr"
+                            "cannot serve images and requests of other nodes, because the port \
+                             cannot be bound; free the port, or join with another --listen-addr"
                         );
                     }
                     failed = true;
@@ -82,14 +103,16 @@ impl Exchange {
     }
 
     async fn serve_at(
-        self: &Arc<Self>,
+        &self,
         listener: TcpListener,
         mut certificate: watch::Receiver<Arc<NodeCertificate>>,
         end: impl Future<Output = ()>,
     ) {
         let first = match server_config(&certificate.borrow_and_update()) {
             Ok(first) => first,
-            Err(error) => return tracing::error!(error = chain(&error), "cannot serve images"),
+            Err(error) => {
+                return tracing::error!(error = chain(&error), "cannot serve other nodes");
+            }
         };
         let (renewed, tls) = watch::channel(first);
         let renewal = async {
@@ -98,7 +121,7 @@ impl Exchange {
                     Ok(next) => drop(renewed.send_replace(next)),
                     Err(error) => tracing::error!(
                         error = chain(&error),
-                        "cannot use the renewed certificate for serving images"
+                        "cannot use the renewed certificate for serving other nodes"
                     ),
                 }
             }
@@ -108,7 +131,7 @@ impl Exchange {
             shoal_identity::serve(listener, tls, self.routes(), None, Arc::new(Certified), end);
         tokio::select! {
             served = served => if let Err(error) = served {
-                tracing::error!(error = chain(&error), "the image server ended");
+                tracing::error!(error = chain(&error), "the server for other nodes ended");
             },
             () = renewal => {}
         }

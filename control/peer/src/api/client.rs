@@ -1,5 +1,5 @@
 //! A manager's side.
-use crate::{BUFFER, Connection, QUEUE, copy::copy};
+use super::{BUFFER, Connection, QUEUE, copy::copy};
 use rustls::ClientConfig;
 use shoal_identity::{CONNECT_TIMEOUT, IdentityError, connect_for_streams};
 use shoal_rpc::engine_client::EngineClient;

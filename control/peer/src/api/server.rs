@@ -1,5 +1,5 @@
 //! A node's side.
-use crate::{BUFFER, Connection, QUEUE, copy::copy};
+use super::{BUFFER, Connection, QUEUE, copy::copy};
 use shoal_identity::Peer;
 use shoal_rpc::{
     ConnectionData,

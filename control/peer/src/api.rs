@@ -4,8 +4,6 @@
 //! a gRPC stream of bytes between the nodes, so certificate and role of the caller are checked as
 //! for every call between nodes. HTTP runs inside it unchanged, also after a connection was
 //! hijacked.
-//!
-//! Each connection has a task on both sides. It ends when one side drops its end of the connection.
 mod client;
 mod copy;
 mod server;

@@ -5,7 +5,7 @@ use shoal_identity::{
     serve, server_config,
 };
 use shoal_model::{Role, Timestamp};
-use shoal_proxy::{Connection, NodeApi, api_server, connect};
+use shoal_peer::{Connection, NodeApi, api_server, connect};
 use std::{
     net::SocketAddr,
     sync::Arc,
