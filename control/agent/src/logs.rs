@@ -1,9 +1,7 @@
-//! Serves log subscriptions of the manager with the logs of this node's tasks. Managers of earlier
-//! versions also request the paths to the other nodes in this way.
-use crate::{container::task_of, paths, runner::RunnerContext};
+//! Serves log subscriptions of the manager with the logs of this node's tasks.
+use crate::{container::task_of, runner::RunnerContext};
 use futures_util::{FutureExt, StreamExt};
 use shoal_containers::{ContainerInfo, ContainerState, LogEntry, LogOptions, Stream};
-use shoal_model::PATHS_PREFIX;
 use shoal_rpc::{LogBatch, LogLine, LogSubscription, dispatcher_client::DispatcherClient};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::sleep};
@@ -57,16 +55,6 @@ async fn read(
     subscription: LogSubscription,
     tx: mpsc::Sender<LogBatch>,
 ) {
-    if task.starts_with(PATHS_PREFIX) {
-        let line = match paths::probe(&context).await {
-            Ok(line) => line,
-            Err(error) => return tracing::warn!("{error}"),
-        };
-        let line = LogLine { task_id: task, line, ..LogLine::default() };
-        let batch = LogBatch { subscription: subscription.id, lines: vec![line] };
-        let _ = tx.send(batch).await; // fails if the manager has ended the subscription
-        return;
-    }
     let Some(mut container) = container_of(&context, &task) else { return };
     // The log of a container that was never started would end at once.
     while subscription.follow && container.state == ContainerState::Created {

@@ -16,7 +16,7 @@ pub(crate) async fn report(context: Arc<RunnerContext>, channel: Channel, id: St
 }
 
 /// Probes the paths. Returns an [`Overlay`](shoal_model::Overlay) as JSON.
-pub(crate) async fn probe(context: &RunnerContext) -> Result<Vec<u8>, String> {
+async fn probe(context: &RunnerContext) -> Result<Vec<u8>, String> {
     let overlay = context.plane.overlay(&context.description.hostname, true).await;
     let json = overlay.and_then(|overlay| Ok(serde_json::to_vec(&overlay)?));
     json.map_err(|error| format!("cannot probe the overlay paths to the other nodes: {error:#}"))

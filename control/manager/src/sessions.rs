@@ -54,8 +54,6 @@ pub(crate) struct SessionHandle {
     pub(crate) changed: Arc<Notify>,
     /// Whether a change concerns the node's own tasks or networks. Other changes are for all nodes.
     pub(crate) affected: Arc<AtomicBool>,
-    /// Whether the node supports reports of its paths. Set before the session is in [`Sessions`].
-    pub(crate) reports_paths: Arc<AtomicBool>,
 }
 
 impl SessionHandle {
@@ -67,7 +65,6 @@ impl SessionHandle {
             applied,
             changed: Arc::default(),
             affected: Arc::default(),
-            reports_paths: Arc::default(),
         }
     }
 

@@ -77,7 +77,7 @@ pub use options::{
     Algorithm, Canary, MAX_ALLOWED_SERVICES, OUTSIDE, OptionError, PortName, ServiceOptions,
     Transport, node_options, option_labels,
 };
-pub use overlay::{Overlay, OverlayPeer, PATHS_PREFIX};
+pub use overlay::{Overlay, OverlayPeer};
 pub use progress::{JobStatus, Mode, ServiceTaskCounts, UpdateFailure, UpdateState, UpdateStatus};
 pub use reconnect::{manager_timeout, max_reconnect_interval, reconnect_spread};
 pub use rows::{

@@ -11,10 +11,6 @@ const LOSS_THRESHOLD: f64 = 0.01;
 /// Largest acceptable difference between clocks, seconds. Beyond it certificates and logs suffer.
 const MAX_CLOCK_OFFSET: f64 = 5.0;
 
-/// For nodes and managers of earlier versions, which request the paths from a node as the log of a
-/// task with this name before the node's id. The log has one line: an [`Overlay`] as JSON.
-pub const PATHS_PREFIX: &str = "ways/";
-
 /// The tunnel of one node.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

@@ -1,5 +1,5 @@
 //! The paths between the nodes.
-use crate::{Manager, leader::Term, sessions::paths::NO_ANSWER};
+use crate::{Manager, leader::Term};
 use futures_util::future::join_all;
 use shoal_cores::NODE_LEFT;
 use shoal_model::{ControlError, Node, NodeState, Overlay};
@@ -38,11 +38,7 @@ async fn report(term: &Term, node: &str) -> Result<Overlay, String> {
     let Some(session) = term.sessions.get(node) else {
         return Err(format!("node {node} is not available"));
     };
-    if session.reports_paths() {
-        return term.path_reports.request(node, &session).await;
-    }
-    let json = term.log_broker.earlier_path_report(node, &session).await;
-    json.and_then(|json| serde_json::from_slice(&json).ok()).ok_or_else(|| NO_ANSWER.to_owned())
+    term.path_reports.request(node, &session).await
 }
 
 fn hostname(node: &Node) -> String {

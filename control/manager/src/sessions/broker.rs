@@ -9,11 +9,10 @@ mod reader;
 
 pub(crate) use reader::LogStream;
 
-use crate::sessions::{SessionHandle, Sessions, paths::REPORT_TIMEOUT};
+use crate::sessions::Sessions;
 use parking_lot::{Mutex, MutexGuard};
-use shoal_identity::id;
-use shoal_model::{LogLine, PATHS_PREFIX, Timestamp};
-use shoal_rpc::{LogAck, LogBatch, LogSubscription, manager_message::Kind};
+use shoal_model::{LogLine, Timestamp};
+use shoal_rpc::{LogAck, LogBatch};
 use shoal_store::Store;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,10 +21,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
 };
-use tokio::{
-    sync::{Semaphore, mpsc},
-    time::timeout,
-};
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Status, Streaming};
 
@@ -71,34 +67,6 @@ impl LogBroker {
 
     fn feeds(&self) -> MutexGuard<'_, BTreeMap<String, Feed>> {
         self.feeds.lock()
-    }
-
-    /// Makes a node of an earlier version probe its paths. The node answers with one log line,
-    /// which contains an [`Overlay`](shoal_model::Overlay) as JSON.
-    pub(crate) async fn earlier_path_report(
-        &self,
-        node: &str,
-        session: &SessionHandle,
-    ) -> Option<Vec<u8>> {
-        let (id, task) = (id::new(), format!("{PATHS_PREFIX}{node}"));
-        let (lines, mut received) = mpsc::channel(QUEUE);
-        let tasks = BTreeSet::from([task.clone()]);
-        let feed = Feed { node: node.to_owned(), tasks, lines, complete: Arc::default() };
-        self.feeds().insert(id.clone(), feed);
-        let message = LogSubscription {
-            id: id.clone(),
-            tasks: vec![task],
-            stdout: true,
-            stderr: true,
-            tail: -1,
-            ..LogSubscription::default()
-        };
-        let lines = match session.send(Kind::Subscribe(message)) {
-            true => timeout(REPORT_TIMEOUT, received.recv()).await.ok().flatten(),
-            false => None,
-        };
-        self.feeds().remove(&id);
-        Some(lines?.pop()?.line)
     }
 
     /// Passes a node's lines to the reader until the node's call ends.

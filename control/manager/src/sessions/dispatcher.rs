@@ -249,7 +249,6 @@ impl SessionTask {
         };
         let _permit = permit.map_err(|_| stopping())?;
         self.keep_alive(self.register(&hello)).await?;
-        self.session.reports_paths.store(hello.reports_paths, Ordering::Relaxed);
         self.generations = self.generations_after(hello.generation).await?;
         Ok(())
     }

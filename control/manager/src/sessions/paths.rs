@@ -4,7 +4,7 @@ use parking_lot::{Mutex, MutexGuard};
 use shoal_identity::id;
 use shoal_model::Overlay;
 use shoal_rpc::{PathReport, ProbePaths, manager_message::Kind};
-use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::oneshot, time::timeout};
 use tonic::Status;
 
@@ -64,11 +64,4 @@ impl PathReports {
 }
 
 /// The error for a node that is connected and sends no report.
-pub(crate) const NO_ANSWER: &str = "no answer; see the log of its daemon";
-
-impl SessionHandle {
-    /// Whether the node supports [`ProbePaths`].
-    pub(crate) fn reports_paths(&self) -> bool {
-        self.reports_paths.load(Ordering::Relaxed)
-    }
-}
+const NO_ANSWER: &str = "no answer; see the log of its daemon";

@@ -543,29 +543,3 @@ async fn a_reader_that_follows_a_service_gets_the_logs_of_later_tasks() {
     let end = timeout(Duration::from_secs(5), lines.next()).await.unwrap();
     assert!(matches!(end, Some(Err(_))), "the reader gets an error, as lines are missing");
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_an_earlier_version_reports_its_paths_as_a_line_of_a_log() {
-    let dir = tempfile::tempdir().unwrap();
-    let manager = init(dir.path()).await;
-    let addr = manager.listening();
-    let mut node = Agent::start(addr, manager.certificate().clone()).await;
-    let absent = join(addr, &worker_token(&manager)).await.unwrap().identity().node_id.clone();
-    let own = node.id();
-    wait_until(&manager, "ready", |s| s.nodes[&own].status.state == NodeState::Ready).await;
-
-    let control = manager.control();
-    let probing = tokio::spawn(async move { control.probe_paths().await });
-    let asked = timeout(Duration::from_secs(5), node.subscriptions.recv()).await.unwrap().unwrap();
-    let task_id = format!("ways/{own}");
-    assert_eq!(asked.tasks, [&*task_id]);
-    let line = br#"{"Node":"alpha","MTU":1420,"Peers":[]}"#.to_vec();
-    let line = LogLine { task_id, line, ..LogLine::default() };
-    let batch = LogBatch { subscription: asked.id, lines: vec![line] };
-    let mut client = dispatcher(addr, &node.node).await;
-    client.publish_logs(tokio_stream::iter([batch])).await.unwrap();
-    let paths = probing.await.unwrap().unwrap();
-    assert_eq!((paths[&own].node.as_str(), paths[&own].mtu), ("alpha", 1_420));
-    assert_eq!(paths[&absent].error, format!("node {absent} is not available"));
-    manager.shutdown().await;
-}

@@ -9,6 +9,7 @@ mod ingress;
 mod limits;
 mod managers;
 mod own_root;
+mod paths;
 mod recovery;
 mod restored;
 mod rotation;

@@ -111,7 +111,7 @@ pub(crate) fn hello(node: &Identity) -> AgentMessage {
         tls: None,
         known: Vec::new(),
         generation: 0,
-        reports_paths: false,
+        reports_paths: true,
     }))
 }
 

@@ -6,11 +6,10 @@ use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use shoal_model::{LogLine, Overlay, PATHS_PREFIX, Timestamp};
 use shoal_rpc::{
     ForwardReply, ForwardRequest, ForwardedLine, LogsRequest, control_server, forward_reply,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// The gRPC service for calls that other managers forward.
@@ -47,10 +46,6 @@ impl control_server::Control for ControlService {
     ) -> Result<Response<Self::LogsStream>, Status> {
         self.0.term()?;
         let request = request.into_inner();
-        if request.tasks.iter().any(|task| task.starts_with(PATHS_PREFIX)) {
-            let paths = Manager(self.0.clone()).probe_paths().await.map_err(|e| status_of(&e))?;
-            return Ok(Response::new(stream::iter(paths.into_iter().map(path_line)).boxed()));
-        }
         let (options, batches) = (logs::options(&request), request.batches);
         let lines = Manager(self.0.clone()).service_logs(logs::selector(request), options);
         let lines = lines.map_err(|e| status_of(&e))?;
@@ -64,13 +59,4 @@ impl control_server::Control for ControlService {
         });
         Ok(Response::new(forwarded.boxed()))
     }
-}
-
-/// Converts a node's paths for a manager of an earlier version, which requests them as the log of a
-/// task.
-fn path_line((node, paths): (String, Overlay)) -> Result<ForwardedLine, Status> {
-    let line = serde_json::to_vec(&paths).map_err(|e| Status::internal(e.to_string()))?;
-    let (task_id, time) = (format!("{PATHS_PREFIX}{node}"), Timestamp::default());
-    let attributes = BTreeMap::new();
-    Ok(logs::forwarded(LogLine { task_id, node_id: node, stderr: false, time, line, attributes }))
 }
