@@ -59,6 +59,7 @@ pub const METHODS: &[(&str, Caller)] = &[
     ("/shoal.v1.Images/Member", Caller::AnyNode),
     ("/shoal.v1.Layers/Fetch", Caller::AnyNode),
     ("/shoal.v1.Engine/Open", Caller::Manager),
+    ("/shoal.v1.Paths/Probe", Caller::Manager),
 ];
 
 /// Whether `caller` (`None`: without a certificate) may call the method at `path`. For methods of
@@ -200,6 +201,7 @@ mod tests {
             ("/shoal.v1.Images/Member", nodes),
             ("/shoal.v1.Layers/Fetch", nodes),
             ("/shoal.v1.Engine/Open", managers),
+            ("/shoal.v1.Paths/Probe", managers),
             ("/shoal.v1.Dispatcher/session", [false; 5]),
             ("/shoal.v1.Dispatcher/Session/", [false; 5]),
             ("/shoal.v1.Raft/Append", [false; 5]),

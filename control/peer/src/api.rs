@@ -8,7 +8,7 @@ mod client;
 mod copy;
 mod server;
 
-pub use client::{ConnectError, connect};
+pub use client::connect;
 pub use server::{ApiServer, Connections, NodeApi, api_server};
 
 /// One end of a connection. A half that is shut down is an end of input at the other node.

@@ -2,14 +2,21 @@
 //!
 //! [`PeerServer`] has the list of gRPC services that every node serves, whatever its role is. The
 //! daemon composes the list. A new service needs an entry there, and its callers in
-//! [`shoal_identity::METHODS`]. The service by which managers reach a node's Docker API
-//! ([`api_server`], [`connect`]) is part of this crate.
+//! [`shoal_identity::METHODS`]. Two services for managers are part of this crate: connections to a
+//! node's Docker API ([`api_server`], [`connect`]), and the probing of its paths to the other nodes
+//! ([`paths_server`], [`probe_paths`]).
 //!
 //! Tokio tasks: [`PeerServer::serve`], which the agent owns, with those of
 //! [`shoal_identity::serve`]. Each connection to the API has a task on both nodes, which ends when
 //! one of them drops its end of the connection.
 mod api;
+mod error;
+mod managers;
+mod paths;
 mod server;
 
-pub use api::{ApiServer, ConnectError, Connection, Connections, NodeApi, api_server, connect};
+pub use api::{ApiServer, Connection, Connections, NodeApi, api_server, connect};
+pub use error::ConnectError;
+pub use managers::KnownManagers;
+pub use paths::{NodePaths, Probes, paths_server, probe_paths};
 pub use server::PeerServer;

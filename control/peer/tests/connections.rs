@@ -4,8 +4,10 @@ use shoal_identity::{
     Members, MembershipStatus, NODE_VALIDITY, NodeCertificate, NodeKey, RootCa, id, node_config,
     serve, server_config,
 };
-use shoal_model::{Role, Timestamp};
-use shoal_peer::{Connection, NodeApi, api_server, connect};
+use shoal_model::{Overlay, Role, Timestamp};
+use shoal_peer::{
+    Connection, KnownManagers, NodeApi, NodePaths, api_server, connect, paths_server, probe_paths,
+};
 use std::{
     net::SocketAddr,
     sync::Arc,
@@ -64,11 +66,23 @@ struct Echo {
     starting: bool,
 }
 
-impl NodeApi for Echo {
+impl KnownManagers for Echo {
     fn is_manager(&self, node_id: &str) -> bool {
         self.manager == node_id
     }
+}
 
+#[tonic::async_trait]
+impl NodePaths for Echo {
+    async fn probe(&self) -> Result<Overlay, String> {
+        match self.starting {
+            true => Err("the daemon is starting".to_owned()),
+            false => Ok(Overlay { mtu: 1_420, ..Overlay::default() }),
+        }
+    }
+}
+
+impl NodeApi for Echo {
     fn serve(&self, connection: Connection) -> Result<(), String> {
         if self.starting {
             return Err("the daemon is starting".to_owned());
@@ -87,7 +101,8 @@ async fn start(worker: &NodeCertificate, api: Echo) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let (tls, latest) = watch::channel(server_config(worker).unwrap());
-    let routes = Routes::new(api_server(Arc::new(api)));
+    let api = Arc::new(api);
+    let routes = Routes::new(api_server(api.clone())).add_service(paths_server(api));
     tokio::spawn(async move {
         let _tls = tls;
         serve(listener, latest, routes, None, Arc::new(Unknown), std::future::pending()).await
@@ -129,9 +144,13 @@ async fn only_present_managers_are_served() {
         (&present, busy, "the daemon is starting"),
     ] {
         let tls = node_config(caller, &worker.identity().node_id).unwrap();
-        let refusal = connect(addr, tls).await.unwrap_err().to_string();
+        let refusal = connect(addr, tls.clone()).await.unwrap_err().to_string();
+        assert!(refusal.contains(words), "{refusal}");
+        let refusal = probe_paths(addr, tls).await.unwrap_err().to_string();
         assert!(refusal.contains(words), "{refusal}");
     }
+    let tls = node_config(&present, &worker.identity().node_id).unwrap();
+    assert_eq!(probe_paths(addr, tls).await.unwrap().mtu, 1_420);
     let tls = node_config(&present, &other.identity().node_id).unwrap();
     assert!(connect(addr, tls).await.is_err(), "another node answers there");
 }

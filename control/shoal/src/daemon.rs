@@ -21,7 +21,7 @@ use shoal_images::{ImageStore, Recovery};
 use shoal_lb::FlowSettings;
 use shoal_links::Links;
 use shoal_net::{CipherChoice, EngineChoice, Offload};
-use shoal_peer::{PeerServer, api_server};
+use shoal_peer::{PeerServer, api_server, paths_server};
 use shoal_registry::Puller;
 use shoal_standalone::{Standalone, StandaloneConfig};
 use shoal_volumes::PluginDirectories;
@@ -147,7 +147,8 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     // What every node serves to other nodes.
     let services = Routes::default()
         .add_service(exchange.service())
-        .add_service(api_server(Arc::clone(&forwarded) as _));
+        .add_service(api_server(Arc::clone(&forwarded) as _))
+        .add_service(paths_server(Arc::clone(&forwarded) as _));
     let membership = Membership::resume(Host {
         state_dir,
         data_root: arguments.data_root.clone(),

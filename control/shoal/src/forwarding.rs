@@ -1,12 +1,16 @@
-//! Serves requests that managers forward to this node.
+//! Serves requests that managers forward to this node, and their requests to probe its paths.
 //!
 //! The caller must be a manager now. Its certificate, which says so for some time longer, is checked
 //! before, by the server for other nodes.
 use crate::membership::Membership;
+use async_trait::async_trait;
 use axum::Router;
-use shoal_api::{Swarm, serve_connection};
-use shoal_peer::{Connection, NodeApi};
+use shoal_api::{Swarm, Tunnel, serve_connection};
+use shoal_model::Overlay;
+use shoal_peer::{Connection, KnownManagers, NodeApi, NodePaths};
 use std::sync::{Arc, OnceLock, Weak};
+
+const STARTING: &str = "its daemon is starting";
 
 /// This node's API for managers.
 #[derive(Default)]
@@ -19,16 +23,27 @@ impl ForwardedApi {
     }
 }
 
-impl NodeApi for ForwardedApi {
+impl KnownManagers for ForwardedApi {
     fn is_manager(&self, node_id: &str) -> bool {
-        let Some((_, membership)) = self.0.get() else { return true }; // `serve` refuses it
+        let Some((_, membership)) = self.0.get() else { return true }; // all calls are refused
         let managers = membership.upgrade().map(|membership| membership.info().remote_managers);
         managers.into_iter().flatten().any(|(known, _)| known == node_id)
     }
+}
 
+impl NodeApi for ForwardedApi {
     fn serve(&self, connection: Connection) -> Result<(), String> {
-        let (routes, _) = self.0.get().ok_or("its daemon is starting")?;
+        let (routes, _) = self.0.get().ok_or(STARTING)?;
         tokio::spawn(serve_connection(connection, routes.clone()));
         Ok(())
+    }
+}
+
+#[async_trait]
+impl NodePaths for ForwardedApi {
+    async fn probe(&self) -> Result<Overlay, String> {
+        let (_, membership) = self.0.get().ok_or(STARTING)?;
+        let membership = membership.upgrade().ok_or("its daemon is ending")?;
+        membership.overlay(true).await.map_err(|error| error.message)
     }
 }

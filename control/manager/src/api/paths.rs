@@ -1,9 +1,17 @@
 //! The paths between the nodes.
-use crate::{Manager, leader::Term};
+use crate::{Manager, leader::Term, sessions::paths::REPORT_TIMEOUT};
 use futures_util::future::join_all;
 use shoal_cores::NODE_LEFT;
+use shoal_identity::node_config;
 use shoal_model::{ControlError, Node, NodeState, Overlay};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
+use tokio::{sync::Semaphore, time::timeout};
+
+/// Maximum number of nodes without a session that are called at a time. The others wait.
+const MAX_CALLS: usize = 256;
 
 impl Manager {
     /// Makes all nodes probe their paths to the other nodes, at the same time. Returns the results
@@ -16,13 +24,17 @@ impl Manager {
             for node in state.nodes.values() {
                 match node.status.state == NodeState::Down && node.status.message == NODE_LEFT {
                     true => left.extend(node.overlay.public_key.clone()),
-                    false => nodes.push((node.id.clone(), hostname(node))),
+                    false => {
+                        let addr = node.description.as_ref().and_then(|d| d.control_addr);
+                        nodes.push((node.id.clone(), hostname(node), addr));
+                    }
                 }
             }
             (nodes, left)
         });
-        let reports = nodes.into_iter().map(|(id, node)| async move {
-            let report = report(term, &id).await;
+        let calls = &Semaphore::new(MAX_CALLS);
+        let reports = nodes.into_iter().map(|(id, node, addr)| async move {
+            let report = self.path_report(term, &id, addr, calls).await;
             let failed = |error| Overlay { node, error, ..Overlay::default() };
             (id, report.unwrap_or_else(failed))
         });
@@ -32,13 +44,31 @@ impl Manager {
         }
         Ok(reports)
     }
-}
 
-async fn report(term: &Term, node: &str) -> Result<Overlay, String> {
-    let Some(session) = term.sessions.get(node) else {
-        return Err(format!("node {node} is not available"));
-    };
-    term.path_reports.request(node, &session).await
+    /// A node is asked in its session, because a firewall or NAT may keep managers from connecting
+    /// to it. One without a session may still be reached at `addr`, its control port.
+    async fn path_report(
+        &self,
+        term: &Term,
+        node: &str,
+        addr: Option<SocketAddr>,
+        calls: &Semaphore,
+    ) -> Result<Overlay, String> {
+        if let Some(session) = term.sessions.get(node) {
+            return term.path_reports.request(node, &session).await;
+        }
+        let unavailable = format!("node {node} is not available");
+        let Some(addr) = addr else { return Err(unavailable) };
+        let call = async {
+            let _permit = calls.acquire().await;
+            let tls = node_config(&self.certificate(), node)?;
+            shoal_peer::probe_paths(addr, tls).await
+        };
+        match timeout(REPORT_TIMEOUT, call).await {
+            Ok(report) => report.map_err(|error| format!("{unavailable}: {error}")),
+            Err(_) => Err(unavailable),
+        }
+    }
 }
 
 fn hostname(node: &Node) -> String {

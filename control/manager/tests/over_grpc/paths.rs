@@ -1,11 +1,16 @@
 //! How the leader makes nodes probe their paths.
 
 use crate::support::*;
-use shoal_model::NodeState;
-use shoal_rpc::{PathReport, manager_message::Kind};
-use std::time::Duration;
-use tokio::{sync::mpsc, time::timeout};
+use shoal_model::{NodeDescription, NodeState, Overlay};
+use shoal_peer::{KnownManagers, NodePaths, PeerServer, paths_server};
+use shoal_rpc::{Description, PathReport, agent_message, manager_message::Kind};
+use std::{net::TcpListener, sync::Arc, time::Duration};
+use tokio::{
+    sync::{mpsc, watch},
+    time::timeout,
+};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::Routes;
 
 /// The node listens nowhere, like one that managers cannot reach.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,5 +44,53 @@ async fn a_node_with_a_session_is_asked_in_it() {
     assert_eq!((paths[&id].node.as_str(), paths[&id].mtu), ("alpha", 1_420));
     let absent = &absent.identity().node_id;
     assert_eq!(paths[absent].error, format!("node {absent} is not available"));
+    manager.shutdown().await;
+}
+
+/// A node that knows one manager, by its id.
+struct Prober(String);
+
+impl KnownManagers for Prober {
+    fn is_manager(&self, node_id: &str) -> bool {
+        self.0 == node_id
+    }
+}
+
+#[tonic::async_trait]
+impl NodePaths for Prober {
+    async fn probe(&self) -> Result<Overlay, String> {
+        Ok(Overlay { mtu: 1_380, ..Overlay::default() })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_session_is_asked_at_its_server() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = init(dir.path()).await;
+    let node = join(manager.listening(), &worker_token(&manager)).await.unwrap();
+    let agent = Agent::start(manager.listening(), node.clone()).await;
+    let (id, addr) = (agent.id(), TcpListener::bind(loopback()).unwrap().local_addr().unwrap());
+    let description = NodeDescription { control_addr: Some(addr), ..Default::default() };
+    let json = serde_json::to_vec(&description).unwrap();
+    let described = message(agent_message::Kind::Description(Description { json }));
+    agent.to_manager.send(described).await.unwrap();
+    wait_until(&manager, "the node's address", |s| {
+        s.nodes[&id].description.as_ref().is_some_and(|d| d.control_addr == Some(addr))
+    })
+    .await;
+    drop(agent);
+    wait_until(&manager, "down", |s| s.nodes[&id].status.state == NodeState::Down).await;
+    let report = async || manager.probe_paths().await.unwrap().remove(&id).unwrap();
+    let error = report().await.error;
+    assert!(error.starts_with(&format!("node {id} is not available: ")), "{error}");
+
+    let prober = Prober(manager.certificate().identity().node_id.clone());
+    let (served, mut served_at) = watch::channel(None);
+    let server = PeerServer::new(Routes::new(paths_server(Arc::new(prober))), served);
+    let certificate = watch::Sender::new(Arc::new(node));
+    let serving = tokio::spawn(server.serve(addr, addr, certificate.subscribe()));
+    timeout(Duration::from_secs(20), served_at.wait_for(Option::is_some)).await.unwrap().unwrap();
+    assert_eq!(report().await, Overlay { mtu: 1_380, ..Overlay::default() });
+    serving.abort();
     manager.shutdown().await;
 }

@@ -1,41 +1,15 @@
 //! A manager's side.
 use super::{BUFFER, Connection, QUEUE, copy::copy};
+use crate::ConnectError;
 use rustls::ClientConfig;
-use shoal_identity::{CONNECT_TIMEOUT, IdentityError, connect_for_streams};
+use shoal_identity::{CONNECT_TIMEOUT, connect_for_streams};
 use shoal_rpc::engine_client::EngineClient;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{io::duplex, sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status};
 
 /// Time for the answer to a ping. A node that is busy must not lose its connections.
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Why a node's API cannot be reached.
-#[derive(Debug, thiserror::Error)]
-pub enum ConnectError {
-    /// There is no connection to the node.
-    #[error(transparent)]
-    Connect(#[from] IdentityError),
-    /// The node has refused.
-    #[error("{}", refusal(.0))]
-    Refused(#[from] Status),
-    /// The node has not answered in time.
-    #[error("it did not answer within {} s", CONNECT_TIMEOUT.as_secs())]
-    Timeout,
-}
-
-fn refusal(status: &Status) -> &str {
-    match status.code() {
-        // Its services are checked by name before they are looked up.
-        Code::Unimplemented | Code::PermissionDenied
-            if status.message().contains("no such method") =>
-        {
-            "it has an earlier version, which does not serve other nodes"
-        }
-        _ => status.message(),
-    }
-}
 
 /// Connects to the API of the node that listens at `addr` for other nodes. `tls` must trust only
 /// that node, see [`shoal_identity::node_config`].

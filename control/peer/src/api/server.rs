@@ -1,6 +1,6 @@
 //! A node's side.
 use super::{BUFFER, Connection, QUEUE, copy::copy};
-use shoal_identity::Peer;
+use crate::managers::{KnownManagers, check_caller};
 use shoal_rpc::{
     ConnectionData,
     engine_server::{Engine, EngineServer},
@@ -11,11 +11,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The API that connections lead to.
-pub trait NodeApi: Send + Sync + 'static {
-    /// Whether the node with this id is a manager now. The certificate of a former manager is valid
-    /// for some time.
-    fn is_manager(&self, node_id: &str) -> bool;
-
+pub trait NodeApi: KnownManagers {
     /// Serves a connection in a task of its own.
     ///
     /// # Errors
@@ -42,11 +38,7 @@ impl Engine for Connections {
         &self,
         request: Request<Streaming<ConnectionData>>,
     ) -> Result<Response<Self::OpenStream>, Status> {
-        let caller = Peer::of(&request)?.node()?.node_id.clone();
-        if !self.0.is_manager(&caller) {
-            let text = format!("node {caller} is not a manager that this node knows");
-            return Err(Status::permission_denied(text));
-        }
+        check_caller(&*self.0, &request)?;
         let (near, far) = duplex(BUFFER);
         self.0.serve(near).map_err(Status::unavailable)?;
         let (pieces, queued) = mpsc::channel(QUEUE);

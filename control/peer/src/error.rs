@@ -1,0 +1,32 @@
+//! Errors of calls to another node.
+use shoal_identity::{CONNECT_TIMEOUT, IdentityError};
+use tonic::{Code, Status};
+
+/// Why a call of a node's service has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// There is no connection to the node.
+    #[error(transparent)]
+    Connect(#[from] IdentityError),
+    /// The node has refused.
+    #[error("{}", refusal(.0))]
+    Refused(#[from] Status),
+    /// The node has not answered in time.
+    #[error("it did not answer within {} s", CONNECT_TIMEOUT.as_secs())]
+    Timeout,
+    /// The node's answer is malformed.
+    #[error("its answer cannot be read: {0}")]
+    Malformed(#[from] serde_json::Error),
+}
+
+fn refusal(status: &Status) -> &str {
+    match status.code() {
+        // Its services are checked by name before they are looked up.
+        Code::Unimplemented | Code::PermissionDenied
+            if status.message().contains("no such method") =>
+        {
+            "it has an earlier version, which does not serve this request"
+        }
+        _ => status.message(),
+    }
+}
