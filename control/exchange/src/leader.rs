@@ -22,14 +22,17 @@ use tonic::{Status, transport::Channel};
 const RETRY: Duration = Duration::from_secs(2);
 /// Messages buffered for the leader.
 const QUEUE: usize = 16;
+/// Requests that wait for the stream. An open search takes two places at most, and the leader serves
+/// 64 searches of a node at a time. A search that finds no room asks the registry, as those do that
+/// the leader does not serve.
+const MAX_QUEUED_REQUESTS: usize = 256;
 /// Timeout for a manager's answer whether a node is a member.
 const MEMBER_WAIT: Duration = Duration::from_secs(5);
 
 /// The leader, while there is a stream to it.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
-    /// Bounded by the images that this node's tasks need: two messages for each.
-    requests: mpsc::UnboundedSender<Request>,
+    pub(crate) requests: mpsc::Sender<Request>,
     channel: Channel,
     pub(crate) certificate: Arc<NodeCertificate>,
 }
@@ -37,16 +40,12 @@ pub(crate) struct Leader {
 /// Messages of the node's tasks to the leader.
 #[derive(Debug)]
 pub(crate) enum Request {
-    Wanted { ticket: u64, name: String, id: String, sources: mpsc::UnboundedSender<ImageSource> },
+    Wanted { ticket: u64, name: String, id: String, sources: mpsc::Sender<ImageSource> },
     Failed(u64),
     Ended { ticket: u64, here: bool },
 }
 
 impl Leader {
-    pub(crate) fn send(&self, request: Request) {
-        let _ = self.requests.send(request); // without a stream there are no open requests
-    }
-
     /// Whether a node is a member of the cluster.
     pub(crate) async fn is_member(&self, node_id: &str) -> Result<bool, Status> {
         let request = MemberRequest { node_id: node_id.to_owned() };
@@ -104,7 +103,7 @@ impl Exchange {
         addr.borrow_and_update();
         let mut sent = Inventory::default();
         self.send_changes(&mut sent, &messages).await?;
-        let (requests, mut queued_requests) = mpsc::unbounded_channel();
+        let (requests, mut queued_requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let channel = channel.clone();
         self.leader.send_replace(Some(Leader { requests, channel, certificate }));
         let _guard = LeaderGuard(&self.leader);
@@ -135,7 +134,8 @@ impl Exchange {
                 answer = answers.message() => {
                     let Some(source) = answer? else { return Ok(()) };
                     if let Some(sources) = sources_by_ticket.get(&source.ticket) {
-                        let _ = sources.send(source); // the search may be over
+                        // The search may be over, or the leader has answered twice.
+                        let _ = sources.try_send(source);
                     }
                 }
             }

@@ -3,7 +3,10 @@ use crate::{Exchange, difference::name_of_pulled, fetch::FetchError, leader::Req
 use shoal_images::{ImageError, Reference};
 use shoal_rpc::ImageSource;
 use std::{sync::atomic::Ordering, time::Duration};
-use tokio::{sync::mpsc, time::timeout};
+use tokio::{
+    sync::mpsc::{self, error::TrySendError},
+    time::timeout,
+};
 
 /// How long a node waits for a leader before it asks the registry.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
@@ -44,24 +47,42 @@ pub enum ProvideError<E> {
 
 /// An open request to the leader for sources of an image. Dropping it notifies the leader that it
 /// is over.
-struct Search<'a> {
-    exchange: &'a Exchange,
+struct Search {
     ticket: u64,
-    sources: mpsc::UnboundedReceiver<ImageSource>,
+    requests: mpsc::Sender<Request>,
+    /// The place in `requests` for the search's end, since `drop` cannot wait for one.
+    end: Option<mpsc::OwnedPermit<Request>>,
+    sources: mpsc::Receiver<ImageSource>,
     here: bool,
 }
 
-impl Search<'_> {
-    fn send(&self, request: Request) {
-        if let Some(leader) = &*self.exchange.leader.borrow() {
-            leader.send(request);
-        }
+impl Search {
+    /// Asks the leader for a source. `None` if the queue to the leader is full or closed.
+    fn open(
+        requests: mpsc::Sender<Request>,
+        ticket: u64,
+        name: String,
+        id: String,
+    ) -> Option<Search> {
+        let end = Some(requests.clone().try_reserve_owned().ok()?);
+        // The leader names one source, and the next only after that one has failed.
+        let (answers, sources) = mpsc::channel(1);
+        requests.try_send(Request::Wanted { ticket, name, id, sources: answers }).ok()?;
+        Some(Search { ticket, requests, end, sources, here: false })
+    }
+
+    /// Asks for another source. Returns `false` if the queue to the leader is full. That the stream
+    /// has ended shows in `sources`.
+    fn ask_again(&self) -> bool {
+        !matches!(self.requests.try_send(Request::Failed(self.ticket)), Err(TrySendError::Full(_)))
     }
 }
 
-impl Drop for Search<'_> {
+impl Drop for Search {
     fn drop(&mut self) {
-        self.send(Request::Ended { ticket: self.ticket, here: self.here });
+        if let Some(end) = self.end.take() {
+            end.send(Request::Ended { ticket: self.ticket, here: self.here });
+        }
     }
 }
 
@@ -103,11 +124,11 @@ impl Exchange {
     /// image that a node has pulled by the requested tag is accepted. If the registry is to be asked,
     /// the search stays open, since other nodes wait for its end. An error is one of this node's own
     /// store.
-    async fn fetch_from_nodes<'a>(
-        &'a self,
+    async fn fetch_from_nodes(
+        &self,
         wanted: &Wanted,
         pulled: bool,
-        search: &mut Option<Search<'a>>,
+        search: &mut Option<Search>,
     ) -> Result<bool, ImageError> {
         let name = wanted.known_as();
         let name = if pulled { name_of_pulled(&name) } else { name };
@@ -135,20 +156,40 @@ impl Exchange {
                 Err(FetchError::Store(error)) if error.is_of_disk() => return Err(error),
                 Err(error) => {
                     tracing::warn!(image, node, addr, %error, "cannot get the image from the node");
-                    current.send(Request::Failed(current.ticket));
+                    if !current.ask_again() {
+                        return Ok(false);
+                    }
                 }
             }
         }
         Ok(false)
     }
 
-    async fn search(&self, wanted: &Wanted, name: &str) -> Option<Search<'_>> {
+    async fn search(&self, wanted: &Wanted, name: &str) -> Option<Search> {
         let mut leader = self.leader.subscribe();
         let leader = timeout(LEADER_WAIT, leader.wait_for(Option::is_some)).await.ok()?.ok()?;
         let ticket = self.tickets.fetch_add(1, Ordering::Relaxed);
-        let (sources, answers) = mpsc::unbounded_channel();
         let id = wanted.image.clone().unwrap_or_default();
-        leader.as_ref()?.send(Request::Wanted { ticket, name: name.to_owned(), id, sources });
-        Some(Search { exchange: self, ticket, sources: answers, here: false })
+        Search::open(leader.as_ref()?.requests.clone(), ticket, name.to_owned(), id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_queue_refuses_new_requests_and_still_takes_the_end_of_a_search() {
+        let (requests, mut queued) = mpsc::channel(3);
+        let open = |ticket| Search::open(requests.clone(), ticket, "app:1".into(), String::new());
+        let search = open(1).unwrap();
+        assert!(open(2).is_none(), "there is no room for both its request and its end");
+        assert!(search.ask_again());
+        assert!(!search.ask_again());
+        drop(search);
+        assert!(matches!(queued.try_recv(), Ok(Request::Wanted { ticket: 1, .. })));
+        assert!(matches!(queued.try_recv(), Ok(Request::Failed(1))));
+        assert!(matches!(queued.try_recv(), Ok(Request::Ended { ticket: 1, here: false })));
+        assert!(queued.is_empty());
     }
 }

@@ -58,6 +58,7 @@ pub(crate) fn in_containers(containers: &[ContainerInfo], socket: &Path) {
 /// finishes its work after this has returned.
 fn at_sources(sources: BTreeMap<PathBuf, Vec<Bind>>, socket: &Path) {
     let Ok(file) = socket.canonicalize() else { return };
+    // Nothing is sent: the channel closes when each thread has dropped its sender.
     let (working, all_done) = mpsc::channel::<()>();
     let began = Instant::now();
     for (source, binds) in sources {

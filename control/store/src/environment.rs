@@ -97,7 +97,8 @@ pub(crate) async fn background<R: Send + 'static>(
 }
 
 /// A thread for disk operations, which it runs one after another. It ends when this is dropped and
-/// the queue is empty.
+/// the queue is empty. The queue holds one piece of work at most: the log's writer adds one only
+/// after the one before has finished.
 pub(crate) struct DiskThread(mpsc::Sender<Box<dyn FnOnce() + Send>>);
 
 impl DiskThread {

@@ -113,6 +113,7 @@ impl Targets {
 
 /// The threads that read the streams. Each drops its sender when its stream has ended.
 pub(super) struct Outputs {
+    /// Nothing is sent on it.
     done: Receiver<()>,
     targets: Arc<Targets>,
     clients: Arc<Clients>,
