@@ -7,6 +7,10 @@
 //! table for all methods.
 //!
 //! Private keys and tokens are overwritten when dropped and never appear in `Debug`.
+//!
+//! Tokio tasks: [`serve`] has one for each handshake, each connection and each call. On a manager one
+//! more serves Raft's connections, on Raft's runtime. A client's channel has tasks that end when its
+//! last clone is dropped.
 
 mod adaptive_semaphore;
 mod authority;

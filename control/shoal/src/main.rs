@@ -1,4 +1,12 @@
 //! The `shoal` binary: the daemon, the processes it starts, and the command line.
+//!
+//! Tokio tasks of the daemon, besides those of the crates that it composes:
+//!
+//! - Until it ends: the server of metrics, and the reload of the configuration at SIGHUP.
+//! - Once after its start: loading the BPF programs, and starting containers by their restart policy.
+//! - For a membership: one that follows role and certificate (`role`), one while the node joins
+//!   (`membership::join_task`), and one while it cannot be resumed (`membership::resume`).
+//! - One for each connection that a manager forwards to the API (`forwarding`).
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use std::{ffi::OsStr, path::PathBuf, process::ExitCode};
