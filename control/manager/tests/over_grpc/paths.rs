@@ -82,7 +82,8 @@ async fn a_node_without_a_session_is_asked_at_its_server() {
     wait_until(&manager, "down", |s| s.nodes[&id].status.state == NodeState::Down).await;
     let report = async || manager.probe_paths().await.unwrap().remove(&id).unwrap();
     let error = report().await.error;
-    assert!(error.starts_with(&format!("node {id} is not available: ")), "{error}");
+    let expected = format!("node {id} is not available: cannot connect to {addr}: ");
+    assert!(error.starts_with(&expected), "{error}");
 
     let prober = Prober(manager.certificate().identity().node_id.clone());
     let (served, mut served_at) = watch::channel(None);
