@@ -12,17 +12,15 @@ use crate::{
     inventory,
     managers::{MANAGERS_FILE, ManagerSelector, load_managers},
     node::Node,
-    node_plane::{ClusterSettings, FIRST_MTU, NodePlane},
-    plane::Plane,
     pulse::Pulse,
     reports::Reports,
     runner::RunnerContext,
     session::{DesiredTls, Farewell, Session, SessionConfig, SessionState, notify_leave},
-    supervised::supervised,
 };
 use anyhow::{Context, Result, bail};
 use futures_util::Stream;
 use parking_lot::Mutex;
+use shoal_common::supervised;
 use shoal_containers::Runtime;
 use shoal_exchange::Exchange;
 use shoal_identity::NodeCertificate;
@@ -34,6 +32,7 @@ use shoal_model::{
     Overlay, PublishedPort, Role, TaskState, TraceRequest,
 };
 use shoal_net::NetStatus;
+use shoal_network::{ClusterSettings, FIRST_MTU, NodePlane, Plane};
 use shoal_peer::PeerServer;
 use shoal_registry::Puller;
 use std::{
@@ -163,7 +162,7 @@ impl Agent {
             data_path_addr: config.data_path_addr.to_string(),
             data_path_port: config.data_path_port,
         };
-        config.plane.set_managers(session_config.clone());
+        config.plane.set_managers(Arc::new(session_config.clone()));
         let data_root = config.state_dir.parent().unwrap_or(&config.state_dir).to_owned();
         let health = Arc::new(HealthMonitor::new(HealthSources {
             plane: Arc::clone(&plane),

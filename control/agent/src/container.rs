@@ -3,17 +3,16 @@ use crate::{
     files::{Payloads, files},
     log_driver::log_config,
     mounts::mounts,
-    tables::gateway,
 };
 use ipnetwork::IpNetwork;
 use shoal_containers::{
     AttachedAddress, AttachedNetwork, ContainerSpec, HealthSpec, Replaced, Seccomp, Ulimit,
 };
-use shoal_dns::NAME_SERVER;
 use shoal_model::{
     AssignedTask, GenericResource, NetAddresses, NodeDescription, NodeNetwork, Task,
     docker::{self, TaskSpecRestartPolicyConditionEnum as Condition},
 };
+use shoal_network::{NAME_SERVER, gateway};
 use shoal_spec::{expand_container, task_context};
 use std::{
     collections::BTreeMap,
@@ -248,15 +247,6 @@ fn seccomp(asked: Option<docker::TaskSpecContainerSpecPrivilegesSeccomp>) -> Sec
         Some(Mode::CUSTOM) => Seccomp::Profile(asked.profile.unwrap_or_default()),
         _ => Seccomp::Default,
     }
-}
-
-/// The DNS servers in the service's specification. Its containers query the node's name server,
-/// which forwards names outside the cluster to these.
-pub(crate) fn resolvers(spec: Option<&docker::TaskSpecContainerSpec>) -> Vec<IpAddr> {
-    let servers = spec.and_then(|s| s.dns_config.as_ref()).and_then(|d| d.nameservers.as_ref());
-    let servers = servers.into_iter().flatten().filter_map(|server| server.parse().ok());
-    // The node's name server must not forward to itself.
-    servers.filter(|server| *server != NAME_SERVER.ip()).collect()
 }
 
 /// The `resolv.conf` of a container that queries the node's name server. As in Docker, search

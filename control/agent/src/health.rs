@@ -5,14 +5,13 @@
 //! with which the node compares its clock.
 mod ejections;
 
-use crate::{inspect, plane::Plane};
 use ejections::Ejections;
-pub(crate) use ejections::{Ejected, Standing};
 use parking_lot::Mutex;
 use rustix::fs::statvfs;
 use shoal_cores::renewal_at;
 use shoal_identity::NodeCertificate;
 use shoal_model::{FaultyPath, NearlyFullDisk, NodeHealth, PathFault, Timestamp};
+use shoal_network::{Plane, overlay_state};
 use shoal_rpc::{HealthReport, dispatcher_client::DispatcherClient};
 use std::{
     collections::BTreeSet,
@@ -139,7 +138,7 @@ impl HealthMonitor {
         let plane = &self.sources.plane;
         let status = plane.net_status();
         // No rates are needed, so one status is enough.
-        let overlay = inspect::overlay("", &status, &status, READ_INTERVAL, false);
+        let overlay = overlay_state("", &status, &status, READ_INTERVAL, false);
         let ejected = plane.ejections().map(|reading| self.ejections.lock().update(&reading, now));
         let ejected = ejected.unwrap_or_default();
         let (clock_ahead_seconds, data_plane_error) =

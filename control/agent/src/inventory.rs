@@ -2,8 +2,8 @@
 //!
 //! The agent reports a new volume to the managers at once, so that a restarted task is placed where
 //! its data is. A node without volumes and plugins sends nothing after its first message.
-use crate::plane::Plane;
 use shoal_model::{DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, NodeDescription, Plugin, PluginKind};
+use shoal_network::Plane;
 use shoal_volumes::Volumes;
 use std::{fs, path::Path, sync::Arc, time::Duration};
 use tokio::{

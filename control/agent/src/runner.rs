@@ -16,7 +16,6 @@ use crate::{
     handshakes,
     images::Images,
     inventory::describe_volumes,
-    plane::Plane,
     reports::Reports,
 };
 use shoal_containers::{
@@ -27,6 +26,7 @@ use shoal_model::{
     AssignedTask, ContainerStatus, Content, NodeAssignment, NodeDescription, NodeNetwork,
     TaskState, TaskStatus, Timestamp,
 };
+use shoal_network::Plane;
 use shoal_spec::expand_log_tag;
 use std::{
     collections::BTreeSet,

@@ -15,10 +15,10 @@ use subscriptions::Subscriptions;
 use crate::{
     manager_timeout::no_answer,
     managers::{self, Attempt},
-    repeated_errors::RepeatedErrors,
 };
 use anyhow::{Context, Result, bail};
 use prost::Message;
+use shoal_common::RepeatedErrors;
 use shoal_identity::{IdentityError, NodeCertificate, chain};
 use shoal_model::{NodeDescription, manager_timeout};
 use shoal_rpc::{

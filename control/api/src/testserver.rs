@@ -3,10 +3,9 @@
 use crate::{ApiContext, Authorization, DaemonInfo, Events, Listener, memory::MemorySwarm, serve};
 use shoal_containers::{Runtime, RuntimeConfig};
 use shoal_images::ImageStore;
+use shoal_network::{AddressSettings, testing::MemoryNetworks};
 use shoal_registry::{Puller, RegistryConfig};
-use shoal_standalone::{
-    AddressSettings, Standalone, StandaloneConfig, testnetworks::MemoryNetworks,
-};
+use shoal_standalone::{Standalone, StandaloneConfig};
 use std::{
     env, io,
     path::{Path, PathBuf},

@@ -10,8 +10,8 @@ use shoal_api::{DaemonSettings, ServerTls, TlsFiles};
 use shoal_containers::{ContainerDefaults, LogConfig, Ulimit};
 use shoal_lb::{FlowTimeout, parse_flows};
 use shoal_net::{CipherChoice, DomainResolver, EngineChoice, NetArguments, Offload};
+use shoal_network::{AddressPool, AddressSettings};
 use shoal_registry::{InsecureRegistry, Mirror, RegistryConfig};
-use shoal_standalone::{AddressPool, AddressSettings};
 use std::{
     collections::BTreeMap,
     env,

@@ -13,7 +13,6 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use rustix::fs::{FlockOperation, flock};
-use shoal_agent::{NodePlane, NodePlaneConfig};
 use shoal_api::{ApiContext, Authorization, Events, cluster_routers, serve_each};
 use shoal_containers::{Runtime, RuntimeConfig};
 use shoal_exchange::Exchange;
@@ -21,6 +20,7 @@ use shoal_images::{ImageStore, Recovery};
 use shoal_lb::FlowSettings;
 use shoal_links::Links;
 use shoal_net::{CipherChoice, EngineChoice, Offload};
+use shoal_network::{NodePlane, NodePlaneConfig};
 use shoal_peer::{PeerServer, api_server, paths_server};
 use shoal_registry::Puller;
 use shoal_standalone::{Standalone, StandaloneConfig};

@@ -30,8 +30,9 @@ use errors::{
 use join_task::JoinTask;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use resume::Suspended;
-use shoal_agent::{Agent, AgentConfig, NodePlane, supervised};
+use shoal_agent::{Agent, AgentConfig};
 use shoal_api::DaemonInfo;
+use shoal_common::supervised;
 use shoal_containers::Runtime;
 use shoal_exchange::Exchange;
 use shoal_identity::{CertificateDir, KeyLock, NodeCertificate};
@@ -39,6 +40,7 @@ use shoal_images::ImageStore;
 use shoal_links::Links;
 use shoal_manager::{Control, Manager, ManagerConfig};
 use shoal_model::{ControlError, NodeDescription, Role};
+use shoal_network::NodePlane;
 use shoal_peer::PeerServer;
 use shoal_registry::Puller;
 use std::{

@@ -34,7 +34,7 @@ pub(crate) async fn run(arguments: DaemonArguments) -> Result<()> {
     }
     let runtime = Runtime::open(config, Arc::new(images)).await?;
     runtime.stop_all().await?;
-    shoal_agent::tear_down(&exec_root, &bpf_root).await.context("remove the data plane")?;
+    shoal_network::tear_down(&exec_root, &bpf_root).await.context("remove the data plane")?;
     block_in_place(|| remove_cgroup_parent(&cgroup_parent))?;
     // A daemon that was killed has left its files at Docker's paths.
     if let Some(docker_host) = DockerHost::claim(&arguments.hosts, &data_root, &exec_root).await? {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use shoal_containers::{AttachedNetwork, ContainerInfo};
 use shoal_model::docker::EndpointSettings;
+use shoal_network::{Endpoint, NetworkDriver, NetworkError};
 use tokio::task::spawn_blocking;
 
 use crate::conversion::NetworkMode;
@@ -14,7 +15,6 @@ use crate::inside::{RESOLV_CONF, source_of, write_resolv_conf};
 use crate::joining::Wanted;
 use crate::life::is_of_task;
 use crate::links::links_of;
-use crate::networks::{Endpoint, NetworkDriver};
 use crate::request::Request;
 use crate::standalone::{Shared, Standalone, is_running, to_completion};
 
@@ -194,8 +194,8 @@ impl Shared {
             // A network that was removed is still in the request of a container that does not run.
             Err(_) if force || !is_running(&info) => None,
             // A configuration network has no containers.
-            Err(StandaloneError::Forbidden(_)) => None,
-            Err(error) => return Err(error),
+            Err(NetworkError::Forbidden(_)) => None,
+            Err(error) => return Err(error.into()),
         };
         let mut new = old.clone();
         let all = new.networking_config.endpoints_config.get_or_insert_default();

@@ -5,17 +5,17 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use sha2::{Digest, Sha256};
 use shoal_containers::{AttachedAddress, AttachedNetwork};
 use shoal_model::{INTERFACE_OPTIONS, docker::EndpointSettings};
+use shoal_network::{
+    BRIDGE, Endpoint, EndpointNetwork, NetworkDefinition, NetworkDriver, NetworkRequest, PREDEFINED,
+};
 use shoal_options::check_sysctl;
 
 use crate::conversion::NetworkMode;
-use crate::definition::PREDEFINED;
 use crate::error::{StandaloneError, invalid, unsupported};
 use crate::hosts;
-use crate::networks::{Endpoint, EndpointNetwork, LocalNetwork, NetworkDriver, NetworkRequest};
-use crate::request::{BRIDGE, Request};
+use crate::request::Request;
 
 /// First octet of the MAC addresses that the data plane chooses. Clients that create a container's
 /// successor send them back.
@@ -233,7 +233,7 @@ fn link_local_addresses(settings: &EndpointSettings) -> Result<Vec<Ipv4Addr>, St
 
 /// What the data plane is asked for. The containers of the default bridge have no names.
 pub(crate) fn network_request(
-    network: LocalNetwork,
+    network: NetworkDefinition,
     settings: &EndpointSettings,
     names: Names<'_>,
 ) -> Result<NetworkRequest, StandaloneError> {
@@ -287,11 +287,6 @@ pub(crate) fn attached(
         (name, AttachedNetwork { id, addresses, aliases })
     };
     endpoint.networks.iter().map(one).collect()
-}
-
-/// Id of a container's attachment to a network, 64 hex digits. The same at each start.
-pub fn endpoint_id(network: &str, container: &str) -> String {
-    hex::encode(Sha256::digest(format!("{network} {container}")))
 }
 
 /// Docker's beginning of all errors of a container's networks at its start.

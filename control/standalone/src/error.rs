@@ -3,6 +3,7 @@
 
 use shoal_containers::RuntimeError;
 use shoal_images::ImageError;
+use shoal_network::NetworkError;
 use shoal_spec::SpecError;
 
 /// Why an operation failed. Each variant stands for a status of Docker's API.
@@ -42,6 +43,19 @@ impl From<SpecError> for StandaloneError {
         match error {
             SpecError::Invalid(reason) => StandaloneError::Invalid(reason),
             SpecError::Runtime(error) => StandaloneError::Runtime(error),
+        }
+    }
+}
+
+impl From<NetworkError> for StandaloneError {
+    fn from(error: NetworkError) -> StandaloneError {
+        match error {
+            NetworkError::Invalid(reason) => StandaloneError::Invalid(reason),
+            NetworkError::NotFound(reason) => StandaloneError::NotFound(reason),
+            NetworkError::Conflict(reason) => StandaloneError::Conflict(reason),
+            NetworkError::Forbidden(reason) => StandaloneError::Forbidden(reason),
+            NetworkError::Unsupported(reason) => StandaloneError::Unsupported(reason),
+            NetworkError::Internal(reason) => StandaloneError::Internal(reason),
         }
     }
 }

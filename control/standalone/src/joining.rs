@@ -5,16 +5,17 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use shoal_containers::{AttachedNetwork, ContainerInfo, ContainerSpec, ContainerState, HOST_NETNS};
+use shoal_network::{
+    BRIDGE, Endpoint, EndpointRequest, HOST_BINDING, NetworkDefinition, NetworkRequest, endpoint_id,
+};
 
 use crate::conversion::NetworkMode;
-use crate::definition::HOST_BINDING;
-use crate::endpoints::{self, Names, attach_error, endpoint_id};
+use crate::endpoints::{self, Names, attach_error};
 use crate::error::{StandaloneError, invalid};
 use crate::hosts::{self, HostEntry};
 use crate::inside::RESOLV_CONF;
-use crate::networks::{Endpoint, EndpointRequest, LocalNetwork, NetworkRequest};
 use crate::ports::{self, Published};
-use crate::request::{BRIDGE, Request};
+use crate::request::Request;
 use crate::resolv::{self, Reach, resolv_conf};
 use crate::standalone::{Shared, is_running};
 
@@ -52,7 +53,7 @@ impl Joined {
 
 /// The networks that a container is to have.
 pub(crate) struct Wanted {
-    pub(crate) networks: Vec<LocalNetwork>,
+    pub(crate) networks: Vec<NetworkDefinition>,
     pub(crate) requests: Vec<NetworkRequest>,
     /// Name and requested aliases, by the network's id.
     pub(crate) asked: BTreeMap<String, (String, Vec<String>)>,
@@ -266,7 +267,11 @@ impl Shared {
     }
 
     /// The file for a container on these networks. Only users' networks have names of containers.
-    pub(crate) async fn resolv_conf(&self, request: &Request, networks: &[LocalNetwork]) -> String {
+    pub(crate) async fn resolv_conf(
+        &self,
+        request: &Request,
+        networks: &[NetworkDefinition],
+    ) -> String {
         let mut file = read(RESOLV_CONF).await;
         if resolv::is_local(&file) {
             let other = read(BEHIND_RESOLVED).await;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use shoal_containers::ContainerInfo;
+use shoal_network::{BRIDGE, ContainerLink, Endpoint, NetworkDefinition};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
@@ -19,8 +20,7 @@ use crate::hosts::{self, HostEntry};
 use crate::inside::{HOSTS, change_hosts, source_of};
 use crate::joining::own_entries;
 use crate::link_variables::link_variables;
-use crate::networks::{ContainerLink, Endpoint, LocalNetwork};
-use crate::request::{BRIDGE, Request};
+use crate::request::Request;
 use crate::standalone::{Shared, Standalone, is_running, to_completion};
 
 /// Maximum time that a client waits until the files of linked containers are changed. That of one
@@ -82,7 +82,7 @@ impl Shared {
         &self,
         info: &ContainerInfo,
         request: &Request,
-        networks: &[LocalNetwork],
+        networks: &[NetworkDefinition],
     ) -> Result<Vec<HostEntry>, StandaloneError> {
         let mut entries = Vec::new();
         for (network, link) in links_of(request) {
@@ -104,7 +104,7 @@ impl Shared {
         &self,
         info: &ContainerInfo,
         request: &Request,
-        networks: &[LocalNetwork],
+        networks: &[NetworkDefinition],
     ) -> Result<Vec<String>, StandaloneError> {
         let mut variables = Vec::new();
         let Some(bridge) = networks.iter().find(|network| network.name == BRIDGE) else {
@@ -128,7 +128,7 @@ impl Shared {
     pub(crate) fn name_links(
         &self,
         request: &Request,
-        network: &LocalNetwork,
+        network: &NetworkDefinition,
     ) -> Vec<ContainerLink> {
         if network.name == BRIDGE {
             return Vec::new();
@@ -151,7 +151,7 @@ impl Shared {
         name: &str,
         alias: &str,
         network: &str,
-        networks: &[LocalNetwork],
+        networks: &[NetworkDefinition],
     ) -> Vec<HostEntry> {
         let Some(other) = self.linked_container(name) else { return Vec::new() };
         let endpoint = self.plane.endpoint(&other.id);
@@ -342,7 +342,7 @@ fn remove_alias(links: &mut Option<Vec<String>>, alias: &str) -> bool {
 }
 
 /// Whether a request means this network, by its name or id.
-fn is_named(network: &LocalNetwork, reference: &str) -> bool {
+fn is_named(network: &NetworkDefinition, reference: &str) -> bool {
     network.name == reference || network.id.starts_with(reference)
 }
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use shoal_model::docker;
+use shoal_network::PortBinding;
 
 use crate::error::{StandaloneError, invalid, unsupported};
-use crate::networks::PortBinding;
 
 const TCP: u8 = 6;
 const UDP: u8 = 17;

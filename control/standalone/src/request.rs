@@ -7,11 +7,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use shoal_containers::{ContainerSpec, READ_ONLY_PATHS, masked_paths};
 use shoal_model::docker;
+use shoal_network::BRIDGE;
 
 use crate::error::StandaloneError;
 
-/// The network of containers for which a client names none.
-pub(crate) const BRIDGE: &str = "bridge";
 /// Default size of `/dev/shm`, bytes.
 const SHM_SIZE: i64 = 64 << 20;
 

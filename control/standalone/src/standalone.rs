@@ -8,14 +8,14 @@ use parking_lot::Mutex;
 use shoal_containers::{ContainerInfo, ContainerState, Runtime};
 use shoal_images::ImageStore;
 use shoal_model::docker;
+use shoal_network::{
+    AddressSettings, Configuration, DataPlane, Endpoint, NetworkDefinition, NetworkEvent,
+    OwnNetworks,
+};
 use tokio::sync::broadcast;
 
-use crate::addresses::AddressSettings;
-use crate::configuration::Configuration;
 use crate::conversion::{Node, online};
 use crate::error::StandaloneError;
-use crate::local_networks::{LocalNetworks, NetworkEvent};
-use crate::networks::{Endpoint, LocalNetwork, NodeNetworks};
 use crate::slot::Slot;
 
 /// What [`Standalone`] works with.
@@ -25,7 +25,7 @@ pub struct StandaloneConfig {
     /// Images on this node.
     pub images: Arc<ImageStore>,
     /// The node's data plane.
-    pub networks: Arc<dyn NodeNetworks>,
+    pub networks: Arc<dyn DataPlane>,
     /// Directory of the files with this node's networks.
     pub state_dir: PathBuf,
     /// Host name of this node.
@@ -44,8 +44,8 @@ pub struct Standalone {
 pub(crate) struct Shared {
     pub(crate) runtime: Runtime,
     pub(crate) images: Arc<ImageStore>,
-    pub(crate) plane: Arc<dyn NodeNetworks>,
-    pub(crate) networks: LocalNetworks,
+    pub(crate) plane: Arc<dyn DataPlane>,
+    pub(crate) networks: OwnNetworks,
     pub(crate) hostname: String,
     pub(crate) cpus: BTreeSet<u32>,
     pub(crate) memory_nodes: BTreeSet<u32>,
@@ -63,7 +63,7 @@ impl Standalone {
         let StandaloneConfig { runtime, images, networks: plane, state_dir, hostname, addresses } =
             config;
         let networks =
-            LocalNetworks::open(&state_dir, &hostname, &addresses, Arc::clone(&plane)).await?;
+            OwnNetworks::open(&state_dir, &hostname, &addresses, Arc::clone(&plane)).await?;
         let shared = Arc::new(Shared {
             runtime,
             images,
@@ -89,7 +89,7 @@ impl Standalone {
     }
 
     /// The networks of this node: `bridge` first, then users' own.
-    pub fn networks(&self) -> Vec<LocalNetwork> {
+    pub fn networks(&self) -> Vec<NetworkDefinition> {
         self.shared.networks.list()
     }
 
@@ -108,7 +108,7 @@ impl Standalone {
         request: docker::NetworkCreateRequest,
     ) -> Result<(String, String), StandaloneError> {
         let shared = Arc::clone(&self.shared);
-        to_completion(async move { shared.networks.create(request).await }).await
+        to_completion(async move { Ok(shared.networks.create(request).await?) }).await
     }
 
     /// Removes a network of this node, by name or id.
@@ -120,7 +120,7 @@ impl Standalone {
         let (shared, reference) = (Arc::clone(&self.shared), reference.to_owned());
         to_completion(async move {
             shared.release_ended(&reference).await;
-            shared.networks.remove(&reference).await
+            Ok(shared.networks.remove(&reference).await?)
         })
         .await
     }

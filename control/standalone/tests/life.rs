@@ -10,8 +10,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use shoal_containers::{ContainerState, Runtime, RuntimeConfig, remove_cgroup_parent};
 use shoal_images::{ImageStore, testimage::busybox_archive};
-use shoal_standalone::testnetworks::MemoryNetworks;
-use shoal_standalone::{AddressSettings, Standalone, StandaloneConfig, StandaloneError};
+use shoal_network::AddressSettings;
+use shoal_network::testing::MemoryNetworks;
+use shoal_standalone::{Standalone, StandaloneConfig, StandaloneError};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 

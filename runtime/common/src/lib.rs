@@ -1,16 +1,21 @@
 //! Functions for all other crates: replacing whole files, texts of errors with their causes,
-//! durations, the keys that detach a client from a terminal, panics of tasks, and verifiers for TLS.
+//! durations, the keys that detach a client from a terminal, tasks that panic or fail again and
+//! again, and verifiers for TLS.
 
 mod detach;
 pub mod durations;
 mod files;
 mod panics;
+mod repeated_errors;
+mod supervised;
 #[cfg(feature = "tls")]
 pub mod tls;
 
 pub use detach::DetachKeys;
 pub use files::{Durability, replace_file, sync_file};
 pub use panics::has_panicked;
+pub use repeated_errors::RepeatedErrors;
+pub use supervised::supervised;
 
 use std::error::Error;
 

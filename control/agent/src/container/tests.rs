@@ -45,16 +45,6 @@ fn a_container_asks_the_node_for_names_with_its_own_options() {
 }
 
 #[test]
-fn a_services_resolvers_are_for_its_name_server() {
-    let spec =
-        serde_json::json!({ "DNSConfig": { "Nameservers": ["192.0.2.1", "::1", "127.0.0.11"] } });
-    let spec = serde_json::from_value(spec).unwrap();
-    let expected: Vec<IpAddr> = vec!["192.0.2.1".parse().unwrap(), "::1".parse().unwrap()];
-    assert_eq!(resolvers(Some(&spec)), expected);
-    assert_eq!(resolvers(None), Vec::<IpAddr>::new());
-}
-
-#[test]
 fn a_container_finds_itself_with_and_without_a_network() {
     let at = |v4: [u8; 4]| NetAddresses {
         network_id: "n".to_owned(),

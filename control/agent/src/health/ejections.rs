@@ -1,6 +1,7 @@
 //! Which tasks this node ejects again and again at present, from the totals of the load balancer.
 //! Pure.
 use shoal_model::{EjectedTask, NodeHealth, Timestamp};
+use shoal_network::{Ejected, Standing};
 use std::{collections::BTreeMap, time::Duration};
 
 /// Ejections that are further apart do not count together.
@@ -9,27 +10,6 @@ const WINDOW: Duration = Duration::from_secs(600);
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// A task is reported from this number of ejections on. A restarted task may be ejected once.
 const MIN_EJECTIONS: u64 = 3;
-
-/// What the load balancer knows of a task that it has ejected.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Ejected {
-    /// How often, in all.
-    pub(crate) total: u64,
-    pub(crate) standing: Standing,
-}
-
-/// What has become of an ejected task.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Standing {
-    /// It is still ejected.
-    Avoided,
-    /// Its ejection is over, and it has not been tried since.
-    Untried,
-    /// It has accepted a connection since.
-    Restored,
-    /// It is no backend, or its node does not answer. Its ejections say nothing of the task itself.
-    Excused,
-}
 
 /// Recent ejections by task. Bounded by the tasks of the node's table.
 #[derive(Debug, Default)]

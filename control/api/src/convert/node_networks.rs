@@ -6,7 +6,7 @@ use chrono::{DateTime, Utc};
 use ipnetwork::{IpNetwork, Ipv4Network};
 use serde_json::{Map, Value, json};
 use shoal_model::{Balancer, Timestamp, docker};
-use shoal_standalone::{Configuration, LocalNetwork};
+use shoal_network::{Configuration, NetworkDefinition};
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// Docker's own networks, which cannot be created or removed, with their drivers.
@@ -19,7 +19,10 @@ pub(crate) fn is_predefined(name: &str) -> bool {
 
 /// Names and ids of Docker's own networks. The ids are derived from `daemon`, this daemon's id, so
 /// they differ between hosts. The id of `bridge` is the one among `local`.
-pub(crate) fn predefined_ids(daemon: &str, local: &[LocalNetwork]) -> Vec<(&'static str, String)> {
+pub(crate) fn predefined_ids(
+    daemon: &str,
+    local: &[NetworkDefinition],
+) -> Vec<(&'static str, String)> {
     let one = |(name, _): (&'static str, &str)| {
         let known = local.iter().find(|network| network.name == name);
         let derived = || derived_id(&format!("{daemon} {name}"));
@@ -29,7 +32,7 @@ pub(crate) fn predefined_ids(daemon: &str, local: &[LocalNetwork]) -> Vec<(&'sta
 }
 
 /// The networks of this node: `local`, and Docker's own, which clients expect on every host.
-pub(crate) fn of_node(daemon: &str, local: &[LocalNetwork]) -> Vec<Value> {
+pub(crate) fn of_node(daemon: &str, local: &[NetworkDefinition]) -> Vec<Value> {
     let mut out: Vec<Value> = local.iter().map(of_engine).collect();
     for ((name, id), (_, driver)) in predefined_ids(daemon, local).into_iter().zip(PREDEFINED) {
         if !local.iter().any(|network| network.name == name) {
@@ -82,7 +85,7 @@ fn time(created: DateTime<Utc>) -> String {
 }
 
 /// A network for single containers.
-fn of_engine(local: &LocalNetwork) -> Value {
+fn of_engine(local: &NetworkDefinition) -> Value {
     let config = |subnet: IpNetwork, gateway: IpAddr, range: Option<IpNetwork>| {
         let mut shown = json!({ "Subnet": subnet.to_string(), "Gateway": gateway });
         if let Some(range) = range {
@@ -223,7 +226,7 @@ mod tests {
     use crate::convert::containers::tests::of_task;
     use shoal_containers::{AttachedAddress, AttachedNetwork};
     use shoal_model::{BalancedService, BalancedTask, BalancedVip};
-    use shoal_standalone::{IpamChoices, NetworkDriver};
+    use shoal_network::{IpamChoices, NetworkDriver};
 
     #[test]
     fn services_are_those_with_addresses_on_the_network() {
@@ -254,8 +257,8 @@ mod tests {
         );
     }
 
-    fn bridge(name: &str, id: &str) -> LocalNetwork {
-        LocalNetwork {
+    fn bridge(name: &str, id: &str) -> NetworkDefinition {
+        NetworkDefinition {
             id: id.to_owned(),
             name: name.to_owned(),
             driver: NetworkDriver::Bridge,

@@ -2,11 +2,12 @@
 
 use shoal_containers::{ContainerSpec, Namespace};
 use shoal_model::docker::{self, HostConfigCgroupnsModeEnum as CgroupMode};
+use shoal_network::BRIDGE;
 
 use super::Node;
 use crate::error::{StandaloneError, invalid};
 use crate::hosts;
-use crate::request::{BRIDGE, Request};
+use crate::request::Request;
 
 /// Docker's name for the network of containers without one.
 const DEFAULT: &str = "default";

@@ -1,5 +1,6 @@
+use shoal_network::IpamChoices;
+
 use super::*;
-use crate::IpamChoices;
 use chrono::{DateTime, Utc};
 use serde_json::{Value, json};
 
@@ -10,8 +11,8 @@ fn request(host: Value, endpoints: Value) -> Request {
     serde_json::from_value(stored).unwrap()
 }
 
-fn network(name: &str) -> LocalNetwork {
-    LocalNetwork {
+fn network(name: &str) -> NetworkDefinition {
+    NetworkDefinition {
         id: format!("id of {name}"),
         name: name.to_owned(),
         driver: NetworkDriver::Bridge,
@@ -138,7 +139,7 @@ fn a_mac_address_for_a_network_on_an_interface_of_the_host_is_for_that_network_a
     let names = Names { known: ["web", "0123456789ab"], own: ["web", "box"] };
     let settings = serde_json::from_value(json!({ "MacAddress": "02:42:ac:11:00:02" })).unwrap();
     let mac = |driver| {
-        let network = LocalNetwork { driver, ..network("own") };
+        let network = NetworkDefinition { driver, ..network("own") };
         network_request(network, &settings, names).unwrap().mac
     };
     assert_eq!(mac(NetworkDriver::Macvlan), Some([2, 0x42, 0xac, 0x11, 0, 2]));
@@ -152,7 +153,7 @@ fn a_link_local_address_is_for_networks_of_this_node() {
     let settings = serde_json::from_value(settings).unwrap();
     let asked = network_request(network("own"), &settings, names).unwrap();
     assert_eq!(asked.link_local, [Ipv4Addr::new(169, 254, 8, 8)]);
-    let overlay = LocalNetwork { driver: NetworkDriver::Overlay, ..network("app") };
+    let overlay = NetworkDefinition { driver: NetworkDriver::Overlay, ..network("app") };
     let error = network_request(overlay, &settings, names).unwrap_err().to_string();
     assert!(error.contains("driver overlay is not supported"), "{error}");
 }

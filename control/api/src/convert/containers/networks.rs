@@ -3,7 +3,7 @@ use super::{ContainerView, config, network_mode};
 use crate::{api_version::ApiVersion, convert::derived_id};
 use serde_json::{Map, Value, json};
 use shoal_containers::{AttachedNetwork, ContainerInfo};
-use shoal_standalone::{Endpoint, EndpointNetwork, endpoint_id};
+use shoal_network::{Endpoint, EndpointNetwork, endpoint_id};
 use std::net::IpAddr;
 
 /// From this version on, `Aliases` has only what a client has asked for; `DNSNames` has all names.

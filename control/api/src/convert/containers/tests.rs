@@ -2,7 +2,7 @@ use super::*;
 use crate::api_version::ApiVersion;
 use serde_json::json;
 use shoal_containers::{ExitStatus, Mount, VolumeMount};
-use shoal_standalone::{Endpoint, EndpointNetwork, PortBinding};
+use shoal_network::{Endpoint, EndpointNetwork, PortBinding};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 const NETWORK: &str = "aaaa";

@@ -2,7 +2,7 @@
 use super::networks;
 use serde_json::{Map, Value, json};
 use shoal_containers::ContainerInfo;
-use shoal_standalone::{Endpoint, PortBinding};
+use shoal_network::{Endpoint, PortBinding};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

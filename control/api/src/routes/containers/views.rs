@@ -10,7 +10,8 @@ use crate::{
 use serde_json::Value;
 use shoal_containers::{ContainerInfo, ContainerState};
 use shoal_model::PublishedPort;
-use shoal_standalone::{Endpoint, PortBinding, link_leads_to};
+use shoal_network::{Endpoint, PortBinding};
+use shoal_standalone::link_leads_to;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, Ipv6Addr},

@@ -1,0 +1,14 @@
+//! Inspection of this node's load balancer and overlay: live flows, service status, traces, peers.
+mod ejected;
+mod flows;
+mod names;
+mod overlay;
+mod service_status;
+mod trace;
+
+pub use ejected::{Ejected, Standing};
+pub use flows::Flows;
+pub(crate) use names::Names;
+pub use overlay::overlay;
+pub(crate) use service_status::{StatusInput, balancer};
+pub(crate) use trace::{TraceInput, trace};

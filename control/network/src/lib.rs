@@ -1,0 +1,47 @@
+//! A node's networks, endpoints, tables and ports, for tasks and single containers alike.
+//!
+//! [`NodePlane`] has the node's present data plane, with or without a cluster. Each [`Plane`]
+//! creates the containers' namespaces and veth pairs, and applies the leader's table and its own
+//! endpoints to the load balancer's maps and to the `shoal net` process. [`OwnNetworks`] has the
+//! networks that belong to this node alone, and their files. The pure cores are `tables`,
+//! `incremental`, `services`, `direct`, most of `inspect`, and the readers of clients' requests in
+//! `own_networks`.
+//!
+//! **Tasks.** A data plane has loops that apply the desired state, watch the `shoal net` process and
+//! sweep ended connections; in a cluster also ones that follow unresponsive nodes, paths and flows,
+//! and free addresses. The agent runs them in a cluster, and [`NodePlane`] without one. A published
+//! port may have a relay, with a task for each of its connections. When the loops end, nothing
+//! changes any more, and traffic continues.
+
+mod attachable;
+mod direct;
+mod error;
+mod incremental;
+mod inspect;
+mod networks;
+mod node_plane;
+mod own_networks;
+mod plane;
+mod ports;
+mod services;
+mod supervisor;
+mod tables;
+mod teardown;
+pub mod testing;
+
+pub use attachable::ClusterNetworks;
+pub use error::NetworkError;
+pub use inspect::{Ejected, Flows, Standing, overlay as overlay_state};
+pub use networks::{
+    BRIDGE, ContainerLink, DataPlane, Endpoint, EndpointNetwork, EndpointRequest, IpamChoices,
+    NetworkDefinition, NetworkDriver, NetworkRequest, PortBinding, endpoint_id,
+};
+pub use node_plane::{ClusterSettings, FIRST_MTU, NodePlane, NodePlaneConfig};
+pub use own_networks::addresses::{AddressPool, AddressSettings};
+pub use own_networks::configuration::{Configuration, define_node_local};
+pub use own_networks::definition::{HOST_BINDING, PREDEFINED};
+pub use own_networks::{NetworkEvent, OwnNetworks};
+pub use plane::Plane;
+pub use shoal_dns::NAME_SERVER;
+pub use tables::gateway;
+pub use teardown::tear_down;

@@ -1,0 +1,607 @@
+//! The node's present data plane: that of its cluster, or one of its own.
+//!
+//! Single containers also need a data plane on a node without a cluster. It is started for the
+//! first of them; only its BPF programs are loaded before. When the node joins a cluster, the
+//! agent's data plane takes its place, and when the node leaves, the other way round. Each adopts
+//! the containers from their records, as after a restart of the daemon, so their traffic continues.
+//!
+//! Tokio tasks: the loops of the node's own data plane, which end when the agent takes over, or
+//! with [`NodePlane::shutdown`]. Those of the cluster's data plane belong to the agent.
+use crate::{
+    Configuration, DataPlane, Endpoint, EndpointRequest, NetworkDefinition, NetworkRequest,
+};
+use crate::{
+    attachable::{self, ClusterNetworks, local_network, set_addresses},
+    plane::{OVERLAY, Plane, PlaneNode, PlanePaths, overlay_mtu, remove_parents, update_parents},
+    ports::{TCP, UDP},
+    supervisor::{NetCommand, NetSupervisor, RUNTIME},
+    tables::{LocalEndpoint, SingleContainer, describe, is_bridge},
+};
+use anyhow::{Context, Result, bail};
+use async_trait::async_trait;
+use parking_lot::{Mutex, RwLock};
+use shoal_common::supervised;
+use shoal_lb::{FlowSettings, Lb, LbConfig};
+use shoal_links::Links;
+use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses};
+use shoal_net::{DomainResolver, NetStatus};
+use std::{
+    collections::BTreeSet,
+    ffi::OsString,
+    fmt, fs,
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    sync::RwLockReadGuard,
+    task::{JoinSet, spawn_blocking},
+    time::sleep,
+};
+
+/// MTU of Ethernet, bytes (RFC 894). The first table sets the uplink's.
+pub const FIRST_MTU: u32 = 1_500;
+
+/// How often the node looks for addresses on networks of the cluster that it does not use any more.
+const FREE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Names in the run-time directory: socket of the `shoal net` process, and network namespaces of
+/// containers.
+pub(crate) const NET_SOCKET: &str = "net.sock";
+pub(crate) const NAMESPACES: &str = "netns";
+
+/// Directories, programs and settings of a node's data plane.
+#[derive(Clone, Debug)]
+pub struct NodePlaneConfig {
+    /// Run-time directory.
+    pub exec_root: PathBuf,
+    /// Directory in the BPF file system for pinned programs and maps.
+    pub bpf_root: PathBuf,
+    /// Size and timeouts of the load balancer's connection table.
+    pub flows: FlowSettings,
+    /// Whether to attach an XDP program to the uplink.
+    pub xdp: bool,
+    /// cgroup v2 directory that contains all containers.
+    pub cgroup: PathBuf,
+    /// Program and first arguments of the `shoal net` process.
+    pub net_program: Vec<OsString>,
+    /// Resolvers for names outside the cluster. If empty, the host's own are used and followed.
+    pub resolvers: Vec<SocketAddr>,
+    /// Resolvers for the names of some domains.
+    pub domain_resolvers: Vec<DomainResolver>,
+    /// Addresses at which clients outside the cluster can resolve names.
+    pub dns_listen: Vec<SocketAddr>,
+}
+
+/// The node's present data plane.
+pub struct NodePlane {
+    config: NodePlaneConfig,
+    /// The present data plane. `None` until one is needed.
+    present: RwLock<Option<Arc<Plane>>>,
+    /// What runs it. Locked for writing while it is replaced.
+    owner: tokio::sync::RwLock<Owner>,
+    /// Definitions of the node's own networks.
+    networks: Mutex<Vec<NetworkDefinition>>,
+    /// The node's configuration networks.
+    configurations: Mutex<Vec<Configuration>>,
+    /// How to reach the managers of its cluster. `None` without one.
+    managers: RwLock<Option<Arc<dyn ClusterNetworks>>>,
+}
+
+enum Owner {
+    /// The node has no data plane.
+    None,
+    /// The node itself, with these loops.
+    Node(JoinSet<()>),
+    /// The agent of its cluster.
+    Agent,
+    /// The node is in a cluster, but has not resumed its membership: its manager is locked, or a
+    /// file is damaged. What an earlier daemon has left goes on, and must not be replaced.
+    Suspended,
+}
+
+/// What the cluster determines about the data plane.
+pub struct ClusterSettings<'a> {
+    /// Id of this node.
+    pub node_id: String,
+    /// Address at which other nodes reach this node's overlay port.
+    pub data_path_addr: IpAddr,
+    /// UDP port of the overlay.
+    pub data_path_port: u16,
+    /// The TCP port that it listens on for other nodes, and the one that it advertises.
+    pub control_ports: [u16; 2],
+    /// Directory for cluster state.
+    pub state_dir: &'a Path,
+    /// MTU of the uplink, bytes.
+    pub uplink_mtu: u32,
+}
+
+impl fmt::Debug for NodePlane {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodePlane").field("config", &self.config).finish_non_exhaustive()
+    }
+}
+
+impl NodePlane {
+    /// Starts nothing yet.
+    pub fn new(config: NodePlaneConfig) -> NodePlane {
+        NodePlane {
+            config,
+            present: RwLock::default(),
+            owner: tokio::sync::RwLock::new(Owner::None),
+            networks: Mutex::default(),
+            configurations: Mutex::default(),
+            managers: RwLock::default(),
+        }
+    }
+
+    /// Starts the node's own data plane if an earlier daemon has left single containers and the
+    /// node is in no cluster.
+    pub async fn resume(&self) {
+        let mut owner = self.owner.write().await;
+        if matches!(*owner, Owner::None)
+            && self.has_records()
+            && let Err(error) = self.start_own(&mut owner).await
+        {
+            tracing::error!(
+                "cannot start the data plane; connected containers keep their traffic: {error:#}"
+            );
+        }
+    }
+
+    /// Loads the load balancer's programs if there is no data plane yet, because the kernel takes
+    /// seconds to verify them. They stay pinned, and the first data plane adopts them, so that the
+    /// first container or a join does not wait for that.
+    pub async fn prepare(&self) {
+        // Meanwhile no data plane is started.
+        let owner = self.owner.write().await;
+        if !matches!(*owner, Owner::None) {
+            return;
+        }
+        let config = self.lb_config();
+        let loading = spawn_blocking(move || {
+            let served = Lb::serves(&config.bpf_root);
+            let loaded = Lb::open(&config).map(drop);
+            if loaded.is_err() && !served {
+                // What is left would look like programs that serve.
+                let _ = Lb::release(&config.bpf_root);
+            }
+            loaded
+        });
+        if let Ok(Err(error)) = loading.await {
+            tracing::warn!(%error, "cannot load the load balancer's programs in advance");
+        }
+    }
+
+    /// Ends the node's own data plane. Containers, traffic and DNS continue. An agent must have
+    /// ended before.
+    pub async fn shutdown(&self) {
+        if let Owner::Node(tasks) = &mut *self.owner.write().await {
+            tasks.shutdown().await;
+        }
+        if let Some(plane) = &*self.present.read() {
+            plane.prepare_for_next_daemon();
+        }
+    }
+
+    /// Leaves the data plane of a cluster as it is until the node resumes its membership. Until then
+    /// no single container can be connected, unless the host has been restarted since.
+    pub async fn suspend(&self) {
+        if self.has_cluster_table() {
+            *self.owner.write().await = Owner::Suspended;
+        }
+    }
+
+    /// Whether the data plane of a cluster runs, or has run since the host was started.
+    fn has_cluster_table(&self) -> bool {
+        self.config.exec_root.join("net/table.json").exists()
+    }
+
+    /// The node has left a cluster without resuming its membership.
+    pub async fn leave_suspended(&self) {
+        {
+            let mut owner = self.owner.write().await;
+            if matches!(*owner, Owner::Suspended) {
+                *owner = Owner::None;
+            }
+        }
+        self.resume().await;
+    }
+
+    /// Starts the data plane of a cluster in place of the node's own. The caller runs its loops.
+    ///
+    /// # Errors
+    /// When the BPF programs cannot be loaded, or the `shoal net` process does not start. Then the
+    /// node has its own data plane again, if it needs one.
+    pub async fn join(&self, to: ClusterSettings<'_>) -> Result<(Arc<Plane>, NetStatus)> {
+        let mut owner = self.owner.write().await;
+        if let Owner::Node(tasks) = &mut *owner {
+            tasks.shutdown().await;
+        }
+        *owner = Owner::None;
+        match self.start_for_cluster(to).await {
+            Ok((plane, status)) => {
+                *owner = Owner::Agent;
+                Ok((plane, status))
+            }
+            Err(error) => {
+                if self.has_cluster_table() {
+                    *owner = Owner::Suspended;
+                } else if self.has_records()
+                    && let Err(error) = self.start_own(&mut owner).await
+                {
+                    tracing::error!("cannot start the node's own data plane again: {error:#}");
+                }
+                Err(error)
+            }
+        }
+    }
+
+    async fn start_for_cluster(&self, to: ClusterSettings<'_>) -> Result<(Arc<Plane>, NetStatus)> {
+        let served = Lb::serves(&self.config.bpf_root);
+        let command = self.net_command(
+            &to.state_dir.join("net"),
+            &self.config.exec_root.join("net"),
+            to.data_path_port,
+            overlay_mtu(to.uplink_mtu),
+        );
+        let ClusterSettings { node_id, data_path_addr, control_ports: [bound, known], .. } = to;
+        let own_ports = vec![(UDP, to.data_path_port), (TCP, bound), (TCP, known)];
+        let node = PlaneNode::Member { node_id, data_path_addr, own_ports };
+        let plane = self.open(command, node).await?;
+        if !served {
+            // The programs are loaded now if none are attached. So a join fails at once if the host
+            // lacks a requirement. If an earlier daemon's programs are attached, they stay in use
+            // until [`Plane::run`] replaces them. Loading takes seconds, and the managers would
+            // mark the node as down if its session started only after that.
+            plane.open()?;
+        }
+        let status = plane.start_net().await.context("cannot start the overlay")?;
+        Ok((plane, status))
+    }
+
+    /// The container that has published a port on this node, as `container web`. Ports on loopback
+    /// addresses do not count.
+    pub fn container_with_port(&self, port: shoal_model::PortKey) -> Option<String> {
+        self.present.read().as_ref()?.container_with_port(port)
+    }
+
+    /// Makes the networks of the cluster available to single containers.
+    pub fn set_managers(&self, managers: Arc<dyn ClusterNetworks>) {
+        *self.managers.write() = Some(managers);
+    }
+
+    /// Frees the addresses of containers that were disconnected while no manager answered. Never
+    /// returns.
+    pub async fn free_addresses(self: Arc<Self>) {
+        let detached = || {
+            let present = self.present.read();
+            present.as_ref().map(|plane| plane.detached_containers()).unwrap_or_default()
+        };
+        loop {
+            sleep(FREE_INTERVAL).await;
+            if detached().is_empty() {
+                continue;
+            }
+            // Meanwhile no container is being attached.
+            let _owner = self.owner.write().await;
+            for container in detached() {
+                if !self.disconnect(&container).await {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Informs the managers about the present networks of a container. Returns its addresses.
+    async fn connect(&self, wanted: &ContainerAttachment) -> Result<Vec<NetAddresses>> {
+        let managers = self.managers.read().clone();
+        let managers = managers.context("this node is not part of a swarm")?;
+        managers.attach(wanted).await
+    }
+
+    /// Frees the addresses of a container on networks of the cluster. Returns whether the managers
+    /// have done it.
+    async fn disconnect(&self, container: &str) -> bool {
+        if self.managers.read().is_none() {
+            return true; // with the cluster they are gone
+        }
+        let container = container.to_owned();
+        let nothing = ContainerAttachment { container, ..ContainerAttachment::default() };
+        match self.connect(&nothing).await {
+            Ok(_) => true,
+            Err(error) => {
+                tracing::warn!(
+                    container = nothing.container,
+                    "the container's addresses are not free yet: {error:#}"
+                );
+                false
+            }
+        }
+    }
+
+    /// Removes the data plane of a cluster that the node has left. If single containers are
+    /// connected, the node's own takes its place.
+    pub async fn leave(&self, plane: &Plane) {
+        let mut owner = self.owner.write().await;
+        *self.managers.write() = None;
+        plane.remove().await;
+        *owner = Owner::None;
+        if plane.has_endpoints()
+            && let Err(error) = self.start_own(&mut owner).await
+        {
+            tracing::error!(
+                "cannot start the node's own data plane; connected containers keep their traffic: \
+                 {error:#}"
+            );
+        }
+    }
+
+    /// Starts the node's own data plane. It has no peers, so any UDP port will do.
+    async fn start_own(&self, owner: &mut Owner) -> Result<()> {
+        let dir = self.config.exec_root.join("net-alone");
+        let command = self.net_command(&dir, &dir, 0, overlay_mtu(FIRST_MTU));
+        let plane = self.open(command, PlaneNode::Alone).await?;
+        plane.start_net().await.context("cannot start the name servers of containers")?;
+        let mut tasks = JoinSet::new();
+        tasks.spawn(supervised("shoal net", Arc::clone(&plane), Plane::watch_net));
+        tasks.spawn(supervised("ended connections", Arc::clone(&plane), Plane::sweep_flows));
+        tasks.spawn(supervised("the data plane", plane, Plane::run));
+        *owner = Owner::Node(tasks);
+        Ok(())
+    }
+
+    /// Makes a data plane the present one. It adopts the containers of the one before.
+    async fn open(&self, net: NetCommand, node: PlaneNode) -> Result<Arc<Plane>> {
+        if let Some(before) = self.present.read().as_ref() {
+            before.end();
+        }
+        let paths = PlanePaths {
+            netns: self.config.exec_root.join(NAMESPACES),
+            endpoints: self.endpoints(),
+        };
+        let (lb, net) = (self.lb_config(), NetSupervisor::new(net));
+        let plane = Arc::new(Plane::new(paths, lb, net, node, self.config.xdp)?);
+        plane.set_networks(&self.networks.lock());
+        plane.set_configurations(&self.configurations.lock());
+        *self.present.write() = Some(Arc::clone(&plane));
+        if let Err(error) = plane.remove_unrecorded().await {
+            tracing::warn!(
+                "cannot remove interfaces and namespaces that an earlier daemon left incomplete: \
+                 {error:#}"
+            );
+        }
+        Ok(plane)
+    }
+
+    /// The present data plane, started if there is none. It is not replaced while the guard lives.
+    async fn plane(&self) -> Result<(RwLockReadGuard<'_, Owner>, Arc<Plane>)> {
+        loop {
+            let owner = self.owner.read().await;
+            if matches!(*owner, Owner::Suspended) {
+                bail!(
+                    "the networks of this node are those of its swarm, which is locked or cannot be \
+                     resumed: \"docker info\" shows the reason, and \"docker swarm unlock\" unlocks it"
+                );
+            }
+            if !matches!(*owner, Owner::None) {
+                let plane = self.present.read().clone().context("no data plane runs")?;
+                return Ok((owner, plane));
+            }
+            drop(owner);
+            let mut owner = self.owner.write().await;
+            if matches!(*owner, Owner::None) {
+                self.start_own(&mut owner).await?;
+            }
+        }
+    }
+
+    fn lb_config(&self) -> LbConfig {
+        let NodePlaneConfig { bpf_root, cgroup, flows, .. } = self.config.clone();
+        LbConfig { bpf_root, cgroup, flows }
+    }
+
+    /// Records of attached containers.
+    fn endpoints(&self) -> PathBuf {
+        self.config.exec_root.join("endpoints")
+    }
+
+    fn has_records(&self) -> bool {
+        fs::read_dir(self.endpoints()).is_ok_and(|mut records| records.next().is_some())
+    }
+
+    fn net_command(&self, state: &Path, runtime: &Path, port: u16, mtu: u32) -> NetCommand {
+        let NodePlaneConfig { exec_root, net_program, .. } = &self.config;
+        let socket = exec_root.join(NET_SOCKET);
+        let mut program = net_program.clone();
+        let mut flag = |name: &str, value: &Path| {
+            program.push(name.into());
+            program.push(value.into());
+        };
+        flag("--socket", &socket);
+        flag("--state", state);
+        flag(RUNTIME, runtime);
+        flag("--device", Path::new(OVERLAY));
+        flag("--port", Path::new(&port.to_string()));
+        flag("--mtu", Path::new(&mtu.to_string()));
+        for resolver in &self.config.resolvers {
+            flag("--resolver", Path::new(&resolver.to_string()));
+        }
+        for resolver in &self.config.domain_resolvers {
+            flag("--domain-resolver", Path::new(&resolver.to_string()));
+        }
+        for address in &self.config.dns_listen {
+            flag("--listen", Path::new(&address.to_string()));
+        }
+        NetCommand { program, socket, log: exec_root.join("net.log") }
+    }
+}
+
+#[async_trait]
+impl DataPlane for NodePlane {
+    async fn set_networks(&self, networks: Vec<NetworkDefinition>) -> Result<()> {
+        if let Some(plane) = self.present.read().as_ref() {
+            let before = self.networks.lock();
+            let is_new =
+                |network: &&NetworkDefinition| before.iter().all(|old| old.id != network.id);
+            // The load balancer sees no packets of a network with a parent.
+            let is_checked =
+                |network: &&NetworkDefinition| !is_bridge(network) && !network.driver.has_parent();
+            for network in networks.iter().filter(is_new).filter(is_checked) {
+                plane.check_network(network)?;
+            }
+            plane.set_networks(&networks);
+        }
+        let before = self.networks.lock().clone();
+        // Tasks may have interfaces on them.
+        let kept = self.configurations.lock().iter().map(Configuration::parent).collect();
+        update_parents(&before, &networks, &kept).await?;
+        *self.networks.lock() = networks;
+        Ok(())
+    }
+
+    async fn set_configurations(&self, configurations: Vec<Configuration>) -> Result<()> {
+        let mut gone = self.configurations.lock().clone();
+        gone.retain(|old| configurations.iter().all(|new| new.id != old.id));
+        if let Some(plane) = self.present.read().as_ref() {
+            if let Some(used) = gone.iter().find(|old| plane.uses_configuration(old.name())) {
+                bail!("configuration network {:?} is in use", used.name());
+            }
+            plane.set_configurations(&configurations);
+        }
+        let mut needed: BTreeSet<String> =
+            configurations.iter().map(Configuration::parent).collect();
+        needed.extend(self.networks.lock().iter().filter_map(NetworkDefinition::parent));
+        *self.configurations.lock() = configurations;
+        let parents = gone.iter().map(Configuration::parent);
+        let parents: Vec<String> = parents.filter(|parent| !needed.contains(parent)).collect();
+        if !parents.is_empty() {
+            remove_parents(&Links::new()?, parents).await;
+        }
+        Ok(())
+    }
+
+    async fn attach(&self, mut request: EndpointRequest) -> Result<Endpoint> {
+        let (_owner, plane) = self.plane().await?;
+        let wanted = attachable::wanted(&request.container, &request.name, &request.networks)?;
+        if wanted.requests.is_empty() {
+            return plane.attach_single(request).await;
+        }
+        let addresses = self.connect(&wanted).await?;
+        set_addresses(&mut request.networks, &addresses);
+        let attached = async {
+            plane.wait_for_networks(&request.networks).await?;
+            plane.attach_single(request).await
+        };
+        let attached = attached.await;
+        if attached.is_err() {
+            self.disconnect(&wanted.container).await;
+        }
+        attached
+    }
+
+    async fn reattach(
+        &self,
+        container: &str,
+        mut networks: Vec<NetworkRequest>,
+    ) -> Result<Endpoint> {
+        let (_owner, plane) = self.plane().await?;
+        let Some(before) = plane.attachment(container) else {
+            return plane.reattach(container, networks).await; // fails, and says why
+        };
+        let after = attachable::wanted(container, &before.name, &networks)?;
+        // After the node has left a cluster, its networks can only be left, too.
+        let has_left = after.requests.is_empty() && self.managers.read().is_none();
+        if has_left || has_same_networks(&before, &after) {
+            return plane.reattach(container, networks).await;
+        }
+        // Addresses are freed when the container does not use them any more.
+        let stays = |old: &&AttachmentRequest| {
+            after.requests.iter().any(|new| new.network_id == old.network_id)
+        };
+        let mut both = after.clone();
+        both.requests.extend(before.requests.iter().filter(|old| !stays(old)).cloned());
+        let changed = async {
+            set_addresses(&mut networks, &self.connect(&both).await?);
+            plane.wait_for_networks(&networks).await?;
+            plane.reattach(container, networks).await
+        };
+        let changed = changed.await;
+        let present = if changed.is_ok() { after } else { before };
+        if present != both
+            && let Err(error) = self.connect(&present).await
+        {
+            tracing::warn!(container, "the managers have an old list of its networks: {error:#}");
+        }
+        changed
+    }
+
+    async fn detach(&self, container: &str) {
+        // Without a record there is nothing to remove, and no data plane is started for that.
+        if self.endpoint(container).is_none() {
+            return;
+        }
+        match self.plane().await {
+            Ok((_owner, plane)) => {
+                let before = plane.attachment(container);
+                plane.detach(container).await;
+                if before.is_some_and(|before| !before.requests.is_empty()) {
+                    self.disconnect(container).await;
+                }
+            }
+            Err(error) => tracing::warn!(container, "cannot disconnect a container: {error:#}"),
+        }
+    }
+
+    fn attached(&self) -> Vec<String> {
+        if let Some(plane) = self.present.read().as_ref() {
+            return plane.attached_containers();
+        }
+        let records = fs::read_dir(self.endpoints()).into_iter().flatten().flatten();
+        let ids = records.filter_map(|record| {
+            record.file_name().to_str()?.strip_suffix(".json").map(str::to_owned)
+        });
+        ids.filter(|id| self.endpoint(id).is_some()).collect()
+    }
+
+    fn endpoint(&self, container: &str) -> Option<Endpoint> {
+        if let Some(plane) = self.present.read().as_ref() {
+            return plane.endpoint(container);
+        }
+        let record = fs::read(self.endpoints().join(format!("{container}.json"))).ok()?;
+        describe(&serde_json::from_slice(&record).ok()?, None)
+    }
+
+    fn networks_of(&self, container: &str) -> Vec<NetworkDefinition> {
+        if let Some(plane) = self.present.read().as_ref() {
+            return plane.networks_of(container);
+        }
+        let record = fs::read(self.endpoints().join(format!("{container}.json"))).ok();
+        let record =
+            record.and_then(|record| serde_json::from_slice::<LocalEndpoint>(&record).ok());
+        let container = record.and_then(|endpoint| endpoint.container);
+        container.as_ref().map(SingleContainer::all_networks).unwrap_or_default()
+    }
+
+    /// Asks the leader, which may take seconds.
+    async fn overlay(&self, reference: &str) -> Option<NetworkDefinition> {
+        let managers = self.managers.read().clone()?;
+        let found = managers.find(reference).await.unwrap_or_else(|error| {
+            tracing::warn!("cannot look for the network {reference} in the swarm: {error:#}");
+            None
+        });
+        found.as_ref().map(local_network)
+    }
+}
+
+/// Whether a container is on the same networks of the cluster, with the same names and addresses.
+fn has_same_networks(before: &ContainerAttachment, after: &ContainerAttachment) -> bool {
+    let same = |old: &AttachmentRequest, new: &AttachmentRequest| {
+        old.network_id == new.network_id
+            && old.aliases == new.aliases
+            && new.v4.is_none_or(|v4| old.v4 == Some(v4))
+    };
+    let has = |new: &AttachmentRequest| before.requests.iter().any(|old| same(old, new));
+    before.requests.len() == after.requests.len() && after.requests.iter().all(has)
+}

@@ -1,0 +1,199 @@
+//! How this node's own networks get their addresses, as the daemon's flags say. Pure.
+
+use std::str::FromStr;
+
+use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
+
+use crate::own_networks::subnets::{self, MAX_PREFIX, MAX_PREFIX6};
+
+/// Subnets for networks whose clients name none: all subnets of one size in a larger one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AddressPool {
+    pub(crate) base: IpNetwork,
+    /// Length of the prefix of each subnet. At least the base's, and at least 1.
+    pub(crate) size: u8,
+}
+
+impl FromStr for AddressPool {
+    type Err = String;
+
+    /// Reads dockerd's `base=10.8.0.0/16,size=24`.
+    fn from_str(text: &str) -> Result<AddressPool, String> {
+        let (mut base, mut size) = (None, None);
+        for part in text.split(',') {
+            match part.split_once('=') {
+                Some(("base", value)) => base = value.parse::<IpNetwork>().ok(),
+                Some(("size", value)) => size = value.parse::<u8>().ok(),
+                _ => return Err(format!("{part:?} is neither base=SUBNET nor size=PREFIX")),
+            }
+        }
+        let (Some(base), Some(size)) = (base, size) else {
+            return Err("want base=SUBNET,size=PREFIX, such as base=10.8.0.0/16,size=24".to_owned());
+        };
+        let longest = if base.is_ipv4() { MAX_PREFIX } else { MAX_PREFIX6 };
+        if !(base.prefix().max(1)..=longest).contains(&size) {
+            return Err(format!(
+                "invalid pool size: subnets of {base} have a prefix from {} to {longest}",
+                base.prefix().max(1)
+            ));
+        }
+        Ok(AddressPool { base, size })
+    }
+}
+
+/// Addresses of this node's own networks. The default is Docker's.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AddressSettings {
+    /// Pools for the default bridge, and for networks whose clients name no subnet. Without any for
+    /// IPv4, Docker's.
+    pub pools: Vec<AddressPool>,
+    /// The host's address on the default bridge. Its prefix is that of the bridge's subnet.
+    pub bridge: Option<Ipv4Network>,
+    /// The same for IPv6.
+    pub bridge6: Option<Ipv6Network>,
+    /// Where containers on the default bridge get their addresses. Without an address of the host
+    /// this is the bridge's whole subnet.
+    pub range: Option<Ipv4Network>,
+    /// The same for IPv6.
+    pub range6: Option<Ipv6Network>,
+    /// Whether the default bridge has IPv6.
+    pub ipv6: bool,
+    /// MTU of the default bridge, bytes.
+    pub mtu: Option<u32>,
+}
+
+impl AddressSettings {
+    /// Checks what the flags say together.
+    ///
+    /// # Errors
+    /// If containers would get addresses outside the bridge's subnet, or it has room for none.
+    pub fn check(&self) -> Result<(), String> {
+        for subnet in [self.bridge, self.range].into_iter().flatten() {
+            if !(1..=MAX_PREFIX).contains(&subnet.prefix()) {
+                return Err(format!(
+                    "invalid subnet {subnet} for the default bridge: its prefix must be from 1 to {MAX_PREFIX}"
+                ));
+            }
+        }
+        for subnet in [self.bridge6, self.range6].into_iter().flatten() {
+            if !(1..=MAX_PREFIX6).contains(&subnet.prefix()) {
+                return Err(format!(
+                    "invalid subnet {subnet} for the default bridge: its prefix must be from 1 to {MAX_PREFIX6}"
+                ));
+            }
+        }
+        let (bridge, range) = (self.bridge.map(subnets::whole), self.range.map(subnets::whole));
+        if let (Some(bridge), Some(range)) = (bridge, range)
+            && !range.is_subnet_of(bridge)
+        {
+            return Err(format!("fixed-cidr {range} is not within the bridge's subnet {bridge}"));
+        }
+        let (bridge, range) = (self.bridge6.map(subnets::whole6), self.range6.map(subnets::whole6));
+        if let (Some(bridge), Some(range)) = (bridge, range)
+            && !range.is_subnet_of(bridge)
+        {
+            return Err(format!(
+                "fixed-cidr-v6 {range} is not within the bridge's subnet {bridge}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// The pools for networks whose clients name no subnet.
+    pub(crate) fn pools(&self) -> Vec<AddressPool> {
+        let mut pools = self.pools.clone();
+        if !pools.iter().any(|pool| pool.base.is_ipv4()) {
+            pools.extend(subnets::default_pools());
+        }
+        pools
+    }
+
+    /// The subnets of the default bridge, whose id is given. `used` and `used6` are those of users'
+    /// networks.
+    pub(crate) fn of_bridge(
+        &self,
+        id: &str,
+        used: &[Ipv4Network],
+        used6: &[Ipv6Network],
+    ) -> (Ipv4Network, Option<Ipv6Network>) {
+        let from_pools = || {
+            let free = subnets::free(&self.pools, used);
+            free.first().copied().unwrap_or_else(|| subnets::network(subnets::DEFAULT_BRIDGE))
+        };
+        let given = self.bridge.or(self.range).map(subnets::whole);
+        let given6 = self.bridge6.or(self.range6).map(subnets::whole6);
+        let subnet6 = || given6.unwrap_or_else(|| subnets::free6(&self.pools, used6, id));
+        (given.unwrap_or_else(from_pools), self.ipv6.then(subnet6))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The subnets of the default bridge on a node with a user's network.
+    fn of_bridge(settings: &AddressSettings) -> (String, Option<String>) {
+        settings.check().unwrap();
+        let used = ["10.8.0.0/24".parse().unwrap()];
+        let (subnet, subnet6) = settings.of_bridge("0123456789ab", &used, &[]);
+        (subnet.to_string(), subnet6.map(|subnet| subnet.to_string()))
+    }
+
+    #[test]
+    fn a_pool_is_written_as_for_dockerd() {
+        let pool: AddressPool = "base=10.8.0.0/16,size=24".parse().unwrap();
+        assert_eq!(pool, "size=24,base=10.8.0.0/16".parse().unwrap());
+        assert_eq!((pool.base.to_string().as_str(), pool.size), ("10.8.0.0/16", 24));
+        for (text, reason) in [
+            ("10.8.0.0/16", "neither base=SUBNET nor size=PREFIX"),
+            ("base=10.8.0.0/16", "want base=SUBNET,size=PREFIX"),
+            ("base=10.8.0.0/16,size=8", "a prefix from 16 to 30"),
+            ("base=10.8.0.0/16,size=31", "a prefix from 16 to 30"),
+            ("base=0.0.0.0/0,size=0", "a prefix from 1 to 30"),
+        ] {
+            let error = text.parse::<AddressPool>().unwrap_err();
+            assert!(error.contains(reason), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn the_default_bridge_has_dockers_subnet_unless_a_flag_gives_another() {
+        let mut settings = AddressSettings::default();
+        assert_eq!(of_bridge(&settings), ("172.17.0.0/16".to_owned(), None));
+        settings.pools = vec!["base=10.8.0.0/16,size=24".parse().unwrap()];
+        assert_eq!(of_bridge(&settings).0, "10.8.1.0/24", "the first is a user's");
+        settings.range = Some("192.0.2.128/25".parse().unwrap());
+        assert_eq!(of_bridge(&settings).0, "192.0.2.128/25");
+        settings.bridge = Some("192.0.2.200/24".parse().unwrap());
+        assert_eq!(of_bridge(&settings).0, "192.0.2.0/24");
+    }
+
+    #[test]
+    fn the_default_bridge_has_ipv6_only_if_that_is_wanted() {
+        let range6 = Some("2001:db8:1::/64".parse().unwrap());
+        let mut settings = AddressSettings { range6, ..AddressSettings::default() };
+        assert_eq!(of_bridge(&settings).1, None);
+        settings.ipv6 = true;
+        assert_eq!(of_bridge(&settings).1.as_deref(), Some("2001:db8:1::/64"));
+        settings.range6 = None;
+        assert_eq!(of_bridge(&settings).1.as_deref(), Some("fd01:2345:6789::/64"));
+        settings.pools = vec!["base=2001:db8:8::/48,size=64".parse().unwrap()];
+        let both = ("172.17.0.0/16".to_owned(), Some("2001:db8:8::/64".to_owned()));
+        assert_eq!(of_bridge(&settings), both);
+    }
+
+    #[test]
+    fn containers_get_no_addresses_outside_the_bridge() {
+        let settings = |bridge: &str, range: &str| AddressSettings {
+            bridge: Some(bridge.parse().unwrap()),
+            range: Some(range.parse().unwrap()),
+            ..AddressSettings::default()
+        };
+        assert_eq!(settings("192.0.2.99/24", "192.0.2.0/26").check(), Ok(()));
+        let error = settings("192.0.2.1/24", "198.51.100.0/26").check().unwrap_err();
+        assert!(error.contains("fixed-cidr 198.51.100.0/26 is not within"), "{error}");
+        assert!(settings("192.0.2.1/32", "192.0.2.1/32").check().is_err());
+        let bridge6 = Some("2001:db8::1/128".parse().unwrap());
+        assert!(AddressSettings { bridge6, ..AddressSettings::default() }.check().is_err());
+    }
+}

@@ -1,0 +1,134 @@
+//! Reads the addresses in a client's request for a network of this node. Pure.
+
+use std::net::IpAddr;
+
+use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
+use shoal_model::docker;
+
+use crate::error::{NetworkError, invalid, unsupported};
+use crate::networks::IpamChoices;
+use crate::own_networks::subnets::MAX_PREFIX;
+
+/// What a request says about the addresses of a network.
+#[derive(Default)]
+pub(crate) struct Addresses {
+    pub(crate) subnet: Option<Ipv4Network>,
+    pub(crate) range: Option<Ipv4Network>,
+    pub(crate) subnet6: Option<Ipv6Network>,
+    pub(crate) ipam: IpamChoices,
+}
+
+/// Reads and checks them.
+pub(crate) fn addresses(ipam: docker::Ipam) -> Result<Addresses, NetworkError> {
+    let driver = ipam.driver.unwrap_or_default();
+    if !["", "default"].contains(&driver.as_str()) {
+        return unsupported(&format!("the IPAM driver {driver:?}"));
+    }
+    if ipam.options.as_ref().is_some_and(|options| !options.is_empty()) {
+        return unsupported("IPAM.Options (--ipam-opt)");
+    }
+    let mut all = Addresses::default();
+    all.ipam.without_options = ipam.options.is_none();
+    for config in ipam.config.into_iter().flatten() {
+        let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+        let (range, gateway) = (given(&config.ip_range), given(&config.gateway));
+        let Some(subnet) = given(&config.subnet) else {
+            let others = config.auxiliary_addresses.is_some_and(|list| !list.is_empty());
+            if range.is_some() || gateway.is_some() || others {
+                return invalid(
+                    "invalid network config:\nan ip-range, gateway or auxiliary address needs a subnet",
+                );
+            }
+            continue;
+        };
+        let Ok(subnet) = subnet.parse::<IpNetwork>() else {
+            return invalid(format!(
+                "invalid network config:\ninvalid subnet {subnet}: invalid CIDR block notation"
+            ));
+        };
+        check_subnet(subnet)?;
+        let range = range.map(|range| ip_range(&range, subnet)).transpose()?;
+        let gateway =
+            gateway.map(|gateway| own_address("gateway", &gateway, subnet)).transpose()?;
+        for (name, text) in config.auxiliary_addresses.into_iter().flatten() {
+            let address = own_address("auxiliary address", &text, subnet)?;
+            all.ipam.auxiliary.push((name, address));
+        }
+        match subnet {
+            IpNetwork::V4(subnet) if all.subnet.is_none() => {
+                all.subnet = Some(subnet);
+                all.range = range.and_then(|range| match range {
+                    IpNetwork::V4(range) => Some(range),
+                    IpNetwork::V6(_) => None,
+                });
+                all.ipam.gateway = gateway.and_then(|gateway| match gateway {
+                    IpAddr::V4(gateway) => Some(gateway),
+                    IpAddr::V6(_) => None,
+                });
+            }
+            IpNetwork::V6(subnet) if all.subnet6.is_none() => {
+                all.subnet6 = Some(subnet);
+                all.ipam.range6 = range.and_then(|range| match range {
+                    IpNetwork::V6(range) => Some(range),
+                    IpNetwork::V4(_) => None,
+                });
+                all.ipam.gateway6 = gateway.and_then(|gateway| match gateway {
+                    IpAddr::V6(gateway) => Some(gateway),
+                    IpAddr::V4(_) => None,
+                });
+            }
+            _ => return unsupported("more than one subnet of an address family"),
+        }
+    }
+    all.ipam.auxiliary.sort();
+    Ok(all)
+}
+
+fn check_subnet(subnet: IpNetwork) -> Result<(), NetworkError> {
+    let (network, prefix) = (subnet.network(), subnet.prefix());
+    if subnet.ip() != network {
+        return invalid(format!(
+            "invalid network config:\ninvalid subnet {subnet}: it should be {network}/{prefix}"
+        ));
+    }
+    if subnet.is_ipv4() && (prefix > MAX_PREFIX || prefix == 0) {
+        return invalid(format!(
+            "invalid subnet {subnet}: its prefix must be from 1 to {MAX_PREFIX}"
+        ));
+    }
+    Ok(())
+}
+
+/// Reads an address that no container gets: a gateway or an auxiliary one.
+fn own_address(kind: &str, text: &str, subnet: IpNetwork) -> Result<IpAddr, NetworkError> {
+    let address = text.parse::<IpAddr>().ok().filter(|address| subnet.contains(*address));
+    let Some(address) = address else {
+        return invalid(format!(
+            "invalid network config:\ninvalid {kind} {text}: parent subnet {subnet} doesn't contain this address"
+        ));
+    };
+    let is_broadcast = address.is_ipv4() && address == subnet.broadcast();
+    if address == subnet.network() || is_broadcast {
+        let reason = format!("failed to allocate {kind} ({address}): Address already in use");
+        return Err(NetworkError::Forbidden(reason));
+    }
+    Ok(address)
+}
+
+fn ip_range(range: &str, subnet: IpNetwork) -> Result<IpNetwork, NetworkError> {
+    let wrong = |reason: String| {
+        invalid(format!("invalid network config:\ninvalid ip-range {range}: {reason}"))
+    };
+    let parsed = range.parse::<IpNetwork>().ok();
+    let Some(parsed) = parsed.filter(|range| range.is_ipv4() == subnet.is_ipv4()) else {
+        let family = if subnet.is_ipv4() { "IPv4" } else { "IPv6" };
+        return wrong(format!("parent subnet {subnet} is an {family} block"));
+    };
+    if parsed.prefix() < subnet.prefix() {
+        return wrong(format!("CIDR block is bigger than its parent subnet {subnet}"));
+    }
+    if !subnet.contains(parsed.ip()) {
+        return wrong(format!("parent subnet {subnet} doesn't contain ip-range"));
+    }
+    Ok(parsed)
+}

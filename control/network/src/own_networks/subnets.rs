@@ -1,0 +1,182 @@
+//! Subnets of the node's own networks. Pure.
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
+
+use crate::own_networks::addresses::AddressPool;
+
+/// Subnet of the default bridge (Docker's).
+pub(crate) const DEFAULT_BRIDGE: (Ipv4Addr, u8) = (Ipv4Addr::new(172, 17, 0, 0), 16);
+
+/// Docker's default pools: a subnet, and the length of the prefix of the subnets in it.
+const POOLS: [(Ipv4Addr, u8, u8); 7] = [
+    (Ipv4Addr::new(172, 17, 0, 0), 16, 16),
+    (Ipv4Addr::new(172, 18, 0, 0), 16, 16),
+    (Ipv4Addr::new(172, 19, 0, 0), 16, 16),
+    (Ipv4Addr::new(172, 20, 0, 0), 14, 16),
+    (Ipv4Addr::new(172, 24, 0, 0), 14, 16),
+    (Ipv4Addr::new(172, 28, 0, 0), 14, 16),
+    (Ipv4Addr::new(192, 168, 0, 0), 16, 20),
+];
+
+/// Longest prefix of a subnet: network, gateway, one container, broadcast.
+pub(crate) const MAX_PREFIX: u8 = 30;
+/// The same for IPv6.
+pub(crate) const MAX_PREFIX6: u8 = 126;
+/// Maximum number of free subnets that are tried for a network.
+const MAX_TRIED: usize = 64;
+/// Maximum number of subnets of an IPv6 pool that are looked at. A node has fewer networks.
+const MAX_SUBNETS6: u128 = 1 << 16;
+
+/// The interface by which the host reaches this node's own networks.
+const OWN_INTERFACE: &str = "shoal-host";
+
+/// A network with these addresses, which must be valid.
+pub(crate) fn network((address, prefix): (Ipv4Addr, u8)) -> Ipv4Network {
+    Ipv4Network::new(address, prefix).expect("the prefixes here are at most 32")
+}
+
+/// The same for IPv6.
+fn network6((address, prefix): (Ipv6Addr, u8)) -> Ipv6Network {
+    Ipv6Network::new(address, prefix).expect("the prefixes here are at most 128")
+}
+
+/// The subnet that an address with a prefix is in.
+pub(crate) fn whole(address: Ipv4Network) -> Ipv4Network {
+    network((address.network(), address.prefix()))
+}
+
+/// The same for IPv6.
+pub(crate) fn whole6(address: Ipv6Network) -> Ipv6Network {
+    network6((address.network(), address.prefix()))
+}
+
+/// Docker's default pools.
+pub(crate) fn default_pools() -> Vec<AddressPool> {
+    let pool = |(address, prefix, size)| AddressPool {
+        base: IpNetwork::V4(network((address, prefix))),
+        size,
+    };
+    POOLS.into_iter().map(pool).collect()
+}
+
+/// The first subnets of the pools that overlap with none of those in use, in the pools' order.
+pub(crate) fn free(pools: &[AddressPool], used: &[Ipv4Network]) -> Vec<Ipv4Network> {
+    let v4 = pools.iter().filter_map(|pool| match pool.base {
+        IpNetwork::V4(base) => Some((base, pool.size)),
+        IpNetwork::V6(_) => None,
+    });
+    let all = v4.flat_map(|(base, size)| {
+        let (first, step) = (u32::from(base.network()), 1_u32 << (32 - size));
+        let count = 1_u32 << (size - base.prefix());
+        (0..count).map(move |n| network((Ipv4Addr::from(first + n * step), size)))
+    });
+    let free = all.filter(|subnet| !used.iter().any(|other| other.overlaps(*subnet)));
+    free.take(MAX_TRIED).collect()
+}
+
+/// The first free IPv6 subnet of the pools, else a private one for the network with this id.
+pub(crate) fn free6(pools: &[AddressPool], used: &[Ipv6Network], id: &str) -> Ipv6Network {
+    let v6 = pools.iter().filter_map(|pool| match pool.base {
+        IpNetwork::V6(base) => Some((base, pool.size)),
+        IpNetwork::V4(_) => None,
+    });
+    let mut all = v6.flat_map(|(base, size)| {
+        let (first, step) = (u128::from(base.network()), 1_u128 << (128 - size));
+        let count = (1_u128 << (size - base.prefix())).min(MAX_SUBNETS6);
+        (0..count).map(move |n| network6((Ipv6Addr::from(first + n * step), size)))
+    });
+    let free = all.find(|subnet| !used.iter().any(|other| other.overlaps(*subnet)));
+    free.unwrap_or_else(|| private_v6(id))
+}
+
+/// The destinations of this host's routes, from `/proc/net/route`, without the default route. Those
+/// to this node's own networks are left out: one may be left of a network that was just removed.
+pub(crate) fn routed(table: &str) -> Vec<Ipv4Network> {
+    let line = |line: &str| {
+        let mut words = line.split_whitespace();
+        if words.next()? == OWN_INTERFACE {
+            return None;
+        }
+        // The kernel writes addresses as if they were numbers in the host's byte order.
+        let hex = |word: &str| u32::from_str_radix(word, 16).ok().map(u32::from_be);
+        let (destination, mask) = (hex(words.next()?)?, hex(words.nth(5)?)?);
+        let prefix = u8::try_from(mask.count_ones()).ok().filter(|prefix| *prefix > 0)?;
+        Ipv4Network::new(Ipv4Addr::from(destination), prefix).ok()
+    };
+    table.lines().filter_map(line).collect()
+}
+
+/// A private IPv6 subnet (RFC 4193) for the network with this id of hex digits.
+pub(crate) fn private_v6(id: &str) -> Ipv6Network {
+    let digits = |range: std::ops::Range<usize>| {
+        u16::from_str_radix(id.get(range).unwrap_or_default(), 16).unwrap_or(0)
+    };
+    let first = 0xfd00 | (digits(0..2) & 0xff);
+    let address = Ipv6Addr::new(first, digits(2..6), digits(6..10), 0, 0, 0, 0, 0);
+    network6((address, 64))
+}
+
+/// The gateway of a subnet: its first address.
+pub(crate) fn gateway(subnet: Ipv4Network) -> Ipv4Addr {
+    Ipv4Addr::from(u32::from(subnet.network()) + 1)
+}
+
+/// The same for IPv6.
+pub(crate) fn gateway6(subnet: Ipv6Network) -> Ipv6Addr {
+    Ipv6Addr::from(u128::from(subnet.network()) | 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn free_subnets_are_those_of_dockers_pools_without_overlaps() {
+        let pools = default_pools();
+        let all = free(&pools, &[]);
+        assert_eq!(all.len(), 31);
+        assert_eq!(all[0], network(DEFAULT_BRIDGE));
+        assert_eq!(all[14].to_string(), "172.31.0.0/16");
+        assert_eq!(all[15].to_string(), "192.168.0.0/20");
+        assert_eq!(all[30].to_string(), "192.168.240.0/20");
+        let used = ["172.17.0.0/16", "172.18.5.0/24", "192.168.0.0/17"];
+        let left = free(&pools, &used.map(|subnet| subnet.parse().unwrap()));
+        assert_eq!((left.len(), left[0].to_string().as_str()), (21, "172.19.0.0/16"));
+        assert_eq!(left[13].to_string(), "192.168.128.0/20");
+    }
+
+    #[test]
+    fn the_pools_of_the_daemons_flags_replace_dockers() {
+        let pool = |text: &str| text.parse::<AddressPool>().unwrap();
+        let pools = [
+            pool("base=10.8.0.0/15,size=16"),
+            pool("base=10.0.0.0/8,size=24"),
+            pool("base=2001:db8::/32,size=64"),
+        ];
+        let used = ["10.8.0.0/24".parse().unwrap()];
+        let all = free(&pools, &used);
+        assert_eq!(all.len(), MAX_TRIED);
+        assert_eq!(all[..2], ["10.9.0.0/16", "10.0.0.0/24"].map(|subnet| subnet.parse().unwrap()));
+        let first = free6(&pools, &[], "");
+        assert_eq!(first.to_string(), "2001:db8::/64");
+        assert_eq!(free6(&pools, &[first], "").to_string(), "2001:db8:0:1::/64");
+        assert_eq!(free6(&pools[..2], &[], "0123456789ab"), private_v6("0123456789ab"));
+    }
+
+    #[test]
+    fn subnets_that_the_host_reaches_elsewhere_are_known() {
+        let table = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\n\
+                     eth0\t00000000\t010200C0\t0003\t0\t0\t0\t00000000\t0\n\
+                     shoal-host\t000012AC\t6853FEA9\t0003\t0\t0\t0\t0000FFFF\t0\n\
+                     eth0\t000200C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\n";
+        assert_eq!(routed(table), ["192.0.2.0/24".parse().unwrap()]);
+    }
+
+    #[test]
+    fn private_addresses_follow_from_the_id() {
+        assert_eq!(private_v6("0123456789ab").to_string(), "fd01:2345:6789::/64");
+        assert_eq!(gateway("10.0.0.0/8".parse().unwrap()), Ipv4Addr::new(10, 0, 0, 1));
+    }
+}

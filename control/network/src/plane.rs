@@ -1,0 +1,530 @@
+//! Programs the node's data plane: veth pairs of containers, the load balancer's maps, the `shoal
+//! net` process.
+//!
+//! `DesiredState` is the whole desired state. [`Plane::run`] applies it whenever it changes, and
+//! checks the `shoal net` process once a second. If it is cancelled, there are no more changes, but
+//! traffic continues.
+mod children;
+mod host_links;
+mod inspection;
+mod node_local;
+mod overlay_paths;
+mod ports;
+mod single;
+mod sweeping;
+mod unresponsive;
+mod veths;
+mod witness;
+
+pub(crate) use children::{remove_parents, update_parents};
+
+use crate::Configuration;
+use crate::{
+    incremental::LbInput,
+    inspect::Flows,
+    ports::HostPorts,
+    supervisor::NetSupervisor,
+    tables::{
+        BRIDGE_SUBNET, Endpoints, NodeLinks, net_table, public_zone, with_containers,
+        with_own_networks, without_lost, without_node_local, without_unresponsive,
+    },
+};
+use anyhow::{Context, Result, bail};
+use ipnetwork::{IpNetwork, Ipv4Network};
+use parking_lot::Mutex;
+use shoal_common::RepeatedErrors;
+use shoal_lb::{Counters, FlowUsage, Lb, LbConfig, LbError};
+use shoal_links::Links;
+use shoal_model::{NetAddresses, NodeTable, PortKey};
+use shoal_net::{NetStatus, NetTable};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    net::IpAddr,
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+/// Name of the overlay device.
+pub(crate) const OVERLAY: &str = "shoal0";
+/// How often the `shoal net` process is checked. Also the delay after an error.
+const NET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The host's addresses and routes are read once in this many checks.
+const HOST_CHECK_EVERY: u64 = 5;
+/// How long a new container waits until the data plane contains its addresses. Then its task is
+/// rejected.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Directories of the data plane.
+#[derive(Clone, Debug)]
+pub(crate) struct PlanePaths {
+    /// Network namespaces of containers.
+    pub(crate) netns: PathBuf,
+    /// Records of attached containers.
+    pub(crate) endpoints: PathBuf,
+}
+
+/// One data plane: the endpoints of tasks and single containers, and what forwards their packets.
+pub struct Plane {
+    paths: PlanePaths,
+    /// Whether to attach an XDP program to the uplink.
+    xdp: bool,
+    links: Links,
+    /// `None` until it is open, and after the node has left the cluster.
+    lb: Mutex<Option<Lb>>,
+    lb_config: LbConfig,
+    /// Whether the load balancer was opened.
+    opened: watch::Sender<bool>,
+    net: NetSupervisor,
+    ports: Mutex<HostPorts>,
+    desired: Mutex<DesiredState>,
+    /// The input of the load balancer's present table. `None` at first and after an error.
+    applied_input: Mutex<Option<LbInput>>,
+    /// Ended tasks in the load balancer's present table.
+    ended: watch::Sender<BTreeSet<String>>,
+    /// Number of the last requested update, and of the last applied one.
+    requested: watch::Sender<u64>,
+    completed: watch::Sender<u64>,
+    /// Why the last update failed.
+    last_error: Mutex<Option<String>>,
+    /// Errors of what [`Plane::run`] repeats.
+    errors: RepeatedErrors,
+    status: Mutex<NetStatus>,
+    /// Listeners for flows.
+    pub flows: Arc<Flows>,
+    /// Generation of the applied table, which is reported to the manager.
+    applied: watch::Sender<u64>,
+}
+
+struct DesiredState {
+    generation: u64,
+    /// The manager's table.
+    table: Arc<NodeTable>,
+    local: Endpoints,
+    node: NodeLinks,
+    /// The address that other nodes know. `None` without a cluster.
+    data_path_addr: Option<IpAddr>,
+    uplink: Option<String>,
+    /// The node's address on the uplink.
+    uplink_address: Option<IpAddr>,
+    /// Public keys of unresponsive nodes.
+    unresponsive: BTreeSet<String>,
+    /// When each of them became unresponsive, by public key.
+    unresponsive_since: BTreeMap<String, Instant>,
+    /// Addresses of tasks on lost nodes. Sockets to them are closed.
+    lost_addresses: BTreeSet<IpAddr>,
+    /// Subnet of the node's own bridge.
+    bridge: Ipv4Network,
+    /// The host's addresses on the node's own networks, with the subnets' prefixes.
+    gateways: BTreeSet<IpNetwork>,
+    /// Addresses that this node has assigned, by the id of the task or single container. An address
+    /// is here before its container is in `local`.
+    assigned: BTreeMap<String, Vec<NetAddresses>>,
+    /// This node's configuration networks.
+    configurations: Vec<Configuration>,
+}
+
+impl DesiredState {
+    /// The manager's table with this node's own networks and single containers, for names.
+    fn named_table(&self) -> Arc<NodeTable> {
+        let table = with_own_networks(&self.table, &self.local);
+        with_containers(&table, &self.local, &self.node.node_id)
+    }
+}
+
+/// The node as its data plane sees it.
+pub(crate) enum PlaneNode {
+    /// In a cluster.
+    Member {
+        node_id: String,
+        /// Address at which other nodes reach its overlay port.
+        data_path_addr: IpAddr,
+        /// The ports at which it listens for other nodes.
+        own_ports: Vec<PortKey>,
+    },
+    /// Alone, with single containers.
+    Alone,
+}
+
+impl Plane {
+    /// Adopts the containers that an earlier daemon attached, from their records.
+    pub(crate) fn new(
+        paths: PlanePaths,
+        lb_config: LbConfig,
+        net: NetSupervisor,
+        node: PlaneNode,
+        xdp: bool,
+    ) -> Result<Plane> {
+        for dir in [&paths.netns, &paths.endpoints] {
+            fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
+        }
+        let local = load(&paths.endpoints)?;
+        let mut ports = HostPorts::default();
+        for (task, endpoint) in local.iter().filter(|(_, endpoint)| endpoint.serving) {
+            if let Err(error) = ports.take(task, &endpoint.ports, |_| false) {
+                tracing::warn!(task, "{error:#}; connections still go to the task");
+            }
+        }
+        // Addresses on the cluster's networks are among them, which does no harm.
+        let assigned = local.iter().map(|(id, e)| (id.clone(), e.all_addresses())).collect();
+        let (node_id, data_path_addr, own_ports, generation) = match node {
+            PlaneNode::Member { node_id, data_path_addr, own_ports } => {
+                (node_id, Some(data_path_addr), own_ports, 0)
+            }
+            // Its table is empty, and complete.
+            PlaneNode::Alone => (String::new(), None, Vec::new(), 1),
+        };
+        Ok(Plane {
+            links: Links::new()?,
+            lb: Mutex::default(),
+            lb_config,
+            opened: watch::channel(false).0,
+            net,
+            ports: Mutex::new(ports),
+            desired: Mutex::new(DesiredState {
+                generation,
+                table: Arc::default(),
+                local,
+                node: NodeLinks { node_id, own_ports, ..NodeLinks::default() },
+                data_path_addr,
+                uplink: None,
+                uplink_address: None,
+                unresponsive: BTreeSet::new(),
+                unresponsive_since: BTreeMap::new(),
+                lost_addresses: BTreeSet::new(),
+                bridge: BRIDGE_SUBNET,
+                gateways: BTreeSet::new(),
+                assigned,
+                configurations: Vec::new(),
+            }),
+            applied_input: Mutex::default(),
+            ended: watch::Sender::default(),
+            paths,
+            xdp,
+            requested: watch::channel(1).0,
+            completed: watch::channel(0).0,
+            last_error: Mutex::default(),
+            errors: RepeatedErrors::default(),
+            status: Mutex::default(),
+            flows: Arc::default(),
+            applied: watch::channel(0).0,
+        })
+    }
+
+    /// Opens the load balancer if it is not open. The kernel takes seconds to verify its programs.
+    pub(crate) fn open(&self) -> Result<()> {
+        if !*self.opened.borrow() {
+            let lb = tokio::task::block_in_place(|| Lb::open(&self.lb_config))?;
+            *self.lb.lock() = Some(lb);
+            self.opened.send_replace(true);
+        }
+        Ok(())
+    }
+
+    /// Waits until the load balancer is open.
+    async fn opened(&self) {
+        // Cannot fail: `self` holds the sender.
+        let _ = self.opened.subscribe().wait_for(|opened| *opened).await;
+    }
+
+    /// The last status of the `shoal net` process.
+    pub fn net_status(&self) -> NetStatus {
+        self.status.lock().clone()
+    }
+
+    /// Whether the tunnel accepts AES-256-GCM, by its last status.
+    pub fn accepts_aes(&self) -> bool {
+        self.status.lock().accepts_aes
+    }
+
+    /// Use of the load balancer's connection table.
+    pub fn flows(&self) -> Result<FlowUsage> {
+        self.with_lb(|lb| lb.flows())
+    }
+
+    /// The load balancer's counters.
+    pub fn counters(&self) -> Result<Counters> {
+        self.with_lb(|lb| lb.counters())
+    }
+
+    /// The generation of the applied table.
+    pub fn applied(&self) -> watch::Receiver<u64> {
+        self.applied.subscribe()
+    }
+
+    /// Sets the table that the manager sent. If the same content is applied already, only the
+    /// generation changes.
+    pub fn set_table(&self, generation: u64, table: &NodeTable) {
+        let mut desired = self.desired.lock();
+        desired.generation = generation;
+        let same = *desired.table == *table;
+        if same && *self.completed.borrow() == *self.requested.borrow() {
+            self.applied.send_replace(generation);
+            return;
+        }
+        desired.table = Arc::new(table.clone());
+        drop(desired);
+        self.request_update();
+    }
+
+    /// Starts the `shoal net` process, which creates the overlay device. Returns its status, which
+    /// contains the node's public key.
+    pub(crate) async fn start_net(&self) -> Result<NetStatus> {
+        let status = self.net.status().await?;
+        self.status.lock().clone_from(&status);
+        Ok(status)
+    }
+
+    /// Removes the data plane, because the node leaves its cluster. The load balancer's programs
+    /// stay loaded. If there are single containers, their veth pairs and the maps stay, too, so that
+    /// their traffic continues.
+    pub(crate) async fn remove(&self) {
+        for task in self.attached_tasks() {
+            self.detach(&task).await;
+        }
+        if self.has_endpoints() {
+            self.net.stop().await;
+            drop(self.lb.lock().take());
+            return;
+        }
+        if let Err(error) = self.links.remove_host_veth().await {
+            tracing::warn!(%error, "cannot remove the interface shoal-gate");
+        }
+        self.net.stop().await;
+        let lb = self.lb.lock().take();
+        match lb.map(Lb::reset) {
+            // The next data plane adopts the programs. Verifying them again would take the kernel
+            // seconds, for which the next container or cluster would wait.
+            Some(Ok(())) => return,
+            Some(Err(error)) => {
+                tracing::warn!(%error, "cannot empty the BPF maps, removing them and the programs");
+            }
+            None => {}
+        }
+        if let Err(error) = Lb::release(&self.lb_config.bpf_root) {
+            tracing::warn!(%error, "cannot remove all pinned BPF programs and maps");
+        }
+    }
+
+    /// Frees what another data plane of this node needs. The caller has ended the loops.
+    pub(crate) fn end(&self) {
+        *self.ports.lock() = HostPorts::default();
+        drop(self.lb.lock().take());
+    }
+
+    /// Makes [`Plane::run`] apply the desired state again.
+    fn request_update(&self) {
+        self.requested.send_modify(|n| *n += 1);
+    }
+
+    /// Prepares the load balancer for the next daemon, which may be of an earlier version.
+    pub(crate) fn prepare_for_next_daemon(&self) {
+        let prepared = self.lb.lock().as_mut().map(Lb::prepare_for_next_daemon);
+        if let Some(Err(error)) = prepared {
+            tracing::warn!(%error, "an earlier version could not take over open connections");
+        }
+    }
+
+    fn with_lb<T>(&self, use_it: impl FnOnce(&mut Lb) -> Result<T, LbError>) -> Result<T> {
+        let mut lb = self.lb.lock();
+        let lb = lb.as_mut().with_context(|| match *self.opened.borrow() {
+            true => "this node has left the cluster",
+            false => "the load balancer's programs are being loaded, try again in some seconds",
+        })?;
+        Ok(use_it(lb)?)
+    }
+
+    /// Waits until the present desired state is applied.
+    async fn wait_until_applied(&self) -> Result<()> {
+        let mut target = 0;
+        self.requested.send_modify(|n| {
+            *n += 1;
+            target = *n;
+        });
+        let mut completed = self.completed.subscribe();
+        match timeout(APPLY_TIMEOUT, completed.wait_for(|completed| *completed >= target)).await {
+            Ok(_) => Ok(()),
+            Err(_) => bail!(
+                "{}",
+                self.last_error
+                    .lock()
+                    .as_deref()
+                    .unwrap_or("the data plane was not updated in time")
+            ),
+        }
+    }
+
+    /// Applies the desired state whenever it changes. Never returns.
+    pub async fn run(self: Arc<Self>) {
+        while let Err(error) = self.open() {
+            let error = format!("{error:#}");
+            if self.errors.is_new("programs", &error) {
+                tracing::error!(
+                    "cannot load the load balancer's BPF programs; trying again: {error}"
+                );
+            }
+            *self.last_error.lock() = Some(error);
+            sleep(NET_CHECK_INTERVAL).await;
+        }
+        let mut requested = self.requested.subscribe();
+        let (mut failed, mut ticks) = (false, 0_u64);
+        loop {
+            let tick = Instant::now() + NET_CHECK_INTERVAL;
+            let desired = *requested.borrow_and_update();
+            if *self.completed.borrow() < desired {
+                match self.apply_desired().await {
+                    Ok(generation) => {
+                        // `applied` is set first. As soon as `completed` is set,
+                        // [`Plane::set_table`] may set a newer generation.
+                        self.applied.send_replace(generation);
+                        self.completed.send_replace(desired);
+                        *self.last_error.lock() = None;
+                        self.errors.clear("update");
+                    }
+                    Err(error) => {
+                        let error = format!("{error:#}");
+                        if self.errors.is_new("update", &error) {
+                            tracing::error!("cannot update the data plane; trying again: {error}");
+                        }
+                        *self.last_error.lock() = Some(error);
+                    }
+                }
+                failed = self.last_error.lock().is_some();
+            }
+            tokio::select! {
+                changed = requested.changed(), if !failed => if changed.is_err() { return },
+                () = sleep_until(tick) => {
+                    self.check_net().await;
+                    ticks += 1;
+                    // A lost address is used again as soon as it is back.
+                    let is_due = ticks % HOST_CHECK_EVERY == 0
+                        || self.desired.lock().has_lost_address();
+                    if is_due
+                        && let Err(error) = self.follow_host().await
+                    {
+                        tracing::warn!("the host's routes cannot be read: {error:#}");
+                    }
+                    self.confirm_next_hops().await;
+                    if !self.desired.lock().unresponsive.is_empty() {
+                        // By now a node may have been unresponsive for long enough to count as
+                        // lost.
+                        tokio::task::block_in_place(|| self.close_sockets());
+                    }
+                }
+            }
+        }
+    }
+
+    async fn apply_desired(&self) -> Result<u64> {
+        self.update_host_links().await?;
+        self.update_mtus().await;
+        let (generation, lb, net) = {
+            let desired = self.desired.lock();
+            let DesiredState { generation, table, node, local, unresponsive, .. } = &*desired;
+            let table = match unresponsive.is_empty() {
+                true => Arc::clone(table),
+                false => {
+                    let table = without_lost(NodeTable::clone(table), &desired.lost_nodes());
+                    Arc::new(without_unresponsive(table, unresponsive, node, local))
+                }
+            };
+            let table = with_own_networks(&table, local);
+            let named = with_containers(&table, local, &node.node_id);
+            let net = NetTable {
+                zone: public_zone(&table, node, desired.host_address(), local),
+                ..net_table(*generation, &named, node.overlay_mtu, local)
+            };
+            let table = without_node_local(&table);
+            (*generation, LbInput { table, node: node.clone(), local: local.clone() }, net)
+        };
+        // The peers are set first, because the tunnel must reach every endpoint in the maps.
+        self.net.apply(net).await.context("shoal net")?;
+        tokio::task::block_in_place(|| self.balance(lb)).context("load balancer")?;
+        tokio::task::block_in_place(|| self.close_sockets());
+        Ok(generation)
+    }
+
+    /// Writes the load balancer's maps. If possible, only the entries of changed services are
+    /// computed and written.
+    fn balance(&self, next: LbInput) -> Result<()> {
+        let difference = self.applied_input.lock().take().and_then(|last| last.difference(&next));
+        self.with_lb(|lb| {
+            if let Some((before, after)) = &difference
+                && lb.apply_incremental(before, after)?.is_some()
+            {
+                return Ok(());
+            }
+            lb.apply(&next.lb_table()).map(drop)
+        })?;
+        self.set_ended(&next);
+        *self.applied_input.lock() = Some(next);
+        Ok(())
+    }
+
+    /// MTU of the overlay device, bytes. Containers have the same, or less.
+    pub async fn mtu(&self) -> u32 {
+        let mut completed = self.completed.subscribe();
+        let _ = completed.wait_for(|n| *n > 0).await;
+        self.desired.lock().node.overlay_mtu
+    }
+
+    /// Kills the `shoal net` process when it hangs, so that it is replaced. Never returns.
+    pub async fn watch_net(self: Arc<Self>) {
+        self.net.watch().await;
+    }
+
+    async fn check_net(&self) {
+        match self.net.status().await {
+            Ok(status) => {
+                let mut last = self.status.lock();
+                let restarted = last.pid != status.pid || last.ifindex != status.ifindex;
+                *last = status;
+                drop(last);
+                self.errors.clear("net");
+                if restarted {
+                    tracing::warn!("the shoal net process was started again");
+                    self.request_update();
+                }
+            }
+            Err(error) if self.errors.is_new("net", &error.to_string()) => {
+                tracing::error!(%error, "no shoal net process");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// Returns the MTU of the overlay device for that of the uplink. WireGuard's overhead is 60 bytes
+/// over IPv4 and 80 over IPv6, so 80 is enough for both.
+pub(crate) fn overlay_mtu(uplink: u32) -> u32 {
+    const OVERHEAD: u32 = 80;
+    // IPv6 needs 1280 (RFC 8200, section 5).
+    const MIN_MTU: u32 = 1280;
+    uplink.saturating_sub(OVERHEAD).max(MIN_MTU)
+}
+
+fn load(dir: &std::path::Path) -> Result<Endpoints> {
+    let mut local = Endpoints::new();
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        let Some(task) = path.file_stem().and_then(|s| s.to_str()) else { continue };
+        if path.extension().is_none_or(|extension| extension != "json") {
+            // The file is left from an incomplete write. If there was a record before, it is
+            // intact.
+            fs::remove_file(&path)?;
+            continue;
+        }
+        // If a record cannot be read, the container's veth pair and namespace are removed later,
+        // see [`Plane::remove_unrecorded`].
+        match serde_json::from_slice(&fs::read(&path)?) {
+            Ok(endpoint) => drop(local.insert(task.to_owned(), endpoint)),
+            Err(_) => fs::remove_file(&path)?,
+        }
+    }
+    Ok(local)
+}

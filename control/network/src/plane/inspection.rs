@@ -1,0 +1,127 @@
+//! Inspection of the data plane: flows, service status, traces.
+use super::{NET_CHECK_INTERVAL, Plane};
+use crate::inspect::{Ejected, Names, Standing, StatusInput, TraceInput, balancer, trace};
+use anyhow::{Context, Result, bail};
+use shoal_lb::{PortShares, id};
+use shoal_model::{Balancer, ControlError, ErrorKind, FlowTrace, Timestamp, TraceRequest};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::SystemTime,
+};
+use tokio::time::sleep;
+
+impl Plane {
+    /// Publishes flows while there are listeners. Returns if the load balancer has no events.
+    pub async fn publish_flows(self: Arc<Self>, hostname: String) {
+        self.opened().await;
+        let Some(mut events) = self.lb.lock().as_mut().and_then(|lb| lb.take_events()) else {
+            return;
+        };
+        let mut seen = 0;
+        loop {
+            self.flows.wait_for_listener().await;
+            // The names are read again when listening starts, and after each change of the table.
+            let mut first = true;
+            let names = || {
+                let requested = *self.requested.borrow();
+                if !std::mem::take(&mut first) && requested == seen {
+                    return None;
+                }
+                seen = requested;
+                let desired = self.desired.lock();
+                let table = desired.named_table();
+                Some(Names::new(&table, &desired.node, &desired.local, &hostname))
+            };
+            if let Err(error) = self.flows.forward_events(&mut events, names).await {
+                tracing::warn!("cannot read flow events: {error:#}");
+                sleep(NET_CHECK_INTERVAL).await;
+            }
+        }
+    }
+
+    /// How often this node has ejected each task, by task id. Tasks that it never ejected are left
+    /// out. Fails until the node has its table.
+    pub fn ejections(&self) -> Result<BTreeMap<String, Ejected>> {
+        let ejections = self.with_lb(|lb| lb.ejections())?;
+        if ejections.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let desired = self.desired.lock();
+        if desired.generation == 0 {
+            bail!("no manager has sent the node's table yet");
+        }
+        let tasks = desired.table.services.iter().flat_map(|service| &service.tasks);
+        let peers = desired.table.peers.iter();
+        let silent = peers.filter(|peer| desired.unresponsive.contains(&peer.public_key));
+        let silent: BTreeSet<&str> = silent.map(|peer| peer.node_id.as_str()).collect();
+        let now = now();
+        let counts = tasks.filter_map(|task| {
+            let hash = id(&task.id);
+            let ports = ejections.range((hash, 0)..=(hash, u16::MAX)).map(|(_, port)| port);
+            let standing = match ports.clone().map(|port| port.until).max()? {
+                _ if !task.serving || silent.contains(task.node_id.as_str()) => Standing::Excused,
+                0 => Standing::Restored,
+                until if until > now => Standing::Avoided,
+                _ => Standing::Untried,
+            };
+            let total = ports.map(|port| port.total).sum();
+            Some((task.id.clone(), Ejected { total, standing }))
+        });
+        Ok(counts.collect())
+    }
+
+    /// Why the last update failed; empty if it did not.
+    pub fn last_error(&self) -> String {
+        self.last_error.lock().clone().unwrap_or_default()
+    }
+
+    /// Status of the services that this node balances.
+    pub fn balancer(&self, hostname: &str) -> Result<Balancer> {
+        let (counters, shares, flows): (_, PortShares, _) = self
+            .with_lb(|lb| Ok((lb.counters()?, lb.shares()?, lb.flows()?)))
+            .context("load balancer")?;
+        let time = Timestamp::from(SystemTime::now());
+        let desired = self.desired.lock();
+        let input = StatusInput {
+            table: &desired.table,
+            node: &desired.node,
+            local: &desired.local,
+            hostname,
+            counters: &counters,
+            now: now(),
+            shares: &shares,
+            published: &flows.published,
+        };
+        Ok(balancer(&input, time))
+    }
+    /// Traces a connection. Reads all tables, which takes some tenths of a second when they are
+    /// full.
+    pub fn trace(
+        &self,
+        hostname: &str,
+        question: &TraceRequest,
+    ) -> Result<FlowTrace, ControlError> {
+        let (contents, memory) = self
+            .with_lb(|lb| Ok((lb.read()?, lb.memory()?)))
+            .map_err(|error| ControlError::new(ErrorKind::Unknown, format!("{error:#}")))?;
+        let desired = self.desired.lock();
+        let table = desired.named_table();
+        let input = TraceInput {
+            table: &table,
+            node: &desired.node,
+            local: &desired.local,
+            hostname,
+            contents: &contents,
+            memory,
+            now: now(),
+            random: &mut |bound| rand::random_range(0..bound.max(1)),
+        };
+        trace(input, question).map_err(|why| ControlError::new(ErrorKind::InvalidArgument, why))
+    }
+}
+
+/// Monotonic time, ns.
+fn now() -> u64 {
+    u64::try_from(shoal_lb::monotonic_now().as_nanos()).unwrap_or(u64::MAX)
+}

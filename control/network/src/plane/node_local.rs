@@ -1,0 +1,74 @@
+//! Node-local networks of the cluster: a task has an interface on an interface of the host there,
+//! with the settings of this node's configuration network, and an address that this node assigns.
+use super::Plane;
+use crate::{Configuration, NetworkError, NetworkRequest, define_node_local};
+use crate::{
+    attachable::local_network,
+    tables::{ChildInterface, LocalEndpoint},
+};
+use shoal_containers::{AttachedAddress, AttachedNetwork};
+use shoal_model::{AssignedTask, NetAddresses};
+use std::collections::BTreeMap;
+
+impl Plane {
+    /// Sets this node's configuration networks.
+    pub(crate) fn set_configurations(&self, configurations: &[Configuration]) {
+        self.desired.lock().configurations = configurations.to_vec();
+    }
+
+    /// Whether a container has the settings of a configuration network.
+    pub(crate) fn uses_configuration(&self, name: &str) -> bool {
+        let desired = self.desired.lock();
+        let mut children = desired.local.values().flat_map(LocalEndpoint::children);
+        children.any(|child| child.network.config_from.as_deref() == Some(name))
+    }
+
+    /// What a task requests on its node-local networks.
+    ///
+    /// # Errors
+    /// If this node cannot have one of them, in Docker's words.
+    pub fn node_local_requests(
+        &self,
+        assigned: &AssignedTask,
+    ) -> Result<Vec<NetworkRequest>, NetworkError> {
+        let desired = self.desired.lock();
+        let networks = assigned.networks.iter().filter(|network| network.is_node_local());
+        let requests = networks.map(|network| {
+            Ok(NetworkRequest {
+                network: define_node_local(&local_network(network), &desired.configurations)?,
+                v4: None,
+                v6: None,
+                link_local: Vec::new(),
+                without_v6: false,
+                // The managers know them.
+                aliases: Vec::new(),
+                links: Vec::new(),
+                mac: None,
+            })
+        });
+        requests.collect()
+    }
+
+    /// The addresses that this node has assigned to a task on node-local networks.
+    pub fn node_local_addresses(&self, task: &str) -> Vec<NetAddresses> {
+        let desired = self.desired.lock();
+        let children = desired.local.get(task).map(LocalEndpoint::children).unwrap_or_default();
+        children.iter().map(|child| child.at.clone()).collect()
+    }
+
+    /// The node-local networks of a task, as Docker's API shows them.
+    pub fn node_local_networks(&self, task: &str) -> BTreeMap<String, AttachedNetwork> {
+        let shown = |child: &ChildInterface| {
+            let addresses = child.attachments().into_iter().map(|at| AttachedAddress {
+                address: at.address,
+                prefix: at.subnet.prefix(),
+                gateway: at.gateway,
+            });
+            let (id, addresses) = (child.network.id.clone(), addresses.collect());
+            (child.network.name.clone(), AttachedNetwork { id, addresses, aliases: Vec::new() })
+        };
+        let desired = self.desired.lock();
+        let children = desired.local.get(task).map(LocalEndpoint::children).unwrap_or_default();
+        children.iter().map(shown).collect()
+    }
+}

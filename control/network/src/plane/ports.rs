@@ -1,0 +1,77 @@
+//! Reserves the ports of a new container, and says who has one that is taken.
+use super::{DesiredState, Plane};
+use crate::PortBinding;
+use crate::ports::{InUse, UDP};
+use anyhow::Result;
+use shoal_model::PortKey;
+use std::collections::BTreeSet;
+
+impl Plane {
+    /// Reserves the ports of a task or a single container. Returns them with their numbers.
+    pub(super) fn reserve_ports(
+        &self,
+        id: &str,
+        ports: &[PortBinding],
+        is_task: bool,
+    ) -> Result<Vec<PortBinding>> {
+        if ports.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (own, of_mesh) = {
+            let desired = self.desired.lock();
+            let of_mesh = desired.table.services.iter().flat_map(|service| &service.ports);
+            let of_mesh: BTreeSet<PortKey> = of_mesh.map(|p| (p.protocol, p.published)).collect();
+            (desired.node.own_ports.clone(), of_mesh)
+        };
+        // No socket holds the routing mesh's ports, nor the node's own while a process restarts.
+        let is_refused = |port: &&PortBinding| {
+            let key = (port.protocol, port.published);
+            let is_public = port.host_ip.is_none_or(|address| !address.is_loopback());
+            // The managers have compared a task's ports with a newer state of the mesh.
+            own.contains(&key) && is_public || of_mesh.contains(&key) && !is_task
+        };
+        let is_unbound = |key: PortKey| own.contains(&key) || of_mesh.contains(&key);
+        let taken = match ports.iter().find(is_refused) {
+            Some(port) => Err(anyhow::Error::msg(InUse::of(port))),
+            None => tokio::task::block_in_place(|| self.ports.lock().take(id, ports, is_unbound)),
+        };
+        taken.map_err(|mut error| {
+            if let Some(in_use) = error.downcast_mut::<InUse>() {
+                in_use.holder = self.desired.lock().port_holder(in_use.key);
+            }
+            error
+        })
+    }
+
+    /// The container that has published a port on this node, as `container web`.
+    pub(crate) fn container_with_port(&self, key: PortKey) -> Option<String> {
+        self.desired.lock().container_with_port(key, false)
+    }
+}
+
+impl DesiredState {
+    /// `None`: a process of the host.
+    fn port_holder(&self, key: PortKey) -> Option<String> {
+        if self.node.own_ports.contains(&key) {
+            let what = if key.0 == UDP { "data path" } else { "control" };
+            return Some(format!("the cluster, as its {what} port"));
+        }
+        let mut services = self.table.services.iter();
+        let service = services.find(|s| s.ports.iter().any(|p| (p.protocol, p.published) == key));
+        let service = service.map(|service| format!("service {}", service.name));
+        service.or_else(|| self.container_with_port(key, true))
+    }
+
+    fn container_with_port(&self, key: PortKey, also_on_loopback: bool) -> Option<String> {
+        let is_meant = |port: &PortBinding| {
+            (port.protocol, port.published) == key
+                && (also_on_loopback || port.host_ip.is_none_or(|address| !address.is_loopback()))
+        };
+        let mut serving = self.local.iter().filter(|(_, endpoint)| endpoint.serving);
+        let (id, endpoint) = serving.find(|(_, endpoint)| endpoint.ports.iter().any(is_meant))?;
+        Some(match &endpoint.container {
+            Some(container) => format!("container {}", container.name),
+            None => format!("task {id}"),
+        })
+    }
+}

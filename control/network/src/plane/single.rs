@@ -1,0 +1,316 @@
+//! Single containers: attaching them to networks, and changing those.
+use super::{
+    DesiredState, Plane,
+    children::usable,
+    veths::{NewEndpoint, outside},
+};
+use crate::tables::{
+    LocalEndpoint, SingleContainer, assign, describe, gateways, is_bridge, is_used,
+    link_local_endpoints, network_key, short_id, usable_mtu,
+};
+use crate::{Endpoint, EndpointRequest, NetworkDefinition, NetworkDriver, NetworkRequest};
+use anyhow::{Context, Error, Result, bail};
+use shoal_dns::NAME_SERVER;
+use shoal_links::{Attachment, NetNs, VethSpec};
+use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
+use tokio::time::timeout;
+
+/// How long the managers may take to send a table after they have assigned addresses.
+const TABLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl DesiredState {
+    /// Addresses on a network that this node has assigned.
+    pub(super) fn taken(&self, network: &str) -> BTreeSet<IpAddr> {
+        ips(self.assigned.values().flatten().filter(|at| at.network_id == network))
+    }
+
+    /// Assigns the addresses of a single container, one entry for each network. Those on networks
+    /// of the cluster are in the requests. It keeps those that it has. Addresses that it does not
+    /// need any more stay assigned until [`Self::release`].
+    pub(super) fn assign(
+        &mut self,
+        id: &str,
+        requests: &[NetworkRequest],
+    ) -> Result<Vec<NetAddresses>> {
+        let mut all = self.assigned.get(id).cloned().unwrap_or_default();
+        let mut addresses = Vec::with_capacity(requests.len());
+        for request in requests {
+            let key = network_key(&request.network);
+            let present = all.iter().find(|at| {
+                at.network_id == key
+                    && request.v4.is_none_or(|v4| v4 == at.v4)
+                    && (request.v6.is_none() || request.v6 == at.v6)
+            });
+            let at = match present {
+                Some(at) => NetAddresses { aliases: request.aliases.clone(), ..at.clone() },
+                None if request.network.driver == NetworkDriver::Overlay => NetAddresses {
+                    network_id: key.to_owned(),
+                    v4: request.v4.context("the managers have assigned no address")?,
+                    v6: request.v6,
+                    aliases: request.aliases.clone(),
+                },
+                // Networks with the same configuration network have the same subnet.
+                None if request.network.driver.has_parent() => {
+                    let taken = ips(self.assigned.values().flatten().chain(&all));
+                    assign(request, &taken).map_err(Error::msg)?
+                }
+                None => assign(request, &self.taken(key)).map_err(Error::msg)?,
+            };
+            all.push(at.clone());
+            addresses.push(at);
+        }
+        self.assigned.insert(id.to_owned(), all);
+        Ok(addresses)
+    }
+
+    /// Frees the addresses of a single container except for these.
+    fn release(&mut self, id: &str, kept: &[NetAddresses]) {
+        self.assigned.insert(id.to_owned(), kept.to_vec());
+    }
+}
+
+impl Plane {
+    /// Sets the definitions of this node's own networks. They are needed here for the host's
+    /// addresses, and that of the node's bridge for tasks. Single containers bring theirs with
+    /// them.
+    pub(crate) fn set_networks(&self, networks: &[NetworkDefinition]) {
+        let gateways = gateways(networks);
+        let mut desired = self.desired.lock();
+        if let Some(bridge) = networks.iter().find(|network| is_bridge(network)) {
+            desired.bridge = bridge.subnet;
+        }
+        if desired.gateways != gateways {
+            desired.gateways = gateways;
+            drop(desired);
+            self.request_update();
+        }
+    }
+
+    /// Refuses a new network of this node if the cluster uses its addresses.
+    pub(crate) fn check_network(&self, network: &NetworkDefinition) -> Result<()> {
+        let table = Arc::clone(&self.desired.lock().table);
+        if is_used(&table, network) {
+            bail!("invalid pool request: Pool overlaps with other one on this address space");
+        }
+        Ok(())
+    }
+
+    /// Creates the network namespace and interfaces of a single container. Returns when its packets
+    /// are forwarded.
+    pub(crate) async fn attach_single(&self, request: EndpointRequest) -> Result<Endpoint> {
+        let mtu = self.ready_mtu().await?;
+        let id = request.container.clone();
+        self.remove_former(&id).await;
+        let created = match self.endpoint_of_single(request) {
+            Ok(new) => self.create_endpoint(&id, new, mtu).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = created {
+            self.detach(&id).await;
+            return Err(error);
+        }
+        self.endpoint(&id).context("the container was detached meanwhile")
+    }
+
+    fn endpoint_of_single(&self, request: EndpointRequest) -> Result<NewEndpoint> {
+        let EndpointRequest { container, name, mac, networks, ports, resolvers } = request;
+        let new = SingleContainer::new(name, &networks);
+        // As in Docker: such a container is reached at its own addresses.
+        let ports = if new.has_spare_veth { Vec::new() } else { ports };
+        let mut desired = self.desired.lock();
+        desired.check_link_local(&container, &networks)?;
+        let addresses = desired.assign(&container, &networks)?;
+        let (single, addresses) = new.with_networks(&container, networks, addresses);
+        Ok(NewEndpoint {
+            mac,
+            attachments: single.veth_attachments(&addresses),
+            networks: addresses,
+            ports,
+            max_mtu: max_mtu(&single.networks),
+            // The node's name server must not forward to itself.
+            resolvers: resolvers.into_iter().filter(|ip| *ip != NAME_SERVER.ip()).collect(),
+            container: Some(single),
+            children: Vec::new(),
+        })
+    }
+
+    /// Changes the networks of a single container while it runs. It keeps its addresses on networks
+    /// that it is on before and after.
+    pub(crate) async fn reattach(
+        &self,
+        id: &str,
+        requests: Vec<NetworkRequest>,
+    ) -> Result<Endpoint> {
+        let (before, addresses) = {
+            let mut desired = self.desired.lock();
+            let endpoint =
+                desired.local.get(id).cloned().context("the container has no network")?;
+            let Some(container) = endpoint.container.clone() else {
+                bail!("the networks of a task's container are those of its service");
+            };
+            desired.check_link_local(id, &requests)?;
+            ((endpoint, container), desired.assign(id, &requests)?)
+        };
+        let (endpoint, container) = before;
+        let (after, of_veth) = container.with_networks(id, requests, addresses.clone());
+        let old = usable(container.veth_attachments(&endpoint.networks));
+        let new = usable(after.veth_attachments(&of_veth));
+        let mut changed = LocalEndpoint {
+            outside: outside(&new),
+            max_mtu: usable_mtu(max_mtu(&after.networks), &new),
+            networks: of_veth,
+            container: Some(after),
+            ..endpoint.clone()
+        };
+        let attempted = changed.clone();
+        let applied = async {
+            self.change_children(&endpoint, &mut changed).await?;
+            self.change_addresses(&endpoint, &old, &new).await?;
+            self.replace(id, changed)?;
+            self.wait_until_applied().await
+        };
+        if let Err(error) = applied.await {
+            // The container stays as it was. An error of this attempt is less important.
+            let _ = self.change_children(&attempted, &mut endpoint.clone()).await;
+            let _ = self.change_addresses(&endpoint, &new, &old).await;
+            let kept = endpoint.all_addresses();
+            let _ = self.replace(id, endpoint);
+            self.desired.lock().release(id, &kept);
+            self.request_update();
+            return Err(error);
+        }
+        self.desired.lock().release(id, &addresses);
+        self.endpoint(id).context("the container was detached meanwhile")
+    }
+
+    async fn change_addresses(
+        &self,
+        endpoint: &LocalEndpoint,
+        old: &[Attachment],
+        new: &[Attachment],
+    ) -> Result<()> {
+        let netns = NetNs::open(&endpoint.netns)?;
+        let spec = VethSpec {
+            netns: &netns,
+            host_ifname: &endpoint.host_ifname,
+            container_ifname: endpoint.veth_ifname(),
+            container_mac: None,
+            attachments: new,
+            mtu: endpoint.mtu,
+        };
+        Ok(self.links.reattach_veth(&spec, old).await?)
+    }
+
+    /// Replaces the record of a container that is still attached.
+    fn replace(&self, id: &str, endpoint: LocalEndpoint) -> Result<()> {
+        let mut desired = self.desired.lock();
+        let present = desired.local.get_mut(id).context("the container was detached meanwhile")?;
+        self.record(id, &endpoint)?;
+        *present = endpoint;
+        Ok(())
+    }
+
+    /// A single container, with its present networks and addresses of the cluster as its requests.
+    pub(crate) fn attachment(&self, id: &str) -> Option<ContainerAttachment> {
+        let desired = self.desired.lock();
+        let endpoint = desired.local.get(id)?;
+        let SingleContainer { name, networks, .. } = endpoint.container.as_ref()?;
+        let all = networks.iter().zip(&endpoint.networks);
+        let requests =
+            all.filter(|(network, _)| network.driver == NetworkDriver::Overlay).map(|(_, at)| {
+                AttachmentRequest {
+                    network_id: at.network_id.clone(),
+                    v4: Some(at.v4),
+                    aliases: at.aliases.iter().cloned().chain([short_id(id).to_owned()]).collect(),
+                }
+            });
+        Some(ContainerAttachment {
+            container: id.to_owned(),
+            name: name.clone(),
+            requests: requests.collect(),
+            ..ContainerAttachment::default()
+        })
+    }
+
+    /// Waits until the manager's table has the networks of the cluster among these.
+    pub(crate) async fn wait_for_networks(&self, requests: &[NetworkRequest]) -> Result<()> {
+        let mut requested = self.requested.subscribe();
+        let received = async {
+            while !self.has_networks(requests) {
+                // Cannot fail: `self` holds the sender.
+                let _ = requested.changed().await;
+            }
+        };
+        let received = timeout(TABLE_TIMEOUT, received).await;
+        received.context("the managers did not send the container's networks in time")
+    }
+
+    fn has_networks(&self, requests: &[NetworkRequest]) -> bool {
+        let table = Arc::clone(&self.desired.lock().table);
+        let known = |id: &str| table.networks.iter().any(|network| network.id == id);
+        let mut of_cluster = requests.iter().filter(|r| r.network.driver == NetworkDriver::Overlay);
+        of_cluster.all(|request| known(&request.network.id))
+    }
+
+    /// Single containers that are in the manager's table as this node's, but are not attached.
+    pub(crate) fn detached_containers(&self) -> Vec<String> {
+        let desired = self.desired.lock();
+        let containers = desired.table.services.iter().filter(|service| service.is_container());
+        let tasks = containers.flat_map(|service| &service.tasks);
+        let here = tasks.filter(|task| task.node_id == desired.node.node_id);
+        here.filter(|t| !desired.local.contains_key(&t.id)).map(|task| task.id.clone()).collect()
+    }
+
+    /// Ids of the attached single containers.
+    pub(crate) fn attached_containers(&self) -> Vec<String> {
+        let desired = self.desired.lock();
+        let single = desired.local.iter().filter(|(_, endpoint)| endpoint.container.is_some());
+        single.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// The networks of a single container.
+    pub(crate) fn networks_of(&self, id: &str) -> Vec<NetworkDefinition> {
+        let desired = self.desired.lock();
+        let container = desired.local.get(id).and_then(|endpoint| endpoint.container.as_ref());
+        container.map(SingleContainer::all_networks).unwrap_or_default()
+    }
+
+    /// The attachment of a single container.
+    pub(crate) fn endpoint(&self, id: &str) -> Option<Endpoint> {
+        let host = self.host_address();
+        describe(self.desired.lock().local.get(id)?, host)
+    }
+
+    /// MTU of the overlay device, as soon as the data plane works. Fails with the reason if it does
+    /// not.
+    async fn ready_mtu(&self) -> Result<u32> {
+        if *self.completed.borrow() == 0 {
+            self.wait_until_applied().await?;
+        }
+        Ok(self.desired.lock().node.overlay_mtu)
+    }
+}
+
+impl DesiredState {
+    /// Refuses a link-local address that another container of this node has.
+    fn check_link_local(&self, id: &str, requests: &[NetworkRequest]) -> Result<()> {
+        let mut taken = link_local_endpoints(&self.local);
+        taken.retain(|entry| entry.task.as_deref() != Some(id));
+        for address in requests.iter().flat_map(|request| &request.link_local) {
+            if taken.iter().any(|entry| entry.address == IpAddr::V4(*address)) {
+                bail!("Address already in use: {address}");
+            }
+        }
+        Ok(())
+    }
+}
+
+fn ips<'a>(all: impl Iterator<Item = &'a NetAddresses>) -> BTreeSet<IpAddr> {
+    all.flat_map(|at| [Some(IpAddr::V4(at.v4)), at.v6.map(IpAddr::V6)]).flatten().collect()
+}
+
+/// Smallest MTU that one of the networks sets.
+fn max_mtu(networks: &[NetworkDefinition]) -> Option<u32> {
+    networks.iter().filter_map(|network| network.mtu).min()
+}

@@ -1,0 +1,86 @@
+//! Keeps the load balancer's tables free of ended connections, and of UDP flows to ended tasks.
+
+use super::Plane;
+use crate::incremental::LbInput;
+use shoal_lb::{FlowSweeper, LbError};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::time::{Instant, interval, sleep};
+
+/// How often the loads that other nodes have reported are reduced.
+const AGE_INTERVAL: Duration = Duration::from_secs(10);
+/// While many tasks end, looking for their flows uses about this fraction (1/n) of one CPU's time.
+const CPU_SHARE: u32 = 10;
+
+impl Plane {
+    /// Returns when the node has left the cluster.
+    pub async fn sweep_flows(self: Arc<Self>) {
+        self.opened().await;
+        // Each ends when there is no load balancer any more.
+        tokio::select! {
+            _ = self.remove_ended_connections() => {}
+            _ = self.remove_flows_to_ended_tasks() => {}
+            () = self.age_loads() => {}
+        }
+    }
+
+    /// Call it after a table was applied: only then these tasks cannot be chosen again.
+    pub(super) fn set_ended(&self, applied: &LbInput) {
+        let tasks = applied.table.services.iter().flat_map(|service| &service.tasks);
+        let by_manager = tasks.filter(|task| task.ended).map(|task| &task.id);
+        let here = applied.local.iter().filter(|(_, endpoint)| !endpoint.serving);
+        self.ended.send_replace(by_manager.chain(here.map(|(task, _)| task)).cloned().collect());
+    }
+
+    async fn remove_ended_connections(&self) -> Option<()> {
+        loop {
+            let (sweeper, took) = self.remove_flows(FlowSweeper::sweep).await?;
+            sleep(sweeper.pause(took)).await;
+        }
+    }
+
+    async fn remove_flows_to_ended_tasks(&self) -> Option<()> {
+        let (mut ended, mut done) = (self.ended.subscribe(), BTreeSet::new());
+        loop {
+            let now = ended.borrow_and_update().clone();
+            let new = &now - &done;
+            done = now;
+            if !new.is_empty() {
+                let (_, took) = self.remove_flows(move |of| of.remove_udp_flows(&new)).await?;
+                sleep(took * CPU_SHARE).await;
+            }
+            ended.changed().await.ok()?;
+        }
+    }
+
+    /// Calls `remove` on another thread. Returns how long it took, or none if there is no table.
+    async fn remove_flows(
+        &self,
+        remove: impl FnOnce(&FlowSweeper) -> Result<usize, LbError> + Send + 'static,
+    ) -> Option<(FlowSweeper, Duration)> {
+        let sweeper = self.with_lb(|lb| Ok(lb.sweeper())).ok()?;
+        let removal = tokio::task::spawn_blocking(move || {
+            let start = Instant::now();
+            match remove(&sweeper) {
+                Ok(removed) => tracing::trace!(removed, "ended flows were removed"),
+                Err(error) => tracing::warn!(%error, "ended flows were not removed"),
+            }
+            (sweeper, start.elapsed())
+        });
+        removal.await.ok()
+    }
+
+    async fn age_loads(&self) {
+        let mut ticks = interval(AGE_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let age = |lb: &mut shoal_lb::Lb| {
+            lb.age_loads();
+            Ok(())
+        };
+        loop {
+            ticks.tick().await;
+            if self.with_lb(age).is_err() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Nodes that do not answer, and sockets whose peer is gone.
+use super::{DesiredState, NET_CHECK_INTERVAL, Plane};
+use crate::tables::lost_addresses;
+use shoal_links::{Connected, LinksError, NetNs, Transport, destroy_sockets};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    sync::{Arc, Once},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
+
+/// How long a node must be unresponsive until connections to its removed backends count as lost. A
+/// manager needs the same time to mark a node as down. A shorter link failure must not end
+/// connections that are draining.
+const LOST_AFTER: Duration = Duration::from_secs(3);
+
+impl DesiredState {
+    /// Public keys of the nodes that count as lost.
+    pub(super) fn lost_nodes(&self) -> BTreeSet<String> {
+        lost_nodes(&self.unresponsive_since, Instant::now())
+    }
+}
+
+fn lost_nodes(unresponsive_since: &BTreeMap<String, Instant>, now: Instant) -> BTreeSet<String> {
+    let lost = unresponsive_since.iter().filter(|(_, since)| now - **since >= LOST_AFTER);
+    lost.map(|(key, _)| key.clone()).collect()
+}
+
+impl Plane {
+    /// Follows which nodes are unresponsive. Meanwhile this node does not use their tasks as
+    /// backends. It reacts sooner than the manager, which first has to mark the nodes as down.
+    /// Never returns.
+    pub async fn watch_unresponsive_nodes(self: Arc<Self>) {
+        loop {
+            if let Ok(mut client) = self.net.connect().await {
+                let mut known = self.desired.lock().unresponsive.clone();
+                while let Ok(unresponsive) = client.unresponsive_peers(&known).await {
+                    if unresponsive != known {
+                        self.log_changes(&known, &unresponsive);
+                        {
+                            let mut desired = self.desired.lock();
+                            let now = Instant::now();
+                            desired.unresponsive_since.retain(|key, _| unresponsive.contains(key));
+                            for key in &unresponsive {
+                                desired.unresponsive_since.entry(key.clone()).or_insert(now);
+                            }
+                            desired.unresponsive.clone_from(&unresponsive);
+                        }
+                        self.request_update();
+                        known = unresponsive;
+                    }
+                }
+                // The connection was closed, because the process has ended. This starts another
+                // process, before which no packet is forwarded.
+                self.check_net().await;
+            }
+            // Pause, in case the process ends again immediately.
+            sleep(NET_CHECK_INTERVAL).await;
+        }
+    }
+
+    fn log_changes(&self, before: &BTreeSet<String>, now: &BTreeSet<String>) {
+        let desired = self.desired.lock();
+        let name = |key: &String| {
+            let peer = desired.table.peers.iter().find(|peer| peer.public_key == *key);
+            peer.map_or_else(|| key.clone(), |peer| peer.hostname.clone())
+        };
+        for key in now.difference(before) {
+            tracing::warn!(node = name(key), "a node does not answer; its tasks are avoided");
+        }
+        for key in before.difference(now) {
+            tracing::info!(node = name(key), "a node answers again");
+        }
+    }
+
+    /// Closes containers' sockets whose peer is gone for good. So clients reconnect at once, and do
+    /// not wait for TCP's timeout. If closing fails, the sockets stay open until that timeout.
+    pub(super) fn close_sockets(&self) {
+        let Ok(mut gone) = self.with_lb(|lb| Ok(lb.take_removed_addresses())) else { return };
+        let (namespaces, changed): (Vec<PathBuf>, bool) = {
+            let mut desired = self.desired.lock();
+            if desired.generation == 0 {
+                // After a start no task is known yet, so missing tasks are not gone.
+                return;
+            }
+            let lost = lost_addresses(&desired.table, &desired.lost_nodes());
+            gone.extend(lost.difference(&desired.lost_addresses));
+            let changed = lost != desired.lost_addresses;
+            desired.lost_addresses = lost;
+            (desired.local.values().map(|endpoint| endpoint.netns.clone()).collect(), changed)
+        };
+        if changed {
+            // The load balancer's table leaves the lost tasks out.
+            self.request_update();
+        }
+        if gone.is_empty() {
+            return;
+        }
+        let moved = |c: &Connected| {
+            c.transport == Transport::Tcp
+                && self.with_lb(|lb| Ok(lb.is_retried(c.local, c.peer))).unwrap_or_default()
+        };
+        for path in namespaces {
+            let unwanted = |c: &Connected| gone.contains(&c.peer.ip()) && !moved(c);
+            let closed = NetNs::open(&path)
+                .and_then(|netns| netns.run_in(|| destroy_sockets(unwanted)))
+                .and_then(|closed| closed);
+            match closed {
+                Ok(0) | Err(LinksError::NoNetNs { .. }) => {}
+                Ok(sockets) => {
+                    tracing::info!(
+                        netns = %path.display(), sockets,
+                        "closed sockets whose peer is gone"
+                    );
+                }
+                Err(error @ LinksError::NoDestroy) => {
+                    static LOGGED: Once = Once::new();
+                    LOGGED.call_once(|| {
+                        tracing::warn!(
+                            "connections to lost tasks stay open until TCP times out: {error}"
+                        );
+                    });
+                    return;
+                }
+                Err(error) => {
+                    tracing::warn!(netns = %path.display(), %error, "cannot close sockets");
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_counts_as_lost_after_three_seconds_and_not_after_a_short_failure() {
+        let now = Instant::now();
+        let [short, long] = [500, 3_000].map(Duration::from_millis);
+        let since = BTreeMap::from([("a".to_owned(), now), ("b".to_owned(), now + long - short)]);
+        assert_eq!(lost_nodes(&since, now + long), BTreeSet::from(["a".to_owned()]));
+    }
+}

@@ -1,0 +1,376 @@
+//! Containers' veth pairs and network namespaces: creation, records, removal.
+#[cfg(test)]
+pub(super) mod tests;
+
+use super::{DesiredState, Plane};
+use crate::tables::{
+    BRIDGE, ChildInterface, LocalEndpoint, SingleContainer, attachments, bridge_attachment,
+    on_bridge, task_children, task_veth_ifname, usable_mtu, veth_mtu,
+};
+use crate::{NetworkRequest, PortBinding};
+use anyhow::{Context, Result};
+use shoal_common::{Durability, replace_file};
+use shoal_dns::NAME_SERVER;
+use shoal_links::{
+    Attachment, HOST_VETH_ADDRESSES, NetNs, VETH_PREFIX, VethSpec, has_ipv6, host_ifname,
+    namespaces,
+};
+use shoal_model::docker;
+use shoal_model::{AssignedTask, NetAddresses, Network, NodeNetwork, PublishedPort};
+use std::{collections::BTreeSet, fs, net::IpAddr, path::PathBuf};
+
+/// A container to attach.
+pub(super) struct NewEndpoint {
+    /// MAC address of its interface. Default: one that is derived from its id.
+    pub(super) mac: Option<[u8; 6]>,
+    pub(super) networks: Vec<NetAddresses>,
+    pub(super) attachments: Vec<Attachment>,
+    /// As requested. With port 0 any free one is taken.
+    pub(super) ports: Vec<PortBinding>,
+    pub(super) max_mtu: Option<u32>,
+    pub(super) resolvers: Vec<IpAddr>,
+    pub(super) container: Option<SingleContainer>,
+    /// A task's interfaces on interfaces of the host.
+    pub(super) children: Vec<ChildInterface>,
+}
+
+impl NewEndpoint {
+    /// Name of its veth, in the container.
+    fn veth_ifname(&self) -> &'static str {
+        match &self.container {
+            Some(container) => container.veth_ifname(),
+            None => task_veth_ifname(&self.networks, &self.children),
+        }
+    }
+}
+
+impl DesiredState {
+    /// An address at which containers and other machines reach this host. For containers any
+    /// address works, except a loopback address.
+    pub(super) fn host_address(&self) -> Option<IpAddr> {
+        let others = self.node.addresses.iter().copied();
+        // They differ only if the host has lost the address that other nodes know.
+        let first = self.uplink_address.into_iter().chain(self.data_path_addr);
+        // A loopback address would be the container's own. Those of the host veth are containers'.
+        first.chain(others).find(|a| !a.is_loopback() && !HOST_VETH_ADDRESSES.contains(a))
+    }
+}
+
+impl Plane {
+    /// Creates the network namespace and interfaces of a task's container. Returns when the data
+    /// plane contains the container's addresses, so that its packets are forwarded. `node_local` is
+    /// what [`Plane::node_local_requests`] has returned.
+    pub async fn attach(
+        &self,
+        assigned: &AssignedTask,
+        node_local: Vec<NetworkRequest>,
+        mtu: u32,
+    ) -> Result<PathBuf> {
+        let task = &assigned.task.id;
+        self.remove_former(task).await;
+        let created = match self.endpoint_of_task(assigned, node_local) {
+            Ok(new) => self.create_endpoint(task, new, mtu).await,
+            Err(error) => Err(error),
+        };
+        if created.is_err() {
+            self.detach(task).await;
+        }
+        created
+    }
+
+    /// Removes what an earlier daemon left when it ended while it prepared this container.
+    pub(super) async fn remove_former(&self, id: &str) {
+        if self.paths.netns.join(id).exists() || self.netns_of(id).is_some() {
+            self.detach(id).await;
+        }
+    }
+
+    pub(super) fn endpoint_of_task(
+        &self,
+        assigned: &AssignedTask,
+        node_local: Vec<NetworkRequest>,
+    ) -> Result<NewEndpoint> {
+        let task = &assigned.task;
+        let bridge = self.desired.lock().bridge;
+        let mut named = task.spec.networks.iter().flatten().filter_map(NodeNetwork::of);
+        let names_bridge = named.any(|network| network == NodeNetwork::Bridge);
+        let has_veth = node_local.is_empty() || names_bridge || !task.networks.is_empty();
+        let (networks, mut attachments) = if !has_veth {
+            (Vec::new(), Vec::new())
+        } else if task.networks.is_empty() {
+            let at = self.assign_bridge_address(&task.id)?;
+            let attachment = bridge_attachment(bridge, &at);
+            (vec![at], vec![attachment])
+        } else {
+            let mut networks = task.networks.clone();
+            let mut attached = attachments(&assigned.networks, &networks);
+            if names_bridge {
+                let at = self.assign_bridge_address(&task.id)?;
+                let leads_out = attached.iter().any(|a| a.default_route && a.address.is_ipv4());
+                let attachment = bridge_attachment(bridge, &at);
+                attached.push(Attachment { default_route: !leads_out, ..attachment });
+                networks.push(at);
+            }
+            (networks, attached)
+        };
+        // As in Docker, such a task is reached at its own addresses.
+        let host_ports = task.host_ports.iter().filter(|_| has_veth);
+        // Clients of published ports get their answers by the veth pair.
+        let publishes = has_veth && !task.host_ports.is_empty()
+            || assigned.networks.iter().any(|network| network.ingress);
+        let children = match node_local.is_empty() {
+            true => Vec::new(),
+            false => {
+                let addresses = self.desired.lock().assign(&task.id, &node_local)?;
+                task_children(&task.id, node_local, addresses, has_veth, !publishes)
+            }
+        };
+        for a in &mut attachments {
+            let family = usize::from(a.address.is_ipv6());
+            a.default_route &= !children.iter().any(|child| child.default_routes[family]);
+        }
+        let ports = host_ports.map(|port| PortBinding {
+            protocol: port.protocol,
+            target: port.target,
+            host_ip: None,
+            published: port.published,
+        });
+        Ok(NewEndpoint {
+            mac: None,
+            networks,
+            attachments,
+            ports: ports.collect(),
+            max_mtu: assigned.networks.iter().filter_map(Network::mtu).min(),
+            resolvers: resolvers(task.spec.container_spec.as_ref()),
+            container: None,
+            children,
+        })
+    }
+
+    /// Creates a container's network namespace and veth pair, and records them. Returns the path of
+    /// the namespace, when packets are forwarded.
+    pub(super) async fn create_endpoint(
+        &self,
+        id: &str,
+        new: NewEndpoint,
+        mtu: u32,
+    ) -> Result<PathBuf> {
+        self.opened().await;
+        let container_ifname = new.veth_ifname();
+        let NewEndpoint { mac, networks, mut attachments, ports, max_mtu, resolvers, .. } = new;
+        let (mut container, mut children) = (new.container, new.children);
+        let ports = self.reserve_ports(id, &ports, container.is_none())?;
+        let path = self.paths.netns.join(id);
+        let netns = tokio::task::block_in_place(|| NetNs::create(&path))?;
+        let netns_cookie = netns.cookie()?;
+        let ifname = host_ifname(id);
+        // If the host has no IPv6, the container gets its IPv4 addresses only.
+        attachments.retain(|a| a.address.is_ipv4() || has_ipv6());
+        let max_mtu = usable_mtu(max_mtu, &attachments);
+        let mtu = veth_mtu(mtu, max_mtu);
+        let spec = VethSpec {
+            netns: &netns,
+            host_ifname: &ifname,
+            container_ifname,
+            container_mac: mac,
+            attachments: &attachments,
+            mtu,
+        };
+        let veth = self.links.attach_veth(&spec).await?;
+        if let Some(container) = &mut container {
+            for child in &mut container.children {
+                child.mac = self.attach_child(&netns, child).await?;
+            }
+        }
+        for child in &mut children {
+            child.mac = self.attach_child(&netns, child).await?;
+        }
+        self.with_lb(|lb| lb.attach_container(&ifname))?;
+        let endpoint = LocalEndpoint {
+            netns: path.clone(),
+            netns_cookie,
+            host_ifname: ifname,
+            ifindex: veth.ifindex,
+            mac: veth.container_mac,
+            host_mac: veth.host_mac,
+            networks,
+            ports,
+            outside: outside(&attachments),
+            mtu,
+            max_mtu,
+            resolvers,
+            serving: true,
+            container,
+            children,
+        };
+        self.record(id, &endpoint)?;
+        self.desired.lock().local.insert(id.to_owned(), endpoint);
+        self.wait_until_applied().await?;
+        Ok(path)
+    }
+
+    /// Writes a container's record, completely or not at all. With a truncated record a running
+    /// container would lose its network when the daemon restarts.
+    pub(super) fn record(&self, task: &str, endpoint: &LocalEndpoint) -> Result<()> {
+        let path = self.paths.endpoints.join(format!("{task}.json"));
+        replace_file(&path, &serde_json::to_vec(endpoint)?, Durability::ProcessEnd)
+            .with_context(|| format!("write {}", path.display()))
+    }
+
+    /// Removes veth pairs and namespaces without a record, which an earlier daemon left incomplete.
+    /// Must be called before any container is attached. Programs attached to those links are
+    /// removed when the load balancer is opened.
+    pub(crate) async fn remove_unrecorded(&self) -> Result<()> {
+        let known: BTreeSet<String> = self.desired.lock().local.keys().cloned().collect();
+        let of_known: BTreeSet<String> = known.iter().map(|task| host_ifname(task)).collect();
+        // Links are removed first, because a process may still use a namespace that has no file.
+        for link in self.links.names_with_prefix(VETH_PREFIX).await? {
+            if !of_known.contains(&link) {
+                tracing::info!(link, "removing a veth interface that no container uses");
+                self.links.detach_veth(&link).await?;
+            }
+        }
+        for task in namespaces(&self.paths.netns)?.into_iter().filter(|task| !known.contains(task))
+        {
+            tracing::info!(task, "removing a network namespace that no container uses");
+            NetNs::remove(&self.paths.netns.join(task))?;
+        }
+        Ok(())
+    }
+
+    /// Sets the veth pairs' MTU to the overlay's, which follows the uplink's.
+    pub(super) async fn update_mtus(&self) {
+        let others: Vec<(String, LocalEndpoint)> = {
+            let desired = self.desired.lock();
+            let fitting = desired.local.iter().map(|(task, endpoint)| {
+                let mtu = veth_mtu(desired.node.overlay_mtu, endpoint.max_mtu);
+                (task, endpoint, mtu)
+            });
+            let others = fitting.filter(|(_, endpoint, mtu)| endpoint.mtu != *mtu);
+            others
+                .map(|(task, at, mtu)| (task.clone(), LocalEndpoint { mtu, ..at.clone() }))
+                .collect()
+        };
+        for (task, endpoint) in others {
+            let mtu = endpoint.mtu;
+            if let Err(error) = self.set_mtu(&task, endpoint).await {
+                // The next update tries again, if the container still exists.
+                tracing::warn!(
+                    task,
+                    mtu,
+                    "cannot change the MTU of a container's interface; trying again: {error:#}"
+                );
+            }
+        }
+    }
+
+    async fn set_mtu(&self, task: &str, endpoint: LocalEndpoint) -> Result<()> {
+        let netns = NetNs::open(&endpoint.netns)?;
+        let inside = endpoint.veth_ifname();
+        self.links.set_veth_mtu(&netns, &endpoint.host_ifname, inside, endpoint.mtu).await?;
+        if let Some(known) = self.desired.lock().local.get_mut(task) {
+            known.mtu = endpoint.mtu;
+            self.record(task, known)?;
+        }
+        Ok(())
+    }
+
+    /// Assigns an address to a task without networks.
+    fn assign_bridge_address(&self, task: &str) -> Result<NetAddresses> {
+        let mut desired = self.desired.lock();
+        let taken = desired.taken(BRIDGE);
+        let at = on_bridge(desired.bridge, &taken);
+        let at = at.context("no address is left for tasks without networks")?;
+        desired.assigned.entry(task.to_owned()).or_default().push(at.clone());
+        Ok(at)
+    }
+
+    /// The network namespace of a task's container, if it is attached.
+    pub fn netns_of(&self, task: &str) -> Option<PathBuf> {
+        self.desired.lock().local.get(task).map(|e| e.netns.clone())
+    }
+
+    /// Addresses of a task's container, including those that this node has assigned.
+    pub fn addresses_of(&self, task: &str) -> Vec<NetAddresses> {
+        self.desired.lock().local.get(task).map(LocalEndpoint::all_addresses).unwrap_or_default()
+    }
+
+    /// An address at which containers reach this host.
+    pub fn host_address(&self) -> Option<IpAddr> {
+        self.desired.lock().host_address()
+    }
+
+    /// Ports published on this node alone that lead to the task.
+    pub fn ports_of(&self, task: &str) -> Vec<PublishedPort> {
+        let desired = self.desired.lock();
+        let ports = desired.local.get(task).into_iter().flat_map(|endpoint| &endpoint.ports);
+        let port = |port: &PortBinding| PublishedPort {
+            protocol: port.protocol,
+            published: port.published,
+            target: port.target,
+        };
+        ports.map(port).collect()
+    }
+
+    /// Marks a task's container as ended. It gets no new connections, and its host ports are freed.
+    /// Does not wait until the data plane is updated.
+    pub fn retire(&self, task: &str) {
+        self.ports.lock().release(task);
+        if let Some(endpoint) = self.desired.lock().local.get_mut(task) {
+            endpoint.serving = false;
+        }
+        self.request_update();
+    }
+
+    /// Removes the veth pair and namespace of a task or single container, if they exist.
+    pub async fn detach(&self, task: &str) {
+        self.ports.lock().release(task);
+        let endpoint = self.desired.lock().local.remove(task);
+        self.request_update();
+        if let Some(endpoint) = endpoint
+            && let Err(error) = self.detach_children(&endpoint).await
+        {
+            tracing::warn!(task, "cannot remove an interface of a container: {error:#}");
+        }
+        let ifname = host_ifname(task);
+        if let Err(error) = self.with_lb(|lb| lb.detach_container(&ifname)) {
+            tracing::warn!(task, %error, "cannot detach a BPF program");
+        }
+        if let Err(error) = self.links.detach_veth(&ifname).await {
+            tracing::warn!(task, %error, "cannot remove a container's veth pair");
+        }
+        let path = self.paths.netns.join(task);
+        if let Err(error) = tokio::task::block_in_place(|| NetNs::remove(&path)) {
+            tracing::warn!(task, %error, "cannot remove a network namespace");
+        }
+        let _ = fs::remove_file(self.paths.endpoints.join(format!("{task}.json")));
+        // The addresses are freed last, because the veth had them until now.
+        self.desired.lock().assigned.remove(task);
+    }
+
+    /// Tasks whose containers are attached.
+    pub fn attached_tasks(&self) -> Vec<String> {
+        let desired = self.desired.lock();
+        let tasks = desired.local.iter().filter(|(_, endpoint)| endpoint.container.is_none());
+        tasks.map(|(task, _)| task.clone()).collect()
+    }
+
+    /// Whether any container is attached.
+    pub(crate) fn has_endpoints(&self) -> bool {
+        !self.desired.lock().local.is_empty()
+    }
+}
+
+/// Source addresses of the default routes.
+pub(super) fn outside(attachments: &[Attachment]) -> Vec<IpAddr> {
+    attachments.iter().filter(|a| a.default_route).map(|a| a.address).collect()
+}
+
+/// The DNS servers in the service's specification. Its containers query the node's name server,
+/// which forwards names outside the cluster to these.
+fn resolvers(spec: Option<&docker::TaskSpecContainerSpec>) -> Vec<IpAddr> {
+    let servers = spec.and_then(|s| s.dns_config.as_ref()).and_then(|d| d.nameservers.as_ref());
+    let servers = servers.into_iter().flatten().filter_map(|server| server.parse().ok());
+    // The node's name server must not forward to itself.
+    servers.filter(|server| *server != NAME_SERVER.ip()).collect()
+}

@@ -1,0 +1,237 @@
+//! Ports published on this node alone: of tasks (publish mode `host`) and of single containers. A
+//! socket reserves each port, so that no other process of the host gets it.
+//!
+//! The sockets are only bound. The load balancer's programs take the packets before they reach a
+//! socket. The sockets close with the daemon, and the next daemon binds them again. A container
+//! without IPv6 is reached over IPv6 all the same, by a [`relay`].
+mod relay;
+
+use crate::PortBinding;
+use anyhow::{Error, Result, bail};
+use rustix::process::{Resource, getrlimit};
+use shoal_lb::MAX_HOST_PORTS;
+use shoal_links::has_ipv6;
+use shoal_model::PortKey;
+use socket2::{Domain, Protocol, Socket, Type};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    io::ErrorKind,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+};
+use tokio::task::JoinSet;
+
+pub(crate) const TCP: u8 = 6;
+pub(crate) const UDP: u8 = 17;
+/// Number of attempts to find a port that is free in both address families and in the routing mesh,
+/// which may have more than half of those that the kernel chooses from.
+const ATTEMPTS: u32 = 64;
+
+/// A reserved port: its socket, and the relay for IPv6 if it is published on all addresses.
+type Reserved = (Socket, Option<JoinSet<()>>);
+
+/// The reserved ports by task or single container. Their number is bounded by the ports of this
+/// node's containers.
+#[derive(Debug, Default)]
+pub(crate) struct HostPorts {
+    by_owner: BTreeMap<String, Vec<Reserved>>,
+}
+
+impl HostPorts {
+    /// Reserves a container's ports, or none if one is in use or if they are too many for the load
+    /// balancer, which would refuse all further changes. Returns them with their numbers. For
+    /// port 0 the kernel chooses a port of `net.ipv4.ip_local_port_range`, as with Docker, but none for
+    /// which `avoid` is true. Must be called in a tokio runtime.
+    pub(crate) fn take(
+        &mut self,
+        owner: &str,
+        ports: &[PortBinding],
+        avoid: impl Fn(PortKey) -> bool,
+    ) -> Result<Vec<PortBinding>> {
+        let others = self.by_owner.iter().filter(|(other, _)| *other != owner);
+        let others: usize = others.map(|(_, ports)| ports.len()).sum();
+        if others + ports.len() > MAX_HOST_PORTS as usize {
+            bail!(
+                "cannot publish {} ports: a node has at most {MAX_HOST_PORTS} ports of its own, \
+                 and its other containers have {others}",
+                ports.len()
+            );
+        }
+        let with_v6 = has_ipv6();
+        check_files(others + ports.len(), with_v6, getrlimit(Resource::Nofile).current)?;
+        let mut taken = Vec::with_capacity(ports.len());
+        let mut reserved = Vec::with_capacity(ports.len());
+        for port in ports {
+            let (reservation, published) = reserve(port, with_v6, &avoid)?;
+            reserved.push(reservation);
+            taken.push(PortBinding { published, ..port.clone() });
+        }
+        self.by_owner.insert(owner.to_owned(), reserved);
+        Ok(taken)
+    }
+
+    /// Frees a container's ports.
+    pub(crate) fn release(&mut self, owner: &str) {
+        self.by_owner.remove(owner);
+    }
+}
+
+/// Refuses ports whose sockets would take more than four fifths of the files that the daemon may
+/// open. Without the rest it could neither write its state nor talk to other nodes.
+fn check_files(ports: usize, with_v6: bool, limit: Option<u64>) -> Result<()> {
+    let sockets = ports as u64 * if with_v6 { 2 } else { 1 };
+    let needed = (sockets * 5).div_ceil(4);
+    if let Some(limit) = limit.filter(|limit| *limit < needed) {
+        bail!(
+            "cannot publish {ports} ports on this node: for that the daemon must be allowed {needed} \
+             open files, not {limit}; raise LimitNOFILE, or publish fewer"
+        );
+    }
+    Ok(())
+}
+
+fn reserve(
+    port: &PortBinding,
+    with_v6: bool,
+    avoid: impl Fn(PortKey) -> bool,
+) -> Result<(Reserved, u16)> {
+    let (kind, protocol, name) = match port.protocol {
+        TCP => (Type::STREAM, Protocol::TCP, "tcp"),
+        UDP => (Type::DGRAM, Protocol::UDP, "udp"),
+        other => bail!("cannot publish a port of IP protocol {other}"),
+    };
+    let address = port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    let bind = || -> std::io::Result<(Reserved, u16)> {
+        let address = SocketAddr::new(address, port.published);
+        let socket = Socket::new(Domain::for_address(address), kind, Some(protocol))?;
+        if address.is_ipv6() {
+            socket.set_only_v6(true)?;
+        }
+        socket.bind(&address.into())?;
+        let number = socket.local_addr()?.as_socket().map_or(0, |address| address.port());
+        if port.published == 0 && avoid((port.protocol, number)) {
+            return Err(ErrorKind::AddrInUse.into());
+        }
+        let relay = match port.host_ip {
+            None if with_v6 => Some(relay::start(kind, protocol, number)?),
+            _ => None,
+        };
+        Ok(((socket, relay), number))
+    };
+    let mut bound = bind();
+    // The number that the kernel chooses for IPv4 may be in use for IPv6.
+    for _ in 1..ATTEMPTS {
+        if port.published != 0 || bound.is_ok() {
+            break;
+        }
+        bound = bind();
+    }
+    bound.map_err(|error| {
+        let why = match (error.kind(), port.published) {
+            (ErrorKind::AddrNotAvailable, _) => format!("{address} is no address of this node"),
+            (ErrorKind::AddrInUse, 0) => {
+                format!("no port is left to publish target port {}/{name} on", port.target)
+            }
+            (ErrorKind::AddrInUse, _) => return Error::new(error).context(InUse::of(port)),
+            // Such as too many open files.
+            _ => format!("cannot publish target port {}/{name}", port.target),
+        };
+        Error::new(error).context(why)
+    })
+}
+
+/// A port that cannot be published. Clients search for Docker's words, from `Bind for` on.
+#[derive(Debug)]
+pub(crate) struct InUse {
+    pub(crate) key: PortKey,
+    address: Option<IpAddr>,
+    /// Who has it, if that is known.
+    pub(crate) holder: Option<String>,
+}
+
+impl InUse {
+    pub(crate) fn of(port: &PortBinding) -> InUse {
+        InUse { key: (port.protocol, port.published), address: port.host_ip, holder: None }
+    }
+}
+
+impl fmt::Display for InUse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (protocol, port) = (if self.key.0 == UDP { "udp" } else { "tcp" }, self.key.1);
+        let address = SocketAddr::new(self.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port);
+        write!(
+            f,
+            "port {port}/{protocol} is already in use on this node: Bind for {address} failed: port \
+             is already allocated"
+        )?;
+        self.holder.iter().try_for_each(|holder| write!(f, " by {holder}; publish another port"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn port(protocol: u8, published: u16) -> PortBinding {
+        PortBinding { protocol, published, target: 80, host_ip: None }
+    }
+
+    #[tokio::test]
+    async fn a_port_is_one_tasks_until_it_gives_it_back() {
+        let mut ports = HostPorts::default();
+        let taken = ports.take("a", &[port(TCP, 0), port(UDP, 0)], |_| false).unwrap();
+        assert!(taken.iter().all(|p| p.published > 1_023 && p.target == 80), "{taken:?}");
+        let same = port(TCP, taken[0].published);
+        let error = ports.take("b", &[port(TCP, 0), same.clone()], |_| false).unwrap_err();
+        let expected = format!(
+            "port {0}/tcp is already in use on this node: Bind for 0.0.0.0:{0} failed: port is \
+             already allocated",
+            same.published
+        );
+        assert_eq!(error.to_string(), expected);
+        ports.release("a");
+        assert_eq!(ports.take("b", std::slice::from_ref(&same), |_| false).unwrap(), [same]);
+    }
+
+    #[tokio::test]
+    async fn a_port_of_the_routing_mesh_is_not_chosen() {
+        let of_mesh = |(_, number): PortKey| number % 8 < 4;
+        let taken = HostPorts::default().take("a", &vec![port(UDP, 0); 40], of_mesh).unwrap();
+        assert!(!taken.iter().any(|port| of_mesh((UDP, port.published))), "{taken:?}");
+    }
+
+    #[tokio::test]
+    async fn a_node_has_no_more_ports_than_its_load_balancer() {
+        let mut ports = HostPorts::default();
+        ports.take("a", &[port(TCP, 0)], |_| false).unwrap();
+        let many = vec![port(TCP, 0); MAX_HOST_PORTS as usize];
+        let error = ports.take("b", &many, |_| false).unwrap_err().to_string();
+        assert_eq!(
+            error,
+            "cannot publish 16384 ports: a node has at most 16384 ports of its own, and its other \
+             containers have 1"
+        );
+    }
+
+    #[test]
+    fn ports_leave_the_daemon_files_for_its_other_work() {
+        check_files(MAX_HOST_PORTS as usize, true, Some(40_960)).unwrap();
+        check_files(10_000, false, Some(20_000)).unwrap();
+        let error = check_files(10_000, true, Some(20_000)).unwrap_err().to_string();
+        assert!(error.contains("25000 open files, not 20000; raise LimitNOFILE"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn containers_share_a_port_on_different_addresses() {
+        let on = |address: &str, published| PortBinding {
+            host_ip: Some(address.parse().unwrap()),
+            ..port(TCP, published)
+        };
+        let mut ports = HostPorts::default();
+        let taken = ports.take("a", &[on("127.0.0.1", 0)], |_| false).unwrap();
+        let number = taken[0].published;
+        ports.take("b", &[on("127.0.0.2", number)], |_| false).unwrap();
+        assert!(ports.take("c", &[on("127.0.0.2", number)], |_| false).is_err());
+        assert!(ports.take("c", &[port(TCP, number)], |_| false).is_err(), "all addresses");
+    }
+}

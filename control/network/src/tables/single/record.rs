@@ -1,0 +1,142 @@
+//! What the record of a single container has: its networks and links, and which interface has which
+//! addresses and routes. Pure.
+use super::{link_local, network_key, single_attachments};
+use crate::{ContainerLink, NetworkDefinition, NetworkRequest};
+use serde::{Deserialize, Serialize};
+use shoal_links::{Attachment, child_mac};
+use shoal_model::NetAddresses;
+use std::{mem, net::Ipv4Addr, slice};
+
+/// Name of a container's veth, in the container.
+pub(crate) const CONTAINER_IFNAME: &str = "eth0";
+/// The same if another interface is `eth0`, because the container was started without a network for
+/// its veth.
+pub(crate) const SPARE_IFNAME: &str = "shoal-veth";
+
+/// What the record of a single container has besides that of a task's.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct SingleContainer {
+    pub(crate) name: String,
+    /// The networks of its veth, in the order of its addresses. They are in the record, so that the
+    /// next daemon has them before any client asks.
+    pub(crate) networks: Vec<NetworkDefinition>,
+    /// Its links, each with the id of its network.
+    #[serde(default)]
+    pub(crate) links: Vec<(String, ContainerLink)>,
+    /// Its link-local addresses besides those of `networks`, each with the id of its network.
+    #[serde(default)]
+    pub(crate) link_local: Vec<(String, Ipv4Addr)>,
+    /// Its interfaces on interfaces of the host.
+    #[serde(default)]
+    pub(crate) children: Vec<ChildInterface>,
+    /// Whether it was started on networks with a parent alone. Then its veth is not `eth0`.
+    #[serde(default)]
+    pub(crate) has_spare_veth: bool,
+}
+
+/// A container's interface on an interface of the host (macvlan, ipvlan).
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct ChildInterface {
+    /// Its name in the container.
+    pub(crate) ifname: String,
+    pub(crate) mac: [u8; 6],
+    pub(crate) network: NetworkDefinition,
+    pub(crate) at: NetAddresses,
+    /// Whether it has the container's default routes, of IPv4 and of IPv6.
+    pub(crate) default_routes: [bool; 2],
+}
+
+impl ChildInterface {
+    /// Its addresses and routes.
+    pub(crate) fn attachments(&self) -> Vec<Attachment> {
+        let mut all = single_attachments(slice::from_ref(&self.network), slice::from_ref(&self.at));
+        for a in &mut all {
+            a.default_route = self.default_routes[usize::from(a.address.is_ipv6())];
+        }
+        all
+    }
+}
+
+impl SingleContainer {
+    /// A container that is about to be attached to these networks by [`Self::with_networks`].
+    pub(crate) fn new(name: String, requests: &[NetworkRequest]) -> SingleContainer {
+        let has_parent = |request: &NetworkRequest| request.network.driver.has_parent();
+        let has_spare_veth = !requests.is_empty() && requests.iter().all(has_parent);
+        SingleContainer { name, has_spare_veth, ..SingleContainer::default() }
+    }
+
+    /// Name of its veth, in the container.
+    pub(crate) fn veth_ifname(&self) -> &'static str {
+        if self.has_spare_veth { SPARE_IFNAME } else { CONTAINER_IFNAME }
+    }
+
+    /// Addresses and routes of its veth, which has these addresses.
+    pub(crate) fn veth_attachments(&self, addresses: &[NetAddresses]) -> Vec<Attachment> {
+        let mut all = single_attachments(&self.networks, addresses);
+        for a in &mut all {
+            let family = usize::from(a.address.is_ipv6());
+            a.default_route &= !self.children.iter().any(|child| child.default_routes[family]);
+        }
+        all.extend(self.link_local.iter().map(|(_, address)| link_local::attachment(*address)));
+        all
+    }
+
+    /// All its networks.
+    pub(crate) fn all_networks(&self) -> Vec<NetworkDefinition> {
+        let of_children = self.children.iter().map(|child| &child.network);
+        self.networks.iter().chain(of_children).cloned().collect()
+    }
+
+    /// The container on other networks, and the addresses of its veth. The default route is by the
+    /// first network that is not internal. An interface on a network of before keeps its name and
+    /// MAC address.
+    pub(crate) fn with_networks(
+        &self,
+        id: &str,
+        requests: Vec<NetworkRequest>,
+        addresses: Vec<NetAddresses>,
+    ) -> (SingleContainer, Vec<NetAddresses>) {
+        let mut changed = SingleContainer {
+            name: self.name.clone(),
+            has_spare_veth: self.has_spare_veth,
+            ..SingleContainer::default()
+        };
+        let (mut of_veth, mut has_default) = (Vec::new(), [false; 2]);
+        for (request, at) in requests.into_iter().zip(addresses) {
+            let NetworkRequest { network, link_local, links, mac, .. } = request;
+            let key = network_key(&network);
+            changed.links.extend(links.into_iter().map(|link| (key.to_owned(), link)));
+            let link_local = link_local.into_iter().map(|address| (key.to_owned(), address));
+            changed.link_local.extend(link_local);
+            let mut is_first = |family: usize| !mem::replace(&mut has_default[family], true);
+            let leads_out = !network.internal;
+            let v6 = leads_out && at.v6.is_some();
+            let default_routes = [leads_out && is_first(0), v6 && is_first(1)];
+            if !network.driver.has_parent() {
+                changed.networks.push(network);
+                of_veth.push(at);
+                continue;
+            }
+            let before = self.children.iter().find(|child| child.network.id == network.id);
+            let (ifname, mac) = match before {
+                Some(child) => (child.ifname.clone(), child.mac),
+                None => {
+                    let derived = || child_mac(&format!("{id} {}", network.id));
+                    (changed.free_ifname(&self.children), mac.unwrap_or_else(derived))
+                }
+            };
+            changed.children.push(ChildInterface { ifname, mac, network, at, default_routes });
+        }
+        (changed, of_veth)
+    }
+
+    /// The first name for an interface that neither this container has, nor one of `others`.
+    fn free_ifname(&self, others: &[ChildInterface]) -> String {
+        let is_free = |name: &String| {
+            let mut taken = self.children.iter().chain(others).map(|child| &child.ifname);
+            name != self.veth_ifname() && taken.all(|other| other != name)
+        };
+        let mut names = (0_u32..).map(|n| format!("eth{n}"));
+        names.find(is_free).expect("there are more names than interfaces")
+    }
+}
