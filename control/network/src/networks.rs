@@ -21,6 +21,9 @@ pub trait DataPlane: Send + Sync + 'static {
     async fn set_networks(&self, networks: Vec<NetworkDefinition>) -> anyhow::Result<()>;
 
     /// Creates a container's network namespace and interface. Returns when packets are forwarded.
+    ///
+    /// # Errors
+    /// With [`crate::InUse`] if a port is taken.
     async fn attach(&self, request: EndpointRequest) -> anyhow::Result<Endpoint>;
 
     /// Changes the networks of an attached container.

@@ -140,31 +140,42 @@ fn reserve(
     })
 }
 
-/// A port that cannot be published. Clients search for Docker's words, from `Bind for` on.
+/// A port that cannot be published, as something else has it.
 #[derive(Debug)]
-pub(crate) struct InUse {
-    pub(crate) key: PortKey,
+pub struct InUse {
+    /// Its protocol and number.
+    pub key: PortKey,
     address: Option<IpAddr>,
     /// Who has it, if that is known.
-    pub(crate) holder: Option<String>,
+    pub holder: Option<String>,
 }
 
 impl InUse {
-    pub(crate) fn of(port: &PortBinding) -> InUse {
+    /// The error for this port.
+    pub fn of(port: &PortBinding) -> InUse {
         InUse { key: (port.protocol, port.published), address: port.host_ip, holder: None }
+    }
+
+    /// The error in Docker's words, which clients search for, and then who has the port.
+    pub fn in_dockers_words(&self) -> String {
+        let address = self.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        let address = SocketAddr::new(address, self.key.1);
+        let holder = self.holder.as_ref().map(|name| format!(" by {name}; publish another port"));
+        format!(
+            "Bind for {address} failed: port is already allocated{}",
+            holder.unwrap_or_default()
+        )
     }
 }
 
 impl fmt::Display for InUse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (protocol, port) = (if self.key.0 == UDP { "udp" } else { "tcp" }, self.key.1);
-        let address = SocketAddr::new(self.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port);
         write!(
             f,
-            "port {port}/{protocol} is already in use on this node: Bind for {address} failed: port \
-             is already allocated"
-        )?;
-        self.holder.iter().try_for_each(|holder| write!(f, " by {holder}; publish another port"))
+            "port {port}/{protocol} is already in use on this node: {}",
+            self.in_dockers_words()
+        )
     }
 }
 

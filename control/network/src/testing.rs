@@ -9,6 +9,7 @@ use ipnetwork::Ipv4Network;
 use parking_lot::Mutex;
 use shoal_containers::HOST_NETNS;
 
+use crate::InUse;
 use crate::networks::{
     DataPlane, Endpoint, EndpointNetwork, EndpointRequest, NetworkDefinition, NetworkRequest,
     PortBinding,
@@ -88,11 +89,9 @@ impl State {
             let free = (FIRST_PORT..).find(|port| !used.contains(port));
             binding.published = free.unwrap_or(FIRST_PORT);
         }
-        let port = binding.published;
-        anyhow::ensure!(
-            !used.contains(&port),
-            "Bind for 0.0.0.0:{port} failed: port is already allocated"
-        );
+        if used.contains(&binding.published) {
+            return Err(anyhow::Error::msg(InUse::of(&binding)));
+        }
         Ok(binding)
     }
 }

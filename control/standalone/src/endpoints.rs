@@ -8,7 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use shoal_containers::{AttachedAddress, AttachedNetwork};
 use shoal_model::{INTERFACE_OPTIONS, docker::EndpointSettings};
 use shoal_network::{
-    BRIDGE, Endpoint, EndpointNetwork, NetworkDefinition, NetworkDriver, NetworkRequest, PREDEFINED,
+    BRIDGE, Endpoint, EndpointNetwork, InUse, NetworkDefinition, NetworkDriver, NetworkRequest,
+    PREDEFINED,
 };
 use shoal_options::check_sysctl;
 
@@ -307,16 +308,13 @@ pub(crate) fn set_up_error(error: StandaloneError) -> StandaloneError {
 
 /// The error of an attachment in Docker's words. Ports that are in use have a text that clients
 /// search for.
-pub(crate) fn attach_error(name: &str, endpoint: &str, reason: &str) -> StandaloneError {
-    const END: &str = "port is already allocated";
-    let port = reason.find("Bind for ").zip(reason.find(END)).filter(|(start, end)| start < end);
-    let reason = match port {
-        Some((start, end)) => format!(
+pub(crate) fn attach_error(name: &str, endpoint: &str, error: &anyhow::Error) -> StandaloneError {
+    let reason = match error.downcast_ref::<InUse>() {
+        Some(port) => format!(
             "driver failed programming external connectivity on endpoint {name} ({endpoint}): {}",
-            // Who has the port follows Docker's words, and then the cause.
-            &reason[start..reason[end..].find(": ").map_or(reason.len(), |cause| end + cause)]
+            port.in_dockers_words()
         ),
-        None => reason.to_owned(),
+        None => format!("{error:#}"),
     };
     StandaloneError::Internal(format!("{SET_UP_FAILED}: {reason}"))
 }

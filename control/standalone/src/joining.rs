@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 use shoal_containers::{AttachedNetwork, ContainerInfo, ContainerSpec, ContainerState, HOST_NETNS};
 use shoal_network::{
-    BRIDGE, Endpoint, EndpointRequest, HOST_BINDING, NetworkDefinition, NetworkRequest, endpoint_id,
+    BRIDGE, Endpoint, EndpointRequest, HOST_BINDING, InUse, NetworkDefinition, NetworkRequest,
+    endpoint_id,
 };
 
 use crate::conversion::NetworkMode;
@@ -254,10 +255,11 @@ impl Shared {
             request.ports = published.iter().map(|port| port.binding.clone()).collect();
             let error = match self.plane.attach(request.clone()).await {
                 Ok(endpoint) => return Ok(endpoint),
-                Err(error) => format!("{error:#}"),
+                Err(error) => error,
             };
-            if attempt == PORT_ATTEMPTS || !ports::choose_again(&mut published, &mut taken, &error)
-            {
+            let choose_again =
+                |port: &InUse| ports::choose_again(&mut published, &mut taken, port.key);
+            if attempt == PORT_ATTEMPTS || !error.downcast_ref().is_some_and(choose_again) {
                 let network = request.networks.first().map(|first| first.network.id.as_str());
                 let id = endpoint_id(network.unwrap_or_default(), &request.container);
                 return Err(attach_error(&request.name, &id, &error));

@@ -157,14 +157,10 @@ pub(crate) fn choose(ports: &mut [Published], taken: &BTreeSet<(u8, u16)>) {
 pub(crate) fn choose_again(
     ports: &mut [Published],
     taken: &mut BTreeSet<(u8, u16)>,
-    error: &str,
+    in_use: (u8, u16),
 ) -> bool {
     let before = ports.to_vec();
-    for PortBinding { protocol, published, .. } in before.iter().map(|port| &port.binding) {
-        if error.contains(&format!(":{published} failed: port is already")) {
-            taken.insert((*protocol, *published));
-        }
-    }
+    taken.insert(in_use);
     choose(ports, taken);
     ports != before
 }
@@ -263,11 +259,9 @@ mod tests {
         let numbers =
             |ports: &[Published]| ports.iter().map(|p| p.binding.published).collect::<Vec<_>>();
         assert_eq!(numbers(&ports), [8001, 8002, 9000]);
-        let error =
-            |port: u16| format!("Bind for 0.0.0.0:{port} failed: port is already allocated");
-        assert!(choose_again(&mut ports, &mut taken, &error(8001)));
+        assert!(choose_again(&mut ports, &mut taken, (6, 8001)));
         assert_eq!(numbers(&ports), [8002, 8003, 9000]);
-        assert!(!choose_again(&mut ports, &mut taken, &error(9000)), "it is no range");
-        assert!(!choose_again(&mut ports, &mut taken, &error(8003)), "it is the last one");
+        assert!(!choose_again(&mut ports, &mut taken, (6, 9000)), "it is no range");
+        assert!(!choose_again(&mut ports, &mut taken, (6, 8003)), "it is the last one");
     }
 }

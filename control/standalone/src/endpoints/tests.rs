@@ -1,4 +1,4 @@
-use shoal_network::IpamChoices;
+use shoal_network::{IpamChoices, PortBinding};
 
 use super::*;
 use chrono::{DateTime, Utc};
@@ -202,15 +202,19 @@ fn attachments_are_shown_by_the_names_of_their_networks() {
 
 #[test]
 fn a_port_in_use_is_reported_in_dockers_words() {
-    let cause =
-        "cannot publish: Bind for 0.0.0.0:80 failed: port is already allocated: os error 98";
+    let in_use = |holder: Option<&str>| {
+        let port = PortBinding { protocol: 6, target: 8, host_ip: None, published: 80 };
+        let mut in_use = InUse::of(&port);
+        in_use.holder = holder.map(str::to_owned);
+        anyhow::anyhow!("os error 98").context(in_use).context("cannot publish")
+    };
     assert_eq!(
-        attach_error("web", "e1", cause).to_string(),
+        attach_error("web", "e1", &in_use(None)).to_string(),
         "failed to set up container networking: driver failed programming external connectivity \
          on endpoint web (e1): Bind for 0.0.0.0:80 failed: port is already allocated"
     );
-    let cause = "Bind for 0.0.0.0:80 failed: port is already allocated by service a: os error 98";
-    assert!(attach_error("web", "e1", cause).to_string().ends_with("allocated by service a"));
-    let other = attach_error("web", "e1", "no free address").to_string();
+    let held = attach_error("web", "e1", &in_use(Some("service a"))).to_string();
+    assert!(held.ends_with("allocated by service a; publish another port"), "{held}");
+    let other = attach_error("web", "e1", &anyhow::anyhow!("no free address")).to_string();
     assert_eq!(other, "failed to set up container networking: no free address");
 }
