@@ -187,6 +187,7 @@ pub(crate) mod tests {
                 since: Timestamp::default(),
                 message: String::new(),
                 err: String::new(),
+                cause: None,
                 container: None,
             },
             networks: vec![],

@@ -24,9 +24,9 @@ impl Payloads {
         Payloads(all.map(|one| ((one.kind, one.id.clone()), Arc::clone(one))).collect())
     }
 
-    /// Whether all secrets and configs of a task are present.
-    pub(crate) fn has_all(&self, spec: &docker::TaskSpec) -> bool {
-        file_references(spec).all(|reference| self.get(reference).is_ok())
+    /// Checks that all secrets and configs of a task are present.
+    pub(crate) fn check(&self, spec: &docker::TaskSpec) -> Result<(), String> {
+        file_references(spec).try_for_each(|reference| self.get(reference).map(drop))
     }
 
     fn get(&self, reference: Reference<'_>) -> Result<&Arc<Payload>, String> {

@@ -1,8 +1,9 @@
 //! Provides the images of tasks. An image comes from the local store, else from another node, else
 //! from the registry.
+use crate::failure::Failure;
 use shoal_exchange::{Exchange, ProvideError, Wanted};
 use shoal_images::{Image, ImageError, ImageStore, Reference};
-use shoal_model::{AssignedTask, Content};
+use shoal_model::{AssignedTask, Content, FailureCause};
 use shoal_registry::{Credentials, Flights, Platform, PullRequest, Puller, RegistryError};
 use std::{
     path::Path,
@@ -44,7 +45,7 @@ impl Images {
         &self,
         assigned: &AssignedTask,
         auth: impl Future<Output = Option<Content>>,
-    ) -> Result<String, String> {
+    ) -> Result<String, Failure> {
         let container = assigned.task.spec.container_spec.as_ref();
         let name = container.and_then(|spec| spec.image.clone()).unwrap_or_default();
         let image_id = assigned.image_id.as_deref();
@@ -131,10 +132,15 @@ impl Images {
         spawn_blocking(look).await.map_err(|e| e.to_string())?
     }
 
-    async fn find(&self, name: &str) -> Result<Image, String> {
+    async fn find(&self, name: &str) -> Result<Image, Failure> {
         let (store, name) = (Arc::clone(&self.store), name.to_owned());
         let found = spawn_blocking(move || store.resolve(&name)).await;
-        found.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
+        found.map_err(|e| e.to_string())?.map_err(|error| match error {
+            ImageError::NotFound { .. } => {
+                Failure::new(FailureCause::ImageMissing, error.to_string())
+            }
+            _ => error.to_string().into(),
+        })
     }
 
     async fn pull(&self, image: Reference, auth: Option<Content>) -> Result<(), RegistryError> {
@@ -162,11 +168,12 @@ fn pull_request(image: Reference, auth: Option<&Content>) -> Result<PullRequest,
 }
 
 /// The task's error if its image is missing and cannot be provided.
-fn not_provided(name: &str, error: &ProvideError<RegistryError>) -> String {
-    match error {
+fn not_provided(name: &str, error: &ProvideError<RegistryError>) -> Failure {
+    let text = match error {
         // The image exists, but this node has no room for it or its disk fails.
         ProvideError::Store(_) | ProvideError::Pull(RegistryError::Image(_)) => {
-            format!("cannot store image {name}: {error}")
+            let text = format!("cannot store image {name}: {error}");
+            return Failure::new(FailureCause::ImageNotStored, text);
         }
         // A worker's tags do not count for other nodes.
         ProvideError::Pull(
@@ -178,7 +185,8 @@ fn not_provided(name: &str, error: &ProvideError<RegistryError>) -> String {
              or push it to a registry"
         ),
         ProvideError::Pull(_) => format!("No such image: {name}: {error}"),
-    }
+    };
+    Failure::new(FailureCause::ImageMissing, text)
 }
 
 /// Checks that this host can run the image. An image for another architecture needs an emulator.
@@ -208,7 +216,8 @@ mod tests {
         let full = || ImageError::DiskFull { what: "layer sha256:1".to_owned() };
         for error in [ProvideError::Store(full()), ProvideError::Pull(RegistryError::from(full()))]
         {
-            let error = not_provided("app:1", &error);
+            let Failure { cause, text: error } = not_provided("app:1", &error);
+            assert_eq!(cause, FailureCause::ImageNotStored);
             let begin = "cannot store image app:1: not enough space on the disk for layer sha256:1";
             assert!(error.starts_with(begin), "{error}");
         }
@@ -218,7 +227,8 @@ mod tests {
     fn a_missing_image_comes_with_the_ways_to_provide_it() {
         let refusal =
             RegistryError::Denied { repository: "app".to_owned(), reason: "no".to_owned() };
-        let error = not_provided("app:1", &ProvideError::Pull(refusal));
+        let Failure { cause, text: error } = not_provided("app:1", &ProvideError::Pull(refusal));
+        assert_eq!(cause, FailureCause::ImageMissing);
         assert!(error.starts_with("No such image: app:1: pull access denied for app"), "{error}");
         assert!(error.ends_with("load it on a manager or push it to a registry"), "{error}");
     }

@@ -12,6 +12,7 @@ mod assembler;
 mod cluster_networks;
 mod container;
 mod dispatch;
+mod failure;
 mod files;
 mod handshakes;
 mod health;

@@ -115,6 +115,7 @@ mod tests {
             since: Timestamp(1),
             message: String::new(),
             err: String::new(),
+            cause: None,
             container: None,
         }
     }

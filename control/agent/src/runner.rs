@@ -12,6 +12,7 @@
 //! runner adopts it.
 use crate::{
     container::{NodeContext, container_spec, node_network_of, task_of},
+    failure::Failure,
     files::{Payloads, needs_files},
     handshakes,
     images::Images,
@@ -23,8 +24,8 @@ use shoal_containers::{
     RuntimeError, new_id,
 };
 use shoal_model::{
-    AssignedTask, ContainerStatus, Content, NodeAssignment, NodeDescription, NodeNetwork,
-    TaskState, TaskStatus, Timestamp,
+    AssignedTask, ContainerStatus, Content, FailureCause, NODE_RESTARTED, NodeAssignment,
+    NodeDescription, NodeNetwork, TaskState, TaskStatus, Timestamp,
 };
 use shoal_network::Plane;
 use shoal_spec::expand_log_tag;
@@ -88,8 +89,12 @@ enum Stop {
     Requested,
     /// The health check failed.
     Unhealthy,
-    /// The task has ended or could not start. Contains its final state and the reason.
-    Ended(TaskState, String),
+    /// The task has ended without an error.
+    Complete,
+    /// The task could not be prepared.
+    Rejected(Failure),
+    /// The task could not be started, or has ended with an error.
+    Failed(Failure),
     /// The manager knows that the task had ended before the daemon restarted. Only its container is
     /// kept.
     AlreadyEnded,
@@ -196,22 +201,26 @@ impl RunnerContext {
                 if let Some(exit) = exit.filter(|exit| exit.oom || (1..128).contains(&exit.code)) {
                     return Err(ended(Ok(exit)));
                 }
-                return Err(Stop::Ended(TaskState::Failed, shoal_cores::NODE_RESTARTED.to_owned()));
+                return Err(Stop::Failed(Failure::new(
+                    FailureCause::NodeRestarted,
+                    NODE_RESTARTED,
+                )));
             }
             _ => {
                 self.remove_container(container.take().as_deref()).await;
                 check_stop(orders)?;
-                self.report(task, TaskState::Accepted, "accepted", "", None);
+                self.report(task, TaskState::Accepted, "accepted", None, None);
                 let id = self.prepare(&assigned, orders, container).await?;
-                self.report(task, TaskState::Ready, "prepared", "", None);
+                self.report(task, TaskState::Ready, "prepared", None, None);
                 self.wait_for_start(orders).await?;
                 self.wait_for_writers(&assigned, orders).await?;
                 // Clients look into a container that is not healthy yet.
                 let created = self.status_of(task, &id).await;
-                self.report(task, TaskState::Starting, "starting", "", created);
-                self.runtime.start(&id).await.map_err(|e| {
-                    Stop::Ended(TaskState::Failed, format!("starting container failed: {e}"))
-                })?;
+                self.report(task, TaskState::Starting, "starting", None, created);
+                self.runtime
+                    .start(&id)
+                    .await
+                    .map_err(|e| failed(format!("starting container failed: {e}")))?;
                 id
             }
         };
@@ -220,7 +229,7 @@ impl RunnerContext {
         if before < TaskState::Running {
             self.wait_for_health(task, &id, orders, HealthStatus::Healthy).await?;
         }
-        self.report(task, TaskState::Running, "started", "", self.status_of(task, &id).await);
+        self.report(task, TaskState::Running, "started", None, self.status_of(task, &id).await);
         self.wait_for_health(task, &id, orders, HealthStatus::Unhealthy).await?;
         Err(Stop::Unhealthy)
     }
@@ -258,8 +267,8 @@ impl RunnerContext {
         container: &mut Option<String>,
     ) -> Result<String, Stop> {
         let task = &assigned.task;
-        self.report(&task.id, TaskState::Preparing, "preparing", "", None);
-        let rejected = |reason: String| Stop::Ended(TaskState::Rejected, reason);
+        self.report(&task.id, TaskState::Preparing, "preparing", None, None);
+        let rejected = |reason: String| Stop::Rejected(reason.into());
         let image = self.image_for(assigned, orders).await?;
         let payloads = self.payloads_for(assigned, orders).await?;
         let mtu = self.plane.mtu().await;
@@ -270,7 +279,7 @@ impl RunnerContext {
                 let node_local = self.plane.node_local_requests(assigned);
                 let node_local = node_local.map_err(|e| rejected(e.to_string()))?;
                 let netns = self.plane.attach(assigned, node_local, mtu).await;
-                Some(netns.map_err(|e| rejected(format!("cannot attach networks: {e:#}")))?)
+                Some(netns.map_err(|e| Stop::Rejected(Failure::of_attachment(&e)))?)
             }
         };
         let id = new_id();
@@ -311,7 +320,7 @@ impl RunnerContext {
         tokio::select! {
             () = stop_requested(orders) => Err(Stop::Requested),
             provided = self.images.provide(assigned, auth) => {
-                provided.map_err(|reason| Stop::Ended(TaskState::Rejected, reason))
+                provided.map_err(Stop::Rejected)
             }
         }
     }
@@ -329,7 +338,7 @@ impl RunnerContext {
         let mut received = self.payloads.subscribe();
         let complete = async {
             let has_all = |p: &Option<Payloads>| {
-                p.as_ref().is_some_and(|payloads| payloads.has_all(&assigned.task.spec))
+                p.as_ref().is_some_and(|payloads| payloads.check(&assigned.task.spec).is_ok())
             };
             // Cannot fail: `self` holds the sender.
             let _ = received.wait_for(Option::is_some).await;
@@ -344,7 +353,10 @@ impl RunnerContext {
         if matches!(&*orders.borrow(), Order::Assigned(a) if a.task.status.state.is_terminal()) {
             return Err(Stop::AlreadyEnded);
         }
-        Ok(self.payloads.borrow().clone().unwrap_or_default())
+        let payloads = self.payloads.borrow().clone().unwrap_or_default();
+        let missing = |text| Stop::Rejected(Failure::new(FailureCause::DependencyMissing, text));
+        payloads.check(&assigned.task.spec).map_err(missing)?;
+        Ok(payloads)
     }
 
     /// Waits until the task may start. A successor is prepared before its restart delay is over.
@@ -375,7 +387,7 @@ impl RunnerContext {
             && let Some(writer) = self.runtime.list().into_iter().find(is_writer)
         {
             let message = format!("waiting until {} has left its volume", writer.name);
-            self.report(&assigned.task.id, TaskState::Ready, &message, "", None);
+            self.report(&assigned.task.id, TaskState::Ready, &message, None, None);
             tokio::select! {
                 () = stop_requested(orders) => return Err(Stop::Requested),
                 // An error means that the container is gone.
@@ -392,14 +404,14 @@ impl RunnerContext {
         orders: &mut watch::Receiver<Order>,
         container: Option<&str>,
     ) {
-        let (state, message, err) = match stop {
+        let (state, message, failure) = match stop {
             Stop::AlreadyEnded => return self.plane.detach(task).await,
             Stop::Requested => {
                 if let Some(id) = container.filter(|id| self.runs(id)) {
                     self.drain(task, orders, id).await;
                 }
                 self.stop(container).await;
-                (TaskState::Shutdown, "shutdown", String::new())
+                (TaskState::Shutdown, "shutdown", None)
             }
             Stop::Unhealthy => {
                 self.plane.retire(task);
@@ -412,7 +424,7 @@ impl RunnerContext {
                     let running =
                         self.reports.get(task).is_some_and(|s| s.state == TaskState::Running);
                     if running {
-                        self.report(task, TaskState::Running, "unhealthy", "", status);
+                        self.report(task, TaskState::Running, "unhealthy", None, status);
                     }
                 }
                 self.stop(container).await;
@@ -420,23 +432,18 @@ impl RunnerContext {
                     Some(ContainerInfo { state: ContainerState::Exited(exit), .. }) => exit.code,
                     _ => 0,
                 };
-                (TaskState::Failed, "started", unhealthy(code))
+                (TaskState::Failed, "started", Some(Failure::unhealthy(code)))
             }
-            Stop::Ended(state, err) => {
-                let message = match state {
-                    TaskState::Complete => "finished",
-                    TaskState::Rejected => "preparing",
-                    _ => "started",
-                };
-                (state, message, err)
-            }
+            Stop::Complete => (TaskState::Complete, "finished", None),
+            Stop::Rejected(failure) => (TaskState::Rejected, "preparing", Some(failure)),
+            Stop::Failed(failure) => (TaskState::Failed, "started", Some(failure)),
         };
         self.plane.retire(task);
         let status = match container {
             Some(id) => self.status_of(task, id).await,
             None => None,
         };
-        self.report(task, state, message, &err, status);
+        self.report(task, state, message, failure, status);
         if self.plane.netns_of(task).is_some() {
             sleep(VETH_LINGER).await;
         }
@@ -502,39 +509,26 @@ impl RunnerContext {
         task: &str,
         state: TaskState,
         message: &str,
-        err: &str,
+        failure: Option<Failure>,
         container: Option<ContainerStatus>,
     ) {
         let container = container.or_else(|| self.reports.get(task).and_then(|s| s.container));
-        let (message, err) = (message.to_owned(), err.to_owned());
+        let (message, cause) = (message.to_owned(), failure.as_ref().map(|failure| failure.cause));
+        let err = failure.map(|failure| failure.text).unwrap_or_default();
         // The container may have ended while no daemon ran.
         let ended = container.as_ref().filter(|_| state.is_terminal());
         let exit = ended.and_then(|container| self.exit_of(&container.id));
         let since = exit.map_or_else(now, |exit| SystemTime::from(exit.finished_at).into());
-        self.reports.report(task, TaskStatus { state, since, message, err, container });
+        self.reports.report(task, TaskStatus { state, since, message, err, cause, container });
     }
 }
 
-/// The result of an ended container, in Docker's words.
+/// The result of an ended container.
 fn ended(exit: Result<ExitStatus, String>) -> Stop {
     match exit {
-        Ok(exit) if exit.code == 0 => Stop::Ended(TaskState::Complete, String::new()),
-        Ok(exit) => {
-            let reason = exit.error.unwrap_or_else(|| match exit.oom {
-                true => format!("task: non-zero exit ({}): out of memory", exit.code),
-                false => format!("task: non-zero exit ({})", exit.code),
-            });
-            Stop::Ended(TaskState::Failed, reason)
-        }
-        Err(reason) => Stop::Ended(TaskState::Failed, reason),
-    }
-}
-
-/// Why an unhealthy container failed, in Docker's words.
-fn unhealthy(code: i32) -> String {
-    match code {
-        0 => "task: unhealthy container".to_owned(),
-        code => format!("task: non-zero exit ({code}): dockerexec: unhealthy container"),
+        Ok(exit) if exit.code == 0 => Stop::Complete,
+        Ok(exit) => Stop::Failed(Failure::of_exit(exit)),
+        Err(reason) => failed(reason),
     }
 }
 
@@ -556,7 +550,7 @@ async fn health_reached(
 }
 
 fn failed(reason: String) -> Stop {
-    Stop::Ended(TaskState::Failed, reason)
+    Stop::Failed(reason.into())
 }
 
 fn registry_auth(order: &Order) -> Option<&Content> {

@@ -73,6 +73,7 @@ fn task(n: usize, nodes: usize, networks: usize) -> Task {
             since: Timestamp::default(),
             message: "started".to_owned(),
             err: String::new(),
+            cause: None,
             container: None,
         },
         networks: vec![NetAddresses {

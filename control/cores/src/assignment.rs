@@ -95,6 +95,7 @@ pub(crate) fn assigned_task(state: &State, task: &Task) -> AssignedTask {
         since,
         message: message.to_owned(),
         err: err.to_owned(),
+        cause: task.status.cause,
         container: None,
     };
     AssignedTask {

@@ -33,7 +33,6 @@ pub use explanation::explain_service;
 pub use host::{DockerPresence, HostFacts, ManagerProbe, check_host};
 pub use nodes::NODE_LEFT;
 pub use own_node::{ManagerContact, OwnMembership, OwnNode, node_status, without_leader};
-pub use services::NODE_RESTARTED;
 pub use versions::versions_in_use;
 
 use crate::volumes::Volumes;

@@ -48,8 +48,8 @@ pub use dependencies::{
 };
 pub use diagnosis::{
     DockerPresence, HealthReports, HostFacts, ManagerContact, ManagerProbe, NODE_LEFT,
-    NODE_RESTARTED, OwnMembership, OwnNode, check_host, cluster_status, explain_service,
-    node_status, versions_in_use, without_leader,
+    OwnMembership, OwnNode, check_host, cluster_status, explain_service, node_status,
+    versions_in_use, without_leader,
 };
 pub use drains::Drains;
 pub use images::{HeldImage, ImageAnswer, ImageDirectory, ImageSource, MAX_UPLOADS};

@@ -274,6 +274,7 @@ impl<'a> Call<'a> {
                 since: self.now,
                 message: message.to_owned(),
                 err: String::new(),
+                cause: None,
                 container: None,
             },
             networks: task.networks.clone(),

@@ -12,6 +12,7 @@ mod claims;
 mod comparable;
 mod control;
 mod dependency;
+mod failure;
 mod failures;
 mod findings;
 mod generic;
@@ -52,6 +53,7 @@ pub use dependency::{
     Content, Dependency, DependencyKind, DependencySpec, MAX_CONFIG_SIZE, MAX_SECRET_SIZE, Payload,
     Reference, container_references, file_references, needs, references,
 };
+pub use failure::{FailureCause, NODE_RESTARTED};
 pub use failures::{FAILURE_WINDOW, Failures, MAX_FAILURES};
 pub use findings::{
     ClusterCounts, ClusterStatus, ExplainedNode, ExplainedTask, Fault, Finding, HostCheckRequest,

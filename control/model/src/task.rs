@@ -102,6 +102,9 @@ pub struct TaskStatus {
     pub message: String,
     /// Why it cannot continue or failed; empty without an error.
     pub err: String,
+    /// The cause of a failure, if its node has reported one. Read it by [`TaskStatus::failure`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<crate::FailureCause>,
     /// The container, once there is one.
     pub container: Option<ContainerStatus>,
 }

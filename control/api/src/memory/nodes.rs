@@ -76,6 +76,7 @@ impl Inner {
             since: now,
             message: message.to_owned(),
             err: err.to_owned(),
+            cause: None,
             container,
         };
         Some(task)

@@ -208,6 +208,7 @@ fn next_task(state: &State, service: &Service, now: Timestamp) -> Task {
             since: now,
             message: String::new(),
             err: String::new(),
+            cause: None,
             container: None,
         },
         // Their drivers are among the requirements.

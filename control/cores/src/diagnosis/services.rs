@@ -10,16 +10,13 @@ use crate::{
     volumes::Volumes,
 };
 use shoal_model::{
-    Availability, Fault, Finding, Load, Mode, Node, NodeNetwork, NodeState, Service,
+    Availability, FailureCause, Fault, Finding, Load, Mode, Node, NodeNetwork, NodeState, Service,
     ServiceTaskCounts, Severity, State, Task, TaskState, Timestamp, attachments, docker,
     uses_routing_mesh,
 };
 use slots::Slots;
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
 pub(super) use updates::why_update_failed;
-
-/// Error of a task whose host has booted.
-pub const NODE_RESTARTED: &str = "the container did not survive a restart of the node";
 
 /// Failures within this time count together. The history usually has five tasks for each slot.
 const FAILURE_WINDOW: Duration = Duration::from_secs(600);
@@ -228,7 +225,7 @@ impl<'a> Case<'a> {
         let failed = self.tasks().filter(|task| task.spec_version == version).filter_map(|task| {
             let failed = match task.status.state {
                 // That is no fault of the service.
-                TaskState::Failed if task.status.err == NODE_RESTARTED => false,
+                TaskState::Failed if task.status.failure() == FailureCause::NodeRestarted => false,
                 TaskState::Failed | TaskState::Rejected => true,
                 TaskState::Complete => restarts,
                 _ => false,
@@ -252,7 +249,7 @@ impl<'a> Case<'a> {
         }
         let err = why_ended(&newest.status.err);
         let ran = failed.iter().any(|(_, task)| has_run(task));
-        let fault = failure_fault(err, ran);
+        let fault = failure_fault(newest, ran);
         let failures = plural(failed.len(), "task");
         let what = match ran {
             true => format!("{failures} ended in the last minutes, the last one with: {err}"),
@@ -275,7 +272,7 @@ impl<'a> Case<'a> {
                 (Fault::TasksMissing, format!("{what} of nodes that were down or drained"), again)
             }
             err => {
-                let fault = failure_fault(err, has_run(last));
+                let fault = failure_fault(last, has_run(last));
                 let remedy = format!("{}; or {again}", self.remedy(fault, last));
                 (fault, format!("{what}, the last one ended with: {err}"), remedy)
             }
@@ -287,7 +284,7 @@ impl<'a> Case<'a> {
     fn remedy(self, fault: Fault, task: &Task) -> String {
         let name = self.service.name();
         match fault {
-            _ if task.status.err.ends_with("out of memory") => self.more_memory(task),
+            _ if task.status.failure() == FailureCause::OutOfMemory => self.more_memory(task),
             Fault::ImageMissing => format!(
                 "check the image's name with `shoal pull`, log in with `shoal login` and update the \
                  service with `--with-registry-auth`, or load the image on a manager; then `shoal \
@@ -396,7 +393,10 @@ fn why_ended(err: &str) -> &str {
 fn has_run(task: &Task) -> bool {
     task.times.running.is_some()
         || task.status.state == TaskState::Complete
-        || task.status.err.starts_with("task: non-zero exit")
+        || matches!(
+            task.status.failure(),
+            FailureCause::Exit | FailureCause::OutOfMemory | FailureCause::Unhealthy
+        )
 }
 
 /// Number of failures in the slot with most of them. Several slots fail once each if their node
@@ -411,24 +411,16 @@ fn most_in_a_slot(failed: &[(Timestamp, &Task)]) -> usize {
     slots.into_values().max().unwrap_or(0)
 }
 
-/// The cause of a task's failure, from the texts of the agent, which are Docker's. `ran`: some of
-/// the failed tasks had been running.
-fn failure_fault(err: &str, ran: bool) -> Fault {
-    let begins = |words: &[&str]| words.iter().any(|word| err.starts_with(*word));
-    if begins(&["No such image"]) {
-        Fault::ImageMissing
-    } else if begins(&["secret not found", "config not found"]) {
-        Fault::SecretMissing
-    } else if begins(&["cannot store image"]) {
-        Fault::DiskFull
-    } else if err.contains("unhealthy container") {
-        Fault::Unhealthy
-    } else if err.contains("port is already allocated") {
-        Fault::PortConflict
-    } else if ran {
-        Fault::RestartLoop
-    } else {
-        Fault::NeverStarts
+/// The fault that a task's failure shows. `ran`: some of the failed tasks had been running.
+fn failure_fault(task: &Task, ran: bool) -> Fault {
+    match task.status.failure() {
+        FailureCause::ImageMissing => Fault::ImageMissing,
+        FailureCause::DependencyMissing => Fault::SecretMissing,
+        FailureCause::ImageNotStored => Fault::DiskFull,
+        FailureCause::Unhealthy => Fault::Unhealthy,
+        FailureCause::PortInUse => Fault::PortConflict,
+        _ if ran => Fault::RestartLoop,
+        _ => Fault::NeverStarts,
     }
 }
 

@@ -145,6 +145,7 @@ impl<'a> Plan<'a> {
                 since: self.now,
                 message: "created".to_owned(),
                 err: String::new(),
+                cause: None,
                 container: None,
             },
             networks: Vec::new(),

@@ -338,6 +338,7 @@ fn task(id: String, service: &Service, version: u64, slot: u64) -> Task {
             since: Timestamp(0),
             message: String::new(),
             err: String::new(),
+            cause: None,
             container: None,
         },
         networks: Vec::new(),

@@ -95,6 +95,7 @@ mod tests {
             since: Timestamp::default(),
             message: text.to_owned(),
             err: text.to_owned(),
+            cause: None,
             container: None,
         }
     }

@@ -130,6 +130,7 @@ pub(crate) fn report(task: &str, state: TaskState, text: &str) -> AgentMessage {
         since: now(),
         message: text.to_owned(),
         err: String::new(),
+        cause: None,
         container: None,
     };
     let status = shoal_rpc::TaskStatus {

@@ -25,6 +25,7 @@ fn task(id: &str, spec_version: u64, image: &str) -> Task {
             since: Timestamp(0),
             message: String::new(),
             err: String::new(),
+            cause: None,
             container: None,
         },
         networks: Vec::new(),

@@ -311,6 +311,7 @@ impl Tasks {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let since = Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX));
         let (message, err) = (message.to_owned(), String::new());
-        self.reports.report(task, TaskStatus { state, since, message, err, container: None });
+        self.reports
+            .report(task, TaskStatus { state, since, message, err, cause: None, container: None });
     }
 }

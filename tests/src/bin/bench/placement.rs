@@ -320,6 +320,7 @@ fn task(service: usize, slot: usize, service_id: &str, spec: &Arc<docker::TaskSp
             since: NOW,
             message: "pending task scheduling".to_owned(),
             err: String::new(),
+            cause: None,
             container: None,
         },
         networks: Vec::new(),

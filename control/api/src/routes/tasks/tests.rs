@@ -21,6 +21,7 @@ fn stopping(container: serde_json::Value) -> Task {
             since: Timestamp::default(),
             message: "started".to_owned(),
             err: String::new(),
+            cause: None,
             container: None,
         },
         networks: Vec::new(),

@@ -194,7 +194,7 @@ fn a_service_fails_since_its_first_failure_even_if_the_history_has_lost_that() {
 #[test]
 fn a_service_is_not_blamed_for_hosts_that_boot() {
     let mut scene = Scene::healthy();
-    scene.crash("web", 3, NODE_RESTARTED);
+    scene.crash("web", 3, shoal_model::NODE_RESTARTED);
     scene.world.pass(5_000);
     scene.world.run();
     assert_eq!(scene.findings(), []);

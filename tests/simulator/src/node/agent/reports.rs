@@ -25,7 +25,7 @@ impl World {
             return;
         }
         let (message, err) = (message.to_owned(), err.to_owned());
-        let status = TaskStatus { state, since, message, err, container: None };
+        let status = TaskStatus { state, since, message, err, cause: None, container: None };
         agent.reports.insert(task.to_owned(), status);
         agent.unsent.insert(task.to_owned());
         self.report_soon(host);
@@ -38,7 +38,7 @@ impl World {
             return;
         };
         let (message, err) = ("stray".to_owned(), String::new());
-        let status = TaskStatus { state, since, message, err, container: None };
+        let status = TaskStatus { state, since, message, err, cause: None, container: None };
         self.send_up(conn, Up::Statuses(vec![(task.to_owned(), status)]));
     }
 
