@@ -139,7 +139,7 @@ pub(crate) fn not_found(kind: ObjectKind, id: &str) -> ControlError {
 
 /// The object has changed since the user read it.
 pub(crate) fn out_of_sequence() -> ControlError {
-    refuse(ErrorKind::Unknown, "update out of sequence")
+    refuse(ErrorKind::Unknown, shoal_model::OUT_OF_SEQUENCE)
 }
 
 /// Converts an error of the store for the user.

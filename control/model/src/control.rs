@@ -28,6 +28,9 @@ pub enum ErrorKind {
     Unknown,
 }
 
+/// Docker's words for a change of an object that has changed since it was read.
+pub const OUT_OF_SEQUENCE: &str = "update out of sequence";
+
 /// An error with the text for the user. It is Docker's text where Docker has one.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 #[error("{message}")]
@@ -42,6 +45,12 @@ impl ControlError {
     /// An error of a kind with its text.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> ControlError {
         ControlError { kind, message: message.into() }
+    }
+
+    /// Whether the object has changed since the caller read it. The managers of releases read only
+    /// the kinds that they know, so this error has none of its own.
+    pub fn is_out_of_sequence(&self) -> bool {
+        self.kind == ErrorKind::Unknown && self.message.ends_with(OUT_OF_SEQUENCE)
     }
 }
 

@@ -48,7 +48,9 @@ pub use balancer::{
 pub use call::ControlCall;
 pub use claims::{AddressHolders, PortKey};
 pub use comparable::{USER_MAPS, comparable};
-pub use control::{ControlError, ErrorKind, LogLine, LogOptions, LogSelector, Rotations};
+pub use control::{
+    ControlError, ErrorKind, LogLine, LogOptions, LogSelector, OUT_OF_SEQUENCE, Rotations,
+};
 pub use dependency::{
     Content, Dependency, DependencyKind, DependencySpec, MAX_CONFIG_SIZE, MAX_SECRET_SIZE, Payload,
     Reference, container_references, file_references, needs, references,

@@ -97,7 +97,7 @@ impl Membership {
         for _ in 0..MAX_TRIES {
             let Some(call) = manager.store().read(&call)? else { return Ok(()) };
             done = manager.control().call(call).await.map(drop);
-            if !done.as_ref().is_err_and(|error| error.message.ends_with("out of sequence")) {
+            if !done.as_ref().is_err_and(ControlError::is_out_of_sequence) {
                 break;
             }
         }

@@ -27,11 +27,8 @@ impl Manager {
         answer: Result<Value, ControlError>,
     ) -> Result<Value, ControlError> {
         let Err(refusal) = answer else { return answer };
-        let may_be_ours = match refusal.kind {
-            ErrorKind::AlreadyExists | ErrorKind::NotFound => true,
-            ErrorKind::Unknown => refusal.message.ends_with("update out of sequence"),
-            _ => false,
-        };
+        let may_be_ours = matches!(refusal.kind, ErrorKind::AlreadyExists | ErrorKind::NotFound)
+            || refusal.is_out_of_sequence();
         if !may_be_ours {
             return Err(refusal);
         }
