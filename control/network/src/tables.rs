@@ -17,8 +17,8 @@ pub(crate) use single::{
 pub(crate) use unresponsive::{lost_addresses, without_lost, without_unresponsive};
 
 use crate::{ContainerLink, PortBinding};
-use crate::{direct::direct, services::service_entries};
-use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
+use crate::{direct::direct, own_networks::subnets, services::service_entries};
+use ipnetwork::{IpNetwork, Ipv4Network};
 use serde::{Deserialize, Serialize};
 use shoal_dns::{NameTable, PublicZone};
 use shoal_lb::{
@@ -32,7 +32,7 @@ use shoal_model::{
 use shoal_net::{NetEndpoint, NetPeer, NetTable};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr},
     path::PathBuf,
     sync::Arc,
 };
@@ -543,17 +543,9 @@ pub(crate) fn bridge_attachment(subnet: Ipv4Network, at: &NetAddresses) -> Attac
 /// The first host address of a subnet. No task has it.
 pub fn gateway(subnet: IpNetwork) -> IpAddr {
     match subnet {
-        IpNetwork::V4(subnet) => gateway_v4(subnet).into(),
-        IpNetwork::V6(subnet) => gateway_v6(subnet).into(),
+        IpNetwork::V4(subnet) => subnets::gateway(subnet).into(),
+        IpNetwork::V6(subnet) => subnets::gateway6(subnet).into(),
     }
-}
-
-fn gateway_v4(subnet: Ipv4Network) -> Ipv4Addr {
-    Ipv4Addr::from_bits(subnet.network().to_bits() + 1)
-}
-
-fn gateway_v6(subnet: Ipv6Network) -> Ipv6Addr {
-    Ipv6Addr::from_bits(subnet.network().to_bits() + 1)
 }
 
 fn host_part(subnet: Ipv4Network, address: Ipv4Addr) -> u32 {
