@@ -2,6 +2,9 @@
 //!
 //! The client is our own, over hyper, instead of bollard: `inspect` prints the daemon's answer
 //! unchanged, and every parameter of the API can be set.
+//!
+//! Tokio tasks: one for each connection to the daemon, and those that copy a terminal or pass on
+//! signals. They end with the command.
 
 #[macro_use]
 mod output;
