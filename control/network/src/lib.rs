@@ -18,6 +18,7 @@ mod direct;
 mod error;
 mod incremental;
 mod inspect;
+mod names;
 mod networks;
 mod node_plane;
 mod own_networks;

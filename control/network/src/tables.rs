@@ -17,18 +17,21 @@ pub(crate) use single::{
 pub(crate) use unresponsive::{lost_addresses, without_lost, without_unresponsive};
 
 use crate::{ContainerLink, PortBinding};
-use crate::{direct::direct, own_networks::subnets, services::service_entries};
+use crate::{
+    direct::direct,
+    names::{name_table, publish},
+    own_networks::subnets,
+    services::service_entries,
+};
 use ipnetwork::{IpNetwork, Ipv4Network};
 use serde::{Deserialize, Serialize};
-use shoal_dns::{NameTable, PublicZone};
+use shoal_dns::{NamedPort, PublicZone};
 use shoal_lb::{
     BackendEntry, Caller, EndpointEntry, HostPortEntry, IngressTaskEntry, LbTable, LocalVeth,
     MasqueradeSettings, NodeSettings, PortEntry, Protocol, Subnet, VipEntry,
 };
 use shoal_links::Attachment;
-use shoal_model::{
-    NetAddresses, NodeTable, PortKey, PortName, TableNetwork, TableService, TableTask,
-};
+use shoal_model::{NetAddresses, NodeTable, PortKey, TableNetwork, TableService, TableTask};
 use shoal_net::{NetEndpoint, NetPeer, NetTable};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -422,7 +425,7 @@ pub(crate) fn net_table(
         overlay: Some(peer.overlay),
         accepts_aes: peer.accepts_aes,
     });
-    let mut names = NameTable::new(table);
+    let mut names = name_table(table);
     for (id, endpoint) in local {
         for (network, link) in links(endpoint) {
             names.add_link(id, network, &link.container, &link.alias);
@@ -462,18 +465,18 @@ pub(crate) fn public_zone(
             false => peers.get(task.node_id.as_str()).copied(),
         });
         let nodes: BTreeSet<IpAddr> = nodes.collect();
-        zone.add_service(service, &Vec::from_iter(nodes));
+        publish(&mut zone, service, &Vec::from_iter(nodes));
     }
     // Only this node knows the ports of its single containers.
     for endpoint in local.values().filter(|endpoint| endpoint.serving) {
         let Some(container) = &endpoint.container else { continue };
         let open = |port: &&PortBinding| port.host_ip.is_none_or(|ip| !ip.is_loopback());
-        let ports = endpoint.ports.iter().filter(open).map(|port| PortName {
+        let ports = endpoint.ports.iter().filter(open).map(|port| NamedPort {
             name: port.target.to_string(),
             protocol: port.protocol,
             port: port.published,
         });
-        let ports: Vec<PortName> = ports.collect();
+        let ports: Vec<NamedPort> = ports.collect();
         for network in container.networks.iter().filter(|_| !ports.is_empty()) {
             zone.add(&container.name, &network.name, own.as_slice(), &ports);
         }

@@ -31,8 +31,9 @@ mod zone;
 pub use forward::{
     DomainResolver, Forwarder, MAX_CONTAINER_QUERIES, MAX_FORWARDED_QUERIES, SocketFactory,
 };
+pub use ports::NamedPort;
 pub use server::{
     NAME_SERVER, NameServer, NameServerError, NameServerHandle, NameServerState, QueryCounts,
 };
-pub use table::{NameChange, NameTable, TASK_TTL, VIP_TTL};
+pub use table::{NameChange, NameTable, ServiceNames, TASK_TTL, VIP_TTL};
 pub use zone::{PublicZone, ZoneChange, serve_public};

@@ -1,11 +1,21 @@
 //! The ports of a name, for SRV records. Pure.
 use serde::{Deserialize, Serialize};
-use shoal_model::PortName;
+
+/// The name of a port, by which clients find its number (RFC 2782).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NamedPort {
+    /// In lower case.
+    pub name: String,
+    /// IP protocol number: 6 TCP, 17 UDP.
+    pub protocol: u8,
+    /// Its number.
+    pub port: u16,
+}
 
 /// Names and numbers of ports. A range of ports that are named by their numbers is one entry, since
 /// every alias of a service has all its ports, and there may be thousands.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct NamedPorts(Vec<Range>);
+pub(crate) struct PortRanges(Vec<Range>);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Range {
@@ -18,12 +28,12 @@ struct Range {
     more: u16,
 }
 
-impl NamedPorts {
+impl PortRanges {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(crate) fn append(&mut self, other: &NamedPorts) {
+    pub(crate) fn append(&mut self, other: &PortRanges) {
         self.0.extend_from_slice(&other.0);
     }
 
@@ -36,10 +46,10 @@ impl NamedPorts {
     }
 }
 
-impl FromIterator<PortName> for NamedPorts {
-    fn from_iter<I: IntoIterator<Item = PortName>>(ports: I) -> NamedPorts {
+impl FromIterator<NamedPort> for PortRanges {
+    fn from_iter<I: IntoIterator<Item = NamedPort>>(ports: I) -> PortRanges {
         let mut ranges: Vec<Range> = Vec::new();
-        for PortName { name, protocol, port } in ports {
+        for NamedPort { name, protocol, port } in ports {
             let continues = |last: &&mut Range| {
                 let next = last.more.checked_add(1);
                 let offsets = (last.offset(&name), port.checked_sub(last.port));
@@ -50,7 +60,7 @@ impl FromIterator<PortName> for NamedPorts {
                 None => ranges.push(Range { name, protocol, port, more: 0 }),
             }
         }
-        NamedPorts(ranges)
+        PortRanges(ranges)
     }
 }
 
@@ -70,10 +80,10 @@ mod tests {
 
     #[test]
     fn a_range_is_one_entry_and_each_of_its_ports_is_found() {
-        let port = |name: &str, protocol, port| PortName { name: name.to_owned(), protocol, port };
+        let port = |name: &str, protocol, port| NamedPort { name: name.to_owned(), protocol, port };
         let range = (10_000..=20_000).map(|n: u16| port(&n.to_string(), 17, n + 5));
         let others = [port("20001", 6, 20_006), port("20002", 6, 7), port("sip", 17, 5_060)];
-        let ports: NamedPorts = range.chain(others).collect();
+        let ports: PortRanges = range.chain(others).collect();
         assert_eq!(ports.0.len(), 4);
         for (name, protocol, expected) in [
             ("10000", 17, Some(10_005)),
@@ -91,7 +101,7 @@ mod tests {
 
     #[test]
     fn the_list_of_an_earlier_version_is_read() {
-        let ports: NamedPorts =
+        let ports: PortRanges =
             serde_json::from_str(r#"[{"name":"http","protocol":6,"port":80}]"#).unwrap();
         assert_eq!(ports.find("http", 6).collect::<Vec<_>>(), [80]);
     }

@@ -1,14 +1,15 @@
-//! The name table: names and addresses of each network, built from the node's table
-//! ([`NodeTable`]). Pure.
+//! The name table: names and addresses of each network. Pure.
 mod change;
 
 pub use change::NameChange;
 
-use crate::{name::from_text, ports::NamedPorts};
+use crate::{
+    name::from_text,
+    ports::{NamedPort, PortRanges},
+};
 use hickory_proto::rr::Name;
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
-use shoal_model::{NetAddresses, NodeTable, PortName, TableService};
 use std::{
     collections::{BTreeMap, HashMap},
     net::IpAddr,
@@ -46,7 +47,22 @@ struct Entry {
     ttl: u32,
     /// Only of services and their aliases.
     #[serde(default)]
-    ports: NamedPorts,
+    ports: PortRanges,
+}
+
+/// What a service has on one network. A single container counts as a service without a VIP.
+#[derive(Clone, Debug, Default)]
+pub struct ServiceNames<'s> {
+    /// Its name.
+    pub name: &'s str,
+    /// Its other names.
+    pub aliases: &'s [String],
+    /// Its VIP of each family. Without any, its names lead to its tasks.
+    pub vips: Vec<IpAddr>,
+    /// Names and addresses of its serving tasks.
+    pub tasks: Vec<(String, Vec<IpAddr>)>,
+    /// Its ports in the containers.
+    pub ports: Vec<NamedPort>,
 }
 
 /// Where a service listens.
@@ -60,22 +76,18 @@ pub(crate) struct Location<'t> {
 }
 
 impl NameTable {
-    /// Builds the table. The ingress network has no names, as it carries only the routing mesh.
-    pub fn new(table: &NodeTable) -> NameTable {
-        let mut networks = BTreeMap::new();
-        for network in table.networks.iter().filter(|n| !n.ingress) {
-            let v6 = network.subnet6.map(IpNetwork::V6);
-            let mut names = NetworkNames {
-                name: network.name.to_ascii_lowercase(),
-                subnets: [IpNetwork::V4(network.subnet)].into_iter().chain(v6).collect(),
-                ..NetworkNames::default()
-            };
-            for service in &table.services {
-                names.add_service(&network.id, service);
-            }
-            networks.insert(network.id.clone(), names);
-        }
-        NameTable { networks }
+    /// Adds a network with the names of its services.
+    pub fn add_network<'s>(
+        &mut self,
+        id: &str,
+        name: &str,
+        subnets: Vec<IpNetwork>,
+        services: impl IntoIterator<Item = ServiceNames<'s>>,
+    ) {
+        let name = name.to_ascii_lowercase();
+        let mut names = NetworkNames { name, subnets, ..NetworkNames::default() };
+        services.into_iter().for_each(|service| names.add_service(service));
+        self.networks.insert(id.to_owned(), names);
     }
 
     /// Adds a name that only one container finds: `alias` leads to what `name` leads to on `network`.
@@ -173,62 +185,26 @@ pub(crate) fn split_service(name: &str) -> Option<(&str, u8, &str)> {
     Some((port, protocol, service))
 }
 
-/// Names and numbers of a service's ports. A published port also has its number in the container
-/// as a name.
-pub(crate) fn named_ports(service: &TableService) -> impl Iterator<Item = PortName> {
-    let published = service.ports.iter().map(|port| PortName {
-        name: port.target.to_string(),
-        protocol: port.protocol,
-        port: port.target,
-    });
-    service.options.ports.iter().cloned().chain(published)
-}
-
 impl NetworkNames {
     /// What is before the network's own name: `web` of `web.app`.
     fn local_part<'n>(&self, name: &'n str) -> Option<&'n str> {
         name.strip_suffix(self.name.as_str())?.strip_suffix('.')
     }
 
-    fn add_service(&mut self, network: &str, service: &TableService) {
-        let on_network = |all: &[NetAddresses]| -> Option<NetAddresses> {
-            all.iter().find(|a| a.network_id == network).cloned()
-        };
-        let vip = on_network(&service.vips);
-        let mut tasks = Vec::new();
-        let mut aliases = vip.as_ref().map(|v| v.aliases.clone()).unwrap_or_default();
-        let mut on_this_network = vip.is_some();
-        for task in &service.tasks {
-            let Some(at) = on_network(&task.networks) else { continue };
-            on_this_network = true;
-            if aliases.is_empty() {
-                aliases.clone_from(&at.aliases);
-            }
-            if !task.serving {
-                continue;
-            }
-            let addresses = both(&at);
-            self.reverse.extend(addresses.iter().map(|a| (*a, task.name.clone())));
-            self.add(&task.name, addresses.clone(), TASK_TTL);
-            tasks.extend(addresses);
+    fn add_service(&mut self, service: ServiceNames<'_>) {
+        let ServiceNames { name, aliases, vips, tasks, ports } = service;
+        let mut of_tasks = Vec::new();
+        for (task, addresses) in tasks {
+            self.reverse.extend(addresses.iter().map(|address| (*address, task.clone())));
+            of_tasks.extend(&addresses);
+            self.add(&task, addresses, TASK_TTL);
         }
-        if !on_this_network {
-            return;
-        }
-        let (own, ttl) = match &vip {
-            Some(vip) => (both(vip), VIP_TTL),
-            None => (tasks.clone(), TASK_TTL),
-        };
-        if vip.is_some() {
-            self.reverse.extend(own.iter().map(|a| (*a, service.name.clone())));
-        }
-        let ports: NamedPorts = named_ports(service).collect();
-        for name in std::iter::once(&service.name).chain(&aliases) {
-            for (name, addresses, ttl) in
-                [(name.clone(), &own, ttl), (format!("tasks.{name}"), &tasks, TASK_TTL)]
-            {
-                self.add(&name, addresses.clone(), ttl).ports.append(&ports);
-            }
+        self.reverse.extend(vips.iter().map(|vip| (*vip, name.to_owned())));
+        let (own, ttl) = if vips.is_empty() { (&of_tasks, TASK_TTL) } else { (&vips, VIP_TTL) };
+        let ports: PortRanges = ports.into_iter().collect();
+        for name in std::iter::once(name).chain(aliases.iter().map(String::as_str)) {
+            self.add(name, own.clone(), ttl).ports.append(&ports);
+            self.add(&format!("tasks.{name}"), of_tasks.clone(), TASK_TTL).ports.append(&ports);
         }
     }
 
@@ -236,7 +212,7 @@ impl NetworkNames {
     fn add(&mut self, name: &str, addresses: Vec<IpAddr>, ttl: u32) -> &mut Entry {
         let entry = self.names.entry(name.to_ascii_lowercase());
         let entry =
-            entry.or_insert(Entry { addresses: Vec::new(), ttl, ports: NamedPorts::default() });
+            entry.or_insert(Entry { addresses: Vec::new(), ttl, ports: PortRanges::default() });
         entry.ttl = entry.ttl.min(ttl);
         for address in addresses {
             if !entry.addresses.contains(&address) {
@@ -245,10 +221,6 @@ impl NetworkNames {
         }
         entry
     }
-}
-
-fn both(at: &NetAddresses) -> Vec<IpAddr> {
-    std::iter::once(IpAddr::V4(at.v4)).chain(at.v6.map(IpAddr::V6)).collect()
 }
 
 #[cfg(test)]

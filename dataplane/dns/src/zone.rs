@@ -8,11 +8,11 @@ use crate::{
     listener::{Outcome, Responder},
     map_change::MapChange,
     name::from_text,
-    ports::NamedPorts,
+    ports::{NamedPort, PortRanges},
     query::{MAX_UDP_QUERY, Query},
     response::{Response, start_of_authority},
     server::{NameServerError, NameServerHandle, NameServerState},
-    table::{Location, TASK_TTL, named_ports, split_service},
+    table::{Location, TASK_TTL, split_service},
 };
 use hickory_proto::{
     op::ResponseCode,
@@ -20,7 +20,6 @@ use hickory_proto::{
 };
 use hickory_server::{net::xfer::Protocol, server::Request};
 use serde::{Deserialize, Serialize};
-use shoal_model::{PortName, TableService};
 use std::{
     collections::HashMap,
     net::{IpAddr, TcpListener, UdpSocket},
@@ -46,7 +45,7 @@ pub struct PublicZone {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 struct PublicName {
     addresses: Vec<IpAddr>,
-    ports: NamedPorts,
+    ports: PortRanges,
 }
 
 /// The difference between two zones.
@@ -64,34 +63,16 @@ impl PublicZone {
         names.apply(&mut self.names);
     }
 
-    /// Adds a service with published ports, on all its networks. `nodes` are addresses of the nodes
-    /// where its tasks serve.
-    pub fn add_service(&mut self, service: &TableService, nodes: &[IpAddr]) {
-        // If several ports lead to one target, the first counts.
-        let published = service.ports.iter().rev().map(|p| ((p.protocol, p.target), p.published));
-        let published: HashMap<(u8, u16), u16> = published.collect();
-        let ports = named_ports(service).filter_map(|named| {
-            Some(PortName { port: *published.get(&(named.protocol, named.port))?, ..named })
-        });
-        let ports: NamedPorts = ports.collect();
-        for network in &service.options.networks {
-            self.insert(&service.name, network, nodes, &ports);
-        }
-    }
-
-    /// Adds a name on a network. The numbers of `ports` are those for clients outside.
-    pub fn add(&mut self, name: &str, network: &str, nodes: &[IpAddr], ports: &[PortName]) {
-        self.insert(name, network, nodes, &ports.iter().cloned().collect());
-    }
-
-    fn insert(&mut self, name: &str, network: &str, nodes: &[IpAddr], ports: &NamedPorts) {
+    /// Adds a name on a network. `nodes` are addresses of the nodes where it is served. The numbers
+    /// of `ports` are those for clients outside.
+    pub fn add(&mut self, name: &str, network: &str, nodes: &[IpAddr], ports: &[NamedPort]) {
         let name = format!("{name}.{network}").to_ascii_lowercase();
         for (dot, _) in name.match_indices('.') {
             self.names.entry(name[dot + 1..].to_owned()).or_default();
         }
         let entry = self.names.entry(name).or_default();
         entry.addresses.extend(nodes);
-        entry.ports.append(ports);
+        entry.ports.append(&ports.iter().cloned().collect());
     }
 
     /// Completes the response to a client of the server at `own`.

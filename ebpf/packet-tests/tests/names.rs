@@ -7,9 +7,9 @@ use proptest::{
     sample::select,
     test_runner::{Config, TestRunner},
 };
-use shoal_dns::{Forwarder, NAME_SERVER, NameServer, NameServerHandle, NameServerState, NameTable};
-use shoal_model::{
-    NetAddresses, NodeTable, PublishedPort, ServiceOptions, TableNetwork, TableService, TableTask,
+use shoal_dns::{
+    Forwarder, NAME_SERVER, NameServer, NameServerHandle, NameServerState, NameTable, NamedPort,
+    ServiceNames,
 };
 use shoal_packet_tests::isolated;
 use std::{
@@ -49,41 +49,18 @@ const NAMES: [&str; 17] = [
 
 /// A service `web` with this number of tasks, and a link to it.
 fn table(tasks: u8) -> NameTable {
-    let at = |host: u8| NetAddresses {
-        network_id: NETWORK.into(),
-        v4: [10, 0, 9, host].into(),
-        v6: Some(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, host.into())),
-        aliases: vec!["www".into()],
+    let at = |host: u8| -> Vec<IpAddr> {
+        vec![[10, 0, 9, host].into(), Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, host.into()).into()]
     };
-    let task = |slot: u8| TableTask {
-        id: format!("t{slot}"),
-        name: format!("web.{slot}.t{slot}"),
-        slot: slot.into(),
-        node_id: "node".into(),
-        serving: true,
-        ended: false,
-        networks: vec![at(slot)],
+    let web = ServiceNames {
+        name: "web",
+        aliases: &["www".into()],
+        vips: at(200 + tasks),
+        tasks: (1..=tasks).map(|slot| (format!("web.{slot}.t{slot}"), at(slot))).collect(),
+        ports: vec![NamedPort { name: "80".into(), protocol: 6, port: 80 }],
     };
-    let mut names = NameTable::new(&NodeTable {
-        networks: vec![TableNetwork {
-            id: NETWORK.into(),
-            name: "app".into(),
-            ingress: false,
-            internal: false,
-            subnet: "10.0.9.0/24".parse().unwrap(),
-            subnet6: None,
-            overlays: vec![],
-        }],
-        services: vec![TableService {
-            id: "s".into(),
-            name: "web".into(),
-            vips: vec![at(200 + tasks)],
-            ports: vec![PublishedPort { protocol: 6, published: 8080, target: 80 }],
-            options: ServiceOptions::default(),
-            tasks: (1..=tasks).map(task).collect(),
-        }],
-        ..NodeTable::default()
-    });
+    let mut names = NameTable::default();
+    names.add_network(NETWORK, "app", vec!["10.0.9.0/24".parse().unwrap()], [web]);
     names.add_link(CONTAINER, NETWORK, "web", "sql");
     names
 }

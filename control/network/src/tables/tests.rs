@@ -127,7 +127,7 @@ fn clients_outside_find_the_nodes_where_tasks_serve() {
     };
     let expected = |nodes: &[IpAddr]| {
         let mut zone = PublicZone::default();
-        let port = PortName { name: "80".into(), protocol: 6, port: 8080 };
+        let port = NamedPort { name: "80".into(), protocol: 6, port: 8080 };
         zone.add("web", "app", nodes, &[port]);
         zone
     };

@@ -1,5 +1,5 @@
 //! Answers about names of the cluster.
-use crate::fixture::{Resolver, Served, addresses, node_table, query, web, with_edns};
+use crate::fixture::{Resolver, Served, addresses, names, query, tcp_port, web, with_edns};
 use hickory_proto::{
     op::{OpCode, ResponseCode},
     rr::{RData, RecordType},
@@ -9,8 +9,6 @@ use hickory_resolver::{
     config::{NameServerConfig, ResolverConfig},
     net::runtime::TokioRuntimeProvider,
 };
-use shoal_dns::NameTable;
-use shoal_model::PublishedPort;
 use std::{collections::BTreeSet, net::IpAddr};
 
 const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 9, 200));
@@ -85,9 +83,7 @@ async fn edns_is_answered_with_edns_and_an_unknown_version_with_badvers() {
 
 #[tokio::test]
 async fn published_ports_are_found_with_the_addresses_of_their_hosts() {
-    let mut table = node_table("web", [10, 0, 9, 200], 40);
-    table.services[0].ports = vec![PublishedPort { protocol: 6, published: 8080, target: 80 }];
-    let served = Served::new(NameTable::new(&table), &[]);
+    let served = Served::new(names("web", [10, 0, 9, 200], 40, &[tcp_port("80", 80)]), &[]);
     let response = served.ask("_80._tcp.web.", RecordType::SRV).await;
     let RData::SRV(srv) = &response.answers[0].data else { panic!("{response:?}") };
     assert_eq!((srv.port, srv.target.to_ascii().as_str()), (80, "web.app."));

@@ -1,7 +1,5 @@
 //! Answers while the table changes.
-use crate::fixture::{
-    NETWORK, Resolver, Served, address, addresses, node_table, response, sockets,
-};
+use crate::fixture::{NETWORK, Resolver, Served, address, addresses, names, response, sockets};
 use hickory_proto::{op::ResponseCode, rr::RecordType};
 use shoal_dns::{Forwarder, NameServer, NameServerState, NameTable};
 use std::{
@@ -23,7 +21,7 @@ const CHANGES: u32 = 10_000;
 /// The table of a generation. The VIP has its number.
 fn table(generation: u32) -> NameTable {
     let [_, _, high, low] = generation.to_be_bytes();
-    NameTable::new(&node_table("web", [10, 0, high, low], 1))
+    names("web", [10, 0, high, low], 1, &[])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,8 +4,9 @@ use hickory_proto::{
     rr::{Name, RData, Record, RecordType, rdata::A},
 };
 use parking_lot::Mutex;
-use shoal_dns::{Forwarder, NameServer, NameServerHandle, NameServerState, NameTable};
-use shoal_model::{NetAddresses, NodeTable, TableNetwork, TableService, TableTask};
+use shoal_dns::{
+    Forwarder, NameServer, NameServerHandle, NameServerState, NameTable, NamedPort, ServiceNames,
+};
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -25,46 +26,23 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Id of the network of all tests. Its name is `app`.
 pub(crate) const NETWORK: &str = "n";
 
-pub(crate) fn at(v4: [u8; 4]) -> NetAddresses {
-    NetAddresses { network_id: NETWORK.into(), v4: v4.into(), v6: None, aliases: vec![] }
+/// A table with one network, and one service with its VIP, tasks and ports.
+pub(crate) fn names(name: &str, vip: [u8; 4], tasks: u8, ports: &[NamedPort]) -> NameTable {
+    let task = |slot: u8| (format!("{name}.{slot}.t{slot}"), vec![[10, 0, 9, slot].into()]);
+    let (vips, tasks) = (vec![vip.into()], (1..=tasks).map(task).collect());
+    let service = ServiceNames { name, aliases: &[], vips, tasks, ports: ports.to_vec() };
+    let mut table = NameTable::default();
+    table.add_network(NETWORK, "app", vec!["10.0.9.0/24".parse().unwrap()], [service]);
+    table
 }
 
-/// A table with one network, and one service with its VIP and tasks.
-pub(crate) fn node_table(service: &str, vip: [u8; 4], tasks: u8) -> NodeTable {
-    let task = |slot: u8| TableTask {
-        id: format!("t{slot}"),
-        name: format!("{service}.{slot}.t{slot}"),
-        slot: slot.into(),
-        node_id: "node".into(),
-        serving: true,
-        ended: false,
-        networks: vec![at([10, 0, 9, slot])],
-    };
-    NodeTable {
-        networks: vec![TableNetwork {
-            id: NETWORK.into(),
-            name: "app".into(),
-            ingress: false,
-            internal: false,
-            subnet: "10.0.9.0/24".parse().unwrap(),
-            subnet6: None,
-            overlays: vec![],
-        }],
-        services: vec![TableService {
-            id: "s".into(),
-            name: service.into(),
-            vips: vec![at(vip)],
-            ports: vec![],
-            options: Default::default(),
-            tasks: (1..=tasks).map(task).collect(),
-        }],
-        ..NodeTable::default()
-    }
+pub(crate) fn tcp_port(name: &str, port: u16) -> NamedPort {
+    NamedPort { name: name.into(), protocol: 6, port }
 }
 
 /// The names of a service `web` with the VIP 10.0.9.200, and its tasks.
 pub(crate) fn web(tasks: u8) -> NameTable {
-    NameTable::new(&node_table("web", [10, 0, 9, 200], tasks))
+    names("web", [10, 0, 9, 200], tasks, &[])
 }
 
 /// A UDP and a TCP socket with the same free port.

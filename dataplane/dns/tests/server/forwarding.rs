@@ -1,6 +1,6 @@
 //! Queries for names outside the cluster.
 use crate::fixture::{
-    Resolver, Served, address, addresses, node_table, query, response, web, with_edns,
+    Resolver, Served, address, addresses, names, query, response, web, with_edns,
 };
 use hickory_proto::{
     op::ResponseCode,
@@ -9,7 +9,7 @@ use hickory_proto::{
         rdata::{SOA, TXT, opt::EdnsCode},
     },
 };
-use shoal_dns::{DomainResolver, Forwarder, MAX_CONTAINER_QUERIES, NameServerState, NameTable};
+use shoal_dns::{DomainResolver, Forwarder, MAX_CONTAINER_QUERIES, NameServerState};
 use std::{
     net::IpAddr,
     sync::Arc,
@@ -204,7 +204,7 @@ async fn responses_are_cached_but_never_instead_of_names_of_the_cluster() {
     let counts = served.state.counts();
     assert_eq!((counts.forwarded, counts.cached), (1, 2));
     assert_eq!(resolver.asked().len(), 1);
-    served.state.set(NameTable::new(&node_table("new", [10, 0, 9, 201], 0)));
+    served.state.set(names("new", [10, 0, 9, 201], 0, &[]));
     let response = served.ask("new.app.", RecordType::A).await;
     assert_eq!(addresses(&response), [ip([10, 0, 9, 201])]);
 }

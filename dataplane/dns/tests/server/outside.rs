@@ -1,13 +1,10 @@
 //! Names for clients outside the cluster.
-use crate::fixture::{Resolver, Served, addresses, node_table, query, sockets, with_edns};
+use crate::fixture::{Resolver, Served, addresses, names, query, sockets, tcp_port, with_edns};
 use hickory_proto::{
     op::{Message, ResponseCode},
     rr::{RData, RecordType},
 };
-use shoal_dns::{
-    Forwarder, NameServerHandle, NameServerState, NameTable, PublicZone, serve_public,
-};
-use shoal_model::{PortName, PublishedPort};
+use shoal_dns::{Forwarder, NameServerHandle, NameServerState, PublicZone, serve_public};
 use std::{
     net::{IpAddr, SocketAddr},
     sync::Arc,
@@ -20,18 +17,11 @@ const NODES: [IpAddr; 2] = [
 
 /// Serves a service `web` on the network `app`, with port 80 published as 8080 and named `http`.
 fn start(resolver: &Resolver) -> (SocketAddr, Arc<NameServerState>, NameServerHandle) {
-    let mut table = node_table("web", [10, 0, 9, 200], 1);
-    let service = &mut table.services[0];
-    service.ports = vec![PublishedPort { protocol: 6, published: 8080, target: 80 }];
-    service.options.ports = vec![
-        PortName { name: "http".into(), protocol: 6, port: 80 },
-        PortName { name: "metrics".into(), protocol: 6, port: 9100 },
-    ];
-    service.options.networks = vec!["app".into()];
+    let ports = [tcp_port("http", 80), tcp_port("metrics", 9100), tcp_port("80", 80)];
     let mut zone = PublicZone::default();
-    zone.add_service(service, &NODES);
+    zone.add("web", "app", &NODES, &[tcp_port("http", 8080), tcp_port("80", 8080)]);
     let state = Arc::new(NameServerState::new(Forwarder::new(&[resolver.address])));
-    state.set(NameTable::new(&table));
+    state.set(names("web", [10, 0, 9, 200], 1, &ports));
     state.set_zone(zone);
     let (udp, tcp) = sockets();
     let address = udp.local_addr().unwrap();

@@ -1,0 +1,65 @@
+//! Builds the DNS names of services from the node's table. Pure.
+use ipnetwork::IpNetwork;
+use shoal_dns::{NameTable, NamedPort, PublicZone, ServiceNames};
+use shoal_model::{NetAddresses, NodeTable, TableService};
+use std::{collections::HashMap, net::IpAddr};
+
+/// The names for containers. The ingress network has none, as it carries only the routing mesh.
+pub(crate) fn name_table(table: &NodeTable) -> NameTable {
+    let mut names = NameTable::default();
+    for network in table.networks.iter().filter(|network| !network.ingress) {
+        let v6 = network.subnet6.map(IpNetwork::V6);
+        let subnets = [IpNetwork::V4(network.subnet)].into_iter().chain(v6).collect();
+        let services = table.services.iter().filter_map(|service| names_on(&network.id, service));
+        names.add_network(&network.id, &network.name, subnets, services);
+    }
+    names
+}
+
+/// Adds a service with published ports to the names for clients outside, on all its networks.
+/// `nodes` are addresses of the nodes where its tasks serve.
+pub(crate) fn publish(zone: &mut PublicZone, service: &TableService, nodes: &[IpAddr]) {
+    // If several ports lead to one target, the first counts.
+    let published = service.ports.iter().rev().map(|p| ((p.protocol, p.target), p.published));
+    let published: HashMap<(u8, u16), u16> = published.collect();
+    let ports = named_ports(service).filter_map(|named| {
+        Some(NamedPort { port: *published.get(&(named.protocol, named.port))?, ..named })
+    });
+    let ports: Vec<NamedPort> = ports.collect();
+    for network in &service.options.networks {
+        zone.add(&service.name, network, nodes, &ports);
+    }
+}
+
+/// `None` if the service has neither a VIP nor a task on the network.
+fn names_on<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames<'s>> {
+    let on_network = |all: &'s [NetAddresses]| all.iter().find(|at| at.network_id == network);
+    let vip = on_network(&service.vips);
+    let tasks = service.tasks.iter().filter_map(|task| Some((task, on_network(&task.networks)?)));
+    let mut places = vip.into_iter().chain(tasks.clone().map(|(_, at)| at)).peekable();
+    places.peek()?;
+    let aliases = places.map(|at| at.aliases.as_slice()).find(|aliases| !aliases.is_empty());
+    let serving = tasks.filter(|(task, _)| task.serving);
+    Some(ServiceNames {
+        name: &service.name,
+        aliases: aliases.unwrap_or_default(),
+        vips: vip.map(both).unwrap_or_default(),
+        tasks: serving.map(|(task, at)| (task.name.clone(), both(at))).collect(),
+        ports: named_ports(service).collect(),
+    })
+}
+
+/// Names and numbers of a service's ports. A published port also has its number in the container
+/// as a name.
+fn named_ports(service: &TableService) -> impl Iterator<Item = NamedPort> {
+    let named = service.options.ports.iter().map(|p| (p.name.clone(), p.protocol, p.port));
+    let published = service.ports.iter().map(|p| (p.target.to_string(), p.protocol, p.target));
+    named.chain(published).map(|(name, protocol, port)| NamedPort { name, protocol, port })
+}
+
+fn both(at: &NetAddresses) -> Vec<IpAddr> {
+    std::iter::once(IpAddr::V4(at.v4)).chain(at.v6.map(IpAddr::V6)).collect()
+}
+
+#[cfg(test)]
+mod tests;
