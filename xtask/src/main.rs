@@ -1,4 +1,4 @@
-//! `cargo xtask`: set-up, build, demo, tests and benchmarks.
+//! `cargo xtask`: set-up, build, demo, tests, releases and benchmarks.
 
 mod btf;
 mod demo;
@@ -11,6 +11,8 @@ mod outcome;
 mod package;
 mod packages;
 mod process;
+mod release;
+mod releases;
 mod schedule;
 mod setup;
 mod simulate;
@@ -22,7 +24,7 @@ mod vm;
 mod workspace;
 
 use clap::Parser;
-use std::process::ExitCode;
+use std::{path::PathBuf, process::ExitCode};
 
 /// Developer tasks for a clone of Shoal, also used by CI.
 #[derive(Parser)]
@@ -40,10 +42,10 @@ enum Task {
     Package {
         #[command(flatten)]
         given: package::Given,
-        /// Then install it in bare Debian roots, upgrade and remove it: some minutes
+        /// Then install it in bare Debian roots, upgrade, return and remove it: some minutes
         #[arg(long)]
         check: bool,
-        /// Upgrade from the last release, or from this commit, program or package
+        /// Upgrade from the last release, or from this release, commit, program or package
         #[arg(
             long,
             value_name = "REV|FILE",
@@ -53,6 +55,8 @@ enum Task {
         )]
         earlier: Option<String>,
     },
+    /// Check a release: its version, packages, mixed clusters and the oldest kernel
+    Release(release::Options),
     /// Show a three-node cluster that serves, on this machine
     Demo {
         /// Leave the cluster up and print how to use it
@@ -75,6 +79,9 @@ enum Task {
         /// What carries the demo's packets between nodes: auto, kernel or userspace
         #[arg(long, value_name = "ENGINE", requires = "demo")]
         overlay_engine: Option<String>,
+        /// Let the demo's nodes run this program, such as a release build
+        #[arg(long, value_name = "FILE", requires = "demo", value_parser = workspace::existing_file)]
+        program: Option<PathBuf>,
         /// Run only the tests whose name contains this
         #[arg(long, value_name = "NAME")]
         filter: Option<String>,
@@ -133,15 +140,14 @@ fn run(task: Task) -> anyhow::Result<()> {
             Ok(())
         }
         Task::Build { release } => setup::build(setup::Purpose::Build, release),
-        Task::Package { given, check, earlier } => {
-            let packer = package::run(&given)?;
-            if check { packer.check(earlier.as_deref()) } else { Ok(()) }
-        }
+        Task::Package { given, check, earlier } => package::run(&given, check, earlier.as_deref()),
+        Task::Release(options) => release::run(&options),
         Task::Demo { keep, stop } => demo::demo(keep, stop),
         Task::Test(options) => test::run(&options),
-        Task::Vm { kernel, demo, overlay_engine, filter } => {
+        Task::Vm { kernel, demo, overlay_engine, program, filter } => {
             let engine = overlay_engine.as_deref().unwrap_or("auto");
-            vm::run(&kernel, demo.then_some(engine), filter.as_deref())
+            let demo = demo.then_some(vm::Demo { engine, program: program.as_deref() });
+            vm::run(&kernel, demo, filter.as_deref())
         }
         Task::Simulate { arguments } => simulate::run(&arguments),
         Task::Bench { name, part, json, check, quick, full } => {

@@ -4,11 +4,13 @@
 //! The result depends only on the sources, on the compiler and on Debian's tools: paths of this
 //! machine are replaced, and all files have the time of the last commit.
 
+mod check;
 mod inventory;
 mod program;
+mod version;
 
 use crate::{
-    docker, earlier,
+    earlier::Earlier,
     packages::{self, Package},
     process, workspace,
 };
@@ -17,6 +19,7 @@ use inventory::Inventory;
 use program::Linking;
 use std::{
     env, fs,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -48,62 +51,72 @@ const DOCUMENTATION: &str = "usr/share/doc/shoal";
 /// Scripts in `xtask/packaging/debian/`.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
-/// Debian releases in which the package is checked.
-const RELEASES: [&str; 2] = ["bookworm", "trixie"];
-
 /// Programs that are packed instead of newly built ones.
 #[derive(clap::Args)]
 pub(crate) struct Given {
-    /// Pack this program instead of building one
-    #[arg(long, value_name = "FILE")]
-    program: Option<PathBuf>,
+    /// Take this program instead of building one
+    #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
+    pub(crate) program: Option<PathBuf>,
     /// Pack this one into the tarball [default: that of --program]
-    #[arg(long, value_name = "FILE", requires = "program")]
-    static_program: Option<PathBuf>,
+    #[arg(long, value_name = "FILE", requires = "program", value_parser = workspace::existing_file)]
+    pub(crate) static_program: Option<PathBuf>,
 }
 
-/// Makes everything below `target/package`.
-pub(crate) fn run(given: &Given) -> anyhow::Result<Packer> {
+/// Makes everything below `target/package`. With `check`, then installs it, with an upgrade from
+/// `earlier`.
+pub(crate) fn run(given: &Given, check: bool, earlier: Option<&str>) -> anyhow::Result<()> {
+    // A wrong name is refused before the long build.
+    let earlier = earlier.map(Earlier::find).transpose()?;
     packages::install(&[
         Package::new("dpkg-dev", "finds the libraries that the package depends on"),
         Package::new("xz-utils", "compresses the packages"),
     ])?;
-    let packer = Packer::new()?;
+    let build = |given: Option<&PathBuf>, linking| match given {
+        Some(program) => Ok(program.clone()),
+        None => program::build(&directory(), linking),
+    };
+    let program = build(given.program.as_ref(), Linking::Dynamic)?;
+    let packer = Packer::new(&program)?;
+    packer.remove_packages(earlier.as_ref())?;
     let inventory = Inventory::read()?;
     write(&packer.directory.join("shoal.cdx.json"), &inventory.bill()?)?;
-    let fill = |tree: &Path, given: Option<&PathBuf>, linking: Linking| {
-        let program = match given {
-            Some(program) => program.clone(),
-            None => program::build(&packer.directory, linking)?,
-        };
-        let size = program::strip(&program, tree)?;
+    let fill = |tree: &Path, program: &Path| {
+        let size = program::strip(program, tree)?;
         println!("The program has {} MB without symbols.", size / 1_000_000);
         ensure!(
-            given.is_some() || size <= MAX_PROGRAM,
+            given.program.is_some() || size <= MAX_PROGRAM,
             "that is more than {} MB: find out what has grown",
             MAX_PROGRAM / 1_000_000
         );
-        lay_out(tree, &inventory)?;
-        Ok(program)
+        lay_out(tree, &inventory)
     };
     let (tree, symbols) = (packer.empty("tree")?, packer.empty("symbols")?);
-    program::keep_symbols(&fill(&tree, given.program.as_ref(), Linking::Dynamic)?, &symbols)?;
-    println!("{}", packer.pack(&tree, &packer.version, "xz")?.display());
+    fill(&tree, &program)?;
+    program::keep_symbols(&program, &symbols)?;
+    println!("{}", packer.pack(&tree, &packaging(), "xz")?.display());
     println!("{}", packer.pack_symbols(&symbols)?.display());
     let tree = packer.empty("static-tree")?;
-    fill(&tree, given.static_program.as_ref().or(given.program.as_ref()), Linking::Static)?;
+    let given = given.static_program.as_ref().or(given.program.as_ref());
+    fill(&tree, &build(given, Linking::Static)?)?;
     let licences = tree.join(DOCUMENTATION).join("licences-of-libraries");
     write(&licences, &program::licences_of_static_libraries()?)?;
     println!("{}", packer.pack_tarball(&tree)?.display());
-    Ok(packer)
+    if check { check::run(&packer, earlier.as_ref()) } else { Ok(()) }
+}
+
+fn directory() -> PathBuf {
+    workspace::root().join("target/package")
+}
+
+/// Returns the program of the Debian package that was made last.
+pub(crate) fn packed_program() -> PathBuf {
+    directory().join("tree/usr/bin/shoal")
 }
 
 /// Puts all other files into the tree. The program makes its completions and manual pages.
 fn lay_out(tree: &Path, inventory: &Inventory) -> anyhow::Result<()> {
     let program = tree.join("usr/bin/shoal");
-    for (file, to) in FILES {
-        write(&tree.join(to), &fs::read_to_string(source(file))?)?;
-    }
+    copy_files(&packaging(), tree)?;
     for (shell, to) in COMPLETIONS {
         let script = process::output(Command::new(&program).args(["completion", shell]))?;
         write(&tree.join(to), &script)?;
@@ -119,9 +132,24 @@ fn lay_out(tree: &Path, inventory: &Inventory) -> anyhow::Result<()> {
     process::run(gzip.args(["--best", "--no-name", "--recursive"]).arg(pages).arg(licences))
 }
 
-/// Returns a file in `xtask/packaging/`.
-fn source(name: &str) -> PathBuf {
-    workspace::root().join("xtask/packaging").join(name)
+/// Returns the directory with the files that are not generated.
+fn packaging() -> PathBuf {
+    workspace::root().join("xtask/packaging")
+}
+
+/// Copies [`FILES`] from such a directory into a tree. That of an earlier version may lack some.
+fn copy_files(from: &Path, tree: &Path) -> anyhow::Result<()> {
+    for (file, to) in FILES {
+        let file = from.join(file);
+        if from == packaging() || file.exists() {
+            write(&tree.join(to), &read(&file)?)?;
+        }
+    }
+    Ok(())
+}
+
+fn read(path: &Path) -> anyhow::Result<String> {
+    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 fn write(path: &Path, content: &str) -> anyhow::Result<()> {
@@ -129,8 +157,9 @@ fn write(path: &Path, content: &str) -> anyhow::Result<()> {
     fs::write(path, content).with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Makes packages for this machine's architecture.
-pub(crate) struct Packer {
+/// Makes packages of one version for this machine's architecture.
+#[derive(Clone)]
+struct Packer {
     directory: PathBuf,
     version: String,
     architecture: String,
@@ -139,20 +168,36 @@ pub(crate) struct Packer {
 }
 
 impl Packer {
-    fn new() -> anyhow::Result<Self> {
-        let mut commit = Command::new("git");
-        commit.current_dir(workspace::root()).args(["log", "-1", "--format=%ct"]);
+    fn new(program: &Path) -> anyhow::Result<Self> {
         let architecture = process::output(Command::new("dpkg").arg("--print-architecture"))?;
+        // The variable's meaning is defined at reproducible-builds.org.
+        let time = match env::var("SOURCE_DATE_EPOCH") {
+            Ok(time) => time,
+            Err(_) if workspace::root().join(".git").exists() => {
+                workspace::git(&["log", "-1", "--format=%ct"])?
+            }
+            // `git archive` gives all files the time of the commit.
+            Err(_) => workspace::root().join("Cargo.toml").metadata()?.mtime().to_string(),
+        };
         Ok(Self {
-            directory: workspace::root().join("target/package"),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            directory: directory(),
+            version: version::of_program(program, &time)?,
             architecture: architecture.trim().to_owned(),
-            // The variable's meaning is defined at reproducible-builds.org.
-            time: match env::var("SOURCE_DATE_EPOCH") {
-                Ok(time) => time,
-                Err(_) => process::output(&mut commit)?.trim().to_owned(),
-            },
+            time,
         })
+    }
+
+    /// Removes the packages of earlier runs, so that `shoal_*.deb` is one file. One that is to be
+    /// upgraded from stays.
+    fn remove_packages(&self, earlier: Option<&Earlier>) -> anyhow::Result<()> {
+        for entry in fs::read_dir(&self.directory).into_iter().flatten() {
+            let file = entry?.path();
+            let is_package = file.extension().is_some_and(|end| end == "deb" || end == "xz");
+            if is_package && earlier != Some(&Earlier::Package(file.canonicalize()?)) {
+                fs::remove_file(file)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns an empty directory.
@@ -165,14 +210,15 @@ impl Packer {
         Ok(directory)
     }
 
-    fn tarball(&self) -> PathBuf {
-        self.directory.join(format!("shoal_{}_{}.tar.xz", self.version, self.architecture))
+    /// Returns the path of a package.
+    fn file(&self, name: &str, extension: &str) -> PathBuf {
+        self.directory.join(format!("{name}_{}_{}.{extension}", self.version, self.architecture))
     }
 
     /// Packs the files for hosts without dpkg. It contains no directories, so that unpacking it at
     /// `/` does not change any.
     fn pack_tarball(&self, tree: &Path) -> anyhow::Result<PathBuf> {
-        let tarball = self.tarball();
+        let tarball = self.file("shoal", "tar.xz");
         set_modes(tree)?;
         let mut tar = Command::new("tar");
         tar.current_dir(tree)
@@ -191,19 +237,22 @@ impl Packer {
         Ok(tarball)
     }
 
-    /// Packs a tree as version `version` of the package.
-    fn pack(&self, tree: &Path, version: &str, compression: &str) -> anyhow::Result<PathBuf> {
+    /// Packs a tree with the scripts and fields of the directory `packaging`.
+    fn pack(&self, tree: &Path, packaging: &Path, compression: &str) -> anyhow::Result<PathBuf> {
         for script in SCRIPTS {
             let script_in_tree = tree.join("DEBIAN").join(script);
-            write(&script_in_tree, &fs::read_to_string(source("debian").join(script))?)?;
+            write(&script_in_tree, &read(&packaging.join("debian").join(script))?)?;
             process::run(Command::new("chmod").arg("+x").arg(script_in_tree))?;
         }
-        let settings = FILES.iter().map(|(_, to)| to).filter(|to| to.starts_with("etc/"));
+        let settings = FILES
+            .iter()
+            .map(|(_, to)| to)
+            .filter(|to| to.starts_with("etc/") && tree.join(to).exists());
         let settings: String = settings.map(|to| format!("/{to}\n")).collect();
         write(&tree.join("DEBIAN/conffiles"), &settings)?;
-        let fields = fs::read_to_string(source("debian/control"))?;
+        let fields = read(&packaging.join("debian/control"))?;
         let fields = fields.replace("${libraries}", &self.libraries(tree)?);
-        self.make("shoal", version, &fields, tree, compression)
+        self.make("shoal", &fields, tree, compression)
     }
 
     fn pack_symbols(&self, tree: &Path) -> anyhow::Result<PathBuf> {
@@ -212,13 +261,12 @@ impl Packer {
              Description: debug symbols for shoal\n",
             self.version
         );
-        self.make("shoal-dbgsym", &self.version, &fields, tree, "xz")
+        self.make("shoal-dbgsym", &fields, tree, "xz")
     }
 
     fn make(
         &self,
         name: &str,
-        version: &str,
         fields: &str,
         tree: &Path,
         compression: &str,
@@ -228,7 +276,7 @@ impl Packer {
         for file in &files {
             bytes += tree.join(file).metadata()?.len();
         }
-        let architecture = &self.architecture;
+        let Self { version, architecture, .. } = self;
         let control = format!(
             "Package: {name}\nVersion: {version}\nArchitecture: {architecture}\n\
              Maintainer: Shoal maintainers <maintainers@shoal.invalid>\n\
@@ -240,7 +288,7 @@ impl Packer {
         let sums = process::output(Command::new("md5sum").current_dir(tree).args(&files))?;
         write(&tree.join("DEBIAN/md5sums"), &sums)?;
         set_modes(tree)?;
-        let package = self.directory.join(format!("{name}_{version}_{architecture}.deb"));
+        let package = self.file(name, "deb");
         let mut dpkg = Command::new("dpkg-deb");
         dpkg.env("SOURCE_DATE_EPOCH", &self.time)
             .args(["--root-owner-group", &format!("-Z{compression}"), "--build"])
@@ -261,42 +309,6 @@ impl Packer {
         let found = process::output(&mut dependencies)?;
         let found = found.trim().strip_prefix("shlibs:Depends=");
         Ok(found.context("dpkg-shlibdeps found no library")?.to_owned())
-    }
-
-    /// Installs the package that was made in bare Debian roots, upgrades it from `earlier`, and
-    /// removes it. Then installs the tarball. `earlier` is a commit, a program or a package. Without
-    /// it the same files are first packed as an older version.
-    pub(crate) fn check(&self, earlier: Option<&str>) -> anyhow::Result<()> {
-        packages::install(&[
-            Package::new("mmdebstrap", "makes bare Debian roots"),
-            Package::new("busybox-static", "the image of the first service is made of it"),
-            Package::new("iproute2", "connects the host with an outside client"),
-        ])?;
-        let package = format!("shoal_{}_{}.deb", self.version, self.architecture);
-        let earlier = match earlier {
-            Some(given) => earlier::program(given)?,
-            None => self.pack(&self.directory.join("tree"), "0.0.0", "none")?,
-        };
-        let docker = docker::client()?;
-        for release in RELEASES {
-            let root = self.directory.join(release).with_extension("tar");
-            if !root.exists() {
-                println!("Making a bare Debian root ({release}): some minutes.");
-                let incomplete = root.with_extension("incomplete");
-                let mut make = process::as_root(Path::new("/usr/bin/mmdebstrap"), &[])?;
-                make.args(["--quiet", "--variant=minbase", "--format=tar"])
-                    .arg("--include=systemd-sysv,ca-certificates")
-                    .arg(release)
-                    .arg(&incomplete);
-                process::run(&mut make)?;
-                fs::rename(incomplete, &root)?;
-            }
-            let mut check = process::as_root(Path::new("/bin/bash"), &[])?;
-            check.arg(source("check.sh")).arg(root).arg(&earlier);
-            check.arg(self.directory.join(&package)).arg(self.tarball());
-            process::run(check.arg(&docker))?;
-        }
-        Ok(())
     }
 }
 

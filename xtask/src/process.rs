@@ -66,6 +66,14 @@ pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// Returns the version that a `shoal` program reports.
+pub(crate) fn version_of(program: &Path) -> anyhow::Result<semver::Version> {
+    let printed = output(Command::new(program).arg("--version"))?;
+    let version = printed.trim().strip_prefix("shoal ").and_then(|version| version.parse().ok());
+    version
+        .with_context(|| format!("{} is no shoal program: it says {printed:?}", program.display()))
+}
+
 /// Returns the command line as a user would type it.
 fn line(command: &Command) -> String {
     let mut line = command.get_program().to_string_lossy().into_owned();

@@ -63,9 +63,22 @@ echo \"VM-END $failed\"
 sync; echo o > /proc/sysrq-trigger; sleep 60
 ";
 
+/// How the demo runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Demo<'a> {
+    /// What carries its packets between nodes.
+    pub(crate) engine: &'a str,
+    /// The nodes' program, if it is not that of this build.
+    pub(crate) program: Option<&'a Path>,
+}
+
 /// Runs the tests or the demo on the newest Debian kernel of a version. `filter` selects tests by a
-/// part of their name. `demo` names the overlay engine for the demo.
-pub(crate) fn run(version: &str, demo: Option<&str>, filter: Option<&str>) -> anyhow::Result<()> {
+/// part of their name.
+pub(crate) fn run(
+    version: &str,
+    demo: Option<Demo<'_>>,
+    filter: Option<&str>,
+) -> anyhow::Result<()> {
     if std::env::consts::ARCH != "x86_64" {
         bail!("the virtual machine needs an x86-64 host");
     }
@@ -86,7 +99,7 @@ pub(crate) fn run(version: &str, demo: Option<&str>, filter: Option<&str>) -> an
     let kernel = Kernel::fetch(version, &directory)?;
     let root = Root::make(&kernel, &directory.join("root"))?;
     let job = match demo {
-        Some(engine) => root.demo(engine)?,
+        Some(demo) => root.demo(demo)?,
         None => root.tests(filter)?,
     };
     fs::write(root.path.join("job"), job)?;
@@ -254,16 +267,20 @@ impl Root {
     }
 
     /// Copies Shoal's programs and the docker client. Returns the script that runs the demo.
-    fn demo(&self, engine: &str) -> anyhow::Result<String> {
+    fn demo(&self, Demo { engine, program }: Demo<'_>) -> anyhow::Result<String> {
         let target = workspace::target().join("debug");
-        for name in ["shoal", "shoal-demo", "shoal-guardian"] {
+        let program = program.map_or_else(|| target.join("shoal"), Path::to_owned);
+        self.copy(&program)?;
+        for name in ["shoal-demo", "shoal-guardian"] {
             self.copy(&target.join(name))?;
         }
         let docker = docker::client()?;
         self.copy(&docker)?;
         let demo = target.join("shoal-demo");
-        let docker = docker.display();
-        let environment = format!("SHOAL_DOCKER={docker} SHOAL_OVERLAY_ENGINE={engine}");
+        let (docker, program) = (docker.display(), program.display());
+        let environment = format!(
+            "SHOAL_DOCKER={docker} SHOAL_PROGRAM='{program}' SHOAL_OVERLAY_ENGINE={engine}"
+        );
         Ok(format!("{environment} {} || failed=1\n", demo.display()))
     }
 }

@@ -1,9 +1,11 @@
 //! Paths of the clone, its target directory and the cache for tools.
 
+use crate::process;
 use anyhow::Context as _;
 use std::{
     env, fs, io,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 /// Returns the root of the clone.
@@ -17,6 +19,17 @@ pub(crate) fn target() -> PathBuf {
         Some(dir) => root().join(dir),
         None => root().join("target"),
     }
+}
+
+/// Runs git in the clone, and returns its output without the end of the last line.
+pub(crate) fn git(arguments: &[&str]) -> anyhow::Result<String> {
+    let output = process::output(Command::new("git").current_dir(root()).args(arguments))?;
+    Ok(output.trim_end().to_owned())
+}
+
+/// Parses a flag's file to an absolute path, as programs run in other directories.
+pub(crate) fn existing_file(given: &str) -> io::Result<PathBuf> {
+    fs::canonicalize(given)
 }
 
 /// Returns the directory for tools that Debian does not package.

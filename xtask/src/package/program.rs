@@ -1,5 +1,6 @@
 //! Builds the program for the packages, and separates it from its symbols.
 
+use super::read;
 use crate::{object, process, setup, workspace};
 use anyhow::{Context as _, ensure};
 use std::{
@@ -75,13 +76,9 @@ pub(super) fn licences_of_static_libraries() -> anyhow::Result<String> {
     for package in STATIC_LIBRARIES {
         let format = "--showformat=\\n${source:Package} ${source:Version}\\n\\n";
         text += &process::output(Command::new("dpkg-query").args(["--show", format, package]))?;
-        text += &read(&format!("/usr/share/doc/{package}/copyright"))?;
+        text += &read(&Path::new("/usr/share/doc").join(package).join("copyright"))?;
     }
-    Ok(text + "\n" + &read(LGPL)?)
-}
-
-fn read(path: &str) -> anyhow::Result<String> {
-    fs::read_to_string(path).with_context(|| format!("cannot read {path}"))
+    Ok(text + "\n" + &read(Path::new(LGPL))?)
 }
 
 /// Puts the program without symbols into a tree. Returns its size.

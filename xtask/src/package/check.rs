@@ -1,0 +1,89 @@
+//! Installs the packages in bare Debian roots, with an upgrade from an earlier version and back.
+
+use super::{Packer, copy_files, packaging, packed_program, program, version};
+use crate::{
+    docker,
+    earlier::{self, Earlier},
+    packages::{self, Package},
+    process,
+};
+use anyhow::ensure;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// Debian releases in which the package is checked.
+const RELEASES: [&str; 2] = ["bookworm", "trixie"];
+
+/// Directories in which commits have the files of their packages.
+const PACKAGING: [&str; 2] = ["xtask/packaging", "packaging"];
+
+/// Runs `check.sh` in each root. Without `earlier` the same files stand in for an earlier version.
+pub(super) fn run(packer: &Packer, earlier: Option<&Earlier>) -> anyhow::Result<()> {
+    packages::install(&[
+        Package::new("mmdebstrap", "makes bare Debian roots"),
+        Package::new("busybox-static", "the image of the first service is made of it"),
+        Package::new("iproute2", "connects the host with an outside client"),
+    ])?;
+    let old = match earlier {
+        Some(earlier) => installable(packer, earlier)?,
+        None => pack(packer, &packed_program(), &packaging(), "0.0.0")?,
+    };
+    let docker = docker::client()?;
+    for release in RELEASES {
+        let mut check = process::as_root(Path::new("/bin/bash"), &[])?;
+        check.arg(packaging().join("check.sh")).arg(root(packer, release)?).arg(&old);
+        check.arg(packer.file("shoal", "deb")).arg(packer.file("shoal", "tar.xz"));
+        process::run(check.arg(&docker))?;
+    }
+    Ok(())
+}
+
+/// Returns the package of an earlier version, or its program if it had no package. A commit's
+/// program is packed with that commit's units and scripts, and a given program with today's.
+fn installable(packer: &Packer, earlier: &Earlier) -> anyhow::Result<PathBuf> {
+    let files = match earlier {
+        Earlier::Package(package) => return Ok(package.clone()),
+        Earlier::Program(_) => Some(packaging()),
+        Earlier::Commit(commit) => {
+            let sources = earlier::sources(commit)?;
+            PACKAGING.iter().map(|name| sources.join(name)).find(|files| files.is_dir())
+        }
+    };
+    let program = earlier.program()?;
+    let Some(files) = files else { return Ok(program) };
+    pack(packer, &program, &files, &version::of_program(&program, "0")?)
+}
+
+/// Packs a program as an earlier version, apart from the packages that are published.
+fn pack(packer: &Packer, program: &Path, files: &Path, version: &str) -> anyhow::Result<PathBuf> {
+    ensure!(
+        version::rises(version, &packer.version),
+        "the earlier version, {version}, is not below {}",
+        packer.version
+    );
+    let directory = packer.empty("earlier")?;
+    let old = Packer { directory, version: version.to_owned(), ..packer.clone() };
+    let tree = old.empty("tree")?;
+    program::strip(program, &tree)?;
+    copy_files(files, &tree)?;
+    old.pack(&tree, files, "none")
+}
+
+/// Returns the archive of a bare Debian root, which is made once.
+fn root(packer: &Packer, release: &str) -> anyhow::Result<PathBuf> {
+    let root = packer.directory.join(release).with_extension("tar");
+    if !root.exists() {
+        println!("Making a bare Debian root ({release}): some minutes.");
+        let incomplete = root.with_extension("incomplete");
+        let mut make = process::as_root(Path::new("/usr/bin/mmdebstrap"), &[])?;
+        make.args(["--quiet", "--variant=minbase", "--format=tar"])
+            .arg("--include=systemd-sysv,ca-certificates")
+            .arg(release)
+            .arg(&incomplete);
+        process::run(&mut make)?;
+        fs::rename(incomplete, &root)?;
+    }
+    Ok(root)
+}
