@@ -249,7 +249,7 @@ impl Agent {
         }
     }
 
-    /// Changes the labels of the node's engine, and sends them to the managers.
+    /// Changes the labels of the node's daemon, and sends them to the managers.
     pub fn set_engine_labels(&self, labels: BTreeMap<String, String>) {
         self.config.description.send_if_modified(|description| {
             let changed = description.engine_labels != labels;

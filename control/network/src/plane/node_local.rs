@@ -1,5 +1,6 @@
-//! Node-local networks of the cluster: a task has an interface on an interface of the host there,
-//! with the settings of this node's configuration network, and an address that this node assigns.
+//! Node-local networks of the cluster. On such a network a task has a macvlan or ipvlan interface,
+//! whose parent is an interface of the host. Its settings are those of this node's configuration
+//! network, and this node assigns its address.
 use super::Plane;
 use crate::{Configuration, NetworkError, NetworkRequest, define_node_local};
 use crate::{

@@ -1,4 +1,4 @@
-//! Relays clients with IPv6 to containers without.
+//! Relays the traffic of IPv6 clients to containers that have no IPv6 address.
 //!
 //! The load balancer's programs do not translate between the address families. For a container
 //! without IPv6 they pass IPv6 packets to the host's own stack. There a relay accepts them, and

@@ -152,7 +152,7 @@ fn single_attachments(
     attachments
 }
 
-/// The attachment of a single container as the engine sees it; `None` for a task's.
+/// The attachment of a single container as its creator sees it; `None` for a task's.
 pub(crate) fn describe(endpoint: &LocalEndpoint, host: Option<IpAddr>) -> Option<Endpoint> {
     let container = endpoint.container.as_ref()?;
     let of_veth = container.networks.iter().zip(&endpoint.networks);
