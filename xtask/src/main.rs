@@ -20,6 +20,7 @@ mod tally;
 mod test;
 mod test_runs;
 mod toolchain;
+mod unsteady;
 mod vm;
 mod workspace;
 

@@ -12,8 +12,10 @@ pub(crate) struct Tally {
     pub(crate) failed: u64,
     /// One line for each part that did not run, with the reason.
     pub(crate) skipped: Vec<String>,
-    /// Tests that failed first and passed when they were repeated.
-    pub(crate) flaky: Vec<String>,
+    /// One line for each test that failed, and for each fault that a check found without printing it.
+    pub(crate) failures: Vec<String>,
+    /// One line for each test that failed first and passed when it was repeated, with its reason.
+    pub(crate) unsteady: Vec<String>,
     /// Duration and name of each part.
     times: Vec<(Duration, String)>,
     /// Duration and name of each multi-node test. Other tests run side by side in their programs,
@@ -32,18 +34,31 @@ impl Tally {
         self.passed += other.passed;
         self.failed += other.failed;
         self.skipped.extend(other.skipped);
-        self.flaky.extend(other.flaky);
+        self.failures.extend(other.failures);
+        self.unsteady.extend(other.unsteady);
         self.times.extend(other.times);
         self.tests.extend(other.tests);
     }
 
+    /// Counts a check, which passes if it found no fault.
+    pub(crate) fn check(&mut self, faults: Vec<String>) {
+        if faults.is_empty() {
+            self.passed += 1;
+        } else {
+            self.failed += 1;
+        }
+        self.failures.extend(faults);
+    }
+
     /// Counts a failed test as passed if it passed on the second try.
-    pub(crate) fn second_try(&mut self, name: String, again: Tally) {
+    pub(crate) fn second_try(&mut self, name: String, reason: &str, again: Tally) {
         self.times.extend(again.times);
         if (again.passed, again.failed) == (1, 0) {
             self.failed -= 1;
             self.passed += 1;
-            self.flaky.push(name);
+            self.unsteady.push(format!("{name} failed first and passed alone; {reason}"));
+        } else {
+            self.failures.push(name);
         }
     }
 
@@ -95,8 +110,10 @@ mod tests {
     #[test]
     fn a_test_that_passes_on_a_fresh_cluster_counts_as_passed_and_is_named() {
         let mut tally = Tally { passed: 3, failed: 2, ..Tally::default() };
-        tally.second_try("a".to_owned(), Tally { passed: 1, ..Tally::default() });
-        tally.second_try("b".to_owned(), Tally { failed: 1, ..Tally::default() });
-        assert_eq!((tally.passed, tally.failed, tally.flaky), (4, 1, vec!["a".to_owned()]));
+        tally.second_try("a".to_owned(), "it is slow", Tally { passed: 1, ..Tally::default() });
+        tally.second_try("b".to_owned(), "it is slow", Tally { failed: 1, ..Tally::default() });
+        assert_eq!((tally.passed, tally.failed), (4, 1));
+        assert_eq!(tally.unsteady, ["a failed first and passed alone; it is slow"]);
+        assert_eq!(tally.failures, ["b"]);
     }
 }

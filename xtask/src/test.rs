@@ -95,6 +95,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     tally.merge(checked?);
     if is_whole {
         tally_lints(warnings, &mut tally);
+        test_runs::check_unsteady(&programs, &mut tally)?;
     }
     let skips = env::temp_dir().join(format!("shoal-skips-{}", std::process::id()));
     let mut environment = provided?;
@@ -130,13 +131,16 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     for line in &tally.skipped {
         println!("not run: {line}");
     }
-    for name in &tally.flaky {
-        println!("unsteady: {name} failed first and passed when it ran alone");
+    for line in &tally.unsteady {
+        println!("unsteady: {line}");
     }
     if let Some(tests) = tally.slowest_tests() {
         println!("{tests}");
     }
     println!("{}", tally.longest(began.elapsed()));
+    for line in &tally.failures {
+        println!("FAILED: {line}");
+    }
     println!("{} passed, {} failed", tally.passed, tally.failed);
     if tally.failed > 0 { bail!("{} failed", tally.failed) } else { Ok(()) }
 }

@@ -8,6 +8,7 @@ use crate::{
     schedule::{self, Kind},
     tally::Tally,
     test::{TestProgram, heading},
+    unsteady::{self, UNSTEADY},
 };
 use anyhow::Context as _;
 use std::{
@@ -20,9 +21,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// If more tests fail, none is repeated: so many failures are not chance.
-const MAX_SECOND_TRIES: usize = 12;
-
 /// One run of a test program.
 struct TestRun<'a> {
     name: String,
@@ -31,8 +29,8 @@ struct TestRun<'a> {
     arguments: Vec<String>,
 }
 
-/// Runs all tests whose names contain `filter`. Failed tests are repeated alone, as a briefly
-/// overloaded machine can make a test fail.
+/// Runs all tests whose names contain `filter`. Those of [`UNSTEADY`] that fail are repeated
+/// alone.
 pub(crate) fn run(
     programs: &[TestProgram],
     filter: Option<&str>,
@@ -41,7 +39,7 @@ pub(crate) fn run(
 ) -> anyhow::Result<()> {
     let mut with_clusters = Vec::new();
     for program in programs.iter().filter(|program| program.multi_node) {
-        with_clusters.push(runs_with_clusters(program, filter, environment)?);
+        with_clusters.push(runs_with_clusters(program, filter)?);
     }
     // A program with few tests is one short run, which is best for the end.
     with_clusters.sort_by_key(|runs| Reverse(runs.len()));
@@ -55,18 +53,39 @@ pub(crate) fn run(
         arguments: filter.into_iter().map(str::to_owned).collect(),
     }));
     let failed = run_side_by_side(runs, environment, tally)?;
-    if failed.len() > MAX_SECOND_TRIES {
-        return Ok(());
-    }
     for (program, test) in failed {
-        let name = format!("{}: {test}, once more and alone", program.name);
+        let full_name = format!("{}: {test}", program.name);
+        let Some(reason) = unsteady::reason(&program.name, &test) else {
+            tally.failures.push(full_name);
+            continue;
+        };
+        let name = format!("{full_name}, once more and alone");
         heading(&name);
         let mut again = Tally::default();
         let arguments = ["--exact".to_owned(), test.clone()];
         stream(&mut command(program, &arguments, environment)?, &name, &mut again)?;
-        tally.second_try(format!("{}: {test}", program.name), again);
+        tally.second_try(full_name, reason, again);
     }
     Ok(())
+}
+
+/// Checks the entries of [`UNSTEADY`]. Counts as one check. `programs` are all of the workspace.
+pub(crate) fn check_unsteady(programs: &[TestProgram], tally: &mut Tally) -> anyhow::Result<()> {
+    let mut faults = Vec::new();
+    for entry in UNSTEADY {
+        let program = programs.iter().find(|program| program.name == entry.program);
+        let tests = program.map(|program| list(program, None)).transpose()?;
+        faults.extend(entry.fault(&tests.unwrap_or_default()));
+    }
+    tally.check(faults);
+    Ok(())
+}
+
+/// Returns the tests of a program whose names contain `filter`.
+pub(crate) fn list(program: &TestProgram, filter: Option<&str>) -> anyhow::Result<Vec<String>> {
+    let mut command = Command::new(&program.executable);
+    let listed = process::output(command.args(["--list", "--format", "terse"]).args(filter))?;
+    Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
 }
 
 /// Returns the tests that failed. Each thread takes the first run that is left of the kinds that it
@@ -117,13 +136,9 @@ fn run_side_by_side<'a>(
 fn runs_with_clusters<'a>(
     program: &'a TestProgram,
     filter: Option<&str>,
-    environment: &[(&str, String)],
 ) -> anyhow::Result<Vec<TestRun<'a>>> {
-    let mut list = vec!["--list".to_owned(), "--format".to_owned(), "terse".to_owned()];
-    list.extend(filter.map(str::to_owned));
-    let listed = process::output(&mut command(program, &list, environment)?)?;
-    let tests = listed.lines().filter_map(|line| line.strip_suffix(": test"));
-    let parts = schedule::divide(tests, schedule::parts()).into_iter();
+    let tests = list(program, filter)?;
+    let parts = schedule::divide(tests.iter().map(String::as_str), schedule::parts()).into_iter();
     Ok(parts
         .filter(|tests| !tests.is_empty())
         .enumerate()
@@ -210,7 +225,7 @@ fn count(output: &str, status: ExitStatus, name: &str, tally: &mut Tally) -> Vec
     if !counted || (!status.success() && result.failed == 0) {
         // The program crashed before or after it printed its totals.
         tally.failed += 1;
-        println!("FAILED: {name} ({status})");
+        tally.failures.push(format!("{name} ({status})"));
     }
     outcome.failed
 }
