@@ -9,10 +9,8 @@ const NODES: u64 = 50;
 const SERVICES: u64 = 10;
 const REPLICAS: u64 = 100;
 
-/// Twice the default: one process plays all nodes, and on a busy machine it falls behind.
-const HEARTBEAT: &str = "10s";
-/// How long reconnected nodes are observed. A node is down after 6 s without heartbeats.
-const WATCHED: Duration = Duration::from_secs(7);
+/// How long reconnected nodes are observed. A node loses its tasks after 15 s without heartbeats.
+const WATCHED: Duration = Duration::from_secs(16);
 
 #[test]
 fn fifty_nodes_run_a_thousand_tasks_and_keep_them_while_the_manager_restarts() {
@@ -20,7 +18,7 @@ fn fifty_nodes_run_a_thousand_tasks_and_keep_them_while_the_manager_restarts() {
     let manager = cluster.node(0);
     let docker = |args: &[&str]| manager.docker(args).unwrap().ok().unwrap();
     let addr = manager.addr().to_string();
-    docker(&["swarm", "init", "--advertise-addr", &addr, "--dispatcher-heartbeat", HEARTBEAT]);
+    docker(&["swarm", "init", "--advertise-addr", &addr]);
     docker(&["node", "update", "--availability", "drain", manager.name()]);
     let token = docker(&["swarm", "join-token", "-q", "worker"]);
     let port = SocketAddr::new(manager.addr(), 2377);
@@ -41,9 +39,6 @@ fn fifty_nodes_run_a_thousand_tasks_and_keep_them_while_the_manager_restarts() {
         });
         let answer = manager.api("POST", "/services/create", &spec.to_string()).unwrap();
         assert_eq!(answer.status, 201, "{}", answer.body);
-        agents
-            .wait("its tasks to run", patiently(), |p| p.running == (index + 1) * REPLICAS)
-            .unwrap();
     }
     let tasks = SERVICES * REPLICAS;
     // All nodes are on all networks, so each has all others as peers.
