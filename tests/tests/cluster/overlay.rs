@@ -5,7 +5,7 @@ use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
 use shoal_tests::{Cluster, Node, Page, RequestLoop, in_network_of, patiently, wait_for};
 use std::{
-    env, fs,
+    fs,
     net::UdpSocket,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     path::Path,
@@ -185,11 +185,6 @@ const HITCH: Duration = Duration::from_secs(1);
 /// Sends requests from inside by name, and from outside through a published port, while `act` runs.
 /// No request may fail or be delayed.
 fn nothing_fails_while(name: &str, port: u16, act: impl FnOnce(&Cluster)) {
-    answers_within(HITCH, name, port, act);
-}
-
-/// The same. A request may take up to `limit`.
-fn answers_within(limit: Duration, name: &str, port: u16, act: impl FnOnce(&Cluster)) {
     let cluster = cluster();
     let _heartbeats = LongHeartbeats::new(&cluster);
     let mut scene = Scene::on(&cluster);
@@ -235,7 +230,7 @@ fn answers_within(limit: Duration, name: &str, port: u16, act: impl FnOnce(&Clus
     assert!(inside.lost.is_empty(), "{inside:?}");
     assert!(inside.answered > 20 && outside.0 > 20, "{} and {}", inside.answered, outside.0);
     let longest = [inside.longest, outside.1];
-    assert!(longest.iter().all(|time| *time < limit), "{longest:?}\n{}", losses(&cluster));
+    assert!(longest.iter().all(|time| *time < HITCH), "{longest:?}\n{}", losses(&cluster));
     let after = cluster.wait_for_tasks(&web, 3, patiently()).unwrap();
     let ids = |tasks: &[shoal_tests::RunningTask]| {
         let mut ids: Vec<_> = tasks.iter().map(|t| (t.id.clone(), t.pid)).collect();
@@ -268,10 +263,7 @@ fn nothing_is_interrupted_while_every_daemon_restarts() {
 
 #[test]
 fn nothing_is_interrupted_while_every_node_is_upgraded_and_back() {
-    // The engine of the last release does not know all sessions of this one, and drops a few packets
-    // in them. So a SYN may have to be repeated on the way back.
-    let limit = if env::var_os("SHOAL_EARLIER").is_some() { 4 * HITCH } else { HITCH };
-    answers_within(limit, "back", 8143, |cluster| {
+    nothing_fails_while("back", 8143, |cluster| {
         let [_, other] = cluster.versions().unwrap();
         replace_daemons(cluster, &other);
     });
