@@ -12,6 +12,11 @@ fn a_process_uses_the_devices_that_its_cgroup_allows() {
     fs::create_dir(&cgroup).unwrap();
     let rules = [
         json!({ "allow": false, "access": "rwm" }),
+        // Each of these differs from /dev/kmsg in one respect, and must lead to the next rule.
+        json!({ "allow": true, "type": "c", "major": 1, "minor": 11, "access": "m" }),
+        json!({ "allow": true, "type": "b", "major": 1, "minor": 11, "access": "rwm" }),
+        json!({ "allow": true, "type": "c", "major": 2, "minor": 11, "access": "rwm" }),
+        json!({ "allow": true, "type": "c", "major": 1, "minor": 12, "access": "rwm" }),
         // /dev/kmsg
         json!({ "allow": true, "type": "c", "major": 1, "minor": 11, "access": "r" }),
     ];
