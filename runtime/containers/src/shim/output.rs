@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -147,7 +147,9 @@ impl Outputs {
         let until = Instant::now() + DRAIN;
         // The threads send no message. `recv_timeout` returns when all senders are dropped, or
         // after the time limit.
-        let _ = self.done.recv_timeout(DRAIN);
+        if self.done.recv_timeout(DRAIN) == Err(RecvTimeoutError::Timeout) {
+            note("the output has not ended with the container", "its rest is not logged");
+        }
         for queue in &self.targets.queues {
             queue.finish(until);
         }

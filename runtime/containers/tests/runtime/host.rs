@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use crate::common::{Home, exec, logged, logs, run, run_to_end, script, shell};
 use shoal_containers::{ContainerSpec, Device, Mount, Namespace, Stream};
@@ -21,10 +20,10 @@ async fn a_container_in_the_hosts_pid_namespace_sees_its_processes_and_leaves_no
     let text = "cat /proc/1/comm; sleep 1000 & exit 3";
     let spec = ContainerSpec { pid: Namespace::Host, init: Some(true), ..script("host", text) };
     let id = spec.id.clone();
-    let begin = Instant::now();
     let (code, out, err) = run_to_end(&runtime, spec).await;
     assert_eq!((code, out), (3, fs::read_to_string("/proc/1/comm").unwrap()), "{err}");
-    assert!(begin.elapsed() < Duration::from_secs(4), "the background process was not killed");
+    let notes = fs::read_to_string(home.bundle(&id).join("shim.log")).unwrap();
+    assert_eq!(notes, "", "the background process was not killed");
     assert!(!home.v2_node(&id).exists());
 
     let spec = ContainerSpec { pid: Namespace::Host, ..script("killed", "exec sleep 1000") };
