@@ -4,10 +4,13 @@ use crate::{
     fixture::{Scene, cluster},
     upstream::Serving,
 };
+use anyhow::ensure;
+use serde_json::Value;
 use shoal_tests::{Cluster, Page, RunningTask, in_network_of, nslookup, patiently, wait_for};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, UdpSocket},
+    ops::RangeInclusive,
 };
 
 /// Returns the tasks that answer `count` requests in a row.
@@ -23,36 +26,36 @@ pub(crate) fn answers(
     pages.lines().map(|line| Ok(Page::parse(line)?.task)).collect()
 }
 
-/// Returns how often each task answers this many requests in a row.
-fn spread(scene: &Scene<'_>, probe: &RunningTask, url: &str, count: usize) -> Vec<usize> {
-    let mut tasks: BTreeMap<String, usize> = BTreeMap::new();
-    for task in answers(scene.cluster, probe, url, count).unwrap() {
-        *tasks.entry(task).or_default() += 1;
-    }
-    tasks.into_values().collect()
-}
-
+/// Without open connections, the one of two random tasks that has had fewer gets the next. So the
+/// task that is behind gets two thirds of the requests, and the one that is ahead none. The margin
+/// is exceeded less than once in a million runs, but in two of five if tasks are chosen by chance
+/// alone.
 #[test]
 fn requests_through_the_vip_reach_every_task_evenly() {
+    const REQUESTS: usize = 300;
+    const EVEN: RangeInclusive<usize> = 90..=110;
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);
     scene.network("vip-even", &[]);
     scene.begin("vip-even-web", 3, &["--network", "vip-even"], &[]);
     let probe = scene.probe("vip-even-probe", "vip-even");
-    scene.tasks("vip-even-web", 3);
-    wait_for("all three to answer", patiently(), || {
-        anyhow::ensure!(spread(&scene, &probe, "http://vip-even-web/", 12).len() == 3);
+    // No request goes through the VIP before it has all tasks, as the others would be ahead.
+    scene.wait_for_paths(&probe, &scene.tasks("vip-even-web", 3), "vip-even");
+    wait_for("three backends", patiently(), || {
+        let inspect = ["lb", "inspect", "vip-even-web", "-o", "json"];
+        let shown: Value = serde_json::from_str(&cluster.node(probe.node).shoal(&inspect)?.ok()?)?;
+        let backends = shown[0]["Backends"].as_array().into_iter().flatten();
+        ensure!(backends.filter(|backend| backend["State"] == "serving").count() == 3, "{shown}");
         Ok(())
     })
     .unwrap();
-    // On a busy machine some connections stay open longer, and their tasks get fewer new ones.
-    wait_for("an even spread", patiently(), || {
-        let counts = spread(&scene, &probe, "http://vip-even-web/", 300);
-        anyhow::ensure!(counts.iter().sum::<usize>() == 300, "{counts:?}");
-        anyhow::ensure!(counts.iter().all(|n| (90..=110).contains(n)), "{counts:?}");
-        Ok(())
-    })
-    .unwrap();
+    let tasks = answers(&cluster, &probe, "http://vip-even-web/", REQUESTS).unwrap();
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for task in tasks {
+        *counts.entry(task).or_default() += 1;
+    }
+    assert_eq!(counts.values().sum::<usize>(), REQUESTS, "{counts:?}");
+    assert!(counts.len() == 3 && counts.values().all(|count| EVEN.contains(count)), "{counts:?}");
 }
 
 #[test]
@@ -75,7 +78,7 @@ fn a_vip_answers_ping_and_udp() {
     let result = wait_for("an answer", patiently(), || {
         let script = format!("nslookup -type=a anything.example {vip}");
         let found = nslookup(&cluster.exec(&probe, &script)?.stdout);
-        anyhow::ensure!(found == BTreeSet::from([IpAddr::from(answer)]), "{found:?}");
+        ensure!(found == BTreeSet::from([IpAddr::from(answer)]), "{found:?}");
         Ok(())
     });
     drop(serving);
