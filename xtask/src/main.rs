@@ -1,11 +1,13 @@
 //! `cargo xtask`: set-up, build, demo, tests, releases and benchmarks.
 
 mod btf;
+mod cargo;
 mod demo;
 mod docker;
 mod durations;
 mod earlier;
 mod examples;
+mod needs;
 mod object;
 mod outcome;
 mod package;

@@ -1,11 +1,13 @@
 //! Installs what the build needs, and builds.
 
 use crate::{
-    docker, object,
+    cargo, docker,
+    needs::Selection,
+    object,
     packages::{self, Package},
     process, toolchain, workspace,
 };
-use std::{fs, process::Command};
+use std::fs;
 
 /// What the set-up is for. Each purpose includes the requirements of those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,31 +30,13 @@ pub(crate) fn run(purpose: Purpose) -> anyhow::Result<()> {
         Package::new("pkg-config", "finds libseccomp"),
         Package::new("libseccomp-dev", "system call filters of containers"),
     ];
-    if purpose >= Purpose::Demo {
-        wanted.extend([
-            Package::new("busybox-static", "the images of demo and tests are made of it"),
-            Package::new("iproute2", "links and addresses of the test cluster"),
-            Package::new("tcpdump", "captures what crosses the wire between nodes"),
-        ]);
-    }
     if purpose == Purpose::Tests {
+        wanted.extend(Selection::All.packages());
+    } else if purpose >= Purpose::Demo {
         wanted.extend([
-            Package::new("wireguard-go", "another WireGuard, for the overlay to talk to"),
-            Package::new("wireguard-tools", "sets up the other WireGuard"),
-            Package::new("tshark", "reads captures of the tunnel with the keys"),
-            Package::new("libfaketime", "sets the clock of one daemon"),
-            Package::new("procps", "lists the processes of a container"),
-            Package::new("bzip2", "decompresses archives for containers"),
-            Package::new("rclone", "a third-party volume plugin"),
-            Package::new("fuse3", "mounts volumes for rclone"),
-            Package::new("bind9-dnsutils", "queries name servers"),
-            Package::new("unbound-host", "a resolver library, for name servers to answer"),
-            Package::new("python3-pycares", "another one"),
-            Package::new("musl-tools", "another one, of Alpine's images"),
-            Package::new("default-jre-headless", "Java's resolvers"),
-            Package::new("libkmod2", "for systemd-resolved, another resolver"),
-            Package::new("python3-pip", "gets the Docker SDK for Python"),
-            Package::new("iptables", "for Docker's daemon, to compare with"),
+            Package::new("busybox-static", "the images of the demo are made of it"),
+            Package::new("iproute2", "links and addresses of the cluster"),
+            Package::new("tcpdump", "captures what crosses the wire between nodes"),
         ]);
     }
     if purpose >= Purpose::Bench {
@@ -81,8 +65,7 @@ pub(crate) fn run(purpose: Purpose) -> anyhow::Result<()> {
 pub(crate) fn build(purpose: Purpose, release: bool) -> anyhow::Result<()> {
     run(purpose)?;
     object::provide()?;
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.current_dir(workspace::root()).args(["build", "--package", "shoal"]);
+    let mut cargo = cargo::command(&["build", "--package", "shoal"]);
     let programs: &[&str] = match purpose {
         Purpose::Build => &["shoal"],
         Purpose::Demo => &["shoal", "shoal-demo", "shoal-guardian", "shoal-load"],
@@ -95,8 +78,8 @@ pub(crate) fn build(purpose: Purpose, release: bool) -> anyhow::Result<()> {
     }
     cargo.args(programs.iter().flat_map(|program| ["--bin", program]));
     if purpose == Purpose::Demo {
-        // With the tests' features, a later test run reuses most dependencies.
-        cargo.args(["--features", "shoal-tests/as-for-tests"]);
+        // With the tests' features, a later test run reuses the dependencies.
+        cargo.args(["--package", cargo::FEATURES]);
     }
     if release {
         cargo.arg("--release");
@@ -106,9 +89,8 @@ pub(crate) fn build(purpose: Purpose, release: bool) -> anyhow::Result<()> {
 
 /// Builds one optimised program, after installing what the build needs.
 pub(crate) fn build_program(package: &str, program: &str) -> anyhow::Result<()> {
-    let mut cargo = Command::new(env!("CARGO"));
     let args = ["build", "--release", "--package", package, "--bin", program];
-    process::run(cargo.current_dir(workspace::root()).args(args))
+    process::run(&mut cargo::command(&args))
 }
 
 /// Installs the newest versions of other WireGuard implementations, for comparison.

@@ -1,17 +1,22 @@
 //! Runs the simulator, which needs neither root nor the eBPF object.
 
-use crate::workspace;
+use crate::cargo;
 use anyhow::{Context as _, bail};
-use std::process::Command;
 
 /// Exit status of the simulator if an invariant was violated.
 const INVARIANT_VIOLATED: i32 = 1;
 
 /// Builds the simulator and runs it.
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.current_dir(workspace::root());
-    cargo.args(["run", "--quiet", "-p", "shoal-simulator", "--bin", "shoal-simulate", "--"]);
+    let mut cargo = cargo::command(&[
+        "run",
+        "--quiet",
+        "-p",
+        "shoal-simulator",
+        "--bin",
+        "shoal-simulate",
+        "--",
+    ]);
     let status = cargo.args(arguments).status().context("cannot start cargo")?;
     match status.code() {
         Some(0) => Ok(()),

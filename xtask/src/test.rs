@@ -1,13 +1,14 @@
 //! Runs every check and test of the project and prints the totals.
 
 use crate::{
-    docker, earlier, examples,
+    cargo, earlier, examples,
+    needs::Selection,
     object::{self, Comparison},
     setup,
     tally::Tally,
     test_runs, workspace,
 };
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use std::{
     env, fs,
     io::{self, BufRead as _, BufReader},
@@ -31,6 +32,9 @@ const PROGRAM: &str = "SHOAL_PROGRAM";
 /// not by chance.
 const SEED: u64 = 7_290_341;
 
+/// Environment variables of test programs.
+type Environment = Vec<(&'static str, String)>;
+
 /// A test program that cargo built.
 pub(crate) struct TestProgram {
     pub(crate) name: String,
@@ -47,8 +51,11 @@ pub(crate) struct Options {
     /// Run only the tests whose name contains this, and no other check
     #[arg(long, value_name = "NAME")]
     filter: Option<String>,
-    /// Run only the tests that need a cluster, this many times in a row, and no other check
-    #[arg(long, value_name = "TIMES")]
+    /// Build and run only the tests of this crate, such as shoal-cores, and no other check
+    #[arg(long, short, value_name = "CRATE", conflicts_with = "clusters")]
+    package: Option<String>,
+    /// Build and run only the tests that need a cluster, once or this many times, and no other check
+    #[arg(long, value_name = "TIMES", num_args = 0..=1, default_missing_value = "1")]
     clusters: Option<NonZeroU32>,
     /// Let the nodes of clusters run this program, such as a release build
     #[arg(long, value_name = "FILE", value_parser = existing_file)]
@@ -73,34 +80,23 @@ fn existing_file(given: &str) -> io::Result<PathBuf> {
 
 /// Runs the selected tests. Without a selection, runs all tests and all other checks.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let Options { filter, clusters, program, fresh, earlier } = options;
-    let is_whole = filter.is_none() && clusters.is_none();
+    let Options { filter, package, clusters, program, fresh, earlier } = options;
+    let is_whole = filter.is_none() && package.is_none() && clusters.is_none();
     let mut tally = Tally::default();
     let began = Instant::now();
-    setup::run(setup::Purpose::Tests)?;
+    setup::run(if is_whole { setup::Purpose::Tests } else { setup::Purpose::Build })?;
     tally.took(began, "setup");
     object::provide()?;
-    let docker = docker::client()?;
     let start = Instant::now();
-    let (built, provided, checked) = thread::scope(|scope| {
-        // Downloads wait, and most checks use one core.
-        let provided = scope.spawn(programs_of_tests);
-        let checked = scope.spawn(|| checks(is_whole));
-        let built = build_tests(&["--workspace", "--all-targets"]);
-        let join = "it does not panic";
-        (built, provided.join().expect(join), checked.join().expect(join))
-    });
-    let Built { mut programs, warnings } = built?;
+    let (programs, mut environment) = if is_whole {
+        prepare_all(&mut tally)?
+    } else {
+        tally.skipped.push("format, lints, dependencies: only some tests are selected".to_owned());
+        prepare_some(options)?
+    };
     tally.took(start, "building");
-    tally.merge(checked?);
-    if is_whole {
-        tally_lints(warnings, &mut tally);
-        test_runs::check_unsteady(&programs, &mut tally)?;
-    }
     let skips = env::temp_dir().join(format!("shoal-skips-{}", std::process::id()));
-    let mut environment = provided?;
     environment.extend([
-        ("SHOAL_DOCKER", docker.display().to_string()),
         ("SHOAL_SKIPS", skips.display().to_string()),
         ("RUST_BACKTRACE", env::var("RUST_BACKTRACE").unwrap_or_else(|_| "1".to_owned())),
     ]);
@@ -114,7 +110,6 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         tally.took(start, "the earlier program");
     }
     environment.extend(seeds(*fresh)?);
-    programs.retain(|program| program.multi_node || clusters.is_none());
     for _ in 0..clusters.map_or(1, NonZeroU32::get) {
         test_runs::run(&programs, filter.as_deref(), &environment, &mut tally)?;
     }
@@ -142,36 +137,51 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         println!("FAILED: {line}");
     }
     println!("{} passed, {} failed", tally.passed, tally.failed);
-    if tally.failed > 0 { bail!("{} failed", tally.failed) } else { Ok(()) }
+    ensure!(tally.failed == 0, "{} failed", tally.failed);
+    ensure!(tally.passed > 0, "no test was selected");
+    Ok(())
 }
 
-/// Gets the programs that tests use, and returns the environment variables that name them. Tests
-/// are not run without the programs that they need.
-fn programs_of_tests() -> anyhow::Result<Vec<(&'static str, String)>> {
-    // The registry's directory comes last, so that installed programs take precedence over unpacked
-    // ones.
-    let path = env::var("PATH").unwrap_or_default();
-    let mut variables = vec![("PATH", format!("{path}:{}", docker::registry()?.display()))];
-    let programs = [
-        ("SHOAL_CADVISOR", docker::cadvisor()),
-        ("SHOAL_CFSSL", docker::cfssl()),
-        ("SHOAL_CHROMIUM", docker::chromium()),
-        ("SHOAL_COMPOSE", docker::compose()),
-        ("SHOAL_DOCKERD", docker::newest_daemon()),
-        ("SHOAL_DOCKER_PY", docker::python_sdk()),
-        ("SHOAL_POSTGRES", docker::postgres()),
-        ("SHOAL_PROMETHEUS", docker::prometheus()),
-        ("SHOAL_RESOLVED", docker::resolved()),
-        ("SHOAL_TRAEFIK", docker::traefik()),
-    ];
-    let available = |(name, path): (_, Option<PathBuf>)| Some((name, path?.display().to_string()));
-    variables.extend(programs.into_iter().filter_map(available));
-    Ok(variables)
+/// Builds all tests and runs the checks of the sources. Returns the test programs, and the
+/// environment variables that name what they need.
+fn prepare_all(tally: &mut Tally) -> anyhow::Result<(Vec<TestProgram>, Environment)> {
+    let (built, provided, checked) = thread::scope(|scope| {
+        // Downloads wait, and most checks use one core.
+        let provided = scope.spawn(|| Selection::All.provide());
+        let checked = scope.spawn(checks);
+        let built = build_tests(&["--workspace", "--all-targets"]);
+        let join = "it does not panic";
+        (built, provided.join().expect(join), checked.join().expect(join))
+    });
+    let Built { programs, warnings } = built?;
+    tally.merge(checked?);
+    tally_lints(warnings, tally);
+    test_runs::check_unsteady(&programs, tally)?;
+    Ok((programs, provided?))
+}
+
+/// Builds the selected tests and gets what they need, and nothing else.
+fn prepare_some(options: &Options) -> anyhow::Result<(Vec<TestProgram>, Environment)> {
+    let features = ["--package", cargo::FEATURES];
+    let programs = if options.clusters.is_some() {
+        let packages = ["--package", MULTI_NODE, "--package", "shoal"];
+        build_tests(&[&features[..], &packages, &["--test", "*", "--bin", "shoal"]].concat())?
+    } else if let Some(package) = &options.package {
+        if package == MULTI_NODE {
+            build_tests(&[&features[..], &["--package", "shoal", "--bin", "shoal"]].concat())?;
+        }
+        build_tests(&[&features[..], &["--package", package, "--tests"]].concat())?
+    } else {
+        build_tests(&["--workspace", "--all-targets"])?
+    }
+    .programs;
+    let environment = Selection::of(&programs, options.filter.as_deref())?.provide()?;
+    Ok((programs, environment))
 }
 
 /// Environment variables with the seeds of the property tests and of the simulator. `SHOAL_SEED`
 /// repeats a run with a given seed.
-fn seeds(fresh: bool) -> anyhow::Result<Vec<(&'static str, String)>> {
+fn seeds(fresh: bool) -> anyhow::Result<Environment> {
     let given = env::var("SHOAL_SEED").ok();
     let seed = match given {
         Some(seed) => seed,
@@ -185,15 +195,12 @@ fn seeds(fresh: bool) -> anyhow::Result<Vec<(&'static str, String)>> {
     Ok(vec![("PROPTEST_RNG_SEED", seed.clone()), ("SHOAL_SEED", seed)])
 }
 
-/// Runs the checks that need no test program, if the run is a whole one.
-fn checks(is_whole: bool) -> anyhow::Result<Tally> {
+/// Runs the checks that need no test program.
+fn checks() -> anyhow::Result<Tally> {
     let mut tally = Tally::default();
-    if is_whole {
-        ebpf_objects(&mut tally)?;
-        static_checks(&mut tally)?;
-    } else {
-        tally.skipped.push("format, lints, dependencies: only some tests are selected".to_owned());
-    }
+    ebpf_objects(&mut tally)?;
+    static_checks(&mut tally)?;
+    tally.check(cargo::missing_features()?);
     Ok(tally)
 }
 
@@ -261,8 +268,7 @@ fn has_advisory_database() -> bool {
 }
 
 fn cargo(args: &[&str]) -> Command {
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.current_dir(workspace::root()).args(args);
+    let mut cargo = cargo::command(args);
     // cargo finds the subcommands `deny` and `machete` in this `PATH`.
     cargo.env("PATH", workspace::path_with_tools().unwrap_or_default());
     cargo
@@ -333,7 +339,7 @@ pub(crate) fn build_tests(what: &[&str]) -> anyhow::Result<Built> {
     }
     let status = child.wait()?;
     if !status.success() {
-        bail!("the workspace does not build ({status})");
+        bail!("the tests cannot be built ({status})");
     }
     Ok(built)
 }
