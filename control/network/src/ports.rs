@@ -182,6 +182,7 @@ impl fmt::Display for InUse {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::{thread, time::Duration};
 
     fn port(protocol: u8, published: u16) -> PortBinding {
         PortBinding { protocol, published, target: 80, host_ip: None }
@@ -201,7 +202,13 @@ mod tests {
         );
         assert_eq!(error.to_string(), expected);
         ports.release("a");
-        assert_eq!(ports.take("b", std::slice::from_ref(&same), |_| false).unwrap(), [same]);
+        // A child process of another test has a copy of the socket until it runs its program. The
+        // pauses block the runtime, so `ports` itself cannot free the port meanwhile.
+        let again = (0..1_000).find_map(|_| {
+            let taken = ports.take("b", std::slice::from_ref(&same), |_| false);
+            taken.inspect_err(|_| thread::sleep(Duration::from_millis(10))).ok()
+        });
+        assert_eq!(again, Some(vec![same]));
     }
 
     #[tokio::test]

@@ -135,7 +135,11 @@ mod tests {
         let expected = [format!("{}/tcp", listen.port()), format!("{port}/udp")];
         assert_eq!(busy_ports(listen, port), expected);
         drop((control, data_path));
-        assert!(busy_ports(listen, port).is_empty());
+        // A child process of another test has copies of the sockets until it runs its program.
+        assert!((0..1_000).any(|_| {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+            busy_ports(listen, port).is_empty()
+        }));
     }
 
     #[test]
