@@ -80,6 +80,9 @@ pub(crate) fn build(purpose: Purpose, release: bool) -> anyhow::Result<()> {
     if purpose == Purpose::Demo {
         // With the tests' features, a later test run reuses the dependencies.
         cargo.args(["--package", cargo::FEATURES]);
+        // The workspace's own crates compile a fourth quicker so. The tests build them again in any
+        // case, with lints.
+        cargo.args(["--config=profile.dev.debug=false", "--config=profile.dev.incremental=false"]);
     }
     if release {
         cargo.arg("--release");
