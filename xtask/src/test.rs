@@ -54,6 +54,9 @@ pub(crate) struct Options {
     /// Build and run only the tests of this crate, such as shoal-cores, and no other check
     #[arg(long, short, value_name = "CRATE", conflicts_with = "clusters")]
     package: Option<String>,
+    /// Of that crate, only the unit tests of its library
+    #[arg(long, requires = "package")]
+    lib: bool,
     /// Build and run only the tests that need a cluster, once or this many times, and no other check
     #[arg(long, value_name = "TIMES", num_args = 0..=1, default_missing_value = "1")]
     clusters: Option<NonZeroU32>,
@@ -80,7 +83,7 @@ fn existing_file(given: &str) -> io::Result<PathBuf> {
 
 /// Runs the selected tests. Without a selection, runs all tests and all other checks.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let Options { filter, package, clusters, program, fresh, earlier } = options;
+    let Options { filter, package, lib: _, clusters, program, fresh, earlier } = options;
     let is_whole = filter.is_none() && package.is_none() && clusters.is_none();
     let mut tally = Tally::default();
     let began = Instant::now();
@@ -170,7 +173,8 @@ fn prepare_some(options: &Options) -> anyhow::Result<(Vec<TestProgram>, Environm
         if package == MULTI_NODE {
             build_tests(&[&features[..], &["--package", "shoal", "--bin", "shoal"]].concat())?;
         }
-        build_tests(&[&features[..], &["--package", package, "--tests"]].concat())?
+        let targets = if options.lib { "--lib" } else { "--tests" };
+        build(&[&["test", "--no-run"], &features[..], &["--package", package, targets]].concat())?
     } else {
         build_tests(&["--workspace", "--all-targets"])?
     }
@@ -324,9 +328,14 @@ fn linting(args: &[&str]) -> Command {
 
 /// Builds all given targets in one cargo run, so that each dependency is compiled once.
 pub(crate) fn build_tests(what: &[&str]) -> anyhow::Result<Built> {
+    build(&[&["build"], what].concat())
+}
+
+/// Runs a cargo command that builds test programs.
+fn build(args: &[&str]) -> anyhow::Result<Built> {
     heading("building, with lints");
-    let mut cargo = linting(&["build"]);
-    cargo.args(what).args(["--message-format", "json"]).stdout(Stdio::piped());
+    let mut cargo = linting(args);
+    cargo.args(["--message-format", "json"]).stdout(Stdio::piped());
     let mut child = cargo.spawn().context("cannot start cargo")?;
     let mut built = Built { programs: Vec::new(), warnings: 0 };
     for line in BufReader::new(child.stdout.take().expect("it is piped")).lines() {

@@ -19,3 +19,5 @@ use shoal_tests as _;
 use snow as _;
 use tracing_subscriber as _;
 use x25519_dalek as _;
+
+fn main() {}
