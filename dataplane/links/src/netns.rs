@@ -252,6 +252,8 @@ mod tests {
     #[test]
     fn namespaces_that_are_created_at_once_on_a_private_mount_share_one_mount() {
         const AT_ONCE: usize = 8;
+        // The threads meet at the wrong moment in about one round of twelve.
+        const ROUNDS: usize = 32;
         let top = std::env::temp_dir().join(format!("shoal-links-once-{}", std::process::id()));
         let round = |dir: &Path| {
             let barrier = Barrier::new(AT_ONCE);
@@ -271,10 +273,10 @@ mod tests {
             // SAFETY: only the mounts of this thread change, and the thread ends here.
             unsafe { unshare_unsafe(UnshareFlags::NEWNS) }?;
             mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
-            Ok(["a", "b", "c", "d"].map(|dir| round(&top.join(dir))))
+            Ok((0..ROUNDS).map(|n| round(&top.join(n.to_string()))).collect::<Vec<_>>())
         });
         fs::remove_dir_all(&top).unwrap();
-        assert_eq!(mounts.expect("needs CAP_SYS_ADMIN"), [1; 4]);
+        assert_eq!(mounts.expect("needs CAP_SYS_ADMIN"), [1; ROUNDS]);
     }
 
     #[test]
