@@ -99,7 +99,9 @@ fn arguments(step: Step, options: &Options, program: Option<&Path>) -> Option<Ve
             let static_program = options.given.static_program.as_deref();
             (&["package", "--check", "--earlier", earlier], program, static_program)
         }
-        Step::Mixed => (&["test", "--filter", "upgrade", "--earlier", earlier], program, None),
+        Step::Mixed => {
+            (&["test", "--clusters=1", "--filter", "upgrade", "--earlier", earlier], program, None)
+        }
         Step::Kernel => (&["vm", "--kernel", KERNEL], None, None),
         Step::Demo => (&["vm", "--kernel", KERNEL, "--demo"], program, None),
     };
@@ -191,7 +193,7 @@ mod tests {
         let lines: Vec<String> = Step::value_variants().iter().filter_map(line).collect();
         let expected = [
             "package --check --earlier last-release --program=FILE --static-program=FILE",
-            "test --filter upgrade --earlier last-release --program=FILE",
+            "test --clusters=1 --filter upgrade --earlier last-release --program=FILE",
             "vm --kernel 6.1",
             "vm --kernel 6.1 --demo --program=FILE",
         ];
