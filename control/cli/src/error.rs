@@ -14,6 +14,9 @@ pub(crate) enum CliError {
     /// The command or its arguments are invalid.
     #[error("{0}")]
     Usage(String),
+    /// The template of `--format` is invalid, or does not fit the answer.
+    #[error(transparent)]
+    Format(#[from] shoal_template::FormatError),
     /// Input or output failed.
     #[error("{action}: {reason}")]
     Io { action: String, reason: String },

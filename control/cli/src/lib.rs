@@ -27,7 +27,6 @@ mod settings;
 mod signals;
 mod ssh;
 mod table;
-mod template;
 mod terminal;
 mod text;
 mod tls;

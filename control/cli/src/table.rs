@@ -1,10 +1,8 @@
 //! Tables in the layout of Go's `tabwriter` with Docker's settings: columns at least 10 wide, 3
 //! blanks between them, no padding after the last.
-use crate::{
-    error::{CliError, CliResult},
-    template::{Labels, Template},
-};
+use crate::error::CliResult;
 use serde_json::{Map, Value};
+use shoal_template::{Format, Labels};
 use std::fmt::Write;
 
 /// Minimum width of a column in lists.
@@ -80,7 +78,6 @@ impl Table {
 
     /// The table as `--format` says: `table`, `json`, a template, or `table` and a template.
     pub(crate) fn render_as(&self, format: Option<&str>) -> CliResult<String> {
-        let refused = |e: String| CliError::usage(e);
         let template = match format.map(str::trim) {
             None | Some("" | "table") => return Ok(self.render()),
             Some("json") => "{{json .}}",
@@ -89,15 +86,15 @@ impl Table {
         let in_columns = template.strip_prefix("table ").map(str::trim_start);
         // A shell passes these as they are typed.
         let text = in_columns.unwrap_or(template).replace("\\t", "\t").replace("\\n", "\n");
-        let template = Template::parse(&text).map_err(refused)?;
+        let template = Format::parse(&text)?;
         let mut lines = Vec::new();
         if in_columns.is_some() {
             let headings = template.render_row(&self.headings(), Labels::Heading);
-            lines.push(headings.map_err(refused)?);
+            lines.push(headings?);
         }
         for (at, object) in self.objects().enumerate() {
             let labels = Labels::Of(self.labels.get(at).unwrap_or(&Value::Null));
-            lines.push(template.render_row(&object, labels).map_err(refused)?);
+            lines.push(template.render_row(&object, labels)?);
         }
         if in_columns.is_none() {
             return Ok(lines.iter().map(|line| format!("{line}\n")).collect());

@@ -2,7 +2,7 @@
 use super::{container, image, inspect::template, volume};
 use crate::{
     client::Client,
-    error::{CliError, CliResult},
+    error::CliResult,
     table::Table,
     text::{ago, at, id, list, number, total_size},
 };
@@ -43,7 +43,7 @@ pub(crate) async fn run(client: &Client, format: Option<&str>, verbose: bool) ->
             "Volumes": objects(&volumes),
             "BuildCache": objects(&builds),
         });
-        println!("{}", template.render(&all).map_err(CliError::usage)?);
+        println!("{}", template.render(&all)?);
         return Ok(());
     }
     println!("Images space usage:\n");

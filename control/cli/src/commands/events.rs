@@ -3,7 +3,7 @@ use super::{container::moment, filters, inspect::template};
 use crate::{
     args::Events,
     client::Client,
-    error::{CliError, CliResult},
+    error::CliResult,
     lines::Lines,
     text::{at, escape, number},
 };
@@ -23,7 +23,7 @@ pub(crate) async fn run(client: &Client, events: Events) -> CliResult<()> {
     while let Some(event) = lines.next_value().await? {
         match &template {
             None => println!("{}", line(&event, &Local)),
-            Some(template) => println!("{}", template.render(&event).map_err(CliError::usage)?),
+            Some(template) => println!("{}", template.render(&event)?),
         }
     }
     Ok(())

@@ -4,10 +4,10 @@ use crate::{
     args::Inspect,
     client::Client,
     error::{CliError, CliResult},
-    template::Template,
     text::{escape, pretty},
 };
 use serde_json::Value;
+use shoal_template::{Format, FormatError};
 
 /// Kinds in Docker's order, with the start and the end of their paths.
 const KINDS: [(&str, &str, &str); 10] = [
@@ -46,23 +46,24 @@ pub(crate) async fn several(
 const BAD_TEMPLATE: u8 = 64;
 
 /// The template of `--format`; `None` means a JSON list.
-pub(crate) fn template(format: Option<&str>) -> CliResult<Option<Template>> {
+pub(crate) fn template(format: Option<&str>) -> CliResult<Option<Format>> {
     let text = match format {
         None | Some("") => return Ok(None),
         Some("json") => "{{json .}}",
         Some(text) => text,
     };
-    let refused = |message| CliError::Exec { message, code: BAD_TEMPLATE };
-    Template::parse(text).map(Some).map_err(refused)
+    let refused =
+        |error: FormatError| CliError::Exec { message: error.to_string(), code: BAD_TEMPLATE };
+    Format::parse(text).map(Some).map_err(refused)
 }
 
 /// Prints objects in a JSON list, or by a template.
-pub(crate) fn print(found: &[Value], template: Option<&Template>) -> CliResult<()> {
+pub(crate) fn print(found: &[Value], template: Option<&Format>) -> CliResult<()> {
     match template {
         None => println!("{}", pretty(&found)),
         Some(template) => {
             for one in found {
-                println!("{}", template.render(one).map_err(CliError::usage)?);
+                println!("{}", template.render(one)?);
             }
         }
     }

@@ -2,7 +2,7 @@
 use crate::{
     client::Client,
     commands::inspect::template,
-    error::{CliError, CliResult},
+    error::CliResult,
     text::{at, binary_size, list, number},
 };
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// Prints by a template. Returns false if there is none.
 fn formatted(format: Option<&str>, value: impl FnOnce() -> Value) -> CliResult<bool> {
     let Some(template) = template(format)? else { return Ok(false) };
-    println!("{}", template.render(&value()).map_err(CliError::usage)?);
+    println!("{}", template.render(&value())?);
     Ok(true)
 }
 

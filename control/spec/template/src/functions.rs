@@ -59,6 +59,9 @@ impl Function {
             Function::Not => Ok(Value::Bool(!exactly::<1>(values)?[0].truth())),
             Function::Len => {
                 let [value] = exactly(values)?;
+                if machine.is_format() && matches!(value, Value::Nil) {
+                    return number(0);
+                }
                 let len = value.len().ok_or_else(|| format!("len of type {}", value.kind()))?;
                 number(len)
             }
@@ -102,17 +105,17 @@ impl Function {
             }
             Function::Secret => {
                 machine.quiet = true;
-                let sources = machine.sources.map(|s| &s.secrets);
+                let sources = machine.sources().map(|s| &s.secrets);
                 target(machine, "secret", sources.and_then(|s| found(s, values)), values)
             }
             Function::Config => {
-                let sources = machine.sources.map(|s| &s.configs);
+                let sources = machine.sources().map(|s| &s.configs);
                 target(machine, "config", sources.and_then(|s| found(s, values)), values)
             }
             Function::Env => {
                 let [name] = exactly(values)?;
                 let name = bytes(name)?;
-                let all = machine.sources.map_or(&[][..], |s| s.env).iter();
+                let all = machine.sources().map_or(&[][..], |s| s.env).iter();
                 let value =
                     all.filter_map(|e| e.split_once('=')).find(|(n, _)| n.as_bytes() == name);
                 Ok(Value::lent(value.map_or(&[], |(_, value)| value.as_bytes())))
@@ -147,7 +150,7 @@ pub(super) fn size(value: &Value<'_>) -> Result<usize, String> {
 }
 
 fn number<'a>(n: usize) -> Made<'a> {
-    i64::try_from(n).map(Value::Int).map_err(|_| "too large a number".to_owned())
+    i128::try_from(n).map(Value::Int).map_err(|_| "too large a number".to_owned())
 }
 
 /// Writes the arguments with `of` into a new string.
@@ -180,10 +183,14 @@ fn index<'a>(machine: &mut Machine<'a>, values: &[Value<'a>]) -> Made<'a> {
                 let found = std::str::from_utf8(key).ok().and_then(|key| labels.get(key));
                 Value::lent(found.map_or(&[], |value| value.as_bytes()))
             }
+            Value::Object(object) => {
+                let found = object.get(&*String::from_utf8_lossy(bytes(key)?));
+                found.map_or(Value::Nil, Value::of_json)
+            }
             Value::List(list) => list.get(size(key)?).cloned().ok_or_else(out_of_range)?,
             Value::Text(text) => {
                 let byte = text.bytes().get(size(key)?).ok_or_else(out_of_range)?;
-                Value::Int(i64::from(*byte))
+                Value::Int(i128::from(*byte))
             }
             other => return Err(format!("can't index item of type {}", other.kind())),
         };
@@ -197,7 +204,7 @@ fn slice<'a>(machine: &mut Machine<'a>, values: &[Value<'a>]) -> Made<'a> {
     if ends.len() > 2 {
         return Err("at most two numbers can follow".to_owned());
     }
-    let len = of.len().filter(|_| !matches!(of, Value::Labels(_)));
+    let len = of.len().filter(|_| !matches!(of, Value::Labels(_) | Value::Object(_)));
     let len = len.ok_or_else(|| format!("can't slice item of type {}", of.kind()))?;
     let from = ends.first().map_or(Ok(0), size)?;
     let to = ends.get(1).map_or(Ok(len), size)?;
@@ -228,6 +235,19 @@ fn compared_bytes(a: &Value<'_>, b: &Value<'_>) -> usize {
     }
 }
 
+/// In JSON a whole number may be one of Go's fractions, so a format compares the two.
+fn comparable<'a>(machine: &Machine<'a>, a: &Value<'a>, b: &Value<'a>) -> (Value<'a>, Value<'a>) {
+    match (a, b) {
+        (Value::Int(n), Value::Float(_)) if machine.is_format() => {
+            (Value::Float(*n as f64), b.clone())
+        }
+        (Value::Float(_), Value::Int(n)) if machine.is_format() => {
+            (a.clone(), Value::Float(*n as f64))
+        }
+        _ => (a.clone(), b.clone()),
+    }
+}
+
 /// Whether the first value equals one of the others.
 fn equal_to_one<'a>(machine: &mut Machine<'a>, values: &[Value<'a>]) -> Made<'a> {
     let (first, others) = match values.split_first() {
@@ -236,7 +256,8 @@ fn equal_to_one<'a>(machine: &mut Machine<'a>, values: &[Value<'a>]) -> Made<'a>
     };
     for other in others {
         machine.work(compared_bytes(first, other))?;
-        if same(first, other).map_err(incomparable)? {
+        let (first, other) = comparable(machine, first, other);
+        if same(&first, &other).map_err(incomparable)? {
             return Ok(Value::Bool(true));
         }
     }
@@ -250,7 +271,8 @@ fn compared<'a>(
 ) -> Made<'a> {
     let [a, b] = exactly(values)?;
     machine.work(compared_bytes(a, b))?;
-    Ok(Value::Bool(order(a, b).map_err(incomparable)?.is_some_and(wanted)))
+    let (a, b) = comparable(machine, a, b);
+    Ok(Value::Bool(order(&a, &b).map_err(incomparable)?.is_some_and(wanted)))
 }
 
 /// The content of a target, which is the only argument.

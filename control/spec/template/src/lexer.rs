@@ -36,7 +36,7 @@ pub(super) enum Token<'a> {
     /// A keyword or a function.
     Word(&'a str),
     Text(Text<'a>),
-    Int(i64),
+    Int(i128),
     Float(f64),
     /// `:=`
     Declare,
@@ -122,7 +122,9 @@ impl<'a> Lexer<'a> {
             let spaced = self.at > before;
             let rest = self.rest();
             if rest.is_empty() {
-                return self.fault(begin, "this action has no end (\"}}\")");
+                return Err(
+                    Fault::new(begin, "this action has no end (\"}}\")").in_go("unclosed action")
+                );
             }
             if let Some(trim) = self.closed(spaced) {
                 return Ok(Words { lexemes: Some(lexemes), trim });
@@ -179,14 +181,14 @@ impl<'a> Lexer<'a> {
             b'0'..=b'9' => self.number(rest),
             b'+' | b'-' | b'.' if second.is_ascii_digit() => self.number(rest),
             b'$' => {
-                let name = name(&rest[1..]);
+                let name = name(&rest[1..], char::is_alphanumeric);
                 one(Token::Variable(name), 1 + name.len())
             }
-            b'.' => match name(&rest[1..]) {
+            b'.' => match name(&rest[1..], char::is_alphanumeric) {
                 "" => one(Token::Dot, 1),
                 name => one(Token::Field(name), 1 + name.len()),
             },
-            _ => match name(rest) {
+            _ => match name(rest, |c| c.is_ascii_alphanumeric()) {
                 "" => {
                     let len = first(rest).map_or(1, char::len_utf8);
                     let shown = quoted(&rest[..len], self.quiet);
@@ -231,7 +233,7 @@ impl<'a> Lexer<'a> {
         let float = || signed(&lower).parse::<f64>().ok().filter(|f| decimal && f.is_finite());
         let fraction = decimal && lower.contains(['.', 'e']);
         match (int, fraction) {
-            (Some(n), _) => Ok((Token::Int(n), len)),
+            (Some(n), _) => Ok((Token::Int(n.into()), len)),
             (None, true) if float().is_some() => Ok((Token::Float(float().unwrap_or(0.0)), len)),
             _ => {
                 let shown = quoted(&rest[..len], self.quiet);
@@ -256,8 +258,8 @@ impl<'a> Lexer<'a> {
             return Err(bad());
         }
         let number = match character {
-            Escape::Character(c) => i64::from(u32::from(c)),
-            Escape::Byte(b) => i64::from(b),
+            Escape::Character(c) => i128::from(u32::from(c)),
+            Escape::Byte(b) => i128::from(b),
         };
         Ok((Token::Int(number), len + 2))
     }
@@ -284,7 +286,10 @@ impl<'a> Lexer<'a> {
                     }
                     at += len;
                 }
-                Some(b'\n') | None => return self.fault(self.at, "a string has no end ('\"')"),
+                Some(b'\n') | None => {
+                    let fault = Fault::new(self.at, "a string has no end ('\"')");
+                    return Err(fault.in_go("unterminated quoted string"));
+                }
                 Some(byte) => {
                     text.push(*byte);
                     at += 1;
@@ -327,16 +332,11 @@ enum Escape {
     Character(char),
 }
 
-/// The name at the beginning of `text`: letters, digits and underscores, without a leading digit.
-fn name(text: &[u8]) -> &str {
+/// The name at the beginning of `text`: underscores and the characters that are `allowed`.
+fn name(text: &[u8], allowed: fn(char) -> bool) -> &str {
     let mut len = 0;
-    while let Some(byte) = text.get(len) {
-        match byte {
-            b'_' | b'a'..=b'z' | b'A'..=b'Z' => {}
-            b'0'..=b'9' if len > 0 => {}
-            _ => break,
-        }
-        len += 1;
+    while let Some(c) = first(&text[len..]).filter(|c| *c == '_' || allowed(*c)) {
+        len += c.len_utf8();
     }
     std::str::from_utf8(&text[..len]).unwrap_or_default()
 }

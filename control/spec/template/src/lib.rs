@@ -1,8 +1,9 @@
-//! Docker's templates for services, secrets and configs, which are Go's `text/template`.
+//! Go's `text/template`, as Docker has it for services, secrets, configs, logs and `--format`.
 //!
 //! A service's environment variables, host name and mounts are templates with the [`Context`] of a
 //! task ([`expand`]). Secrets and configs with a templating driver also have [`Sources`]
 //! ([`expand_payload`]). The tag of a log is a template with its container's data ([`expand_tag`]).
+//! A [`Format`] is a template of the command line, over JSON.
 //!
 //! The crate is pure and runs no tokio task. It is apart from `shoal-spec` and uses no other crate
 //! of the workspace, because the cores and the command line need it without the container runtime.
@@ -28,6 +29,7 @@
 
 mod buffer;
 mod context;
+mod format;
 mod functions;
 mod lexer;
 mod machine;
@@ -39,8 +41,9 @@ mod texts;
 mod value;
 
 pub use context::{Context, LogContext, Sources};
+pub use format::{Format, FormatError, Labels};
 
-use machine::Machine;
+use machine::{Data, Machine};
 use zeroize::Zeroizing;
 
 /// Maximum size of a template, bytes: the largest config.
@@ -54,6 +57,8 @@ pub const MAX_VARIABLES: usize = 100;
 /// Maximum number of commands and loop iterations in one expansion. They take some hundredths of a
 /// second.
 pub const MAX_STEPS: usize = 100_000;
+/// The same for a format, which runs only in its user's own process.
+const MAX_FORMAT_STEPS: usize = 1_000_000;
 /// Maximum number of bytes that functions read and write in one expansion.
 pub const MAX_WORK: usize = 64 << 20;
 /// Maximum size of an expanded secret or config, bytes: the largest config.
@@ -82,11 +87,17 @@ struct Fault {
     /// Byte of the template.
     at: usize,
     reason: String,
+    /// Go's words for the reason, which the command line shows as Docker's client does.
+    in_go: Option<String>,
 }
 
 impl Fault {
     fn new(at: usize, reason: impl Into<String>) -> Fault {
-        Fault { at, reason: reason.into() }
+        Fault { at, reason: reason.into(), in_go: None }
+    }
+
+    fn in_go(self, words: impl Into<String>) -> Fault {
+        Fault { in_go: Some(words.into()), ..self }
     }
 }
 
@@ -146,18 +157,19 @@ fn run(
         }
         let pieces = lexer::pieces(template, quiet)?;
         let nodes = parser::parse(&pieces, sources.is_some(), quiet)?;
-        Machine::new(context, sources, most).run(&nodes)
+        Machine::new(Data::Task(context, sources), most).run(&nodes)
     })();
     expanded.map_err(|fault| {
-        let before = &template[..fault.at.min(template.len())];
-        let line_start = before.iter().rposition(|b| *b == b'\n').map_or(0, |n| n + 1);
-        TemplateError {
-            name: name.to_owned(),
-            line: 1 + before.iter().filter(|b| **b == b'\n').count(),
-            column: 1 + before.len() - line_start,
-            reason: fault.reason,
-        }
+        let (line, column) = position(template, fault.at);
+        TemplateError { name: name.to_owned(), line, column, reason: fault.reason }
     })
+}
+
+/// Line and column of a byte of the template, both from 1.
+fn position(template: &[u8], at: usize) -> (usize, usize) {
+    let before = &template[..at.min(template.len())];
+    let line_start = before.iter().rposition(|b| *b == b'\n').map_or(0, |n| n + 1);
+    (1 + before.iter().filter(|b| **b == b'\n').count(), 1 + before.len() - line_start)
 }
 
 /// Replaces text in errors that may be secret.

@@ -1,19 +1,33 @@
 //! Executes a parsed template.
 use crate::{
-    Fault, MAX_STEPS, MAX_WORK,
+    Fault, MAX_FORMAT_STEPS, MAX_STEPS, MAX_WORK,
     buffer::{Buffer, Full},
     context::{Context, Part, Sources},
-    functions::Function,
+    format::{self, Labels},
+    functions::{Function, bytes},
     parser::{Base, Branch, Command, Node, Operand, Pipeline},
     quoted,
     value::Value,
 };
+use serde_json::Value as Json;
 use zeroize::Zeroizing;
+
+/// What a template reads.
+#[derive(Clone, Copy)]
+pub(super) enum Data<'a> {
+    /// A task or a log, with the sources of a secret or config.
+    Task(&'a Context, Option<&'a Sources<'a>>),
+    /// An answer of the API. It may lack fields that other answers have.
+    Json(&'a Json),
+    /// An object in a list, which has all its fields.
+    Row(&'a Json, Labels<'a>),
+}
 
 /// One expansion.
 pub(super) struct Machine<'a> {
-    pub(super) context: &'a Context,
-    pub(super) sources: Option<&'a Sources<'a>>,
+    data: Data<'a>,
+    /// The value of `$`.
+    root: Value<'a>,
     /// Whether errors quote nothing, because a secret has been read, or the template is one.
     pub(super) quiet: bool,
     out: Buffer,
@@ -32,15 +46,14 @@ enum Flow {
 
 impl<'a> Machine<'a> {
     /// Writes at most this number of bytes.
-    pub(super) fn new(
-        context: &'a Context,
-        sources: Option<&'a Sources<'a>>,
-        most: usize,
-    ) -> Machine<'a> {
+    pub(super) fn new(data: Data<'a>, most: usize) -> Machine<'a> {
         Machine {
-            context,
-            sources,
-            quiet: sources.is_some_and(|s| s.secret),
+            data,
+            root: match data {
+                Data::Task(context, _) => Value::Part(context, Part::root(context)),
+                Data::Json(json) | Data::Row(json, _) => Value::of_json(json),
+            },
+            quiet: matches!(data, Data::Task(_, Some(sources)) if sources.secret),
             out: Buffer::new(most),
             most,
             variables: vec![],
@@ -49,8 +62,20 @@ impl<'a> Machine<'a> {
         }
     }
 
+    /// Whether the template is one of the command line.
+    pub(super) fn is_format(&self) -> bool {
+        !matches!(self.data, Data::Task(..))
+    }
+
+    pub(super) fn sources(&self) -> Option<&'a Sources<'a>> {
+        match self.data {
+            Data::Task(_, sources) => sources,
+            Data::Json(_) | Data::Row(..) => None,
+        }
+    }
+
     pub(super) fn run(mut self, nodes: &'a [Node<'a>]) -> Result<Zeroizing<Vec<u8>>, Fault> {
-        self.walk(&Value::Part(self.context, Part::root(self.context)), nodes)?;
+        self.walk(&self.root.clone(), nodes)?;
         Ok(self.out.done())
     }
 
@@ -64,7 +89,10 @@ impl<'a> Machine<'a> {
                 Node::Action(pipeline) => {
                     let value = self.pipeline(dot, pipeline)?;
                     if pipeline.sets.is_empty() {
-                        let written = value.write(&mut self.out);
+                        let written = match value {
+                            Value::Nil if self.is_format() => self.out.text("<no value>"),
+                            value => value.write(&mut self.out),
+                        };
                         self.fits(pipeline.at, written)?;
                     } else {
                         self.set(pipeline, 0, value);
@@ -116,27 +144,26 @@ impl<'a> Machine<'a> {
         let before = self.variables.len();
         let value = self.pipeline(dot, &branch.pipeline)?;
         // The iterator never holds all elements at once.
-        let mut turns: Box<dyn Iterator<Item = (Value<'a>, Value<'a>)> + 'a> =
-            match value {
-                Value::List(list) => {
-                    let items = (0..list.len()).map(move |n| list[n].clone());
-                    Box::new((0..).map(Value::Int).zip(items))
-                }
-                Value::Labels(labels) => Box::new(labels.iter().map(|(key, value)| {
-                    (Value::lent(key.as_bytes()), Value::lent(value.as_bytes()))
-                })),
-                Value::Int(n) if branch.pipeline.sets.len() < 2 => {
-                    Box::new((0..n).map(|n| (Value::Int(n), Value::Int(n))))
-                }
-                Value::Nil => Box::new(std::iter::empty()),
-                other => {
-                    let kind = other.kind();
-                    return Err(Fault::new(
-                        at,
-                        format!("range can't iterate over a value of type {kind}"),
-                    ));
-                }
-            };
+        let mut turns: Box<dyn Iterator<Item = (Value<'a>, Value<'a>)> + 'a> = match value {
+            Value::List(list) => {
+                let items = (0..list.len()).map(move |n| list[n].clone());
+                Box::new((0..).map(Value::Int).zip(items))
+            }
+            Value::Labels(_) | Value::Object(_) => {
+                Box::new(value.entries().map(|(key, value)| (Value::lent(key.as_bytes()), value)))
+            }
+            Value::Int(n) if branch.pipeline.sets.len() < 2 && !self.is_format() => {
+                Box::new((0..n).map(|n| (Value::Int(n), Value::Int(n))))
+            }
+            Value::Nil => Box::new(std::iter::empty()),
+            other => {
+                let kind = other.kind();
+                return Err(Fault::new(
+                    at,
+                    format!("range can't iterate over a value of type {kind}"),
+                ));
+            }
+        };
         let mut none = true;
         for (key, value) in &mut turns {
             none = false;
@@ -192,6 +219,16 @@ impl<'a> Machine<'a> {
     ) -> Result<Value<'a>, Fault> {
         self.step(command.at)?;
         let Command { at, head, arguments } = command;
+        if let (Data::Row(_, labels), Base::Dot, ["Label"]) = (self.data, &head.base, &*head.fields)
+            && arguments.len() + usize::from(last.is_some()) == 1
+        {
+            let name = match last {
+                Some(name) => name,
+                None => self.operand(dot, &arguments[0])?,
+            };
+            let name = bytes(&name).map_err(|reason| Fault::new(*at, reason))?;
+            return Ok(Value::own(labels.get(&String::from_utf8_lossy(name)).into_bytes().into()));
+        }
         match &head.base {
             Base::Function(function) if head.fields.is_empty() => {
                 self.call(dot, *at, *function, arguments, last)
@@ -207,7 +244,7 @@ impl<'a> Machine<'a> {
     fn operand(&mut self, dot: &Value<'a>, operand: &'a Operand<'a>) -> Result<Value<'a>, Fault> {
         let mut value = match &operand.base {
             Base::Dot => dot.clone(),
-            Base::Variable("") => Value::Part(self.context, Part::root(self.context)),
+            Base::Variable("") => self.root.clone(),
             Base::Variable(name) => {
                 let known = self.variables.iter().rfind(|(known, _)| known == name);
                 known.map_or(Value::Nil, |(_, value)| value.clone())
@@ -220,7 +257,10 @@ impl<'a> Machine<'a> {
             Base::Group(pipeline) => self.pipeline(dot, pipeline)?,
         };
         for name in &operand.fields {
-            value = self.field(operand.at, &value, name)?;
+            value = match self.is_format() {
+                true => self.json_field(operand, &value, name)?,
+                false => self.field(operand.at, &value, name)?,
+            };
         }
         Ok(value)
     }
@@ -241,6 +281,26 @@ impl<'a> Machine<'a> {
                 Err(Fault::new(at, format!("can't evaluate field {} in type {kind}", shown())))
             }
         }
+    }
+
+    fn json_field(
+        &self,
+        operand: &Operand<'a>,
+        of: &Value<'a>,
+        name: &str,
+    ) -> Result<Value<'a>, Fault> {
+        let is_row = |object| matches!(self.data, Data::Row(Json::Object(row), _) if std::ptr::eq(row, object));
+        let reason = match *of {
+            Value::Object(object) => match format::field(object, name) {
+                Some(value) => return Ok(value),
+                None if is_row(object) => format!("can't evaluate field {name}"),
+                None => return Ok(Value::Nil),
+            },
+            Value::Nil => format!("nil pointer evaluating .{name}"),
+            _ => format!("can't evaluate field {name} in type {}", of.kind()),
+        };
+        let path = operand.fields.join(".");
+        Err(Fault::new(operand.at, format!("executing \"\" at <.{path}>: {reason}")))
     }
 
     fn call(
@@ -278,8 +338,9 @@ impl<'a> Machine<'a> {
 
     fn step(&mut self, at: usize) -> Result<(), Fault> {
         self.steps += 1;
-        match self.steps > MAX_STEPS {
-            true => Err(Fault::new(at, format!("it takes more than {MAX_STEPS} steps"))),
+        let most = if self.is_format() { MAX_FORMAT_STEPS } else { MAX_STEPS };
+        match self.steps > most {
+            true => Err(Fault::new(at, format!("it takes more than {most} steps"))),
             false => Ok(()),
         }
     }

@@ -71,7 +71,10 @@ pub(super) fn parse<'a>(
     let (nodes, end) = parser.nodes()?;
     match end {
         None => Ok(nodes),
-        Some(end) => Err(Fault::new(end.at, format!("{{{{{}}}}} of nothing", end.word))),
+        Some(End { at, word, .. }) => {
+            let fault = Fault::new(at, format!("{{{{{word}}}}} of nothing"));
+            Err(fault.in_go(format!("unexpected {{{{{word}}}}}")))
+        }
     }
 }
 
@@ -176,7 +179,10 @@ impl<'p, 'a> Parser<'p, 'a> {
             Some(End { at, word, .. }) => {
                 return Err(Fault::new(at, format!("{{{{{word}}}}} comes a second time")));
             }
-            None => return Err(Fault::new(at, format!("{{{{{word}}}}} has no {{{{end}}}}"))),
+            None => {
+                let fault = Fault::new(at, format!("{{{{{word}}}}} has no {{{{end}}}}"));
+                return Err(fault.in_go("unexpected EOF"));
+            }
         }
         self.leave(before);
         Ok(Branch { pipeline, then, otherwise })

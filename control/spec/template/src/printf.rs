@@ -38,12 +38,14 @@ pub(super) fn printf<'a>(
             break Err(full);
         }
         let Some(percent) = percent else { break Ok(()) };
-        let (verb, len) = verb(&rest[percent + 1..])?;
+        let (mut verb, len) = verb(&rest[percent + 1..])?;
         rest = &rest[percent + 1 + len..];
         let written = match verb.letter {
             '%' => out.text("%"),
+            _ if machine.is_format() && arguments.len() == 0 => Ok(()),
             _ => {
                 let value = arguments.next().ok_or("the format asks for more values")?;
+                let value = &if machine.is_format() { verb.fit(value) } else { value.clone() };
                 let mut plain = Buffer::new(machine.buffer().max_len());
                 match verb.write(value, &mut plain)? {
                     Ok(()) => verb.pad(&plain, value, &mut out),
@@ -97,6 +99,17 @@ fn verb(text: &[u8]) -> Result<(Verb, usize), String> {
 }
 
 impl Verb {
+    /// Makes verb and value match where JSON does not tell which type the value has in Go.
+    fn fit<'a>(&mut self, value: &Value<'a>) -> Value<'a> {
+        match (self.letter, value) {
+            ('e' | 'E' | 'f' | 'F' | 'g', Value::Int(n)) => return Value::Float(*n as f64),
+            ('d', Value::Int(_)) | ('s' | 'q', Value::Text(_)) => {}
+            ('s' | 'd' | 'q', _) => (self.letter, self.precision) = ('v', None),
+            _ => {}
+        }
+        value.clone()
+    }
+
     /// Writes the value without padding. The inner error means that the verb does not match the
     /// value.
     fn write(&self, value: &Value<'_>, to: &mut Buffer) -> Result<Result<(), Full>, String> {

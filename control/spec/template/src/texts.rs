@@ -57,13 +57,14 @@ pub(super) fn url(byte: u8, to: &mut Buffer) -> Result<(), Full> {
 pub(super) fn join<'a>(machine: &mut Machine<'a>, values: &[Value<'a>]) -> Made<'a> {
     let (separator, texts) = match values {
         [Value::List(list), separator] => (separator, list.as_slice()),
-        [separator, texts @ ..] => (separator, texts),
+        [Value::Nil, separator] if machine.is_format() => (separator, &[][..]),
+        [separator, texts @ ..] => {
+            texts.iter().try_for_each(|text| bytes(text).map(drop))?;
+            (separator, texts)
+        }
         [] => return Err("wrong number of arguments: want at least 1 got 0".to_owned()),
     };
     let separator = bytes(separator)?;
-    for text in texts {
-        bytes(text)?;
-    }
     write(machine, texts, |to, texts| {
         for (n, text) in texts.iter().enumerate() {
             to.push(if n > 0 { separator } else { &[] })?;
@@ -178,23 +179,13 @@ pub(super) fn json(to: &mut Buffer, value: &Value<'_>) -> Result<(), Full> {
             }
             to.text("]")
         }
-        Value::Labels(labels) => {
+        Value::Labels(_) | Value::Object(_) | Value::Part(..) => {
             to.text("{")?;
-            for (n, (key, value)) in labels.iter().enumerate() {
+            for (n, (key, value)) in value.entries().enumerate() {
                 to.text(if n > 0 { "," } else { "" })?;
                 text(to, key.as_bytes())?;
                 to.text(":")?;
-                text(to, value.as_bytes())?;
-            }
-            to.text("}")
-        }
-        Value::Part(context, part) => {
-            to.text("{")?;
-            for (n, name) in part.names().iter().enumerate() {
-                to.text(if n > 0 { "," } else { "" })?;
-                text(to, name.as_bytes())?;
-                to.text(":")?;
-                json(to, &part.field(context, name).unwrap_or(Value::Nil))?;
+                json(to, &value)?;
             }
             to.text("}")
         }

@@ -3,6 +3,7 @@ use crate::{
     buffer::{Buffer, Full},
     context::{Context, Part},
 };
+use serde_json::{Map, Value as Json};
 use std::{cmp::Ordering, collections::BTreeMap, rc::Rc};
 use zeroize::Zeroizing;
 
@@ -27,12 +28,14 @@ impl Text<'_> {
 pub(super) enum Value<'a> {
     Nil,
     Bool(bool),
-    Int(i64),
+    /// Wide enough for Go's signed and unsigned numbers.
+    Int(i128),
     Float(f64),
     Text(Text<'a>),
     List(Rc<Vec<Value<'a>>>),
     Labels(&'a BTreeMap<String, String>),
     Part(&'a Context, Part),
+    Object(&'a Map<String, Json>),
 }
 
 impl<'a> Value<'a> {
@@ -42,6 +45,36 @@ impl<'a> Value<'a> {
 
     pub(super) fn own(bytes: Zeroizing<Vec<u8>>) -> Value<'a> {
         Value::Text(Text::Own(Rc::new(bytes)))
+    }
+
+    pub(super) fn of_json(json: &'a Json) -> Value<'a> {
+        match json {
+            Json::Null => Value::Nil,
+            Json::Bool(b) => Value::Bool(*b),
+            Json::Number(n) => {
+                n.as_i128().map_or_else(|| Value::Float(n.as_f64().unwrap_or(f64::NAN)), Value::Int)
+            }
+            Json::String(text) => Value::lent(text.as_bytes()),
+            Json::Array(items) => Value::List(Rc::new(items.iter().map(Value::of_json).collect())),
+            Json::Object(object) => Value::Object(object),
+        }
+    }
+
+    /// Keys and values of a map, or fields of a structure. Other values have none.
+    pub(super) fn entries(&self) -> Box<dyn Iterator<Item = (&'a str, Value<'a>)> + 'a> {
+        match *self {
+            Value::Labels(labels) => {
+                Box::new(labels.iter().map(|(key, value)| (&**key, Value::lent(value.as_bytes()))))
+            }
+            Value::Object(object) => {
+                Box::new(object.iter().map(|(key, value)| (&**key, Value::of_json(value))))
+            }
+            Value::Part(context, part) => {
+                let names = part.names().iter();
+                Box::new(names.filter_map(move |name| Some((*name, part.field(context, name)?))))
+            }
+            _ => Box::new(std::iter::empty()),
+        }
     }
 
     /// Name of its type, for errors.
@@ -55,6 +88,7 @@ impl<'a> Value<'a> {
             Value::List(_) => "[]string",
             Value::Labels(_) => "map[string]string",
             Value::Part(_, part) => part.type_name(),
+            Value::Object(_) => "map[string]interface {}",
         }
     }
 
@@ -68,6 +102,7 @@ impl<'a> Value<'a> {
             Value::Text(text) => !text.bytes().is_empty(),
             Value::List(list) => !list.is_empty(),
             Value::Labels(labels) => !labels.is_empty(),
+            Value::Object(object) => !object.is_empty(),
             Value::Part(..) => true,
         }
     }
@@ -77,6 +112,7 @@ impl<'a> Value<'a> {
             Value::Text(text) => Some(text.bytes().len()),
             Value::List(list) => Some(list.len()),
             Value::Labels(labels) => Some(labels.len()),
+            Value::Object(object) => Some(object.len()),
             _ => None,
         }
     }
@@ -97,21 +133,21 @@ impl<'a> Value<'a> {
                 }
                 to.text("]")
             }
-            Value::Labels(labels) => {
+            Value::Labels(_) | Value::Object(_) => {
                 to.text("map[")?;
-                for (n, (key, value)) in labels.iter().enumerate() {
+                for (n, (key, value)) in self.entries().enumerate() {
                     to.text(if n > 0 { " " } else { "" })?;
                     to.text(key)?;
                     to.text(":")?;
-                    to.text(value)?;
+                    value.write(to)?;
                 }
                 to.text("]")
             }
-            Value::Part(context, part) => {
+            Value::Part(..) => {
                 to.text("{")?;
-                for (n, name) in part.names().iter().enumerate() {
+                for (n, (_, value)) in self.entries().enumerate() {
                     to.text(if n > 0 { " " } else { "" })?;
-                    part.field(context, name).unwrap_or(Value::Nil).write(to)?;
+                    value.write(to)?;
                 }
                 to.text("}")
             }
@@ -134,8 +170,10 @@ pub(super) fn same(a: &Value<'_>, b: &Value<'_>) -> Result<bool, Incomparable> {
         (Value::Nil, Value::Nil) => Ok(true),
         (Value::Nil, _) | (_, Value::Nil) => Ok(false),
         (Value::Bool(a), Value::Bool(b)) => Ok(a == b),
-        (Value::List(_) | Value::Labels(_) | Value::Part(..), _)
-        | (_, Value::List(_) | Value::Labels(_) | Value::Part(..)) => Err(Incomparable::Type),
+        (Value::List(_) | Value::Labels(_) | Value::Object(_) | Value::Part(..), _)
+        | (_, Value::List(_) | Value::Labels(_) | Value::Object(_) | Value::Part(..)) => {
+            Err(Incomparable::Type)
+        }
         _ => order(a, b).map(|o| o == Some(Ordering::Equal)),
     }
 }
