@@ -139,6 +139,7 @@ mod tests {
             ("{{.Labels}} {{.List}}", "map[a:1 b:2] [x y]"),
             ("{{.Missing}}", "<no value>"),
             ("{{.TimeNano}}", "5"),
+            ("{{range .Count}}{{.}}{{end}}", "012"),
             ("{{range .Spec.Ports}}{{.Port}},{{end}}", "80,443,"),
             ("{{range $k, $v := .Labels}}{{$k}}={{$v}} {{end}}", "a=1 b=2 "),
             ("{{range $i, $p := .List}}{{$i}}{{$p}}{{$.ID}}{{end}}", "0xabc1yabc"),
@@ -219,7 +220,7 @@ mod tests {
             ("{{.Nothing.Name}}", "nil pointer"),
             ("{{index .List 7}}", "out of range"),
             ("{{\"open}}", "unterminated"),
-            ("{{range .Count}}{{end}}", "can't iterate"),
+            ("{{range .On}}{{end}}", "can't iterate"),
             ("{{$x}}", "undefined variable"),
             ("{{}}", "missing value"),
         ] {

@@ -152,7 +152,7 @@ impl<'a> Machine<'a> {
             Value::Labels(_) | Value::Object(_) => {
                 Box::new(value.entries().map(|(key, value)| (Value::lent(key.as_bytes()), value)))
             }
-            Value::Int(n) if branch.pipeline.sets.len() < 2 && !self.is_format() => {
+            Value::Int(n) if branch.pipeline.sets.len() < 2 => {
                 Box::new((0..n).map(|n| (Value::Int(n), Value::Int(n))))
             }
             Value::Nil => Box::new(std::iter::empty()),
