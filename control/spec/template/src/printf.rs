@@ -42,7 +42,9 @@ pub(super) fn printf<'a>(
         rest = &rest[percent + 1 + len..];
         let written = match verb.letter {
             '%' => out.text("%"),
-            _ if machine.is_format() && arguments.len() == 0 => Ok(()),
+            _ if machine.is_format() && arguments.len() == 0 => {
+                out.text(&format!("%!{}(MISSING)", verb.letter))
+            }
             _ => {
                 let value = arguments.next().ok_or("the format asks for more values")?;
                 let value = &if machine.is_format() { verb.fit(value) } else { value.clone() };
