@@ -1,35 +1,14 @@
 //! Paths of files, compared and joined as texts, as Go does it. Pure but for the current directory.
+use shoal_common::clean_path;
 use std::{env, io};
-
-/// The shortest path with the same meaning: without `.`, `..` and repeated slashes.
-pub(crate) fn clean(path: &str) -> String {
-    let rooted = path.starts_with('/');
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." if parts.last().is_some_and(|last| *last != "..") => {
-                parts.pop();
-            }
-            // There is nothing above the root.
-            ".." if rooted => {}
-            part => parts.push(part),
-        }
-    }
-    match (rooted, parts.is_empty()) {
-        (true, _) => format!("/{}", parts.join("/")),
-        (false, true) => ".".to_owned(),
-        (false, false) => parts.join("/"),
-    }
-}
 
 /// `path` from the current directory on, cleaned.
 pub(crate) fn absolute(path: &str) -> io::Result<String> {
     if path.starts_with('/') {
-        return Ok(clean(path));
+        return Ok(clean_path(path));
     }
     let current = env::current_dir()?;
-    Ok(clean(&format!("{}/{path}", current.to_string_lossy())))
+    Ok(clean_path(&format!("{}/{path}", current.to_string_lossy())))
 }
 
 /// Whether a path can only be a directory's: it ends in a slash or in `/.`.
@@ -56,7 +35,7 @@ pub(crate) fn with_ending_of(mut path: String, other: &str) -> String {
 /// Directory and name of a path. The name is `.` if the path means a directory's content, as that
 /// of the root does.
 pub(crate) fn split(path: &str) -> (String, String) {
-    let cleaned = clean(path);
+    let cleaned = clean_path(path);
     if names_content(path) || ["/", "."].contains(&cleaned.as_str()) {
         return (cleaned, ".".to_owned());
     }
@@ -73,17 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_cleaned_as_by_go() {
-        for (path, cleaned) in [
-            ("/a//b/./c/../d/", "/a/b/d"),
-            ("/../a", "/a"),
-            ("../a/..", ".."),
-            ("a/../..", ".."),
-            ("", "."),
-            ("/", "/"),
-        ] {
-            assert_eq!(clean(path), cleaned, "{path}");
-        }
+    fn a_relative_path_begins_at_the_current_directory() {
         let current = env::current_dir().unwrap();
         assert_eq!(absolute("./a/..").unwrap(), current.to_string_lossy());
     }

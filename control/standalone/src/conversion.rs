@@ -14,6 +14,7 @@ mod security;
 
 use std::collections::BTreeSet;
 
+use shoal_common::clean_path;
 use shoal_containers::{ContainerDefaults, ContainerSpec, Device, LogConfig, Ulimit};
 use shoal_model::docker::{self, HostConfigIsolationEnum as Isolation, RestartPolicyNameEnum};
 use shoal_options::{check_device_rule, is_device_access};
@@ -58,7 +59,7 @@ pub(crate) fn convert(
     namespaces::check_network(request)?;
     let mut warnings = check_resources(&mut request.host_config, node, false)?;
     if let Some(path) = request.config.working_dir.as_mut().filter(|path| path.starts_with('/')) {
-        *path = process::clean(path);
+        *path = clean_path(path);
     }
     process::convert(&request.config, &request.host_config, &mut spec)?;
     check_restart_policy(&mut request.host_config)?;
@@ -66,7 +67,7 @@ pub(crate) fn convert(
     spec.temporary = request.host_config.auto_remove == Some(true);
     let parent = request.host_config.cgroup_parent.as_deref().filter(|path| !path.is_empty());
     // Without `..` it stays in the hierarchy.
-    spec.cgroup_parent = parent.map(|path| process::clean(&format!("/{path}")));
+    spec.cgroup_parent = parent.map(|path| clean_path(&format!("/{path}")));
     set_resources(&request.host_config, &mut spec);
     namespaces::convert(request, node, &mut spec)?;
     security::convert(&request.host_config, &mut spec)?;

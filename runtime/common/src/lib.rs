@@ -6,6 +6,7 @@ mod detach;
 pub mod durations;
 mod files;
 mod panics;
+mod paths;
 mod repeated_errors;
 mod supervised;
 #[cfg(feature = "tls")]
@@ -14,6 +15,7 @@ pub mod tls;
 pub use detach::DetachKeys;
 pub use files::{Durability, replace_file, sync_file};
 pub use panics::has_panicked;
+pub use paths::clean_path;
 pub use repeated_errors::RepeatedErrors;
 pub use supervised::supervised;
 

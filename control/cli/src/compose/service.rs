@@ -10,11 +10,9 @@ use super::{
         check_keys, command, duration, entries, flag, integer, map, pairs, put, scalar, texts,
     },
 };
-use crate::{
-    commands::{capabilities, environment},
-    paths,
-};
+use crate::commands::{capabilities, environment};
 use serde_json::{Value, json};
+use shoal_common::clean_path;
 use std::collections::BTreeMap;
 
 /// Options of a service that are used.
@@ -223,7 +221,7 @@ impl Context<'_> {
         let path = of_user.map_or(path.to_owned(), |(rest, home)| format!("{home}{rest}"));
         match path.starts_with('/') {
             true => path,
-            false => paths::clean(&format!("{}/{path}", self.directory)),
+            false => clean_path(&format!("{}/{path}", self.directory)),
         }
     }
 

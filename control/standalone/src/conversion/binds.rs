@@ -1,8 +1,8 @@
 //! `source:target:options`, the form of `HostConfig.Binds` (`docker run -v`).
 
+use shoal_common::clean_path;
 use shoal_containers::{BindOptions, Mount, Propagation, VolumeMount};
 
-use super::process::clean;
 use crate::error::{StandaloneError, invalid};
 
 /// The options of a bind.
@@ -70,14 +70,14 @@ pub(super) fn parse(text: &str, driver: &str) -> Result<Mount, StandaloneError> 
     if let Err(reason) = check_target(target) {
         return refuse(reason);
     }
-    let target = clean(target).into();
+    let target = clean_path(target).into();
     if kind == "bind" {
         if modes.no_copy {
             return refuse("field VolumeOptions must not be specified".to_owned());
         }
         let propagation = modes.propagation.unwrap_or_default();
         let options = BindOptions { propagation, create_source: true, ..BindOptions::default() };
-        let source = clean(source).into();
+        let source = clean_path(source).into();
         return Ok(Mount::Bind { source, target, read_only: modes.read_only, options });
     }
     if modes.propagation.is_some() {
@@ -101,7 +101,7 @@ pub(super) fn check_target(target: &str) -> Result<(), String> {
         _ if !target.starts_with('/') => {
             Err(format!("invalid mount path: '{target}' mount path must be absolute"))
         }
-        _ if clean(target) == "/" => {
+        _ if clean_path(target) == "/" => {
             Err("invalid specification: destination can't be '/'".to_owned())
         }
         _ => Ok(()),

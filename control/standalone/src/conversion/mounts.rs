@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use shoal_common::clean_path;
 use shoal_containers::{
     BindOptions, ContainerSpec, DriverOptions, ImageMount, Mount, Propagation, VolumeMount,
 };
@@ -12,7 +13,6 @@ use shoal_model::docker::{
 use shoal_options::check_subpath;
 
 use super::binds::{self, check_target};
-use super::process::clean;
 use crate::error::{StandaloneError, invalid, unsupported};
 use crate::request::Request;
 
@@ -49,7 +49,7 @@ pub(super) fn convert(
     inherited.extend(own);
     for path in request.config.volumes.iter().flatten() {
         check_target(path).map_err(StandaloneError::Invalid)?;
-        let target = PathBuf::from(clean(path));
+        let target = PathBuf::from(clean_path(path));
         let (key, driver) = (target.clone(), driver.to_owned());
         let volume = || Mount::Volume(VolumeMount { target, driver, ..VolumeMount::default() });
         inherited.entry(key).or_insert_with(volume);
@@ -116,7 +116,7 @@ fn mount(mount: docker::Mount) -> Result<Mount, StandaloneError> {
     if let Err(reason) = check_target(&target) {
         return refuse(&reason);
     }
-    let target = PathBuf::from(clean(&target));
+    let target = PathBuf::from(clean_path(&target));
     let source = mount.source.unwrap_or_default();
     let read_only = mount.read_only == Some(true);
     match mount.typ {
@@ -126,7 +126,7 @@ fn mount(mount: docker::Mount) -> Result<Mount, StandaloneError> {
         }
         Some(MountType::BIND) => {
             let options = bind_options(mount.bind_options.unwrap_or_default());
-            Ok(Mount::Bind { source: clean(&source).into(), target, read_only, options })
+            Ok(Mount::Bind { source: clean_path(&source).into(), target, read_only, options })
         }
         Some(MountType::VOLUME) => {
             let options = mount.volume_options.unwrap_or_default();
@@ -247,7 +247,7 @@ fn tmpfs(target: &str, options: &str) -> Result<Mount, StandaloneError> {
             (name, _) => return unsupported(&format!("the tmpfs option {name:?}")),
         }
     }
-    let target = clean(target).into();
+    let target = clean_path(target).into();
     Ok(Mount::Tmpfs { target, size, mode, read_only, exec, shared, options: further })
 }
 

@@ -96,19 +96,3 @@ fn health(check: &docker::HealthConfig, shell: &[String]) -> Result<HealthSpec, 
         retries: check.retries.and_then(|retries| u32::try_from(retries).ok()),
     })
 }
-
-/// A path without `.`, `..` and double slashes, as Go's `path.Clean` writes it.
-pub(super) fn clean(path: &str) -> String {
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => {
-                parts.pop();
-            }
-            part => parts.push(part),
-        }
-    }
-    let root = if path.starts_with('/') { "/" } else { "" };
-    format!("{root}{}", parts.join("/"))
-}

@@ -2,9 +2,9 @@
 use super::{Parsed, some};
 use crate::{
     args::DeviceFlags,
-    paths::clean,
     text::{fields, parse_size},
 };
+use shoal_common::clean_path;
 use shoal_model::docker;
 
 /// What a device may be used for if the flag does not say it: reading, writing, `mknod`.
@@ -110,10 +110,10 @@ fn mapping(text: &str) -> Parsed<docker::DeviceMapping> {
     if !inside.starts_with('/') {
         return Err(format!("{inside} is not an absolute path"));
     }
-    let host = if host == inside { clean(host) } else { host.to_owned() };
+    let host = if host == inside { clean_path(host) } else { host.to_owned() };
     Ok(docker::DeviceMapping {
         path_on_host: Some(host),
-        path_in_container: Some(clean(inside)),
+        path_in_container: Some(clean_path(inside)),
         cgroup_permissions: Some(access.to_owned()),
     })
 }
