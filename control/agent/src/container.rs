@@ -1,19 +1,16 @@
 //! Builds the specification of a task's container. Pure.
 use crate::{
     files::{Payloads, files},
-    log_driver::log_config,
     mounts::mounts,
 };
 use ipnetwork::IpNetwork;
-use shoal_containers::{
-    AttachedAddress, AttachedNetwork, ContainerSpec, HealthSpec, Replaced, Seccomp, Ulimit,
-};
+use shoal_containers::{AttachedAddress, AttachedNetwork, ContainerSpec, Replaced, Seccomp};
 use shoal_model::{
     AssignedTask, GenericResource, NetAddresses, NodeDescription, NodeNetwork, Task,
     docker::{self, TaskSpecRestartPolicyConditionEnum as Condition},
 };
 use shoal_network::{NAME_SERVER, gateway};
-use shoal_spec::{expand_container, task_context};
+use shoal_spec::{expand_container, health, service_log, task_context, ulimit};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
@@ -92,6 +89,7 @@ pub(crate) fn container_spec(
     // In Docker, zero means "no limit".
     let limit = |value: Option<i64>| value.filter(|n| *n > 0);
     let memory = limit(limits.and_then(|l| l.memory_bytes));
+    let log = task.spec.log_driver.as_ref().map(service_log).transpose();
     Ok(ContainerSpec {
         name: task.name.clone(),
         image,
@@ -134,8 +132,8 @@ pub(crate) fn container_spec(
         nano_cpus: limit(limits.and_then(|l| l.nano_cpus)),
         pids: limit(limits.and_then(|l| l.pids)),
         oom_score_adj: oom,
-        log: log_config(task.spec.log_driver.as_ref())?,
-        health: spec.health_check.map(health),
+        log: log.map_err(|e| e.to_string())?.unwrap_or_default(),
+        health: spec.health_check.as_ref().map(health),
         hostname: Some(hostname),
         replaced: replaced(task),
         id,
@@ -192,19 +190,6 @@ fn environment(mut env: Vec<String>, given: &[GenericResource]) -> Vec<String> {
     env
 }
 
-/// A field that is zero or missing is inherited from the image.
-fn health(check: docker::HealthConfig) -> HealthSpec {
-    let time = |ns: Option<i64>| ns.and_then(|ns| u64::try_from(ns).ok()).map(Duration::from_nanos);
-    HealthSpec {
-        test: check.test.unwrap_or_default(),
-        interval: time(check.interval),
-        timeout: time(check.timeout),
-        start_period: time(check.start_period),
-        start_interval: time(check.start_interval),
-        retries: check.retries.and_then(|n| u32::try_from(n).ok()),
-    }
-}
-
 fn labels(
     assigned: &AssignedTask,
     node_id: &str,
@@ -229,14 +214,6 @@ fn labels(
 pub(crate) fn task_of(container: &shoal_containers::ContainerInfo) -> Option<&str> {
     let task = container.labels.get(TASK_LABEL).filter(|_| container.spec.request.is_none());
     task.map(String::as_str)
-}
-
-fn ulimit(limit: &docker::ResourcesUlimits) -> Ulimit {
-    Ulimit {
-        name: limit.name.clone().unwrap_or_default(),
-        soft: limit.soft.unwrap_or(0),
-        hard: limit.hard.unwrap_or(0),
-    }
 }
 
 fn seccomp(asked: Option<docker::TaskSpecContainerSpecPrivilegesSeccomp>) -> Seccomp {

@@ -19,7 +19,6 @@ mod health;
 mod images;
 mod inventory;
 mod join;
-mod log_driver;
 mod logs;
 mod manager_timeout;
 mod managers;

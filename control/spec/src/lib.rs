@@ -9,9 +9,13 @@
 //! runs no tokio task.
 
 mod error;
+mod health;
 mod log;
 mod templates;
+mod ulimit;
 
 pub use error::SpecError;
-pub use log::expand_log_tag;
+pub use health::{check_health, health};
+pub use log::{expand_log_tag, service_log};
 pub use templates::{check_service, expand_container, task_context};
+pub use ulimit::ulimit;

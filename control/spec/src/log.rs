@@ -1,9 +1,20 @@
-//! The tag of a container's log entries.
+//! The log driver of a container, and the tag of its entries.
 
-use shoal_containers::{ContainerSpec, Runtime};
+use shoal_containers::{ContainerSpec, LogConfig, Runtime};
+use shoal_model::docker;
 use shoal_template::{LogContext, expand_tag};
 
 use crate::error::SpecError;
+
+/// Converts a service's log driver. Without a name, the node's default is used.
+///
+/// # Errors
+/// If the driver or one of its options is unknown or invalid.
+pub fn service_log(driver: &docker::TaskSpecLogDriver) -> Result<LogConfig, SpecError> {
+    let options = driver.options.clone().into_iter().flatten().collect();
+    LogConfig::parse(driver.name.as_deref().unwrap_or_default(), options)
+        .map_err(SpecError::Invalid)
+}
 
 /// Expands the tag of a container's log entries, which may be one of the node's default options. It
 /// may be a template over the container's properties. `hostname` is the node's.

@@ -18,6 +18,7 @@ use shoal_common::clean_path;
 use shoal_containers::{ContainerDefaults, ContainerSpec, Device, LogConfig, Ulimit};
 use shoal_model::docker::{self, HostConfigIsolationEnum as Isolation, RestartPolicyNameEnum};
 use shoal_options::{check_device_rule, is_device_access};
+use shoal_spec::ulimit;
 
 use crate::endpoints;
 use crate::error::{StandaloneError, invalid, unsupported};
@@ -187,13 +188,7 @@ fn devices(host: &docker::HostConfig, spec: &mut ContainerSpec) -> Result<(), St
     for device in host.devices.iter().flatten() {
         spec.devices.push(self::device(device)?);
     }
-    for limit in host.ulimits.iter().flatten() {
-        spec.ulimits.push(Ulimit {
-            name: limit.name.clone().unwrap_or_default(),
-            soft: limit.soft.unwrap_or(0),
-            hard: limit.hard.unwrap_or(0),
-        });
-    }
+    spec.ulimits.extend(host.ulimits.iter().flatten().map(ulimit));
     Ok(())
 }
 

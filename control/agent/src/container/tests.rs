@@ -1,4 +1,5 @@
 use super::*;
+use shoal_containers::Ulimit;
 
 #[test]
 fn generic_resources_are_variables_one_for_each_kind() {

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use shoal_containers::{ContainerSpec, HealthSpec, TerminalSize, parse_signal};
 use shoal_model::docker;
+use shoal_spec::check_health;
 
 use crate::error::{StandaloneError, invalid};
 
-/// Shortest time in a health check, in nanoseconds.
-const MIN_HEALTH_TIME: i64 = 1_000_000;
 /// Grace period for `StopTimeout` −1, which means that the container is never killed.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
@@ -65,34 +64,13 @@ fn terminal_size(size: &[usize]) -> Result<Option<TerminalSize>, StandaloneError
     }
 }
 
-/// Zero and missing fields are inherited from the image.
+/// The health check, with the request's own shell if it has one.
 fn health(check: &docker::HealthConfig, shell: &[String]) -> Result<HealthSpec, StandaloneError> {
-    for (name, time) in [
-        ("Interval", check.interval),
-        ("Timeout", check.timeout),
-        ("StartPeriod", check.start_period),
-        ("StartInterval", check.start_interval),
-    ] {
-        if time.is_some_and(|time| time != 0 && time < MIN_HEALTH_TIME) {
-            return invalid(format!("{name} in Healthcheck cannot be less than 1ms"));
-        }
-    }
-    if check.retries.is_some_and(|retries| retries < 0) {
-        return invalid("Retries in Healthcheck cannot be negative");
-    }
-    let time = |ns: Option<i64>| ns.and_then(|ns| u64::try_from(ns).ok()).map(Duration::from_nanos);
-    let mut test = check.test.clone().unwrap_or_default();
+    check_health(check)?;
+    let mut health = shoal_spec::health(check);
     // The runtime only knows the image's shell.
-    if !shell.is_empty() && test.first().is_some_and(|kind| kind == "CMD-SHELL") {
-        let command = test.split_off(1);
-        test = [&["CMD".to_owned()][..], shell, &command[..]].concat();
+    if !shell.is_empty() && health.test.first().is_some_and(|kind| kind == "CMD-SHELL") {
+        health.test = [&["CMD".to_owned()][..], shell, &health.test[1..]].concat();
     }
-    Ok(HealthSpec {
-        test,
-        interval: time(check.interval),
-        timeout: time(check.timeout),
-        start_period: time(check.start_period),
-        start_interval: time(check.start_interval),
-        retries: check.retries.and_then(|retries| u32::try_from(retries).ok()),
-    })
+    Ok(health)
 }

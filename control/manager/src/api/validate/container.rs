@@ -3,13 +3,10 @@ use super::{Verdict, check, mounts, privileges, unsupported};
 use crate::error::invalid;
 use shoal_model::{container_references, docker};
 use shoal_options::{
-    Ulimit, capabilities, check_file_target, check_image, check_process_texts, check_sysctl,
-    parse_signal,
+    capabilities, check_file_target, check_image, check_process_texts, check_sysctl, parse_signal,
 };
+use shoal_spec::{check_health, ulimit};
 use std::net::IpAddr;
-
-/// Docker's shortest time of a health check, ns.
-const MIN_HEALTH_TIME: i64 = 1_000_000;
 
 /// Longest host name (Linux).
 const MAX_HOSTNAME: usize = 64;
@@ -38,9 +35,7 @@ pub(super) fn container(spec: &docker::TaskSpecContainerSpec) -> Verdict {
         of(&name, check_file_target(&path.to_string_lossy()))?;
     }
     for limit in spec.ulimits.iter().flatten() {
-        let name = limit.name.clone().unwrap_or_default();
-        let (soft, hard) = (limit.soft.unwrap_or(0), limit.hard.unwrap_or(0));
-        of("Ulimits: ", Ulimit { name, soft, hard }.check())?;
+        of("Ulimits: ", ulimit(limit).check())?;
     }
     for (name, value) in spec.sysctls.iter().flatten() {
         of("Sysctls: ", check_sysctl(name, value))?;
@@ -133,24 +128,14 @@ fn host(line: &str) -> Verdict {
     check(known && named, text)
 }
 
-/// Docker's bounds: a time is zero or at least a millisecond.
+/// A node checks the test only when it creates the container, which is too late for a service.
 fn health(health: &docker::HealthConfig) -> Verdict {
     let kind = health.test.iter().flatten().next().map_or("NONE", String::as_str);
     let known = ["NONE", "CMD", "CMD-SHELL"].contains(&kind);
     check(known, format!("Unknown healthcheck type {kind:?} (expected \"CMD\")"))?;
     let words = health.test.as_ref().map_or(0, Vec::len);
     check(kind == "NONE" || words > 1, format!("Test in Healthcheck: {kind} names no command"))?;
-    for (field, time) in [
-        ("Interval", health.interval),
-        ("Timeout", health.timeout),
-        ("StartPeriod", health.start_period),
-        ("StartInterval", health.start_interval),
-    ] {
-        let time = time.unwrap_or(0);
-        let text = format!("{field} in Healthcheck cannot be less than 1ms");
-        check(time == 0 || time >= MIN_HEALTH_TIME, text)?;
-    }
-    check(health.retries.unwrap_or(0) >= 0, "Retries in Healthcheck cannot be negative")
+    check_health(health).map_err(invalid)
 }
 
 #[cfg(test)]

@@ -2,15 +2,13 @@
 use super::Verdict;
 use crate::error::invalid;
 use shoal_model::docker;
-use shoal_options::LogConfig;
+use shoal_spec::service_log;
 use shoal_template::{LogContext, expand_tag};
 
 /// Checks a log driver with all its options.
 pub(super) fn driver(driver: &docker::TaskSpecLogDriver) -> Verdict {
-    let refuse = |reason| invalid(format!("TaskTemplate.LogDriver: {reason}"));
-    let options = driver.options.clone().into_iter().flatten().collect();
-    let name = driver.name.as_deref().unwrap_or_default();
-    let config = LogConfig::parse(name, options).map_err(refuse)?;
+    let refuse = |reason: String| invalid(format!("TaskTemplate.LogDriver: {reason}"));
+    let config = service_log(driver).map_err(|e| refuse(e.to_string()))?;
     // The tag's template is checked by expanding it for an example container.
     let example = LogContext { id: "0".repeat(64), ..LogContext::default() };
     let tag = config.tag.unwrap_or_default();
