@@ -10,13 +10,10 @@ use shoal_model::{
     docker::{self, TaskSpecRestartPolicyConditionEnum as Condition},
 };
 use shoal_network::{NAME_SERVER, gateway};
-use shoal_spec::{expand_container, health, service_log, task_context, ulimit};
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr},
-    path::PathBuf,
-    time::Duration,
+use shoal_spec::{
+    HostEntry, expand_container, health, own_hosts, service_host, service_log, task_context, ulimit,
 };
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
 
 /// Labels that Docker puts on the containers of tasks.
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
@@ -24,9 +21,6 @@ const NODE_LABEL: &str = "com.docker.swarm.node.id";
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
 pub(crate) const SERVICE_NAME_LABEL: &str = "com.docker.swarm.service.name";
 const TASK_NAME_LABEL: &str = "com.docker.swarm.task.name";
-
-/// In host entries, this word stands for an address of the container's host.
-const HOST_GATEWAY: &str = "host-gateway";
 
 /// Docker's default stop grace period of a service.
 const STOP_GRACE: Duration = Duration::from_secs(10);
@@ -77,9 +71,9 @@ pub(crate) fn container_spec(
     });
     let dns = spec.dns_config.unwrap_or_default();
     let ingress = assigned.networks.iter().find(|n| n.ingress).map(|n| n.id.as_str());
-    let mut hosts = vec![own_host_entry(addresses, ingress, &hostname)];
+    let mut hosts = own_host_entry(addresses, ingress, &hostname);
     for line in spec.hosts.unwrap_or_default() {
-        hosts.push(parse_host_entry(&line, host)?);
+        hosts.push(service_host(&line, host).map_err(|e| e.to_string())?);
     }
     let resources = task.spec.resources.as_ref();
     let limits = resources.and_then(|r| r.limits.as_ref());
@@ -286,30 +280,10 @@ fn own_host_entry(
     addresses: &[NetAddresses],
     ingress: Option<&str>,
     hostname: &str,
-) -> (IpAddr, String) {
+) -> Vec<HostEntry> {
     let reachable = addresses.iter().find(|at| Some(at.network_id.as_str()) != ingress);
-    let address = reachable.or(addresses.first()).map_or(Ipv4Addr::LOCALHOST, |at| at.v4);
-    let names = match hostname.split_once('.') {
-        Some((first, _)) if !first.is_empty() => format!("{hostname} {first}"),
-        _ => hostname.to_owned(),
-    };
-    (address.into(), names)
-}
-
-/// Parses a service's `--host`, stored as `address name…`. The address may be `host-gateway`.
-fn parse_host_entry(line: &str, host: Option<IpAddr>) -> Result<(IpAddr, String), String> {
-    let mut words = line.split_whitespace();
-    let address = match words.next() {
-        Some(HOST_GATEWAY) => {
-            Some(host.ok_or("host-gateway: this host has no address that containers could reach")?)
-        }
-        address => address.and_then(|a| a.parse().ok()),
-    };
-    let names = words.collect::<Vec<_>>().join(" ");
-    match address {
-        Some(address) if !names.is_empty() => Ok((address, names)),
-        _ => Err(format!("invalid host entry {line:?}: want an address and a name")),
-    }
+    let address = reachable.or(addresses.first()).map(|at| IpAddr::from(at.v4));
+    own_hosts(address.as_slice(), hostname, None)
 }
 
 #[cfg(test)]

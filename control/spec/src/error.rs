@@ -8,6 +8,9 @@ pub enum SpecError {
     /// It is invalid on every node.
     #[error("{0}")]
     Invalid(String),
+    /// An entry of `/etc/hosts` stands for the host, which has no address that containers reach.
+    #[error("unable to derive the IP value for host-gateway")]
+    NoGateway,
     /// The container runtime returned an error.
     #[error(transparent)]
     Runtime(#[from] RuntimeError),

@@ -1,51 +1,16 @@
-//! Entries of a container's `/etc/hosts`: its own, those of the request, and links. Pure.
+//! Links, and their entries in a container's `/etc/hosts`. Pure.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
 use shoal_model::docker;
+use shoal_spec::{HostEntry, extra_hosts};
 
 use crate::error::{StandaloneError, invalid};
 
-/// An entry: address, and names separated by spaces.
-pub(crate) type HostEntry = (IpAddr, String);
-
-/// In entries of a request, this word stands for an address of the container's host.
-const HOST_GATEWAY: &str = "host-gateway";
-
 /// Checks the entries of a request.
 pub(crate) fn check(host: &docker::HostConfig) -> Result<(), StandaloneError> {
-    extra(host, Some(Ipv4Addr::LOCALHOST.into())).map(drop)?;
+    extra_hosts(host, Some(Ipv4Addr::LOCALHOST.into())).map(drop)?;
     host.links.iter().flatten().try_for_each(|link| self::link(link).map(drop))
-}
-
-/// The entries of `ExtraHosts`: `NAME:ADDRESS`. `gateway` is the address at which the container
-/// reaches its host.
-pub(crate) fn extra(
-    host: &docker::HostConfig,
-    gateway: Option<IpAddr>,
-) -> Result<Vec<HostEntry>, StandaloneError> {
-    let mut entries = Vec::new();
-    for text in host.extra_hosts.iter().flatten() {
-        let (name, address) = match text.split_once([':', '=']) {
-            Some((name, address)) if !name.is_empty() => (name, address),
-            _ => return invalid(format!("bad format for add-host: {text:?}")),
-        };
-        if name.contains(|c: char| c.is_whitespace() || c == '#') {
-            return invalid(format!("bad format for add-host: {text:?}"));
-        }
-        let address = address.trim_start_matches('[').trim_end_matches(']');
-        let address = match address.parse() {
-            Ok(address) => address,
-            Err(_) if address == HOST_GATEWAY => gateway.ok_or_else(|| {
-                StandaloneError::Internal(
-                    "unable to derive the IP value for host-gateway".to_owned(),
-                )
-            })?,
-            Err(_) => return invalid(format!("invalid IP address in add-host: {address:?}")),
-        };
-        entries.push((address, name.to_owned()));
-    }
-    Ok(entries)
 }
 
 /// Reads a link: `NAME:ALIAS`, or `/NAME:/CONTAINER/ALIAS` as `inspect` writes it. Returns name and
@@ -75,20 +40,6 @@ pub fn link(text: &str) -> Result<(&str, &str), StandaloneError> {
 pub(crate) fn renamed(text: &str, before: &str, now: &str) -> Option<String> {
     let (name, alias) = link(text).ok()?;
     (name == before).then(|| format!("{now}:{alias}"))
-}
-
-/// A container's entries for itself: its host name at each of its addresses, or at the loopback
-/// address if it has no network.
-pub(crate) fn own(addresses: &[IpAddr], hostname: &str, domain: Option<&str>) -> Vec<HostEntry> {
-    let names = match (domain, hostname.split_once('.')) {
-        (Some(domain), _) => format!("{hostname}.{domain} {hostname}"),
-        (None, Some((first, _))) if !first.is_empty() => format!("{hostname} {first}"),
-        _ => hostname.to_owned(),
-    };
-    match addresses {
-        [] => vec![(Ipv4Addr::LOCALHOST.into(), names)],
-        addresses => addresses.iter().map(|address| (*address, names.clone())).collect(),
-    }
 }
 
 /// The entries of a running container after some of its links have changed: those with the aliases
@@ -124,30 +75,9 @@ pub(crate) fn changed(file: &str, before: &[HostEntry], now: &[HostEntry]) -> St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn entry(address: &str, names: &str) -> HostEntry {
         (address.parse().unwrap(), names.to_owned())
-    }
-
-    #[test]
-    fn extra_hosts_have_addresses_or_that_of_the_host() {
-        let read = |text: &str, gateway: Option<IpAddr>| {
-            extra(&serde_json::from_value(json!({ "ExtraHosts": [text] })).unwrap(), gateway)
-        };
-        let gateway = Some("172.17.0.1".parse().unwrap());
-        for (text, expected) in [
-            ("db:10.0.0.1", entry("10.0.0.1", "db")),
-            ("db:2001:db8::1", entry("2001:db8::1", "db")),
-            ("db:[::1]", entry("::1", "db")),
-            ("host.docker.internal:host-gateway", entry("172.17.0.1", "host.docker.internal")),
-        ] {
-            assert_eq!(read(text, gateway).unwrap(), [expected], "{text}");
-        }
-        for text in ["db", ":10.0.0.1", "db:x", "db:", "a b:10.0.0.1"] {
-            assert!(matches!(read(text, gateway), Err(StandaloneError::Invalid(_))), "{text}");
-        }
-        assert!(read("x:host-gateway", None).unwrap_err().to_string().contains("host-gateway"));
     }
 
     #[test]
@@ -167,15 +97,6 @@ mod tests {
         assert_eq!(renamed("db", "db", "store").unwrap(), "store:db");
         assert_eq!(renamed("/db:/app/sql", "db", "store").unwrap(), "store:sql");
         assert_eq!(renamed("cache:db", "db", "store"), None);
-    }
-
-    #[test]
-    fn a_container_knows_its_own_name() {
-        let address = ["10.0.0.5".parse().unwrap()];
-        assert_eq!(own(&address, "db", None), [entry("10.0.0.5", "db")]);
-        assert_eq!(own(&address, "db.example", None), [entry("10.0.0.5", "db.example db")]);
-        assert_eq!(own(&address, "db", Some("example")), [entry("10.0.0.5", "db.example db")]);
-        assert_eq!(own(&[], "db", None), [entry("127.0.0.1", "db")]);
     }
 
     #[test]

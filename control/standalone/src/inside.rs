@@ -7,8 +7,9 @@ use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use shoal_containers::ContainerInfo;
+use shoal_spec::HostEntry;
 
-use crate::hosts::{self, HostEntry};
+use crate::hosts;
 
 /// The files in a container.
 pub(crate) const HOSTS: &str = "/etc/hosts";

@@ -9,11 +9,11 @@ use shoal_network::{
     BRIDGE, Endpoint, EndpointRequest, HOST_BINDING, InUse, NetworkDefinition, NetworkRequest,
     endpoint_id,
 };
+use shoal_spec::{HostEntry, extra_hosts, own_hosts};
 
 use crate::conversion::NetworkMode;
 use crate::endpoints::{self, Names, attach_error};
 use crate::error::{StandaloneError, invalid};
-use crate::hosts::{self, HostEntry};
 use crate::inside::RESOLV_CONF;
 use crate::ports::{self, Published};
 use crate::request::Request;
@@ -67,7 +67,7 @@ pub(crate) fn own_entries(info: &ContainerInfo, endpoint: &Endpoint) -> Vec<Host
     });
     let addresses: Vec<IpAddr> = addresses.flatten().collect();
     let hostname = info.spec.hostname.as_deref().unwrap_or(&info.id);
-    hosts::own(&addresses, hostname, info.spec.domainname.as_deref())
+    own_hosts(&addresses, hostname, info.spec.domainname.as_deref())
 }
 
 impl Shared {
@@ -89,7 +89,7 @@ impl Shared {
                 Ok(Joined {
                     netns: Some(HOST_NETNS.into()),
                     networks: BTreeMap::new(),
-                    hosts: hosts::extra(host, Some(loopback))?,
+                    hosts: extra_hosts(host, Some(loopback))?,
                     link_env: Vec::new(),
                     resolv_conf: Some(resolv_conf(&file, host, Reach::Host)),
                     names: None,
@@ -106,8 +106,8 @@ impl Shared {
             NetworkMode::None | NetworkMode::Networks => {
                 let file = read(RESOLV_CONF).await;
                 let gateway = self.networks.bridge_gateway();
-                let mut entries = hosts::own(&[], hostname, domain);
-                entries.extend(hosts::extra(host, Some(gateway.into()))?);
+                let mut entries = own_hosts(&[], hostname, domain);
+                entries.extend(extra_hosts(host, Some(gateway.into()))?);
                 Ok(Joined {
                     netns: None,
                     networks: BTreeMap::new(),
@@ -199,7 +199,7 @@ impl Shared {
         }
         let endpoint = self.attach(attach, published).await?;
         let mut entries = own_entries(info, &endpoint);
-        entries.extend(hosts::extra(host, endpoint.host)?);
+        entries.extend(extra_hosts(host, endpoint.host)?);
         entries.extend(self.links(info, request, &networks)?);
         let link_env = self.link_variables(info, request, &networks)?;
         let resolv_conf = Some(self.resolv_conf(request, &networks).await);

@@ -11,12 +11,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use shoal_containers::ContainerInfo;
 use shoal_network::{BRIDGE, ContainerLink, Endpoint, NetworkDefinition};
+use shoal_spec::{HostEntry, extra_hosts};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use crate::endpoints;
 use crate::error::StandaloneError;
-use crate::hosts::{self, HostEntry};
+use crate::hosts;
 use crate::inside::{HOSTS, change_hosts, source_of};
 use crate::joining::own_entries;
 use crate::link_variables::link_variables;
@@ -288,7 +289,7 @@ impl Shared {
         entries: Vec<HostEntry>,
     ) -> Result<(), StandaloneError> {
         let host = self.plane.endpoint(&info.id).and_then(|endpoint| endpoint.host);
-        let fixed = hosts::extra(&request.host_config, host)?;
+        let fixed = extra_hosts(&request.host_config, host)?;
         let now = hosts::relinked(&info.spec.hosts, &fixed, aliases, entries);
         self.replace_hosts(info, now).await
     }

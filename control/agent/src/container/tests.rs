@@ -54,8 +54,8 @@ fn a_container_finds_itself_with_and_without_a_network() {
         aliases: vec![],
     };
     let line = own_host_entry(&[at([172, 17, 0, 2]), at([10, 0, 0, 5])], None, "db.example.org");
-    assert_eq!(line, ([172, 17, 0, 2].into(), "db.example.org db".to_owned()));
-    assert_eq!(own_host_entry(&[], None, "db"), ([127, 0, 0, 1].into(), "db".to_owned()));
+    assert_eq!(line, [([172, 17, 0, 2].into(), "db.example.org db".to_owned())]);
+    assert_eq!(own_host_entry(&[], None, "db"), [([127, 0, 0, 1].into(), "db".to_owned())]);
 }
 
 #[test]
@@ -66,19 +66,10 @@ fn a_host_name_leads_to_the_ingress_network_only_if_there_is_no_other() {
         v6: None,
         aliases: vec![],
     };
-    let address = |all: &[NetAddresses]| own_host_entry(all, Some("ingress"), "db").0.to_string();
+    let address =
+        |all: &[NetAddresses]| own_host_entry(all, Some("ingress"), "db")[0].0.to_string();
     assert_eq!(address(&[at("ingress", 0), at("app", 1)]), "10.0.1.5");
     assert_eq!(address(&[at("ingress", 0)]), "10.0.0.5");
-}
-
-#[test]
-fn host_entries_need_an_address_and_a_name() {
-    let line = |text| parse_host_entry(text, Some([192, 0, 2, 9].into()));
-    assert_eq!(line("10.1.1.1 db").unwrap(), ([10, 1, 1, 1].into(), "db".to_owned()));
-    let host = ([192, 0, 2, 9].into(), "host.docker.internal".to_owned());
-    assert_eq!(line("host-gateway host.docker.internal").unwrap(), host);
-    assert!(line("db").unwrap_err().contains("\"db\""));
-    assert!(parse_host_entry("host-gateway x", None).unwrap_err().contains("host-gateway"));
 }
 
 /// The container of a task with this specification.

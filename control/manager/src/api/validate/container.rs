@@ -5,14 +5,11 @@ use shoal_model::{container_references, docker};
 use shoal_options::{
     capabilities, check_file_target, check_image, check_process_texts, check_sysctl, parse_signal,
 };
-use shoal_spec::{check_health, ulimit};
+use shoal_spec::{check_health, check_service_host, ulimit};
 use std::net::IpAddr;
 
 /// Longest host name (Linux).
 const MAX_HOSTNAME: usize = 64;
-
-/// In host entries, this word stands for the address of the container's host.
-const HOST_GATEWAY: &str = "host-gateway";
 
 /// Checks a container with its templates expanded.
 pub(super) fn container(spec: &docker::TaskSpecContainerSpec) -> Verdict {
@@ -54,7 +51,9 @@ pub(super) fn container(spec: &docker::TaskSpecContainerSpec) -> Verdict {
     if let Some(config) = &spec.dns_config {
         dns(config)?;
     }
-    spec.hosts.iter().flatten().try_for_each(|line| host(line))?;
+    for line in spec.hosts.iter().flatten() {
+        check_service_host(line).map_err(|e| invalid(format!("ContainerSpec.Hosts: {e}")))?;
+    }
     let adjusted = spec.oom_score_adj.unwrap_or(0);
     check(
         (-1000..=1000).contains(&adjusted),
@@ -114,18 +113,6 @@ fn dns(config: &docker::TaskSpecContainerSpecDnsConfig) -> Verdict {
         }
     }
     Ok(())
-}
-
-/// `address name…`, as in `/etc/hosts`.
-fn host(line: &str) -> Verdict {
-    let mut words = line.split_whitespace();
-    let address = words.next().unwrap_or_default();
-    let known = address == HOST_GATEWAY || address.parse::<IpAddr>().is_ok();
-    let named = words.next().is_some() && !line.contains(['#', '\n', '\r', '\0']);
-    let text = format!(
-        "ContainerSpec.Hosts: invalid entry {line:?}: want an address (or {HOST_GATEWAY}) and a name"
-    );
-    check(known && named, text)
 }
 
 /// A node checks the test only when it creates the container, which is too late for a service.
