@@ -1,8 +1,5 @@
 //! Builds the specification of a task's container. Pure.
-use crate::{
-    files::{Payloads, files},
-    mounts::mounts,
-};
+use crate::files::{Payloads, files};
 use ipnetwork::IpNetwork;
 use shoal_containers::{AttachedAddress, AttachedNetwork, ContainerSpec, Replaced, Seccomp};
 use shoal_model::{
@@ -11,7 +8,8 @@ use shoal_model::{
 };
 use shoal_network::{NAME_SERVER, gateway};
 use shoal_spec::{
-    HostEntry, expand_container, health, own_hosts, service_host, service_log, task_context, ulimit,
+    HostEntry, expand_container, health, mount, own_hosts, service_host, service_log, task_context,
+    ulimit,
 };
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
 
@@ -84,6 +82,7 @@ pub(crate) fn container_spec(
     let limit = |value: Option<i64>| value.filter(|n| *n > 0);
     let memory = limit(limits.and_then(|l| l.memory_bytes));
     let log = task.spec.log_driver.as_ref().map(service_log).transpose();
+    let mounts: Result<_, _> = spec.mounts.into_iter().flatten().map(mount).collect();
     Ok(ContainerSpec {
         name: task.name.clone(),
         image,
@@ -102,7 +101,7 @@ pub(crate) fn container_spec(
             None => resolv_conf(&dns, host_resolv_conf),
         }),
         hosts,
-        mounts: mounts(spec.mounts.unwrap_or_default())?,
+        mounts: mounts.map_err(|e| e.to_string())?,
         files,
         read_only: spec.read_only.unwrap_or(false),
         tty: spec.tty.unwrap_or(false),

@@ -22,7 +22,6 @@ mod join;
 mod logs;
 mod manager_timeout;
 mod managers;
-mod mounts;
 mod node;
 mod oom_kills;
 mod paths;

@@ -12,6 +12,7 @@ mod error;
 mod health;
 mod hosts;
 mod log;
+mod mounts;
 mod templates;
 mod ulimit;
 
@@ -19,5 +20,6 @@ pub use error::SpecError;
 pub use health::{check_health, health};
 pub use hosts::{HostEntry, check_service_host, extra_hosts, own_hosts, service_host};
 pub use log::{expand_log_tag, service_log};
+pub use mounts::{check_mount, check_mount_target, mount};
 pub use templates::{check_service, expand_container, task_context};
 pub use ulimit::ulimit;

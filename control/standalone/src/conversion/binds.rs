@@ -2,6 +2,7 @@
 
 use shoal_common::clean_path;
 use shoal_containers::{BindOptions, Mount, Propagation, VolumeMount};
+use shoal_spec::check_mount_target;
 
 use crate::error::{StandaloneError, invalid};
 
@@ -67,7 +68,7 @@ pub(super) fn parse(text: &str, driver: &str) -> Result<Mount, StandaloneError> 
     let refuse = |reason: String| {
         invalid(format!("{wrong}: invalid mount config for type \"{kind}\": {reason}"))
     };
-    if let Err(reason) = check_target(target) {
+    if let Err(reason) = check_mount_target(target) {
         return refuse(reason);
     }
     let target = clean_path(target).into();
@@ -92,18 +93,4 @@ pub(super) fn parse(text: &str, driver: &str) -> Result<Mount, StandaloneError> 
         driver: driver.to_owned(),
         ..VolumeMount::default()
     }))
-}
-
-/// Checks the path of a mount in the container.
-pub(super) fn check_target(target: &str) -> Result<(), String> {
-    match target {
-        "" => Err("field Target must not be empty".to_owned()),
-        _ if !target.starts_with('/') => {
-            Err(format!("invalid mount path: '{target}' mount path must be absolute"))
-        }
-        _ if clean_path(target) == "/" => {
-            Err("invalid specification: destination can't be '/'".to_owned())
-        }
-        _ => Ok(()),
-    }
 }

@@ -4,15 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use shoal_common::clean_path;
-use shoal_containers::{
-    BindOptions, ContainerSpec, DriverOptions, ImageMount, Mount, Propagation, VolumeMount,
-};
-use shoal_model::docker::{
-    self, MountBindOptionsPropagationEnum as Wanted, MountType, MountVolumeOptions,
-};
-use shoal_options::check_subpath;
+use shoal_containers::{ContainerSpec, Mount, VolumeMount};
+use shoal_spec::{check_mount, check_mount_target};
 
-use super::binds::{self, check_target};
+use super::binds;
 use crate::error::{StandaloneError, invalid, unsupported};
 use crate::request::Request;
 
@@ -34,7 +29,13 @@ pub(super) fn convert(
         add(&mut own, binds::parse(bind, driver)?)?;
     }
     for mount in host.mounts.iter().flatten() {
-        add(&mut own, self::mount(mount.clone())?)?;
+        check_mount(mount)?;
+        let mut mount = mount.clone();
+        let is_bind = mount.typ == Some(shoal_model::docker::MountType::BIND);
+        for path in mount.target.iter_mut().chain(mount.source.iter_mut().filter(|_| is_bind)) {
+            *path = clean_path(path);
+        }
+        add(&mut own, shoal_spec::mount(mount)?)?;
     }
     if request.flat_read_only {
         for mount in own.values_mut() {
@@ -48,7 +49,7 @@ pub(super) fn convert(
     }
     inherited.extend(own);
     for path in request.config.volumes.iter().flatten() {
-        check_target(path).map_err(StandaloneError::Invalid)?;
+        check_mount_target(path).map_err(StandaloneError::Invalid)?;
         let target = PathBuf::from(clean_path(path));
         let (key, driver) = (target.clone(), driver.to_owned());
         let volume = || Mount::Volume(VolumeMount { target, driver, ..VolumeMount::default() });
@@ -96,119 +97,9 @@ fn mounts_of(
     Ok(mounts)
 }
 
-/// An entry of `HostConfig.Mounts` (`docker run --mount`).
-fn mount(mount: docker::Mount) -> Result<Mount, StandaloneError> {
-    let kind = mount.typ.map(|kind| kind.to_string()).unwrap_or_default();
-    let refuse =
-        |reason: &str| invalid(format!("invalid mount config for type {kind:?}: {reason}"));
-    let others = [
-        (MountType::BIND, mount.bind_options.is_some(), "BindOptions"),
-        (MountType::VOLUME, mount.volume_options.is_some(), "VolumeOptions"),
-        (MountType::IMAGE, mount.image_options.is_some(), "ImageOptions"),
-        (MountType::TMPFS, mount.tmpfs_options.is_some(), "TmpfsOptions"),
-    ];
-    if let Some((_, _, field)) =
-        others.iter().find(|(of, given, _)| *given && mount.typ != Some(*of))
-    {
-        return refuse(&format!("field {field} must not be specified"));
-    }
-    let target = mount.target.unwrap_or_default();
-    if let Err(reason) = check_target(&target) {
-        return refuse(&reason);
-    }
-    let target = PathBuf::from(clean_path(&target));
-    let source = mount.source.unwrap_or_default();
-    let read_only = mount.read_only == Some(true);
-    match mount.typ {
-        Some(MountType::BIND) if source.is_empty() => refuse("field Source must not be empty"),
-        Some(MountType::BIND) if !source.starts_with('/') => {
-            refuse(&format!("invalid mount path: '{source}' mount path must be absolute"))
-        }
-        Some(MountType::BIND) => {
-            let options = bind_options(mount.bind_options.unwrap_or_default());
-            Ok(Mount::Bind { source: clean_path(&source).into(), target, read_only, options })
-        }
-        Some(MountType::VOLUME) => {
-            let options = mount.volume_options.unwrap_or_default();
-            if source.is_empty() && options.subpath.as_ref().is_some_and(|path| !path.is_empty()) {
-                return refuse("must not set Subpath when using anonymous volumes");
-            }
-            if let Err(reason) = check_subpath(options.subpath.as_deref().unwrap_or_default()) {
-                return refuse(&reason);
-            }
-            Ok(Mount::Volume(volume(source, target, read_only, options)))
-        }
-        Some(MountType::IMAGE) if source.is_empty() => refuse("field Source must not be empty"),
-        Some(MountType::IMAGE) => {
-            let subpath = mount.image_options.unwrap_or_default().subpath;
-            Ok(Mount::Image(ImageMount { image: source, target, subpath, ..ImageMount::default() }))
-        }
-        Some(MountType::TMPFS) if !source.is_empty() => {
-            refuse("field Source must not be specified")
-        }
-        Some(MountType::TMPFS) => {
-            let options = mount.tmpfs_options.unwrap_or_default();
-            let mut exec = false;
-            for option in options.options.iter().flatten() {
-                match option.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
-                    ["exec"] => exec = true,
-                    ["noexec"] => exec = false,
-                    [other, ..] => return refuse(&format!("invalid option: {other}")),
-                    [] => return refuse("invalid option array length"),
-                }
-            }
-            let size = options.size_bytes.and_then(|n| u64::try_from(n).ok()).filter(|n| *n > 0);
-            let mode = options.mode.and_then(|n| u32::try_from(n).ok()).filter(|n| *n > 0);
-            let options = Vec::new();
-            Ok(Mount::Tmpfs { target, size, mode, read_only, exec, shared: false, options })
-        }
-        Some(other) => unsupported(&format!("a mount of type {:?}", other.to_string())),
-        None => refuse("mount type unknown"),
-    }
-}
-
-fn bind_options(options: docker::MountBindOptions) -> BindOptions {
-    let propagation = match options.propagation {
-        None | Some(Wanted::EMPTY) => Propagation::default(),
-        Some(Wanted::PRIVATE) => Propagation::Private,
-        Some(Wanted::RPRIVATE) => Propagation::Rprivate,
-        Some(Wanted::SHARED) => Propagation::Shared,
-        Some(Wanted::RSHARED) => Propagation::Rshared,
-        Some(Wanted::SLAVE) => Propagation::Slave,
-        Some(Wanted::RSLAVE) => Propagation::Rslave,
-    };
-    BindOptions {
-        propagation,
-        create_source: options.create_mountpoint == Some(true),
-        non_recursive: options.non_recursive == Some(true),
-        // The opposite, ReadOnlyForceRecursive, is the default.
-        read_only_non_recursive: options.read_only_non_recursive == Some(true),
-    }
-}
-
-fn volume(
-    name: String,
-    target: PathBuf,
-    read_only: bool,
-    options: MountVolumeOptions,
-) -> VolumeMount {
-    let driver = options.driver_config.unwrap_or_default();
-    VolumeMount {
-        named: !name.is_empty(),
-        name,
-        target,
-        read_only,
-        no_copy: options.no_copy == Some(true),
-        subpath: options.subpath.filter(|path| !path.is_empty()),
-        driver: driver.name.unwrap_or_default(),
-        options: DriverOptions(driver.options.into_iter().flatten().collect()),
-        labels: options.labels.into_iter().flatten().collect(),
-    }
-}
-
 /// An entry of `HostConfig.Tmpfs` (`docker run --tmpfs`): a path, and options of mount(8).
 fn tmpfs(target: &str, options: &str) -> Result<Mount, StandaloneError> {
-    check_target(target).map_err(StandaloneError::Invalid)?;
+    check_mount_target(target).map_err(StandaloneError::Invalid)?;
     let (mut size, mut mode, mut read_only, mut exec) = (None, None, false, false);
     let (mut shared, mut further) = (false, Vec::new());
     for option in options.split(',').filter(|option| !option.is_empty()) {

@@ -1,15 +1,21 @@
-//! Converts a service's mounts to the container's. Pure.
-use shoal_containers::{BindOptions, DriverOptions, Mount, Propagation, VolumeMount};
+//! Converts the entries of `Mounts`, which services and single containers have.
+mod check;
+
+pub use check::{check_mount, check_mount_target};
+
+use crate::error::SpecError;
+use shoal_containers::{BindOptions, DriverOptions, ImageMount, Mount, Propagation, VolumeMount};
 use shoal_model::docker::{
     self, MountBindOptionsPropagationEnum as Wanted, MountType, MountVolumeOptions,
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
-pub(crate) fn mounts(mounts: Vec<docker::Mount>) -> Result<Vec<Mount>, String> {
-    mounts.into_iter().map(mount).collect()
-}
-
-fn mount(mount: docker::Mount) -> Result<Mount, String> {
+/// Converts a mount. [`check_mount`] is apart from this, so that a stored service still runs when a
+/// later version checks more.
+///
+/// # Errors
+/// If its type is not supported.
+pub fn mount(mount: docker::Mount) -> Result<Mount, SpecError> {
     let target = PathBuf::from(mount.target.unwrap_or_default());
     let source = mount.source.unwrap_or_default();
     let read_only = mount.read_only.unwrap_or(false);
@@ -58,9 +64,11 @@ fn mount(mount: docker::Mount) -> Result<Mount, String> {
                 options: Vec::new(),
             })
         }
-        Some(other) => {
-            Err(format!("mount at {}: the type {other} is not supported", target.display()))
+        Some(MountType::IMAGE) => {
+            let subpath = mount.image_options.unwrap_or_default().subpath;
+            Ok(Mount::Image(ImageMount { image: source, target, subpath, ..ImageMount::default() }))
         }
+        Some(other) => Err(SpecError::MountType(other)),
     }
 }
 
