@@ -4,6 +4,7 @@ mod check;
 pub use check::{check_mount, check_mount_target};
 
 use crate::error::SpecError;
+use shoal_common::clean_path;
 use shoal_containers::{BindOptions, DriverOptions, ImageMount, Mount, Propagation, VolumeMount};
 use shoal_model::docker::{
     self, MountBindOptionsPropagationEnum as Wanted, MountType, MountVolumeOptions,
@@ -16,7 +17,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 /// # Errors
 /// If its type is not supported.
 pub fn mount(mount: docker::Mount) -> Result<Mount, SpecError> {
-    let target = PathBuf::from(mount.target.unwrap_or_default());
+    let target = PathBuf::from(clean_path(&mount.target.unwrap_or_default()));
     let source = mount.source.unwrap_or_default();
     let read_only = mount.read_only.unwrap_or(false);
     match mount.typ {
@@ -29,7 +30,7 @@ pub fn mount(mount: docker::Mount) -> Result<Mount, SpecError> {
                 // The opposite, ReadOnlyForceRecursive, is the default.
                 read_only_non_recursive: options.read_only_non_recursive.unwrap_or(false),
             };
-            Ok(Mount::Bind { source: source.into(), target, read_only, options })
+            Ok(Mount::Bind { source: clean_path(&source).into(), target, read_only, options })
         }
         // Earlier versions stored a mount without a type as a volume.
         Some(MountType::VOLUME) | None => {
@@ -91,6 +92,17 @@ mod tests {
 
     fn read(mount: serde_json::Value) -> Mount {
         super::mount(serde_json::from_value(mount).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn paths_are_cleaned_but_names_of_volumes_are_not() {
+        let bind = read(json!({ "Type": "bind", "Source": "/srv/old/../a", "Target": "/x/../b" }));
+        assert_eq!(bind, Mount::bind("/srv/a", "/b", false));
+        let Mount::Volume(volume) = read(json!({ "Source": "share//a/", "Target": "/x/../b" }))
+        else {
+            panic!("a mount without a type is a volume");
+        };
+        assert_eq!((&*volume.name, volume.target), ("share//a/", "/b".into()));
     }
 
     #[test]

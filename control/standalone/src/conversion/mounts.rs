@@ -30,12 +30,7 @@ pub(super) fn convert(
     }
     for mount in host.mounts.iter().flatten() {
         check_mount(mount)?;
-        let mut mount = mount.clone();
-        let is_bind = mount.typ == Some(shoal_model::docker::MountType::BIND);
-        for path in mount.target.iter_mut().chain(mount.source.iter_mut().filter(|_| is_bind)) {
-            *path = clean_path(path);
-        }
-        add(&mut own, shoal_spec::mount(mount)?)?;
+        add(&mut own, shoal_spec::mount(mount.clone())?)?;
     }
     if request.flat_read_only {
         for mount in own.values_mut() {
