@@ -1,13 +1,11 @@
-//! Checks mounts, with Docker's texts where it has some.
+//! Checks the mounts of a service: first by SwarmKit's rules, then by those for all containers.
 use super::{Verdict, check, unsupported};
 use crate::error::invalid;
+use shoal_common::clean_path;
 use shoal_model::docker::{self, MountType};
-use shoal_options::check_subpath;
+use shoal_spec::check_mount;
 use shoal_volumes::{LOCAL, check_name, check_options, check_plugin_name};
-use std::{
-    collections::BTreeSet,
-    path::{Component, Path, PathBuf},
-};
+use std::collections::BTreeSet;
 
 /// Checks all mounts of a container.
 pub(super) fn all(mounts: &[docker::Mount]) -> Verdict {
@@ -16,7 +14,7 @@ pub(super) fn all(mounts: &[docker::Mount]) -> Verdict {
         self::mount(mount)?;
         let target = mount.target.as_deref().unwrap_or_default();
         // "/data/" and "/data" are the same path.
-        let path: PathBuf = Path::new(target).components().collect();
+        let path = clean_path(target);
         check(targets.insert(path), format!("ContainerSpec: duplicate mount point: {target}"))?;
     }
     Ok(())
@@ -29,20 +27,7 @@ fn mount(mount: &docker::Mount) -> Verdict {
         target.starts_with('/'),
         format!("invalid mount target, must be an absolute path: {target}"),
     )?;
-    let root = !Path::new(target).components().any(|part| matches!(part, Component::Normal(_)));
-    check(!root, "invalid specification: destination can't be '/'")?;
     let kind = mount.typ.unwrap_or(MountType::VOLUME);
-    for (field, given, of) in [
-        ("BindOptions", mount.bind_options.is_some(), MountType::BIND),
-        ("VolumeOptions", mount.volume_options.is_some(), MountType::VOLUME),
-        ("TmpfsOptions", mount.tmpfs_options.is_some(), MountType::TMPFS),
-        ("ImageOptions", mount.image_options.is_some(), MountType::IMAGE),
-    ] {
-        let text = format!(
-            "invalid mount config for type \"{kind}\": field {field} must not be specified"
-        );
-        check(!given || kind == of, text)?;
-    }
     match kind {
         MountType::BIND => bind(source, mount),
         MountType::VOLUME => volume(source, mount),
@@ -50,7 +35,8 @@ fn mount(mount: &docker::Mount) -> Verdict {
         MountType::NPIPE | MountType::CLUSTER | MountType::IMAGE => {
             unsupported(true, &format!("the type \"{kind}\" of the mount at {target}"))
         }
-    }
+    }?;
+    check_mount(&docker::Mount { typ: Some(kind), ..mount.clone() }).map_err(invalid)
 }
 
 fn bind(source: &str, mount: &docker::Mount) -> Verdict {
@@ -72,20 +58,16 @@ fn volume(source: &str, mount: &docker::Mount) -> Verdict {
     let invalid_config =
         |reason: &str| format!("invalid mount config for type \"volume\": {reason}");
     let options = mount.volume_options.clone().unwrap_or_default();
-    let subpath = options.subpath.unwrap_or_default();
     let driver = options.driver_config.unwrap_or_default();
     let is_local = ["", LOCAL].contains(&driver.name.as_deref().unwrap_or_default());
     if source.is_empty() {
         let text = "must not set ReadOnly mode when using anonymous volumes";
         check(mount.read_only != Some(true), invalid_config(text))?;
-        let text = "must not set Subpath when using anonymous volumes";
-        check(subpath.is_empty(), invalid_config(text))?;
     } else if is_local {
         check_name(source).map_err(invalid)?;
     } else {
         check_plugin_name(source).map_err(invalid)?;
     }
-    check_subpath(&subpath).map_err(|reason| invalid(invalid_config(&reason)))?;
     if is_local {
         let options = driver.options.into_iter().flatten().collect();
         check_options(source, &options).map_err(invalid)?;
@@ -96,15 +78,6 @@ fn volume(source: &str, mount: &docker::Mount) -> Verdict {
 fn tmpfs(source: &str, mount: &docker::Mount) -> Verdict {
     check(source.is_empty(), "invalid tmpfs source, source must be empty")?;
     let options = mount.tmpfs_options.clone().unwrap_or_default();
-    for option in options.options.iter().flatten() {
-        let [name] = &**option else {
-            return Err(invalid(format!(
-                "Mounts.TmpfsOptions.Options: invalid option: {option:?}"
-            )));
-        };
-        let known = ["exec", "noexec"].contains(&name.as_str());
-        check(known, format!("Mounts.TmpfsOptions.Options: invalid option: {name}"))?;
-    }
     check(options.size_bytes.unwrap_or(0) >= 0, "Mounts.TmpfsOptions.SizeBytes cannot be negative")
 }
 
@@ -145,6 +118,7 @@ mod tests {
             (json!({ "Type": "image", "Source": "a", "Target": "/a" }), "type \"image\""),
             (json!({ "Type": "volume", "Source": "a", "Target": "a" }), "must be an absolute path"),
             (json!({ "Type": "volume", "Source": "ab", "Target": "//" }), "can't be '/'"),
+            (json!({ "Type": "volume", "Source": "ab", "Target": "/a/.." }), "can't be '/'"),
             (
                 json!({ "Type": "volume", "Source": "/srv", "Target": "/a" }),
                 "must not be an absolute",
@@ -174,7 +148,9 @@ mod tests {
             let error = verdict_of(json!([mount])).unwrap_err();
             assert!(error.contains(words), "{mount}: {error}");
         }
-        let twice = ["/a", "/a/"].map(|target| json!({ "Type": "volume", "Target": target }));
-        assert!(verdict_of(json!(twice)).unwrap_err().contains("duplicate mount point"));
+        for same in ["/a/", "/b/../a"] {
+            let twice = ["/a", same].map(|target| json!({ "Type": "volume", "Target": target }));
+            assert!(verdict_of(json!(twice)).unwrap_err().contains("duplicate mount point"));
+        }
     }
 }
