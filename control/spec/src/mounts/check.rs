@@ -71,9 +71,33 @@ fn fields(mount: &docker::Mount) -> Result<(), String> {
 }
 
 fn tmpfs(options: &docker::MountTmpfsOptions) -> Result<(), String> {
+    if options.size_bytes.is_some_and(|size| size < 0) {
+        return Err("TmpfsOptions.SizeBytes cannot be negative".to_owned());
+    }
     options.options.iter().flatten().try_for_each(|option| match option.as_slice() {
         [name] if name == "exec" || name == "noexec" => Ok(()),
         [name, ..] => Err(format!("invalid option: {name}")),
         [] => Err("invalid option array length".to_owned()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn refusal(mount: Value) -> Option<String> {
+        check_mount(&serde_json::from_value(mount).unwrap()).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_tmpfs_has_no_negative_size() {
+        let sized = |size: i64| {
+            refusal(
+                json!({ "Type": "tmpfs", "Target": "/a", "TmpfsOptions": { "SizeBytes": size } }),
+            )
+        };
+        assert_eq!(sized(0), None);
+        assert!(sized(-1).unwrap().ends_with("SizeBytes cannot be negative"));
+    }
 }

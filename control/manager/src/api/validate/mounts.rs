@@ -31,7 +31,7 @@ fn mount(mount: &docker::Mount) -> Verdict {
     match kind {
         MountType::BIND => bind(source, mount),
         MountType::VOLUME => volume(source, mount),
-        MountType::TMPFS => tmpfs(source, mount),
+        MountType::TMPFS => check(source.is_empty(), "invalid tmpfs source, source must be empty"),
         MountType::NPIPE | MountType::CLUSTER | MountType::IMAGE => {
             unsupported(true, &format!("the type \"{kind}\" of the mount at {target}"))
         }
@@ -73,12 +73,6 @@ fn volume(source: &str, mount: &docker::Mount) -> Verdict {
         check_options(source, &options).map_err(invalid)?;
     }
     Ok(())
-}
-
-fn tmpfs(source: &str, mount: &docker::Mount) -> Verdict {
-    check(source.is_empty(), "invalid tmpfs source, source must be empty")?;
-    let options = mount.tmpfs_options.clone().unwrap_or_default();
-    check(options.size_bytes.unwrap_or(0) >= 0, "Mounts.TmpfsOptions.SizeBytes cannot be negative")
 }
 
 #[cfg(test)]
