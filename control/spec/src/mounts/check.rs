@@ -53,6 +53,7 @@ fn fields(mount: &docker::Mount) -> Result<(), String> {
         Some(MountType::BIND) if !source.starts_with('/') => {
             Err(format!("invalid mount path: '{source}' mount path must be absolute"))
         }
+        Some(MountType::BIND) => mount.bind_options.as_ref().map_or(Ok(()), bind),
         Some(MountType::VOLUME) => {
             let subpath = mount.volume_options.as_ref().and_then(|o| o.subpath.as_deref());
             let subpath = subpath.unwrap_or_default();
@@ -67,6 +68,15 @@ fn fields(mount: &docker::Mount) -> Result<(), String> {
         Some(MountType::TMPFS) => mount.tmpfs_options.as_ref().map_or(Ok(()), tmpfs),
         Some(_) => Ok(()),
         None => Err("mount type unknown".to_owned()),
+    }
+}
+
+fn bind(options: &docker::MountBindOptions) -> Result<(), String> {
+    match (options.read_only_non_recursive, options.read_only_force_recursive) {
+        (Some(true), Some(true)) => {
+            Err("mount options conflict: ReadOnlyNonRecursive && ReadOnlyForceRecursive".to_owned())
+        }
+        _ => Ok(()),
     }
 }
 
@@ -88,6 +98,18 @@ mod tests {
 
     fn refusal(mount: Value) -> Option<String> {
         check_mount(&serde_json::from_value(mount).unwrap()).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_bind_is_read_only_below_its_source_or_is_not() {
+        let bind = |forced: bool| {
+            let options = json!({ "ReadOnlyNonRecursive": true, "ReadOnlyForceRecursive": forced });
+            refusal(
+                json!({ "Type": "bind", "Source": "/a", "Target": "/a", "BindOptions": options }),
+            )
+        };
+        assert_eq!(bind(false), None);
+        assert!(bind(true).unwrap().contains("mount options conflict"));
     }
 
     #[test]

@@ -29,7 +29,10 @@ fn mount(mount: &docker::Mount) -> Verdict {
     )?;
     let kind = mount.typ.unwrap_or(MountType::VOLUME);
     match kind {
-        MountType::BIND => bind(source, mount),
+        MountType::BIND => check(
+            source.starts_with('/'),
+            format!("invalid bind mount source, must be an absolute path: {source}"),
+        ),
         MountType::VOLUME => volume(source, mount),
         MountType::TMPFS => check(source.is_empty(), "invalid tmpfs source, source must be empty"),
         MountType::NPIPE | MountType::CLUSTER | MountType::IMAGE => {
@@ -37,17 +40,6 @@ fn mount(mount: &docker::Mount) -> Verdict {
         }
     }?;
     check_mount(&docker::Mount { typ: Some(kind), ..mount.clone() }).map_err(invalid)
-}
-
-fn bind(source: &str, mount: &docker::Mount) -> Verdict {
-    check(
-        source.starts_with('/'),
-        format!("invalid bind mount source, must be an absolute path: {source}"),
-    )?;
-    let options = mount.bind_options.clone().unwrap_or_default();
-    let both = options.read_only_non_recursive == Some(true)
-        && options.read_only_force_recursive == Some(true);
-    check(!both, "mount options conflict: ReadOnlyNonRecursive && ReadOnlyForceRecursive")
 }
 
 fn volume(source: &str, mount: &docker::Mount) -> Verdict {
