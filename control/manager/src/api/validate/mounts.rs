@@ -47,18 +47,13 @@ fn volume(source: &str, mount: &docker::Mount) -> Verdict {
         !source.starts_with('/'),
         format!("invalid volume mount source, must not be an absolute path: {source}"),
     )?;
-    let invalid_config =
-        |reason: &str| format!("invalid mount config for type \"volume\": {reason}");
     let options = mount.volume_options.clone().unwrap_or_default();
     let driver = options.driver_config.unwrap_or_default();
     let is_local = ["", LOCAL].contains(&driver.name.as_deref().unwrap_or_default());
-    if source.is_empty() {
-        let text = "must not set ReadOnly mode when using anonymous volumes";
-        check(mount.read_only != Some(true), invalid_config(text))?;
-    } else if is_local {
-        check_name(source).map_err(invalid)?;
-    } else {
-        check_plugin_name(source).map_err(invalid)?;
+    match source {
+        "" => {}
+        name if is_local => check_name(name).map_err(invalid)?,
+        name => check_plugin_name(name).map_err(invalid)?,
     }
     if is_local {
         let options = driver.options.into_iter().flatten().collect();
@@ -83,6 +78,7 @@ mod tests {
             { "Type": "volume", "Source": "stack_db", "Target": "/data",
               "VolumeOptions": { "Labels": { "com.docker.stack.namespace": "stack" } } },
             { "Type": "volume", "Target": "/scratch" },
+            { "Type": "volume", "Target": "/frozen", "ReadOnly": true },
             { "Type": "volume", "Source": "share", "Target": "/share", "ReadOnly": true,
               "VolumeOptions": { "NoCopy": true, "Subpath": "a/../b", "DriverConfig": { "Options":
                 { "type": "nfs", "o": "addr=10.0.0.1,ro", "device": ":/srv" } } } },
@@ -110,7 +106,10 @@ mod tests {
                 "must not be an absolute",
             ),
             (json!({ "Type": "volume", "Source": "a b", "Target": "/a" }), "invalid characters"),
-            (json!({ "Type": "volume", "Target": "/a", "ReadOnly": true }), "anonymous volumes"),
+            (
+                json!({ "Type": "volume", "Target": "/a", "VolumeOptions": { "Subpath": "b" } }),
+                "anonymous volumes",
+            ),
             (
                 json!({ "Type": "volume", "Source": "ab", "Target": "/a",
                 "VolumeOptions": { "Subpath": "x/../../y" } }),
