@@ -9,7 +9,7 @@ use shoal_network::{
     BRIDGE, Endpoint, EndpointRequest, HOST_BINDING, InUse, NetworkDefinition, NetworkRequest,
     endpoint_id,
 };
-use shoal_spec::{HostEntry, extra_hosts, own_hosts};
+use shoal_spec::{HostEntry, Reach, extra_hosts, has_only_local_servers, own_hosts, resolv_conf};
 
 use crate::conversion::NetworkMode;
 use crate::endpoints::{self, Names, attach_error};
@@ -17,7 +17,6 @@ use crate::error::{StandaloneError, invalid};
 use crate::inside::RESOLV_CONF;
 use crate::ports::{self, Published};
 use crate::request::Request;
-use crate::resolv::{self, Reach, resolv_conf};
 use crate::standalone::{Shared, is_running};
 
 /// The resolvers behind systemd-resolved, whose own address containers cannot reach.
@@ -91,7 +90,7 @@ impl Shared {
                     networks: BTreeMap::new(),
                     hosts: extra_hosts(host, Some(loopback))?,
                     link_env: Vec::new(),
-                    resolv_conf: Some(resolv_conf(&file, host, Reach::Host)),
+                    resolv_conf: Some(resolv_conf(&file, host.into(), Reach::Host)),
                     names: None,
                 })
             }
@@ -113,7 +112,7 @@ impl Shared {
                     networks: BTreeMap::new(),
                     hosts: entries,
                     link_env: Vec::new(),
-                    resolv_conf: Some(resolv_conf(&file, host, Reach::Host)),
+                    resolv_conf: Some(resolv_conf(&file, host.into(), Reach::Host)),
                     names: None,
                 })
             }
@@ -275,13 +274,13 @@ impl Shared {
         networks: &[NetworkDefinition],
     ) -> String {
         let mut file = read(RESOLV_CONF).await;
-        if resolv::is_local(&file) {
+        if has_only_local_servers(&file) {
             let other = read(BEHIND_RESOLVED).await;
             file = if other.is_empty() { file } else { other };
         }
         let named = networks.iter().any(|network| network.name != BRIDGE);
         let reach = if named { Reach::NameServer } else { Reach::Outside };
-        resolv_conf(&file, &request.host_config, reach)
+        resolv_conf(&file, (&request.host_config).into(), reach)
     }
 
     /// Disconnects a container that does not run from its networks.

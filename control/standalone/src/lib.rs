@@ -32,7 +32,6 @@ mod order;
 mod policy;
 mod ports;
 mod request;
-mod resolv;
 mod resume;
 mod slot;
 mod standalone;

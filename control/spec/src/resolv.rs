@@ -1,4 +1,4 @@
-//! The `resolv.conf` of a container. Pure.
+//! The `resolv.conf` of a container.
 
 use shoal_model::docker;
 
@@ -9,7 +9,7 @@ const PUBLIC: [&str; 2] = ["8.8.8.8", "8.8.4.4"];
 
 /// Which name servers a container can reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub enum Reach {
     /// All of the host's, since it is in the host's network namespace.
     Host,
     /// All but those on the host's loopback interface.
@@ -18,17 +18,35 @@ pub(crate) enum Reach {
     NameServer,
 }
 
+/// What a container or service has instead of the host's settings. An empty list replaces nothing.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DnsSettings<'a> {
+    servers: &'a [String],
+    search: &'a [String],
+    options: &'a [String],
+}
+
+impl<'a> From<&'a docker::HostConfig> for DnsSettings<'a> {
+    fn from(config: &'a docker::HostConfig) -> Self {
+        DnsSettings {
+            servers: config.dns.as_deref().unwrap_or_default(),
+            search: config.dns_search.as_deref().unwrap_or_default(),
+            options: config.dns_options.as_deref().unwrap_or_default(),
+        }
+    }
+}
+
 /// Builds the file from the host's. Servers, search domains and options of the container replace
 /// those of the host.
-pub(crate) fn resolv_conf(file: &str, config: &docker::HostConfig, reach: Reach) -> String {
+pub fn resolv_conf(file: &str, dns: DnsSettings<'_>, reach: Reach) -> String {
     let of_host = |keywords: &[&str]| -> Vec<Vec<String>> {
         let lines = file.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
         let lines = lines.filter(|words| words.first().is_some_and(|word| keywords.contains(word)));
         lines.map(|words| words[1..].iter().map(|word| (*word).to_owned()).collect()).collect()
     };
-    let own = |list: &Option<Vec<String>>| list.clone().filter(|list| !list.is_empty());
+    let own = |list: &[String]| (!list.is_empty()).then(|| list.to_vec());
 
-    let mut servers = own(&config.dns).unwrap_or_else(|| {
+    let mut servers = own(dns.servers).unwrap_or_else(|| {
         let mut servers = of_host(&["nameserver"]).concat();
         servers.retain(|server| reach == Reach::Host || !is_loopback(server));
         servers
@@ -40,10 +58,10 @@ pub(crate) fn resolv_conf(file: &str, config: &docker::HostConfig, reach: Reach)
     }
     // Of several lines with search domains the last one counts (resolv.conf(5)).
     let of_host_search = || of_host(&["search", "domain"]).pop().unwrap_or_default();
-    let mut search = own(&config.dns_search).unwrap_or_else(of_host_search);
+    let mut search = own(dns.search).unwrap_or_else(of_host_search);
     // In Docker `.` means that there are none.
     search.retain(|domain| domain != ".");
-    let mut options = own(&config.dns_options).unwrap_or_else(|| of_host(&["options"]).concat());
+    let mut options = own(dns.options).unwrap_or_else(|| of_host(&["options"]).concat());
     if reach == Reach::NameServer && !options.iter().any(|option| option.starts_with("ndots:")) {
         // Names of containers have no dots.
         options.push("ndots:0".to_owned());
@@ -64,7 +82,7 @@ fn is_loopback(server: &str) -> bool {
 }
 
 /// Whether a file names only resolvers on the host's loopback interface, as with systemd-resolved.
-pub(crate) fn is_local(file: &str) -> bool {
+pub fn has_only_local_servers(file: &str) -> bool {
     let mut servers = file.lines().filter_map(|line| line.trim().strip_prefix("nameserver"));
     servers.all(|server| is_loopback(server.trim()))
 }
@@ -78,7 +96,8 @@ mod tests {
                         domain old.example\nsearch corp.example lab\noptions edns0\n";
 
     fn conf(own: Value, reach: Reach) -> String {
-        resolv_conf(HOST, &serde_json::from_value(own).unwrap(), reach)
+        let config: docker::HostConfig = serde_json::from_value(own).unwrap();
+        resolv_conf(HOST, (&config).into(), reach)
     }
 
     #[test]
@@ -89,10 +108,13 @@ mod tests {
         assert_eq!(conf(json!({}), Reach::Outside), format!("nameserver 192.0.2.1\n{rest}"));
         let named = "nameserver 127.0.0.11\nsearch corp.example lab\noptions edns0 ndots:0\n";
         assert_eq!(conf(json!({}), Reach::NameServer), named);
-        let config = docker::HostConfig::default();
+        let none = DnsSettings::default();
         let public = "nameserver 8.8.8.8\nnameserver 8.8.4.4\n";
-        assert_eq!(resolv_conf("nameserver 127.0.0.53\n", &config, Reach::Outside), public);
-        assert!(is_local("nameserver 127.0.0.53\noptions x\n") && !is_local(HOST));
+        assert_eq!(resolv_conf("nameserver 127.0.0.53\n", none, Reach::Outside), public);
+        assert!(
+            has_only_local_servers("nameserver 127.0.0.53\noptions x\n")
+                && !has_only_local_servers(HOST)
+        );
     }
 
     #[test]
