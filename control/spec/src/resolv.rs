@@ -62,9 +62,11 @@ pub fn resolv_conf(file: &str, dns: DnsSettings<'_>, reach: Reach) -> String {
     // In Docker `.` means that there are none.
     search.retain(|domain| domain != ".");
     let mut options = own(dns.options).unwrap_or_else(|| of_host(&["options"]).concat());
-    if reach == Reach::NameServer && !options.iter().any(|option| option.starts_with("ndots:")) {
+    if reach == Reach::NameServer {
+        // Of several `ndots` glibc takes the last and musl the first, so only the last is kept.
+        let last = options.extract_if(.., |option| option.starts_with("ndots:")).last();
         // Names of containers have no dots.
-        options.push("ndots:0".to_owned());
+        options.push(last.unwrap_or_else(|| "ndots:0".to_owned()));
     }
 
     let mut text: String = servers.iter().map(|server| format!("nameserver {server}\n")).collect();
@@ -115,6 +117,13 @@ mod tests {
             has_only_local_servers("nameserver 127.0.0.53\noptions x\n")
                 && !has_only_local_servers(HOST)
         );
+    }
+
+    #[test]
+    fn the_name_server_is_asked_with_the_last_ndots_only() {
+        let own = json!({ "DnsSearch": ["."], "DnsOptions": ["ndots:1", "timeout:1", "ndots:2"] });
+        let expected = "nameserver 127.0.0.11\noptions timeout:1 ndots:2\n";
+        assert_eq!(conf(own, Reach::NameServer), expected);
     }
 
     #[test]
