@@ -6,6 +6,8 @@ use shoal_model::docker;
 const NAME_SERVER: &str = "127.0.0.11";
 /// Used if the host has no resolver that containers can reach (Docker's choice).
 const PUBLIC: [&str; 2] = ["8.8.8.8", "8.8.4.4"];
+/// Keywords of the lines that are written anew.
+const REPLACED: [&str; 4] = ["nameserver", "search", "domain", "options"];
 
 /// Which name servers a container can reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +77,12 @@ pub fn resolv_conf(file: &str, dns: DnsSettings<'_>, reach: Reach) -> String {
             text.push_str(&format!("{keyword} {}\n", words.join(" ")));
         }
     }
+    // Other lines, such as `sortlist`, stay as they are. Comments may speak of what was replaced.
+    for line in file.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
+        if line.split_whitespace().next().is_some_and(|word| !REPLACED.contains(&word)) {
+            text.push_str(&format!("{line}\n"));
+        }
+    }
     text
 }
 
@@ -124,6 +132,13 @@ mod tests {
         let own = json!({ "DnsSearch": ["."], "DnsOptions": ["ndots:1", "timeout:1", "ndots:2"] });
         let expected = "nameserver 127.0.0.11\noptions timeout:1 ndots:2\n";
         assert_eq!(conf(own, Reach::NameServer), expected);
+    }
+
+    #[test]
+    fn the_hosts_other_directives_stay() {
+        let host = "; by hand\r\nsortlist 192.0.2.0\r\n\r\nnameserver 192.0.2.1\r\n";
+        let conf = resolv_conf(host, DnsSettings::default(), Reach::Host);
+        assert_eq!(conf, "nameserver 192.0.2.1\nsortlist 192.0.2.0\n");
     }
 
     #[test]
