@@ -6,10 +6,10 @@ use shoal_model::{
     AssignedTask, GenericResource, NetAddresses, NodeDescription, NodeNetwork, Task,
     docker::{self, TaskSpecRestartPolicyConditionEnum as Condition},
 };
-use shoal_network::{NAME_SERVER, gateway};
+use shoal_network::gateway;
 use shoal_spec::{
-    HostEntry, expand_container, health, mount, own_hosts, service_host, service_log, task_context,
-    ulimit,
+    HostEntry, Reach, expand_container, health, mount, own_hosts, resolv_conf, service_host,
+    service_log, task_context, ulimit,
 };
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
 
@@ -68,6 +68,8 @@ pub(crate) fn container_spec(
         _ => id.get(..12).unwrap_or(&id).to_owned(),
     });
     let dns = spec.dns_config.unwrap_or_default();
+    // The cluster's name server does not answer in the node's own networks.
+    let reach = if node_network.is_some() { Reach::Host } else { Reach::NameServer };
     let ingress = assigned.networks.iter().find(|n| n.ingress).map(|n| n.id.as_str());
     let mut hosts = own_host_entry(addresses, ingress, &hostname);
     for line in spec.hosts.unwrap_or_default() {
@@ -95,11 +97,7 @@ pub(crate) fn container_spec(
         labels: labels(assigned, node_id, spec.labels.unwrap_or_default()),
         netns,
         networks: networks(assigned),
-        resolv_conf: Some(match node_network {
-            // The cluster's name server does not answer in the node's own networks.
-            Some(_) => node_resolv_conf(&dns, host_resolv_conf),
-            None => resolv_conf(&dns, host_resolv_conf),
-        }),
+        resolv_conf: Some(resolv_conf(host_resolv_conf, (&dns).into(), reach)),
         hosts,
         mounts: mounts.map_err(|e| e.to_string())?,
         files,
@@ -216,60 +214,6 @@ fn seccomp(asked: Option<docker::TaskSpecContainerSpecPrivilegesSeccomp>) -> Sec
         Some(Mode::UNCONFINED) => Seccomp::Unconfined,
         Some(Mode::CUSTOM) => Seccomp::Profile(asked.profile.unwrap_or_default()),
         _ => Seccomp::Default,
-    }
-}
-
-/// The `resolv.conf` of a container that queries the node's name server. As in Docker, search
-/// domains and options are the host's, unless the service has its own.
-fn resolv_conf(dns: &docker::TaskSpecContainerSpecDnsConfig, host: &str) -> String {
-    let given = |words: &Option<Vec<String>>| words.clone().filter(|words| !words.is_empty());
-    let of_host = |keywords: &[&str]| -> Vec<Vec<String>> {
-        let lines = host.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        let lines = lines.filter(|words| words.first().is_some_and(|word| keywords.contains(word)));
-        lines.map(|words| words[1..].iter().map(|word| (*word).to_owned()).collect()).collect()
-    };
-    // Of several lines with search domains the last one counts (resolv.conf(5)).
-    let of_host_search = || of_host(&["search", "domain"]).pop().unwrap_or_default();
-    let search = given(&dns.search).unwrap_or_else(of_host_search);
-    let options = given(&dns.options).unwrap_or_else(|| of_host(&["options"]).concat());
-    let ndots = |option: &&String| option.starts_with("ndots:");
-    // Only the last `ndots` is kept, because resolvers differ in how they treat several.
-    let dots = options.iter().rfind(ndots).cloned().unwrap_or_else(|| "ndots:0".to_owned());
-    let mut options: Vec<_> = options.iter().filter(|option| !ndots(option)).cloned().collect();
-    options.push(dots);
-    let (search, server) = (search_line(&search), NAME_SERVER.ip());
-    format!("{search}nameserver {server}\noptions {}\n", options.join(" "))
-}
-
-/// The `resolv.conf` of a container in one of the node's own networks: the host's, with the
-/// servers, search domains and options of the service in place of the host's.
-fn node_resolv_conf(dns: &docker::TaskSpecContainerSpecDnsConfig, host: &str) -> String {
-    let mut lines: Vec<String> = host.lines().map(|line| format!("{line}\n")).collect();
-    let mut replace = |keywords: &[&str], line: String| {
-        let replaced = |word: &str| keywords.contains(&word);
-        lines.retain(|line| !line.split_whitespace().next().is_some_and(replaced));
-        lines.push(line);
-    };
-    let given = |words: &Option<Vec<String>>| words.clone().filter(|words| !words.is_empty());
-    if let Some(servers) = given(&dns.nameservers) {
-        let lines = servers.iter().map(|server| format!("nameserver {server}\n"));
-        replace(&["nameserver"], lines.collect());
-    }
-    if let Some(domains) = given(&dns.search) {
-        replace(&["search", "domain"], search_line(&domains));
-    }
-    if let Some(options) = given(&dns.options) {
-        replace(&["options"], format!("options {}\n", options.join(" ")));
-    }
-    lines.concat()
-}
-
-/// The line for search domains. In Docker `.` means that there are none.
-fn search_line(domains: &[String]) -> String {
-    let domains: Vec<&str> = domains.iter().map(String::as_str).filter(|d| *d != ".").collect();
-    match domains.is_empty() {
-        true => String::new(),
-        false => format!("search {}\n", domains.join(" ")),
     }
 }
 

@@ -38,6 +38,16 @@ impl<'a> From<&'a docker::HostConfig> for DnsSettings<'a> {
     }
 }
 
+impl<'a> From<&'a docker::TaskSpecContainerSpecDnsConfig> for DnsSettings<'a> {
+    fn from(config: &'a docker::TaskSpecContainerSpecDnsConfig) -> Self {
+        DnsSettings {
+            servers: config.nameservers.as_deref().unwrap_or_default(),
+            search: config.search.as_deref().unwrap_or_default(),
+            options: config.options.as_deref().unwrap_or_default(),
+        }
+    }
+}
+
 /// Builds the file from the host's. Servers, search domains and options of the container replace
 /// those of the host.
 pub fn resolv_conf(file: &str, dns: DnsSettings<'_>, reach: Reach) -> String {

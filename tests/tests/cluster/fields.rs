@@ -116,7 +116,7 @@ fn a_service_has_name_servers_and_options_of_its_own() {
     scene.begin("fields-web", 1, &["--network", "fields-dns"], &[]);
     let task = scene.service("fields-asker", 1, &options, &[]).remove(0);
     let conf = cluster.exec(&task, "cat /etc/resolv.conf").unwrap().ok().unwrap();
-    assert_eq!(conf, "search corp.example\nnameserver 127.0.0.11\noptions ndots:2");
+    assert_eq!(conf, "nameserver 127.0.0.11\nsearch corp.example\noptions ndots:2");
     wait_for("an answer of its own server", patiently(), || {
         let found = cluster.exec(&task, "nslookup -type=a www.example.net")?.stdout;
         ensure!(found.contains("203.0.113.9"), "{found}");

@@ -28,19 +28,23 @@ fn a_container_asks_the_node_for_names_with_its_own_options() {
             search: own(search),
             options: own(options),
         };
-        resolv_conf(&dns, host)
+        let spec = serde_json::json!({ "ContainerSpec": { "Image": "web:1", "DNSConfig": dns } });
+        container_of(&spec, host).resolv_conf.unwrap()
     };
     let conf = |search: &[&str], options: &[&str]| conf_of(search, options, "");
     let plain = "nameserver 127.0.0.11\noptions ndots:0\n";
     assert_eq!(conf(&[], &[]), plain);
     assert_eq!(conf(&["."], &[]), plain);
-    assert_eq!(conf(&["a.example", "b"], &[]), format!("search a.example b\n{plain}"));
+    assert_eq!(
+        conf(&["a.example", "b"], &[]),
+        "nameserver 127.0.0.11\nsearch a.example b\noptions ndots:0\n"
+    );
     assert_eq!(
         conf(&[], &["ndots:1", "timeout:1", "ndots:2"]),
         "nameserver 127.0.0.11\noptions timeout:1 ndots:2\n"
     );
     let of_host = "options edns0 trust-ad timeout:2 ndots:0\n";
-    let expected = format!("search corp.example lab\nnameserver 127.0.0.11\n{of_host}");
+    let expected = format!("nameserver 127.0.0.11\nsearch corp.example lab\n{of_host}");
     assert_eq!(conf_of(&[], &[], HOST), expected);
     assert_eq!(conf_of(&["."], &["ndots:1"], HOST), "nameserver 127.0.0.11\noptions ndots:1\n");
 }
@@ -107,14 +111,14 @@ fn in_the_node_s_networks_a_service_s_dns_settings_replace_those_of_the_host() {
         });
         container_of(&spec, HOST).resolv_conf.unwrap()
     };
-    assert_eq!(conf(serde_json::json!({})), HOST);
+    let servers = "nameserver 192.0.2.1\nnameserver 192.0.2.2\n";
+    let of_host = format!("{servers}search corp.example\noptions edns0\n");
+    assert_eq!(conf(serde_json::json!({})), of_host);
     let own = serde_json::json!({ "Nameservers": ["192.0.2.9"], "Options": ["ndots:2", "debug"] });
-    let expected = "# by hand\nsearch corp.example\nnameserver 192.0.2.9\noptions ndots:2 debug\n";
-    assert_eq!(conf(own), expected);
-    let servers = "# by hand\nnameserver 192.0.2.1\nnameserver 192.0.2.2\noptions edns0\n";
-    assert_eq!(conf(serde_json::json!({ "Search": ["."] })), servers);
+    assert_eq!(conf(own), "nameserver 192.0.2.9\nsearch corp.example\noptions ndots:2 debug\n");
+    assert_eq!(conf(serde_json::json!({ "Search": ["."] })), format!("{servers}options edns0\n"));
     let search = conf(serde_json::json!({ "Search": ["a.example", "b"] }));
-    assert_eq!(search, format!("{servers}search a.example b\n"));
+    assert_eq!(search, format!("{servers}search a.example b\noptions edns0\n"));
 }
 
 #[test]
