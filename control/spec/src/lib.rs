@@ -22,6 +22,6 @@ pub use health::{check_health, health};
 pub use hosts::{HostEntry, check_service_host, extra_hosts, own_hosts, service_host};
 pub use log::{expand_log_tag, service_log};
 pub use mounts::{check_mount, check_mount_target, mount};
-pub use resolv::{DnsSettings, Reach, has_only_local_servers, resolv_conf};
+pub use resolv::{DnsSettings, Reach, needs_upstream_file, resolv_conf};
 pub use templates::{check_service, expand_container, task_context};
 pub use ulimit::ulimit;

@@ -101,10 +101,11 @@ fn is_loopback(server: &str) -> bool {
     server.starts_with("127.") || server == "::1"
 }
 
-/// Whether a file names only resolvers on the host's loopback interface, as with systemd-resolved.
-pub fn has_only_local_servers(file: &str) -> bool {
+/// Whether a container needs the file with the servers behind systemd-resolved: it queries the
+/// host's servers itself, and all in this file are on the host's loopback interface.
+pub fn needs_upstream_file(file: &str, reach: Reach) -> bool {
     let mut servers = file.lines().filter_map(|line| line.trim().strip_prefix("nameserver"));
-    servers.all(|server| is_loopback(server.trim()))
+    reach == Reach::Outside && servers.all(|server| is_loopback(server.trim()))
 }
 
 #[cfg(test)]
@@ -131,10 +132,14 @@ mod tests {
         let none = DnsSettings::default();
         let public = "nameserver 8.8.8.8\nnameserver 8.8.4.4\n";
         assert_eq!(resolv_conf("nameserver 127.0.0.53\n", none, Reach::Outside), public);
-        assert!(
-            has_only_local_servers("nameserver 127.0.0.53\noptions x\n")
-                && !has_only_local_servers(HOST)
-        );
+    }
+
+    #[test]
+    fn only_a_container_that_cannot_reach_the_hosts_servers_needs_those_behind_them() {
+        let stub = "nameserver 127.0.0.53\noptions x\n";
+        assert!(needs_upstream_file(stub, Reach::Outside));
+        assert!(!needs_upstream_file(HOST, Reach::Outside));
+        assert!(!needs_upstream_file(stub, Reach::NameServer));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use shoal_network::{
     BRIDGE, Endpoint, EndpointRequest, HOST_BINDING, InUse, NetworkDefinition, NetworkRequest,
     endpoint_id,
 };
-use shoal_spec::{HostEntry, Reach, extra_hosts, has_only_local_servers, own_hosts, resolv_conf};
+use shoal_spec::{HostEntry, Reach, extra_hosts, needs_upstream_file, own_hosts, resolv_conf};
 
 use crate::conversion::NetworkMode;
 use crate::endpoints::{self, Names, attach_error};
@@ -273,13 +273,13 @@ impl Shared {
         request: &Request,
         networks: &[NetworkDefinition],
     ) -> String {
+        let named = networks.iter().any(|network| network.name != BRIDGE);
+        let reach = if named { Reach::NameServer } else { Reach::Outside };
         let mut file = read(RESOLV_CONF).await;
-        if has_only_local_servers(&file) {
+        if needs_upstream_file(&file, reach) {
             let other = read(BEHIND_RESOLVED).await;
             file = if other.is_empty() { file } else { other };
         }
-        let named = networks.iter().any(|network| network.name != BRIDGE);
-        let reach = if named { Reach::NameServer } else { Reach::Outside };
         resolv_conf(&file, (&request.host_config).into(), reach)
     }
 
