@@ -24,6 +24,7 @@ mod paths;
 mod reference;
 mod session;
 mod settings;
+mod shell;
 mod signals;
 mod ssh;
 mod table;

@@ -10,8 +10,11 @@ use super::{
     Parsed, pairs,
     values::{environment, health},
 };
-use crate::args::{ContainerSettings, ServiceCreate, ServiceSettings, ServiceUpdate};
-use forms::{network, ports, preference, words};
+use crate::{
+    args::{ContainerSettings, ServiceCreate, ServiceSettings, ServiceUpdate},
+    shell::words,
+};
+use forms::{network, ports, preference};
 use policies::{generic_resources, log_driver, resources, restart, rollback_config, update_config};
 use shoal_model::docker;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -1,7 +1,7 @@
 //! Values in the forms that stack files have. Variables may stand for numbers, so a text with a
 //! number counts as one.
 
-use crate::{durations, text};
+use crate::{durations, shell::words, text};
 use serde_json::{Map, Value};
 
 /// Refuses unknown fields by their names.
@@ -137,52 +137,10 @@ pub(super) fn command(value: &Value) -> Result<Vec<String>, String> {
     }
 }
 
-fn words(text: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut word) = (Vec::new(), None::<String>);
-    let (mut quote, mut chars) = (None, text.chars());
-    while let Some(c) = chars.next() {
-        match (quote, c) {
-            (Some(open), c) if c == open => quote = None,
-            (None, '\'' | '"') => {
-                quote = Some(c);
-                word.get_or_insert_default();
-            }
-            (None | Some('"'), '\\') => match chars.next() {
-                // Within quotes only some characters lose their meaning.
-                Some(next) if quote.is_some() && !['"', '\\', '$', '`'].contains(&next) => {
-                    word.get_or_insert_default().extend(['\\', next]);
-                }
-                Some(next) => word.get_or_insert_default().push(next),
-                None => return Err(format!("{text:?} ends with a backslash")),
-            },
-            (None, c) if c.is_whitespace() => words.extend(word.take()),
-            (_, c) => word.get_or_insert_default().push(c),
-        }
-    }
-    if quote.is_some() {
-        return Err(format!("{text:?} has a quote without an end"));
-    }
-    words.extend(word);
-    Ok(words)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
-
-    #[test]
-    fn commands_are_split_as_by_a_shell() {
-        for (text, expected) in [
-            ("a  b", &["a", "b"][..]),
-            ("sh -c 'echo \"$A\"; x'", &["sh", "-c", "echo \"$A\"; x"]),
-            (r#"a\ b "c\"d\n" '' e"f"g"#, &["a b", "c\"d\\n", "", "efg"]),
-            ("", &[]),
-        ] {
-            assert_eq!(words(text).unwrap(), expected, "{text}");
-        }
-        assert!(words("'a").is_err() && words("a\\").is_err());
-    }
 
     #[test]
     fn numbers_are_texts_as_with_dockers_client() {

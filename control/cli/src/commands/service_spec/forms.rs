@@ -103,31 +103,3 @@ pub(super) fn preference(text: &str) -> Parsed<docker::TaskSpecPlacementPreferen
     let spread = docker::TaskSpecPlacementSpread { spread_descriptor: Some(over.to_owned()) };
     Ok(docker::TaskSpecPlacementPreferences { spread: Some(spread) })
 }
-
-/// Splits a command as a shell does: blanks, quotes, backslashes.
-pub(super) fn words(text: &str) -> Parsed<Vec<String>> {
-    let mut out = Vec::new();
-    let mut word: Option<String> = None;
-    let mut quote = None;
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        match (quote, c) {
-            (Some(q), c) if c == q => quote = None,
-            (None, '\'' | '"') => {
-                quote = Some(c);
-                word.get_or_insert_default();
-            }
-            (None | Some('"'), '\\') => {
-                let next = chars.next().ok_or_else(|| format!("{text:?} ends in a backslash"))?;
-                word.get_or_insert_default().push(next);
-            }
-            (None, c) if c.is_whitespace() => out.extend(word.take()),
-            (_, c) => word.get_or_insert_default().push(c),
-        }
-    }
-    if quote.is_some() {
-        return Err(format!("{text:?} has a quote that is not closed"));
-    }
-    out.extend(word);
-    Ok(out)
-}

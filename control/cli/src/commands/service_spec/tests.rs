@@ -2,7 +2,7 @@
 
 use super::{
     Parsed,
-    forms::{network, ports, preference, words},
+    forms::{network, ports, preference},
     from_create,
     policies::generic_resources,
     update,
@@ -122,16 +122,6 @@ fn preferences_and_generic_resources_are_read_in_dockers_words() {
     assert_eq!(kinds(&["gpu=3"], &["ssd"]).unwrap(), ["gpu=3"]);
     assert!(kinds(&["gpu=UUID"], &[]).unwrap_err().contains("Named Generic Resources"));
     assert!(kinds(&["gpu"], &[]).is_err());
-}
-
-#[test]
-fn commands_split_as_in_a_shell() {
-    assert_eq!(
-        words(r#"sh -c 'a b' "c \" d" e\ f ''"#).unwrap(),
-        ["sh", "-c", "a b", "c \" d", "e f", ""]
-    );
-    assert!(words("'open").is_err());
-    assert!(words("end\\").is_err());
 }
 
 #[test]
