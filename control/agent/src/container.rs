@@ -1,6 +1,7 @@
 //! Builds the specification of a task's container. Pure.
 use crate::files::{Payloads, files};
 use ipnetwork::IpNetwork;
+use shoal_common::short_id;
 use shoal_containers::{AttachedAddress, AttachedNetwork, ContainerSpec, Replaced, Seccomp};
 use shoal_model::{
     AssignedTask, GenericResource, NetAddresses, NodeDescription, NodeNetwork, Task,
@@ -65,7 +66,7 @@ pub(crate) fn container_spec(
     let hostname = spec.hostname.filter(|name| !name.is_empty());
     let hostname = hostname.unwrap_or_else(|| match node_network {
         Some(NodeNetwork::Host) => description.hostname.clone(),
-        _ => id.get(..12).unwrap_or(&id).to_owned(),
+        _ => short_id(&id).to_owned(),
     });
     let dns = spec.dns_config.unwrap_or_default();
     // The cluster's name server does not answer in the node's own networks.

@@ -2,6 +2,7 @@
 use crate::durations;
 use chrono::{DateTime, Utc};
 use serde_json::{Value, json};
+use shoal_common::short_id;
 use std::time::Duration;
 
 /// The string at a JSON pointer, or an empty one.
@@ -28,10 +29,7 @@ pub(crate) fn labels(value: &Value, pointer: &str) -> String {
 
 /// An id without its algorithm, cut to 12 characters unless `full`.
 pub(crate) fn id(id: &str, full: bool) -> String {
-    if full {
-        return id.to_owned();
-    }
-    id.strip_prefix("sha256:").unwrap_or(id).chars().take(12).collect()
+    if full { id } else { short_id(id) }.to_owned()
 }
 
 /// A task's name with its id shortened as in lists: `web.1.abcdefghijkl`.

@@ -1,10 +1,10 @@
 //! Single containers on networks of the cluster. The managers assign their addresses, so that all
 //! nodes know them.
-use crate::tables::short_id;
 use crate::{IpamChoices, NetworkDefinition, NetworkDriver, NetworkRequest};
 use anyhow::{Result, bail};
 use async_trait::async_trait;
 use chrono::DateTime;
+use shoal_common::short_id;
 use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses, Network, config_from};
 
 /// The managers of the node's cluster, as far as single containers need them.

@@ -44,6 +44,5 @@ pub use own_networks::definition::{HOST_BINDING, PREDEFINED};
 pub use own_networks::{NetworkEvent, OwnNetworks};
 pub use plane::Plane;
 pub use ports::InUse;
-pub use shoal_dns::NAME_SERVER;
 pub use tables::gateway;
 pub use teardown::tear_down;

@@ -9,6 +9,7 @@ use chrono::{DateTime, Utc};
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use shoal_common::short_id;
 
 use crate::own_networks::configuration::Configuration;
 use crate::own_networks::subnets;
@@ -95,14 +96,12 @@ pub(crate) const PARENT: &str = "parent";
 /// Driver options: how the containers' interfaces are connected to the parent and to each other.
 pub(crate) const MACVLAN_MODE: &str = "macvlan_mode";
 pub(crate) const IPVLAN_MODE: &str = "ipvlan_mode";
-/// Length of the part of a network's id that is in the name of its own parent.
-const SHORT_ID: usize = 12;
 /// Length of the ids of this node's networks, hexadecimal digits. The cluster's are shorter.
 const OWN_ID: usize = 64;
 
 /// Name of a parent that exists for the network with this id alone.
 pub(crate) fn own_parent(id: &str) -> String {
-    format!("dm-{}", id.get(..SHORT_ID).unwrap_or(id))
+    format!("dm-{}", short_id(id))
 }
 
 /// A network as this node has it: one of its own, or one of the cluster.

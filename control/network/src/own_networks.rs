@@ -21,6 +21,7 @@ use chrono::{DateTime, Utc};
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
+use shoal_common::short_id;
 use shoal_model::docker;
 use tokio::sync::broadcast;
 
@@ -322,7 +323,7 @@ impl OwnNetworks {
             let endpoints = table.users.iter().filter_map(|(container, user)| {
                 let mut ids = user.networks.iter().map(|n| &n.id);
                 let id = endpoint_id(&network.id, container);
-                let shown = || format!("name:{:?} id:{:?}", user.name, &id[..12]);
+                let shown = || format!("name:{:?} id:{:?}", user.name, short_id(&id));
                 ids.any(|id| *id == network.id).then(shown)
             });
             let endpoints: Vec<String> = endpoints.collect();

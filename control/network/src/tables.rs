@@ -12,7 +12,7 @@ pub(crate) use mesh::ingress_of;
 pub(crate) use node_local::{task_children, task_veth_ifname, without_node_local};
 pub(crate) use single::{
     CONTAINER_IFNAME, ChildInterface, SingleContainer, assign, describe, gateways, is_bridge,
-    is_used, link_local_endpoints, network_key, short_id, with_containers, with_own_networks,
+    is_used, link_local_endpoints, network_key, with_containers, with_own_networks,
 };
 pub(crate) use unresponsive::{lost_addresses, without_lost, without_unresponsive};
 

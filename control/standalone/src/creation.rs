@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use shoal_common::short_id;
 use shoal_containers::{ContainerSpec, RuntimeError, new_id};
 use shoal_images::{Image, host_architecture};
 use shoal_model::{docker, gojson};
@@ -110,7 +111,7 @@ impl Shared {
                 other => return other,
             }
         }
-        self.create_as(spec.id[..12].to_owned(), spec).await
+        self.create_as(short_id(&spec.id).to_owned(), spec).await
     }
 
     async fn create_as(&self, name: String, spec: ContainerSpec) -> Result<(), StandaloneError> {

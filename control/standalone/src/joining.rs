@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
+use shoal_common::short_id;
 use shoal_containers::{AttachedNetwork, ContainerInfo, ContainerSpec, ContainerState, HOST_NETNS};
 use shoal_network::{
     BRIDGE, Endpoint, EndpointRequest, HOST_BINDING, InUse, NetworkDefinition, NetworkRequest,
@@ -222,7 +223,7 @@ impl Shared {
         let references: Vec<&str> = wanted.iter().map(|(name, _)| *name).collect();
         let networks = self.networks.reserve(&info.id, &info.name, &references).await?;
         let hostname = info.spec.hostname.as_deref().unwrap_or_default();
-        let short = info.id.get(..12).unwrap_or(&info.id);
+        let short = short_id(&info.id);
         let names = Names { known: [known, short], own: [&info.name, hostname] };
         let without_v6 = endpoints::disable_v6(&info.spec.sysctls);
         let (mut requests, mut asked) = (Vec::new(), BTreeMap::new());

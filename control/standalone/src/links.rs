@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use shoal_common::SHORT_ID;
 use shoal_containers::ContainerInfo;
 use shoal_network::{BRIDGE, ContainerLink, Endpoint, NetworkDefinition};
 use shoal_spec::{HostEntry, extra_hosts};
@@ -27,9 +28,6 @@ use crate::standalone::{Shared, Standalone, is_running, to_completion};
 /// Maximum time that a client waits until the files of linked containers are changed. That of one
 /// that is being stopped is changed afterwards, and a stop may take as long as its user allows.
 const RENEWAL_WAIT: Duration = Duration::from_secs(1);
-
-/// Length of the ids that clients show by default.
-const SHORT_ID: usize = 12;
 
 impl Standalone {
     /// Removes the link with this alias from a container, at once if it runs. The link's environment
@@ -139,7 +137,7 @@ impl Shared {
         let links = links.map(|(name, alias)| {
             // Of an id, the name server knows the short form.
             let is_id = || self.runtime.inspect(name).is_ok_and(|other| other.id.starts_with(name));
-            let container = name.get(..12).filter(|_| is_id()).unwrap_or(name);
+            let container = name.get(..SHORT_ID).filter(|_| is_id()).unwrap_or(name);
             ContainerLink { container: container.to_owned(), alias: alias.to_owned() }
         });
         links.collect()

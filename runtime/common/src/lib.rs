@@ -1,10 +1,11 @@
 //! Functions for all other crates: replacing whole files, texts of errors with their causes,
-//! durations, the keys that detach a client from a terminal, tasks that panic or fail again and
-//! again, and verifiers for TLS.
+//! durations, short ids, clean paths, the keys that detach a client from a terminal,
+//! tasks that panic or fail again and again, and verifiers for TLS.
 
 mod detach;
 pub mod durations;
 mod files;
+mod ids;
 mod panics;
 mod paths;
 mod repeated_errors;
@@ -14,6 +15,7 @@ pub mod tls;
 
 pub use detach::DetachKeys;
 pub use files::{Durability, replace_file, sync_file};
+pub use ids::{SHORT_ID, short_id};
 pub use panics::has_panicked;
 pub use paths::clean_path;
 pub use repeated_errors::RepeatedErrors;

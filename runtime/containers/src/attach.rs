@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use rustix::net::{Shutdown, shutdown};
+use shoal_common::short_id;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -22,7 +23,6 @@ use crate::info::Stream;
 use crate::lifecycle::Lifecycle;
 use crate::monitor::{read_reply, send, write_frame};
 use crate::runtime::{Container, Runtime, blocking};
-use crate::spec::short;
 use crate::wire::{AttachRequest, CHUNK, HEADER, Kind, MAX_CLIENTS, Request, parse_header};
 
 /// Chunks of output that are queued for a slow reader. When the queue is full, the container
@@ -183,7 +183,7 @@ async fn accepted(container: &Container, stream: &mut UnixStream) -> Result<(), 
     let config: Option<serde_json::Value> = blocking(move || read_json(&path)).await?;
     // A shim of an earlier version was started without this field.
     if config.is_some_and(|config| config.get("attachments").is_none()) {
-        return Err(RuntimeError::StartedEarlier { id: short(container.id()).to_owned() });
+        return Err(RuntimeError::StartedEarlier { id: short_id(container.id()).to_owned() });
     }
     let life = container.life.borrow();
     match life.ending || !life.running() {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use shoal_common::short_id;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -19,7 +20,6 @@ use crate::memory;
 use crate::monitor;
 use crate::runtime::{Container, Runtime, Shared, blocking, ended, run_to_completion};
 use crate::signal;
-use crate::spec::short;
 use crate::volumes;
 
 /// Prefix of a container's persistent directory during its removal. After a crash, the next `open`
@@ -192,7 +192,7 @@ pub(crate) async fn kill(
     })
     .await?;
     timeout(limit / 2, ended(container)).await.map_err(|_| RuntimeError::StillEnding {
-        id: short(container.id()).to_owned(),
+        id: short_id(container.id()).to_owned(),
         seconds: limit.as_secs(),
     })
 }

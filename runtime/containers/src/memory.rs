@@ -19,11 +19,11 @@ use rustix::mount::{
     fsconfig_create, fsconfig_reconfigure, fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen,
     fspick, move_mount, unmount,
 };
+use shoal_common::short_id;
 
 use crate::disk::Dirs;
 use crate::error::{IoContext, RuntimeError};
 use crate::files::FileSpec;
-use crate::spec::short;
 
 /// Files are accounted in pages. Linux's largest page size is 64 KiB. With smaller pages some of
 /// the reserved size stays unused.
@@ -55,7 +55,7 @@ pub(crate) fn check(dirs: &Dirs, id: &str, files: &[FileSpec]) -> Result<(), Run
     // The mount has either all files or none.
     match files.is_empty() || path(&at, files.len() - 1).is_file() {
         true => Ok(()),
-        false => Err(RuntimeError::FilesGone { id: short(id).to_owned() }),
+        false => Err(RuntimeError::FilesGone { id: short_id(id).to_owned() }),
     }
 }
 

@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_common::short_id;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::Instant;
@@ -23,7 +24,6 @@ use crate::pause::is_frozen;
 use crate::probe;
 use crate::runtime::{Container, Shared, blocking};
 use crate::shim::session::SOCKET;
-use crate::spec::short;
 use crate::volumes;
 use crate::wire::{HEADER, Kind, Reply, Request, header, parse_header};
 
@@ -298,6 +298,6 @@ pub(crate) async fn write_frame(
 }
 
 fn failed(container: &Container, reason: String) -> RuntimeError {
-    let id = short(container.id()).to_owned();
+    let id = short_id(container.id()).to_owned();
     RuntimeError::Shim { id, reason, log: container.dirs.shim_log() }
 }

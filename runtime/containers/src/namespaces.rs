@@ -2,10 +2,11 @@
 
 use rustix::system::uname;
 use serde_json::{Value, json};
+use shoal_common::short_id;
 
 use crate::error::RuntimeError;
 use crate::runtime::Shared;
-use crate::spec::{ContainerSpec, Namespace, short};
+use crate::spec::{ContainerSpec, Namespace};
 
 /// The containers whose namespaces a container joins: the process id of each one's first process on
 /// the host.
@@ -74,7 +75,7 @@ pub(crate) fn hostname(spec: &ContainerSpec) -> String {
     if spec.host_uts {
         return uname().nodename().to_string_lossy().into_owned();
     }
-    spec.hostname.clone().unwrap_or_else(|| short(&spec.id).to_owned())
+    spec.hostname.clone().unwrap_or_else(|| short_id(&spec.id).to_owned())
 }
 
 /// The names of a container in `/etc/hosts`, as Docker writes them: `host.domain host`.

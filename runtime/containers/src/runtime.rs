@@ -17,6 +17,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
+use shoal_common::short_id;
 use shoal_images::{Image, ImageStore};
 use shoal_options::LogDriver;
 use shoal_volumes::Volumes;
@@ -44,7 +45,7 @@ use crate::process::{self, Process};
 use crate::propagation::make_slaves;
 use crate::restart::RestartDecision;
 use crate::sealed::SealedProgram;
-use crate::spec::{ContainerSpec, TerminalSize, short};
+use crate::spec::{ContainerSpec, TerminalSize};
 use crate::start;
 use crate::table::Table;
 use crate::volumes;
@@ -489,5 +490,5 @@ fn private_directory(directory: &Path) -> Result<(), RuntimeError> {
 /// A start error with the container's short id.
 pub(crate) fn start_error(container: &Container, failure: Failure) -> RuntimeError {
     let (step, Failure { reason, code }) = (failure.step(), failure);
-    RuntimeError::Start { id: short(container.id()).to_owned(), reason, code, step }
+    RuntimeError::Start { id: short_id(container.id()).to_owned(), reason, code, step }
 }

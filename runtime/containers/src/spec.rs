@@ -340,8 +340,3 @@ pub struct TerminalSize {
 pub fn new_id() -> String {
     hex::encode(rand::random::<[u8; 32]>())
 }
-
-/// The short id, used in messages and as default host name (Docker's length).
-pub(crate) fn short(id: &str) -> &str {
-    id.get(..12).unwrap_or(id)
-}

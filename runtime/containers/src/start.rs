@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use shoal_common::short_id;
 use shoal_options::{Ulimit, capabilities, check_sysctl};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
@@ -40,7 +41,7 @@ use crate::propagation::propagation_changes;
 use crate::runtime::{Container, Shared, Stored, blocking, start_error};
 use crate::seccomp::program;
 use crate::shim::{LogSource, ShimConfig};
-use crate::spec::{ContainerSpec, HOST_NETNS, Namespace, short};
+use crate::spec::{ContainerSpec, HOST_NETNS, Namespace};
 use crate::user;
 use crate::volumes;
 use crate::wire::{Failure, Reply};
@@ -338,7 +339,7 @@ fn log_source(stored: &Stored) -> LogSource {
     let Stored { spec, process, labels, .. } = stored;
     // Docker's default tag for drivers that need one.
     let default =
-        || if spec.log.driver.remote() { short(&spec.id).to_owned() } else { String::new() };
+        || if spec.log.driver.remote() { short_id(&spec.id).to_owned() } else { String::new() };
     let labels = labels.iter().chain(&spec.labels).map(|(k, v)| (k.clone(), v.clone())).collect();
     LogSource {
         id: spec.id.clone(),

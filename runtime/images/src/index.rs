@@ -10,9 +10,6 @@ use crate::digest::{hex_of, is_hex64};
 use crate::error::ImageError;
 use crate::reference::Reference;
 
-/// Characters of an id in messages, as in Docker.
-pub(crate) const SHORT_ID: usize = 12;
-
 /// An image on this node.
 #[derive(Debug, Clone)]
 pub struct Image {

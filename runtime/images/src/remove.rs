@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use shoal_common::short_id;
+
 use crate::error::ImageError;
 use crate::events::labels_of;
-use crate::index::{Image, Index, Removed, SHORT_ID};
+use crate::index::{Image, Index, Removed};
 use crate::reference::Reference;
 use crate::store::ImageStore;
 
@@ -88,7 +90,8 @@ impl ImageStore {
                     && is_one_name(&index, &id)
                     && let Some((container, _)) = in_use
                 {
-                    let (container, id) = (short(container), short(&id));
+                    let (container, id) =
+                        (short_id(container).to_owned(), short_id(&id).to_owned());
                     let reference = reference.to_owned();
                     return Err(ImageError::LastName { reference, container, id });
                 }
@@ -105,12 +108,16 @@ impl ImageStore {
                 let many_names = !force && !is_one_name(&index, &id);
                 // What cannot be forced comes first.
                 if let Some((container, running)) = in_use.filter(|(_, r)| *r || !many_names) {
-                    let (container, running) = (short(container), *running);
-                    return Err(ImageError::InUse { id: short(&id), container, running });
+                    let (container, running) = (short_id(container).to_owned(), *running);
+                    return Err(ImageError::InUse {
+                        id: short_id(&id).to_owned(),
+                        container,
+                        running,
+                    });
                 }
                 if many_names {
                     let names = index.tags_of(&id).join(", ");
-                    return Err(ImageError::ManyNames { id: short(&id), names });
+                    return Err(ImageError::ManyNames { id: short_id(&id).to_owned(), names });
                 }
             }
         }
@@ -121,11 +128,6 @@ impl ImageStore {
         trash.delete();
         Ok((id, done))
     }
-}
-
-/// The short form of an image's or a container's id.
-fn short(id: &str) -> String {
-    id.trim_start_matches("sha256:").chars().take(SHORT_ID).collect()
 }
 
 /// Removes an image and all its names from the index.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use oci_client::manifest::OciDescriptor;
+use shoal_common::short_id;
 use shoal_images::{
     Blob, Cancel, ImageError, ImageStore, Intake, NewImage, Reference, in_own_thread,
 };
@@ -26,8 +27,6 @@ use crate::session::Session;
 
 /// Maximum number of images that are pulled at once.
 const PULLS: usize = 8;
-/// Characters of a digest in progress, as Docker's.
-const SHORT: usize = 12;
 
 /// An image to pull.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -216,7 +215,7 @@ impl Puller {
         let is_stored = blocking(move || Ok(images.resolve(&id).is_ok())).await?;
         let progress: Progress<'_> = if is_stored { &|_| {} } else { progress };
         for (layer, _) in &layers {
-            progress(Step::of(short(&layer.digest), "Pulling fs layer"));
+            progress(Step::of(short_id(&layer.digest), "Pulling fs layer"));
         }
         let blobs: Vec<(String, Blob)> = layers
             .iter()
@@ -282,7 +281,7 @@ impl Puller {
         intake: Arc<NodeIntake>,
         progress: Progress<'_>,
     ) -> Result<(), RegistryError> {
-        let id = short(&descriptor.digest).to_owned();
+        let id = short_id(&descriptor.digest).to_owned();
         let flight = self.layers.of(diff_id.clone());
         let _only_one = flight.lock().await;
         let (looking, wanted) = (intake.clone(), diff_id.clone());
@@ -354,10 +353,4 @@ pub(crate) async fn blocking<T: Send + 'static>(
             Err(_) => Err(ImageError::Cancelled.into()),
         },
     }
-}
-
-/// The part of a digest that progress shows.
-pub(crate) fn short(digest: &str) -> &str {
-    let hex = digest.trim_start_matches("sha256:");
-    hex.get(..SHORT).unwrap_or(hex)
 }

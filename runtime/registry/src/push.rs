@@ -11,6 +11,7 @@ use oci_client::manifest::{
 };
 use reqwest::{Method, header};
 use serde_json::{Value, json};
+use shoal_common::short_id;
 use shoal_images::{Blob, ImageError, ImageStore, Reference};
 use tokio::time::sleep;
 
@@ -18,7 +19,7 @@ use crate::credentials::Credentials;
 use crate::error::RegistryError;
 use crate::manifest::digest_of;
 use crate::progress::{Progress, Step};
-use crate::pull::{blocking, short};
+use crate::pull::blocking;
 use crate::registries::{Registries, invalid_host, try_next};
 use crate::session::Session;
 use crate::upload;
@@ -141,7 +142,7 @@ impl Pusher {
             let missing = image.layers.iter().filter(|layer| !sent.contains_key(*layer));
             let missing: BTreeSet<String> = missing.cloned().collect();
             for layer in &missing {
-                progress(Step::of(short(layer), "Preparing"));
+                progress(Step::of(short_id(layer), "Preparing"));
             }
             let coming =
                 missing.into_iter().map(|layer| self.layer(session, &image.name, layer, progress));
@@ -162,7 +163,7 @@ impl Pusher {
         diff_id: String,
         progress: Progress<'_>,
     ) -> Result<(String, Blob), RegistryError> {
-        let id = short(&diff_id);
+        let id = short_id(&diff_id);
         let (images, layer) = (self.images.clone(), diff_id.clone());
         let known = blocking(move || Ok(images.blobs(&layer))).await?;
         let mut checked = BTreeSet::new();

@@ -2,6 +2,7 @@
 use crate::times::rfc3339;
 use ipnetwork::IpNetwork;
 use serde_json::{Map, Value, json};
+use shoal_common::short_id;
 use shoal_cores::ipam_config;
 use shoal_model::{
     NetAddresses, Network, Node, NodeState, Service, State, Task, attachments, config_from,
@@ -182,7 +183,7 @@ fn peers(state: &State, network: &Network) -> Vec<Value> {
         false => with_tasks().into_iter().filter_map(|id| state.nodes.get(id)).collect(),
     };
     // In Docker, a peer's name is a 12-character id of its node.
-    let name = |node: &Node| node.id.chars().take(12).collect::<String>();
+    let name = |node: &Node| short_id(&node.id).to_owned();
     nodes.iter().map(|node| json!({ "Name": name(node), "IP": node.status.addr })).collect()
 }
 

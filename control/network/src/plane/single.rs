@@ -6,10 +6,11 @@ use super::{
 };
 use crate::tables::{
     LocalEndpoint, SingleContainer, assign, describe, gateways, is_bridge, is_used,
-    link_local_endpoints, network_key, short_id, usable_mtu,
+    link_local_endpoints, network_key, usable_mtu,
 };
 use crate::{Endpoint, EndpointRequest, NetworkDefinition, NetworkDriver, NetworkRequest};
 use anyhow::{Context, Error, Result, bail};
+use shoal_common::short_id;
 use shoal_dns::NAME_SERVER;
 use shoal_links::{Attachment, NetNs, VethSpec};
 use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses};

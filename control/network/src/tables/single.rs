@@ -8,6 +8,7 @@ use crate::{Endpoint, EndpointNetwork, NetworkDefinition, NetworkDriver, Network
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
 pub(crate) use link_local::link_local_endpoints;
 pub(crate) use record::{CONTAINER_IFNAME, ChildInterface, SPARE_IFNAME, SingleContainer};
+use shoal_common::short_id;
 use shoal_links::Attachment;
 use shoal_model::{NetAddresses, NodeTable, ServiceOptions, TableNetwork, TableService, TableTask};
 use std::{
@@ -15,14 +16,6 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
 };
-
-/// Length of a container's short id.
-const SHORT_ID: usize = 12;
-
-/// The short id of a container, which is one of its DNS names.
-pub(crate) fn short_id(id: &str) -> &str {
-    id.get(..SHORT_ID).unwrap_or(id)
-}
 
 /// The id of a network in tables and records. The node's own bridge has a fixed one, because tasks
 /// are on it, too.

@@ -1,5 +1,6 @@
 //! Namespaces that a container shares with the host or with other containers.
 
+use shoal_common::short_id;
 use shoal_containers::{ContainerSpec, Namespace};
 use shoal_model::docker::{self, HostConfigCgroupnsModeEnum as CgroupMode};
 use shoal_network::BRIDGE;
@@ -179,7 +180,7 @@ pub(super) fn convert(
     if let Some(name) = own.as_ref().filter(|name| name.len() > 64) {
         return invalid(format!("hostname {name:?} is too long (maximum 64 bytes)"));
     }
-    let short = spec.id.get(..12).unwrap_or(&spec.id).to_owned();
+    let short = short_id(&spec.id).to_owned();
     let mode = NetworkMode::of(request);
     let hostname = own.unwrap_or_else(|| match &mode {
         _ if spec.host_uts => node.hostname.to_owned(),

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use chrono::SecondsFormat;
 use rustix::net::sockopt::set_socket_send_buffer_size;
+use shoal_common::short_id;
 
 use super::LogSource;
 use super::log::Entry;
 use super::long_lines::{LongLine, LongLines};
 use super::queue::Sink;
 use crate::info::Stream;
-use crate::spec::{new_id, short};
+use crate::spec::new_id;
 
 const SOCKET: &str = "/run/systemd/journal/socket";
 /// Send buffer size for the longest entry with many labels. The kernel may use a lower value.
@@ -94,7 +95,7 @@ impl Sink for Journald {
 fn fixed(source: &LogSource) -> Vec<u8> {
     let mut fields = Vec::new();
     for (name, value) in [
-        ("CONTAINER_ID", short(&source.id)),
+        ("CONTAINER_ID", short_id(&source.id)),
         ("CONTAINER_ID_FULL", &source.id),
         ("CONTAINER_NAME", &source.name),
         ("CONTAINER_TAG", &source.tag),

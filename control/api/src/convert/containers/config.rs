@@ -2,6 +2,7 @@
 //! are complete, and valid as a request.
 use super::{ContainerView, links, network_mode};
 use serde_json::{Map, Value, json};
+use shoal_common::short_id;
 use shoal_containers::{HealthCheck, Mount, Propagation, Ulimit};
 use shoal_standalone::complete_host_config;
 use std::time::Duration;
@@ -41,7 +42,7 @@ fn chosen_mac(view: &ContainerView) -> Option<&str> {
 
 /// The container's host name, by default its short id.
 pub(super) fn hostname(view: &ContainerView) -> String {
-    let short = || view.info.id.chars().take(12).collect();
+    let short = || short_id(&view.info.id).to_owned();
     view.info.spec.hostname.clone().unwrap_or_else(short)
 }
 

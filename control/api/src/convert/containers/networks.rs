@@ -2,6 +2,7 @@
 use super::{ContainerView, config, network_mode};
 use crate::{api_version::ApiVersion, convert::derived_id};
 use serde_json::{Map, Value, json};
+use shoal_common::short_id;
 use shoal_containers::{AttachedNetwork, ContainerInfo};
 use shoal_network::{Endpoint, EndpointNetwork, endpoint_id};
 use std::net::IpAddr;
@@ -169,7 +170,7 @@ fn attach(shown: &mut Value, endpoint: &Endpoint, network: &EndpointNetwork, con
 
 /// All names of a container in a network, in Docker's order.
 fn dns_names(view: &ContainerView, network: &EndpointNetwork) -> Vec<String> {
-    let short: String = view.info.id.chars().take(12).collect();
+    let short = short_id(&view.info.id).to_owned();
     let aliases = network.aliases.iter().cloned();
     let all = [view.info.name.clone()].into_iter().chain(aliases);
     let mut names: Vec<String> = Vec::new();
