@@ -3,6 +3,7 @@
 
 use crate::{durations, shell::words, text};
 use serde_json::{Map, Value};
+use shoal_template::go_float;
 
 /// Refuses unknown fields by their names.
 pub(super) fn check_keys(what: &str, value: &Value, known: &[&str]) -> Result<(), String> {
@@ -22,23 +23,11 @@ pub(super) fn scalar(value: &Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Null => Ok(String::new()),
-        Value::Number(number) if number.is_f64() => Ok(float(number.as_f64().unwrap_or_default())),
+        Value::Number(number) if number.is_f64() => {
+            Ok(go_float(number.as_f64().unwrap_or_default()))
+        }
         Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
         _ => Err(format!("{value} must be a text")),
-    }
-}
-
-/// A number as Docker's client prints it: `1.0` is `1`, and large and small ones have an exponent.
-fn float(number: f64) -> String {
-    let scientific = format!("{number:e}");
-    let parts = scientific.split_once('e');
-    let parts = parts.and_then(|(digits, power)| Some((digits, power.parse::<i32>().ok()?)));
-    match parts {
-        Some((digits, power)) if !(-4..6).contains(&power) => {
-            let sign = if power < 0 { '-' } else { '+' };
-            format!("{digits}e{sign}{:02}", power.unsigned_abs())
-        }
-        _ => number.to_string(),
     }
 }
 

@@ -42,6 +42,7 @@ mod value;
 
 pub use context::{Context, LogContext, Sources};
 pub use format::{Format, FormatError, Labels};
+pub use value::go_float;
 
 use machine::{Data, Machine};
 use zeroize::Zeroizing;

@@ -4,7 +4,7 @@ use crate::{
     buffer::{Buffer, Full},
     functions::bytes,
     machine::Machine,
-    value::{Value, shortest, with_exponent},
+    value::{Value, go_float, with_exponent},
 };
 
 /// Maximum width and number of decimal places.
@@ -129,7 +129,7 @@ impl Verb {
         Ok(match (self.letter, value) {
             ('v', Value::Int(_)) => self.number(value, 10, to),
             ('v' | 's', Value::Text(text)) => to.push(self.cut(text.bytes())),
-            ('v' | 'g', Value::Float(f)) => self.signed(*f < 0.0, &shortest(f.abs()), to),
+            ('v' | 'g', Value::Float(f)) => self.signed(*f < 0.0, &go_float(f.abs()), to),
             ('v', _) | ('s', Value::List(_) | Value::Labels(_)) | ('t', Value::Bool(_)) => {
                 value.write(to)
             }

@@ -123,7 +123,7 @@ impl<'a> Value<'a> {
             Value::Nil => to.text("<nil>"),
             Value::Bool(b) => to.text(if *b { "true" } else { "false" }),
             Value::Int(n) => to.text(&n.to_string()),
-            Value::Float(f) => to.text(&shortest(*f)),
+            Value::Float(f) => to.text(&go_float(*f)),
             Value::Text(text) => to.push(text.bytes()),
             Value::List(list) => {
                 to.text("[")?;
@@ -195,7 +195,7 @@ pub(super) fn order(a: &Value<'_>, b: &Value<'_>) -> Result<Option<Ordering>, In
 
 /// The shortest decimal number with this value, like Go's `%g`: with an exponent below −4 and from
 /// 6 on.
-pub(super) fn shortest(f: f64) -> String {
+pub fn go_float(f: f64) -> String {
     if !f.is_finite() {
         return if f.is_nan() {
             "NaN"
