@@ -1,6 +1,7 @@
 //! Formats of values as Docker prints them. Pure.
 use crate::durations;
 use chrono::{DateTime, Utc};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use shoal_common::short_id;
 use std::time::Duration;
@@ -190,16 +191,9 @@ pub(crate) fn pretty(value: &impl serde::Serialize) -> String {
 
 /// A value for a query: everything but letters, digits and `-._~` escaped.
 pub(crate) fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for b in text.bytes() {
-        match b {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                out.push(char::from(b));
-            }
-            _ => out.push_str(&format!("%{b:02X}")),
-        }
-    }
-    out
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 /// Compares names as people sort them: `web2` before `web10`.
