@@ -2,6 +2,7 @@
 use crate::{error::ApiError, times};
 use regex::Regex;
 use serde::Deserialize;
+use shoal_common::parse_bool;
 use shoal_model::Timestamp;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -122,11 +123,8 @@ impl Filters {
     pub(crate) fn flag(&self, key: &str) -> Result<Option<bool>, ApiError> {
         let mut found = None;
         for value in self.values(key) {
-            found = Some(match value {
-                "1" | "true" | "True" | "TRUE" | "t" | "T" => true,
-                "0" | "false" | "False" | "FALSE" | "f" | "F" => false,
-                _ => return Err(ApiError::bad(format!("invalid filter '{key}={value}'"))),
-            });
+            let bad = || ApiError::bad(format!("invalid filter '{key}={value}'"));
+            found = Some(parse_bool(value).ok_or_else(bad)?);
         }
         Ok(found)
     }

@@ -1,7 +1,8 @@
 //! Functions for all other crates: replacing whole files, texts of errors with their causes,
-//! durations, short ids, clean paths, the keys that detach a client from a terminal,
+//! durations, booleans, short ids, clean paths, the keys that detach a client from a terminal,
 //! tasks that panic or fail again and again, and verifiers for TLS.
 
+mod booleans;
 mod detach;
 pub mod durations;
 mod files;
@@ -13,6 +14,7 @@ mod supervised;
 #[cfg(feature = "tls")]
 pub mod tls;
 
+pub use booleans::parse_bool;
 pub use detach::DetachKeys;
 pub use files::{Durability, replace_file, sync_file};
 pub use ids::{SHORT_ID, short_id};

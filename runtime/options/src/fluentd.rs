@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use shoal_common::durations;
+use shoal_common::{durations, parse_bool};
 
 use crate::server::server;
-use crate::size::{size, switch};
+use crate::size::size;
 
 /// Server and port if none is given.
 const HOST: &str = "127.0.0.1";
@@ -68,7 +68,7 @@ impl Fluentd {
             address(option("fluentd-address")).ok_or_else(|| bad("fluentd-address", forms))?;
         let flag = |key: &str| match option(key) {
             "" => Ok(false),
-            text => switch(text).ok_or_else(|| bad(key, "true or false")),
+            text => parse_bool(text).ok_or_else(|| bad(key, "true or false")),
         };
         // Entries are always sent by a thread of their own.
         flag("fluentd-async")?;

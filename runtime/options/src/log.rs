@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use shoal_common::parse_bool;
 
 use crate::attributes::Attributes;
 use crate::fluentd::Fluentd;
 use crate::gelf::Gelf;
-use crate::size::{size, switch};
+use crate::size::size;
 use crate::syslog::Syslog;
 
 /// Log files of the driver `local`, and of the local copy if entries go elsewhere: size in bytes,
@@ -183,7 +184,7 @@ impl LogConfig {
         let given = || Some(value.to_owned()).filter(|v| !v.is_empty());
         let bytes = || size(value, 1000.0).ok_or_else(|| bad("a size such as 10m"));
         let number = || value.parse().ok().filter(|n| *n > 0).ok_or_else(|| bad("a number from 1"));
-        let flag = || switch(value).ok_or_else(|| bad("true or false"));
+        let flag = || parse_bool(value).ok_or_else(|| bad("true or false"));
         let files = !self.driver.remote();
         match key {
             "max-size" if files => self.max_size = Some(bytes()?),

@@ -1,4 +1,4 @@
-//! Sizes and switches in options of log drivers.
+//! Sizes in options of log drivers.
 
 /// A size such as `10m`, `1.5 GB` or `20MiB`, in bytes. Each unit is `unit` times the previous one:
 /// 1000 for log files, 1024 for buffers, as in Docker.
@@ -22,15 +22,6 @@ pub(crate) fn size(text: &str, unit: f64) -> Option<u64> {
     let bytes = number.parse::<f64>().ok()? * unit.powi(power);
     // Exact below 2^53. No log is that large.
     (1.0..9e15).contains(&bytes).then_some(bytes as u64)
-}
-
-/// Go's `strconv.ParseBool`.
-pub(crate) fn switch(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use crate::{
 };
 use archive::{pack, unpack};
 use serde_json::{Value, json};
+use shoal_common::parse_bool;
 use std::{
     collections::BTreeMap,
     fs::{self, File},
@@ -137,14 +138,10 @@ impl Store<'_> {
                 files.insert((*name).to_owned(), content);
             }
         }
-        let skip = match values.get("skip-tls-verify").map(String::as_str) {
-            None | Some("false" | "0") => false,
-            Some("true" | "1") => true,
-            Some(other) => {
-                let text = format!("skip-tls-verify: parsing {other:?}: invalid syntax");
-                return Err(CliError::usage(text));
-            }
-        };
+        let skip = values.get("skip-tls-verify").map_or("false", String::as_str);
+        let skip = parse_bool(skip).ok_or_else(|| {
+            CliError::usage(format!("skip-tls-verify: parsing {skip:?}: invalid syntax"))
+        })?;
         let host = values.get("host").cloned().unwrap_or_default();
         let certificates = || Ok((skip || !files.is_empty()).then(|| (files.clone(), !skip)));
         let host = match host.is_empty() {

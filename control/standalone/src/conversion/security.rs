@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use shoal_common::parse_bool;
 use shoal_containers::{ContainerSpec, Seccomp};
 use shoal_model::docker;
 use shoal_options::{Host, capabilities, check_sysctl, seccomp};
@@ -38,10 +39,9 @@ fn option(text: &str, spec: &mut ContainerSpec) -> Result<(), StandaloneError> {
     let wrong = || invalid(format!("invalid --security-opt {number}: {text:?}"));
     match parts.unwrap_or((text, "")) {
         ("no-new-privileges", "") if parts.is_none() => spec.no_new_privileges = true,
-        ("no-new-privileges", value) => match value {
-            "1" | "t" | "T" | "true" | "TRUE" | "True" => spec.no_new_privileges = true,
-            "0" | "f" | "F" | "false" | "FALSE" | "False" => spec.no_new_privileges = false,
-            _ => return wrong(),
+        ("no-new-privileges", value) => match parse_bool(value) {
+            Some(set) => spec.no_new_privileges = set,
+            None => return wrong(),
         },
         ("seccomp", "unconfined") => spec.seccomp = Seccomp::Unconfined,
         ("seccomp", "" | "builtin") if parts.is_some() => spec.seccomp = Seccomp::Default,

@@ -4,6 +4,7 @@ use crate::{
     paths::absolute,
     text::{fields, parse_size},
 };
+use shoal_common::parse_bool;
 use shoal_model::docker;
 
 /// `type=bind,source=/a,target=/b,readonly,…`, with Docker's keys.
@@ -20,11 +21,7 @@ pub(crate) fn mount(text: &str) -> Parsed<docker::Mount> {
             None => return Err(format!("invalid field '{field}' must be a key=value pair")),
         };
         let wrong = || format!("invalid value for {key}: {value}");
-        let flag = || match value.to_lowercase().as_str() {
-            "1" | "t" | "true" => Ok(Some(true)),
-            "0" | "f" | "false" => Ok(Some(false)),
-            _ => Err(wrong()),
-        };
+        let flag = || parse_bool(&value.to_lowercase()).map(Some).ok_or_else(wrong);
         let value_of = |text: &str| Some(text.to_owned());
         match key.as_str() {
             "type" => mount.typ = Some(value.to_lowercase().parse().map_err(|_| wrong())?),
