@@ -100,6 +100,13 @@ pub struct SwarmInit {
     /// Default address pool subnet mask length
     #[arg(long, default_value_t = 24)]
     pub default_addr_pool_mask_length: u32,
+    #[command(flatten)]
+    pub settings: SwarmSettings,
+}
+
+/// Settings that `swarm init` and `swarm update` both have.
+#[derive(Args, Clone, Debug)]
+pub struct SwarmSettings {
     /// Specifications of one or more certificate signing endpoints
     #[arg(long)]
     pub external_ca: Vec<String>,
@@ -156,19 +163,6 @@ pub struct SwarmUpdate {
     /// Validity period for node certificates (ns|us|ms|s|m|h)
     #[arg(long, value_parser = crate::durations::parse)]
     pub cert_expiry: Option<i64>,
-    /// Specifications of one or more certificate signing endpoints
-    #[arg(long)]
-    pub external_ca: Vec<String>,
-    /// Dispatcher heartbeat period (ns|us|ms|s|m|h)
-    #[arg(long, value_parser = crate::durations::parse)]
-    pub dispatcher_heartbeat: Option<i64>,
-    /// Task history retention limit
-    #[arg(long)]
-    pub task_history_limit: Option<i64>,
-    /// Number of log entries between Raft snapshots
-    #[arg(long)]
-    pub snapshot_interval: Option<u64>,
-    /// Number of additional Raft snapshots to retain
-    #[arg(long)]
-    pub max_snapshots: Option<u64>,
+    #[command(flatten)]
+    pub settings: SwarmSettings,
 }

@@ -1,7 +1,7 @@
 //! `swarm init|join|join-token|leave|unlock|unlock-key|update`; `swarm ca` and `swarm backup` are in
 //! [`super::ca`] and [`super::backup`].
 use crate::{
-    args::{MemberAddresses, SwarmCommand, SwarmInit, SwarmJoin, SwarmUpdate},
+    args::{MemberAddresses, SwarmCommand, SwarmInit, SwarmJoin, SwarmSettings, SwarmUpdate},
     client::Client,
     commands::{backup, ca},
     error::{CliError, CliResult},
@@ -49,19 +49,7 @@ fn addresses(a: &MemberAddresses) -> Value {
 pub(super) fn init_request(init: SwarmInit) -> CliResult<Value> {
     let mut request = addresses(&init.addresses);
     let mut spec = json!({});
-    if !init.external_ca.is_empty() {
-        spec["CAConfig"]["ExternalCAs"] = ca::external(&init.external_ca, "")?;
-    }
-    if let Some(expiry) = init.cert_expiry {
-        spec["CAConfig"]["NodeCertExpiry"] = expiry.into();
-    }
-    if let Some(period) = init.dispatcher_heartbeat {
-        spec["Dispatcher"] = json!({ "HeartbeatPeriod": period });
-    }
-    if let Some(limit) = init.task_history_limit {
-        spec["Orchestration"] = json!({ "TaskHistoryRetentionLimit": limit });
-    }
-    raft(&mut spec, init.snapshot_interval, init.max_snapshots);
+    set(&mut spec, &init.settings, init.cert_expiry)?;
     spec["EncryptionConfig"] = json!({ "AutoLockManagers": init.autolock });
     request["Spec"] = spec;
     request["AutoLockManagers"] = init.autolock.into();
@@ -87,30 +75,29 @@ async fn init(client: &Client, init: SwarmInit) -> CliResult<()> {
     Ok(())
 }
 
-fn raft(spec: &mut Value, interval: Option<u64>, kept: Option<u64>) {
-    for (field, value) in [("SnapshotInterval", interval), ("KeepOldSnapshots", kept)] {
-        if let Some(value) = value {
-            spec["Raft"][field] = value.into();
+/// Writes the settings that were given into a cluster's specification.
+fn set(spec: &mut Value, settings: &SwarmSettings, cert_expiry: Option<i64>) -> CliResult<()> {
+    for (group, field, value) in [
+        ("CAConfig", "NodeCertExpiry", json!(cert_expiry)),
+        ("Dispatcher", "HeartbeatPeriod", json!(settings.dispatcher_heartbeat)),
+        ("Orchestration", "TaskHistoryRetentionLimit", json!(settings.task_history_limit)),
+        ("Raft", "SnapshotInterval", json!(settings.snapshot_interval)),
+        ("Raft", "KeepOldSnapshots", json!(settings.max_snapshots)),
+    ] {
+        if !value.is_null() {
+            spec[group][field] = value;
         }
     }
+    if !settings.external_ca.is_empty() {
+        spec["CAConfig"]["ExternalCAs"] = ca::external(&settings.external_ca, "")?;
+    }
+    Ok(())
 }
 
 async fn update(client: &Client, update: SwarmUpdate) -> CliResult<()> {
     let swarm: Value = client.get("/swarm").await?;
     let mut spec = swarm["Spec"].clone();
-    for (group, field, value) in [
-        ("CAConfig", "NodeCertExpiry", update.cert_expiry),
-        ("Dispatcher", "HeartbeatPeriod", update.dispatcher_heartbeat),
-        ("Orchestration", "TaskHistoryRetentionLimit", update.task_history_limit),
-    ] {
-        if let Some(value) = value {
-            spec[group][field] = value.into();
-        }
-    }
-    raft(&mut spec, update.snapshot_interval, update.max_snapshots);
-    if !update.external_ca.is_empty() {
-        spec["CAConfig"]["ExternalCAs"] = ca::external(&update.external_ca, "")?;
-    }
+    set(&mut spec, &update.settings, update.cert_expiry)?;
     let locked = spec.pointer("/EncryptionConfig/AutoLockManagers").and_then(Value::as_bool);
     if let Some(autolock) = update.autolock {
         spec["EncryptionConfig"] = json!({ "AutoLockManagers": autolock });
