@@ -1,5 +1,6 @@
 //! Filters for lists of images. Pure.
 use crate::{error::ApiError, filters::Filters, times};
+use fast_glob::glob_match;
 use shoal_images::{Image, Reference};
 use shoal_model::Timestamp;
 
@@ -24,6 +25,13 @@ impl ImageFilter {
         created: impl Fn(&str) -> Result<Timestamp, ApiError>,
     ) -> Result<ImageFilter, ApiError> {
         let filters = Filters::parse(text, &FILTERS)?;
+        if let Some(bad) =
+            filters.values("reference").find(|p| fast_glob::validate(glob(p)).is_err())
+        {
+            return Err(ApiError::bad(format!(
+                "invalid filter 'reference={bad}': syntax error in pattern"
+            )));
+        }
         let dangling = filters.flag("dangling")?;
         ImageFilter::new(filters, dangling, now, created)
     }
@@ -84,26 +92,34 @@ impl ImageFilter {
 
 /// Whether a pattern matches a name, in its short or full form, with or without its tag or digest.
 fn matches(pattern: &str, name: &str) -> bool {
+    let glob = glob(pattern);
     let full = Reference::parse(name).map(|reference| reference.to_string()).unwrap_or_default();
     [name, full.as_str()].into_iter().any(|name| {
         let parts = name.split_once('@').or_else(|| name.rsplit_once(':'));
         let bare = parts.map_or(name, |(bare, _)| bare);
-        glob(pattern.as_bytes(), name.as_bytes()) || glob(pattern.as_bytes(), bare.as_bytes())
+        glob_match(&glob, name) || glob_match(&glob, bare)
     })
 }
 
-/// `*` stands for any characters but `/`, `?` for one of them.
-fn glob(pattern: &[u8], text: &[u8]) -> bool {
-    match (pattern, text) {
-        ([], []) => true,
-        ([b'*', rest @ ..], _) => {
-            let reach = text.iter().position(|b| *b == b'/').unwrap_or(text.len());
-            (0..=reach).any(|n| glob(rest, &text[n..]))
+/// Rewrites a pattern of Go's `path.Match` without what only `fast_glob` has: `**`, braces, `!` and
+/// escapes such as `\n`.
+fn glob(pattern: &str) -> String {
+    let mut glob = String::new();
+    for c in pattern.chars() {
+        match c {
+            '*' if glob.ends_with('*') => {}
+            // No name has any of these, and a range that ends in one includes the same characters.
+            '{' | '}' => glob.push('~'),
+            '!' => glob.push(' '),
+            c => {
+                if c.is_ascii_alphabetic() && glob.ends_with('\\') {
+                    glob.pop();
+                }
+                glob.push(c);
+            }
         }
-        ([b'?', rest @ ..], [b, more @ ..]) => *b != b'/' && glob(rest, more),
-        ([p, rest @ ..], [b, more @ ..]) => p == b && glob(rest, more),
-        _ => false,
     }
+    glob
 }
 
 #[cfg(test)]
@@ -209,5 +225,27 @@ mod tests {
         assert!(!matches("busybox:2", "busybox:1"));
         assert!(!matches("*", "a/b:1"));
         assert!(!matches("box", "busybox:1"));
+    }
+
+    #[test]
+    fn patterns_have_the_syntax_of_go_and_no_more() {
+        for pattern in ["web:[0-9]", "web:[^2]", "web:[!1]", "w**", r"\we\b", "[a-{]eb"] {
+            assert!(matches(pattern, "web:1"), "{pattern}");
+        }
+        for pattern in ["web:[^1]", "web:[!2]", "!db", "{web,db}", "**/web", r"web\*"] {
+            assert!(!matches(pattern, "web:1"), "{pattern}");
+        }
+        let open = r#"{"reference":["web:[1"]}"#;
+        let refusal = ImageFilter::parse(Some(open), Timestamp(0), |_| Ok(Timestamp(0))).err();
+        assert_eq!(refusal.unwrap().status.as_u16(), 400);
+    }
+
+    /// Trying every length for every star would take more than 10^50 steps.
+    #[test]
+    fn a_pattern_with_many_stars_is_quick() {
+        let (stars, name) = ("*a".repeat(100), "a".repeat(200));
+        assert!(matches(&stars, &format!("{name}:1")));
+        assert!(!matches(&format!("{stars}*b"), &format!("{name}:1")));
+        assert!(!matches(&format!("{stars}*b"), &format!("{name}/b:1")));
     }
 }
