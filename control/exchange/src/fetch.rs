@@ -42,7 +42,7 @@ pub(crate) enum FetchError {
     NoLeader,
     #[error("its address {0:?} is invalid")]
     Address(String),
-    #[error(transparent)]
+    #[error("{}", .0.about_node())]
     Connect(#[from] IdentityError),
     #[error("{}", .0.message())]
     Refused(#[from] Status),

@@ -95,4 +95,15 @@ impl IdentityError {
     pub(crate) fn signing(action: &'static str) -> impl FnOnce(rcgen::Error) -> IdentityError {
         move |source| IdentityError::Signing { action, source }
     }
+
+    /// The error's text for a connection to a node that may be a worker. `Display` speaks of a
+    /// manager.
+    pub fn about_node(&self) -> String {
+        match self {
+            IdentityError::Connect { addr, reason } | IdentityError::Busy { addr, reason } => {
+                format!("cannot connect to {addr}: {reason}")
+            }
+            other => other.to_string(),
+        }
+    }
 }

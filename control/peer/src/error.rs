@@ -6,8 +6,8 @@ use tonic::{Code, Status};
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// There is no connection to the node.
-    #[error("{}", failure(.0))]
-    Connect(IdentityError),
+    #[error("{}", .0.about_node())]
+    Connect(#[from] IdentityError),
     /// The node has refused.
     #[error("{}", refusal(.0))]
     Refused(#[from] Status),
@@ -17,22 +17,6 @@ pub enum ConnectError {
     /// The node's answer is malformed.
     #[error("its answer cannot be read: {0}")]
     Malformed(#[from] serde_json::Error),
-}
-
-impl From<IdentityError> for ConnectError {
-    fn from(error: IdentityError) -> ConnectError {
-        ConnectError::Connect(error)
-    }
-}
-
-/// The texts of `IdentityError` speak of a manager, and the other node may be a worker.
-fn failure(error: &IdentityError) -> String {
-    match error {
-        IdentityError::Connect { addr, reason } | IdentityError::Busy { addr, reason } => {
-            format!("cannot connect to {addr}: {reason}")
-        }
-        other => other.to_string(),
-    }
 }
 
 fn refusal(status: &Status) -> &str {
