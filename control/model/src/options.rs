@@ -6,7 +6,7 @@
 //!
 //! A new option needs a constant, which is also listed in [`KNOWN`], a field of [`ServiceOptions`]
 //! and an arm of [`ServiceOptions::set`]. The agent passes it on to the load balancer
-//! (`control/agent/src/services.rs`).
+//! (`control/network/src/services.rs`).
 use crate::{docker, network_requests::protocol_number};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, str::FromStr};
