@@ -44,6 +44,12 @@ pub(crate) const UNSTEADY: &[Unsteady] = &[
         reason: "it limits an election to a number of round trips, and its links are processes, whose \
                  round trips grow when they wait for a CPU",
     },
+    Unsteady {
+        program: CLUSTER,
+        test: "vip::requests_through_the_vip_reach_every_task_evenly",
+        reason: "its requests take about 2 s, and a task whose answer to one SYN is late is ejected \
+                 for as long",
+    },
 ];
 
 /// Returns the reason for which a test gets a second try, if it does.

@@ -41,9 +41,10 @@ fn requests_through_the_vip_reach_every_task_evenly() {
     let probe = scene.probe("vip-even-probe", "vip-even");
     // No request goes through the VIP before it has all tasks, as the others would be ahead.
     scene.wait_for_paths(&probe, &scene.tasks("vip-even-web", 3), "vip-even");
+    let inspect = ["lb", "inspect", "vip-even-web", "-o", "json"];
+    let inspect = || cluster.node(probe.node).shoal(&inspect)?.ok();
     wait_for("three backends", patiently(), || {
-        let inspect = ["lb", "inspect", "vip-even-web", "-o", "json"];
-        let shown: Value = serde_json::from_str(&cluster.node(probe.node).shoal(&inspect)?.ok()?)?;
+        let shown: Value = serde_json::from_str(&inspect()?)?;
         let backends = shown[0]["Backends"].as_array().into_iter().flatten();
         ensure!(backends.filter(|backend| backend["State"] == "serving").count() == 3, "{shown}");
         Ok(())
@@ -51,11 +52,12 @@ fn requests_through_the_vip_reach_every_task_evenly() {
     .unwrap();
     let tasks = answers(&cluster, &probe, "http://vip-even-web/", REQUESTS).unwrap();
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-    for task in tasks {
-        *counts.entry(task).or_default() += 1;
+    for task in &tasks {
+        *counts.entry(task.clone()).or_default() += 1;
     }
     assert_eq!(counts.values().sum::<usize>(), REQUESTS, "{counts:?}");
-    assert!(counts.len() == 3 && counts.values().all(|count| EVEN.contains(count)), "{counts:?}");
+    let is_even = counts.len() == 3 && counts.values().all(|count| EVEN.contains(count));
+    assert!(is_even, "{counts:?} in the order {tasks:?}\n{}", inspect().unwrap());
 }
 
 #[test]
