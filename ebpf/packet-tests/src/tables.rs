@@ -283,11 +283,13 @@ impl Tables {
 
     /// The same in any table of flows.
     pub fn age_all(&mut self, table: &str, seconds: u64) {
+        // No flow can be older than the machine, which may have just been started for the tests.
+        let age = seconds * 1_000_000_000;
+        std::thread::sleep(Duration::from_nanos((age + 100_000_000).saturating_sub(self.now())));
         let mut flows = self.hash::<FlowKey, Flow>(table);
         let all: Vec<_> = flows.iter().map(|entry| entry.expect("an entry")).collect();
         for (key, mut flow) in all {
-            flow.seen =
-                flow.seen.checked_sub(seconds * 1_000_000_000).expect("the machine is up longer");
+            flow.seen = flow.seen.saturating_sub(age);
             flows.insert(key, flow, 0).expect("room for what was there");
         }
     }
