@@ -32,8 +32,10 @@ const CRATES: [&str; 4] =
 /// The test of the kernel's WireGuard. Kernels of test machines often lack WireGuard.
 const WIREGUARD: &str = "dataplane/overlay: kernel (test)";
 /// Programs of the host that the tests and the demo call.
-const PROGRAMS: [&str; 10] =
-    ["bash", "sh", "busybox", "ip", "tc", "mount", "unshare", "nsenter", "tcpdump", "modprobe"];
+const PROGRAMS: [&str; 11] = [
+    "bash", "sh", "busybox", "ip", "tc", "mount", "unshare", "nsenter", "tcpdump", "modprobe",
+    "tar",
+];
 /// Kernel modules that are needed to mount the root file system.
 const ROOT_MODULES: [&str; 2] = ["virtio_pci", "virtio_blk"];
 /// Prefix of the virtual machine's last line, followed by the number of failures.
@@ -55,6 +57,7 @@ for entry in $(ls -A /packed); do ln -s /packed/$entry /tmp; done # the sources 
 mount -t tmpfs run /run; mount -t cgroup2 none /sys/fs/cgroup
 ln -sf /proc/self/fd /dev/fd
 ip link set lo up
+ulimit -n 65536
 modprobe tun; modprobe overlay; modprobe wireguard
 echo \"Linux $(uname -r)\"
 failed=0

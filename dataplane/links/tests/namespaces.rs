@@ -138,7 +138,15 @@ fn an_attached_container_has_its_addresses_routes_and_neighbours() {
         let mac = veth.host_mac.map(|b| format!("{b:02x}")).join(":");
         let own = veth.container_mac.map(|b| format!("{b:02x}")).join(":");
 
-        let link = ip(&container, "link show dev eth0");
+        // Older kernels note a link's new state only once a second.
+        let mut link = ip(&container, "link show dev eth0");
+        for _ in 0..50 {
+            if link.contains("state UP") {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            link = ip(&container, "link show dev eth0");
+        }
         assert!(link.contains("mtu 1370") && link.contains("state UP") && link.contains(&own));
         assert!(ip(&container, "link show dev lo").contains("LOOPBACK,UP"));
         assert!(ip(&host.netns, &format!("link show dev {name}")).contains(&mac));

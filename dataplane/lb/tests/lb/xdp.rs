@@ -1,6 +1,6 @@
 //! The XDP program, attached to a real link.
 use crate::bench::{Bench, bench_by, bench_each, run};
-use shoal_lb::{DirectTable, Hook, LbTable, Protocol, XdpUplink};
+use shoal_lb::{DirectTable, LbTable, Protocol, XdpUplink};
 use std::{fs, process::Command};
 
 fn uplink() -> XdpUplink {
@@ -32,7 +32,7 @@ fn pins(bench: &Bench, part: &str) -> usize {
 
 #[test]
 fn the_program_outlives_the_daemon_is_replaced_by_the_next_one_and_detached_on_request() {
-    bench_by(Hook::Tcx, "xdp", |bench| {
+    bench_by(shoal_lb::probe_host().hook(), "xdp", |bench| {
         add_uplink();
         let mut lb = bench.open();
         lb.attach_uplinks(&["up.0"]).unwrap();
