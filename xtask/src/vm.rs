@@ -32,9 +32,9 @@ const CRATES: [&str; 4] =
 /// The test of the kernel's WireGuard. Kernels of test machines often lack WireGuard.
 const WIREGUARD: &str = "dataplane/overlay: kernel (test)";
 /// Programs of the host that the tests and the demo call.
-const PROGRAMS: [&str; 11] = [
+const PROGRAMS: [&str; 12] = [
     "bash", "sh", "busybox", "ip", "tc", "mount", "unshare", "nsenter", "tcpdump", "modprobe",
-    "tar",
+    "readlink", "tar",
 ];
 /// Kernel modules that are needed to mount the root file system.
 const ROOT_MODULES: [&str; 2] = ["virtio_pci", "virtio_blk"];
@@ -51,7 +51,7 @@ const PASSWD: &str = "root:x:0:0::/root:/bin/bash\ntcpdump:x:100:100::/:/bin/fal
 const INIT: &str = "#!/bin/bash
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LC_ALL=C
 mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev
-mkdir -p /dev/pts /dev/shm; mount -t devpts pts /dev/pts; mount -t tmpfs shm /dev/shm
+mkdir -p /var/lib /dev/pts /dev/shm; mount -t devpts pts /dev/pts; mount -t tmpfs shm /dev/shm
 mv /tmp /packed; mkdir /tmp; mount -t tmpfs tmp /tmp
 for entry in $(ls -A /packed); do ln -s /packed/$entry /tmp; done # the sources may be there
 mount -t tmpfs run /run; mount -t cgroup2 none /sys/fs/cgroup
@@ -274,7 +274,7 @@ impl Root {
         let target = workspace::target().join("debug");
         let program = program.map_or_else(|| target.join("shoal"), Path::to_owned);
         self.copy(&program)?;
-        for name in ["shoal-demo", "shoal-guardian"] {
+        for name in ["shoal-demo", "shoal-guardian", "shoal-load"] {
             self.copy(&target.join(name))?;
         }
         let docker = docker::client()?;
