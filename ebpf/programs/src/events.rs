@@ -38,7 +38,7 @@ static EVENT_ALLOWANCE: PerCpuArray<EventAllowance> = PerCpuArray::with_max_entr
 #[inline(always)]
 pub(crate) fn dropped(ctx: &TcContext, hook: EventHook, reason: DropReason) {
     if is_enabled() {
-        shoal_report_packet(ctx.skb.skb, 0, code(hook, EventVerdict::Dropped, reason as u32));
+        report_packet(ctx.skb.skb, 0, code(hook, EventVerdict::Dropped, reason as u32));
     }
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn dropped(ctx: &TcContext, hook: EventHook, reason: DropReason) {
 #[inline(always)]
 pub(crate) fn packet(packet: &Packet<'_>, hook: EventHook, verdict: EventVerdict, task: u64) {
     if is_enabled() {
-        shoal_report_packet(packet.skb(), task, code(hook, verdict, 0));
+        report_packet(packet.skb(), task, code(hook, verdict, 0));
     }
 }
 
@@ -95,14 +95,11 @@ fn head(time: u64, task: u64, code: u32) -> EventHeader {
     EventHeader { time, task, verdict, reason, hook, protocol, port: [0; 2], headers: 0 }
 }
 
-/// Writes a packet event. The function is global, so that the verifier checks it once for all
-/// callers. Such a function takes only numbers beside the context. It writes into the buffer
-/// directly, since the programs have no stack to spare. The result has no meaning, but Linux 6.1
-/// requires one.
-#[unsafe(no_mangle)]
+/// Writes a packet event. It writes into the buffer directly, since the programs have no stack to
+/// spare.
 #[inline(never)]
-extern "C" fn shoal_report_packet(skb: *mut __sk_buff, task: u64, code: u32) -> i32 {
-    let Some(time) = take_allowance() else { return 0 };
+fn report_packet(skb: *mut __sk_buff, task: u64, code: u32) {
+    let time @ 1.. = shoal_event_time() else { return };
     let Some(mut entry) = EVENTS.reserve::<PacketEvent>(0) else { return count_lost() };
     let event = entry.as_mut_ptr();
     // SAFETY: the entry has the event's size; the context is valid for the run of the program.
@@ -120,20 +117,12 @@ extern "C" fn shoal_report_packet(skb: *mut __sk_buff, task: u64, code: u32) -> 
         }
     }
     entry.submit(u64::from(BPF_RB_NO_WAKEUP));
-    0
 }
 
 /// Writes a socket event; `first` and `second` are the halves of the destination address.
-#[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn shoal_report_socket(
-    call: *mut bpf_sock_addr,
-    first: u64,
-    second: u64,
-    task: u64,
-    code: u32,
-) -> i32 {
-    let Some(time) = take_allowance() else { return 0 };
+fn report_socket(call: *mut bpf_sock_addr, first: u64, second: u64, task: u64, code: u32) {
+    let time @ 1.. = shoal_event_time() else { return };
     let Some(mut entry) = EVENTS.reserve::<SocketEvent>(0) else { return count_lost() };
     let event = entry.as_mut_ptr();
     let ctx = SockAddrContext::new(call);
@@ -145,13 +134,20 @@ extern "C" fn shoal_report_socket(
         (*event).netns_cookie = bpf_get_netns_cookie(ctx.as_ptr());
     }
     entry.submit(u64::from(BPF_RB_NO_WAKEUP));
-    0
 }
 
 #[inline(always)]
 fn of_socket(ctx: &SockAddrContext, to: &Address, task: u64, code: u32) {
     let [first, second] = to.halves();
-    shoal_report_socket(ctx.sock_addr, first, second, task, code);
+    report_socket(ctx.sock_addr, first, second, task, code);
+}
+
+/// [`take_allowance`] as a global function, which the verifier checks once for all callers. 0
+/// stands for `None`.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_event_time() -> u64 {
+    take_allowance().unwrap_or(0)
 }
 
 /// Takes an event from the allowance; returns the time if it may be reported.
@@ -179,10 +175,9 @@ fn take_allowance() -> Option<u64> {
 }
 
 #[inline(always)]
-fn count_lost() -> i32 {
+fn count_lost() {
     if let Some(allowance) = EVENT_ALLOWANCE.get_ptr_mut(0) {
         // SAFETY: as above.
         unsafe { (*allowance).lost += 1 }
     }
-    0
 }

@@ -34,6 +34,9 @@ const TOUCH_INTERVAL: u64 = 1_000_000_000;
 /// bytes of data that an answer may contain. One forged acknowledgement in 65,536 is within this
 /// distance.
 const MAX_ANSWER: u32 = 65_535;
+/// Flag above an encoded mask: the flow is half-open, and the packet's acknowledgement number
+/// decides whether it stays so.
+const MAY_ACKNOWLEDGE: i32 = 1 << 16;
 
 /// Working memory of the packet programs. They run with softirqs off, one at a time on a CPU, and
 /// their stack of 512 bytes is too small for this. Its content is valid for one run.
@@ -151,8 +154,11 @@ impl Entry {
     /// task could not distinguish the connection from others of the client.
     #[inline(always)]
     pub(crate) fn expect_answers(&self, packet: &Packet<'_>) -> Option<u8> {
-        let transport = if packet.later { 0 } else { packet.transport };
-        mask_of(shoal_flow_expect(packet.skb(), transport, packet.flags.into()))
+        let expected = shoal_flow_expect(packet.flags.into());
+        if expected & MAY_ACKNOWLEDGE != 0 && !packet.later {
+            read_acknowledgement(packet.skb(), packet.transport);
+        }
+        mask_of(expected & !MAY_ACKNOWLEDGE)
     }
 
     /// Returns the same mask as [`Entry::expect_answers`], and adds no flow. Only the key, and the
@@ -281,33 +287,40 @@ fn unexpired(slot: *mut Flow, table: Table) -> Option<&'static Flow> {
 /// Whether a client's packet acknowledges the answer to a half-open flow.
 #[inline(always)]
 pub(crate) fn confirms(packet: &Packet<'_>, flow: &Flow) -> bool {
-    let transport = if packet.later { 0 } else { packet.transport };
-    acknowledges_answer(packet.skb(), transport, packet.flags, packet.protocol, flow)
+    follows_answer(packet.flags, flow)
+        && (packet.protocol != TCP
+            || !packet.later
+                && acknowledgement(packet.skb(), packet.transport)
+                    .is_some_and(|number| acknowledges(number, flow)))
 }
 
-/// As [`confirms`], given the fields of a packet. `transport` is zero if the packet has no
-/// transport header.
+/// Whether a client's packet with these flags of TCP can be one after the flow's answer.
 #[inline(always)]
-fn acknowledges_answer(
-    skb: *mut __sk_buff,
-    transport: u32,
-    flags: u8,
-    protocol: u8,
-    flow: &Flow,
-) -> bool {
-    if flow.state_flags & state_flags::ANSWERED == 0 || flags & (TCP_SYN | TCP_RST) != 0 {
-        return false;
-    }
-    if protocol != TCP {
-        return true;
-    }
-    let mut acknowledged = [0_u8; 4];
-    let at = transport + TCP_ACKNOWLEDGEMENT;
+fn follows_answer(flags: u8, flow: &Flow) -> bool {
+    flow.state_flags & state_flags::ANSWERED != 0 && flags & (TCP_SYN | TCP_RST) == 0
+}
+
+#[inline(always)]
+fn acknowledges(number: u32, flow: &Flow) -> bool {
+    number.wrapping_sub(flow.sequence) <= MAX_ANSWER
+}
+
+/// Reads the acknowledgement number of the TCP header at an offset.
+#[inline(always)]
+fn acknowledgement(skb: *mut __sk_buff, transport: u32) -> Option<u32> {
+    let (at, mut number) = (transport + TCP_ACKNOWLEDGEMENT, [0_u8; 4]);
     // SAFETY: the helper checks the bounds of the packet and fills the value or fails.
-    let refused =
-        unsafe { bpf_skb_load_bytes(skb.cast(), at, acknowledged.as_mut_ptr().cast(), 4) };
-    let distance = u32::from_be_bytes(acknowledged).wrapping_sub(flow.sequence);
-    transport != 0 && refused == 0 && distance <= MAX_ANSWER
+    let refused = unsafe { bpf_skb_load_bytes(skb.cast(), at, number.as_mut_ptr().cast(), 4) };
+    (refused == 0).then_some(u32::from_be_bytes(number))
+}
+
+/// The part of [`Entry::expect_answers`] that reads the packet, which a global function cannot. Not
+/// inlined, so that its callers need no stack for it.
+#[inline(never)]
+fn read_acknowledgement(skb: *mut __sk_buff, transport: u32) {
+    if let Some(number) = acknowledgement(skb, transport) {
+        shoal_flow_acknowledged(number);
+    }
 }
 
 /// Whether the flow has an action.
@@ -394,7 +407,7 @@ fn lookup_reverse(entry: &Entry, flow: &Flow, table: Table) -> Option<&'static m
 
 // Work that is done once a second, or a few times for each connection, is in global functions. The
 // verifier checks each of them once for all callers. They use the current entry and take only
-// numbers beside the context. Linux 6.1 requires that they return a number.
+// numbers. Linux 6.1 requires that they return a number.
 
 /// Marks the flow as used, with its opposite direction. Returns 0 if it has expired.
 #[unsafe(no_mangle)]
@@ -495,10 +508,10 @@ extern "C" fn shoal_flow_port_mask(opens: u32) -> i32 {
     (own == Holder::Free).into()
 }
 
-/// See [`Entry::expect_answers`].
+/// See [`Entry::expect_answers`]. The result may have the flag [`MAY_ACKNOWLEDGE`].
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn shoal_flow_expect(skb: *mut __sk_buff, transport: u32, flags: u32) -> i32 {
+extern "C" fn shoal_flow_expect(flags: u32) -> i32 {
     let flags = flags as u8;
     let opens = flags & (TCP_SYN | TCP_ACK) == TCP_SYN;
     let Some(entry) = scratch() else { return 0 };
@@ -534,13 +547,28 @@ extern "C" fn shoal_flow_expect(skb: *mut __sk_buff, transport: u32, flags: u32)
         && has_same_target(flow, &entry.flow)
         && !(opens && flow.state_flags & state_flags::ENDING != 0)
     {
-        if acknowledges_answer(skb, transport, flags, entry.key.protocol, flow) {
+        if follows_answer(flags, flow) {
+            if entry.key.protocol == TCP {
+                return encoded_mask | MAY_ACKNOWLEDGE;
+            }
             entry.promote();
         }
         return encoded_mask;
     }
     entry.put_half_open();
     encoded_mask
+}
+
+/// Promotes the current entry if the client acknowledges the answer that it has recorded.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_flow_acknowledged(number: u32) -> i32 {
+    let Some(entry) = scratch() else { return 0 };
+    let Some(flow) = lookup(&entry.key, Table::HalfOpen) else { return 0 };
+    if acknowledges(number, flow) {
+        entry.promote();
+    }
+    1
 }
 
 /// Monotonic time, ns, with the resolution of the timer tick.

@@ -90,21 +90,20 @@ pub(crate) fn to_node(
     }
     let port = u32::from(u16::from_ne_bytes(entropy(packet)));
     let protocol = if packet.v6 { u32::from(packet.protocol) } else { 0 };
-    match shoal_label(packet.skb(), u32::from_ne_bytes(v4(to)), vni, port, protocol) {
+    match add_label(packet.skb(), u32::from_ne_bytes(v4(to)), vni, port, protocol) {
         0 => Ok(()),
         _ => Err(DropReason::Helper.into()),
     }
 }
 
 /// Labels a packet that has an Ethernet header and no IP options. `protocol` is that of its payload
-/// in IPv6, or 0 for IPv4. Returns 0 on success. A global function, so that its callers need no
-/// stack for it.
+/// in IPv6, or 0 for IPv4. Returns 0 on success. Not inlined, so that its callers need no stack
+/// for it.
 ///
 /// Lengths and checksum of the IP header stay as they are. The kernel does not read them on the way
 /// to the device, and the engine sets them for each segment.
-#[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn shoal_label(skb: *mut __sk_buff, to: u32, vni: u32, port: u32, protocol: u32) -> i32 {
+fn add_label(skb: *mut __sk_buff, to: u32, vni: u32, port: u32, protocol: u32) -> i32 {
     let ctx = TcContext::new(skb);
     let packet = Packet::unread(&ctx);
     let Some(config) = CONFIG.get(0) else { return 1 };

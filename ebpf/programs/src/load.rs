@@ -28,7 +28,7 @@ const AUTHENTICATION: u8 = 29;
 #[inline(always)]
 pub(crate) fn write_to_syn_ack(packet: &Packet<'_>, task: &Endpoint) {
     if packet.accepts() {
-        shoal_write_load(packet.skb(), packet.transport, task.stats, task.task);
+        write_load(packet.skb(), packet.transport, task.stats, task.task);
     }
 }
 
@@ -36,46 +36,60 @@ pub(crate) fn write_to_syn_ack(packet: &Packet<'_>, task: &Endpoint) {
 #[inline(always)]
 pub(crate) fn read_from_syn_ack(packet: &Packet<'_>, task: &Endpoint) {
     if packet.accepts() {
-        shoal_read_load(packet.skb(), packet.transport, task.stats, task.task);
+        read_load(packet.skb(), packet.transport, task.stats, task.task);
     }
 }
 
-/// A global function, so that its callers need no stack for it. If the packet cannot be changed, it
-/// is sent without the load.
-#[unsafe(no_mangle)]
+/// Not inlined, so that its callers need no stack for it. If the packet cannot be changed, it is
+/// sent without the load.
 #[inline(never)]
-extern "C" fn shoal_write_load(skb: *mut __sk_buff, transport: u32, index: u32, task: u64) -> u64 {
+fn write_load(skb: *mut __sk_buff, transport: u32, index: u32, task: u64) {
     let ctx = TcContext::new(skb);
     let packet = Packet::unread(&ctx);
     // Without options this is the payload, or nothing.
     let first = packet.load::<u8>(transport + TCP_OPTIONS);
     if let Ok(NO_OPERATION | DIGEST | AUTHENTICATION) = first {
-        return 0;
+        return;
     }
-    let Some(stats) = counters::of(index, task) else { return 0 };
-    // SAFETY: a field of a live entry.
-    let open = unsafe { (&raw const (*stats).accepted).read_volatile() };
-    let load = (i64::from(open) + 1).clamp(1, i64::from(u16::MAX)) as u16;
+    let load = shoal_load_of(index, task) as u16;
+    if load == 0 {
+        return;
+    }
     let at = transport + TCP_URGENT;
-    let Ok(old) = packet.load::<[u8; 2]>(at) else { return 0 };
+    let Ok(old) = packet.load::<[u8; 2]>(at) else { return };
     let load = load.to_be_bytes();
     if rewrite::word(&packet, transport + TCP_CHECKSUM, old, load, 0).is_ok() {
         let _ = packet.store(at, load);
     }
-    0
 }
 
-/// A global function, as above.
+/// Not inlined, as above.
+#[inline(never)]
+fn read_load(skb: *mut __sk_buff, transport: u32, index: u32, task: u64) {
+    let ctx = TcContext::new(skb);
+    let Ok(load) = Packet::unread(&ctx).load::<[u8; 2]>(transport + TCP_URGENT) else { return };
+    shoal_store_load(index, task, u16::from_be_bytes(load).into());
+}
+
+/// The load to report for a task of this node, or 0 if it is unknown. This function and the next
+/// are global, so that the verifier checks them once.
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn shoal_read_load(skb: *mut __sk_buff, transport: u32, index: u32, task: u64) -> u64 {
-    let ctx = TcContext::new(skb);
-    let Ok(load) = Packet::unread(&ctx).load::<[u8; 2]>(transport + TCP_URGENT) else { return 0 };
+extern "C" fn shoal_load_of(index: u32, task: u64) -> u64 {
+    let Some(stats) = counters::of(index, task) else { return 0 };
+    // SAFETY: a field of a live entry.
+    let open = unsafe { (&raw const (*stats).accepted).read_volatile() };
+    (i64::from(open) + 1).clamp(1, i64::from(u16::MAX)) as u64
+}
+
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_store_load(index: u32, task: u64, load: u32) -> u64 {
     // 0: the task's node does not report the load.
-    if load != [0; 2]
+    if load != 0
         && let Some(stats) = counters::of(index, task)
     {
-        counters::set_open(stats, u16::from_be_bytes(load).into());
+        counters::set_open(stats, (load as u16).into());
     }
     0
 }

@@ -30,18 +30,16 @@ pub(crate) fn clamp(packet: &Packet<'_>, config: &NodeConfig) -> Result<(), Refu
     let ip = if packet.v6 { 40 } else { 20 };
     let limit = geneve::inner_mtu(config).saturating_sub(ip + TCP_HEADER);
     let limit = limit.clamp(SMALLEST, u32::from(u16::MAX));
-    match shoal_clamp(packet.skb(), packet.transport, limit) {
+    match lower_in_header(packet.skb(), packet.transport, limit) {
         0 => Ok(()),
         _ => Err(DropReason::Malformed.into()),
     }
 }
 
-/// Lowers the segment size in the TCP header at an offset. Returns 0 on success. A global function,
-/// because the verifier checks such a function once. Inline, each path through the loop would
-/// multiply the states of the code after it.
-#[unsafe(no_mangle)]
+/// Lowers the segment size in the TCP header at an offset. Returns 0 on success. Not inlined, so
+/// that its callers need no stack for it.
 #[inline(never)]
-extern "C" fn shoal_clamp(skb: *mut __sk_buff, transport: u32, limit: u32) -> i32 {
+fn lower_in_header(skb: *mut __sk_buff, transport: u32, limit: u32) -> i32 {
     let ctx = TcContext::new(skb);
     let packet = Packet::unread(&ctx);
     match lower_in_options(&packet, transport, limit as u16) {
@@ -61,17 +59,30 @@ fn lower_in_options(packet: &Packet<'_>, transport: u32, limit: u16) -> Result<(
         }
         // The header ends before its options do. The receiver refuses such a packet.
         let Ok([kind, length]) = packet.load::<[u8; 2]>(at) else { return Ok(()) };
-        match kind {
-            END => return Ok(()),
-            NO_OPERATION => at += 1,
-            MAXIMUM_SEGMENT_SIZE if length == MAXIMUM_SEGMENT_SIZE_LENGTH => {
-                return lower(packet, transport, at, limit);
-            }
-            _ if length < 2 => return Ok(()),
-            _ => at += u32::from(length),
+        match shoal_option_length(kind.into(), length.into()) {
+            IS_LAST => return Ok(()),
+            IS_SEGMENT_SIZE => return lower(packet, transport, at, limit),
+            length => at += length,
         }
     }
     Ok(())
+}
+
+/// Results of [`shoal_option_length`] that are no lengths.
+const IS_LAST: u32 = 0;
+const IS_SEGMENT_SIZE: u32 = 256;
+
+/// The bytes to skip for an option that begins with these two. A global function, because the
+/// verifier checks such a function once. Inline, its paths would multiply with each option.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_option_length(kind: u32, length: u32) -> u32 {
+    match (kind as u8, length as u8) {
+        (NO_OPERATION, _) => 1,
+        (END, _) | (_, 0 | 1) => IS_LAST,
+        (MAXIMUM_SEGMENT_SIZE, MAXIMUM_SEGMENT_SIZE_LENGTH) => IS_SEGMENT_SIZE,
+        (_, length) => length.into(),
+    }
 }
 
 #[inline(always)]

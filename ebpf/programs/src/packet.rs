@@ -260,7 +260,7 @@ impl<'a> Packet<'a> {
     /// Skips to the transport header.
     #[inline(always)]
     fn skip_extensions(&mut self) -> Result<(), Refusal> {
-        let found = shoal_transport(self.skb(), self.transport, self.protocol.into());
+        let found = find_transport(self.skb(), self.transport, self.protocol.into());
         let [a, b, c, d, protocol, flags, low, high] = found.to_le_bytes();
         if flags & MALFORMED != 0 {
             return Err(DropReason::Malformed.into());
@@ -402,46 +402,60 @@ fn is_extension(kind: u8) -> bool {
     matches!(kind, HOP_BY_HOP | ROUTING | FRAGMENT | DESTINATION)
 }
 
-/// Flags in the result of [`shoal_transport`].
+/// Flags in the result of [`find_transport`].
 const IS_FRAGMENT: u8 = 1;
 const IS_LATER: u8 = 2;
 const MALFORMED: u8 = 4;
+/// Another extension header follows.
+const CONTINUES: u8 = 8;
 
 /// Skips extension headers from `at` on; `kind` is the type of the first. Returns eight bytes:
-/// identification of a fragment (4), protocol, flags, offset of the transport header (2). A global
-/// function, because the verifier checks such a function once. Inline, each path through the loop
-/// would multiply the states of the code after it.
-#[unsafe(no_mangle)]
+/// identification of a fragment (4), protocol, flags, offset of the transport header (2).
 #[inline(never)]
-extern "C" fn shoal_transport(skb: *mut __sk_buff, at: u32, kind: u32) -> u64 {
-    let (mut at, mut kind, mut flags, mut id) = (at, kind as u8, 0, [0; 4]);
+fn find_transport(skb: *mut __sk_buff, at: u32, kind: u32) -> u64 {
+    let mut found = u64::from(at) << 48 | u64::from(kind) << 32;
     for _ in 0..MAX_EXTENSIONS {
-        if !is_extension(kind) || flags & IS_LATER != 0 {
-            break;
-        }
-        let mut header = [0_u8; 8];
+        let (at, mut header) = ((found >> 48) as u32, 0_u64);
         // SAFETY: the helper checks the bounds of the buffer and fills the value or fails.
-        if unsafe { bpf_skb_load_bytes(skb.cast(), at, header.as_mut_ptr().cast(), 8) } != 0 {
+        if unsafe { bpf_skb_load_bytes(skb.cast(), at, (&raw mut header).cast(), 8) } != 0 {
             return u64::from(MALFORMED) << 40;
         }
-        if kind == FRAGMENT {
-            // RFC 8200, 4.5: the upper 13 bits are the offset, the lowest is "more fragments". With
-            // both zero the packet is complete and does not count as a fragment.
-            let offset = u16::from_be_bytes([header[2], header[3]]);
-            flags = if offset & 0xfff8 != 0 {
-                IS_FRAGMENT | IS_LATER
-            } else {
-                (offset & 1) as u8 * IS_FRAGMENT
-            };
-            id = [header[4], header[5], header[6], header[7]];
-            at += 8;
-        } else {
-            at += (u32::from(header[1]) + 1) * 8;
+        found = shoal_skip_extension(found, header);
+        if (found >> 40) as u8 & CONTINUES == 0 {
+            break;
         }
-        kind = header[0];
     }
-    let [low, high] = (at as u16).to_le_bytes();
-    u64::from_le_bytes([id[0], id[1], id[2], id[3], kind, flags, low, high])
+    found
+}
+
+/// One step of [`find_transport`], over the header with these first eight bytes. A global function,
+/// because the verifier checks such a function once. Inline, each path through it would multiply
+/// the states of the code after it.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_skip_extension(found: u64, header: u64) -> u64 {
+    let [a, b, c, d, kind, flags, low, high] = found.to_le_bytes();
+    let (mut id, mut flags, header) = ([a, b, c, d], flags & !CONTINUES, header.to_ne_bytes());
+    let mut at = u16::from_le_bytes([low, high]);
+    if kind == FRAGMENT {
+        // RFC 8200, 4.5: the upper 13 bits are the offset, the lowest is "more fragments". With
+        // both zero the packet is complete and does not count as a fragment.
+        let offset = u16::from_be_bytes([header[2], header[3]]);
+        flags = if offset & 0xfff8 != 0 {
+            IS_FRAGMENT | IS_LATER
+        } else {
+            (offset & 1) as u8 * IS_FRAGMENT
+        };
+        id = [header[4], header[5], header[6], header[7]];
+        at += 8;
+    } else {
+        at += (u16::from(header[1]) + 1) * 8;
+    }
+    if is_extension(header[0]) && flags & IS_LATER == 0 {
+        flags |= CONTINUES;
+    }
+    let [low, high] = at.to_le_bytes();
+    u64::from_le_bytes([id[0], id[1], id[2], id[3], header[0], flags, low, high])
 }
 
 /// A segment that opens a connection.
