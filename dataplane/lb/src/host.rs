@@ -1,11 +1,11 @@
 //! Checks the requirements on the host by trying them, and names a remedy for each missing one.
-use crate::{filter, kernel};
+use crate::{filter, kernel, trial};
 use aya::{
     programs::{ProgramType, SchedClassifier, TcAttachType},
     sys::{BpfHelper, is_helper_supported},
 };
 use std::{
-    fmt, fs,
+    fmt, fs, io,
     path::{Path, PathBuf},
 };
 
@@ -13,9 +13,6 @@ use std::{
 const TESTED_SINCE: &str = "6.1";
 /// Oldest kernel with tcx.
 const TCX_SINCE: &str = "6.6";
-/// Oldest kernel with the newest of the required helpers, `bpf_set_retval`, by which a refused
-/// `connect()` returns its error.
-const HELPERS_SINCE: &str = "5.18";
 /// Required capabilities, each with its bits, name and purpose. One of the bits
 /// (`include/uapi/linux/capability.h`) is enough. The name is that of the narrowest capability.
 const CAPABILITIES: [(u64, &str, &str); 3] = [
@@ -48,8 +45,17 @@ pub struct HostProbe {
     pub capabilities: u64,
     /// Release of the kernel, for messages.
     pub release: String,
-    /// Whether the helper `bpf_set_retval` exists; `None` when that is unknown.
-    pub helpers: Option<bool>,
+    /// Whether the kernel refuses this process all eBPF programs.
+    pub is_bpf_forbidden: bool,
+    /// Whether this process is in a user namespace, where its capabilities do not count for eBPF.
+    pub is_in_user_namespace: bool,
+    /// Whether sockets tell their network namespace, the newest feature that every architecture
+    /// needs; `None` when that is unknown.
+    pub netns_cookie: Option<bool>,
+    /// Whether cgroups can have programs; `None` when that is unknown.
+    pub cgroup_programs: Option<bool>,
+    /// Whether a program can have both functions and tail calls; `None` when that is unknown.
+    pub tail_calls: Option<bool>,
     /// Whether there is tcx; `None` when that is unknown.
     pub tcx: Option<bool>,
     /// Whether an interface can have a clsact qdisc; `None` when that is unknown, or was not tried
@@ -94,14 +100,45 @@ pub fn problems(probe: &HostProbe) -> Vec<Problem> {
             });
         }
     }
-    if probe.helpers == Some(false) {
-        found.push(Problem {
-            what: format!(
-                "the BPF helper bpf_set_retval needs Linux {HELPERS_SINCE}, this is {}",
-                probe.release
+    let mut add = |what: &str, remedy: &str| {
+        found.push(Problem { what: what.to_owned(), remedy: remedy.to_owned() });
+    };
+    let release = &probe.release;
+    let is_capable = CAPABILITIES.iter().all(|(bits, ..)| probe.capabilities & bits != 0);
+    if probe.is_bpf_forbidden && probe.is_in_user_namespace {
+        add(
+            "root may not load eBPF programs here, in a user namespace such as that of an \
+             unprivileged LXC container",
+            "run Shoal in a virtual machine, or on the host itself",
+        );
+    } else if probe.netns_cookie == Some(false) {
+        add(
+            &format!("the socket option SO_NETNS_COOKIE needs Linux 5.14, this is {release}"),
+            &format!("boot a kernel of at least {TESTED_SINCE}"),
+        );
+    } else if probe.is_bpf_forbidden && is_capable {
+        add(
+            "a seccomp filter or a security module forbids this process to load eBPF programs",
+            "allow it the system call bpf; in a container, run Shoal in a virtual machine instead",
+        );
+    }
+    if probe.cgroup_programs == Some(false) {
+        add(
+            "this kernel has no eBPF programs for cgroups",
+            "boot a kernel built with CONFIG_CGROUP_BPF, as distributions' are",
+        );
+    }
+    if probe.tail_calls == Some(false) {
+        add(
+            &format!(
+                "eBPF programs with both functions and tail calls need the kernel's JIT compiler, \
+                 and on arm64 Linux 6.0, this is {release}"
             ),
-            remedy: format!("boot a kernel of at least {TESTED_SINCE}"),
-        });
+            &format!(
+                "set net.core.bpf_jit_enable=1, or boot a kernel of at least {TESTED_SINCE} (Ubuntu \
+                 22.04 has one in linux-generic-hwe-22.04)"
+            ),
+        );
     }
     if probe.tcx == Some(false) && probe.clsact == Some(false) {
         found.push(Problem {
@@ -149,16 +186,37 @@ pub fn probe_host() -> HostProbe {
         .then(|| kernel::in_empty_namespace(|| filter::probe("lo")).flatten())
         .flatten();
     let release = rustix::system::uname().release().to_string_lossy().into_owned();
+    let tail_calls = trial::tail_call_with_function();
     HostProbe {
         capabilities,
-        helpers: is_helper_supported(ProgramType::CgroupSockAddr, BpfHelper::BPF_FUNC_set_retval)
-            .ok(),
+        is_bpf_forbidden: tail_calls
+            .as_ref()
+            .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied),
+        is_in_user_namespace: is_user_namespace(&read("/proc/self/uid_map")),
+        netns_cookie: trial::netns_cookie().ok(),
+        cgroup_programs: has_socket_helper(BpfHelper::BPF_FUNC_map_lookup_elem),
+        tail_calls: tail_calls.ok(),
         tcx,
         clsact,
         release,
         bpffs: read("/proc/filesystems").lines().any(|line| line.ends_with("\tbpf")),
         cgroup2: cgroup_root(),
     }
+}
+
+/// Whether socket programs can choose the error of a call that they refuse (Linux 5.18).
+pub(crate) fn has_set_retval() -> bool {
+    has_socket_helper(BpfHelper::BPF_FUNC_set_retval) != Some(false)
+}
+
+fn has_socket_helper(helper: BpfHelper) -> Option<bool> {
+    is_helper_supported(ProgramType::CgroupSockAddr, helper).ok()
+}
+
+/// The host's own namespace maps all ids to themselves (user_namespaces(7)). A kernel without user
+/// namespaces has no such map.
+fn is_user_namespace(uid_map: &str) -> bool {
+    !uid_map.is_empty() && !uid_map.split_whitespace().eq(["0", "0", "4294967295"])
 }
 
 /// Queries the programs on the loopback interface, which every namespace has.
@@ -198,7 +256,11 @@ mod tests {
         HostProbe {
             capabilities: u64::MAX,
             release: "6.18.0".into(),
-            helpers: Some(true),
+            is_bpf_forbidden: false,
+            is_in_user_namespace: false,
+            netns_cookie: Some(true),
+            cgroup_programs: Some(true),
+            tail_calls: Some(true),
             tcx: Some(true),
             clsact: None,
             bpffs: true,
@@ -236,16 +298,34 @@ mod tests {
 
     #[test]
     fn an_old_kernel_is_refused_with_the_feature_and_the_version() {
-        let probe = HostProbe { helpers: Some(false), release: "5.10.0-30-amd64".into(), ..able() };
+        let release = "5.10.0-30-amd64".into();
+        let probe = HostProbe { netns_cookie: Some(false), release, ..able() };
         assert_eq!(
             messages(&probe),
             [
-                "the BPF helper bpf_set_retval needs Linux 5.18, this is 5.10.0-30-amd64: boot a kernel \
-              of at least 6.1"
+                "the socket option SO_NETNS_COOKIE needs Linux 5.14, this is 5.10.0-30-amd64: boot a \
+              kernel of at least 6.1"
             ]
         );
-        let unknown = HostProbe { helpers: None, tcx: None, ..able() };
+        let arm = messages(&HostProbe { tail_calls: Some(false), ..able() });
+        assert!(arm.len() == 1 && arm[0].contains("linux-generic-hwe-22.04"), "{arm:?}");
+        let unknown = HostProbe { netns_cookie: None, tail_calls: None, tcx: None, ..able() };
         assert_eq!(messages(&unknown), Vec::<String>::new());
+    }
+
+    #[test]
+    fn where_ebpf_is_forbidden_the_cause_is_named() {
+        let forbidden = HostProbe { is_bpf_forbidden: true, ..able() };
+        for (probe, cause) in [
+            (HostProbe { is_in_user_namespace: true, ..forbidden.clone() }, "unprivileged LXC"),
+            (HostProbe { capabilities: !(1 << 12), ..forbidden.clone() }, "CAP_NET_ADMIN"),
+            (forbidden, "a seccomp filter"),
+        ] {
+            let messages = messages(&probe);
+            assert!(messages.len() == 1 && messages[0].contains(cause), "{messages:?}");
+        }
+        assert!(is_user_namespace("         0     100000      65536\n"));
+        assert!(!is_user_namespace("         0          0 4294967295\n") && !is_user_namespace(""));
     }
 
     #[test]

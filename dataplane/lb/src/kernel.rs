@@ -238,7 +238,7 @@ pub(crate) fn entries<K: aya::Pod + Default, V: aya::Pod + Default>(
 /// # Safety
 ///
 /// `attr` must be of the command's layout, with all pointers in it valid.
-unsafe fn bpf<T>(command: libc::c_long, attr: &T) -> io::Result<i32> {
+pub(crate) unsafe fn bpf<T>(command: libc::c_long, attr: &T) -> io::Result<i32> {
     let length = size_of::<T>();
     // SAFETY: the kernel reads `length` bytes of `attr`; the rest is the caller's responsibility.
     let result = unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_ref(attr), length) };

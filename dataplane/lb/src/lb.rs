@@ -108,7 +108,9 @@ impl Lb {
         flows::rename_resized(&dir, config.flows.size)?;
         let stamp = stamp(OBJECT, config.flows.size);
         let adopted = are_pinned(&dir, stamp);
+        let has_set_retval = u32::from(crate::host::has_set_retval());
         let mut loader = EbpfLoader::new();
+        loader.override_global("HAS_SET_RETVAL", &has_set_retval, true);
         loader.map_max_entries("FLOWS", config.flows.size);
         for Shape { name, .. } in SHAPES {
             loader.map_pin_path(name, dir.join(name));

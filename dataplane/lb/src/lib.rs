@@ -43,6 +43,7 @@ mod stats_memory;
 mod table;
 mod table_memory;
 mod task_indexes;
+mod trial;
 mod vips;
 mod xdp;
 

@@ -49,8 +49,22 @@ impl Cgroup {
     ///
     /// When the test does.
     pub fn run(name: &str, test: impl FnOnce(&mut Cgroup) + Send) {
+        Cgroup::run_with(Tables::new, name, test);
+    }
+
+    /// As [`Cgroup::run`], with the programs for a kernel without `bpf_set_retval`.
+    ///
+    /// # Panics
+    ///
+    /// When the test does.
+    pub fn run_without_set_retval(name: &str, test: impl FnOnce(&mut Cgroup) + Send) {
+        let tables = || Tables { object: crate::object::load_without_set_retval().into() };
+        Cgroup::run_with(tables, name, test);
+    }
+
+    fn run_with(tables: fn() -> Tables, name: &str, test: impl FnOnce(&mut Cgroup) + Send) {
         match env::var_os(VARIABLE) {
-            Some(group) => isolated(|| test(&mut Cgroup::enter(Path::new(&group)))),
+            Some(group) => isolated(|| test(&mut Cgroup::enter(Path::new(&group), tables()))),
             None => {
                 let group = Group::new(name);
                 let output = Command::new(env::current_exe().expect("this binary"))
@@ -68,8 +82,7 @@ impl Cgroup {
         }
     }
 
-    fn enter(group: &Path) -> Cgroup {
-        let mut tables = Tables::new();
+    fn enter(group: &Path, mut tables: Tables) -> Cgroup {
         let file = File::open(group).expect("the control group");
         for name in ADDRESS_PROGRAMS {
             let program: &mut CgroupSockAddr =

@@ -115,6 +115,17 @@ fn empty(address: Ipv4Addr) -> VipEntry {
 #[test]
 fn this_host_has_what_is_needed() {
     assert_eq!(check_host(), []);
+    let probe = probe_host();
+    assert_eq!([probe.netns_cookie, probe.cgroup_programs, probe.tail_calls], [Some(true); 3]);
+}
+
+#[test]
+fn in_a_user_namespace_the_check_says_that_shoal_cannot_run() {
+    let mut inside = Command::new("unshare");
+    inside.args(["--map-root-user", "--net"]).arg(std::env::current_exe().unwrap());
+    let output = inside.args(["this_host_has_what_is_needed", "--nocapture"]).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains("unprivileged LXC") && said.contains("virtual machine"), "{said}");
 }
 
 #[test]

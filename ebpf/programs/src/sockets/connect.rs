@@ -6,7 +6,7 @@ use crate::{
     counters, events, maps,
     packet::{TCP, UDP},
     records,
-    sockets::{self, ALLOW, Family, refuse, release},
+    sockets::{self, ALLOW, Family, Unreachable, refuse, release},
 };
 
 /// Replaces a VIP by a backend and stores both in the socket's record.
@@ -35,6 +35,13 @@ pub(crate) fn handle(ctx: &SockAddrContext, family: Family) -> i32 {
     };
     let chosen = match sockets::backend(ctx, &address, vip, protocol as u8) {
         Ok(chosen) => chosen,
+        // Clients that wait for a service try again after ECONNREFUSED, but not after EPERM. The
+        // packet programs answer the SYN with a reset.
+        Err(Unreachable::NoBackend)
+            if !sockets::chooses_errors() && protocol == u32::from(TCP) && vip.count == 0 =>
+        {
+            return ALLOW;
+        }
         Err(why) => {
             events::refused(ctx, &address, protocol as u8, why);
             return refuse(why);
