@@ -1,5 +1,9 @@
 # Profile of containers, unless they are privileged or run with apparmor=unconfined. It has the name of Docker's default
 # profile, which tools look for. A Docker daemon uses a loaded profile of this name as it is.
+
+# Without this line a newer parser takes `network` not to include Unix sockets, on kernels that can tell them apart.
+abi <abi/3.0>,
+
 include <tunables/global>
 
 profile docker-default flags=(attach_disconnected, mediate_deleted) {
