@@ -1,6 +1,7 @@
 //! `cargo xtask`: set-up, build, demo, tests, releases and benchmarks.
 
 mod btf;
+mod capture;
 mod cargo;
 mod demo;
 mod docker;

@@ -2,7 +2,7 @@
 //! compute.
 
 use crate::{
-    durations::Stopwatch,
+    capture::{Captured, MAX_SILENCE, capture},
     outcome::Outcome,
     process,
     schedule::{self, Kind},
@@ -10,15 +10,13 @@ use crate::{
     test::{TestProgram, heading},
     unsteady::{self, UNSTEADY},
 };
-use anyhow::Context as _;
 use std::{
     cmp::Reverse,
-    io::{self, BufRead as _, BufReader},
     path::Path,
     process::{Command, ExitStatus},
     sync::{Mutex, PoisonError},
     thread,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 /// One run of a test program.
@@ -109,8 +107,8 @@ fn run_side_by_side<'a>(
             let Some(run) = next else { return Ok(()) };
             println!("started: {}", run.name);
             let start = Instant::now();
-            let Captured { status, output, tests } =
-                capture(&mut command(run.program, &run.arguments, environment)?, &run.name)?;
+            let mut command = command(run.program, &run.arguments, environment)?;
+            let Captured { end, output, tests } = capture(&mut command, &run.name, MAX_SILENCE)?;
             let mut results = results.lock().unwrap_or_else(PoisonError::into_inner);
             heading(&run.name);
             print!("{output}");
@@ -119,7 +117,7 @@ fn run_side_by_side<'a>(
             if run.program.multi_node {
                 tally.tests.extend(tests);
             }
-            let failed = count(&output, status, &run.name, tally);
+            let failed = count(&output, end, &run.name, tally);
             all_failed.extend(failed.into_iter().map(|test| (run.program, test)));
         }
     };
@@ -172,47 +170,23 @@ fn command(
     Ok(command)
 }
 
-/// What a command printed on both outputs, and how it ended.
-struct Captured {
-    status: ExitStatus,
-    output: String,
-    /// Duration and name of each test. They are right if the tests ran one at a time.
-    tests: Vec<(Duration, String)>,
-}
-
-/// Runs a command to its end.
-fn capture(command: &mut Command, name: &str) -> anyhow::Result<Captured> {
-    let (output, writer) = io::pipe()?;
-    command.stdout(writer.try_clone()?).stderr(writer);
-    let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
-    // The command's copies of the writer would keep the pipe open.
-    command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
-    let (mut output, mut printed) = (BufReader::new(output), Vec::new());
-    let mut stopwatch = Stopwatch::start(Instant::now());
-    loop {
-        let start = printed.len();
-        if output.read_until(b'\n', &mut printed)? == 0 {
-            break;
-        }
-        let line = String::from_utf8_lossy(&printed[start..]);
-        stopwatch.take(line.trim_end(), Instant::now());
-    }
-    let output = String::from_utf8_lossy(&printed).into_owned();
-    Ok(Captured { status: child.wait()?, output, tests: stopwatch.tests })
-}
-
 /// Runs tests, shows what they print and counts them.
 pub(crate) fn stream(command: &mut Command, name: &str, tally: &mut Tally) -> anyhow::Result<()> {
     let start = Instant::now();
-    let Captured { status, output, .. } = capture(command, name)?;
+    let Captured { end, output, .. } = capture(command, name, MAX_SILENCE)?;
     print!("{output}");
     tally.took(start, name);
-    count(&output, status, name, tally);
+    count(&output, end, name, tally);
     Ok(())
 }
 
 /// Adds up the `test result:` lines. Returns the names of tests that failed.
-fn count(output: &str, status: ExitStatus, name: &str, tally: &mut Tally) -> Vec<String> {
+fn count(
+    output: &str,
+    end: Result<ExitStatus, String>,
+    name: &str,
+    tally: &mut Tally,
+) -> Vec<String> {
     let mut outcome = Outcome::default();
     output.lines().for_each(|line| outcome.take(line));
     let counted = outcome.result.is_some();
@@ -222,11 +196,14 @@ fn count(output: &str, status: ExitStatus, name: &str, tally: &mut Tally) -> Vec
     if result.ignored > 0 {
         tally.skipped.push(format!("{name}: {} marked #[ignore]", result.ignored));
     }
-    if !counted || (!status.success() && result.failed == 0) {
+    let fault = match end {
         // The program crashed before or after it printed its totals.
-        tally.failed += 1;
-        tally.failures.push(format!("{name} ({status})"));
-    }
+        Ok(status) if !counted || (!status.success() && result.failed == 0) => status.to_string(),
+        Ok(_) => return outcome.failed,
+        Err(place) => place,
+    };
+    tally.failed += 1;
+    tally.failures.push(format!("{name} ({fault})"));
     outcome.failed
 }
 
@@ -236,22 +213,14 @@ mod tests {
     use std::os::unix::process::ExitStatusExt as _;
 
     #[test]
-    fn what_a_program_prints_on_either_output_is_captured() {
-        let mut command = Command::new("sh");
-        command.args(["-c", "echo out; echo err >&2; exit 3"]);
-        let captured = capture(&mut command, "sh").unwrap();
-        assert_eq!((captured.status.code(), &*captured.output), (Some(3), "out\nerr\n"));
-    }
-
-    #[test]
     fn a_program_that_dies_counts_as_a_failure() {
         let mut tally = Tally::default();
-        count("running 3 tests\n", ExitStatus::from_raw(11), "a", &mut tally);
+        count("running 3 tests\n", Ok(ExitStatus::from_raw(11)), "a", &mut tally);
         let ended = "test result: ok. 3 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out\n";
-        count(ended, ExitStatus::from_raw(11), "b", &mut tally);
-        count(ended, ExitStatus::from_raw(0), "c", &mut tally);
+        count(ended, Ok(ExitStatus::from_raw(11)), "b", &mut tally);
+        count(ended, Ok(ExitStatus::from_raw(0)), "c", &mut tally);
         assert_eq!((tally.passed, tally.failed), (6, 2));
-        count("running 3 tests\n", ExitStatus::from_raw(0), "d", &mut tally);
+        count("running 3 tests\n", Ok(ExitStatus::from_raw(0)), "d", &mut tally);
         assert_eq!((tally.passed, tally.failed), (6, 3), "it ended without a result");
     }
 }
