@@ -41,13 +41,14 @@ const LINKS: Users = &[
 ];
 
 /// Debian packages, with their purposes.
-const PACKAGES: [(&str, &str, Users); 19] = [
+const PACKAGES: [(&str, &str, Users); 20] = [
     ("busybox-static", "the images of tests are made of it", CONTAINERS),
     ("procps", "lists the processes of a container", CONTAINERS),
     ("bzip2", "decompresses archives for containers", CONTAINERS),
     ("iproute2", "links and addresses of tests", LINKS),
     ("tcpdump", "captures what crosses the wire between nodes", &[CLUSTERS, OVERLAY]),
-    ("wireguard-go", "another WireGuard, for the overlay to talk to", &[OVERLAY]),
+    ("wireguard-go", "another WireGuard, for the overlay to talk to", &[OVERLAY, "tests: edge::"]),
+    ("nftables", "a host's firewall", &["tests: edge::"]),
     ("wireguard-tools", "sets up the other WireGuard", &[CLUSTERS, OVERLAY]),
     ("tshark", "reads captures of the tunnel with the keys", &[OVERLAY]),
     ("libfaketime", "sets the clock of one daemon", &[CLUSTERS]),

@@ -125,7 +125,8 @@ fn lay_out(tree: &Path, inventory: &Inventory) -> anyhow::Result<()> {
     process::run(Command::new(&program).arg("man-pages").arg(&pages))?;
     let documentation = tree.join(DOCUMENTATION);
     let licence = fs::read_to_string(workspace::root().join("LICENSE"))?;
-    write(&documentation.join("copyright"), &licence)?;
+    let of_programs = fs::read_to_string(workspace::root().join("ebpf/LICENSE"))?;
+    write(&documentation.join("copyright"), &format!("{licence}\n{of_programs}"))?;
     let licences = documentation.join("licences-of-crates");
     write(&licences, &inventory.licences()?)?;
     let mut gzip = Command::new("gzip");

@@ -16,6 +16,7 @@
 //! | `explanation` | one service |
 
 mod explanation;
+mod firewall;
 mod host;
 mod nodes;
 mod oom_kills;

@@ -60,6 +60,10 @@ pub enum Fault {
     DataPlaneFailed,
     /// A port between nodes is closed.
     PortBlocked,
+    /// The host's firewall closes a published port.
+    PortClosed,
+    /// Connections to published ports do not meet the host's firewall.
+    FirewallBypassed,
     /// A link between nodes does not pass long packets.
     SmallMtu,
     /// Packets between nodes get lost.

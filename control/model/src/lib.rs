@@ -15,6 +15,7 @@ mod dependency;
 mod failure;
 mod failures;
 mod findings;
+mod firewall;
 mod generic;
 pub mod gojson;
 mod index;
@@ -61,6 +62,7 @@ pub use findings::{
     ClusterCounts, ClusterStatus, ExplainedNode, ExplainedTask, Fault, Finding, HostCheckRequest,
     ServiceExplanation, Severity, VersionInUse,
 };
+pub use firewall::{FirewallBypass, FirewallHealth, FirewallProgram, PortRange};
 pub use generic::GenericResource;
 pub use index::WaitingTask;
 pub use key::IdKey;

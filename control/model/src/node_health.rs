@@ -1,6 +1,6 @@
 //! What a node reports of its own health. Only what deserves attention is reported, so that the
 //! report of a healthy node is empty, and changes rarely.
-use crate::{OomKilledContainer, Overlay, OverlayPeer, Timestamp};
+use crate::{FirewallHealth, OomKilledContainer, Overlay, OverlayPeer, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -24,6 +24,8 @@ pub struct NodeHealth {
     /// Containers whose processes are killed for lack of memory.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub oom_kills: Vec<OomKilledContainer>,
+    /// The host's firewall and the published ports.
+    pub firewall: FirewallHealth,
     /// Paths to other nodes with a problem.
     pub paths: Vec<FaultyPath>,
     /// Tasks that this node has ejected repeatedly.

@@ -42,7 +42,7 @@ pub use own_networks::addresses::{AddressPool, AddressSettings};
 pub use own_networks::configuration::{Configuration, define_node_local};
 pub use own_networks::definition::{HOST_BINDING, PREDEFINED};
 pub use own_networks::{NetworkEvent, OwnNetworks};
-pub use plane::Plane;
+pub use plane::{EdgeConfig, HostFirewall, Plane};
 pub use ports::InUse;
 pub use tables::gateway;
 pub use teardown::tear_down;

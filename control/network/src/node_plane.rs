@@ -60,8 +60,8 @@ pub struct NodePlaneConfig {
     pub bpf_root: PathBuf,
     /// Size and timeouts of the load balancer's connection table.
     pub flows: FlowSettings,
-    /// Whether to attach an XDP program to the uplink.
-    pub xdp: bool,
+    /// Settings for packets that enter or leave the cluster.
+    pub edge: crate::EdgeConfig,
     /// cgroup v2 directory that contains all containers.
     pub cgroup: PathBuf,
     /// Program and first arguments of the `shoal net` process.
@@ -267,6 +267,12 @@ impl NodePlane {
         self.present.read().as_ref()?.container_with_port(port)
     }
 
+    /// What there is to report of the host's firewall.
+    pub fn firewall_health(&self) -> shoal_model::FirewallHealth {
+        let present = self.present.read().clone();
+        present.map_or_else(|| self.config.edge.firewall.health(), |plane| plane.firewall_health())
+    }
+
     /// Makes the networks of the cluster available to single containers.
     pub fn set_managers(&self, managers: Arc<dyn ClusterNetworks>) {
         *self.managers.write() = Some(managers);
@@ -362,7 +368,7 @@ impl NodePlane {
             endpoints: self.endpoints(),
         };
         let (lb, net) = (self.lb_config(), NetSupervisor::new(net));
-        let plane = Arc::new(Plane::new(paths, lb, net, node, self.config.xdp)?);
+        let plane = Arc::new(Plane::new(paths, lb, net, node, self.config.edge)?);
         plane.set_networks(&self.networks.lock());
         plane.set_configurations(&self.configurations.lock());
         *self.present.write() = Some(Arc::clone(&plane));

@@ -5,6 +5,9 @@
 //! checks the `shoal net` process once a second. If it is cancelled, there are no more changes, but
 //! traffic continues.
 mod children;
+mod edge;
+mod firewall;
+mod host_events;
 mod host_links;
 mod inspection;
 mod node_local;
@@ -17,6 +20,7 @@ mod veths;
 mod witness;
 
 pub(crate) use children::{remove_parents, update_parents};
+pub use edge::{EdgeConfig, HostFirewall};
 
 use crate::Configuration;
 use crate::{
@@ -54,7 +58,8 @@ use tokio::{
 pub(crate) const OVERLAY: &str = "shoal0";
 /// How often the `shoal net` process is checked. Also the delay after an error.
 const NET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The host's addresses and routes are read once in this many checks.
+/// The host's network is read once in this many checks, for settings of which the kernel gives no
+/// notice.
 const HOST_CHECK_EVERY: u64 = 5;
 /// How long a new container waits until the data plane contains its addresses. Then its task is
 /// rejected.
@@ -72,8 +77,8 @@ pub(crate) struct PlanePaths {
 /// One data plane: the endpoints of tasks and single containers, and what forwards their packets.
 pub struct Plane {
     paths: PlanePaths,
-    /// Whether to attach an XDP program to the uplink.
-    xdp: bool,
+    edge: EdgeConfig,
+    firewall: Mutex<firewall::FirewallState>,
     links: Links,
     /// `None` until it is open, and after the node has left the cluster.
     lb: Mutex<Option<Lb>>,
@@ -158,7 +163,7 @@ impl Plane {
         lb_config: LbConfig,
         net: NetSupervisor,
         node: PlaneNode,
-        xdp: bool,
+        edge: EdgeConfig,
     ) -> Result<Plane> {
         for dir in [&paths.netns, &paths.endpoints] {
             fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
@@ -205,7 +210,8 @@ impl Plane {
             applied_input: Mutex::default(),
             ended: watch::Sender::default(),
             paths,
-            xdp,
+            edge,
+            firewall: Mutex::default(),
             requested: watch::channel(1).0,
             completed: watch::channel(0).0,
             last_error: Mutex::default(),
@@ -295,6 +301,8 @@ impl Plane {
         if let Err(error) = self.links.remove_host_veth().await {
             tracing::warn!(%error, "cannot remove the interface shoal-gate");
         }
+        // Rules that stay match no packet.
+        let _ = shoal_links::set_firewall_rules(None);
         self.net.stop().await;
         let lb = self.lb.lock().take();
         match lb.map(Lb::reset) {
@@ -373,8 +381,9 @@ impl Plane {
         }
         let mut requested = self.requested.subscribe();
         let (mut failed, mut ticks) = (false, 0_u64);
+        let mut host = host_events::HostEvents::subscribe();
+        let mut tick = Instant::now() + NET_CHECK_INTERVAL;
         loop {
-            let tick = Instant::now() + NET_CHECK_INTERVAL;
             let desired = *requested.borrow_and_update();
             if *self.completed.borrow() < desired {
                 match self.apply_desired().await {
@@ -398,16 +407,13 @@ impl Plane {
             }
             tokio::select! {
                 changed = requested.changed(), if !failed => if changed.is_err() { return },
+                change = host.changed() => host.follow(&self, change).await,
                 () = sleep_until(tick) => {
+                    tick = Instant::now() + NET_CHECK_INTERVAL;
                     self.check_net().await;
                     ticks += 1;
-                    // A lost address is used again as soon as it is back.
-                    let is_due = ticks % HOST_CHECK_EVERY == 0
-                        || self.desired.lock().has_lost_address();
-                    if is_due
-                        && let Err(error) = self.follow_host().await
-                    {
-                        tracing::warn!("the host's routes cannot be read: {error:#}");
+                    if ticks % HOST_CHECK_EVERY == 0 {
+                        host.follow(&self, host_events::Change::Network).await;
                     }
                     self.confirm_next_hops().await;
                     if !self.desired.lock().unresponsive.is_empty() {

@@ -109,7 +109,10 @@ impl LocalEndpoint {
 pub(crate) struct NodeLinks {
     pub(crate) node_id: String,
     pub(crate) overlay_ifindex: u32,
+    /// The Ethernet link on which the node's own packets to published ports arrive.
     pub(crate) uplink_ifindex: u32,
+    /// The uplink itself, which may have no Ethernet headers.
+    pub(crate) outer_ifindex: u32,
     pub(crate) overlay_mtu: u32,
     pub(crate) label_key: u64,
     pub(crate) addresses: Vec<IpAddr>,
@@ -150,6 +153,10 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
         let host_route = |address: IpAddr| {
             endpoint.container.is_some() && node.gateways.iter().any(|net| net.contains(address))
         };
+        if !outbound_networks.is_empty() {
+            let (netns_cookie, network) = (endpoint.netns_cookie, shoal_lb::OUTSIDE.to_owned());
+            lb.callers.push(Caller { netns_cookie, network, task: task.clone() });
+        }
         for at in &endpoint.networks {
             lb.callers.push(Caller {
                 netns_cookie: endpoint.netns_cookie,

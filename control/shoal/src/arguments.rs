@@ -139,6 +139,15 @@ pub(crate) struct DaemonArguments {
     /// with label shoal.lb.transport=direct between nodes without the tunnel
     #[arg(long)]
     pub(crate) xdp: bool,
+    /// Let the host's firewall decide about connections to published ports, as for a server of the host. Default: true,
+    /// unless the node was installed with version 0.2 or earlier
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
+    pub(crate) host_firewall: Option<bool>,
+    /// Let containers reach link-local addresses, such as a cloud's metadata service. Default: true
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
+    pub(crate) allow_link_local: Option<bool>,
     /// How images are pulled.
     #[command(flatten)]
     pub(crate) registries: RegistryArguments,

@@ -54,6 +54,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let _ = rustls::crypto::ring::default_provider().install_default();
     let (group, access) = (sockets::group(&arguments.group)?, arguments.tls.access()?);
     let _lock = crate::roots::claim(&arguments.data_root, &arguments.exec_root, group)?;
+    let firewall = crate::host_firewall::setting(arguments.host_firewall, &arguments.data_root);
     memory::withstand_pressure();
     let pulse = presence::early_pulse(&arguments.data_root, &arguments.exec_root);
     let settings = arguments.settings()?;
@@ -119,7 +120,11 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         exec_root: arguments.exec_root.clone(),
         bpf_root: arguments.bpf_root,
         flows: FlowSettings { size: arguments.lb_flows, timeouts: arguments.lb_timeouts },
-        xdp: arguments.xdp,
+        edge: shoal_network::EdgeConfig {
+            xdp: arguments.xdp,
+            firewall,
+            forbids_link_local: arguments.allow_link_local == Some(false),
+        },
         cgroup: cgroup.join(&arguments.cgroup_parent),
         net_program: net_program(
             arguments.overlay_engine,

@@ -20,6 +20,7 @@ mod docker_host;
 mod forwarding;
 mod generic;
 mod host_check;
+mod host_firewall;
 mod limits;
 mod logging;
 #[cfg(test)]

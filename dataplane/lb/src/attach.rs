@@ -55,6 +55,8 @@ pub(crate) const FROM_UPLINK: &str = "from_uplink";
 pub(crate) const FROM_LINK: &str = "from_link";
 /// Program on the loopback device, for its outgoing packets.
 pub(crate) const FROM_HOST: &str = "from_host";
+/// Program on the uplinks and the other egress interfaces, for their outgoing packets.
+pub(crate) const TO_LINK: &str = "to_link";
 /// Program on the uplinks while a service has transport `direct`.
 pub(crate) const FROM_NODE: &str = "from_node";
 
@@ -65,12 +67,16 @@ const FILTER: &str = "filter-";
 
 /// Programs on interfaces. The order must not change: a filter's handle contains the program's
 /// index in this list.
-pub(crate) const AT_INTERFACES: [&str; 6] =
-    [FROM_CONTAINER, FROM_OVERLAY, FROM_UPLINK, FROM_LINK, FROM_NODE, FROM_HOST];
+pub(crate) const AT_INTERFACES: [&str; 7] =
+    [FROM_CONTAINER, FROM_OVERLAY, FROM_UPLINK, FROM_LINK, FROM_NODE, FROM_HOST, TO_LINK];
 
 /// Whether a program gets the incoming or the outgoing packets of its interface.
 pub(crate) fn direction(program: &str) -> TcAttachType {
-    if program == FROM_HOST { TcAttachType::Egress } else { TcAttachType::Ingress }
+    if program == FROM_HOST || program == TO_LINK {
+        TcAttachType::Egress
+    } else {
+        TcAttachType::Ingress
+    }
 }
 
 /// Programs that are reached by tail calls, with their indexes in `PROGRAMS`.

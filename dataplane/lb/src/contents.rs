@@ -1,6 +1,8 @@
 //! Turns the desired state into map contents. Pure.
+mod edge;
+
 use crate::{
-    LbTable, MasqueradeSettings, Subnet, TableError, TaskIndexes,
+    LbTable, TableError, TaskIndexes,
     ids::{Claimant, Ids},
     port_tasks,
     services::Services,
@@ -9,10 +11,10 @@ use crate::{
 use shoal_maps::{
     ANY_V4, ANY_V6, Address, AllowedKey, BACKEND_GROUP, Backend, BackendGroup, BackendKey, Caller,
     CallerKey, EgressInterface, EgressInterfaceKey, Endpoint, FIRST_HOST_PORT, FROM_TASK,
-    HOST_ROUTE, IngressTask, MAX_ALLOWED_PAIRS, MAX_BACKENDS, MAX_CALLERS, MAX_EGRESS_INTERFACES,
-    MAX_ENDPOINTS, MAX_HOST_PORTS, MAX_NODE_ADDRESSES, MAX_PORT_TASKS, MAX_PORTS, MAX_ROUTES,
-    MAX_VIPS, Masquerade, NO_ROUTE, NodeConfig, OUTBOUND, OVERLAY_ROUTE, PortKey, PortTasks,
-    PortTasksKey, PublishedPort, SlotKey, Vip, backend_seal, id, port_address,
+    HOST_ROUTE, IngressTask, MAX_ALLOWED_PAIRS, MAX_BACKENDS, MAX_CALLERS, MAX_ENDPOINTS,
+    MAX_HOST_PORTS, MAX_NODE_ADDRESSES, MAX_PORT_TASKS, MAX_PORTS, MAX_ROUTES, MAX_VIPS,
+    Masquerade, NodeConfig, OUTBOUND, PortKey, PortTasks, PortTasksKey, PublishedPort, SlotKey,
+    Vip, backend_seal, id, port_address,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,8 +29,6 @@ const PORT_KEYS: u32 = 1 << 17;
 /// Number of such ranges that addresses are distributed to. If two addresses have the same one, the
 /// next free key is taken.
 const ADDRESS_KEYS: u32 = 1 << 14;
-/// Bytes of an Ethernet header (IEEE 802.3).
-const ETHERNET_HEADER: u32 = 14;
 const FEWER_TASKS: &str = "run fewer tasks on networks this node takes part in";
 
 /// Contents of the maps, desired or actual.
@@ -67,6 +67,8 @@ pub struct Contents {
     pub egress_interfaces: BTreeMap<EgressInterfaceKey, EgressInterface>,
     /// `ROUTES`.
     pub routes: BTreeMap<Prefix, u32>,
+    /// `SOURCES`, by interface and destination.
+    pub sources: BTreeMap<(u32, Prefix), Address>,
 }
 
 impl Contents {
@@ -155,52 +157,9 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
     }
     add_ports(&mut c, &mut ids, &table.ports, &services)?;
     add_host_ports(&mut c, &mut ids, &table.host_ports)?;
-    add_egress(&mut c, table);
+    edge::add(&mut c, table);
     check_bounds(&c)?;
     Ok(c)
-}
-
-fn add_egress(c: &mut Contents, table: &LbTable) {
-    let overlays: Vec<Prefix> = table.subnets.iter().map(prefix).collect();
-    if let Some(settings) = &table.node.masquerade {
-        add_masquerade(c, settings);
-        // By a host route into an overlay network, packets for containers would leave the cluster.
-        c.routes.retain(|route, _| !overlays.iter().any(|overlay| covers(overlay, route)));
-    }
-    c.routes.extend(overlays.into_iter().map(|overlay| (overlay, OVERLAY_ROUTE)));
-}
-
-fn prefix((address, length): &Subnet) -> Prefix {
-    let before = if address.is_ipv4() { 96 } else { 0 };
-    (u32::from(*length) + before, Address::from(*address))
-}
-
-/// Whether the first prefix contains the second.
-fn covers(outer: &Prefix, inner: &Prefix) -> bool {
-    let bits = |address: &Address| u128::from_be_bytes(address.0);
-    let beyond = bits(&outer.1) ^ bits(&inner.1);
-    outer.0 <= inner.0 && beyond.checked_shr(128 - outer.0).unwrap_or(0) == 0
-}
-
-fn add_masquerade(c: &mut Contents, settings: &MasqueradeSettings) {
-    let ifindex = |ifindex: &Option<u32>| ifindex.unwrap_or(NO_ROUTE);
-    c.routes.extend(settings.routes.iter().map(|(subnet, to)| (prefix(subnet), ifindex(to))));
-    c.masquerade = Masquerade {
-        host_veth_ifindex: settings.host_veth_ifindex,
-        first_port: settings.first_port,
-        ports: settings.ports,
-    };
-    for interface in &settings.egress_interfaces {
-        if c.egress_interfaces.len() == MAX_EGRESS_INTERFACES as usize {
-            // Some routers have hundreds. Without the others only packets to their networks are lost.
-            break;
-        }
-        let version = if interface.address.is_ipv4() { 4 } else { 6 };
-        let link_header = if interface.ethernet { ETHERNET_HEADER } else { 0 };
-        let value = EgressInterface { address: interface.address.into(), link_header, pad: 0 };
-        c.egress_interfaces
-            .insert(EgressInterfaceKey { ifindex: interface.ifindex, version }, value);
-    }
 }
 
 fn endpoint<'a>(

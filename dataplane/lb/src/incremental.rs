@@ -29,6 +29,7 @@ pub(crate) fn incremental(
         && old.node_addresses == new.node_addresses
         && old.egress_interfaces == new.egress_interfaces
         && old.routes == new.routes
+        && old.sources == new.sources
         && map(&current.endpoints, &old.endpoints, &new.endpoints, MAX_ENDPOINTS)
         && map(&current.callers, &old.callers, &new.callers, MAX_CALLERS)
         && map(&current.vips, &old.vips, &new.vips, MAX_VIPS)

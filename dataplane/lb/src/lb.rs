@@ -253,12 +253,25 @@ impl Lb {
     /// # Errors
     /// As [`Lb::attach_overlay`].
     pub fn attach_links(&mut self, ifnames: &[String]) -> Result<(), LbError> {
+        self.attach_only(attach::FROM_LINK, ifnames)
+    }
+
+    /// Attaches to the interfaces on which the host's own connections may meet masqueraded ones, and
+    /// detaches from all others.
+    ///
+    /// # Errors
+    /// As [`Lb::attach_overlay`].
+    pub fn attach_outgoing(&mut self, ifnames: &[String]) -> Result<(), LbError> {
+        self.attach_only(attach::TO_LINK, ifnames)
+    }
+
+    fn attach_only(&mut self, program: &'static str, ifnames: &[String]) -> Result<(), LbError> {
         for ifname in ifnames {
-            self.attach(attach::FROM_LINK, ifname)?;
+            self.attach(program, ifname)?;
         }
-        for other in attach::interfaces(&self.dir, attach::FROM_LINK)? {
+        for other in attach::interfaces(&self.dir, program)? {
             if !ifnames.contains(&other) {
-                attach::detach(&self.dir, attach::FROM_LINK, &other)?;
+                attach::detach(&self.dir, program, &other)?;
             }
         }
         Ok(())

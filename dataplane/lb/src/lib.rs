@@ -22,6 +22,7 @@ mod direct;
 mod error;
 mod events;
 mod filter;
+mod firewall;
 mod flows;
 mod host;
 mod ids;
@@ -52,6 +53,7 @@ pub use counters::Counters;
 pub use direct::{DirectTable, Hop};
 pub use error::{LbError, TableError};
 pub use events::{Event, EventSource, Events, monotonic_now};
+pub use firewall::probe_firewall;
 pub use flows::{FlowSettings, FlowSweeper, FlowTimeout, FlowUsage, parse_flows};
 pub use host::{Hook, HostProbe, Problem, cgroup_root, check_host, probe_host, problems};
 pub use lb::{Lb, LbConfig};
@@ -64,12 +66,13 @@ pub use port_tasks::port_task;
 pub use program_maps::ProgramMaps;
 pub use table::{
     BackendEntry, Caller, EgressInterfaceEntry, EndpointEntry, HostPortEntry, IngressTaskEntry,
-    LbTable, LocalVeth, MasqueradeSettings, NodeSettings, PortEntry, Protocol, Subnet, VipEntry,
+    LbTable, LocalVeth, MasqueradeSettings, NodeSettings, PortEntry, Protocol, SourceEntry, Subnet,
+    VipEntry,
 };
 pub use task_indexes::TaskIndexes;
 pub use xdp::XdpUplink;
 
 pub use shoal_maps::{
     BackendStats, DROP_REASONS, Ejection, EventHook, EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS,
-    MAX_HOST_PORTS, TcpSide, TcpStats, Traffic, id,
+    MAX_HOST_PORTS, OUTSIDE, TcpSide, TcpStats, Traffic, firewall as firewall_tags, id,
 };

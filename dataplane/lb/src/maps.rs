@@ -24,7 +24,7 @@ use shoal_maps::{
 };
 use shoal_maps::{
     CONNECTION_STATES, EVENTS_BYTES, EventAllowance, EventSettings, FragmentPorts,
-    MAX_DIRECT_NODES, MAX_FRAGMENTS, XDP_PORT_WORDS,
+    MAX_DIRECT_NODES, MAX_FRAGMENTS, MAX_SOURCES, XDP_PORT_WORDS, source_key,
 };
 use std::{path::Path, sync::Arc};
 
@@ -47,7 +47,7 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 40] = [
+pub(crate) const SHAPES: [Shape; 41] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
     shape::<CallerKey, Caller>("CALLERS", MAX_CALLERS),
@@ -80,6 +80,7 @@ pub(crate) const SHAPES: [Shape; 40] = [
     shape::<u32, Masquerade>("MASQUERADE", 1),
     shape::<EgressInterfaceKey, EgressInterface>("EGRESS_LINKS", MAX_EGRESS_INTERFACES),
     shape::<lpm_trie::Key<[u8; 16]>, u32>("ROUTES", MAX_ROUTES),
+    shape::<lpm_trie::Key<[u8; 20]>, Address>("SOURCES", MAX_SOURCES),
     shape::<Address, u8>("DIRECT_NODES", MAX_DIRECT_NODES),
     shape::<u32, u64>("XDP_PORTS", XDP_PORT_WORDS),
     shape::<TcpKey, TcpStats>("TCP_STATS", MAX_TCP_STATS),
@@ -132,6 +133,7 @@ pub struct Maps {
     masquerade: Array<MapData, Masquerade>,
     egress_interfaces: HashMap<MapData, EgressInterfaceKey, EgressInterface>,
     routes: LpmTrie<MapData, [u8; 16], u32>,
+    sources: LpmTrie<MapData, [u8; 20], Address>,
     /// The maps that the programs fill themselves.
     pub program_maps: ProgramMaps,
     direct_nodes: HashMap<MapData, Address, u8>,
@@ -164,6 +166,7 @@ impl Maps {
             masquerade: take(ebpf, "MASQUERADE")?,
             egress_interfaces: take(ebpf, "EGRESS_LINKS")?,
             routes: take(ebpf, "ROUTES")?,
+            sources: take(ebpf, "SOURCES")?,
             program_maps: ProgramMaps::take(ebpf)?,
             direct_nodes: take(ebpf, "DIRECT_NODES")?,
             direct_ports: take(ebpf, "XDP_PORTS")?,
@@ -227,6 +230,13 @@ impl Maps {
                 Ok(((key.prefix_len(), Address(key.data())), ifindex))
             }))
             .map_err(failed(r, "ROUTES"))?,
+            sources: all(self.sources.iter().map(|entry| {
+                let (key, source) = entry?;
+                let [a, b, c, d, destination @ ..] = key.data();
+                let prefix = (key.prefix_len() - u32::BITS, Address(destination));
+                Ok(((u32::from_ne_bytes([a, b, c, d]), prefix), source))
+            }))
+            .map_err(failed(r, "SOURCES"))?,
         })
     }
 
@@ -280,6 +290,14 @@ impl Maps {
                     None => missing_is_fine(self.routes.remove(&key)),
                 };
                 written.map_err(failed("write", "ROUTES"))
+            }
+            Change::Source((ifindex, (length, address)), source) => {
+                let key = lpm_trie::Key::new(u32::BITS + length, source_key(ifindex, &address));
+                let written = match source {
+                    Some(source) => self.sources.insert(&key, source, 0),
+                    None => missing_is_fine(self.sources.remove(&key)),
+                };
+                written.map_err(failed("write", "SOURCES"))
             }
             Change::Stats(index, task) => {
                 let before = self.stats.write(index, task.unwrap_or(0));

@@ -53,6 +53,8 @@ pub enum Change {
     EgressInterface(EgressInterfaceKey, Option<EgressInterface>),
     /// `ROUTES`.
     Route(Prefix, Option<u32>),
+    /// `SOURCES`.
+    Source((u32, Prefix), Option<Address>),
 }
 
 /// The changes from `old` to `new`, in the order in which they must be written.
@@ -91,6 +93,7 @@ fn write(old: &Contents, new: &Contents, out: &mut Vec<Change>) {
     out.extend(new.allowed.difference(&old.allowed).map(|k| Change::Allowed(*k, true)));
     // Overlay subnets are written before their addresses are used.
     out.extend(changed(&old.routes, &new.routes).map(|(k, v)| Change::Route(k, Some(v))));
+    out.extend(changed(&old.sources, &new.sources).map(|(k, v)| Change::Source(k, Some(v))));
     out.extend(
         changed(&old.egress_interfaces, &new.egress_interfaces)
             .map(|(k, v)| Change::EgressInterface(k, Some(v))),
@@ -147,6 +150,7 @@ fn remove(old: &Contents, new: &Contents, out: &mut Vec<Change>) {
             .map(|k| Change::EgressInterface(k, None)),
     );
     out.extend(gone(&old.routes, &new.routes).map(|k| Change::Route(k, None)));
+    out.extend(gone(&old.sources, &new.sources).map(|k| Change::Source(k, None)));
     // The programs add an entry for any task that has an endpoint. So these entries are removed
     // after the endpoints.
     out.extend(old.traffic.difference(&new.traffic).map(|k| Change::Traffic(*k, false)));
@@ -241,6 +245,7 @@ fn common(old: &Contents, new: &Contents) -> Contents {
         masquerade: old.masquerade,
         egress_interfaces: map(&old.egress_interfaces, &new.egress_interfaces),
         routes: map(&old.routes, &new.routes),
+        sources: map(&old.sources, &new.sources),
     }
 }
 

@@ -25,8 +25,7 @@ pub struct LbTable {
     pub services: Vec<ServiceEntry>,
     /// Ports published on this node only.
     pub host_ports: Vec<HostPortEntry>,
-    /// Subnets of all overlay networks, including those without a task on this node. Packets to
-    /// these addresses never leave the cluster.
+    /// Subnets of all networks. A container's packets to its own subnet never leave the cluster.
     pub subnets: Vec<Subnet>,
     /// Services with transport `direct`.
     pub direct: DirectTable,
@@ -59,15 +58,34 @@ pub struct NodeSettings {
 pub struct MasqueradeSettings {
     /// Index of the programs' end of the host veth.
     pub host_veth_ifindex: u32,
-    /// First source port of packets that leave.
+    /// First source port for flows whose own is not free.
     pub first_port: u16,
     /// Number of ports.
     pub ports: u16,
     /// Egress interfaces with their addresses, the host veth included. The most important ones come
     /// first, because only [`shoal_maps::MAX_EGRESS_INTERFACES`] are used.
     pub egress_interfaces: Vec<EgressInterfaceEntry>,
-    /// The host's routes, with the interface of each; `None`: unreachable.
-    pub routes: Vec<(Subnet, Option<u32>)>,
+    /// Routes with another source address than their interface's, the most important first.
+    pub sources: Vec<SourceEntry>,
+    /// The host's routes of type `local`. Published ports answer at their addresses, too.
+    pub local: Vec<Subnet>,
+    /// The host's addresses that packets for a gateway are sent to; one for each family.
+    pub behind_gateways: Vec<IpAddr>,
+    /// Whether containers are kept from link-local addresses.
+    pub forbids_link_local: bool,
+    /// Whether the host's firewall decides about connections to published ports.
+    pub asks_firewall: bool,
+}
+
+/// The source address of a route, for kernels that do not tell it to the programs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SourceEntry {
+    /// Index of the route's interface.
+    pub ifindex: u32,
+    /// Its destination.
+    pub destination: Subnet,
+    /// Its source address.
+    pub address: IpAddr,
 }
 
 /// An interface by which containers' packets may leave.

@@ -1,5 +1,5 @@
 //! Egress of containers from the cluster. It needs the host's address on each interface, a range of
-//! free ports, and the host veth, which connects the BPF programs to the host's own IP stack.
+//! ports, and the host veth, which connects the BPF programs to the host's own IP stack.
 use crate::{
     Links, LinksError,
     host::is_global_unicast,
@@ -29,21 +29,18 @@ use std::{
 pub const HOST_VETH: &str = "shoal-gate";
 /// Name of the host's end.
 pub const HOST_VETH_PEER: &str = "shoal-host";
-/// The source addresses that the host's own services see for containers to which the host has no
-/// route. They are local to the host veth and end with "Sh" in ASCII.
+/// The next hops of the host's routes to containers. They are local to the host veth and end with "Sh"
+/// in ASCII.
 pub const HOST_VETH_ADDRESSES: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(169, 254, 83, 104)),
     IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0x5368)),
 ];
+/// The source addresses that the host's own services see for containers to which the host has no
+/// route. The usual rules for Docker's containers admit 172.16.0.0/12, and sites avoid Docker's
+/// 172.17.0.0/16.
+pub const TASKS_AT_HOST: [IpAddr; 2] =
+    [IpAddr::V4(Ipv4Addr::new(172, 17, 83, 104)), HOST_VETH_ADDRESSES[1]];
 
-/// First port that needs no privilege (Linux's default of `ip_unprivileged_port_start`).
-const FIRST_PORT: u16 = 1_024;
-/// First port that the routing mesh assigns (Docker's range, 30000 to 32767).
-const FIRST_PUBLISHED: u16 = 30_000;
-/// Maximum number of free ports used. With Linux's defaults these are the ports from 10000 on.
-/// Lower ports are avoided, because services use them: each packet for a port of the range costs
-/// another look-up, as it may be an answer.
-const MAX_PORTS: u16 = 20_000;
 /// MTU of the host veth: the largest there is, bytes. The kernel drops packets from containers that
 /// are longer. The host sends longer datagrams in fragments, of which only the first has the ports by
 /// which the programs find the container.
@@ -110,9 +107,39 @@ impl Links {
         Ok(best.into_iter().filter_map(source).collect())
     }
 
+    /// Entries like those of [`Links::interface_addresses`] for interfaces that have routes but no
+    /// address of their family, as in a routed data centre. Each gets the first of `addresses` that
+    /// fits. `routed` has the index of an interface, and whether the routes are IPv4's.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub async fn unnumbered(
+        &self,
+        routed: impl Iterator<Item = (u32, bool)>,
+        addresses: &[IpAddr],
+    ) -> Result<Vec<InterfaceAddress>, LinksError> {
+        let mut found = Vec::new();
+        for (ifindex, v4) in routed {
+            let Some(&address) = addresses.iter().find(|address| address.is_ipv4() == v4) else {
+                continue;
+            };
+            let link =
+                match self.handle.link().get().match_index(ifindex).execute().try_next().await {
+                    Err(e) if errno(&e) == Some(libc::ENODEV) => None,
+                    other => other.map_err(netlink("find link", ifindex))?,
+                };
+            let Some((ifname, link)) = link.and_then(|link| Some((name(&link)?, link))) else {
+                continue;
+            };
+            let ethernet = link.header.link_layer_type == LinkLayerType::Ether;
+            found.push(InterfaceAddress { ifname, ifindex, address, ethernet });
+        }
+        Ok(found)
+    }
+
     /// Creates the host veth unless it exists; returns the index of the programs' end. Packets that
     /// the programs send into it reach the host's own stack with a source of
-    /// [`HOST_VETH_ADDRESSES`], or of a network in [`Links::set_gateways`], and the answers return
+    /// [`TASKS_AT_HOST`], or of a network in [`Links::set_gateways`], and the answers return
     /// there. `macs` are those of the host's end and of the programs' end.
     ///
     /// # Errors
@@ -137,12 +164,20 @@ impl Links {
     }
 
     /// Changes the settings of the loopback device, so that the host's own processes receive the
-    /// answers that the programs redirect to it.
+    /// answers that the programs redirect to it, and the programs can look up routes.
     ///
     /// # Errors
     /// When the kernel refuses.
     pub fn open_loopback(&self) -> Result<(), LinksError> {
         sysctl::set_loopback()
+    }
+
+    /// Adds the routes of an existing host veth, of which an earlier version has made fewer.
+    ///
+    /// # Errors
+    /// When there is no host veth, or the kernel refuses.
+    pub async fn complete_host_veth(&self, macs: [[u8; 6]; 2]) -> Result<(), LinksError> {
+        self.add_next_hops(self.index(HOST_VETH_PEER).await?, macs[1]).await
     }
 
     /// Removes the host veth. Succeeds if there is none.
@@ -193,14 +228,14 @@ impl Links {
         Ok(index)
     }
 
-    /// Adds [`HOST_VETH_ADDRESSES`] as neighbours of the host's end, with routes to them. `mac` is
+    /// Adds [`HOST_VETH_ADDRESSES`] and [`TASKS_AT_HOST`] as neighbours of the host's end, with routes to them. `mac` is
     /// that of the programs' end.
     pub(crate) async fn add_next_hops(
         &self,
         host_index: u32,
         mac: [u8; 6],
     ) -> Result<(), LinksError> {
-        for address in HOST_VETH_ADDRESSES {
+        for address in HOST_VETH_ADDRESSES.into_iter().chain([TASKS_AT_HOST[0]]) {
             if address.is_ipv6() && !sysctl::has_ipv6() {
                 continue;
             }
@@ -240,45 +275,21 @@ fn rank(address: IpAddr, flags: AddressFlags) -> Rank {
     (deprecated, flags.contains(AddressFlags::Secondary), Reverse(anywhere))
 }
 
-/// Returns a range of free ports: the first port, and their number. The kernel assigns none of them
-/// to the host's own sockets (`net.ipv4.ip_local_port_range`), and the routing mesh assigns none to
-/// services.
-pub fn free_ports() -> (u16, u16) {
+/// Returns the ports that the kernel assigns to the host's own sockets (`net.ipv4.ip_local_port_range`):
+/// the first one, and their number. A provider's filter admits answers to them.
+pub fn local_ports() -> (u16, u16) {
     let text = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let mut numbers = text.split_whitespace().map_while(|n| n.parse().ok());
     let local = match (numbers.next(), numbers.next()) {
-        (Some(first), Some(last)) => first..=last,
+        (Some(first @ 1..), Some(last)) if first <= last => first..=last,
         _ => LOCAL_PORTS,
     };
-    free_of(&local)
-}
-
-/// Returns the larger of the two ranges below and above `local`. If it has more than [`MAX_PORTS`]
-/// ports, returns its upper end.
-fn free_of(local: &RangeInclusive<u16>) -> (u16, u16) {
-    let below = (*local.start()).min(FIRST_PUBLISHED).saturating_sub(FIRST_PORT);
-    let above = u16::MAX - *local.end();
-    if below >= above {
-        let ports = below.min(MAX_PORTS);
-        (FIRST_PORT + below - ports, ports)
-    } else {
-        let ports = above.min(MAX_PORTS);
-        (u16::MAX - ports + 1, ports)
-    }
+    (*local.start(), local.end() - local.start() + 1)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn ports_of_the_hosts_own_sockets_are_not_used_for_containers() {
-        assert_eq!(free_of(&LOCAL_PORTS), (10_000, 20_000));
-        assert_eq!(free_of(&(1_024..=40_000)), (45_536, 20_000));
-        assert_eq!(free_of(&(10_000..=65_535)), (1_024, 8_976));
-        assert_eq!(free_of(&(1_024..=65_535)).1, 0, "there is none");
-        assert_eq!(free_of(&(1_024..=65_000)), (65_001, 535));
-    }
 
     #[test]
     fn a_hosts_egress_address_is_global_and_permanent() {

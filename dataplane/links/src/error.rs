@@ -24,6 +24,9 @@ pub enum LinksError {
     /// The netlink socket could not be opened.
     #[error("cannot open a netlink socket")]
     Socket(#[source] io::Error),
+    /// The kernel has refused a request to nftables.
+    #[error("cannot add Shoal's rules to nftables")]
+    Firewall(#[source] io::Error),
     /// The kernel was built without `CONFIG_INET_DIAG_DESTROY`.
     #[error("this kernel cannot destroy sockets (CONFIG_INET_DIAG_DESTROY)")]
     NoDestroy,

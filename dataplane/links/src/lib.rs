@@ -15,6 +15,8 @@ mod children;
 mod device;
 mod egress;
 mod error;
+mod events;
+mod firewall;
 mod gateways;
 mod hops;
 mod host;
@@ -26,13 +28,17 @@ pub mod sysctl;
 mod veth;
 
 pub use children::{ChildKind, ChildSpec, IpVlanMode, MacVlanMode, child_mac};
-pub use egress::{HOST_VETH, HOST_VETH_ADDRESSES, HOST_VETH_PEER, InterfaceAddress, free_ports};
+pub use egress::{
+    HOST_VETH, HOST_VETH_ADDRESSES, HOST_VETH_PEER, InterfaceAddress, TASKS_AT_HOST, local_ports,
+};
 pub use error::LinksError;
+pub use events::Events;
+pub use firewall::{PriorityTag, set_firewall_rules};
 pub use hops::NextHop;
 pub use host::{AdvertiseError, HostAddress, Uplink, choose_advertise_address};
 pub use links::Links;
 pub use netns::{NetNs, namespaces};
-pub use routes::{Routes, is_routed, reduced_routes};
+pub use routes::{HostRoutes, RouteSource, Routes, is_routed, route_to};
 pub use sockets::{Connected, Transport, destroy_sockets};
 pub use sysctl::has_ipv6;
 pub use veth::{Attachment, MAX_NETWORKS, VETH_PREFIX, Veth, VethSpec, host_ifname};

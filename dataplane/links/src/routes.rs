@@ -1,25 +1,66 @@
-//! The host's routes, reduced to the interface of each.
+//! The host's routes. The eBPF programs ask the kernel for the route of a packet; this is what they
+//! cannot ask.
 use crate::{
     HOST_VETH_PEER, Links, LinksError,
     links::{errno, netlink},
 };
 use futures_util::TryStreamExt;
 use ipnetwork::IpNetwork;
+use netlink_packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 use rtnetlink::RouteMessageBuilder;
-use rtnetlink::packet_route::route::{
-    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType,
+use rtnetlink::packet_route::{
+    RouteNetlinkMessage,
+    route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType},
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-/// Maximum number of routes that [`reduced_routes`] keeps, those to the largest networks. Packets
-/// for the other networks then use these.
-const MAX_ROUTES: usize = 16_384;
+/// `RT_TABLE_LOCAL`.
+const LOCAL_TABLE: u8 = 255;
+const LOOPBACK: u32 = 1;
 
 /// Routes by prefix, with the index of the link; `None` for unreachable destinations.
 pub type Routes = BTreeMap<(IpAddr, u8), Option<u32>>;
+
+/// The host's routes, without those by Shoal's own links.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct HostRoutes {
+    /// Those of the main table.
+    pub main: Routes,
+    /// Destinations that are the host itself, without loopback addresses and link-local ones of IPv6.
+    pub local: BTreeSet<(IpAddr, u8)>,
+    /// Indexes of the links by which a route of any table leaves, and whether it is IPv4's.
+    pub links: BTreeSet<(u32, bool)>,
+    /// Source addresses of routes of any table, the largest destinations first. A route is left out if
+    /// it has that of the next larger one on its link.
+    pub sources: Vec<RouteSource>,
+}
+
+/// The source address that the host uses on a route.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RouteSource {
+    /// Index of the route's link.
+    pub ifindex: u32,
+    /// Its destination.
+    pub destination: (IpAddr, u8),
+    /// The source address.
+    pub address: IpAddr,
+}
+
+/// A route with one of its next hops.
+#[derive(Clone, Copy, Debug)]
+struct Hop {
+    destination: (IpAddr, u8),
+    table: u8,
+    kind: RouteType,
+    priority: u32,
+    link: Option<u32>,
+    gateway: Option<IpAddr>,
+    source: Option<IpAddr>,
+}
 
 impl Links {
     /// Routes of the main table, without those by the host veth, which lead to containers.
@@ -27,29 +68,54 @@ impl Links {
     /// # Errors
     /// When the kernel refuses.
     pub async fn routes(&self) -> Result<Routes, LinksError> {
-        let host_veth = self.find(HOST_VETH_PEER).await?.map(|link| link.header.index);
-        let mut found: BTreeMap<(IpAddr, u8), (u32, Option<u32>)> = BTreeMap::new();
+        Ok(self.host_routes(&[HOST_VETH_PEER]).await?.main)
+    }
+
+    /// Routes of all tables, without those by the links in `except`.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub async fn host_routes(&self, except: &[&str]) -> Result<HostRoutes, LinksError> {
+        let mut own = Vec::new();
+        for name in except {
+            own.extend(self.find(name).await?.map(|link| link.header.index));
+        }
+        let mut all = Vec::new();
         for v4 in [true, false] {
             let filter = match v4 {
                 true => RouteMessageBuilder::<Ipv4Addr>::new().build(),
                 false => RouteMessageBuilder::<Ipv6Addr>::new().build(),
             };
-            let all: Vec<RouteMessage> =
+            let routes: Vec<RouteMessage> =
                 match self.handle.route().get(filter).execute().try_collect().await {
                     Err(e) if errno(&e) == Some(libc::EAFNOSUPPORT) => continue,
                     other => other.map_err(netlink("list", "routes"))?,
                 };
-            let listed = all.iter().filter_map(|route| read(route, v4));
-            let others = listed.filter(|(_, _, link)| link.is_none() || *link != host_veth);
-            for (prefix, priority, link) in others {
-                let better = found.get(&prefix).is_none_or(|(least, _)| priority < *least);
-                if better {
-                    found.insert(prefix, (priority, link));
-                }
-            }
+            all.extend(routes.iter().flat_map(|route| hops(route, v4)));
         }
-        Ok(found.into_iter().map(|(prefix, (_, link))| (prefix, link)).collect())
+        all.retain(|hop| hop.link.is_none_or(|link| !own.contains(&link)));
+        Ok(sort(all))
     }
+}
+
+/// The interface and the source address by which the host itself would reach an address. `None` if it
+/// has no route there, or is that address. Asks in the calling thread's network namespace.
+pub fn route_to(address: IpAddr) -> Option<(u32, IpAddr)> {
+    let alone = if address.is_ipv4() { 32 } else { 128 };
+    let route = RouteMessageBuilder::<IpAddr>::new().destination_prefix(address, alone).ok()?;
+    let mut request = NetlinkMessage::from(RouteNetlinkMessage::GetRoute(route.build()));
+    request.header.flags = NLM_F_REQUEST;
+    request.finalize();
+    let mut bytes = vec![0; request.buffer_len()];
+    request.serialize(&mut bytes);
+    let socket = Socket::new(NETLINK_ROUTE).ok()?;
+    socket.send_to(&bytes, &SocketAddr::new(0, 0), 0).ok()?;
+    let answer = NetlinkMessage::deserialize(&socket.recv_from_full().ok()?.0).ok()?;
+    let NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route)) = answer.payload else {
+        return None;
+    };
+    let hop = hops(&route, address.is_ipv4()).pop().filter(|hop| hop.kind == RouteType::Unicast)?;
+    Some((hop.link?, hop.source?))
 }
 
 /// Whether the host reaches a part of a subnet by one of these routes. Default routes do not count,
@@ -61,44 +127,101 @@ pub fn is_routed(routes: &Routes, subnet: IpNetwork) -> bool {
     (2..=subnet.prefix()).any(encloses) || inside.any(|(_, link)| link.is_some())
 }
 
-/// Prefix, metric and link of a route; `None` when it is not of the main table or not unicast.
-fn read(route: &RouteMessage, v4: bool) -> Option<((IpAddr, u8), u32, Option<u32>)> {
+fn hops(route: &RouteMessage, v4: bool) -> Vec<Hop> {
     let any =
         if v4 { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
-    let (mut to, mut priority, mut link) = (any, 0, None);
+    let RouteHeader { table, kind, destination_prefix_length: length, .. } = route.header;
+    let destination = (any, length);
+    let mut hop =
+        Hop { destination, table, kind, priority: 0, link: None, gateway: None, source: None };
+    let mut several = &[][..];
     for attribute in &route.attributes {
         match attribute {
-            RouteAttribute::Destination(RouteAddress::Inet(a)) => to = (*a).into(),
-            RouteAttribute::Destination(RouteAddress::Inet6(a)) => to = (*a).into(),
-            RouteAttribute::Priority(metric) => priority = *metric,
-            RouteAttribute::Oif(index) => link = Some(*index),
-            // Of several next hops the first: a flow stays with the one it began with.
-            RouteAttribute::MultiPath(hops) => link = hops.first().map(|hop| hop.interface_index),
+            RouteAttribute::MultiPath(hops) => several = hops,
+            attribute => hop.take(attribute),
+        }
+    }
+    if several.is_empty() {
+        return vec![hop];
+    }
+    let each = several.iter().map(|next| {
+        let mut hop = Hop { link: Some(next.interface_index), ..hop };
+        next.attributes.iter().for_each(|attribute| hop.take(attribute));
+        hop
+    });
+    each.collect()
+}
+
+impl Hop {
+    fn take(&mut self, attribute: &RouteAttribute) {
+        let ip = |address: &RouteAddress| match address {
+            RouteAddress::Inet(v4) => Some(IpAddr::V4(*v4)),
+            RouteAddress::Inet6(v6) => Some(IpAddr::V6(*v6)),
+            _ => None,
+        };
+        match attribute {
+            RouteAttribute::Destination(to) => {
+                self.destination.0 = ip(to).unwrap_or(self.destination.0)
+            }
+            RouteAttribute::Gateway(gateway) => self.gateway = ip(gateway),
+            RouteAttribute::PrefSource(source) => self.source = ip(source),
+            RouteAttribute::Priority(metric) => self.priority = *metric,
+            RouteAttribute::Oif(index) => self.link = Some(*index),
             _ => {}
         }
     }
-    let link = match route.header.kind {
-        RouteType::Unicast => Some(link?),
-        RouteType::BlackHole | RouteType::Unreachable | RouteType::Prohibit => None,
-        _ => return None,
-    };
-    let main = route.header.table == RouteHeader::RT_TABLE_MAIN;
-    main.then_some(((to, route.header.destination_prefix_length), priority, link))
 }
 
-/// Removes routes with the same interface as the route to the next larger enclosing network.
-pub fn reduced_routes(all: Routes) -> Routes {
-    let mut by_size: Vec<_> = all.into_iter().collect();
-    by_size.sort_by_key(|((_, length), _)| *length);
-    let mut kept = Routes::new();
-    for ((address, length), link) in by_size {
-        let larger =
-            (0..length).rev().find_map(|shorter| kept.get(&(first_of(address, shorter), shorter)));
-        if larger != Some(&link) && kept.len() < MAX_ROUTES {
-            kept.insert((address, length), link);
+fn sort(mut all: Vec<Hop>) -> HostRoutes {
+    all.retain(|hop| !matches!(hop.destination.0, IpAddr::V6(v6) if v6.is_unicast_link_local()));
+    all.sort_by_key(|hop| (hop.destination.1, hop.priority));
+    let mut routes = HostRoutes { sources: sources(&all), ..HostRoutes::default() };
+    for Hop { destination, table, kind, link, .. } in all {
+        let link = match kind {
+            RouteType::Unicast if link.is_some() => link,
+            RouteType::BlackHole | RouteType::Unreachable | RouteType::Prohibit => None,
+            RouteType::Local if table == LOCAL_TABLE && !destination.0.is_loopback() => {
+                routes.local.insert(destination);
+                continue;
+            }
+            _ => continue,
+        };
+        routes.links.extend(
+            link.filter(|link| *link != LOOPBACK).map(|link| (link, destination.0.is_ipv4())),
+        );
+        if table == RouteHeader::RT_TABLE_MAIN {
+            routes.main.entry(destination).or_insert(link);
         }
     }
-    kept
+    routes
+}
+
+/// A route without a source of its own has that of the route to its gateway. `all` begins with the
+/// largest destinations.
+fn sources(all: &[Hop]) -> Vec<RouteSource> {
+    type Sources = BTreeMap<(u32, (IpAddr, u8)), IpAddr>;
+    let longest = |sources: &Sources, link: u32, (address, length): (IpAddr, u8)| {
+        let within = |length| sources.get(&(link, (first_of(address, length), length))).copied();
+        (0..=length).rev().find_map(within)
+    };
+    let unicast = || all.iter().filter(|hop| hop.kind == RouteType::Unicast);
+    let on_link = unicast().filter(|hop| hop.gateway.is_none()).rev();
+    let on_link: Sources =
+        on_link.filter_map(|hop| Some(((hop.link?, hop.destination), hop.source?))).collect();
+    let (mut kept, mut seen, mut found) = (Sources::new(), BTreeSet::new(), Vec::new());
+    for hop in unicast() {
+        let Some(ifindex) = hop.link.filter(|link| seen.insert((*link, hop.destination))) else {
+            continue;
+        };
+        let of_gateway = || longest(&on_link, ifindex, (hop.gateway.filter(IpAddr::is_ipv4)?, 32));
+        if let Some(address) = hop.source.or_else(of_gateway)
+            && longest(&kept, ifindex, hop.destination) != Some(address)
+        {
+            kept.insert((ifindex, hop.destination), address);
+            found.push(RouteSource { ifindex, destination: hop.destination, address });
+        }
+    }
+    found
 }
 
 /// First address of the network of this size that contains an address.
@@ -124,19 +247,34 @@ mod tests {
     }
 
     #[test]
-    fn only_routes_that_differ_from_the_larger_networks_are_kept() {
-        let all = routes(&[
-            ("0.0.0.0", 0, Some(2)),
-            ("192.0.2.0", 24, Some(2)),
-            ("10.0.0.0", 8, Some(3)),
-            ("10.1.0.0", 16, Some(2)),
-            ("10.2.0.0", 16, None),
-            ("::", 0, Some(2)),
-            ("2001:db8::", 32, Some(3)),
-        ]);
-        let mut expected = all.clone();
-        expected.remove(&("192.0.2.0".parse().unwrap(), 24));
-        assert_eq!(reduced_routes(all), expected);
+    fn a_route_has_its_own_source_or_that_of_its_gateways_subnet() {
+        let ip = |text: &str| text.parse::<IpAddr>().ok();
+        let hop = |(to, length, gateway, source): (&str, u8, &str, &str)| Hop {
+            destination: (ip(to).unwrap(), length),
+            table: 52,
+            kind: RouteType::Unicast,
+            priority: 0,
+            link: Some(2),
+            gateway: ip(gateway),
+            source: ip(source),
+        };
+        let all = [
+            ("192.0.2.0", 24, "", "192.0.2.1"),
+            ("198.51.100.0", 24, "", "198.51.100.1"),
+            ("0.0.0.0", 0, "192.0.2.254", ""),
+            ("10.0.0.0", 8, "198.51.100.254", ""),
+            ("10.1.0.0", 16, "198.51.100.253", ""),
+            ("10.2.0.0", 16, "198.51.100.254", "203.0.113.1"),
+        ];
+        let sources = sort(all.map(hop).to_vec()).sources;
+        let shown = |s: &RouteSource| format!("{} {}", s.destination.0, s.address);
+        let expected = [
+            "0.0.0.0 192.0.2.1",
+            "10.0.0.0 198.51.100.1",
+            "10.2.0.0 203.0.113.1",
+            "198.51.100.0 198.51.100.1",
+        ];
+        assert_eq!(Vec::from_iter(sources.iter().map(shown)), expected);
     }
 
     #[test]

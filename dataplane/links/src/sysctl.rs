@@ -17,7 +17,8 @@
 //!
 //! On the loopback device: `accept_local`, `route_localnet`. Answers of published ports to the host's own processes
 //! arrive on it from an address of the host, which the kernel otherwise drops as forged. Packets from other hosts never
-//! do. This crate changes no other setting of the host.
+//! do. Also `forwarding`, without which the kernel answers no question of an eBPF program about routes. It concerns only
+//! packets that arrive on this device. This crate changes no other setting of the host for good.
 use crate::LinksError;
 use std::{fs, io, path::Path};
 
@@ -54,8 +55,30 @@ pub(crate) fn disable_ipv6(ifname: &str) -> Result<(), LinksError> {
 
 /// Writes the settings of the loopback device.
 pub(crate) fn set_loopback() -> Result<(), LinksError> {
-    set("ipv4/conf/lo/accept_local", "1")?;
-    set("ipv4/conf/lo/route_localnet", "1")
+    for key in
+        ["accept_local", "route_localnet", "forwarding"].map(|key| format!("ipv4/conf/lo/{key}"))
+    {
+        if !is(&key, "1") {
+            set(&key, "1")?;
+        }
+    }
+    if !is("ipv6/conf/lo/forwarding", "0") {
+        return Ok(());
+    }
+    // With this setting the kernel deletes the default routes that it has learnt from routers, on all
+    // interfaces except those with `accept_ra` 2. Where nothing is forwarded, 2 means the same as 1.
+    let interfaces = fs::read_dir("/proc/sys/net/ipv6/conf").into_iter().flatten().flatten();
+    let names = interfaces.filter_map(|entry| entry.file_name().into_string().ok());
+    let names = names.filter(|name| !["all", "default"].contains(&name.as_str()));
+    let keys = names.map(|name| format!("ipv6/conf/{name}/accept_ra"));
+    let keys: Vec<String> = keys.filter(|key| is(key, "1")).collect();
+    let spared = keys.iter().try_for_each(|key| set(key, "2"));
+    let changed = spared.and_then(|()| set("ipv6/conf/lo/forwarding", "1"));
+    keys.iter().try_for_each(|key| set(key, "1")).and(changed)
+}
+
+fn is(key: &str, value: &str) -> bool {
+    fs::read_to_string(Path::new("/proc/sys/net").join(key)).is_ok_and(|text| text.trim() == value)
 }
 
 /// Writes the settings of the overlay device.

@@ -1,14 +1,22 @@
 //! Egress from the cluster: packets of containers leave with an address of the node.
-use crate::Address;
+use crate::{Address, mix};
 
-/// Subnets of overlay networks, two of each network at most, and the host's routes.
+/// Subnets of networks with their gateways, and the host's routes of type `local`.
 pub const MAX_ROUTES: u32 = 131_072;
-/// Value in map `ROUTES` (LPM trie, key an [`Address`]'s bytes, value `u32`) of the overlay
-/// networks' subnets. Packets for an address in such a subnet never leave the cluster, even if no
-/// task has the address. Other values are interface indexes of the host's routes, or [`NO_ROUTE`].
-pub const OVERLAY_ROUTE: u32 = 0;
-/// Value in map `ROUTES` of an unreachable destination.
-pub const NO_ROUTE: u32 = u32::MAX;
+/// Value in map `ROUTES` (LPM trie, key an [`Address`]'s bytes, value `u32`) of addresses that are
+/// the host's own, although no interface has them. Other values are a [`subnet_id`].
+pub const LOCAL_ROUTE: u32 = 0;
+/// Bit beside a [`subnet_id`] in the entry of the subnet's gateway.
+pub const GATEWAY: u32 = 1;
+/// Entries of map `SOURCES` (LPM trie, key a [`source_key`], value [`Address`]): routes whose source
+/// address is not that of their [`EgressInterface`]. From Linux 6.7 on the kernel is asked instead.
+pub const MAX_SOURCES: u32 = 16_384;
+/// The network in map `CALLERS` to which containers are attached whose packets may leave the cluster.
+pub const OUTSIDE: &str = "outside";
+/// Flag in [`Masquerade::flags`]: containers do not reach link-local addresses.
+pub const NO_LINK_LOCAL: u32 = 1;
+/// Flag in [`Masquerade::flags`]: the host's firewall decides about connections to published ports.
+pub const ASK_FIREWALL: u32 = 2;
 /// Interfaces by which containers' packets may leave, counted once for each address family.
 pub const MAX_EGRESS_INTERFACES: u32 = 128;
 /// Flag in [`crate::Endpoint::flags`]: packets from this address may leave the cluster.
@@ -29,16 +37,41 @@ pub const LOOPBACK_IFINDEX: u32 = 1;
 pub const HOST_VETH_MACS: [[u8; 6]; 2] =
     [[2, 0x53, 0x68, 0x6f, 0x61, 0x6c], [6, 0x53, 0x68, 0x6f, 0x61, 0x6c]];
 
-/// Map `MASQUERADE` (array of one): source ports of packets that leave the cluster.
+/// Identifies the subnet with this first address in map `ROUTES`. Two subnets with the same id hide
+/// each other.
+pub const fn subnet_id(first: &Address) -> u32 {
+    let [high, low] = first.halves();
+    (mix(mix(high) ^ low) as u32 | 2) & !GATEWAY
+}
+
+/// Key of map `SOURCES`: the interface of a route, and its destination.
+#[inline(always)]
+pub const fn source_key(ifindex: u32, destination: &Address) -> [u8; 20] {
+    let ([i, j, k, l], a) = (ifindex.to_ne_bytes(), &destination.0);
+    [
+        i, j, k, l, a[0], a[1], a[2], a[3], a[4], a[5], a[6], a[7], a[8], a[9], a[10], a[11],
+        a[12], a[13], a[14], a[15],
+    ]
+}
+
+/// Map `MASQUERADE` (array of one): settings of the edge between containers and the host.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Masquerade {
+    /// The host's address that a packet for a gateway is sent to, or none.
+    pub host_v4: Address,
+    /// The same for IPv6.
+    pub host_v6: Address,
     /// Index of the programs' end of the host veth.
     pub host_veth_ifindex: u32,
-    /// First port, also used as identifier of pings.
+    /// First port for flows whose own is not free, and first identifier of pings.
     pub first_port: u16,
     /// Number of ports; 0: no packets leave the cluster.
     pub ports: u16,
+    /// [`NO_LINK_LOCAL`] and [`ASK_FIREWALL`], or zero.
+    pub flags: u32,
+    /// Zero.
+    pub pad: u32,
 }
 
 /// Key of map `EGRESS_LINKS` (hash): an egress interface, for one address family.
@@ -55,7 +88,7 @@ pub struct EgressInterfaceKey {
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct EgressInterface {
-    /// Source address of packets that leave by the interface.
+    /// Source address of packets that leave by the interface, unless their route has another one.
     pub address: Address,
     /// Bytes of the interface's link header: 14 (Ethernet) or 0.
     pub link_header: u32,

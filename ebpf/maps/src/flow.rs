@@ -55,9 +55,9 @@ pub enum FlowAction {
 pub struct Flow {
     /// Address to rewrite to.
     pub address: Address,
-    /// Overlay address of the other node of a mesh flow, or none. For a masqueraded flow of the
-    /// host's own processes: the destination in the opposite direction's entry, which may be a
-    /// loopback address.
+    /// Overlay address of the other node of a mesh flow, or none. For a masqueraded flow whose
+    /// destination is translated, too, as from a loopback address or a gateway: the far end in the
+    /// opposite direction's entry.
     pub node: Address,
     /// Task behind the flow.
     pub task: u64,

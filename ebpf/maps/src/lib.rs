@@ -18,6 +18,7 @@ mod connection;
 mod drop;
 mod egress;
 mod event;
+pub mod firewall;
 mod flow;
 mod hash;
 mod label;
@@ -41,8 +42,9 @@ pub use connection::{
 };
 pub use drop::{DROP_REASONS, DropReason};
 pub use egress::{
-    EgressInterface, EgressInterfaceKey, HOST_ROUTE, HOST_TASK, HOST_VETH_MACS, LOOPBACK_IFINDEX,
-    MAX_EGRESS_INTERFACES, MAX_ROUTES, Masquerade, NO_ROUTE, OUTBOUND, OVERLAY_ROUTE,
+    ASK_FIREWALL, EgressInterface, EgressInterfaceKey, GATEWAY, HOST_ROUTE, HOST_TASK,
+    HOST_VETH_MACS, LOCAL_ROUTE, LOOPBACK_IFINDEX, MAX_EGRESS_INTERFACES, MAX_ROUTES, MAX_SOURCES,
+    Masquerade, NO_LINK_LOCAL, OUTBOUND, OUTSIDE, source_key, subnet_id,
 };
 pub use event::{
     EVENT_BURST, EVENT_COST, EVENT_HEADERS, EVENTS_BYTES, EventAllowance, EventHeader, EventHook,
@@ -84,7 +86,7 @@ pub use xdp::{
 
 /// Layout version of this crate. It is part of the pin directory's name, so that maps of another
 /// layout are never used.
-pub const LAYOUT_VERSION: u32 = 7;
+pub const LAYOUT_VERSION: u32 = 8;
 
 /// [`Endpoint`]s a node can know: local containers and the remote ones of its networks.
 pub const MAX_ENDPOINTS: u32 = 131_072;

@@ -28,7 +28,7 @@ pub use events::ReportedEvent;
 pub use family::Family;
 pub use frame::{ACK, FIN, Frame, Kind, RST, SYN};
 pub use lease::Lease;
-pub use namespace::{Namespace, ip, isolated};
+pub use namespace::{Namespace, add_address, allow_route_lookups, ip, isolated};
 pub use node::{Node, Port, Wire};
 pub use object::{load, load_names, load_workers, load_xdp, object, xdp_object};
 pub use options::subsets;

@@ -1,5 +1,7 @@
 //! Network namespaces that end with a thread.
 use std::{
+    fs,
+    net::IpAddr,
     panic,
     process::Command,
     sync::mpsc::{self, Sender},
@@ -83,6 +85,28 @@ impl Drop for Namespace {
             // A panic inside was already reported by `run`.
             let _ = thread.join();
         }
+    }
+}
+
+/// Adds an address to an interface of the calling thread's namespace, and waits until it can be used.
+///
+/// # Panics
+///
+/// When that fails.
+pub fn add_address(address: IpAddr, bits: u8, interface: &str) {
+    let nodad = if address.is_ipv4() { "" } else { " nodad" };
+    ip(&format!("address add {address}/{bits} dev {interface}{nodad}"));
+    system::wait_for_address(address);
+}
+
+/// Lets programs look up the routes of the calling thread's namespace.
+///
+/// # Panics
+///
+/// When that fails.
+pub fn allow_route_lookups() {
+    for family in ["ipv4", "ipv6"] {
+        fs::write(format!("/proc/sys/net/{family}/conf/lo/forwarding"), "1").expect("set");
     }
 }
 

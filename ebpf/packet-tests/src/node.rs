@@ -136,11 +136,16 @@ impl Node {
             self.tables.egress_interface(system::ifindex("uplink"), family.outside(1));
             self.tables.node_address(family.outside(1));
         }
-        let uplink = system::ifindex("uplink");
-        for any in ["0.0.0.0", "::"] {
-            self.tables.route(any.parse().expect("an address"), 0, uplink);
-        }
+        self.route_outside();
         self.links.extend(attach(&mut self.tables, "from_link", &["shoal-gate"]));
+    }
+
+    /// Gives the node default routes by the outside host, which the programs may look up.
+    pub fn route_outside(&self) {
+        crate::allow_route_lookups();
+        for family in [Family::V4, Family::V6] {
+            ip(&format!("route add default via {} dev uplink", family.outside(9)));
+        }
     }
 
     /// Gives the node an address on the network `app`, and a route there like the daemon's, after

@@ -13,10 +13,10 @@ use aya::{
 use shoal_maps::{
     Address, Attempt, AttemptEntry, BACKEND_GROUP, Backend, BackendGroup, BackendKey, BackendStats,
     CANDIDATES, Caller, CallerKey, ConnectionState, CountedTask, DropReason, EgressInterface,
-    EgressInterfaceKey, EjectedKey, Ejection, Endpoint, FIRST_HOST_PORT, Flow, FlowKey, HOST_ROUTE,
-    IngressTask, MAX_BACKENDS, MAX_SUBSETS, Masquerade, NodeConfig, OUTBOUND, OVERLAY_ROUTE,
-    PortKey, PortSubset, PortTasks, PortTasksKey, PublishedPort, SUBSET_RANGE, Traffic, Vip,
-    attempt_index, backend_seal, connection_state, port_address, vip_filter_bit,
+    EgressInterfaceKey, EjectedKey, Ejection, Endpoint, FIRST_HOST_PORT, Flow, FlowKey, GATEWAY,
+    HOST_ROUTE, IngressTask, MAX_BACKENDS, MAX_SUBSETS, Masquerade, NodeConfig, OUTBOUND, PortKey,
+    PortSubset, PortTasks, PortTasksKey, PublishedPort, SUBSET_RANGE, Traffic, Vip, attempt_index,
+    backend_seal, connection_state, port_address, source_key, subnet_id, vip_filter_bit,
 };
 
 use crate::{Frame, Lease, system};
@@ -164,26 +164,47 @@ impl Tables {
         endpoints.insert(Address::from(address), value, 0).expect("ENDPOINTS");
     }
 
-    /// Adds the /24 or /64 of an address as an overlay network's subnet.
+    /// Adds the /24 or /64 of an address as a network's subnet.
     pub fn subnet(&mut self, address: IpAddr) {
-        self.route(address, if address.is_ipv4() { 24 } else { 64 }, OVERLAY_ROUTE);
+        self.route(address, if address.is_ipv4() { 120 } else { 64 }, subnet_of(address));
     }
 
-    /// Adds a route of the host.
-    pub fn route(&mut self, address: IpAddr, length: u32, ifindex: u32) {
-        let before = if address.is_ipv4() { 96 } else { 0 };
-        let key = lpm_trie::Key::new(before + length, Address::from(address).0);
+    /// Makes an address the gateway of its subnet, behind which the host has another address.
+    pub fn gateway(&mut self, address: IpAddr, host: IpAddr) {
+        self.route(address, 128, subnet_of(address) | GATEWAY);
+        self.change_masquerade(|value| (value.host_v4, value.host_v6) = (host.into(), host.into()));
+    }
+
+    fn route(&mut self, address: IpAddr, length: u32, value: u32) {
+        let key = lpm_trie::Key::new(length, Address::from(address).0);
         // The XDP program's object has no such map.
         let Some(map) = self.object.map_mut("ROUTES") else { return };
         let mut map: LpmTrie<_, [u8; 16], u32> = LpmTrie::try_from(map).expect("ROUTES");
-        map.insert(&key, ifindex, 0).expect("ROUTES");
+        map.insert(&key, value, 0).expect("ROUTES");
+    }
+
+    /// Sets the source address of the route to one address.
+    pub fn source(&mut self, ifindex: u32, destination: IpAddr, source: IpAddr) {
+        let key = lpm_trie::Key::new(32 + 128, source_key(ifindex, &destination.into()));
+        let map = self.object.map_mut("SOURCES").expect("a map");
+        let mut map: LpmTrie<_, [u8; 20], Address> = LpmTrie::try_from(map).expect("SOURCES");
+        map.insert(&key, Address::from(source), 0).expect("SOURCES");
     }
 
     /// Sets the source ports of packets that leave, and the host veth.
     pub fn masquerade(&mut self, host_veth_ifindex: u32, first_port: u16, ports: u16) {
+        self.change_masquerade(|value| {
+            *value = Masquerade { host_veth_ifindex, first_port, ports, ..*value };
+        });
+    }
+
+    /// Changes the settings for packets that leave.
+    pub fn change_masquerade(&mut self, change: impl FnOnce(&mut Masquerade)) {
         let map = self.object.map_mut("MASQUERADE").expect("a map");
-        let value = Masquerade { host_veth_ifindex, first_port, ports };
-        Array::try_from(map).and_then(|mut map| map.set(0, value, 0)).expect("MASQUERADE");
+        let mut map = Array::try_from(map).expect("MASQUERADE");
+        let mut value = map.get(&0, 0).expect("MASQUERADE");
+        change(&mut value);
+        map.set(0, value, 0).expect("MASQUERADE");
     }
 
     /// Adds an egress interface with the node's address.
@@ -492,6 +513,12 @@ impl Tables {
         let map: PerCpuArray<_, u64> = PerCpuArray::try_from(map).expect("DROPS");
         map.get(&(reason as u32), 0).expect("DROPS").iter().sum()
     }
+}
+
+fn subnet_of(address: IpAddr) -> u32 {
+    let mut first = Address::from(address);
+    first.0[if address.is_ipv4() { 15 } else { 8 }..].fill(0);
+    subnet_id(&first)
 }
 
 fn flow_key(from: SocketAddr, to: SocketAddr) -> FlowKey {

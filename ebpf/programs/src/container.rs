@@ -64,7 +64,7 @@ fn route(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
         Some(flow) if flows::is(flow, FlowAction::MeshReply) => {
             return mesh_reply(packet, flow);
         }
-        // For a new connection the host's route is looked up again.
+        // A new connection gets its source address anew.
         Some(flow) if egress::is_masqueraded(flow, sender) && !packet.opens() => {
             return egress::forward_known(packet, flow);
         }
@@ -78,7 +78,7 @@ fn route(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
         }
         _ => match maps::vip(&packet.destination) {
             Some(vip) if vip.network != sender.network => {
-                return Err(DropReason::OtherNetwork.into());
+                return Err(egress::to_other_network(packet, sender));
             }
             Some(_) if packet.fragment && !packet.has_ports() => {
                 return Err(DropReason::Fragment.into());
@@ -137,7 +137,7 @@ fn forward(packet: &mut Packet<'_>, sender: &Endpoint, is_answer: bool) -> Resul
         return Err(tail_calls::tail_call(packet, NO_ENDPOINT));
     };
     if receiver.network != sender.network {
-        return Err(DropReason::OtherNetwork.into());
+        return Err(egress::to_other_network(packet, sender));
     }
     if receiver.task == 0 {
         // A node's own overlay address accepts packets only from other nodes.

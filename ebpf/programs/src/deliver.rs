@@ -52,8 +52,7 @@ pub(crate) fn into_tunnel(config: &NodeConfig) -> Result<i32, Refusal> {
 /// Sends the packet out of one of the host's interfaces, by the host's routes and neighbours.
 #[inline(always)]
 pub(crate) fn out_of(packet: &mut Packet<'_>, ifindex: u32) -> Result<i32, Refusal> {
-    let header = Ethernet { destination: [0; 6], source: [0; 6], ethertype: packet.ethertype() };
-    put_ethernet(packet, header)?;
+    put_blank_ethernet(packet)?;
     // SAFETY: without parameters the helper looks up the route itself; the kernel checks the
     // interface.
     Ok(unsafe { bpf_redirect_neigh(ifindex, core::ptr::null_mut(), 0, 0) } as i32)
@@ -63,8 +62,7 @@ pub(crate) fn out_of(packet: &mut Packet<'_>, ifindex: u32) -> Result<i32, Refus
 /// own stack.
 #[inline(always)]
 pub(crate) fn receive_on(packet: &mut Packet<'_>, ifindex: u32) -> Result<i32, Refusal> {
-    let header = Ethernet { destination: [0; 6], source: [0; 6], ethertype: packet.ethertype() };
-    put_ethernet(packet, header)?;
+    put_blank_ethernet(packet)?;
     // SAFETY: the kernel checks the interface.
     Ok(unsafe { bpf_redirect(ifindex, u64::from(BPF_F_INGRESS)) } as i32)
 }
@@ -101,6 +99,13 @@ pub(crate) fn back_to_container(packet: &mut Packet<'_>, to: &Endpoint) -> Resul
     put_ethernet(packet, header)?;
     // SAFETY: the kernel checks the interface.
     Ok(unsafe { bpf_redirect(to.ifindex, 0) } as i32)
+}
+
+/// Writes an Ethernet header without addresses.
+#[inline(always)]
+pub(crate) fn put_blank_ethernet(packet: &mut Packet<'_>) -> Result<(), Refusal> {
+    let header = Ethernet { destination: [0; 6], source: [0; 6], ethertype: packet.ethertype() };
+    put_ethernet(packet, header)
 }
 
 /// Writes the Ethernet header, and makes room for it if the packet has none. Without the header a

@@ -1,25 +1,19 @@
 //! Egress from the cluster: masquerading.
 //!
 //! ```text
-//! packet of a container, to neither an endpoint nor a VIP, and not sent to the host by `no_endpoint`
-//!   destination in an overlay subnet ─> drop; all networks of the container internal ─> drop
-//!   one of the node's own addresses ─ published port ─> received on the uplink
-//!                                   ─ else ─> through the host veth, to the host's own stack
-//!   elsewhere ─> out of the interface of the host's route
-//!   each packet that is sent gets an address of the node and a port of the range as its source
+//! packet of a container, to nothing on its network, and not sent to the host by `no_endpoint`
+//!   destination in its own subnet ─> drop; all networks of the container internal ─> drop
+//!   its gateway ─> the destination becomes an address of the host, then as below
+//!   an address of the host ─ published port ─> received on the uplink
+//!                          ─ else ─> through the host veth, to the host's own stack
+//!   elsewhere ─> by the host's route
+//!   each packet that is sent gets an address of the node as its source
 //! answer, on any of the host's interfaces ─> back into the container
 //! ```
-//!
-//! Several flows may use one port at the same time, if they have different destinations.
-use aya_ebpf::{
-    bindings::{__sk_buff, bpf_sock_tuple},
-    helpers::generated::{bpf_sk_lookup_udp, bpf_sk_release, bpf_skc_lookup_tcp},
-    maps::lpm_trie,
-    programs::TcContext,
-};
+use aya_ebpf::{bindings::TC_ACT_UNSPEC, programs::TcContext};
 use shoal_maps::{
-    Address, DropReason, EgressInterfaceKey, Endpoint, Flow, FlowAction, FlowKey, HOST_ROUTE,
-    HOST_TASK, Masquerade, OUTBOUND, OVERLAY_ROUTE, PortKey, state_flags,
+    Address, DropReason, EGRESS, Endpoint, Flow, FlowAction, HOST_ROUTE, HOST_TASK, Masquerade,
+    NO_ENDPOINT, NO_LINK_LOCAL, OUTBOUND, state_flags,
 };
 
 use crate::{
@@ -28,68 +22,43 @@ use crate::{
     deliver,
     flows::{self, Entry},
     fragments, host, icmp,
-    maps::{MASQUERADE, ROUTES, found},
-    packet::{ETHERNET, ETHERTYPE_V4, ETHERTYPE_V6, ICMP_CHECKSUM, Packet, TCP},
-    ping, ports, random,
+    maps::{MASQUERADE, found},
+    masquerade_ports,
+    packet::{ICMP_CHECKSUM, Packet, TCP},
+    ping, ports,
     rewrite::{self, End},
-    unreachable, vlan,
+    route::{self, ANY_SIZE, Found, Place, Route},
+    tail_calls, too_big, unreachable, uplink, vlan,
 };
 
-/// Ports tried for a new flow before its packet is dropped. When flows to the same destination
-/// occupy two thirds of all ports, one flow in 400,000 finds none.
-const PORT_TRIES: u32 = 32;
 /// Offset of an echo's identifier (RFC 792, RFC 4443).
 const IDENTIFIER: u32 = 4;
-/// `BPF_F_CURRENT_NETNS`.
-const CURRENT_NETNS: u64 = u64::MAX;
 
-/// Source address and interface of a packet that leaves.
-struct Exit {
-    address: Address,
-    ifindex: u32,
-}
-
-/// Handles a packet that arrived on another interface than the uplinks. Answers to masqueraded
-/// flows are delivered, and so are the host's own packets to containers. All other packets pass to
-/// the host's own stack.
+/// Program `from_link`: packets on the host veth, and on interfaces without link headers.
 #[inline(always)]
 pub(crate) fn from_link(ctx: &TcContext) -> Result<i32, Refusal> {
-    let mut packet = Packet::unread(ctx);
     // SAFETY: the context is valid for the run of the program.
-    let (ifindex, protocol, tagged) = unsafe {
-        ((*packet.skb()).ifindex, (*packet.skb()).protocol, (*packet.skb()).vlan_present)
-    };
-    let host_veth = masquerade()?.host_veth_ifindex == ifindex;
-    let version = match (protocol as u16).to_ne_bytes() {
-        ETHERTYPE_V4 => 4,
-        ETHERTYPE_V6 => 6,
-        _ => 0,
-    };
-    let interface = found!(EGRESS_LINKS, &EgressInterfaceKey { ifindex, version });
-    let answered = match interface {
-        Some(interface) if tagged == 0 => {
-            let base = if interface.link_header == 0 { 0 } else { ETHERNET };
-            if packet.read_ip(base).is_ok() { answer(&mut packet)? } else { None }
-        }
-        _ => None,
-    };
-    match answered {
-        Some(action) => Ok(action),
-        None if host_veth => to_container(&mut packet),
-        None => Err(Refusal::Pass),
+    if masquerade()?.host_veth_ifindex == unsafe { (*ctx.skb.skb).ifindex } {
+        from_host_veth(ctx)
+    } else {
+        uplink::handle(ctx, 0)
     }
 }
 
-/// Delivers a packet of the host itself to a container to which the host has a route. All other
-/// packets on the host veth are answers to masqueraded flows, which the caller has handled.
+/// Delivers the host's answers to masqueraded flows, and its own packets to containers to which it
+/// has a route.
 #[inline(always)]
-fn to_container(packet: &mut Packet<'_>) -> Result<i32, Refusal> {
+fn from_host_veth(ctx: &TcContext) -> Result<i32, Refusal> {
+    let mut packet = Packet::unread(ctx);
+    if packet.read_ethernet().is_err() {
+        return Err(DropReason::NoFlow.into());
+    }
+    if let Some(action) = find_and_answer(&mut packet)? {
+        return Ok(action);
+    }
     match found!(ENDPOINTS, &packet.destination) {
-        Some(receiver)
-            if receiver.flags & HOST_ROUTE != 0
-                && found!(NODE_ADDRESSES, &packet.source).is_some() =>
-        {
-            deliver::into_container(packet, receiver)
+        Some(receiver) if receiver.flags & HOST_ROUTE != 0 && route::is_local(&packet.source) => {
+            deliver::into_container(&mut packet, receiver)
         }
         _ => Err(DropReason::NoFlow.into()),
     }
@@ -110,16 +79,32 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     Ok(action)
 }
 
+/// Handles a packet for an address that is in use on another network than the sender's. A machine
+/// outside may have the same address, since a subnet is hidden only from the containers on it.
+#[inline(always)]
+pub(crate) fn to_other_network(packet: &Packet<'_>, sender: &Endpoint) -> Refusal {
+    if sender.flags & OUTBOUND == 0 || route::place(packet) == Place::Subnet {
+        return DropReason::OtherNetwork.into();
+    }
+    tail_calls::tail_call(packet, NO_ENDPOINT)
+}
+
 /// Sends a packet out of the cluster. If it cannot leave, the sender gets an ICMP error at once.
 #[inline(always)]
 fn send_out(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
-    let reason = match masquerade_new(packet, sender) {
+    let (error, reason) = match masquerade_new(packet, sender) {
+        Ok(Some(action)) => return Ok(action),
+        Ok(None) => {
+            // The error's source, by which the node appears in a traceroute.
+            packet.destination = Route::current()?.source;
+            (unreachable::EXPIRED, DropReason::Unroutable)
+        }
         Err(Refusal::Drop(
             reason @ (DropReason::Internal | DropReason::Unroutable | DropReason::NoPort),
-        )) if packet.has_ports() && is_forwarded(&packet.destination) => reason,
-        outcome => return outcome,
+        )) if packet.has_ports() && is_forwarded(&packet.destination) => (reason as u32, reason),
+        Err(refusal) => return Err(refusal),
     };
-    let answered = unreachable::answer(packet, sender, reason as u32);
+    let answered = unreachable::answer(packet, sender, error);
     if answered < 0 {
         return Err(reason.into());
     }
@@ -127,16 +112,16 @@ fn send_out(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> 
     Ok(answered as i32)
 }
 
+/// Handles the first packet of a flow, and later ones that [`forward_known`] cannot send. Returns
+/// `None` if the packet's time to live is over.
 #[inline(always)]
-fn masquerade_new(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
-    let route = match ROUTES.get(&lpm_trie::Key::new(128, packet.destination.0)) {
-        // The node has an address of its own in the subnets of its own networks.
-        Some(&OVERLAY_ROUTE) if found!(NODE_ADDRESSES, &packet.destination).is_none() => {
-            return Err(DropReason::NoEndpoint.into());
-        }
-        Some(ifindex) => *ifindex,
-        None => 0,
-    };
+fn masquerade_new(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<Option<i32>, Refusal> {
+    // The node has an address of its own in the subnets of its own networks.
+    let is_local = route::is_local(&packet.destination);
+    let place = if is_local { Place::Elsewhere } else { route::place(packet) };
+    if place == Place::Subnet {
+        return Err(DropReason::NoEndpoint.into());
+    }
     if sender.flags & OUTBOUND == 0 {
         return Err(DropReason::Internal.into());
     }
@@ -149,31 +134,122 @@ fn masquerade_new(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Ref
         };
         packet.source_port = identifier;
     }
-    let Exit { address, ifindex } = select_exit(packet, route)?;
-    let known = match Entry::of(packet)?.find() {
-        Some(flow) if is_masqueraded(flow, sender) && flow.address == address => flow.port,
-        _ => [0; 2],
+    let known = Entry::of(packet)?.find().filter(|flow| is_masqueraded(flow, sender));
+    let (called, route) = (packet.destination, Route::current()?);
+    let ifindex = if is_local || place == Place::Gateway {
+        exit_to_host(packet, route, place == Place::Gateway)?
+    } else {
+        let ifindex = exit_by_route(packet, route, known)?;
+        if rewrite::time_to_live(packet)? <= 1 {
+            return Ok(None);
+        }
+        ifindex
     };
-    if known != [0; 2] && !packet.has_ports() {
-        return send(packet, &address, known, ifindex);
+    let known = known.filter(|flow| flow.address == route.source);
+    let port = match known {
+        Some(flow) if !packet.opens() => {
+            if flow.ingress_task != ifindex {
+                let entry = Entry::of(packet)?;
+                entry.key.destination = called;
+                entry.flow = *flow;
+                entry.flow.ingress_task = ifindex;
+                entry.put();
+            }
+            flow.port
+        }
+        _ => {
+            let known = known.map_or(0, |flow| u16::from_be_bytes(flow.port)).into();
+            match masquerade_ports::for_container(packet, &route.source, sender, known) {
+                0 => return Err(DropReason::NoPort.into()),
+                port => add_flow(packet, &called, ifindex, port),
+            }
+        }
+    };
+    send(packet, route, port, ifindex).map(Some)
+}
+
+/// Adds the flow of the container's packets. The current entry is that of the answers. `called` is
+/// the destination that the packet came with.
+#[inline(always)]
+fn add_flow(packet: &Packet<'_>, called: &Address, ifindex: u32, port: u32) -> [u8; 2] {
+    let port = (port as u16).to_be_bytes();
+    let Some(entry) = flows::scratch() else { return port };
+    let is_translated = *called != packet.destination;
+    if is_translated {
+        entry.flow.node = *called;
+        entry.put();
+        entry.flow.node = packet.destination;
     }
-    let port = match allocate_port(packet, &address, sender.task, u16::from_be_bytes(known).into())
-    {
-        0 => return Err(DropReason::NoPort.into()),
-        port => (port as u16).to_be_bytes(),
-    };
-    let entry = Entry::of(packet)?;
-    entry.flow = Flow {
-        address,
-        task: sender.task,
-        action: FlowAction::Masquerade as u32,
-        ingress_task: ifindex,
-        port,
-        state_flags: state_flags::FIRST,
-        ..Flow::default()
-    };
+    entry.flow.address = entry.key.destination;
+    entry.flow.action = FlowAction::Masquerade as u32;
+    entry.flow.ingress_task = ifindex;
+    entry.flow.port = port;
+    entry.flow.state_flags = state_flags::FIRST;
+    (entry.key.source, entry.key.destination) = (packet.source, *called);
+    (entry.key.source_port, entry.key.destination_port) =
+        (packet.source_port, packet.destination_port);
     entry.put();
-    send(packet, &address, port, ifindex)
+    port
+}
+
+/// Sets the source address of a packet for the host itself, and returns the interface.
+#[inline(always)]
+fn exit_to_host(
+    packet: &mut Packet<'_>,
+    route: &mut Route,
+    to_gateway: bool,
+) -> Result<u32, Refusal> {
+    let masquerade = masquerade()?;
+    if to_gateway {
+        let host = if packet.v6 { &masquerade.host_v6 } else { &masquerade.host_v4 };
+        if *host == Address::NONE {
+            return Err(DropReason::Unroutable.into());
+        }
+        rewrite::address(packet, End::Destination, host)?;
+    }
+    if ports::published(&packet.destination, packet.destination_port, packet.protocol).is_some() {
+        route.source = packet.destination;
+        return Ok(deliver::config()?.uplink_ifindex);
+    }
+    let Some(host_veth) = route::egress_interface(masquerade.host_veth_ifindex, packet.v6) else {
+        return Err(DropReason::Unroutable.into());
+    };
+    route.source = host_veth.address;
+    Ok(masquerade.host_veth_ifindex)
+}
+
+/// Looks up the source address and the route of a packet that leaves the host, and returns the
+/// interface. A TCP connection keeps its address, like one of the host, and ends with it.
+#[inline(always)]
+fn exit_by_route(
+    packet: &Packet<'_>,
+    route: &mut Route,
+    known: Option<&Flow>,
+) -> Result<u32, Refusal> {
+    if !is_forwarded(&packet.destination) {
+        return Err(DropReason::Unroutable.into());
+    }
+    if is_link_local(&packet.destination) && masquerade()?.flags & NO_LINK_LOCAL != 0 {
+        return Err(DropReason::Internal.into());
+    }
+    match known {
+        Some(flow) if packet.protocol == TCP && !packet.opens() => {
+            if !route::is_local(&flow.address) {
+                return Err(tail_calls::reset(packet, DropReason::NoFlow));
+            }
+            route.source = flow.address;
+        }
+        _ => route.choose_source(packet)?,
+    }
+    let size = if too_big::may_be_fragmented(packet) { ANY_SIZE } else { too_big::size(packet) };
+    match route.follow(packet, size)? {
+        Found::TooBig(mtu) => Err(tail_calls::too_big(packet, mtu)),
+        // The host's routes to containers lead to no such interface.
+        Found::Interface(ifindex) if route::egress_interface(ifindex, packet.v6).is_some() => {
+            Ok(ifindex)
+        }
+        Found::Interface(_) => Err(DropReason::Unroutable.into()),
+    }
 }
 
 /// Whether a flow is masqueraded for this container. An earlier container may have had the same
@@ -183,28 +259,49 @@ pub(crate) fn is_masqueraded(flow: &Flow, sender: &Endpoint) -> bool {
     flows::is(flow, FlowAction::Masquerade) && flow.task == sender.task
 }
 
-/// Sends out a packet of a known flow.
+/// Sends out a packet of a known flow. Its route is looked up each time, so that no packet goes past a
+/// VPN that has come up since the first one.
 #[inline(always)]
 pub(crate) fn forward_known(packet: &mut Packet<'_>, flow: &Flow) -> Result<i32, Refusal> {
-    let (address, port, ifindex) = (flow.address, flow.port, flow.ingress_task);
-    send(packet, &address, port, ifindex)
+    let (route, port, ifindex) = (Route::current()?, flow.port, flow.ingress_task);
+    route.source = flow.address;
+    if flow.node != Address::NONE {
+        rewrite::address(packet, End::Destination, &flow.node)?;
+    } else if !is_unchanged(packet, route, ifindex) {
+        return Err(tail_calls::tail_call(packet, EGRESS));
+    }
+    send(packet, route, port, ifindex)
+}
+
+/// Whether a packet of a known flow can leave like the last one. Not inlined, since `from_container`
+/// has little stack left.
+#[inline(never)]
+fn is_unchanged(packet: &Packet<'_>, route: &mut Route, ifindex: u32) -> bool {
+    let is_for_host = route.source == packet.destination
+        || masquerade().is_ok_and(|masquerade| masquerade.host_veth_ifindex == ifindex);
+    is_for_host
+        || found!(NODE_ADDRESSES, &route.source).is_some()
+            && rewrite::time_to_live(packet).is_ok_and(|time| time > 1)
+            && route
+                .follow(packet, too_big::size(packet))
+                .is_ok_and(|found| found == Found::Interface(ifindex))
 }
 
 #[inline(always)]
 fn send(
     packet: &mut Packet<'_>,
-    address: &Address,
+    route: &mut Route,
     port: [u8; 2],
     ifindex: u32,
 ) -> Result<i32, Refusal> {
-    let to_itself = *address == packet.destination;
-    translate(packet, End::Source, address, port)?;
-    if to_itself {
+    translate(packet, End::Source, &route.source, port)?;
+    if packet.source == packet.destination {
         deliver::receive_on(packet, ifindex)
     } else if ifindex == masquerade()?.host_veth_ifindex {
         deliver::to_host_stack(packet, ifindex)
     } else {
-        deliver::out_of(packet, ifindex)
+        rewrite::lower_time_to_live(packet)?;
+        route.send(packet)
     }
 }
 
@@ -219,36 +316,52 @@ pub(crate) fn to_client(packet: &mut Packet<'_>, ifindex: u32) -> Result<i32, Re
     deliver::out_of(packet, ifindex)
 }
 
-/// If the packet is an answer to a masqueraded flow, delivers it to the flow's container. Otherwise
-/// returns `None`.
+/// If the packet is an answer to a masqueraded flow, delivers it. Otherwise returns `None`.
 #[inline(always)]
-pub(crate) fn answer(packet: &mut Packet<'_>) -> Result<Option<i32>, Refusal> {
-    let masquerade = masquerade()?;
+pub(crate) fn find_and_answer(packet: &mut Packet<'_>) -> Result<Option<i32>, Refusal> {
     if !packet.has_ports() {
         let Ok(Some(identifier)) = ping::identifier(packet, ping::Echo::Reply) else {
             return Ok(None);
         };
         packet.destination_port = identifier;
     }
-    let offset = u16::from_be_bytes(packet.destination_port).wrapping_sub(masquerade.first_port);
-    if offset >= masquerade.ports {
-        return Ok(None);
+    let entry = Entry::of(packet)?;
+    match entry.find() {
+        Some(flow) if flows::is(flow, FlowAction::Unmasquerade) => answer(packet, entry, flow),
+        _ => Ok(None),
     }
-    let flow = match Entry::of(packet)?.track(packet)? {
-        Some(flow) if flows::is(flow, FlowAction::Unmasquerade) => flow,
-        _ => return Ok(None),
-    };
+}
+
+/// Delivers an answer to a masqueraded flow. Returns `None` if the flow's container is gone.
+#[inline(always)]
+pub(crate) fn answer(
+    packet: &mut Packet<'_>,
+    entry: &Entry,
+    flow: &Flow,
+) -> Result<Option<i32>, Refusal> {
+    entry.update_state(flow, packet.flags, false);
     if flow.task == HOST_TASK {
-        return host::answer(packet, flow).map(Some);
+        if flow.node != Address::NONE {
+            return host::answer(packet, flow).map(Some);
+        }
+        // See `to_link`.
+        rewrite::port(packet, End::Destination, flow.port)?;
+        return Ok(Some(TC_ACT_UNSPEC));
     }
     let (address, port) = (flow.address, flow.port);
     let receiver = match found!(ENDPOINTS, &address) {
         Some(receiver) if receiver.task == flow.task && receiver.ifindex != 0 => receiver,
-        // The container is gone. The packet passes to the host's own stack, which answers the
-        // sender.
         _ => return Ok(None),
     };
     vlan::untag(packet)?;
+    if flow.node != Address::NONE {
+        rewrite::address(packet, End::Source, &flow.node)?;
+    } else if packet.source != packet.destination
+        && packet.ifindex() != masquerade()?.host_veth_ifindex
+    {
+        // Clouds keep their credentials from containers by a time to live of one.
+        rewrite::lower_time_to_live(packet)?;
+    }
     translate(packet, End::Destination, &address, port)?;
     deliver::into_container(packet, receiver).map(Some)
 }
@@ -262,12 +375,14 @@ pub(crate) fn error(
 ) -> Result<i32, Refusal> {
     let (address, port) = (flow.address, flow.port);
     let receiver = match found!(ENDPOINTS, &address) {
-        Some(receiver) if receiver.task == flow.task && receiver.ifindex != 0 => receiver,
+        Some(receiver) if receiver.task == flow.task && receiver.ifindex != 0 => Some(receiver),
+        // See `to_link`.
+        _ if flow.task == HOST_TASK && flow.node == Address::NONE => None,
         _ => return Err(Refusal::Pass),
     };
     vlan::untag(packet)?;
     icmp::translate(packet, quoted, End::Destination, &address, port)?;
-    deliver::into_container(packet, receiver)
+    receiver.map_or(Err(Refusal::Pass), |receiver| deliver::into_container(packet, receiver))
 }
 
 #[inline(always)]
@@ -286,195 +401,26 @@ fn translate(
     packet.store(packet.transport + IDENTIFIER, port)
 }
 
-/// Selects interface and source address for a packet. `route` is the interface of the host's route.
-#[inline(always)]
-fn select_exit(packet: &Packet<'_>, route: u32) -> Result<Exit, Refusal> {
-    let destination = packet.destination;
-    let ifindex = if found!(NODE_ADDRESSES, &destination).is_some() {
-        if ports::published(&destination, packet.destination_port, packet.protocol).is_some() {
-            return Ok(Exit { address: destination, ifindex: deliver::config()?.uplink_ifindex });
-        }
-        masquerade()?.host_veth_ifindex
-    } else if is_forwarded(&destination) {
-        route
-    } else {
-        0
-    };
-    let version = if packet.v6 { 6 } else { 4 };
-    match found!(EGRESS_LINKS, &EgressInterfaceKey { ifindex, version }) {
-        Some(interface) => Ok(Exit { address: interface.address, ifindex }),
-        None => Err(DropReason::Unroutable.into()),
-    }
-}
-
-/// Whether packets to the address may leave their link. Those to multicast, broadcast, link-local
-/// (RFC 3927, 7; RFC 4291, 2.5.6) and host-local addresses may not. For all others the host's routes
-/// decide. They include addresses of translators (RFC 6052) and reserved ones, which some clouds
-/// use.
+/// Whether packets to the address may leave the container's link. Those to multicast, broadcast and
+/// host-local addresses may not, nor those to link-local ones of IPv6 (RFC 4291, 2.5.6). For all others
+/// the host's routes decide. They include addresses of translators (RFC 6052) and reserved ones, which
+/// some clouds use.
 #[inline(always)]
 fn is_forwarded(address: &Address) -> bool {
     let a = &address.0;
     if address.is_v4() {
         let is_broadcast = a[12] & a[13] & a[14] & a[15] == 255;
-        let is_link_local = a[12] == 169 && a[13] == 254;
-        !(a[12] == 0 || a[12] == 127 || a[12] >> 4 == 14 || is_broadcast || is_link_local)
+        !(a[12] == 0 || a[12] == 127 || a[12] >> 4 == 14 || is_broadcast)
     } else {
         let is_link_local = a[0] == 0xfe && a[1] >> 6 == 2;
         !(a[0] == 0 && a[1] == 0 || a[0] == 0xff || is_link_local)
     }
 }
 
-/// Allocates a port for a new flow and adds the entry for its answers. `known` is the port the flow
-/// already has, or 0. Returns 0 when no port is free.
-///
-/// Inlined, since `from_host` has no stack for a call within a call.
+/// RFC 3927.
 #[inline(always)]
-pub(crate) fn allocate_port(packet: &Packet<'_>, address: &Address, task: u64, known: u32) -> u32 {
-    match prepare_answers(packet, address, task, known) {
-        0 => 0,
-        port => claim_any_port(packet, port),
-    }
-}
-
-/// Makes the flow of the answers the current entry. Returns the first port to try, or 0.
-#[inline(never)]
-fn prepare_answers(packet: &Packet<'_>, address: &Address, task: u64, known: u32) -> u32 {
-    let (Ok(masquerade), Ok(entry)) = (masquerade(), Entry::answering(packet)) else { return 0 };
-    entry.key.destination = *address;
-    entry.flow = Flow {
-        address: packet.source,
-        task,
-        action: FlowAction::Unmasquerade as u32,
-        port: packet.source_port,
-        state_flags: state_flags::FIRST,
-        ..Flow::default()
-    };
-    let (first, ports) = (u32::from(masquerade.first_port), u32::from(masquerade.ports));
-    if ports == 0 {
-        return 0;
-    }
-    if known == 0 { first + preferred_port(packet) % ports } else { known }
-}
-
-/// Tries `port` and then random ones. Returns the port that the current entry has got, or 0.
-#[inline(always)]
-fn claim_any_port(packet: &Packet<'_>, mut port: u32) -> u32 {
-    let Ok(masquerade) = masquerade() else { return 0 };
-    let has_ports = packet.has_ports().into();
-    for _ in 0..PORT_TRIES {
-        if shoal_claim_port(packet.skb(), packet.v6.into(), has_ports, port) != 0 {
-            return port;
-        }
-        port = u32::from(masquerade.first_port) + random::below(masquerade.ports.into());
-    }
-    0
-}
-
-/// The port that a socket gets if it is free. It does not depend on the destination (RFC 4787,
-/// 4.1).
-#[inline(always)]
-fn preferred_port(packet: &Packet<'_>) -> u32 {
-    let a = &packet.source.0;
-    let high = u64::from_be_bytes([a[0], a[1], a[2], a[3], a[4], a[5], a[6], a[7]]);
-    let low = u64::from_be_bytes([a[8], a[9], a[10], a[11], a[12], a[13], a[14], a[15]]);
-    let end = u64::from(u16::from_be_bytes(packet.source_port)) << 8 | u64::from(packet.protocol);
-    shoal_maps::mix(shoal_maps::mix(shoal_maps::mix(high) ^ low) ^ end) as u32
-}
-
-/// Adds the current entry with this port. Returns 0 instead if the port is published, if a socket of
-/// the host would receive the answers, or if another flow has it. Global, so that the verifier checks
-/// it once and not for each try.
-#[unsafe(no_mangle)]
-#[inline(never)]
-extern "C" fn shoal_claim_port(skb: *mut __sk_buff, v6: u32, has_ports: u32, port: u32) -> u64 {
-    let Some(entry) = flows::scratch() else { return 0 };
-    entry.key.destination_port = (port as u16).to_be_bytes();
-    let key = PortKey::new(entry.key.destination_port, entry.key.protocol);
-    if found!(PORTS, &key).is_some() || has_ports != 0 && finds_socket(skb, v6 != 0, &entry.key) {
-        return 0;
-    }
-    match holder(&entry.key, &entry.flow) {
-        Holder::Free => entry.put_new().into(),
-        Holder::Reusable => {
-            entry.put();
-            1
-        }
-        Holder::Other => 0,
-    }
-}
-
-/// The state of a port towards one destination.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Holder {
-    Free,
-    /// Used by this flow, or by one that has expired.
-    Reusable,
-    Other,
-}
-
-#[inline(always)]
-fn holder(answers: &FlowKey, wanted: &Flow) -> Holder {
-    let Some(held) = found!(FLOWS, answers) else { return Holder::Free };
-    if !flows::is(held, FlowAction::Unmasquerade) {
-        return Holder::Other;
-    }
-    if held.address == wanted.address && held.port == wanted.port {
-        return Holder::Reusable;
-    }
-    if flows::has_expired(held, answers.protocol) { Holder::Reusable } else { Holder::Other }
-}
-
-/// Whether a socket of the host would receive the answers.
-#[inline(never)]
-pub(crate) fn has_host_socket(packet: &Packet<'_>, answers: &FlowKey) -> bool {
-    packet.has_ports() && finds_socket(packet.skb(), packet.v6, answers)
-}
-
-#[inline(always)]
-fn finds_socket(skb: *mut __sk_buff, v6: bool, answers: &FlowKey) -> bool {
-    // SAFETY: zero is a valid value of every field.
-    let mut tuple: bpf_sock_tuple = unsafe { core::mem::zeroed() };
-    let words = |address: &Address| {
-        let a = &address.0;
-        let word = |at: usize| u32::from_ne_bytes([a[at], a[at + 1], a[at + 2], a[at + 3]]);
-        [word(0), word(4), word(8), word(12)]
-    };
-    let (from, to) = (words(&answers.source), words(&answers.destination));
-    let ports =
-        (u16::from_ne_bytes(answers.source_port), u16::from_ne_bytes(answers.destination_port));
-    let length = if v6 {
-        tuple.__bindgen_anon_1.ipv6 =
-            aya_ebpf::bindings::bpf_sock_tuple__bindgen_ty_1__bindgen_ty_2 {
-                saddr: from,
-                daddr: to,
-                sport: ports.0,
-                dport: ports.1,
-            };
-        36
-    } else {
-        tuple.__bindgen_anon_1.ipv4 =
-            aya_ebpf::bindings::bpf_sock_tuple__bindgen_ty_1__bindgen_ty_1 {
-                saddr: from[3],
-                daddr: to[3],
-                sport: ports.0,
-                dport: ports.1,
-            };
-        12
-    };
-    let (ctx, tuple) = (skb.cast(), &raw mut tuple);
-    // SAFETY: the tuple is at least `length` bytes; the socket found is released.
-    unsafe {
-        let socket = if answers.protocol == TCP {
-            bpf_skc_lookup_tcp(ctx, tuple, length, CURRENT_NETNS, 0)
-        } else {
-            bpf_sk_lookup_udp(ctx, tuple, length, CURRENT_NETNS, 0)
-        };
-        if socket.is_null() {
-            return false;
-        }
-        bpf_sk_release(socket.cast());
-    }
-    true
+fn is_link_local(address: &Address) -> bool {
+    address.is_v4() && address.0[12] == 169 && address.0[13] == 254
 }
 
 #[inline(always)]

@@ -24,7 +24,7 @@ use crate::{
     packet::Packet,
     ping, policy, ports,
     rewrite::End,
-    tail_calls, vlan,
+    route, tail_calls, vlan,
 };
 
 /// ICMP from outside. If it belongs to no flow, it passes to the host's own stack.
@@ -32,10 +32,10 @@ use crate::{
 pub(crate) fn from_uplink(ctx: &TcContext) -> Result<i32, Refusal> {
     let mut packet = Packet::unread(ctx);
     let mut quoted = Packet::unread(ctx);
-    if packet.read_untagged().is_err() {
+    if packet.read_after(route::link_header(ctx)).is_err() {
         return Err(Refusal::Pass);
     }
-    if let Some(action) = egress::answer(&mut packet)? {
+    if let Some(action) = egress::find_and_answer(&mut packet)? {
         return Ok(action);
     }
     if !matches!(icmp::quoted(&packet, &mut quoted), Ok(true)) {
@@ -52,6 +52,9 @@ pub(crate) fn from_uplink(ctx: &TcContext) -> Result<i32, Refusal> {
     vlan::untag(&packet)?;
     if task.node == Address::NONE {
         return to_task(&mut packet, &mut quoted, vni);
+    }
+    if packet.base == 0 {
+        deliver::put_blank_ethernet(&mut packet)?;
     }
     let config = deliver::config()?;
     geneve::encapsulate(&mut packet, &config.overlay, &task.node, vni)?;
@@ -99,14 +102,14 @@ fn forward(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
         return match vip.network == sender.network {
             true if packet.fragment => Err(DropReason::Fragment.into()),
             true => ping::answer(packet, sender),
-            false => Err(DropReason::OtherNetwork.into()),
+            false => Err(egress::to_other_network(packet, sender)),
         };
     }
     let Some(receiver) = found!(ENDPOINTS, &packet.destination) else {
         return Err(tail_calls::tail_call(packet, NO_ENDPOINT));
     };
     if receiver.network != sender.network {
-        return Err(DropReason::OtherNetwork.into());
+        return Err(egress::to_other_network(packet, sender));
     }
     if receiver.task == 0 {
         // A node's own address accepts packets from nodes alone.

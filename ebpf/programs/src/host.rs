@@ -2,30 +2,31 @@
 //!
 //! ```text
 //! 127.0.0.1:50000 ─▶ 127.0.0.1:8080   leaves by the loopback device
-//!      node:13700 ─▶ node:8080        received on the uplink, like a container's to its own node
-//!       node:8080 ─▶ node:13700       the answer, at the uplink
+//!      node:43700 ─▶ node:8080        received on the uplink, like a container's to its own node
+//!       node:8080 ─▶ node:43700       the answer, at the uplink
 //!  127.0.0.1:8080 ─▶ 127.0.0.1:50000  received on the loopback device
 //! ```
 //!
 //! Any other packet that the host sends to itself costs one look-up and passes.
 use aya_ebpf::programs::TcContext;
-use shoal_maps::{
-    Address, DropReason, EgressInterfaceKey, Flow, FlowAction, HOST_TASK, LOOPBACK_IFINDEX,
-    state_flags,
-};
+use shoal_maps::{Address, DropReason, Flow, FlowAction, HOST_TASK, LOOPBACK_IFINDEX, state_flags};
 
 use crate::{
-    Refusal, deliver, egress,
+    Refusal, deliver, firewall,
     flows::{self, Entry},
-    maps::found,
+    masquerade_ports,
     packet::{Packet, TCP},
     ports,
     rewrite::{self, End},
+    route,
 };
 
 /// Handles one packet.
 #[inline(always)]
 pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
+    if let Some(action) = firewall::from_loopback(ctx)? {
+        return Ok(action);
+    }
     let mut packet = Packet::unread(ctx);
     if packet.read_ethernet().is_err() || packet.fragment || !packet.has_ports() {
         return Err(Refusal::Pass);
@@ -52,7 +53,9 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
         if !packet.opens() {
             return Err(Refusal::Pass);
         }
-    } else if port.host_task == 0 && egress::has_host_socket(&packet, &Entry::of(&packet)?.key) {
+    } else if port.host_task == 0
+        && masquerade_ports::has_host_socket(&packet, &Entry::of(&packet)?.key)
+    {
         // A socket of the host would receive this datagram, which may be an answer. The daemon
         // itself has sockets at the ports that are published on this node alone, so the check is
         // left out for those.
@@ -67,11 +70,11 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     if address != original {
         rewrite::address(&mut packet, End::Destination, &address)?;
     }
-    let port = match egress::allocate_port(&packet, &address, HOST_TASK, known.into()) {
+    let port = match masquerade_ports::allocate(&packet, &address, HOST_TASK, known.into()) {
         0 => return Err(DropReason::NoPort.into()),
         port => (port as u16).to_be_bytes(),
     };
-    // `allocate_port` has added the entry of the answers. The original destination is stored there.
+    // `allocate` has added the entry of the answers. The original destination is stored there.
     let entry = Entry::answering(&packet)?;
     entry.key.destination_port = port;
     entry.key.destination = address;
@@ -96,15 +99,14 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
 /// address for a loopback address. `None` if the destination is not an address of the node.
 #[inline(always)]
 fn own_address(packet: &Packet<'_>) -> Result<Option<Address>, Refusal> {
-    if found!(NODE_ADDRESSES, &packet.destination).is_some() {
+    if route::is_local(&packet.destination) {
         return Ok(Some(packet.destination));
     }
     if !is_loopback(&packet.destination) {
         return Ok(None);
     }
     let ifindex = deliver::config()?.uplink_ifindex;
-    let version = if packet.v6 { 6 } else { 4 };
-    Ok(found!(EGRESS_LINKS, &EgressInterfaceKey { ifindex, version }).map(|uplink| uplink.address))
+    Ok(route::egress_interface(ifindex, packet.v6).map(|uplink| uplink.address))
 }
 
 /// RFC 1122, 3.2.1.3 (g); RFC 4291, 2.5.3.

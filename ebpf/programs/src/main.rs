@@ -8,6 +8,7 @@
 //! | tcx ingress, `shoal0` (no link header) | `from_overlay` | [`overlay`] |
 //! | tcx ingress, uplinks | `from_uplink` | [`uplink`] |
 //! | tcx ingress, the host's other interfaces | `from_link` | [`egress`] |
+//! | tcx egress, uplinks and other interfaces | `to_link` | [`to_link`] |
 //! | tcx egress, loopback device | `from_host` | [`host`] |
 //! | tcx ingress, uplinks, for transport `direct` | `from_node` | [`direct`] |
 //! | tail calls | `service`, `no_endpoint`, `answer`, `icmp_*` | [`container`], [`no_endpoint`], [`tail_calls`], [`errors`] |
@@ -30,6 +31,7 @@ mod direct;
 mod egress;
 mod errors;
 mod events;
+mod firewall;
 mod flows;
 mod fragments;
 mod geneve;
@@ -38,6 +40,7 @@ mod host;
 mod icmp;
 mod load;
 mod maps;
+mod masquerade_ports;
 mod mss;
 mod no_endpoint;
 mod overlay;
@@ -50,10 +53,12 @@ mod records;
 mod reset;
 mod retry;
 mod rewrite;
+mod route;
 mod sockets;
 mod source;
 mod tail_calls;
 mod tcp;
+mod to_link;
 mod too_big;
 mod trim;
 mod unreachable;
@@ -153,6 +158,12 @@ pub fn from_link(ctx: TcContext) -> i32 {
     verdict(&ctx, EventHook::Uplink, egress::from_link(&ctx))
 }
 
+/// Packets that leave by one of the host's interfaces.
+#[classifier]
+pub fn to_link(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Uplink, to_link::handle(&ctx))
+}
+
 /// Packets from the host to itself.
 #[classifier]
 pub fn from_host(ctx: TcContext) -> i32 {
@@ -174,7 +185,7 @@ pub fn mesh(ctx: TcContext) -> i32 {
 /// Packets from outside on the uplink.
 #[classifier]
 pub fn from_uplink(ctx: TcContext) -> i32 {
-    verdict(&ctx, EventHook::Uplink, uplink::handle(&ctx))
+    verdict(&ctx, EventHook::Uplink, uplink::handle(&ctx, packet::ETHERNET))
 }
 
 /// Packets from other nodes outside the tunnel.
@@ -251,4 +262,4 @@ fn panic(_: &core::panic::PanicInfo<'_>) -> ! {
 
 #[unsafe(link_section = "license")]
 #[unsafe(no_mangle)]
-static LICENSE: [u8; 11] = *b"Apache-2.0\0";
+static LICENSE: [u8; 13] = *b"Dual MIT/GPL\0";

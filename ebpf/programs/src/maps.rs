@@ -13,10 +13,10 @@ use shoal_maps::{
     MAX_BACKEND_GROUPS, MAX_BACKENDS, MAX_CACHED_CALLERS, MAX_CACHED_SOCKETS, MAX_CALLERS,
     MAX_EGRESS_INTERFACES, MAX_EJECTED, MAX_ENDPOINTS, MAX_EXPECTED_REPLIES, MAX_FLOWS,
     MAX_FRAGMENTS, MAX_HALF_OPEN, MAX_HOST_PORTS, MAX_NODE_ADDRESSES, MAX_PORT_ENTRIES,
-    MAX_PORT_TASKS, MAX_PROGRAMS, MAX_ROUND_ROBIN, MAX_ROUTES, MAX_UDP_FLOWS, MAX_VIPS, Masquerade,
-    NodeConfig, PortKey, PortTasks, PortTasksKey, PublishedPort, RoundRobinKey, SlotKey, SocketVip,
-    Traffic, UdpForward, UdpForwardKey, UdpReverse, UdpReverseKey, VIP_FILTER_WORDS, Vip,
-    vip_filter_bit,
+    MAX_PORT_TASKS, MAX_PROGRAMS, MAX_ROUND_ROBIN, MAX_ROUTES, MAX_SOURCES, MAX_UDP_FLOWS,
+    MAX_VIPS, Masquerade, NodeConfig, PortKey, PortTasks, PortTasksKey, PublishedPort,
+    RoundRobinKey, SlotKey, SocketVip, Traffic, UdpForward, UdpForwardKey, UdpReverse,
+    UdpReverseKey, VIP_FILTER_WORDS, Vip, vip_filter_bit,
 };
 
 /// The kernel allocates memory for each entry when it is added, since most clusters' tables are far
@@ -114,6 +114,9 @@ pub(crate) static EGRESS_LINKS: HashMap<EgressInterfaceKey, EgressInterface> =
 /// By [`Address`] and prefix length.
 #[map]
 pub(crate) static ROUTES: LpmTrie<[u8; 16], u32> = LpmTrie::with_max_entries(MAX_ROUTES, 0);
+/// By [`shoal_maps::source_key`] and prefix length.
+#[map]
+pub(crate) static SOURCES: LpmTrie<[u8; 20], Address> = LpmTrie::with_max_entries(MAX_SOURCES, 0);
 /// Memory that can be mapped starts at a page, so that entries begin at cache lines.
 #[map]
 pub(crate) static SOCKET_CACHE: Array<CachedSocket> =

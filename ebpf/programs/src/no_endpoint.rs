@@ -13,7 +13,7 @@ use crate::{
     fragments,
     maps::found,
     packet::{Packet, TCP},
-    ports, tail_calls,
+    ports, route, tail_calls,
 };
 
 /// Handles one packet.
@@ -58,7 +58,7 @@ fn route(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
 fn is_for_host(packet: &Packet<'_>, sender: &Endpoint) -> bool {
     let (address, port) = (&packet.destination, packet.destination_port);
     sender.flags & HOST_ROUTE != 0
-        && found!(NODE_ADDRESSES, address).is_some()
+        && route::is_local(address)
         && (packet.protocol == TCP && !packet.opens()
             || ports::published(address, port, packet.protocol).is_none())
 }

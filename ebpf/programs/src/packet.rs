@@ -163,6 +163,12 @@ impl<'a> Packet<'a> {
         if self.ethertype() == ethertype { Ok(()) } else { Err(DropReason::Malformed.into()) }
     }
 
+    /// Parses the packet of a device whose link header has so many bytes: none, or Ethernet's.
+    #[inline(always)]
+    pub(crate) fn read_after(&mut self, link_header: u32) -> Result<(), Refusal> {
+        if link_header == 0 { self.read_ip(0) } else { self.read_untagged() }
+    }
+
     /// Parses the packet at the offset of an IP header of either version.
     #[inline(always)]
     pub(crate) fn read_ip(&mut self, base: u32) -> Result<(), Refusal> {

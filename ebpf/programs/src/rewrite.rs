@@ -110,6 +110,32 @@ pub(crate) fn port(packet: &mut Packet<'_>, end: End, new: [u8; 2]) -> Result<()
     Ok(())
 }
 
+/// Offsets of the time to live (RFC 791, 3.1) and of the hop limit (RFC 8200, 3).
+#[inline(always)]
+fn time_to_live_at(packet: &Packet<'_>) -> u32 {
+    packet.base + if packet.v6 { 7 } else { 8 }
+}
+
+#[inline(always)]
+pub(crate) fn time_to_live(packet: &Packet<'_>) -> Result<u8, Refusal> {
+    packet.load(time_to_live_at(packet))
+}
+
+/// Lowers the time to live, as a router does. Refuses a packet whose time is over.
+#[inline(never)]
+pub(crate) fn lower_time_to_live(packet: &Packet<'_>) -> Result<(), Refusal> {
+    let old = time_to_live(packet)?;
+    if old <= 1 {
+        return Err(DropReason::Unroutable.into());
+    }
+    if !packet.v6 {
+        let [from, to] = [old, old - 1].map(|time| u16::from_ne_bytes([time, 0]).into());
+        // SAFETY: the helper checks the offset.
+        check(unsafe { bpf_l3_csum_replace(packet.skb(), packet.base + 10, from, to, 2) })?;
+    }
+    packet.store(time_to_live_at(packet), old - 1)
+}
+
 /// Writes a new acknowledgement number. The packet must be TCP.
 #[inline(always)]
 pub(crate) fn acknowledgement(packet: &Packet<'_>, old: u32, new: u32) -> Result<(), Refusal> {

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// IPv4's flag "don't fragment" in the first byte of the fragment field (RFC 791, 3.1).
-const DONT_FRAGMENT: u8 = 0x40;
+pub(crate) const DONT_FRAGMENT: u8 = 0x40;
 /// Every link carries IPv6 packets of this size (RFC 8200, 5), so smaller ones are never too big.
 const V6_MINIMUM: u32 = 1_280;
 /// Bytes quoted behind the IP header: RFC 792 requires 64 bits, which contain the ports and TCP's
@@ -62,30 +62,29 @@ pub(crate) fn exceeds(packet: &Packet<'_>, limit: u32) -> Result<Option<u32>, Re
 
 #[inline(always)]
 fn exceeds_singly(packet: &Packet<'_>, limit: u32) -> Result<Option<u32>, Refusal> {
+    let limit = if packet.v6 { limit.max(V6_MINIMUM) } else { limit };
+    // A packet that may be fragmented is sent whole, and WireGuard's datagram is fragmented.
+    Ok((size(packet) > limit && !may_be_fragmented(packet)).then_some(limit))
+}
+
+/// The packet's size on a wire, bytes; for a GSO packet that of its segments.
+#[inline(always)]
+pub(crate) fn size(packet: &Packet<'_>) -> u32 {
     // SAFETY: the context is valid for the run of the program.
-    let segment = unsafe { (*packet.skb()).gso_size };
-    let size = match segment {
+    match unsafe { (*packet.skb()).gso_size } {
         0 => packet.length,
         // TCP options are not counted. They are a few bytes, which do not justify the cost of
         // parsing.
-        _ => {
+        segment => {
             let header = if packet.protocol == TCP { 20 } else { 8 };
             packet.transport - packet.base + header + segment
         }
-    };
-    let limit = if packet.v6 { limit.max(V6_MINIMUM) } else { limit };
-    if size <= limit {
-        return Ok(None);
     }
-    if !packet.v6 {
-        let fragment: [u8; 2] = packet.load(packet.base + 6)?;
-        if fragment[0] & DONT_FRAGMENT == 0 {
-            // The packet may be fragmented. It is sent whole, and WireGuard's datagram is
-            // fragmented.
-            return Ok(None);
-        }
-    }
-    Ok(Some(limit))
+}
+
+#[inline(always)]
+pub(crate) fn may_be_fragmented(packet: &Packet<'_>) -> bool {
+    !packet.v6 && packet.load(packet.base + 6).is_ok_and(|flags: u8| flags & DONT_FRAGMENT == 0)
 }
 
 /// Turns a packet with an Ethernet header into the ICMP error that reports the MTU to its sender,

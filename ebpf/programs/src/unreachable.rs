@@ -6,6 +6,7 @@ use shoal_maps::{DropReason, Endpoint};
 use crate::{
     Refusal, deliver,
     packet::{ETHERNET, ICMP, ICMP_V6, Ipv4, Ipv6, Packet, UDP},
+    rewrite::last_word,
 };
 
 /// Bytes quoted behind the IP header: the ports and TCP's sequence number.
@@ -16,6 +17,10 @@ const NO_ROUTE: ([u8; 2], [u8; 2]) = ([3, 0], [1, 0]);
 /// The same for UDP: network unknown; reject route. Linux does not report "no route" to a connected
 /// UDP socket (`icmp_err_convert` in `net/ipv4/icmp.c`, `tab_unreach` in `net/ipv6/icmp.c`).
 const NO_ROUTE_UDP: ([u8; 2], [u8; 2]) = ([3, 6], [1, 6]);
+/// Time exceeded in transit.
+const TIME_EXCEEDED: ([u8; 2], [u8; 2]) = ([11, 0], [3, 0]);
+/// Asks for that error in place of a [`DropReason`].
+pub(crate) const EXPIRED: u32 = u32::MAX;
 const TTL: u8 = 64;
 
 /// Header of ICMP, the second half zero.
@@ -42,6 +47,8 @@ struct Pseudo {
 pub(crate) fn answer(packet: &mut Packet<'_>, sender: &Endpoint, reason: u32) -> i64 {
     let (v4, v6) = if reason == DropReason::Internal as u32 {
         PROHIBITED
+    } else if reason == EXPIRED {
+        TIME_EXCEEDED
     } else if packet.protocol == UDP {
         NO_ROUTE_UDP
     } else {
@@ -63,7 +70,6 @@ fn answer_v4(packet: &Packet<'_>, kind: [u8; 2]) -> Result<(), Refusal> {
     }
     cut(packet, ALL)?;
     let mut quoted: [u32; ALL as usize / 4] = packet.load(packet.base)?;
-    let ip: Ipv4 = packet.load(packet.base)?;
     let mut icmp = Icmp { kind, checksum: [0; 2], rest: [0; 4] };
     icmp.checksum = fold(sum(&mut quoted, sum(&mut icmp, 0)));
     let mut answer = Ipv4 {
@@ -75,8 +81,8 @@ fn answer_v4(packet: &Packet<'_>, kind: [u8; 2]) -> Result<(), Refusal> {
         ttl: TTL,
         protocol: ICMP,
         checksum: [0; 2],
-        source: ip.destination,
-        destination: ip.source,
+        source: last_word(&packet.destination).to_ne_bytes(),
+        destination: last_word(&packet.source).to_ne_bytes(),
     };
     answer.checksum = fold(sum(&mut answer, 0));
     grow(packet, HEADER + size_of::<Icmp>() as u32)?;

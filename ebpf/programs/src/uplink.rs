@@ -3,27 +3,28 @@
 //! stack.
 use aya_ebpf::programs::TcContext;
 use shoal_maps::{
-    Address, DropReason, EventHook, EventVerdict, Flow, FlowAction, ICMP_UPLINK, IngressTask,
-    PortKey, PublishedPort, port_address, state_flags,
+    ASK_FIREWALL, Address, DropReason, EventHook, EventVerdict, Flow, FlowAction, ICMP_UPLINK,
+    IngressTask, PortKey, PublishedPort, port_address, state_flags,
 };
 
 use crate::{
-    Refusal, balance, counters, deliver, egress, events,
+    Refusal, balance, counters, deliver, egress, events, firewall,
     flows::{self, Entry},
     fragments, geneve, health,
     maps::found,
-    mss, overlay,
+    masquerade_ports, mss, overlay,
     packet::{Packet, TCP},
-    ping, ports, retry, source, tail_calls, too_big, vlan,
+    ping, ports, retry, route, source, tail_calls, too_big, vlan,
 };
 
-/// Handles one packet.
+/// Handles one packet, whose link header has so many bytes.
 #[inline(always)]
-pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
+pub(crate) fn handle(ctx: &TcContext, link_header: u32) -> Result<i32, Refusal> {
+    let is_admitted = firewall::has_admitted(ctx)?;
     // Packets that cannot be parsed pass to the host's own stack.
     let mut packet = Packet::unread(ctx);
     if vlan::has_vlan_id(ctx)
-        || packet.read_untagged().is_err()
+        || packet.read_after(link_header).is_err()
         || fragments::restore_ports(&mut packet).is_err()
     {
         return Err(Refusal::Pass);
@@ -36,12 +37,17 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
             Err(Refusal::Pass)
         };
     }
-    if let Some(action) = egress::answer(&mut packet)? {
+    let entry = Entry::of(&packet)?;
+    let known = entry.find();
+    if let Some(flow) = known
+        && flows::is(flow, FlowAction::Unmasquerade)
+        && let Some(action) = egress::answer(&mut packet, entry, flow)?
+    {
         return Ok(action);
     }
     let key = PortKey::new(packet.destination_port, packet.protocol);
     let Some(mut port) = found!(PORTS, &key) else { return Err(Refusal::Pass) };
-    if found!(NODE_ADDRESSES, &packet.destination).is_none() {
+    if !route::is_local(&packet.destination) {
         return Err(Refusal::Pass);
     }
     if port.by_address != 0 {
@@ -52,7 +58,11 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     }
     overlay::check_access(&packet, port)?;
     vlan::untag(&packet)?;
-    let assigned = assign(&packet, port)?;
+    let assigned = assign(&packet, port, known, is_admitted)?;
+    if link_header == 0 {
+        // From here on the packet does not pass to the host any more.
+        deliver::put_blank_ethernet(&mut packet)?;
+    }
     // The ingress network may have no address of this family.
     let address = |task: &IngressTask| if packet.v6 { task.v6 } else { task.v4 };
     let Some((vni, task)) = assigned.filter(|(_, task)| address(task) != Address::NONE) else {
@@ -99,10 +109,12 @@ fn is_own(packet: &Packet<'_>) -> Result<bool, Refusal> {
 fn assign(
     packet: &Packet<'_>,
     port: &PublishedPort,
+    found: Option<&Flow>,
+    is_admitted: bool,
 ) -> Result<Option<(u32, &'static IngressTask)>, Refusal> {
     let entry = Entry::of(packet)?;
     let opening = packet.opens();
-    let open = entry.find().filter(|flow| flows::is(flow, FlowAction::MeshForward));
+    let open = found.filter(|flow| flows::is(flow, FlowAction::MeshForward));
     if let Some(flow) = open
         && !opening
         && let Some(task) = found!(INGRESS_TASKS, &flow.ingress_task)
@@ -127,8 +139,17 @@ fn assign(
         return Err(Refusal::Pass);
     }
     source::check(&packet.source)?;
-    if found!(NODE_ADDRESSES, &packet.source).is_some() && !is_own(packet)? {
+    if (packet.source == packet.destination || found!(NODE_ADDRESSES, &packet.source).is_some())
+        && !is_own(packet)?
+    {
         return Err(DropReason::SpoofedSource.into());
+    }
+    // The node's own containers and processes are no concern of the rules for its interfaces.
+    if !is_admitted
+        && egress::masquerade()?.flags & ASK_FIREWALL != 0
+        && packet.source != packet.destination
+    {
+        return Err(firewall::ask(packet));
     }
     let Some((chosen, task)) = balance::port_task(port, packet) else {
         return if port.backends == 0 { Ok(None) } else { Err(DropReason::NoBackend.into()) };
@@ -169,11 +190,11 @@ fn assign(
 /// its manager. A socket that would also accept another sender is a server's, and does not count.
 #[inline(always)]
 fn is_for_connection_of_host(packet: &Packet<'_>, entry: &mut Entry) -> bool {
-    if !egress::has_host_socket(packet, &entry.key) {
+    if !masquerade_ports::has_host_socket(packet, &entry.key) {
         return false;
     }
     entry.key.source_port = [0; 2];
-    let is_server = egress::has_host_socket(packet, &entry.key);
+    let is_server = masquerade_ports::has_host_socket(packet, &entry.key);
     entry.key.source_port = packet.source_port;
     !is_server
 }

@@ -14,6 +14,7 @@ mod dns;
 mod docker_host;
 mod docker_py;
 mod docker_sd;
+mod edge;
 mod egress;
 mod errors;
 mod events;

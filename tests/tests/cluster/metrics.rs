@@ -104,7 +104,8 @@ fn a_packet_that_isolation_drops_is_counted_with_its_reason() {
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);
     scene.network("met-a", &[]);
-    scene.network("met-b", &[]);
+    // From another network the packets would go to a machine outside with that address.
+    scene.network("met-b", &["--internal"]);
     // The task runs on a node that is on both networks.
     let here = ["--constraint", "node.hostname==node2", "--network"];
     scene.begin("met-a-probe", 1, &[&here[..], &["met-a"]].concat(), &[]);

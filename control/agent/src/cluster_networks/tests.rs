@@ -20,7 +20,7 @@ async fn a_manager_that_does_not_answer_holds_up_only_the_search_for_a_network()
         exec_root: "/nowhere".into(),
         bpf_root: "/nowhere".into(),
         flows: FlowSettings::default(),
-        xdp: false,
+        edge: shoal_network::EdgeConfig::default(),
         cgroup: "/nowhere".into(),
         net_program: Vec::new(),
         resolvers: Vec::new(),

@@ -36,6 +36,7 @@ pub(super) fn of_node(name: &str, health: &NodeHealth, now: Timestamp) -> Vec<Fi
     let mut found: Vec<Finding> =
         health.disks.iter().map(|disk| nearly_full(&object, name, disk)).collect();
     found.extend(super::oom_kills::findings(name, health));
+    found.extend(super::firewall::findings(name, &health.firewall));
     if let Some(end) = health.certificate_ends {
         let (severity, what) = match now < end {
             true => (

@@ -401,6 +401,25 @@ const CASES: &[Case] = &[
         "shoal service rollback web",
     ),
     (
+        "a published port that the firewall closes",
+        |s| {
+            let port = shoal_model::PortRange { udp: false, first: 8080, last: 8080 };
+            s.report("c", |h| h.firewall.closed = vec![port]);
+        },
+        Severity::Notice,
+        Fault::PortClosed,
+        "node host-c",
+        "8080/tcp",
+    ),
+    (
+        "a node of a release, whose ports stay open",
+        |s| s.report("c", |h| h.firewall.bypassed = Some(shoal_model::FirewallBypass::NotChosen)),
+        Severity::Notice,
+        Fault::FirewallBypassed,
+        "node host-c",
+        "earlier version",
+    ),
+    (
         "a node that cannot apply its table",
         |s| s.report("c", |h| h.data_plane_error = "load balancer: full".to_owned()),
         Severity::Critical,

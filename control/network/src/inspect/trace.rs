@@ -7,8 +7,8 @@ use crate::{
 use shoal_lb::{
     Contents,
     model::{
-        Arrival, Call, Memory, Names as ModelNames, Operation, Packet, Probe, Program, RunContext,
-        Socket, Trace, Verdict, call, handle,
+        Arrival, Call, Memory, Names as ModelNames, Operation, Packet, Probe, Program, Route,
+        RunContext, Socket, Trace, Verdict, call, handle,
     },
 };
 use shoal_model::{
@@ -36,6 +36,11 @@ pub(crate) struct TraceInput<'a> {
     pub(crate) now: u64,
     /// Returns a random number below its argument, which is not zero.
     pub(crate) random: &'a mut dyn FnMut(u32) -> u32,
+    /// Returns the host's route to an address.
+    pub(crate) route: &'a dyn Fn(IpAddr) -> Option<Route>,
+    /// Takes whether a flow is UDP, and its ends. If the host's firewall refuses it, returns the command
+    /// that opens the port.
+    pub(crate) firewall: &'a dyn Fn(bool, [SocketAddr; 2]) -> Option<String>,
 }
 
 /// An end of the connection, as the user named it.
@@ -160,7 +165,24 @@ impl Tracer<'_> {
             }
             Origin::Overlay => (Program::FromOverlay, config.overlay_ifindex),
             Origin::Host => (Program::FromHost, 1),
-            Origin::Outside => (Program::FromUplink, config.uplink_ifindex),
+            Origin::Outside => {
+                let udp = question.protocol == TraceProtocol::Udp;
+                let key = (target.port().to_be_bytes(), if udp { 17 } else { 6 });
+                let mut ports = self.input.contents.ports.keys();
+                let is_published = ports.any(|port| (port.port, port.protocol) == key);
+                if is_published
+                    && !question.established
+                    && let Some(command) = (self.input.firewall)(udp, [source, target])
+                {
+                    let steps =
+                        vec!["a packet like this one was sent, and not admitted".to_owned()];
+                    self.stage("the host's firewall", format!("{source} -> {target}"), steps);
+                    return self.end(format!(
+                        "the host's firewall closes the port; to open it: {command}"
+                    ));
+                }
+                (Program::FromUplink, config.uplink_ifindex)
+            }
         };
         let probe = match question.protocol {
             TraceProtocol::Tcp if question.established => Probe::TcpAck(source, target),
@@ -184,8 +206,9 @@ impl Tracer<'_> {
             address: to.ip().into(),
             port: to.port().to_be_bytes(),
         };
-        let TraceInput { contents, memory, now, random, .. } = &mut self.input;
-        let moment = RunContext { now: *now, random: *random, names: &self.model_names };
+        let TraceInput { contents, memory, now, random, route, .. } = &mut self.input;
+        let moment =
+            RunContext { now: *now, random: *random, route: *route, names: &self.model_names };
         let answer = call(contents, memory, moment, socket, asked);
         let program = if to.is_ipv4() { "vip_connect4" } else { "vip_connect6" };
         self.stage(program, format!("connect() to {to}"), answer.steps);
@@ -197,8 +220,9 @@ impl Tracer<'_> {
         for _ in 0..MAX_PROGRAMS {
             let given = described(&arrival.bytes, arrival.program == Program::FromOverlay);
             let program = arrival.program;
-            let TraceInput { contents, memory, now, random, .. } = &mut self.input;
-            let moment = RunContext { now: *now, random: *random, names: &self.model_names };
+            let TraceInput { contents, memory, now, random, route, .. } = &mut self.input;
+            let moment =
+                RunContext { now: *now, random: *random, route: *route, names: &self.model_names };
             let Trace { verdict, bytes, steps } = handle(contents, memory, moment, arrival);
             self.stage(program.name(), given, steps);
             match verdict {
@@ -513,6 +537,8 @@ mod tests {
             memory: Memory::default(),
             now: 1,
             random: &mut |_| 0,
+            route: &|_| None,
+            firewall: &|_, _| None,
         };
         trace(input, &TraceRequest { from: from.into(), to: to.into(), ..Default::default() })
     }

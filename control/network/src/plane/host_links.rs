@@ -7,10 +7,12 @@ use super::{DesiredState, OVERLAY, Plane, overlay_mtu};
 use crate::direct::direct;
 use anyhow::Result;
 use ipnetwork::IpNetwork;
-use shoal_lb::{EgressInterfaceEntry, HOST_VETH_MACS, Hop, Lb, MasqueradeSettings, XdpUplink};
+use shoal_lb::{
+    EgressInterfaceEntry, HOST_VETH_MACS, Hop, Lb, MasqueradeSettings, SourceEntry, XdpUplink,
+};
 use shoal_links::{
-    HOST_VETH, HOST_VETH_ADDRESSES, HOST_VETH_PEER, InterfaceAddress, LinksError, NextHop, Routes,
-    Uplink, free_ports, is_routed, reduced_routes,
+    HOST_VETH, HOST_VETH_ADDRESSES, HOST_VETH_PEER, InterfaceAddress, LinksError, NextHop,
+    RouteSource, Routes, TASKS_AT_HOST, Uplink, is_routed, local_ports,
 };
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -27,10 +29,9 @@ struct Egress {
 /// Names of the host's links to which programs are attached.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct AttachedLinks {
-    /// The Ethernet links with an address: VLANs, bonds and bridges, too. Published ports answer on
-    /// them.
+    /// The Ethernet links with an address or a route: VLANs, bonds and bridges, too.
     uplinks: BTreeSet<String>,
-    /// The other links on which answers may arrive.
+    /// The host veth, and the links without Ethernet headers.
     others: BTreeSet<String>,
 }
 
@@ -50,6 +51,12 @@ impl AttachedLinks {
             links.uplinks.insert(HOST_VETH_PEER.to_owned());
         }
         links
+    }
+
+    /// The links that lead away from the host.
+    fn outer(&self) -> Vec<String> {
+        let all = self.uplinks.union(&self.others);
+        all.filter(|name| ![HOST_VETH, HOST_VETH_PEER].contains(&name.as_str())).cloned().collect()
     }
 }
 
@@ -125,14 +132,15 @@ impl Plane {
         let interfaces = known.masquerade.as_ref().map(|known| &known.egress_interfaces);
         if moved || interfaces != Some(&masquerade.egress_interfaces) {
             let uplinks: Vec<&str> = links.uplinks.iter().map(String::as_str).collect();
-            let others = Vec::from_iter(links.others);
+            let (outer, others) = (links.outer(), Vec::from_iter(links.others));
             self.with_lb(|lb| {
+                lb.attach_outgoing(&outer)?;
                 lb.attach_uplinks(&uplinks)?;
                 lb.attach_links(&others)
             })?;
         }
         if moved {
-            self.links.open_loopback()?;
+            self.links.complete_host_veth(HOST_VETH_MACS).await?;
             self.with_lb(Lb::attach_loopback)?;
         }
         // Some drivers reset the link when the program is attached, and a link that is down may
@@ -159,6 +167,7 @@ impl Plane {
         desired.node.overlay_ifindex = overlay;
         desired.node.label_key = label_key;
         desired.node.uplink_ifindex = own_ifindex;
+        desired.node.outer_ifindex = uplink.ifindex;
         desired.node.overlay_mtu = overlay_mtu(uplink.mtu);
         desired.node.addresses = addresses;
         desired.uplink_address = Some(address);
@@ -168,7 +177,17 @@ impl Plane {
     /// Reads the host's interfaces and routes. Updates its addresses on this node's own networks.
     async fn egress(&self, address: IpAddr, uplink: &Uplink) -> Result<Egress> {
         let host_veth_ifindex = self.links.ensure_host_veth(HOST_VETH_MACS).await?;
-        let sources = self.links.interface_addresses(&[OVERLAY, HOST_VETH_PEER]).await?;
+        self.links.open_loopback()?;
+        let routes = self.links.host_routes(&[OVERLAY, HOST_VETH_PEER]).await?;
+        let mut sources = self.links.interface_addresses(&[OVERLAY, HOST_VETH_PEER]).await?;
+        let is_numbered = |&(ifindex, v4): &(u32, bool)| {
+            sources.iter().any(|s| s.ifindex == ifindex && s.address.is_ipv4() == v4)
+        };
+        let unnumbered: Vec<_> =
+            routes.links.iter().copied().filter(|link| !is_numbered(link)).collect();
+        let global = routes.local.iter().map(|(address, _)| *address);
+        let addresses: Vec<IpAddr> = [address].into_iter().chain(global).collect();
+        sources.extend(self.links.unnumbered(unnumbered.into_iter(), &addresses).await?);
         let interface =
             |ifindex, address, ethernet| EgressInterfaceEntry { ifindex, address, ethernet };
         let mut interfaces: Vec<_> =
@@ -191,21 +210,34 @@ impl Plane {
             let own: Vec<_> = of_uplink.map(|w| interface(own_ifindex, w.address, true)).collect();
             interfaces.extend(own);
         }
-        interfaces
-            .extend(HOST_VETH_ADDRESSES.map(|address| interface(host_veth_ifindex, address, true)));
-        let (first_port, ports) = free_ports();
-        let routes = self.links.routes().await?;
-        let gateways = self.set_gateways(&routes).await;
+        interfaces.extend(TASKS_AT_HOST.map(|address| interface(host_veth_ifindex, address, true)));
+        let (first_port, ports) = local_ports();
+        let gateways = self.set_gateways(&routes.main).await;
+        // A UDP server of the host answers tasks from its address on the default bridge.
+        let bridge = self.desired.lock().bridge;
+        let of_bridge = gateways.iter().filter(|gateway| gateway.contains(bridge.ip().into()));
+        let of_uplink = interfaces.iter().filter(|w| w.ifindex == uplink.ifindex);
+        let behind_gateways =
+            of_bridge.map(IpNetwork::ip).chain(of_uplink.map(|w| w.address)).collect();
         let mut first = vec![host_veth_ifindex, own_ifindex, uplink.ifindex];
-        let default_routes = routes.iter().filter(|((_, length), _)| *length == 0);
+        let default_routes = routes.main.iter().filter(|((_, length), _)| *length == 0);
         first.extend(default_routes.filter_map(|(_, link)| *link));
         interfaces.sort_by_key(|w| !first.contains(&w.ifindex));
+        let source = |RouteSource { ifindex, destination, address }| SourceEntry {
+            ifindex,
+            destination,
+            address,
+        };
         let masquerade = MasqueradeSettings {
             host_veth_ifindex,
             first_port,
             ports,
             egress_interfaces: interfaces,
-            routes: reduced_routes(routes).into_iter().collect(),
+            sources: routes.sources.into_iter().map(source).collect(),
+            local: routes.local.into_iter().collect(),
+            behind_gateways,
+            forbids_link_local: self.edge.forbids_link_local,
+            asks_firewall: self.update_firewall(),
         };
         let links = AttachedLinks::new(&sources, uplink);
         Ok(Egress { masquerade, links, own_ifindex, gateways })
@@ -256,7 +288,7 @@ impl Plane {
 
     /// Attaches the XDP program to the uplink if it is enabled. Everything works without it, too.
     fn attach_xdp(&self, uplink: &Uplink, address: IpAddr) -> Result<()> {
-        if !self.xdp || !uplink.ethernet {
+        if !self.edge.xdp || !uplink.ethernet {
             return self.with_lb(|lb| lb.detach_xdp());
         }
         let uplink = XdpUplink {
@@ -282,7 +314,9 @@ impl Plane {
             let desired = self.desired.lock();
             (desired.uplink.clone(), direct(&desired.table))
         };
-        let Some(uplink) = uplink.filter(|_| self.xdp && !direct.ports.is_empty()) else { return };
+        let Some(uplink) = uplink.filter(|_| self.edge.xdp && !direct.ports.is_empty()) else {
+            return;
+        };
         let confirmed = match self.links.next_hops(&uplink, direct.nodes.into_values()).await {
             Ok(hops) => {
                 let hop = |hop: NextHop| Hop { to: hop.to, from: hop.from };

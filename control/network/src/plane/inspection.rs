@@ -1,8 +1,9 @@
 //! Inspection of the data plane: flows, service status, traces.
-use super::{NET_CHECK_INTERVAL, Plane};
+use super::{NET_CHECK_INTERVAL, Plane, firewall};
 use crate::inspect::{Ejected, Names, Standing, StatusInput, TraceInput, balancer, trace};
 use anyhow::{Context, Result, bail};
-use shoal_lb::{PortShares, id};
+use shoal_lb::{PortShares, id, model::Route};
+use shoal_links::route_to;
 use shoal_model::{Balancer, ControlError, ErrorKind, FlowTrace, Timestamp, TraceRequest};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -116,6 +117,11 @@ impl Plane {
             memory,
             now: now(),
             random: &mut |bound| rand::random_range(0..bound.max(1)),
+            // The packets of a trace fit every route.
+            route: &|to| {
+                route_to(to).map(|(ifindex, source)| Route { ifindex, source, mtu: usize::MAX })
+            },
+            firewall: &|udp, ends| firewall::refusal(&desired.node, udp, ends),
         };
         trace(input, question).map_err(|why| ControlError::new(ErrorKind::InvalidArgument, why))
     }

@@ -101,6 +101,7 @@ impl Membership {
         // A host in no cluster has no agent, but may have containers.
         let alone = || NodeHealth {
             oom_kills: shoal_agent::oom_kills(&self.host.runtime, now()),
+            firewall: self.host.plane.firewall_health(),
             ..NodeHealth::default()
         };
         let health = member.as_ref().map_or_else(alone, |member| member.agent.health());

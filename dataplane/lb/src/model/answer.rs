@@ -17,6 +17,14 @@ const V6_MINIMUM: usize = 1_280;
 /// Bytes quoted behind the IP header (RFC 792).
 const QUOTED: usize = 8;
 
+/// Why a container gets an ICMP error.
+#[derive(Clone, Copy)]
+pub(crate) enum Error {
+    Dropped(DropReason),
+    /// The packet's time to live is over.
+    Expired,
+}
+
 impl Run<'_> {
     /// The MTU to report to a packet's sender, if the packet is larger than `limit` and may not be
     /// fragmented.
@@ -101,17 +109,23 @@ impl Run<'_> {
         &mut self,
         packet: &mut Packet,
         sender: &Endpoint,
-        reason: DropReason,
+        error: Error,
         why: String,
     ) -> Result<Verdict, Refusal> {
+        let reason = match error {
+            Error::Dropped(reason) => reason,
+            Error::Expired => DropReason::Unroutable,
+        };
         let header = if packet.v6 { IPV6_HEADER } else { IPV4_HEADER };
         if !packet.v6 && packet.transport != packet.base + header {
             return dropped(reason, why);
         }
         // "Prohibited"; "no route", with codes that Linux reports to UDP sockets, too.
-        let kind = match (reason, packet.v6) {
-            (DropReason::Internal, false) => [3, 13],
-            (DropReason::Internal, true) => [1, 1],
+        let kind = match (error, packet.v6) {
+            (Error::Expired, false) => [11, 0],
+            (Error::Expired, true) => [3, 0],
+            (Error::Dropped(DropReason::Internal), false) => [3, 13],
+            (Error::Dropped(DropReason::Internal), true) => [1, 1],
             (_, false) => [3, if packet.protocol == UDP { 6 } else { 0 }],
             (_, true) => [1, if packet.protocol == UDP { 6 } else { 0 }],
         };

@@ -71,7 +71,7 @@ impl<'a> Run<'a> {
             (Some(flow), _) if is(&flow, FlowAction::MeshReply) => {
                 return self.mesh_reply(packet, &flow);
             }
-            // For a new connection the host's route is looked up again.
+            // A new connection gets its source address anew.
             (Some(flow), _) if self.is_masqueraded(&flow, sender) && !packet.opens() => {
                 return self.forward_known(packet, &flow);
             }
@@ -86,6 +86,9 @@ impl<'a> Run<'a> {
                 to_retry_backend(packet, &flow)?;
             }
             (_, Some(vip)) => {
+                if self.looks_outside(packet, sender, vip.network) {
+                    return self.no_endpoint(packet);
+                }
                 let service = self.context.names.of_service(vip.service);
                 let network = self.context.names.of_network(vip.network);
                 let destination = ip(packet.destination);
@@ -129,6 +132,9 @@ impl<'a> Run<'a> {
         let Some(receiver) = self.endpoint(packet.destination) else {
             return self.no_endpoint(packet);
         };
+        if self.looks_outside(packet, sender, receiver.network) {
+            return self.no_endpoint(packet);
+        }
         self.reachable(receiver, sender, destination)?;
         if !is_answer {
             self.check_policy(packet, sender, receiver)?;
@@ -205,7 +211,7 @@ impl<'a> Run<'a> {
     fn is_for_host(&self, packet: &Packet, sender: &Endpoint) -> bool {
         let (address, port) = (packet.destination, packet.destination_port);
         sender.flags & HOST_ROUTE != 0
-            && self.contents.node_addresses.contains(&address)
+            && self.is_local(address)
             && (packet.protocol == TCP && !packet.opens()
                 || self.published(address, port, packet.protocol).is_none())
     }

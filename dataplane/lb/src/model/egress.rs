@@ -1,20 +1,26 @@
-//! Egress from the cluster: masquerading. The programs do not use ports at which the host has
-//! sockets. The model does not know these sockets.
+//! Egress from the cluster: masquerading.
 use super::{
     Packet, Refusal, Verdict,
-    balance::{client, mix},
+    answer::Error,
     flows::is,
     names::{ip, port},
-    packet::{End, dropped},
+    packet::{End, TCP, dropped},
+    route::Place,
     run::{Run, put_ethernet},
 };
 use shoal_maps::{
-    Address, DropReason, EgressInterfaceKey, Endpoint, Flow, FlowAction, FlowKey, HOST_TASK,
-    HOST_VETH_MACS, OUTBOUND, OVERLAY_ROUTE, PortKey, connection_state, state_flags,
+    Address, DropReason, Endpoint, Flow, FlowAction, FlowKey, HOST_TASK, HOST_VETH_MACS,
+    NO_LINK_LOCAL, OUTBOUND, state_flags,
 };
+use std::net::IpAddr;
 
-/// Ports tried for a new flow before its packet is dropped.
-const PORT_TRIES: u32 = 32;
+/// What becomes of a packet that is to leave.
+enum Exit {
+    /// It gets this source address and leaves by this interface.
+    By(Address, u32),
+    /// It was answered.
+    Answered(Verdict),
+}
 
 impl Run<'_> {
     /// Whether a flow is masqueraded for this container.
@@ -33,29 +39,52 @@ impl Run<'_> {
         let length = packet.length;
         let answered = [DropReason::Internal, DropReason::Unroutable, DropReason::NoPort];
         let verdict = match self.masquerade_new(packet, sender) {
+            // The program `answer` does not count the packet as sent.
+            Ok(Err(answered)) => return Ok(answered),
+            Ok(Ok(verdict)) => verdict,
             Err(Refusal::Drop(reason, why))
                 if answered.contains(&reason)
                     && packet.ports
                     && is_forwarded(packet.destination) =>
             {
-                self.unreachable(packet, sender, reason, why)?
+                self.unreachable(packet, sender, Error::Dropped(reason), why)?
             }
-            outcome => outcome?,
+            Err(refusal) => return Err(refusal),
         };
         self.memory.count_sent(sender.task, length);
         Ok(verdict)
     }
 
+    /// Whether a packet for an address that is in use on another network goes on to the outside.
+    pub(crate) fn looks_outside(
+        &mut self,
+        packet: &Packet,
+        sender: &Endpoint,
+        network: u64,
+    ) -> bool {
+        let is_hidden = sender.flags & OUTBOUND == 0 || self.place(packet) == Place::Subnet;
+        if network == sender.network || is_hidden {
+            return false;
+        }
+        let (there, here) = (self.context.names.of_network(network), self.network(sender));
+        let destination = ip(packet.destination);
+        self.step(format!(
+            "{destination} is on {there}, the sender on {here}: it stands for a machine outside"
+        ));
+        true
+    }
+
+    /// The inner error is the verdict of the program `answer`.
     fn masquerade_new(
         &mut self,
         packet: &mut Packet,
         sender: &Endpoint,
-    ) -> Result<Verdict, Refusal> {
-        let destination = ip(packet.destination);
-        let route = self.route_to(packet.destination);
-        let is_own = self.contents.node_addresses.contains(&packet.destination);
-        if route == Some(OVERLAY_ROUTE) && !is_own {
-            let why = format!("{destination} is in an overlay network, but no container has it");
+    ) -> Result<Result<Verdict, Verdict>, Refusal> {
+        let (called, destination) = (packet.destination, ip(packet.destination));
+        let is_local = self.is_local(called);
+        let place = if is_local { Place::Elsewhere } else { self.place(packet) };
+        if place == Place::Subnet {
+            let why = format!("{destination} is in the sender's subnet, but no container has it");
             return dropped(DropReason::NoEndpoint, why);
         }
         if sender.flags & OUTBOUND == 0 {
@@ -74,19 +103,34 @@ impl Run<'_> {
             }
             packet.source_port = packet.load(packet.transport + 4)?;
         }
-        let (address, interface) = self.select_exit(packet, route.unwrap_or(0))?;
-        let known = self.find(&packet.key());
-        let known = known.filter(|f| self.is_masqueraded(f, sender) && f.address == address);
-        if let Some(flow) = known
-            && !packet.ports
-        {
-            return self.send_out(packet, address, flow.port, interface);
+        let key = packet.key();
+        let known = self.find(&key).filter(|flow| self.is_masqueraded(flow, sender));
+        let to_host = is_local || place == Place::Gateway;
+        let exit = match to_host {
+            true => self.exit_to_host(packet, place == Place::Gateway)?,
+            false => self.exit_by_route(packet, known)?,
+        };
+        let (address, interface) = match exit {
+            Exit::By(address, interface) => (address, interface),
+            Exit::Answered(verdict) => return Ok(Err(verdict)),
+        };
+        if !to_host && time_to_live(packet) <= 1 {
+            packet.destination = address;
+            let why = "its time to live is over".to_owned();
+            return self.unreachable(packet, sender, Error::Expired, why).map(Ok);
         }
-        let known = known.map_or([0; 2], |flow| flow.port);
-        let Some(new) = self.allocate_port(packet, address, sender.task, known) else {
+        let known = known.filter(|flow| flow.address == address);
+        if let Some(flow) = known.filter(|_| !packet.opens()) {
+            if flow.ingress_task != interface {
+                self.put(key, Flow { ingress_task: interface, ..flow });
+            }
+            return self.send_out(packet, address, flow.port, interface).map(Ok);
+        }
+        let known = known.map(|flow| flow.port);
+        let Some(new) = self.port_for_container(packet, address, sender, known) else {
             return dropped(DropReason::NoPort, "all ports that were tried are in use");
         };
-        let flow = Flow {
+        let mut flow = Flow {
             address,
             task: sender.task,
             action: FlowAction::Masquerade as u32,
@@ -95,8 +139,61 @@ impl Run<'_> {
             state_flags: state_flags::FIRST,
             ..Flow::default()
         };
-        self.put(packet.key(), flow);
-        self.send_out(packet, address, new, interface)
+        let answers = FlowKey { destination: address, destination_port: new, ..packet.answering() };
+        if called != packet.destination
+            && let Some(answers) = self.memory.flows.get_mut(&answers)
+        {
+            (answers.node, flow.node) = (called, packet.destination);
+        }
+        self.put(key, flow);
+        self.send_out(packet, address, new, interface).map(Ok)
+    }
+
+    fn exit_to_host(&mut self, packet: &mut Packet, to_gateway: bool) -> Result<Exit, Refusal> {
+        let masquerade = self.contents.masquerade;
+        let no_address =
+            || dropped(DropReason::Unroutable, "the host has no address of this family");
+        if to_gateway {
+            let host = if packet.v6 { masquerade.host_v6 } else { masquerade.host_v4 };
+            if host == Address::NONE {
+                return no_address();
+            }
+            self.step(format!("the gateway is the host: destination becomes {}", ip(host)));
+            packet.set_address(End::Destination, host)?;
+        }
+        if self.published(packet.destination, packet.destination_port, packet.protocol).is_some() {
+            return Ok(Exit::By(packet.destination, self.contents.config.uplink_ifindex));
+        }
+        match self.egress_interface(masquerade.host_veth_ifindex, packet.v6) {
+            Some(host_veth) => Ok(Exit::By(host_veth.address, masquerade.host_veth_ifindex)),
+            None => no_address(),
+        }
+    }
+
+    fn exit_by_route(&mut self, packet: &mut Packet, known: Option<Flow>) -> Result<Exit, Refusal> {
+        let destination = ip(packet.destination);
+        let no_route =
+            || dropped(DropReason::Unroutable, format!("this node has no route to {destination}"));
+        if !is_forwarded(packet.destination) {
+            return no_route();
+        }
+        let is_link_local = matches!(destination, IpAddr::V4(v4) if v4.is_link_local());
+        if is_link_local && self.contents.masquerade.flags & NO_LINK_LOCAL != 0 {
+            return dropped(DropReason::Internal, "the daemon has --allow-link-local=false");
+        }
+        let kept = known.filter(|_| packet.protocol == TCP && !packet.opens());
+        if kept.is_some_and(|flow| !self.is_local(flow.address)) {
+            let why = "the node has lost the connection's address";
+            return self.reset(packet, DropReason::NoFlow, why).map(Exit::Answered);
+        }
+        let Some(route) = (self.context.route)(destination) else { return no_route() };
+        if let Some(mtu) = self.exceeds(packet, route.mtu) {
+            return self.too_big(packet, mtu).map(Exit::Answered);
+        }
+        if self.egress_interface(route.ifindex, packet.v6).is_none() {
+            return no_route();
+        }
+        Ok(Exit::By(kept.map_or(route.source.into(), |flow| flow.address), route.ifindex))
     }
 
     /// Sends out a packet of a known flow.
@@ -106,7 +203,23 @@ impl Run<'_> {
         flow: &Flow,
     ) -> Result<Verdict, Refusal> {
         self.step("known flow to outside");
-        self.send_out(packet, flow.address, flow.port, flow.ingress_task)
+        let interface = flow.ingress_task;
+        if flow.node != Address::NONE {
+            packet.set_address(End::Destination, flow.node)?;
+        } else if flow.address != packet.destination
+            && interface != self.contents.masquerade.host_veth_ifindex
+        {
+            let route = (self.context.route)(ip(packet.destination));
+            let is_unchanged = self.contents.node_addresses.contains(&flow.address)
+                && time_to_live(packet) > 1
+                && route
+                    .is_some_and(|route| route.ifindex == interface && packet.length <= route.mtu);
+            if !is_unchanged {
+                self.tail_called = true;
+                return self.masquerade(packet);
+            }
+        }
+        self.send_out(packet, flow.address, flow.port, interface)
     }
 
     fn send_out(
@@ -127,6 +240,7 @@ impl Run<'_> {
         if to_itself {
             return Ok(Verdict::In(interface));
         }
+        lower_time_to_live(packet)?;
         self.step(format!("out of interface {interface}"));
         Ok(Verdict::Uplink)
     }
@@ -161,13 +275,10 @@ impl Run<'_> {
             }
             reply_packet.destination_port = [a, b];
         }
-        let masquerade = self.contents.masquerade;
-        let offset = port(reply_packet.destination_port).wrapping_sub(masquerade.first_port);
-        if offset >= masquerade.ports {
-            return Ok(None);
-        }
-        let flow = self.track(&reply_packet).filter(|flow| is(flow, FlowAction::Unmasquerade));
+        let key = reply_packet.key();
+        let flow = self.find(&key).filter(|flow| is(flow, FlowAction::Unmasquerade));
         let Some(flow) = flow else { return Ok(None) };
+        self.update_state(&key, &flow, packet.flags, false);
         if flow.task == HOST_TASK {
             return self.answer_to_host(packet, &flow).map(Some);
         }
@@ -178,100 +289,30 @@ impl Run<'_> {
         *packet = reply_packet;
         let task = self.context.names.of_task(flow.task);
         self.step(format!("a reply from outside the cluster to {task}"));
+        if flow.node != Address::NONE {
+            packet.set_address(End::Source, flow.node)?;
+        } else if packet.source != packet.destination {
+            lower_time_to_live(packet)?;
+        }
         translate(packet, End::Destination, flow.address, flow.port)?;
         Ok(Some(self.into_container(packet, receiver)))
     }
+}
 
-    /// The interface of the host's route with the longest prefix.
-    fn route_to(&self, address: Address) -> Option<u32> {
-        let bits = u128::from_be_bytes(address.0);
-        let covers = |(length, prefix): &&(u32, Address)| {
-            let differs = bits ^ u128::from_be_bytes(prefix.0);
-            *length == 0 || differs >> (128 - *length) == 0
-        };
-        let longest =
-            self.contents.routes.keys().filter(covers).max_by_key(|(length, _)| length)?;
-        self.contents.routes.get(longest).copied()
-    }
+fn time_to_live(packet: &Packet) -> u8 {
+    packet.bytes[packet.base + if packet.v6 { 7 } else { 8 }]
+}
 
-    /// Selects source address and interface for a packet that leaves.
-    fn select_exit(&self, packet: &Packet, route: u32) -> Result<(Address, u32), Refusal> {
-        let destination = packet.destination;
-        let interface = if self.contents.node_addresses.contains(&destination) {
-            let number = packet.destination_port;
-            if self.published(destination, number, packet.protocol).is_some() {
-                return Ok((destination, self.contents.config.uplink_ifindex));
-            }
-            self.contents.masquerade.host_veth_ifindex
-        } else if is_forwarded(destination) {
-            route
-        } else {
-            0
-        };
-        let version = if packet.v6 { 6 } else { 4 };
-        match self
-            .contents
-            .egress_interfaces
-            .get(&EgressInterfaceKey { ifindex: interface, version })
-        {
-            Some(found) => Ok((found.address, interface)),
-            None => {
-                let why = format!("this node has no route to {}", ip(destination));
-                dropped(DropReason::Unroutable, why)
-            }
-        }
+fn lower_time_to_live(packet: &mut Packet) -> Result<(), Refusal> {
+    let old = time_to_live(packet);
+    if old <= 1 {
+        return dropped(DropReason::Unroutable, "its time to live is over");
     }
-
-    /// Allocates a port for a new flow and adds the entry for its answers.
-    pub(crate) fn allocate_port(
-        &mut self,
-        packet: &Packet,
-        address: Address,
-        task: u64,
-        known: [u8; 2],
-    ) -> Option<[u8; 2]> {
-        let masquerade = self.contents.masquerade;
-        let (first, ports) = (u32::from(masquerade.first_port), u32::from(masquerade.ports));
-        if ports == 0 {
-            return None;
-        }
-        let end = u64::from(port(packet.source_port)) << 8 | u64::from(packet.protocol);
-        let preferred = mix(client(packet) ^ end) as u32;
-        let mut number = match known {
-            [0, 0] => first + preferred % ports,
-            known => u32::from(port(known)),
-        };
-        let flow = Flow {
-            address: packet.source,
-            task,
-            action: FlowAction::Unmasquerade as u32,
-            port: packet.source_port,
-            state_flags: state_flags::FIRST,
-            ..Flow::default()
-        };
-        for _ in 0..PORT_TRIES {
-            let new = (number as u16).to_be_bytes();
-            let key = FlowKey { destination: address, destination_port: new, ..packet.answering() };
-            let published = PortKey::new(new, packet.protocol);
-            if !self.contents.ports.contains_key(&published) && self.is_free(&key, &flow) {
-                self.put(key, flow);
-                return Some(new);
-            }
-            number = first + self.below(ports);
-        }
-        None
+    if !packet.v6 {
+        packet.adjust(packet.base + 10, &[old, 0], &[old - 1, 0])?;
     }
-
-    /// Whether the port towards this destination is free. It counts as free if an expired flow uses
-    /// it, or the wanted flow itself.
-    fn is_free(&self, key: &FlowKey, wanted: &Flow) -> bool {
-        let Some(held) = self.memory.flows.get(key) else { return true };
-        let limit =
-            self.memory.timeouts[connection_state(key.protocol == 6, held.state_flags) as usize];
-        let over = limit != 0 && self.context.now.saturating_sub(held.seen) > limit;
-        let same = (held.address, held.port) == (wanted.address, wanted.port);
-        is(held, FlowAction::Unmasquerade) && (same || over)
-    }
+    packet.store(packet.base + if packet.v6 { 7 } else { 8 }, &[old - 1]);
+    Ok(())
 }
 
 /// Rewrites address and port, or the identifier of a ping.
@@ -286,14 +327,14 @@ fn translate(packet: &mut Packet, end: End, address: Address, new: [u8; 2]) -> R
     Ok(())
 }
 
-/// Whether packets to the address may leave their link (RFC 3927, 7; RFC 4291, 2.5.6).
+/// Whether packets to the address may leave their link (RFC 4291, 2.5.6).
 fn is_forwarded(address: Address) -> bool {
     match ip(address) {
-        std::net::IpAddr::V4(v4) => {
+        IpAddr::V4(v4) => {
             let is_of_host = matches!(v4.octets()[0], 0 | 127);
-            !(is_of_host || v4.is_multicast() || v4.is_broadcast() || v4.is_link_local())
+            !(is_of_host || v4.is_multicast() || v4.is_broadcast())
         }
-        std::net::IpAddr::V6(v6) => {
+        IpAddr::V6(v6) => {
             let is_of_host = v6.segments()[0] == 0;
             !(is_of_host || v6.is_multicast() || v6.is_unicast_link_local())
         }

@@ -8,8 +8,7 @@ use super::{
     run::{Run, put_ethernet},
 };
 use shoal_maps::{
-    Address, DropReason, EgressInterfaceKey, Flow, FlowAction, FlowKey, HOST_TASK,
-    LOOPBACK_IFINDEX, state_flags,
+    Address, DropReason, Flow, FlowAction, FlowKey, HOST_TASK, LOOPBACK_IFINDEX, state_flags,
 };
 
 impl Run<'_> {
@@ -66,12 +65,11 @@ impl Run<'_> {
 
     /// The node's address that replaces the destination.
     fn own_address(&self, packet: &Packet) -> Option<Address> {
-        if self.contents.node_addresses.contains(&packet.destination) {
+        if self.is_local(packet.destination) {
             return Some(packet.destination);
         }
         let ifindex = self.contents.config.uplink_ifindex;
-        let key = EgressInterfaceKey { ifindex, version: if packet.v6 { 6 } else { 4 } };
-        let address = self.contents.egress_interfaces.get(&key).map(|uplink| uplink.address);
+        let address = self.egress_interface(ifindex, packet.v6).map(|uplink| uplink.address);
         address.filter(|_| ip(packet.destination).is_loopback())
     }
 

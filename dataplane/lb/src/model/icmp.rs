@@ -95,6 +95,9 @@ impl Run<'_> {
         }
         let destination = ip(packet.destination);
         if let Some(vip) = self.contents.vips.get(&packet.destination) {
+            if self.looks_outside(packet, sender, vip.network) {
+                return self.no_endpoint(packet);
+            }
             let service = self.context.names.of_service(vip.service);
             self.step(format!("destination {destination} is the VIP of {service}"));
             if vip.network != sender.network {
@@ -110,6 +113,9 @@ impl Run<'_> {
         let Some(receiver) = self.endpoint(packet.destination) else {
             return self.no_endpoint(packet);
         };
+        if self.looks_outside(packet, sender, receiver.network) {
+            return self.no_endpoint(packet);
+        }
         self.reachable(receiver, sender, destination)?;
         self.check_policy(packet, sender, receiver)?;
         match receiver.ifindex {

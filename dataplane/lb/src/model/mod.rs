@@ -9,7 +9,7 @@
 //! |---|---|
 //! | [`Contents`](crate::Contents): user space's tables | [`Trace::verdict`]: its destination |
 //! | [`Memory`]: the programs' own tables | [`Trace::bytes`]: the packet as changed |
-//! | [`RunContext`]: time, random numbers, names | [`Trace::steps`]: the reasons, a sentence each |
+//! | [`RunContext`]: time, random numbers, routes, names | [`Trace::steps`]: the reasons, a sentence each |
 //! | [`Arrival`]: a packet, or [`Call`]: a system call | [`Memory`], changed as by the program |
 #![expect(
     clippy::wrong_self_convention,
@@ -27,6 +27,7 @@ mod health;
 mod host;
 mod icmp;
 mod load;
+mod masquerade_ports;
 mod memory;
 mod names;
 mod overlay;
@@ -35,6 +36,7 @@ mod policy;
 mod ports;
 mod probe;
 mod retry;
+mod route;
 mod run;
 mod socket;
 mod uplink;
@@ -43,6 +45,7 @@ pub use memory::Memory;
 pub use names::Names;
 pub use packet::{Packet, Refusal, Syn};
 pub use probe::Probe;
+pub use route::Route;
 pub use run::{RunContext, handle};
 pub use socket::{Answer, Call, Operation, Socket, call};
 

@@ -1,11 +1,12 @@
 //! One run of a program.
 use super::{
-    Arrival, Memory, Names, Packet, Program, Refusal, Trace, Verdict,
+    Arrival, Memory, Names, Packet, Program, Refusal, Route, Trace, Verdict,
     names::ip,
     packet::{ETHERNET, dropped},
 };
 use crate::Contents;
 use shoal_maps::{Address, DROP_REASONS, DropReason, Endpoint, SocketVip};
+use std::net::IpAddr;
 
 /// Inputs of a run beside the tables.
 pub struct RunContext<'a> {
@@ -13,6 +14,8 @@ pub struct RunContext<'a> {
     pub now: u64,
     /// Returns a random number below its argument, which is not zero.
     pub random: &'a mut dyn FnMut(u32) -> u32,
+    /// Returns the host's route to an address, as the kernel would.
+    pub route: &'a dyn Fn(IpAddr) -> Option<Route>,
     /// Names for the steps.
     pub names: &'a Names,
 }

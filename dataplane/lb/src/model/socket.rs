@@ -8,8 +8,8 @@ use super::{
 };
 use crate::Contents;
 use shoal_maps::{
-    Address, Backend, CallerKey, DropReason, SocketVip, UdpForward, UdpForwardKey, UdpReverse,
-    UdpReverseKey, Vip,
+    Address, Backend, CallerKey, DropReason, OUTSIDE, SocketVip, UdpForward, UdpForwardKey,
+    UdpReverse, UdpReverseKey, Vip, id,
 };
 
 /// Errors of refused calls: `include/uapi/asm-generic/errno.h`.
@@ -111,6 +111,9 @@ impl<'a> Run<'a> {
         }
         self.release_connection(socket);
         let Some(vip) = self.vip(call) else { return self.check_connect(socket, call) };
+        if self.goes_outside(socket, vip) {
+            return Ok(call.address);
+        }
         let backend = self.serve(socket, call, vip, socket.protocol)?;
         self.memory.count_connection(backend.task);
         self.memory.count_active(backend.task, 1);
@@ -143,6 +146,7 @@ impl<'a> Run<'a> {
                 self.step(format!("this socket keeps {task}"));
                 known.backend
             }
+            None if self.goes_outside(socket, vip) => return Ok(call.address),
             None => {
                 let backend = self.serve(socket, call, vip, UDP)?;
                 let forward = UdpForward { backend: backend.address, task: backend.task };
@@ -220,6 +224,19 @@ impl<'a> Run<'a> {
                 None
             }
         }
+    }
+
+    /// Whether the caller is not on the VIP's network, and may reach a machine outside with its address.
+    fn goes_outside(&mut self, socket: &Socket, vip: &Vip) -> bool {
+        let netns_cookie = socket.netns_cookie;
+        let is_on =
+            |network| self.contents.callers.contains_key(&CallerKey { netns_cookie, network });
+        let goes_outside = !is_on(vip.network) && is_on(id(OUTSIDE));
+        if goes_outside {
+            let network = self.context.names.of_network(vip.network);
+            self.step(format!("the caller is not attached to {network}: the address stays"));
+        }
+        goes_outside
     }
 
     /// Chooses a backend of a VIP for the caller.

@@ -10,7 +10,8 @@ use super::{
     run::Run,
 };
 use shoal_maps::{
-    Address, DropReason, Flow, FlowAction, IngressTask, PortKey, PublishedPort, state_flags,
+    ASK_FIREWALL, Address, DropReason, Flow, FlowAction, IngressTask, PortKey, PublishedPort,
+    state_flags,
 };
 
 impl<'a> Run<'a> {
@@ -32,7 +33,7 @@ impl<'a> Run<'a> {
             return pass(format!("port {number}/{protocol} is not published"));
         };
         let destination = ip(packet.destination);
-        if !self.contents.node_addresses.contains(&packet.destination) {
+        if !self.is_local(packet.destination) {
             return pass(format!("{destination} is no address of this node"));
         }
         let published = match published.by_address {
@@ -97,10 +98,14 @@ impl<'a> Run<'a> {
         // Here the program passes packets of the host's own connections. The model knows no sockets.
         self.check_client(packet.source)?;
         let itself = packet.source == packet.destination;
-        if self.contents.node_addresses.contains(&packet.source)
+        if (itself || self.contents.node_addresses.contains(&packet.source))
             && !(itself && self.find(&packet.answering()).is_some())
         {
             return dropped(DropReason::SpoofedSource, "its source is this node's own address");
+        }
+        if self.contents.masquerade.flags & ASK_FIREWALL != 0 && !itself {
+            // The model goes on like the packet that has come back.
+            self.step("the first packet of a connection: the host's firewall must admit it");
         }
         let Some((chosen, task)) = self.port_task(published, packet) else {
             return match published.backends {

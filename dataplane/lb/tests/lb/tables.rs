@@ -7,8 +7,8 @@ use shoal_lb::{
 };
 use shoal_maps::{
     Address, BACKEND_GROUP, BackendKey, CANDIDATES, CallerKey, EgressInterfaceKey, FIRST_HOST_PORT,
-    HOST_ROUTE, MAX_EGRESS_INTERFACES, MAX_ENDPOINTS, MAX_NODE_ADDRESSES, MAX_PORTS, NO_ROUTE,
-    OVERLAY_ROUTE, PortKey, PortTasksKey, port_address,
+    GATEWAY, HOST_ROUTE, LOCAL_ROUTE, MAX_EGRESS_INTERFACES, MAX_ENDPOINTS, MAX_NODE_ADDRESSES,
+    MAX_PORTS, PortKey, PortTasksKey, port_address, subnet_id,
 };
 use std::{
     collections::BTreeMap,
@@ -136,7 +136,7 @@ fn a_table_becomes_map_contents() {
 }
 
 #[test]
-fn egress_interfaces_and_routes_have_a_family_and_no_route_leads_into_an_overlay() {
+fn egress_interfaces_have_a_family_and_subnets_a_gateway() {
     let mut table = web(&[11]);
     table.subnets.push((ip("fd00:1::"), 64));
     table.node.masquerade = Some(MasqueradeSettings {
@@ -148,21 +148,17 @@ fn egress_interfaces_and_routes_have_a_family_and_no_route_leads_into_an_overlay
             EgressInterfaceEntry { ifindex: 2, address: ip("2001:db8::1"), ethernet: true },
             EgressInterfaceEntry { ifindex: 3, address: ip("198.51.100.1"), ethernet: false },
         ],
-        routes: vec![
-            ((ip("0.0.0.0"), 0), Some(2)),
-            ((ip("10.0.0.0"), 8), Some(3)),
-            ((ip("10.0.1.128"), 25), Some(3)),
-            ((ip("203.0.113.0"), 24), None),
-            ((ip("fd00:1::"), 64), Some(2)),
-        ],
+        local: vec![(ip("203.0.113.0"), 24)],
+        ..MasqueradeSettings::default()
     });
     let c = fresh(&table);
+    let [v4, v6] = ["10.0.1.0", "fd00:1::"].map(|first| subnet_id(&address(first)));
     let expected = BTreeMap::from([
-        ((96, address("0.0.0.0")), 2),
-        ((104, address("10.0.0.0")), 3),
-        ((120, address("10.0.1.0")), OVERLAY_ROUTE),
-        ((120, address("203.0.113.0")), NO_ROUTE),
-        ((64, address("fd00:1::")), OVERLAY_ROUTE),
+        ((120, address("10.0.1.0")), v4),
+        ((128, address("10.0.1.1")), v4 | GATEWAY),
+        ((120, address("203.0.113.0")), LOCAL_ROUTE),
+        ((64, address("fd00:1::")), v6),
+        ((128, address("fd00:1::1")), v6 | GATEWAY),
     ]);
     assert_eq!(c.routes, expected);
     let interface =
@@ -476,6 +472,7 @@ fn kinds(changes: &[Change]) -> Vec<&'static str> {
             Change::EgressInterface(_, None) => "no egress interface",
             Change::Route(_, Some(_)) => "route",
             Change::Route(_, None) => "no route",
+            Change::Source(..) => "source",
         })
         .collect();
     kinds.dedup();
@@ -601,6 +598,7 @@ fn replay(old: &Contents, new: &Contents) -> Contents {
             Change::Masquerade(value) => now.masquerade = value,
             Change::EgressInterface(k, v) => put(&mut now.egress_interfaces, k, v),
             Change::Route(k, v) => put(&mut now.routes, k, v),
+            Change::Source(k, v) => put(&mut now.sources, k, v),
         }
         assert!(now.endpoints.is_empty() || !now.routes.is_empty(), "after {change:?}");
         assert!(now.node_addresses.len() <= MAX_NODE_ADDRESSES as usize);

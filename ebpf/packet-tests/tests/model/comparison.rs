@@ -1,8 +1,8 @@
 //! Runs a sequence of events on the model and the kernel, and compares the results.
-use std::{collections::BTreeMap, fmt::Debug};
+use std::{collections::BTreeMap, fmt::Debug, net::IpAddr};
 
 use proptest::{prelude::*, sample::Index};
-use shoal_lb::model::{Arrival, Memory, Names, Program, RunContext, Trace, Verdict, handle};
+use shoal_lb::model::{Arrival, Memory, Names, Program, Route, RunContext, Trace, Verdict, handle};
 use shoal_maps::{
     Address, Affinity, Attempt, Ejection, FROM_TASK, Flow, FlowKey, FragmentPorts, GENEVE_PORT,
     LOOPBACK_IFINDEX,
@@ -137,8 +137,12 @@ impl Comparison<'_> {
             let mut memory = before.clone();
             let names = Names::default();
             let mut simulate = |arrival| {
-                let context =
-                    RunContext { now, random: &mut |bound| random.draw(bound), names: &names };
+                let context = RunContext {
+                    now,
+                    random: &mut |bound| random.draw(bound),
+                    route: &route,
+                    names: &names,
+                };
                 handle(&self.kernel.contents, &mut memory, context, arrival)
             };
             let mut trace = simulate(arrival.clone());
@@ -268,6 +272,11 @@ impl Comparison<'_> {
             self.kernel.maps.ejected.insert(key, ejection, 0).expect("changed");
         }
     }
+}
+
+/// The kernel's route. The uplink is the only interface that has any.
+fn route(to: IpAddr) -> Option<Route> {
+    shoal_links::route_to(to).map(|(ifindex, source)| Route { ifindex, source, mtu: 1_500 })
 }
 
 fn pick<'a, T>(from: &'a [T], which: &Index) -> Option<&'a T> {

@@ -39,6 +39,7 @@ pub(crate) struct Kernel {
 impl Kernel {
     pub(crate) fn new() -> Kernel {
         let mut node = Node::new();
+        node.route_outside();
         node.tables.program("from_host");
         let mut maps = Maps::take(&mut node.tables.object).expect("all maps");
         for (state, _, seconds) in CONNECTION_STATES {

@@ -121,7 +121,6 @@ impl RandomTable {
         let interface =
             |ifindex, address| EgressInterfaceEntry { ifindex, address, ethernet: true };
         let host_veth = ["169.254.83.104", "fe80::5368"].map(|a| a.parse().expect("an address"));
-        let any = ["0.0.0.0", "::"].map(|a| a.parse().expect("an address"));
         let uplinks = FAMILIES.iter().map(|family| interface(uplink, family.outside(1)));
         MasqueradeSettings {
             host_veth_ifindex: HOST_VETH,
@@ -130,7 +129,8 @@ impl RandomTable {
             egress_interfaces: uplinks
                 .chain(host_veth.map(|address| interface(HOST_VETH, address)))
                 .collect(),
-            routes: any.map(|address| ((address, 0), Some(uplink))).to_vec(),
+            behind_gateways: FAMILIES.map(|family| family.outside(1)).to_vec(),
+            ..MasqueradeSettings::default()
         }
     }
 

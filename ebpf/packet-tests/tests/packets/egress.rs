@@ -6,16 +6,17 @@ use std::{
 
 use shoal_maps::{Address, ConnectionState, DropReason, Flow, FlowKey, HOST_VETH_MACS};
 use shoal_packet_tests::{
-    ACK, Bench, Family, Frame, Kind, RST, in_both_families, isolated, local_mac,
+    ACK, Bench, Family, Frame, Kind, RST, add_address, allow_route_lookups, in_both_families, ip,
+    isolated, local_mac,
 };
 
 const APP: u64 = 1;
 const DB: u64 = 2;
-const FIRST: u16 = 20_000;
+pub(crate) const FIRST: u16 = 20_000;
 
 /// The containers are `app(2)` and `app(3)`, tasks 2 and 3. The node is `outside(1)` and has routes
 /// to its own link and to that of [`far`].
-fn bench(f: Family, ports: u16) -> Bench {
+pub(crate) fn bench(f: Family, ports: u16) -> Bench {
     let mut bench = Bench::new("from_container");
     let (here, uplink) = (bench.ifindex, bench.other);
     let tables = &mut bench.tables;
@@ -29,14 +30,18 @@ fn bench(f: Family, ports: u16) -> Bench {
     let node = f.outside(1);
     tables.egress_interface(uplink, node);
     tables.node_address(node);
-    for network in [node, far(f)] {
-        tables.route(network, if f == Family::V4 { 24 } else { 64 }, uplink);
+    allow_route_lookups();
+    for interface in ["one", "two"] {
+        ip(&format!("link set {interface} up"));
     }
+    add_address(node, f.bits(), "two");
+    let beyond = if f == Family::V4 { "203.0.113.0/24" } else { "2001:db8:113::/64" };
+    ip(&format!("route add {beyond} via {}", f.outside(254)));
     bench
 }
 
 /// A host beyond the node's own link.
-fn far(f: Family) -> IpAddr {
+pub(crate) fn far(f: Family) -> IpAddr {
     match f {
         Family::V4 => "203.0.113.7",
         Family::V6 => "2001:db8:113::7",
@@ -66,12 +71,12 @@ fn age_all(bench: &mut Bench) {
 }
 
 in_both_families! {
-    fn tcp_leaves_with_the_nodes_address_and_a_port_of_the_range(f) {
+    fn tcp_leaves_with_the_nodes_address_and_its_own_port(f) {
         let mut bench = bench(f, 100);
         let sent = Frame::syn((f.app(2), 4_000), (f.outside(9), 443), 1_380);
         let got = bench.run(&sent).redirected();
         assert_eq!((got.source.ip(), got.destination), (f.outside(1), sent.destination));
-        assert!((FIRST..FIRST + 100).contains(&got.source.port()), "{got:?}");
+        assert_eq!(got.source.port(), 4_000);
         assert_eq!((got.kind, got.numbers), (sent.kind, sent.numbers));
     }
     fn udp_and_ping_leave_too(f) {
@@ -82,7 +87,8 @@ in_both_families! {
         ] {
             let got = bench.run(&sent).redirected();
             assert_eq!((got.source.ip(), got.destination), (f.outside(1), sent.destination));
-            assert!((FIRST..FIRST + 100).contains(&got.source.port()), "{got:?}");
+            let expected = if sent.kind == Kind::Udp { 4_000..4_001 } else { FIRST..FIRST + 100 };
+            assert!(expected.contains(&got.source.port()), "{got:?}");
             assert_eq!(got.payload, sent.payload);
         }
     }
@@ -101,8 +107,9 @@ in_both_families! {
             }
         }
     }
-    fn one_socket_has_one_port_for_all_destinations(f) {
+    fn a_socket_whose_port_is_not_free_has_one_other_port_for_all_destinations(f) {
         let mut bench = bench(f, 1_000);
+        bench.tables.port(4_000, 17, 53, 100, &[]);
         let ports: BTreeSet<u16> = (9..40)
             .map(|host| Frame::udp((f.app(2), 4_000), (f.outside(host), host.into())))
             .map(|sent| bench.run(&sent).redirected().source.port())
@@ -112,7 +119,7 @@ in_both_families! {
     fn flows_to_one_destination_never_share_a_port(f) {
         let mut bench = bench(f, 64);
         let ports: BTreeSet<u16> = (1..=32)
-            .map(|port| Frame::udp((f.app(2 + port as u8 % 2), port), (f.outside(9), 53)))
+            .map(|port| Frame::udp((f.app(2 + port as u8 % 2), 1 + port / 2), (f.outside(9), 53)))
             .map(|sent| bench.run(&sent).redirected().source.port())
             .collect();
         assert_eq!(ports.len(), 32);
@@ -146,9 +153,7 @@ in_both_families! {
     fn a_reply_by_another_interface_reaches_the_container_too(f) {
         let mut bench = bench(f, 100);
         let left = bench.run(&Frame::udp((f.app(2), 4_000), (far(f), 53))).redirected();
-        bench.switch("from_link");
-        // The reply arrives on the interface by which the container's packet left.
-        (bench.ifindex, bench.other) = (bench.other, bench.ifindex);
+        bench.switch("from_uplink");
         let got = bench.run(&Frame::udp((far(f), 53), (f.outside(1), left.source.port())));
         assert_eq!(got.redirected().destination, (f.app(2), 4_000).into());
         let other = Frame::udp((far(f), 54), (f.outside(1), left.source.port()));
@@ -184,16 +189,23 @@ in_both_families! {
         bench.tables.endpoint(f.app(2), APP, 99, here);
         bench.expect_refusal(&sent, DropReason::Internal);
     }
-    fn an_overlay_address_without_an_endpoint_is_not_outside(f) {
+    fn a_subnet_is_hidden_only_from_the_containers_on_it(f) {
         let mut bench = bench(f, 100);
-        for unknown in [f.app(99), f.db(5)] {
-            let sent = Frame::syn((f.app(2), 4_000), (unknown, 80), 1_380);
-            bench.expect_drop(&sent, DropReason::NoEndpoint);
-            bench.expect_drop(&Frame::ping(f.app(2), unknown), DropReason::NoEndpoint);
-        }
-        let here = bench.other;
+        ip(&format!("route add default via {}", f.outside(254)));
+        let (here, syn) = (bench.other, |to| Frame::syn((f.app(2), 4_000), (to, 80), 1_380));
+        bench.expect_drop(&syn(f.app(99)), DropReason::NoEndpoint);
+        bench.expect_drop(&Frame::ping(f.app(2), f.app(99)), DropReason::NoEndpoint);
+        // In the routing mesh's subnet each service has a network of its own.
+        bench.tables.endpoint(f.app(7), DB, 7, here);
+        bench.expect_drop(&syn(f.app(7)), DropReason::OtherNetwork);
         bench.tables.endpoint(f.db(6), DB, 6, here);
-        bench.expect_drop(&Frame::tcp((f.app(2), 4_000), (f.db(6), 80)), DropReason::OtherNetwork);
+        bench.tables.vip(f.db(100), 100, DB, &[(f.db(6), 6)]);
+        for machine in [f.db(5), f.db(6), f.db(100)] {
+            for sent in [syn(machine), Frame::ping(f.app(2), machine)] {
+                let got = bench.run(&sent).redirected();
+                assert_eq!((got.source.ip(), got.destination.ip(), got.to), (f.outside(1), machine, [0; 6]));
+            }
+        }
     }
     fn a_container_on_internal_networks_does_not_get_out(f) {
         let mut bench = bench(f, 100);
@@ -207,10 +219,11 @@ in_both_families! {
         }
         bench.expect_drop(&Frame::ping(f.app(4), far(f)), DropReason::Internal);
     }
-    fn link_local_host_local_and_multicast_addresses_are_unroutable(f) {
+    fn host_local_and_multicast_addresses_are_unroutable(f) {
         let mut bench = bench(f, 100);
+        ip(&format!("route add default via {}", f.outside(254)));
         let addresses = match f {
-            Family::V4 => ["169.254.169.254", "224.0.0.251", "127.0.0.1", "255.255.255.255", "0.0.0.0"],
+            Family::V4 => ["0.1.2.3", "224.0.0.251", "127.0.0.1", "255.255.255.255", "0.0.0.0"],
             Family::V6 => ["fe80::1", "ff02::fb", "::1", "::", "ff0e::1"],
         };
         for address in addresses {
@@ -220,13 +233,12 @@ in_both_families! {
     }
     fn addresses_of_translators_and_reserved_ones_leave_by_the_hosts_routes(f) {
         let mut bench = bench(f, 100);
-        let uplink = bench.other;
-        let (everything, addresses) = match f {
-            Family::V4 => ("0.0.0.0", ["240.0.0.1", "255.255.255.254"]),
+        let addresses = match f {
+            Family::V4 => ["240.0.0.1", "255.255.255.254"],
             // NAT64, well-known and local (RFC 6052, RFC 8215).
-            Family::V6 => ("::", ["64:ff9b::198.51.100.7", "64:ff9b:1::1"]),
+            Family::V6 => ["64:ff9b::198.51.100.7", "64:ff9b:1::1"],
         };
-        bench.tables.route(everything.parse().unwrap(), 0, uplink);
+        ip(&format!("route add default via {}", f.outside(254)));
         for address in addresses {
             let sent = Frame::syn((f.app(2), 4_000), (address.parse().unwrap(), 443), 1_380);
             assert_eq!(bench.run(&sent).redirected().source.ip(), f.outside(1));
@@ -260,10 +272,10 @@ in_both_families! {
     }
     fn without_a_free_port_to_a_destination_packets_are_dropped_as_no_port(f) {
         let mut bench = bench(f, 1);
-        let first = Frame::udp((f.app(2), 4_000), (far(f), 53));
+        let first = Frame::udp((f.app(2), FIRST), (far(f), 53));
         assert_eq!(bench.run(&first).redirected().source.port(), FIRST);
-        bench.expect_refusal(&Frame::udp((f.app(3), 4_000), (far(f), 53)), DropReason::NoPort);
-        let elsewhere = Frame::udp((f.app(3), 4_000), (far(f), 54));
+        bench.expect_refusal(&Frame::udp((f.app(3), FIRST), (far(f), 53)), DropReason::NoPort);
+        let elsewhere = Frame::udp((f.app(3), FIRST), (far(f), 54));
         assert_eq!(bench.run(&elsewhere).redirected().source.port(), FIRST);
         assert_eq!(bench.run(&first).redirected().source.port(), FIRST, "the first goes on");
     }
@@ -272,13 +284,13 @@ in_both_families! {
         // The timeout of an open connection is days, longer than the machine has run.
         bench.tables.timeout(ConnectionState::Close, 10);
         let (to, mss) = ((far(f), 443), 1_380);
-        bench.run(&Frame::syn((f.app(2), 4_000), to, mss)).redirected();
-        bench.run(&Frame::tcp((f.app(2), 4_000), to)).redirected();
-        let other = Frame::syn((f.app(3), 5_000), to, mss);
+        bench.run(&Frame::syn((f.app(2), FIRST), to, mss)).redirected();
+        bench.run(&Frame::tcp((f.app(2), FIRST), to)).redirected();
+        let other = Frame::syn((f.app(3), FIRST), to, mss);
         age_all(&mut bench);
         bench.expect_refusal(&other, DropReason::NoPort);
         let last = Kind::Tcp { flags: RST | ACK, options: vec![] };
-        bench.run(&Frame::new((f.app(2), 4_000), to, last)).redirected();
+        bench.run(&Frame::new((f.app(2), FIRST), to, last)).redirected();
         bench.expect_refusal(&other, DropReason::NoPort);
         age_all(&mut bench);
         assert_eq!(bench.run(&other).redirected().source.port(), FIRST);
@@ -286,20 +298,29 @@ in_both_families! {
     fn a_published_port_is_not_taken(f) {
         let mut bench = bench(f, 1);
         bench.tables.port(FIRST, 17, 53, 100, &[]);
-        bench.expect_refusal(&Frame::udp((f.app(2), 4_000), (far(f), 53)), DropReason::NoPort);
-        bench.run(&Frame::syn((f.app(2), 4_000), (far(f), 53), 1_380)).redirected();
+        bench.expect_refusal(&Frame::udp((f.app(2), FIRST), (far(f), 53)), DropReason::NoPort);
+        bench.run(&Frame::syn((f.app(2), FIRST), (far(f), 53), 1_380)).redirected();
     }
     fn a_port_of_the_hosts_own_sockets_is_not_taken(f) {
         let mut bench = bench(f, 1);
         let listener = TcpListener::bind((f.any().ip(), FIRST)).unwrap();
         let socket = UdpSocket::bind((f.any().ip(), FIRST)).unwrap();
-        let tcp = Frame::syn((f.app(2), 4_000), (far(f), 443), 1_380);
-        let udp = Frame::udp((f.app(2), 4_000), (far(f), 53));
+        let tcp = Frame::syn((f.app(2), FIRST), (far(f), 443), 1_380);
+        let udp = Frame::udp((f.app(2), FIRST), (far(f), 53));
         bench.expect_refusal(&tcp, DropReason::NoPort);
         bench.expect_refusal(&udp, DropReason::NoPort);
         drop((listener, socket));
         bench.run(&tcp).redirected();
         bench.run(&udp).redirected();
+    }
+    fn a_server_sends_from_its_published_port_and_no_other_container_does(f) {
+        let mut bench = bench(f, 100);
+        bench.tables.host_port(5_060, 17, 5_060, (f.app(2), 2));
+        // The daemon holds the port.
+        let _socket = UdpSocket::bind((f.any().ip(), 5_060)).unwrap();
+        let mut port = |host| bench.run(&Frame::udp((f.app(host), 5_060), (far(f), 5_060))).redirected().source.port();
+        assert!((FIRST..FIRST + 100).contains(&port(3)));
+        assert_eq!(port(2), 5_060);
     }
     fn a_container_to_which_the_host_has_a_route_keeps_its_address_there(f) {
         let mut bench = bench(f, 100);

@@ -16,6 +16,7 @@ mod path_mtu;
 mod policy;
 mod refused;
 mod retry;
+mod routes;
 mod sockets;
 mod stack;
 mod traffic;

@@ -47,6 +47,7 @@ fn every_program_is_accepted_by_the_verifier() {
             "no_endpoint",
             "service",
             "tcp_notices",
+            "to_link",
             "vip_connect4",
             "vip_connect6",
             "vip_getpeername4",

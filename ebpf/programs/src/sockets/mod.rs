@@ -102,6 +102,14 @@ pub(crate) fn backend(
     balance::choose_for_socket(address, vip, &wanted).ok_or(Unreachable::NoBackend)
 }
 
+/// Whether a refused call goes on unchanged. A machine outside may have the address of a VIP whose
+/// network the caller is not on.
+#[inline(always)]
+pub(crate) fn goes_outside(ctx: &SockAddrContext, why: Unreachable) -> bool {
+    matches!(why, Unreachable::NotAttached)
+        && caller(ctx, const { shoal_maps::id(shoal_maps::OUTSIDE) }).is_some()
+}
+
 /// Checks whether the policy of a task's service allows a connection straight to the task's
 /// address. A packet program would drop the SYN, and the caller would wait for an answer in vain.
 #[inline(always)]

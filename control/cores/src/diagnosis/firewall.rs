@@ -1,0 +1,38 @@
+//! The host's firewall and the published ports. An operator may have closed a port to the world on
+//! purpose, so that is only a notice.
+use super::finding;
+use shoal_model::{Fault, Finding, FirewallBypass, FirewallHealth, Severity};
+
+pub(super) fn findings(node: &str, health: &FirewallHealth) -> Vec<Finding> {
+    let object = format!("node {node}");
+    let closed = health.closed.iter().map(|ports| {
+        let what = format!("its firewall closes the published port {ports} to unknown clients");
+        let command = health.program.command_to_open(*ports);
+        let remedy = format!("to open it, run on {node}: {command}");
+        finding(Severity::Notice, Fault::PortClosed, &object, what, remedy)
+    });
+    let bypassed = health.bypassed.iter().map(|bypass| {
+        let (severity, why, remedy) = match bypass {
+            FirewallBypass::NotChosen => (
+                Severity::Notice,
+                "it was installed with an earlier version".to_owned(),
+                "allow its published ports in the firewall, set \"host-firewall\": true in its \
+                 daemon.json and restart the daemon; with false they stay open, without this notice",
+            ),
+            FirewallBypass::Direct => (
+                Severity::Notice,
+                "those of services with shoal.lb.transport=direct are forwarded by XDP".to_owned(),
+                "restrict their clients by a label or `shoal ban`, or start the daemon without --xdp",
+            ),
+            FirewallBypass::Failed(error) => (
+                Severity::Warning,
+                error.clone(),
+                "use a kernel with the modules nf_tables, nft_dup_ipv4 and nft_dup_ipv6, or set \
+                 \"host-firewall\": false in its daemon.json",
+            ),
+        };
+        let what = format!("published ports are open whatever its firewall says: {why}");
+        finding(severity, Fault::FirewallBypassed, &object, what, remedy)
+    });
+    closed.chain(bypassed).collect()
+}

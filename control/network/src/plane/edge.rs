@@ -1,0 +1,33 @@
+//! The operator's settings for the edge between containers and the host's network.
+use shoal_model::{FirewallBypass, FirewallHealth};
+
+/// Settings for packets that enter or leave the cluster.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EdgeConfig {
+    /// Whether to attach an XDP program to the uplink.
+    pub xdp: bool,
+    /// Whether the host's firewall decides about connections to published ports.
+    pub firewall: HostFirewall,
+    /// Whether containers are kept from link-local addresses, such as a cloud's metadata service.
+    pub forbids_link_local: bool,
+}
+
+/// Whether connections to published ports meet the host's firewall.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum HostFirewall {
+    /// They do.
+    On,
+    /// They do not.
+    #[default]
+    Off,
+    /// They do not, as with the earlier version that this node was installed with.
+    NotChosen,
+}
+
+impl HostFirewall {
+    /// What there is to report of this setting alone.
+    pub(crate) fn health(self) -> FirewallHealth {
+        let bypassed = (self == HostFirewall::NotChosen).then_some(FirewallBypass::NotChosen);
+        FirewallHealth { bypassed, ..FirewallHealth::default() }
+    }
+}

@@ -1,0 +1,212 @@
+//! Shoal's rules in nftables, by which a packet that the host's firewall has admitted comes back to the
+//! eBPF programs. In the words of `nft`, with the like for IPv6:
+//!
+//! ```text
+//! table ip shoal {
+//!     chain input { type filter hook input priority 2147483646; TAGGED dup to 127.0.0.1 device lo drop }
+//!     chain reassembly { meta l4proto udp tproxy to :1 }
+//! }
+//! ```
+//!
+//! No packet reaches the second chain, which only IPv4 has. Its rule makes netfilter reassemble
+//! datagrams, as connection tracking does at a higher cost. The kernel sets "don't fragment" in a copy,
+//! and then drops the copy of a datagram that was reassembled in any other way.
+//!
+//! The messages are those of `include/uapi/linux/netfilter/nf_tables.h`. The crates for them need a
+//! library in C or are under the GPL.
+use crate::{LinksError, has_ipv6};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REQUEST};
+use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
+use std::{
+    io,
+    net::{Ipv4Addr, Ipv6Addr},
+};
+
+const TABLE: &[u8] = b"shoal\0";
+const INPUT: &[u8] = b"input\0";
+const REASSEMBLY: &[u8] = b"reassembly\0";
+/// After all rules of the operator, and before connection tracking would record the packet.
+const LAST: i32 = i32::MAX - 1;
+
+/// `NFPROTO_*`.
+const IPV4: u8 = 2;
+const IPV6: u8 = 10;
+/// Types of messages.
+const ERROR: u16 = 2;
+const DONE: u16 = 3;
+const BATCH_BEGIN: u16 = 16;
+const BATCH_END: u16 = 17;
+const SUBSYSTEM: u16 = 10;
+const NEW_TABLE: u16 = SUBSYSTEM << 8;
+const DELETE_TABLE: u16 = SUBSYSTEM << 8 | 2;
+const NEW_CHAIN: u16 = SUBSYSTEM << 8 | 3;
+const NEW_RULE: u16 = SUBSYSTEM << 8 | 6;
+const GET_RULE: u16 = SUBSYSTEM << 8 | 7;
+/// `NF_INET_LOCAL_IN`.
+const INPUT_HOOK: u32 = 1;
+/// Bytes of a netlink header, and the most that the kernel answers at once.
+const HEADER: usize = 16;
+const MAX_ANSWER: usize = 32 * 1024;
+
+/// A packet's priority has `value` in the bits of `mask`.
+#[derive(Clone, Copy, Debug)]
+pub struct PriorityTag {
+    /// The bits that count.
+    pub mask: u32,
+    /// Their value.
+    pub value: u32,
+}
+
+/// Adds the rules for packets with a tag, or with `None` removes them, unless that is so already.
+/// Blocks for some milliseconds if it changes anything.
+///
+/// # Errors
+/// When the kernel refuses, as without nftables or its expression `dup`.
+pub fn set_firewall_rules(tag: Option<PriorityTag>) -> Result<(), LinksError> {
+    let mut families = [IPV4].into_iter().chain(has_ipv6().then_some(IPV6));
+    families.try_for_each(|family| set(family, tag)).map_err(LinksError::Firewall)
+}
+
+fn set(family: u8, tag: Option<PriorityTag>) -> io::Result<()> {
+    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+    socket.bind_auto()?;
+    socket.connect(&SocketAddr::new(0, 0))?;
+    let table = attribute(1, TABLE);
+    let rule = |chain, expressions: &[Vec<u8>]| {
+        (NEW_RULE, [table.clone(), attribute(2, chain), nested(4, expressions)].concat())
+    };
+    let of_input = [table.clone(), attribute(2, INPUT)].concat();
+    socket.send(&message(GET_RULE, NLM_F_DUMP, family, &of_input), 0)?;
+    if count_answers(&socket)? == usize::from(tag.is_some()) {
+        return Ok(());
+    }
+    // Only a table that exists can be deleted.
+    let mut steps = vec![(NEW_TABLE, table.clone()), (DELETE_TABLE, table.clone())];
+    let Some(tag) = tag else { return transact(&socket, family, &steps) };
+    let hook = nested(4, &[number(1, INPUT_HOOK), attribute(2, &LAST.to_be_bytes())]);
+    let input = [table.clone(), attribute(3, INPUT), hook, attribute(7, b"filter\0")].concat();
+    steps.extend([
+        (NEW_TABLE, table.clone()),
+        (NEW_CHAIN, input),
+        rule(INPUT, &returning(family, tag)),
+    ]);
+    transact(&socket, family, &steps)?;
+    if family == IPV4 {
+        let chain = [table.clone(), attribute(3, REASSEMBLY)].concat();
+        // Without the module nft_tproxy, only a flow's first datagram must not be fragmented.
+        let _ = transact(&socket, family, &[(NEW_CHAIN, chain), rule(REASSEMBLY, &reassembling())]);
+    }
+    Ok(())
+}
+
+/// The expressions of the rule that returns a packet. Their attributes begin with the registers.
+fn returning(family: u8, PriorityTag { mask, value }: PriorityTag) -> Vec<Vec<u8>> {
+    const PRIORITY: u32 = 2;
+    let loopback = match family {
+        IPV4 => Ipv4Addr::LOCALHOST.octets().to_vec(),
+        _ => Ipv6Addr::LOCALHOST.octets().to_vec(),
+    };
+    let data = |kind, value: u32| nested(kind, &[attribute(1, &value.to_ne_bytes())]);
+    let drop = nested(2, &[nested(2, &[number(1, 0)])]);
+    vec![
+        expression("meta", &[number(1, 1), number(2, PRIORITY)]),
+        expression(
+            "bitwise",
+            &[number(1, 1), number(2, 1), number(3, 4), data(4, mask), data(5, 0)],
+        ),
+        equals(&value.to_ne_bytes()),
+        load(1, &loopback),
+        load(2, &1_u32.to_ne_bytes()),
+        expression("dup", &[number(1, 1), number(2, 2)]),
+        expression("immediate", &[number(1, 0), drop]),
+    ]
+}
+
+/// `nft` reads a saved rule with `tproxy` only if it names a protocol.
+fn reassembling() -> Vec<Vec<u8>> {
+    const PROTOCOL: u32 = 16;
+    const UDP: u8 = 17;
+    vec![
+        expression("meta", &[number(1, 1), number(2, PROTOCOL)]),
+        equals(&[UDP]),
+        load(1, &1_u16.to_be_bytes()),
+        expression("tproxy", &[number(1, IPV4.into()), number(3, 1)]),
+    ]
+}
+
+/// Ends the rule unless register 1 has these bytes.
+fn equals(bytes: &[u8]) -> Vec<u8> {
+    expression("cmp", &[number(1, 1), number(2, 0), nested(3, &[attribute(1, bytes)])])
+}
+
+fn load(register: u32, bytes: &[u8]) -> Vec<u8> {
+    expression("immediate", &[number(1, register), nested(2, &[attribute(1, bytes)])])
+}
+
+fn expression(name: &str, attributes: &[Vec<u8>]) -> Vec<u8> {
+    nested(1, &[attribute(1, &[name.as_bytes(), &[0]].concat()), nested(2, attributes)])
+}
+
+fn number(kind: u16, value: u32) -> Vec<u8> {
+    attribute(kind, &value.to_be_bytes())
+}
+
+fn nested(kind: u16, attributes: &[Vec<u8>]) -> Vec<u8> {
+    const NESTED: u16 = 1 << 15;
+    attribute(kind | NESTED, &attributes.concat())
+}
+
+fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+    let length = 4 + value.len() as u16;
+    let mut bytes = [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    bytes
+}
+
+fn message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> Vec<u8> {
+    let length = (HEADER + 4 + attributes.len()) as u32;
+    let subsystem = if kind == BATCH_BEGIN || kind == BATCH_END { SUBSYSTEM } else { 0 };
+    let header =
+        [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &(flags | NLM_F_REQUEST).to_ne_bytes()];
+    [&header.concat()[..], &[0; 8], &[family, 0], &subsystem.to_be_bytes(), attributes].concat()
+}
+
+/// Makes all changes or none. The kernel answers the first one that fails, or else the last one.
+fn transact(socket: &Socket, family: u8, steps: &[(u16, Vec<u8>)]) -> io::Result<()> {
+    let mut batch = message(BATCH_BEGIN, 0, 0, &[]);
+    for (index, (kind, attributes)) in steps.iter().enumerate() {
+        let answered = if index + 1 == steps.len() { NLM_F_ACK } else { 0 };
+        let creates = if *kind == DELETE_TABLE { 0 } else { NLM_F_CREATE | NLM_F_APPEND };
+        batch.extend(message(*kind, answered | creates, family, attributes));
+    }
+    batch.extend(message(BATCH_END, 0, 0, &[]));
+    socket.send(&batch, 0)?;
+    count_answers(socket).map(drop)
+}
+
+/// Reads until the end of a list or an acknowledgement, and returns the number of messages before it.
+fn count_answers(socket: &Socket) -> io::Result<usize> {
+    let (mut count, mut answer) = (0, Vec::with_capacity(MAX_ANSWER));
+    loop {
+        answer.clear();
+        socket.recv(&mut answer, 0)?;
+        for (kind, body) in messages(&answer) {
+            match (kind, body.first_chunk().map(|code| i32::from_ne_bytes(*code))) {
+                (ERROR, Some(code @ ..0)) => return Err(io::Error::from_raw_os_error(-code)),
+                (ERROR | DONE, _) => return Ok(count),
+                _ => count += 1,
+            }
+        }
+    }
+}
+
+/// Type and body of each netlink message in a datagram.
+pub(crate) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    std::iter::from_fn(move || {
+        let [a, b, c, d, low, high] = *bytes.first_chunk()?;
+        let length = u32::from_ne_bytes([a, b, c, d]) as usize;
+        let body = bytes.get(HEADER..length)?;
+        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((u16::from_ne_bytes([low, high]), body))
+    })
+}

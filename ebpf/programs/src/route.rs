@@ -1,0 +1,232 @@
+//! The host's routes. The kernel looks them up as for a packet of the host itself, so all its rules
+//! and tables apply.
+use aya_ebpf::{
+    helpers::generated::{bpf_fib_lookup, bpf_redirect_neigh},
+    macros::map,
+    maps::{PerCpuArray, lpm_trie},
+    programs::TcContext,
+};
+use shoal_maps::{
+    Address, DropReason, EgressInterface, EgressInterfaceKey, GATEWAY, LOCAL_ROUTE,
+    LOOPBACK_IFINDEX, source_key,
+};
+
+use crate::{
+    Refusal, deliver,
+    maps::{ROUTES, SOURCES, found},
+    packet::{ETHERNET, ETHERTYPE_V6, Packet},
+};
+
+/// Address families (`include/linux/socket.h`).
+const AF_INET: u8 = 2;
+const AF_INET6: u8 = 10;
+/// `BPF_FIB_LOOKUP_SRC` of Linux 6.7: the answer has the source address, too. Older kernels return
+/// [`INVALID`].
+const WITH_SOURCE: u32 = 1 << 4;
+const INVALID: i64 = -22;
+/// Results of `bpf_fib_lookup` (`BPF_FIB_LKUP_RET_*`). The neighbour is resolved when the packet is
+/// sent.
+const SUCCESS: i64 = 0;
+const FORWARDING_DISABLED: i64 = 5;
+const NO_NEIGHBOUR: i64 = 7;
+const TOO_BIG: i64 = 8;
+/// A size that fits every route. With zero the kernel would take that of a whole GSO packet.
+pub(crate) const ANY_SIZE: u32 = 1;
+
+/// `struct bpf_fib_lookup`. IPv4 addresses are in the first word.
+#[repr(C)]
+struct Query {
+    family: u8,
+    protocol: u8,
+    source_port: [u8; 2],
+    destination_port: [u8; 2],
+    /// Size of the packet; in the answer the MTU that it exceeds.
+    size: u16,
+    /// The incoming interface; in the answer the outgoing one.
+    ifindex: u32,
+    service: u32,
+    source: [u32; 4],
+    /// In the answer the next hop.
+    destination: [u32; 4],
+    rest: [u32; 4],
+}
+
+/// `struct bpf_redir_neigh`.
+#[repr(C)]
+struct NextHop {
+    family: u32,
+    address: [u32; 4],
+}
+
+/// The route of the packet that is being handled.
+#[repr(C)]
+pub(crate) struct Route {
+    /// The source address with which the packet leaves.
+    pub(crate) source: Address,
+    query: Query,
+    next_hop: NextHop,
+}
+
+/// Working memory, like that of [`crate::flows`].
+#[map]
+static SCRATCH_ROUTE: PerCpuArray<Route> = PerCpuArray::with_max_entries(1, 0);
+
+/// What [`Route::follow`] found.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Found {
+    Interface(u32),
+    /// The packet exceeds this MTU, bytes.
+    TooBig(u32),
+}
+
+impl Route {
+    #[inline(always)]
+    pub(crate) fn current() -> Result<&'static mut Route, Refusal> {
+        // SAFETY: this CPU's own, and only one is in use at a time.
+        let route = SCRATCH_ROUTE.get_ptr_mut(0).map(|slot| unsafe { &mut *slot });
+        route.ok_or(Refusal::Drop(DropReason::Helper))
+    }
+
+    /// Sets the source address that the host would choose for the packet's destination.
+    #[inline(always)]
+    pub(crate) fn choose_source(&mut self, packet: &Packet<'_>) -> Result<(), Refusal> {
+        self.source = Address::NONE;
+        let result = ask(self, packet, ANY_SIZE, WITH_SOURCE);
+        if result == INVALID {
+            let result = ask(self, packet, ANY_SIZE, 0);
+            let ifindex = self.interface(result)?;
+            let Some(interface) = egress_interface(ifindex, packet.v6) else {
+                return Err(DropReason::Unroutable.into());
+            };
+            self.source = interface.address;
+            prefer_source(self, &packet.destination);
+            return Ok(());
+        }
+        self.interface(result)?;
+        let [a, b, c, d] = self.query.source.map(u64::from);
+        self.source = match packet.v6 {
+            true => Address::of_halves([b << 32 | a, d << 32 | c]),
+            false => Address::v4((a as u32).to_ne_bytes()),
+        };
+        Ok(())
+    }
+
+    /// Looks up the route from [`Route::source`], by which a rule may select another table.
+    #[inline(always)]
+    pub(crate) fn follow(&mut self, packet: &Packet<'_>, size: u32) -> Result<Found, Refusal> {
+        match ask(self, packet, size, 0) {
+            TOO_BIG => Ok(Found::TooBig(self.query.size.into())),
+            result => self.interface(result).map(Found::Interface),
+        }
+    }
+
+    #[inline(always)]
+    fn interface(&self, result: i64) -> Result<u32, Refusal> {
+        match result {
+            SUCCESS | NO_NEIGHBOUR => Ok(self.query.ifindex),
+            // The daemon restores the setting at once, so the sender gets no error and tries again.
+            FORWARDING_DISABLED => Err(DropReason::Helper.into()),
+            _ => Err(DropReason::Unroutable.into()),
+        }
+    }
+
+    /// Sends the packet to the next hop that [`Route::follow`] has found.
+    #[inline(always)]
+    pub(crate) fn send(&mut self, packet: &mut Packet<'_>) -> Result<i32, Refusal> {
+        deliver::put_blank_ethernet(packet)?;
+        self.next_hop.family = self.query.family.into();
+        self.next_hop.address = self.query.destination;
+        let (next_hop, length) = ((&raw mut self.next_hop).cast(), size_of::<NextHop>() as i32);
+        // SAFETY: the next hop has this length; the kernel checks the interface.
+        Ok(unsafe { bpf_redirect_neigh(self.query.ifindex, next_hop, length, 0) } as i32)
+    }
+}
+
+/// Asks the kernel. The host's own packets come from the loopback device, as far as rules are
+/// concerned.
+#[inline(never)]
+fn ask(route: &mut Route, packet: &Packet<'_>, size: u32, flags: u32) -> i64 {
+    let query = &mut route.query;
+    query.family = if packet.v6 { AF_INET6 } else { AF_INET };
+    query.protocol = packet.protocol;
+    query.source_port = packet.source_port;
+    query.destination_port = packet.destination_port;
+    query.size = size.min(u16::MAX.into()) as u16;
+    query.ifindex = LOOPBACK_IFINDEX;
+    query.service = 0;
+    query.source = words(&route.source, packet.v6);
+    query.destination = words(&packet.destination, packet.v6);
+    query.rest = [0; 4];
+    let length = size_of::<Query>() as i32;
+    // SAFETY: the query has this length and the kernel's layout.
+    let result =
+        unsafe { bpf_fib_lookup(packet.skb().cast(), (&raw mut *query).cast(), length, flags) };
+    (result as i32).into()
+}
+
+#[inline(always)]
+fn words(address: &Address, v6: bool) -> [u32; 4] {
+    let [first, second] = address.halves();
+    let last = (second >> 32) as u32;
+    [if v6 { first as u32 } else { last }, (first >> 32) as u32, second as u32, last]
+}
+
+/// Takes the source address of the route if it is not the interface's first one.
+#[inline(never)]
+fn prefer_source(route: &mut Route, destination: &Address) {
+    let key = lpm_trie::Key::new(32 + 128, source_key(route.query.ifindex, destination));
+    if let Some(source) = SOURCES.get(&key) {
+        route.source = *source;
+    }
+}
+
+/// An interface that has programs for the answers.
+#[inline(always)]
+pub(crate) fn egress_interface(ifindex: u32, v6: bool) -> Option<&'static EgressInterface> {
+    found!(EGRESS_LINKS, &EgressInterfaceKey { ifindex, version: if v6 { 6 } else { 4 } })
+}
+
+/// Bytes of the link header on the packet's interface.
+#[inline(always)]
+pub(crate) fn link_header(ctx: &TcContext) -> u32 {
+    // SAFETY: the context is valid for the run of the program.
+    let (ifindex, protocol) = unsafe { ((*ctx.skb.skb).ifindex, (*ctx.skb.skb).protocol) };
+    match egress_interface(ifindex, (protocol as u16).to_ne_bytes() == ETHERTYPE_V6) {
+        Some(interface) if interface.link_header == 0 => 0,
+        _ => ETHERNET,
+    }
+}
+
+/// The entry of `ROUTES` for an address, or [`u64::MAX`].
+#[inline(never)]
+fn entry(address: &Address) -> u64 {
+    ROUTES.get(&lpm_trie::Key::new(128, address.0)).map_or(u64::MAX, |value| (*value).into())
+}
+
+/// Whether the host takes packets for this address itself.
+#[inline(always)]
+pub(crate) fn is_local(address: &Address) -> bool {
+    found!(NODE_ADDRESSES, address).is_some() || entry(address) == LOCAL_ROUTE.into()
+}
+
+/// Where the destination of a container's packet is, by the subnets of Shoal's networks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// In the subnet of the source address.
+    Subnet,
+    /// That subnet's gateway.
+    Gateway,
+    Elsewhere,
+}
+
+#[inline(never)]
+pub(crate) fn place(packet: &Packet<'_>) -> Place {
+    let (to, gateway) = (entry(&packet.destination), u64::from(GATEWAY));
+    if to == u64::MAX || to | gateway != entry(&packet.source) | gateway {
+        Place::Elsewhere
+    } else if to & gateway == 0 {
+        Place::Subnet
+    } else {
+        Place::Gateway
+    }
+}

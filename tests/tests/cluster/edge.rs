@@ -1,0 +1,237 @@
+//! At the edge the host decides: its firewall, its VPNs, its addresses.
+
+use crate::{
+    egress::{BYTES, Site},
+    fixture::{Scene, cluster},
+};
+use anyhow::ensure;
+use shoal_tests::{
+    Host, Node, Page, RunningTask, Segment, address, in_network_of, patiently, start_logging,
+    wait_for,
+};
+use std::{
+    collections::BTreeSet,
+    fs,
+    io::{Read as _, Write as _},
+    net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    time::{Duration, Instant},
+};
+
+/// How long a packet may take before it counts as dropped.
+const DROPPED: Duration = Duration::from_millis(700);
+
+/// Runs a shell script on a host when the test ends.
+struct Undo<'a>(&'a Host, &'a str);
+
+impl Drop for Undo<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.run(&["sh", "-c", self.1]);
+    }
+}
+
+fn shell(host: &Host, script: &str) -> String {
+    host.run(&["sh", "-ec", script]).unwrap().ok().unwrap()
+}
+
+/// Starts a service with one task on the second node.
+fn on_node_2(scene: &mut Scene<'_>, name: &str, options: &[&str]) -> RunningTask {
+    let options = [&["--constraint", "node.hostname==node2"], options].concat();
+    scene.service(name, 1, &options, &[]).remove(0)
+}
+
+fn connect(client: &Host, to: SocketAddr) -> std::io::Result<TcpStream> {
+    client.in_network(|| TcpStream::connect_timeout(&to, DROPPED)).unwrap()
+}
+
+/// Waits for the page at an address, and returns the client that the task has seen.
+fn seen_as(client: &Host, at: SocketAddr) -> IpAddr {
+    let page = || Page::parse(&client.http_get(&format!("http://{at}/"))?.body);
+    wait_for(&format!("the page at {at}"), patiently(), page).unwrap().client
+}
+
+/// Waits until the status has a text, or has it no more.
+fn wait_for_status(node: &Node, text: &str, is_there: bool) {
+    wait_for(text, patiently(), || {
+        let status = node.shoal(&["status", "--json"])?.stdout;
+        ensure!(status.contains("Findings") && status.contains(text) == is_there, "{status}");
+        Ok(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn the_hosts_firewall_decides_about_new_connections_and_status_and_trace_tell() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    on_node_2(&mut scene, "edge-guarded", &["-p", "8461:80"]);
+    let (client, node) = (cluster.client(0), cluster.node(2));
+    let ports = [node.addr(), node.addr6()].map(|address| SocketAddr::new(address, 8461));
+    let (v4, v6) = address(Segment::Clients, 0);
+    assert_eq!(ports.map(|port| seen_as(client, port)), [v4, v6]);
+    let mut open = connect(client, ports[0]).unwrap();
+    let _undo = Undo(node, "nft delete table inet own; nft delete table netdev own");
+    for (family, hook) in [
+        ("netdev", "ingress device eth0 priority 0"),
+        ("inet", "prerouting priority raw"),
+        ("inet", "input priority 0"),
+    ] {
+        let chain = format!("chain c {{ type filter hook {hook}; tcp dport 8461 drop; }}");
+        shell(node, &format!("nft 'flush ruleset; table {family} own {{ {chain}; }}'"));
+        wait_for("Shoal's rules", patiently(), || node.run(&["nft", "list table ip6 shoal"])?.ok())
+            .unwrap();
+        assert!(ports.iter().all(|port| connect(client, *port).is_err()), "{hook}");
+    }
+    open.set_read_timeout(Some(patiently())).unwrap();
+    open.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
+    assert_ne!(open.read(&mut [0; 64]).unwrap(), 0, "the open connection goes on");
+    seen_as(node, ports[0]);
+    let trace = node.shoal(&["lb", "trace", &v4.to_string(), &ports[0].to_string()]).unwrap();
+    assert!(trace.stdout.contains("input tcp dport 8461 accept"), "{trace:?}");
+    wait_for_status(cluster.node(0), "closes the published port 8461/tcp", true);
+    // Operators save the whole ruleset, and load it again.
+    shell(
+        node,
+        "nft insert rule inet own c tcp dport 8461 accept; all=$(nft list ruleset); nft \"flush ruleset; $all\"",
+    );
+    assert_eq!(ports.map(|port| seen_as(client, port)), [v4, v6]);
+    wait_for_status(cluster.node(0), "closes the published port", false);
+}
+
+#[test]
+fn a_first_datagram_of_any_length_passes_the_firewall() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    let task = on_node_2(&mut scene, "edge-datagrams", &["-p", "8462:80", "-p", "8462:5000/udp"]);
+    let server = in_network_of(task.pid, || UdpSocket::bind("[::]:5000")).unwrap().unwrap();
+    server.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    let (client, node) = (cluster.client(0), cluster.node(1));
+    seen_as(client, (node.addr(), 8462).into());
+    // Connection tracking reassembles datagrams before the rules see them.
+    let _undo = Undo(node, "nft delete table inet own");
+    for rule in ["counter", "ct state invalid drop"] {
+        shell(
+            node,
+            &format!(
+                "nft 'table inet own {{ chain c {{ type filter hook input priority 0; {rule}; }}; }}'"
+            ),
+        );
+        for (any, to) in [("0.0.0.0:0", node.addr()), ("[::]:0", node.addr6())] {
+            for length in [10, 1_400, 4_000] {
+                let socket = client.in_network(|| UdpSocket::bind(any)).unwrap().unwrap();
+                socket.send_to(&vec![7; length], (to, 8462)).unwrap();
+                let received = server.recv(&mut [0; 5_000]).map_err(|error| error.kind());
+                assert_eq!(received, Ok(length), "to {to}, with {rule}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_node_of_a_release_keeps_its_ports_open_and_says_so() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    on_node_2(&mut scene, "edge-released", &["-p", "8463:80"]);
+    let (client, node) = (cluster.client(0), cluster.node(2));
+    let (port, mark) = ((node.addr(), 8463).into(), node.data_root().join("host-firewall"));
+    let _undo = Undo(node, "nft delete table inet own");
+    shell(
+        node,
+        "nft 'table inet own { chain c { type filter hook input priority 0; tcp dport 8463 drop; }; }'",
+    );
+    fs::remove_file(&mark).unwrap();
+    node.restart_daemon().unwrap();
+    fs::write(&mark, "").unwrap();
+    seen_as(client, port);
+    wait_for_status(node, "installed with an earlier version", true);
+    node.restart_daemon().unwrap();
+    wait_for("the port to close", patiently(), || {
+        ensure!(connect(client, port).is_err());
+        Ok(())
+    })
+    .unwrap();
+    wait_for_status(cluster.node(0), "installed with an earlier version", false);
+}
+
+#[test]
+fn a_vpn_of_the_host_carries_published_ports_and_what_its_table_routes() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    let task = on_node_2(&mut scene, "edge-vpn", &["-p", "8464:80"]);
+    // Another node stands for the VPN's other end, since it has a /run of its own.
+    let peer = cluster.node(crate::fixture::SPARE);
+    let _peer = Undo(peer, "ip link del vpn1; ip link del vpn2");
+    for index in [1, 2] {
+        let (node, name) = (cluster.node(index), format!("vpn{index}"));
+        let _undo = Undo(node, "ip link del vpn1; ip link del vpn2; ip rule del lookup 52");
+        let keys = [(); 2].map(|()| shell(node, "wg genkey"));
+        let (own, far) = (format!("100.90.{index}.1"), format!("100.90.{index}.2"));
+        let ends = [(node, &own, peer, &far), (peer, &far, node, &own)];
+        for (side, (host, address, other, others)) in ends.into_iter().enumerate() {
+            let log = cluster.directory().join(format!("{name}-{side}.log"));
+            start_logging(host.command("wireguard-go").args(["-f", &name]), &log).unwrap();
+            wait_for("wireguard-go", patiently(), || host.run(&["wg", "show", &name])?.ok())
+                .unwrap();
+            let (private, theirs, at) = (&keys[side], &keys[1 - side], other.addr());
+            let table = if side == 0 { "table 52; ip rule add lookup 52" } else { "" };
+            shell(
+                host,
+                &format!(
+                    "echo {private} | wg set {name} private-key /dev/stdin listen-port 4170{index} \
+                 peer $(echo {theirs} | wg pubkey) allowed-ips {others} endpoint {at}:4170{index}; \
+                 ip address add {address} dev {name}; ip link set {name} mtu 1280 up; \
+                 ip route add {others} dev {name} {table}"
+                ),
+            );
+        }
+        let (own, far): (IpAddr, IpAddr) = (own.parse().unwrap(), far.parse().unwrap());
+        assert_eq!(seen_as(peer, (own, 8464).into()), far);
+        if index == task.node {
+            let site =
+                Site::start(peer.in_network(|| TcpListener::bind((far, 8000))).unwrap().unwrap());
+            let script = format!(
+                "ping -c 1 {far} >&2 && timeout 20 wget -q -O - http://{far}:8000/ | wc -c"
+            );
+            assert_eq!(cluster.exec(&task, &script).unwrap().ok().unwrap(), BYTES.to_string());
+            assert_eq!(site.callers(), BTreeSet::from([own]));
+        }
+    }
+}
+
+#[test]
+fn published_ports_answer_at_once_at_floating_addresses_and_local_routes() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    on_node_2(&mut scene, "edge-floating", &["-p", "8465:80"]);
+    let (client, node) = (cluster.node(0), cluster.node(2));
+    seen_as(client, (node.addr(), 8465).into());
+    let _routed = Undo(client, "ip route del 203.0.113.0/24");
+    shell(client, &format!("ip route add 203.0.113.0/24 via {}", node.addr()));
+    let _local = Undo(
+        node,
+        "ip route del local 203.0.113.128/25 dev eth0; for n in 1 2 3 4 5; do ip address del 203.0.113.$n/32 dev eth0; done",
+    );
+    let delays = [1, 2, 3, 4, 5].map(|last| {
+        shell(node, &format!("ip address add 203.0.113.{last}/32 dev eth0"));
+        let (start, to) = (Instant::now(), SocketAddr::from(([203, 0, 113, last], 8465)));
+        wait_for("the floating address", patiently(), || Ok(connect(client, to)?)).unwrap();
+        start.elapsed()
+    });
+    // The best of five, since other tests take the CPUs at times.
+    assert!(delays.iter().min() < Some(&Duration::from_millis(200)), "{delays:?}");
+    shell(node, "ip route add local 203.0.113.128/25 dev eth0");
+    assert_eq!(seen_as(client, ([203, 0, 113, 200], 8465).into()), client.addr());
+}
+
+#[test]
+fn a_task_finds_its_host_at_its_gateway_and_comes_from_dockers_range() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    scene.network("edge-gateway", &[]);
+    let task = on_node_2(&mut scene, "edge-asker", &["--network", "edge-gateway"]);
+    let node = cluster.node(task.node);
+    let site = Site::start(node.in_network(|| TcpListener::bind("0.0.0.0:8466")).unwrap().unwrap());
+    let script = "gateway=$(ip route | awk '/^default/ { print $3 }'); ping -c 1 $gateway >&2 && \
+                  timeout 20 wget -q -O - http://$gateway:8466/ | wc -c";
+    assert_eq!(cluster.exec(&task, script).unwrap().ok().unwrap(), BYTES.to_string());
+    assert_eq!(site.callers(), BTreeSet::from([[172, 17, 83, 104].into()]));
+}
