@@ -3,6 +3,7 @@
 mod choice;
 mod disruption;
 mod ground;
+mod host;
 mod mesh;
 mod nat;
 mod program;
@@ -23,6 +24,8 @@ pub(crate) enum Part {
     /// Bytes through a published port of a node without a local task, compared with traffic between
     /// containers
     Mesh,
+    /// Published ports with the host's firewall, and the way out, compared with a bridge and nftables
+    Host,
     /// Writing 10,000 services into the kernel, and one update, compared with nftables
     Program,
     /// Time that the socket programs add to a `connect()`
@@ -59,6 +62,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if wanted(Part::Mesh) {
         rows.extend(mesh::rows(runs, seconds)?);
+    }
+    if wanted(Part::Host) {
+        rows.extend(host::rows(runs)?);
     }
     Ok(rows)
 }
