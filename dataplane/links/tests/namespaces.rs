@@ -408,7 +408,8 @@ fn the_host_has_an_address_and_a_route_on_each_network_of_its_own() {
         links.set_gateways(&BTreeSet::new(), macs).await.unwrap();
         let left = ["-4 route", "neighbour show nud permanent"].map(|shown| ip(&host.netns, shown));
         assert!(left.iter().all(|shown| shown.contains("169.254.83.104")), "{left:?}");
-        assert!(!left[0].contains("172.17"), "{left:?}");
+        assert!(left.iter().all(|shown| shown.contains("172.17.83.104")), "{left:?}");
+        assert!(!left[0].contains("172.17.0.0"), "{left:?}");
     });
 }
 

@@ -4,6 +4,7 @@ use crate::{
     inspect::Names,
     tables::{Endpoints, LocalEndpoint, NodeLinks},
 };
+use ipnetwork::IpNetwork;
 use shoal_lb::{
     Contents,
     model::{
@@ -12,8 +13,8 @@ use shoal_lb::{
     },
 };
 use shoal_model::{
-    FlowTrace, NetAddresses, NodeTable, TableService, TableTask, TraceProtocol, TraceRequest,
-    TraceStage,
+    FlowTrace, NetAddresses, NodeTable, TableNetwork, TableService, TableTask, TraceProtocol,
+    TraceRequest, TraceStage,
 };
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -127,7 +128,16 @@ pub(crate) fn trace(input: TraceInput<'_>, question: &TraceRequest) -> Result<Fl
         names,
         input,
     };
+    let is_together = |network: &TableNetwork| {
+        let subnets = [Some(network.subnet.into()), network.subnet6.map(IpNetwork::V6)];
+        subnets.iter().flatten().any(|subnet| subnet.contains(source) && subnet.contains(target))
+    };
+    let is_named = matches!(origin, Origin::Container(_)) && !matches!(to, Endpoint::Address(_));
     tracer.follow(origin, ends, question);
+    if is_named && !table.networks.iter().any(is_together) {
+        let outcome = &mut tracer.answer.outcome;
+        *outcome = format!("they share no network, so it never reaches {}; {outcome}", question.to);
+    }
     Ok(tracer.answer)
 }
 
@@ -433,7 +443,7 @@ mod tests {
     use super::*;
     use crate::tables::lb_table;
     use shoal_lb::contents;
-    use shoal_model::{PublishedPort, ServiceOptions, TableNetwork, TablePeer};
+    use shoal_model::{PublishedPort, ServiceOptions, TablePeer};
 
     fn at(network: &str, third: u8, host: u8) -> NetAddresses {
         let v4 = [10, 0, third, host].into();
@@ -559,7 +569,10 @@ mod tests {
         let trace = ask("probe.1", "db:5432").unwrap();
         let steps = &trace.stages[0].steps;
         assert!(steps.iter().any(|step| step.contains("not attached to network db")), "{steps:?}");
-        assert_eq!(trace.outcome, "the call fails at once; no packet is sent");
+        assert!(
+            trace.outcome.starts_with("they share no network, so it never reaches db:5432"),
+            "{trace:?}"
+        );
     }
 
     #[test]
