@@ -107,7 +107,10 @@ pub fn check_host(facts: &HostFacts, now: Timestamp) -> ClusterStatus {
             Severity::Warning,
             Fault::SmallMtu,
             format!("the MTU of {name} is {mtu} bytes, and the overlay needs {MIN_UPLINK_MTU}"),
-            format!("raise it: `ip link set {name} mtu 1500`"),
+            format!(
+                "if it is a VPN's, give the overlay another interface (`--data-path-addr`), since it \
+                 is encrypted itself; else raise it: `ip link set {name} mtu 1500`"
+            ),
         );
     }
     found.extend(address_conflicts(&object, facts));
