@@ -103,16 +103,13 @@ fn an_open_connection_is_counted_as_active() {
 fn a_packet_that_isolation_drops_is_counted_with_its_reason() {
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);
-    scene.network("met-a", &[]);
-    // From another network the packets would go to a machine outside with that address.
-    scene.network("met-b", &["--internal"]);
-    // The task runs on a node that is on both networks.
-    let here = ["--constraint", "node.hostname==node2", "--network"];
-    scene.begin("met-a-probe", 1, &[&here[..], &["met-a"]].concat(), &[]);
+    // Both are in the subnet of `ingress`, where each service has a network of its own.
+    let here = ["--constraint", "node.hostname==node2", "--publish"];
+    scene.begin("met-a-probe", 1, &[&here[..], &["80"]].concat(), &[]);
     let other_network =
-        scene.service("met-b-probe", 1, &[&here[..], &["met-b"]].concat(), &[]).remove(0);
+        scene.service("met-b-probe", 1, &[&here[..], &["80"]].concat(), &[]).remove(0);
     let target = scene.tasks("met-a-probe", 1).remove(0);
-    let address = target.address_on(&cluster.network_id("met-a").unwrap()).unwrap();
+    let address = target.address_on(&cluster.network_id("ingress").unwrap()).unwrap();
     let node = cluster.node(other_network.node);
     let dropped = || {
         let reason = [("reason", "other_network")];
