@@ -41,7 +41,7 @@ pub struct DaemonInfo {
     pub plugins: Vec<Plugin>,
     /// Generic resources of the daemon (`--node-generic-resource`).
     pub generic_resources: Vec<GenericResource>,
-    /// What is dangerous about the daemon's settings, for `docker info`.
+    /// What is dangerous about the daemon's settings, and what its host lacks, for `docker info`.
     pub warnings: Vec<String>,
     /// Version of this program, with its commit.
     pub version: String,

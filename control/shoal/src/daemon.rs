@@ -82,7 +82,6 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     if let Some(state) = docker_host.as_ref().and_then(DockerHost::state) {
         daemon.data_root = state.to_owned();
     }
-    let daemon = Arc::new(daemon);
     let images = arguments.data_root.join("images");
     let images = tokio::task::block_in_place(|| ImageStore::open(&images))?;
     if let Some(recovery) = images.recovery() {
@@ -108,6 +107,8 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let plugin_directories = runtime.volumes.plugins.clone();
     let authorization = Authorization::new(plugin_directories, arguments.authorization_plugins);
     let runtime = Runtime::open(runtime, Arc::clone(&images)).await?;
+    daemon.warnings.extend(description::warnings(&runtime));
+    let daemon = Arc::new(daemon);
     let running = runtime.list();
     for file in &socket_files {
         tokio::task::block_in_place(|| remount::in_containers(&running, file.path()));

@@ -9,11 +9,12 @@ const SCORE: &str = "/proc/self/oom_score_adj";
 /// could then give none of it back.
 #[expect(unsafe_code, reason = "the standard library has no call that locks memory")]
 pub(crate) fn withstand_pressure() {
-    // An operator's own choice stays. The value is that of Docker's unit.
-    if fs::read_to_string(SCORE).is_ok_and(|score| score.trim() == "0")
+    // A negative score is an operator's choice, and stays. A positive one comes from a desktop's
+    // session. The value is that of Docker's unit.
+    if fs::read_to_string(SCORE).is_ok_and(|score| !score.starts_with('-'))
         && let Err(error) = fs::write(SCORE, "-500")
     {
-        tracing::debug!(%error, "the daemon may be killed before containers if memory runs out");
+        tracing::info!(%error, "the daemon may be killed before containers if memory runs out");
     }
     for (start, length) in code(&fs::read_to_string("/proc/self/maps").unwrap_or_default()) {
         let start = ptr::without_provenance(start);

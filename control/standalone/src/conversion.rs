@@ -15,7 +15,7 @@ mod security;
 use std::collections::BTreeSet;
 
 use shoal_common::clean_path;
-use shoal_containers::{ContainerDefaults, ContainerSpec, Device, LogConfig, Ulimit};
+use shoal_containers::{ContainerDefaults, ContainerSpec, Controller, Device, LogConfig, Ulimit};
 use shoal_model::docker::{self, HostConfigIsolationEnum as Isolation, RestartPolicyNameEnum};
 use shoal_options::{check_device_rule, is_device_access};
 use shoal_spec::ulimit;
@@ -42,6 +42,10 @@ pub(crate) struct Node<'a> {
     pub(crate) memory_nodes: &'a BTreeSet<u32>,
     /// Whether this host can limit the swap of a container.
     pub(crate) limits_swap: bool,
+    /// The kinds of limits that this host cannot enforce.
+    pub(crate) missing_controllers: &'a [Controller],
+    /// Whether SELinux enforces its policy on this host.
+    pub(crate) selinux: bool,
     /// Defaults for logs and limits of processes.
     pub(crate) defaults: &'a ContainerDefaults,
     /// Finds the specification of another container by name, id or id prefix.
@@ -72,6 +76,7 @@ pub(crate) fn convert(
     set_resources(&request.host_config, &mut spec);
     namespaces::convert(request, node, &mut spec)?;
     security::convert(&request.host_config, &mut spec)?;
+    warnings.extend(security::label_warning(&request.host_config).filter(|_| node.selinux));
     log(&request.host_config, &mut spec)?;
     devices(&request.host_config, &mut spec)?;
     set_defaults(node.defaults, &mut request.host_config, &mut spec)?;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use shoal_containers::{ContainerInfo, ContainerState, Runtime};
+use shoal_containers::{ContainerInfo, ContainerState, Runtime, enforces_selinux};
 use shoal_images::ImageStore;
 use shoal_model::docker;
 use shoal_network::{
@@ -188,6 +188,8 @@ impl Shared {
             cpus: &self.cpus,
             memory_nodes: &self.memory_nodes,
             limits_swap: self.runtime.limits_swap(),
+            missing_controllers: self.runtime.missing_controllers(),
+            selinux: enforces_selinux(),
             defaults: self.runtime.defaults(),
             container: &container,
         })

@@ -5,6 +5,7 @@
 //! version 2 hierarchy, where BPF programs are attached. On a unified host, libcontainer manages
 //! version 2.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,11 @@ use std::time::Duration;
 const REMOVE_TRIES: u32 = 100;
 const MIN_REMOVE_PAUSE: Duration = Duration::from_millis(1);
 const MAX_REMOVE_PAUSE: Duration = Duration::from_millis(20);
+
+/// Where hosts and containers have their cgroups.
+pub(crate) const MOUNT_POINT: &str = "/sys/fs/cgroup";
+/// The controllers of version 1 in which programs look for their limits and their usage.
+const SHOWN: [&str; 6] = ["blkio", "cpu", "cpuacct", "cpuset", "memory", "pids"];
 
 /// The cgroup hierarchies of this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +47,26 @@ impl Hierarchies {
     /// Whether version 1 controllers are in use beside version 2.
     pub(crate) fn hybrid(&self) -> bool {
         !self.v1.is_empty()
+    }
+
+    /// Mount point of a controller of version 1. One with several is named like `cpu,cpuacct`.
+    pub(crate) fn v1_root(&self, controller: &str) -> Option<&Path> {
+        let has = |root: &&Path| name_of(root).split(',').any(|name| name == controller);
+        self.v1.iter().map(PathBuf::as_path).find(has)
+    }
+
+    /// What a container sees of version 1: its own directories on the host, by their paths in the
+    /// container. Controllers that are mounted together are there under each of their names.
+    pub(crate) fn v1_nodes(&self, path: &str) -> BTreeMap<PathBuf, PathBuf> {
+        let mut nodes = BTreeMap::new();
+        for controller in SHOWN {
+            let Some(root) = self.v1_root(controller) else { continue };
+            for name in [controller, name_of(root)] {
+                let node = root.join(path.trim_start_matches('/'));
+                nodes.insert(Path::new(MOUNT_POINT).join(name), node);
+            }
+        }
+        nodes
     }
 
     /// The container's directory in the version 2 hierarchy.
@@ -119,6 +145,10 @@ pub fn remove_parent(cgroup_parent: &str) -> io::Result<()> {
     Ok(())
 }
 
+fn name_of(root: &Path) -> &str {
+    root.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+}
+
 fn remove_tree(node: &Path) {
     for entry in fs::read_dir(node).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
@@ -169,10 +199,14 @@ fn parse(mountinfo: &str) -> Option<Hierarchies> {
     }
     // The version 2 hierarchy may be mounted several times. The usual mount points come first, then
     // the first one found.
-    let usual = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
+    let usual = [MOUNT_POINT, "/sys/fs/cgroup/unified"];
     let best = usual.iter().map(PathBuf::from).find(|u| v2.contains(u));
     let v2 = best.or_else(|| v2.first().cloned())?;
     v1.dedup();
+    // Such a host is unified for libcontainer, also if a VPN client has mounted `net_cls` for itself.
+    if v2 == Path::new(MOUNT_POINT) {
+        v1.clear();
+    }
     Some(Hierarchies { v2, v1 })
 }
 
@@ -190,11 +224,21 @@ mod tests {
         assert_eq!(found.v2, Path::new("/sys/fs/cgroup/unified"));
         assert_eq!(found.v1, [Path::new("/sys/fs/cgroup/memory")]);
         let unified = "1 0 0:1 / /run/x rw - cgroup2 cgroup2 rw\n\
-            2 0 0:1 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n";
+            2 0 0:1 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n\
+            3 0 0:2 / /opt/vpn rw - cgroup net_cls rw,net_cls\n";
         let found = parse(unified).unwrap();
         assert!(!found.hybrid());
         assert_eq!(found.v2, Path::new("/sys/fs/cgroup"));
         assert_eq!(parse("1 0 0:1 / / rw - ext4 /dev/x rw\n"), None);
+    }
+
+    #[test]
+    fn controllers_that_are_mounted_together_are_shown_under_each_name() {
+        let v1 = ["/c/cpu,cpuacct", "/c/devices", "/c/memory"].map(PathBuf::from).into();
+        let nodes = Hierarchies { v2: "/c/unified".into(), v1 }.v1_nodes("/shoal/x");
+        let names: Vec<_> = nodes.keys().map(|path| name_of(path)).collect();
+        assert_eq!(names, ["cpu", "cpu,cpuacct", "cpuacct", "memory"]);
+        assert_eq!(nodes[Path::new("/sys/fs/cgroup/cpu")], Path::new("/c/cpu,cpuacct/shoal/x"));
     }
 
     #[test]

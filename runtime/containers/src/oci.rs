@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use shoal_options::Ulimit;
 
+use crate::cgroup::MOUNT_POINT;
 use crate::devices::Devices;
 use crate::hidden_paths::{READ_ONLY_PATHS, masked_paths};
 use crate::memory;
@@ -38,6 +39,8 @@ pub(crate) struct Parts<'a> {
     pub(crate) joined: Joined,
     /// Whether the host has only cgroup version 2.
     pub(crate) unified: bool,
+    /// Its directories in the hierarchies of version 1, by their paths in the container.
+    pub(crate) v1_nodes: &'a BTreeMap<PathBuf, PathBuf>,
     /// Whether the container uses the host's network namespace.
     pub(crate) host_network: bool,
     /// Its working directory; `/` if the working directory can only be created inside the
@@ -180,13 +183,7 @@ fn mounts(parts: &Parts<'_>) -> Vec<Value> {
     if !spec.no_shared_memory {
         all.push(shared_memory(spec));
     }
-    // With version 1, libcontainer ignores "ro" here. The container could then write to the
-    // controllers, which it may only if the specification says so.
-    let writes_cgroups = spec.privileged || spec.writable_cgroups;
-    if parts.unified || writes_cgroups {
-        let access = if writes_cgroups { "rw" } else { "ro" };
-        all.push(kernel("/sys/fs/cgroup", "cgroup", &["nosuid", "noexec", "nodev", access]));
-    }
+    all.extend(cgroups(parts));
     let bind = |source: &Path, target: &Path, mode: &str| {
         json!({
             "destination": target, "type": "bind", "source": source,
@@ -210,6 +207,25 @@ fn mounts(parts: &Parts<'_>) -> Vec<Value> {
         }));
     }
     all
+}
+
+/// The mounts in which a container finds its limits. It may write there only if the specification
+/// says so. With version 1 libcontainer's own mount is always writable, so the others get binds.
+fn cgroups(parts: &Parts<'_>) -> Vec<Value> {
+    let mount = |source: &Path, target: &Path, kind: &str, own: &[&str]| {
+        let options = [&["nosuid", "noexec", "nodev"], own].concat();
+        json!({ "destination": target, "type": kind, "source": source, "options": options })
+    };
+    let root = |kind: &str, own: &[&str]| mount(kind.as_ref(), MOUNT_POINT.as_ref(), kind, own);
+    if parts.spec.privileged || parts.spec.writable_cgroups {
+        return vec![root("cgroup", &["rw"])];
+    }
+    if parts.unified {
+        return vec![root("cgroup", &["ro"])];
+    }
+    let nodes = parts.v1_nodes.iter();
+    let binds = nodes.map(|(target, node)| mount(node, target, "bind", &["bind", "ro"]));
+    [root("tmpfs", &["mode=755", "size=64k"])].into_iter().chain(binds).collect()
 }
 
 /// `/dev/shm`. That of another container is mounted over it later, see
@@ -291,6 +307,7 @@ mod tests {
             devices,
             joined: Joined::default(),
             unified: false,
+            v1_nodes: &[("/sys/fs/cgroup/pids".into(), "/c/pids/shoal/x".into())].into(),
             host_network: false,
             cwd: "/",
         })
@@ -321,7 +338,8 @@ mod tests {
     fn only_a_privileged_container_may_write_to_the_kernels_file_systems() {
         let plain = built(&ContainerSpec::default(), &Devices::default());
         assert!(has(&mount_at(&plain, "/sys"), "ro"));
-        assert!(mount_at(&plain, "/sys/fs/cgroup").is_null());
+        assert_eq!(mount_at(&plain, "/sys/fs/cgroup")["type"], "tmpfs");
+        assert!(has(&mount_at(&plain, "/sys/fs/cgroup/pids"), "ro"));
         assert_eq!(plain["linux"]["maskedPaths"], json!(masked_paths()));
         assert_eq!(plain["linux"]["readonlyPaths"], json!(READ_ONLY_PATHS));
         let spec = ContainerSpec {

@@ -19,6 +19,8 @@ use crate::spec::{ContainerSpec, Seccomp};
 const APP_ARMOR: &str = "docker-default";
 /// List of loaded AppArmor profiles. Does not exist without AppArmor.
 const PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
+/// Contains 1 if SELinux enforces its policy. Does not exist without SELinux.
+const SELINUX: &str = "/sys/fs/selinux/enforce";
 /// Field of an OCI `process` object that gets no seccomp filter. The shim removes it.
 pub(crate) const UNFILTERED: &str = "unfiltered";
 
@@ -100,6 +102,11 @@ pub(crate) fn app_armor(spec: &ContainerSpec) -> Option<&'static str> {
     let loaded = fs::read_to_string(PROFILES).unwrap_or_default();
     let names = loaded.lines().filter_map(|line| line.split_once(" (").map(|(name, _)| name));
     names.into_iter().any(|name| name == APP_ARMOR).then_some(APP_ARMOR)
+}
+
+/// Whether SELinux enforces its policy on this host. Containers get no labels of it.
+pub fn enforces_selinux() -> bool {
+    fs::read_to_string(SELINUX).is_ok_and(|mode| mode.trim() == "1")
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ use tokio::task::spawn_blocking;
 use crate::attach::Client;
 use crate::cgroup::Hierarchies;
 use crate::config::RuntimeConfig;
+use crate::controllers::{Controller, discard_limits};
 use crate::disk::{Dirs, remove_file, remove_tree, write_durable_json, write_json};
 use crate::error::{IoContext, RuntimeError};
 use crate::events::Events;
@@ -65,6 +66,7 @@ pub(crate) struct Shared {
     pub(crate) images: Arc<ImageStore>,
     pub(crate) volumes: Volumes,
     pub(crate) cgroups: Hierarchies,
+    pub(crate) missing_controllers: Vec<Controller>,
     /// The program of [`RuntimeConfig::shim_command`].
     pub(crate) shim: SealedProgram,
     pub(crate) table: Table,
@@ -216,6 +218,7 @@ impl Runtime {
                 shim,
                 images,
                 volumes,
+                missing_controllers: cgroups.missing_controllers(),
                 cgroups,
                 table: Table::default(),
                 events: Events::default(),
@@ -321,6 +324,7 @@ impl Shared {
 
     fn create(&self, mut spec: ContainerSpec) -> Result<ContainerInfo, RuntimeError> {
         start::check(&spec)?;
+        discard_limits(&self.missing_controllers, &mut spec);
         let image = self.images.resolve(&spec.image)?;
         let process = process::resolve(&spec, &image)?;
         let health = HealthCheck::resolve(spec.health.as_ref(), &image.config_json)?;

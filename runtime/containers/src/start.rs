@@ -18,6 +18,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::attach;
+use crate::controllers::discard_limits;
 use crate::device_filter::device_filter;
 use crate::devices;
 use crate::disk::{read_json, remove_file, write_atomic, write_json};
@@ -275,8 +276,11 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
     let joined = namespaces::joined(shared, spec).map_err(failed)?;
     let devices = devices::find(spec).map_err(failed)?;
     let unified = !shared.cgroups.hybrid();
-    let mut limits = limits::limits(spec, unified);
-    limits.extend(disk_limits(spec, unified).map_err(failed)?);
+    // The host may have had more controllers when the container was created.
+    let mut enforced = spec.clone();
+    discard_limits(&shared.missing_controllers, &mut enforced);
+    let mut limits = limits::limits(&enforced, unified);
+    limits.extend(disk_limits(&enforced, unified).map_err(failed)?);
     let parts = oci::Parts {
         spec,
         process,
@@ -289,6 +293,7 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
         devices: &devices,
         joined,
         unified,
+        v1_nodes: &shared.cgroups.v1_nodes(&container.cgroup),
         host_network,
         cwd: if cwd.is_some() { "/" } else { &process.cwd },
     };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use crate::controllers::discard_limits;
 use crate::error::{IoContext, RuntimeError};
 use crate::runtime::{Container, Runtime, Shared, Stored, blocking, run_to_completion};
 use crate::spec::ContainerSpec;
@@ -73,9 +74,13 @@ fn update(
     if limited {
         check(&stored.spec)?;
     }
-    let limit = |spec: &ContainerSpec| match limited && container.running() {
-        true => shared.cgroups.limit(&container.cgroup, spec),
-        false => Ok(()),
+    let limit = |spec: &ContainerSpec| {
+        if !limited || !container.running() {
+            return Ok(());
+        }
+        let mut enforced = spec.clone();
+        discard_limits(&shared.missing_controllers, &mut enforced);
+        shared.cgroups.limit(&container.cgroup, &enforced)
     };
     let node = shared.cgroups.v2_node(&container.cgroup);
     // The limits come first, since the kernel may refuse them.

@@ -16,6 +16,7 @@ use axum::{
     routing::get,
 };
 use serde_json::{Map, Value, json};
+use shoal_containers::{Controller, Runtime};
 use shoal_model::PluginKind;
 use std::path::Path;
 
@@ -105,6 +106,7 @@ async fn info(State(ctx): State<ApiContext>, Extension(version): Extension<ApiVe
     };
     let mut out = host(&e);
     out.extend(constants());
+    out.extend(limits(&ctx.runtime));
     if version < HAS_NO_BRIDGE_FILTER {
         for field in ["BridgeNfIptables", "BridgeNfIp6tables"] {
             out.insert(field.to_owned(), false.into());
@@ -122,7 +124,6 @@ async fn info(State(ctx): State<ApiContext>, Extension(version): Extension<ApiVe
             "Authorization": (!authorization.is_empty()).then_some(&authorization[..]),
             "Log": plugins(&e, PluginKind::Log),
         },
-        "SwapLimit": ctx.runtime.limits_swap(),
         "LoggingDriver": ctx.runtime.defaults().log.driver.name(),
         "RegistryConfig": convert::registries::config(&ctx.puller.registries().config()),
         "SystemTime": crate::times::rfc3339(now()),
@@ -169,6 +170,20 @@ fn host(e: &DaemonInfo) -> Map<String, Value> {
     }))
 }
 
+/// Which limits of containers this host enforces.
+fn limits(runtime: &Runtime) -> Map<String, Value> {
+    let has = |controller| !runtime.missing_controllers().contains(&controller);
+    object(json!({
+        "MemoryLimit": has(Controller::Memory),
+        "SwapLimit": runtime.limits_swap(),
+        "CpuCfsPeriod": has(Controller::CpuQuota),
+        "CpuCfsQuota": has(Controller::CpuQuota),
+        "CPUShares": has(Controller::CpuShares),
+        "CPUSet": has(Controller::Cpuset),
+        "PidsLimit": has(Controller::Pids),
+    }))
+}
+
 fn plugins(e: &DaemonInfo, kind: PluginKind) -> Vec<&str> {
     e.plugins.iter().filter(|p| p.kind == kind).map(|p| p.name.as_str()).collect()
 }
@@ -181,14 +196,8 @@ fn constants() -> Map<String, Value> {
         "DriverStatus": [],
         "CgroupDriver": "cgroupfs",
         "CgroupVersion": if unified { "2" } else { "1" },
-        "MemoryLimit": true,
-        "CpuCfsPeriod": true,
-        "CpuCfsQuota": true,
-        "CPUShares": true,
-        "CPUSet": true,
         // The option is discarded: version 2 of cgroups has no such switch.
         "OomKillDisable": false,
-        "PidsLimit": true,
         "IPv4Forwarding": true,
         "IndexServerAddress": "https://index.docker.io/v1/",
         "ExperimentalBuild": false,

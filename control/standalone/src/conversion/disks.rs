@@ -27,6 +27,15 @@ pub(super) fn limits(host: &HostConfig) -> Vec<DiskLimit> {
     all(host).filter(|limit| limit.value != 0).collect()
 }
 
+/// Removes the limits from a request. Returns whether there were any.
+pub(super) fn discard(host: &mut HostConfig) -> bool {
+    let had = !limits(host).is_empty();
+    (host.blkio_device_read_bps, host.blkio_device_write_bps) = (None, None);
+    (host.blkio_device_read_iops, host.blkio_device_write_iops) = (None, None);
+    host.blkio_weight_device = None;
+    had
+}
+
 fn all(host: &HostConfig) -> impl Iterator<Item = DiskLimit> {
     let rates = [
         (DiskMeasure::BytesRead, &host.blkio_device_read_bps),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_containers::ContainerSpec;
+use shoal_containers::{ContainerSpec, Controller};
 use shoal_model::docker::HostConfig;
 use shoal_options::{format_cpuset, parse_cpuset};
 
@@ -31,7 +31,8 @@ pub(crate) fn check_resources(
     node: Node<'_>,
     update: bool,
 ) -> Result<Vec<String>, StandaloneError> {
-    let mut warnings = Vec::new();
+    let discarded = node.missing_controllers.iter().filter(|missing| discard(host, **missing));
+    let mut warnings: Vec<String> = discarded.map(|missing| missing.discarded()).collect();
     memory(host, node, update, &mut warnings)?;
     cpu(host, node)?;
     if let Some(weight) = host.blkio_weight.filter(|w| *w != 0 && !(10..=1000).contains(w)) {
@@ -59,6 +60,25 @@ pub(crate) fn check_resources(
         return invalid("SHM size can not be less than 0");
     }
     Ok(warnings)
+}
+
+/// Removes the limits of a controller from a request. Returns whether there were any.
+fn discard(host: &mut HostConfig, controller: Controller) -> bool {
+    let had = |limit: &mut Option<i64>| number(limit.take()) > 0;
+    let had_set = |set: &mut Option<String>| !text(&set.take()).is_empty();
+    match controller {
+        Controller::Memory => {
+            (host.memory_swap, host.memory_swappiness) = (None, None);
+            had(&mut host.memory) | had(&mut host.memory_reservation)
+        }
+        Controller::CpuShares => had(&mut host.cpu_shares),
+        Controller::CpuQuota => {
+            had(&mut host.nano_cpus) | had(&mut host.cpu_quota) | had(&mut host.cpu_period)
+        }
+        Controller::Cpuset => had_set(&mut host.cpuset_cpus) | had_set(&mut host.cpuset_mems),
+        Controller::Pids => had(&mut host.pids_limit),
+        Controller::Io => (host.blkio_weight.take().unwrap_or(0) > 0) | disks::discard(host),
+    }
 }
 
 fn memory(

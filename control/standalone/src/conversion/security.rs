@@ -31,6 +31,13 @@ pub(super) fn convert(
     host.security_opt.iter().flatten().try_for_each(|text| option(text, spec))
 }
 
+/// The warning for a request that relies on labels of SELinux, on a host that enforces them.
+pub(super) fn label_warning(host: &docker::HostConfig) -> Option<String> {
+    let mut labels = host.security_opt.iter().flatten().filter(|text| text.starts_with("label"));
+    let label = labels.find(|text| !text.ends_with("disable"))?;
+    Some(format!("--security-opt {label} has no effect: containers get no labels of SELinux"))
+}
+
 /// An entry of `SecurityOpt`: `KEY=VALUE`, or in an older form `KEY:VALUE`.
 fn option(text: &str, spec: &mut ContainerSpec) -> Result<(), StandaloneError> {
     let parts = text.split_once('=').or_else(|| text.split_once(':'));
@@ -62,7 +69,7 @@ fn option(text: &str, spec: &mut ContainerSpec) -> Result<(), StandaloneError> {
             spec.masked_paths = Some(Vec::new());
             spec.read_only_paths = Some(Vec::new());
         }
-        // Labels of SELinux have no effect on hosts without it.
+        // Containers get no labels of SELinux; see `label_warning`.
         ("label", _) if parts.is_some() => {}
         ("disable", "") => {}
         ("writable-cgroups", "") if parts.is_none() => spec.writable_cgroups = true,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use shoal_containers::{
-    BindOptions, ContainerDefaults, ContainerSpec, Device, DiskLimit, DiskMeasure, ImageMount,
-    LogConfig, Mount, Namespace, Propagation, Seccomp, TerminalSize, VolumeMount,
+    BindOptions, ContainerDefaults, ContainerSpec, Controller, Device, DiskLimit, DiskMeasure,
+    ImageMount, LogConfig, Mount, Namespace, Propagation, Seccomp, TerminalSize, VolumeMount,
 };
 use shoal_model::docker::HostConfig;
 use shoal_model::gojson;
@@ -61,13 +61,24 @@ fn run_with(defaults: &ContainerDefaults, body: Value) -> Converted {
     convert_with(defaults, Request::new(gojson::from_value(&body).unwrap()))
 }
 
-fn convert_with(defaults: &ContainerDefaults, mut request: Request) -> Converted {
+fn convert_with(defaults: &ContainerDefaults, request: Request) -> Converted {
+    convert_on(request, defaults, &[], false)
+}
+
+fn convert_on(
+    mut request: Request,
+    defaults: &ContainerDefaults,
+    missing_controllers: &[Controller],
+    selinux: bool,
+) -> Converted {
     let cpus = BTreeSet::from([0, 1]);
     let node = Node {
         hostname: "node",
         cpus: &cpus,
         memory_nodes: &BTreeSet::from([0]),
         limits_swap: true,
+        missing_controllers,
+        selinux,
         defaults,
         container: &other,
     };
@@ -613,4 +624,21 @@ fn an_update_cannot_put_memory_with_swap_below_the_memory_that_stays() {
     assert!(refused.contains("should be larger than already set memory limit"), "{refused}");
     merge_update(&mut host, limits(json!({ "MemorySwap": 400 }))).unwrap();
     assert_eq!((host.memory, host.memory_swap), (Some(300), Some(400)));
+}
+
+#[test]
+fn what_this_host_cannot_enforce_is_discarded_with_a_warning() {
+    let host = json!({
+        "Memory": 64 << 20, "MemorySwap": 128 << 20, "PidsLimit": 9, "CpuShares": 0,
+        "SecurityOpt": ["label=disable", "label=level:s0"],
+    });
+    let request = Request::new(gojson::from_value(&json!({ "HostConfig": host })).unwrap());
+    let missing = [Controller::Memory, Controller::CpuShares];
+    let converted = convert_on(request, &ContainerDefaults::default(), &missing, true);
+    let (spec, warnings, request) = converted.unwrap();
+    assert_eq!((spec.memory, spec.swap, spec.pids), (None, None, Some(9)));
+    assert_eq!(request.to_json()["HostConfig"]["Memory"], 0);
+    let [memory, label] = &warnings[..] else { panic!("{warnings:?}") };
+    assert!(memory.starts_with("Your kernel does not support memory limit capabilities"));
+    assert!(label.starts_with("--security-opt label=level:s0 has no effect"), "{label}");
 }

@@ -86,7 +86,7 @@ async fn a_process_has_dockers_environment_privileges_and_mounts() {
     }
     let ignored = out.lines().find_map(|l| l.strip_prefix("SigIgn:\t")).unwrap();
     assert_eq!(u64::from_str_radix(ignored, 16).unwrap() & 0x1000, 0, "SIGPIPE is ignored");
-    assert!(!out.contains(" cgroup "), "no version 1 hierarchy may be mounted: {out}");
+    assert!(!out.contains(" cgroup (rw"), "no version 1 hierarchy may be writable: {out}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -84,6 +84,26 @@ async fn a_privileged_container_mounts_has_all_devices_and_may_create_cgroups() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_container_reads_its_limits_and_cannot_change_them() {
+    let home = Home::new();
+    let runtime = home.runtime().await;
+    let text = "cd /sys/fs/cgroup; \
+        for file in memory/memory.limit_in_bytes memory.max cpu/cpu.cfs_quota_us cpu.max \
+            pids/pids.max pids.max; do \
+            test -e $file || continue; cut -d' ' -f1 $file; \
+            echo 99999999 2>&1 > $file | grep -o Read-only; \
+        done";
+    let spec = ContainerSpec {
+        memory: Some(64 << 20),
+        nano_cpus: Some(500_000_000),
+        pids: Some(20),
+        ..script("limited", text)
+    };
+    let (_, out, err) = run_to_end(&runtime, spec).await;
+    assert_eq!(out, "67108864\nRead-only\n50000\nRead-only\n20\nRead-only\n", "{err}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_container_that_manages_cgroups_accepts_execs() {
     let home = Home::new();
     let runtime = home.runtime().await;
