@@ -2,15 +2,17 @@
 use crate::files::{Payloads, files};
 use ipnetwork::IpNetwork;
 use shoal_common::short_id;
-use shoal_containers::{AttachedAddress, AttachedNetwork, ContainerSpec, Replaced, Seccomp};
+use shoal_containers::{
+    AttachedAddress, AttachedNetwork, ContainerDefaults, ContainerSpec, Replaced, Seccomp,
+};
 use shoal_model::{
     AssignedTask, GenericResource, NetAddresses, NodeDescription, NodeNetwork, Task,
     docker::{self, TaskSpecRestartPolicyConditionEnum as Condition},
 };
 use shoal_network::gateway;
 use shoal_spec::{
-    HostEntry, Reach, expand_container, health, mount, own_hosts, resolv_conf, service_host,
-    service_log, task_context, ulimit,
+    DnsSettings, HostEntry, Reach, expand_container, health, mount, own_hosts, resolv_conf,
+    service_host, service_log, task_context, ulimit,
 };
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
 
@@ -42,6 +44,8 @@ pub(crate) struct NodeContext<'a> {
     pub(crate) host: Option<IpAddr>,
     /// Content of the host's `resolv.conf`.
     pub(crate) host_resolv_conf: &'a str,
+    /// The daemon's settings for containers.
+    pub(crate) defaults: &'a ContainerDefaults,
 }
 
 /// Builds the container's specification, with `id` as the id of the new container. An error rejects
@@ -52,7 +56,8 @@ pub(crate) fn container_spec(
     node: NodeContext<'_>,
     netns: Option<PathBuf>,
 ) -> Result<ContainerSpec, String> {
-    let NodeContext { node_id, description, payloads, addresses, host, host_resolv_conf } = node;
+    let NodeContext { node_id, description, payloads, addresses, host, host_resolv_conf, .. } =
+        node;
     let node_network = node_network_of(&assigned.task.spec);
     let task = &assigned.task;
     let mut spec = task.spec.container_spec.clone().unwrap_or_default();
@@ -69,6 +74,7 @@ pub(crate) fn container_spec(
         _ => short_id(&id).to_owned(),
     });
     let dns = spec.dns_config.unwrap_or_default();
+    let dns = DnsSettings::from(&dns).or(&node.defaults.dns);
     // The cluster's name server does not answer in the node's own networks.
     let reach = if node_network.is_some() { Reach::Host } else { Reach::NameServer };
     let ingress = assigned.networks.iter().find(|n| n.ingress).map(|n| n.id.as_str());
@@ -98,7 +104,7 @@ pub(crate) fn container_spec(
         labels: labels(assigned, node_id, spec.labels.unwrap_or_default()),
         netns,
         networks: networks(assigned),
-        resolv_conf: Some(resolv_conf(host_resolv_conf, (&dns).into(), reach)),
+        resolv_conf: Some(resolv_conf(host_resolv_conf, dns, reach)),
         hosts,
         mounts: mounts.map_err(|e| e.to_string())?,
         files,

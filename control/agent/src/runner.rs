@@ -288,8 +288,16 @@ impl RunnerContext {
         let (payloads, addresses, host) = (&payloads, &addresses[..], self.plane.host_address());
         // If the host has no such file, the container gets an empty one.
         let host_resolv_conf = &fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-        let node =
-            NodeContext { node_id, description, payloads, addresses, host, host_resolv_conf };
+        let defaults = self.runtime.defaults();
+        let node = NodeContext {
+            node_id,
+            description,
+            payloads,
+            addresses,
+            host,
+            host_resolv_conf,
+            defaults,
+        };
         let mut spec = container_spec(assigned, id.clone(), node, netns).map_err(rejected)?;
         let expanded = expand_log_tag(&mut spec, &self.runtime, &description.hostname).await;
         expanded.map_err(|error| rejected(error.to_string()))?;

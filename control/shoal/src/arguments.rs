@@ -1,24 +1,20 @@
 //! Flags of `shoal daemon`, named as dockerd's where the meaning is the same, and of `shoal net`.
+mod containers;
+
 use crate::{
     description, generic,
     sockets::{self, TcpAccess},
 };
 use anyhow::{Context, Error, Result, ensure};
 use clap::{Args, builder::BoolishValueParser};
+use containers::ContainerArguments;
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use shoal_api::{DaemonSettings, ServerTls, TlsFiles};
-use shoal_containers::{ContainerDefaults, LogConfig, Ulimit};
 use shoal_lb::{FlowTimeout, parse_flows};
 use shoal_net::{CipherChoice, DomainResolver, EngineChoice, NetArguments, Offload};
 use shoal_network::{AddressPool, AddressSettings};
 use shoal_registry::{InsecureRegistry, Mirror, RegistryConfig};
-use std::{
-    collections::BTreeMap,
-    env,
-    net::{IpAddr, SocketAddr},
-    path::PathBuf,
-    sync::Arc,
-};
+use std::{env, net::SocketAddr, path::PathBuf, sync::Arc};
 
 /// Port of DNS (RFC 1035).
 pub(crate) const DNS_PORT: u16 = 53;
@@ -78,9 +74,6 @@ pub(crate) struct DaemonArguments {
     /// Advertise a user-defined resource: KIND=NUMBER or KIND=NAME
     #[arg(long = "node-generic-resource", value_name = "KIND=VALUE")]
     pub(crate) node_generic_resources: Vec<String>,
-    /// DNS server to forward other names to, instead of the host's
-    #[arg(long = "dns", value_name = "ADDRESS")]
-    pub(crate) dns: Vec<IpAddr>,
     /// DNS server for a domain and the names below it, such as corp.example=10.0.0.2
     #[arg(long = "dns-forward", value_name = "DOMAIN=ADDRESS")]
     pub(crate) dns_forwards: Vec<DomainResolver>,
@@ -237,36 +230,6 @@ impl NetworkArguments {
         };
         addresses.check().map_err(Error::msg)?;
         Ok(addresses)
-    }
-}
-
-/// Flags for containers that have no such settings of their own.
-#[derive(Args, Debug)]
-pub(crate) struct ContainerArguments {
-    /// Default driver for container logs
-    #[arg(long, value_name = "DRIVER", default_value = "json-file")]
-    log_driver: String,
-    /// Default log driver options for containers
-    #[arg(long = "log-opt", value_name = "KEY=VALUE")]
-    log_options: Vec<String>,
-    /// Default ulimits for containers
-    #[arg(long = "default-ulimit", value_name = "NAME=SOFT[:HARD]")]
-    ulimits: Vec<Ulimit>,
-    /// Run an init in the container to forward signals and reap processes
-    #[arg(long)]
-    init: bool,
-}
-
-impl ContainerArguments {
-    pub(crate) fn defaults(&self) -> Result<ContainerDefaults> {
-        let option = |text: &String| {
-            let (key, value) = text.split_once('=')?;
-            Some((key.to_owned(), value.to_owned()))
-        };
-        let options: Option<BTreeMap<_, _>> = self.log_options.iter().map(option).collect();
-        let options = options.context("invalid --log-opt: want KEY=VALUE")?;
-        let log = LogConfig::parse(&self.log_driver, options).map_err(Error::msg)?;
-        Ok(ContainerDefaults { log, ulimits: self.ulimits.clone(), init: self.init })
     }
 }
 

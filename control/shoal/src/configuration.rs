@@ -18,7 +18,7 @@ use std::{
 };
 
 /// Keys whose names differ from their flags: those that have lists.
-const LISTS: [(&str, &str); 14] = [
+const LISTS: &[(&str, &str)] = &[
     ("hosts", "host"),
     ("cluster-hosts", "cluster-host"),
     ("labels", "label"),
@@ -30,6 +30,7 @@ const LISTS: [(&str, &str); 14] = [
     ("default-ulimits", "default-ulimit"),
     ("plugin-dirs", "plugin-dir"),
     ("default-address-pools", "default-address-pool"),
+    ("dns-opts", "dns-opt"),
     ("dns-forwards", "dns-forward"),
     ("lb-timeouts", "lb-timeout"),
     ("overlay-without-offloads", "overlay-without-offload"),
@@ -71,8 +72,6 @@ const UNSUPPORTED: &[&str] = &[
     "default-network-opts",
     "default-runtime",
     "default-shm-size",
-    "dns-opts",
-    "dns-search",
     "exec-opts",
     "firewall-backend",
     "host-gateway-ip",

@@ -133,7 +133,12 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
             &arguments.overlay_without_offloads,
             arguments.overlay_without_polling,
         ),
-        resolvers: arguments.dns.iter().map(|ip| SocketAddr::new(*ip, DNS_PORT)).collect(),
+        resolvers: arguments
+            .containers
+            .dns
+            .iter()
+            .map(|ip| SocketAddr::new(*ip, DNS_PORT))
+            .collect(),
         domain_resolvers: arguments.dns_forwards,
         dns_listen: arguments.dns_listen,
     }));

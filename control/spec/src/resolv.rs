@@ -1,5 +1,6 @@
 //! The `resolv.conf` of a container.
 
+use shoal_containers::DnsDefaults;
 use shoal_model::docker;
 
 /// Address of the name server that containers on users' networks have.
@@ -26,6 +27,28 @@ pub struct DnsSettings<'a> {
     servers: &'a [String],
     search: &'a [String],
     options: &'a [String],
+}
+
+impl<'a> DnsSettings<'a> {
+    /// These settings, with the daemon's in the place of each empty list.
+    #[must_use]
+    pub fn or(self, daemon: &'a DnsDefaults) -> DnsSettings<'a> {
+        let or = |own: &'a [String], other: &'a [String]| if own.is_empty() { other } else { own };
+        DnsSettings {
+            servers: or(self.servers, &daemon.servers),
+            search: or(self.search, &daemon.search),
+            options: or(self.options, &daemon.options),
+        }
+    }
+
+    /// Which name servers a container on the default bridge asks. It reaches one of the daemon's on
+    /// the host's loopback interface only through the node's name server.
+    pub fn reach_on_bridge(self, daemon: &DnsDefaults) -> Reach {
+        match self.servers.is_empty() && daemon.servers.iter().any(|server| is_loopback(server)) {
+            true => Reach::NameServer,
+            false => Reach::Outside,
+        }
+    }
 }
 
 impl<'a> From<&'a docker::HostConfig> for DnsSettings<'a> {
@@ -147,6 +170,26 @@ mod tests {
         let own = json!({ "DnsSearch": ["."], "DnsOptions": ["ndots:1", "timeout:1", "ndots:2"] });
         let expected = "nameserver 127.0.0.11\noptions timeout:1 ndots:2\n";
         assert_eq!(conf(own, Reach::NameServer), expected);
+    }
+
+    #[test]
+    fn the_daemons_settings_replace_the_hosts_but_not_the_containers() {
+        let list = |word: &str| vec![word.to_owned()];
+        let mut daemon = DnsDefaults {
+            servers: list("192.0.2.53"),
+            search: list("daemon.example"),
+            options: list("rotate"),
+        };
+        let none = DnsSettings::default();
+        let expected = "nameserver 192.0.2.53\nsearch daemon.example\noptions rotate\n";
+        assert_eq!(resolv_conf(HOST, none.or(&daemon), none.reach_on_bridge(&daemon)), expected);
+        let servers = list("192.0.2.9");
+        let own = DnsSettings { servers: &servers, ..none };
+        let expected = "nameserver 192.0.2.9\nsearch daemon.example\noptions rotate\n";
+        assert_eq!(resolv_conf(HOST, own.or(&daemon), Reach::Outside), expected);
+        daemon.servers = list("127.0.0.1");
+        let reach = [none, own].map(|dns| dns.reach_on_bridge(&daemon));
+        assert_eq!(reach, [Reach::NameServer, Reach::Outside]);
     }
 
     #[test]

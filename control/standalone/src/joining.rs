@@ -10,7 +10,9 @@ use shoal_network::{
     BRIDGE, Endpoint, EndpointRequest, HOST_BINDING, InUse, NetworkDefinition, NetworkRequest,
     endpoint_id,
 };
-use shoal_spec::{HostEntry, Reach, extra_hosts, needs_upstream_file, own_hosts, resolv_conf};
+use shoal_spec::{
+    DnsSettings, HostEntry, Reach, extra_hosts, needs_upstream_file, own_hosts, resolv_conf,
+};
 
 use crate::conversion::NetworkMode;
 use crate::endpoints::{self, Names, attach_error};
@@ -81,6 +83,7 @@ impl Shared {
         let host = &request.host_config;
         let hostname = info.spec.hostname.as_deref().unwrap_or(&info.id);
         let domain = info.spec.domainname.as_deref();
+        let dns = DnsSettings::from(host).or(&self.runtime.defaults().dns);
         match NetworkMode::of(request) {
             NetworkMode::Container(other) => self.join_container(info, &other),
             NetworkMode::Host => {
@@ -91,7 +94,7 @@ impl Shared {
                     networks: BTreeMap::new(),
                     hosts: extra_hosts(host, Some(loopback))?,
                     link_env: Vec::new(),
-                    resolv_conf: Some(resolv_conf(&file, host.into(), Reach::Host)),
+                    resolv_conf: Some(resolv_conf(&file, dns, Reach::Host)),
                     names: None,
                 })
             }
@@ -113,7 +116,7 @@ impl Shared {
                     networks: BTreeMap::new(),
                     hosts: entries,
                     link_env: Vec::new(),
-                    resolv_conf: Some(resolv_conf(&file, host.into(), Reach::Host)),
+                    resolv_conf: Some(resolv_conf(&file, dns, Reach::Host)),
                     names: None,
                 })
             }
@@ -275,13 +278,14 @@ impl Shared {
         networks: &[NetworkDefinition],
     ) -> String {
         let named = networks.iter().any(|network| network.name != BRIDGE);
-        let reach = if named { Reach::NameServer } else { Reach::Outside };
+        let (own, daemon) = (DnsSettings::from(&request.host_config), &self.runtime.defaults().dns);
+        let reach = if named { Reach::NameServer } else { own.reach_on_bridge(daemon) };
         let mut file = read(RESOLV_CONF).await;
         if needs_upstream_file(&file, reach) {
             let other = read(BEHIND_RESOLVED).await;
             file = if other.is_empty() { file } else { other };
         }
-        resolv_conf(&file, (&request.host_config).into(), reach)
+        resolv_conf(&file, own.or(daemon), reach)
     }
 
     /// Disconnects a container that does not run from its networks.

@@ -15,6 +15,19 @@ pub struct ContainerDefaults {
     pub ulimits: Vec<Ulimit>,
     /// Whether an init process runs in containers (`--init`).
     pub init: bool,
+    /// What replaces the settings in the host's `resolv.conf`.
+    pub dns: DnsDefaults,
+}
+
+/// Settings of `resolv.conf` for containers without their own. An empty list leaves the host's.
+#[derive(Debug, Clone, Default)]
+pub struct DnsDefaults {
+    /// Addresses of name servers (`--dns`).
+    pub servers: Vec<String>,
+    /// Search domains (`--dns-search`).
+    pub search: Vec<String>,
+    /// Options of the resolver (`--dns-opt`).
+    pub options: Vec<String>,
 }
 
 impl Runtime {

@@ -88,7 +88,7 @@ pub use attach::{AttachInput, AttachOptions, Attachment};
 pub use cgroup::{remove_parent as remove_cgroup_parent, v2_root as cgroup_v2_root};
 pub use config::RuntimeConfig;
 pub use controllers::Controller;
-pub use defaults::ContainerDefaults;
+pub use defaults::{ContainerDefaults, DnsDefaults};
 pub use disk_limits::{DiskLimit, DiskMeasure};
 pub use error::{FailedStep, RuntimeError};
 pub use events::ContainerEvent;

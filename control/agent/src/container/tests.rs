@@ -96,6 +96,7 @@ fn container_of(spec: &serde_json::Value, host_resolv_conf: &str) -> ContainerSp
         addresses: &[],
         host: None,
         host_resolv_conf,
+        defaults: &ContainerDefaults::default(),
     };
     container_spec(&assigned, "0".repeat(64), node, None).unwrap()
 }

@@ -59,7 +59,7 @@ fn a_file_of_dockerd_sets_what_flags_set() {
     assert_eq!(read.labels, ["rack=r1", "zone=z1"]);
     assert_eq!(read.data_root.to_str(), Some("/srv/shoal"));
     assert_eq!((read.level(), read.live_restore, read.ui), ("debug", Some(true), true));
-    assert_eq!((read.dns.len(), read.dns_forwards.len()), (1, 1));
+    assert_eq!((read.containers.dns.len(), read.dns_forwards.len()), (1, 1));
     assert_eq!(read.dns_listen.iter().map(SocketAddr::port).collect::<Vec<_>>(), [53, 5353]);
     assert_eq!((read.group.as_str(), read.metrics_addr.port()), ("docker", 1));
     let defaults = read.containers.defaults().unwrap();

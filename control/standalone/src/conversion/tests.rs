@@ -157,7 +157,7 @@ fn the_nodes_defaults_complete_a_request_and_are_stored_with_it() {
     let options = BTreeMap::from([("max-size".to_owned(), "1m".to_owned())]);
     let log = LogConfig::parse("local", options).unwrap();
     let ulimits = vec!["nofile=1:2".parse().unwrap()];
-    let defaults = ContainerDefaults { log, ulimits, init: false };
+    let defaults = ContainerDefaults { log, ulimits, ..ContainerDefaults::default() };
     let (spec, _, request) = run_with(&defaults, json!({})).unwrap();
     assert_eq!((spec.log.driver.name(), spec.log.max_size), ("local", Some(1_000_000)));
     let host = request.to_json()["HostConfig"].take();

@@ -48,7 +48,7 @@ async fn a_specification_is_completed_with_the_nodes_defaults() {
     let home = Home::new();
     let ulimits = ["nofile=100:200", "core=0"].map(|limit| limit.parse().unwrap()).to_vec();
     let log = log("local", &[("max-file", "2")]);
-    let defaults = ContainerDefaults { log, ulimits, init: true };
+    let defaults = ContainerDefaults { log, ulimits, init: true, ..ContainerDefaults::default() };
     let runtime = home.runtime_with(RuntimeConfig { defaults, ..home.config() }).await;
     let mut spec = script("given", "true");
     spec.ulimits = vec![Ulimit { name: "core".to_owned(), soft: 1, hard: 1 }];
