@@ -263,6 +263,10 @@ pub struct EndpointRequest {
     pub ports: Vec<PortBinding>,
     /// Its own resolvers for names that no network has. Default: the host's.
     pub resolvers: Vec<IpAddr>,
+    /// The network namespace of its last run, in which other containers still run. Default: a new
+    /// one.
+    #[serde(default)]
+    pub netns: Option<PathBuf>,
 }
 
 /// A container's attachment.

@@ -301,7 +301,7 @@ impl Shared {
 
 /// Replaces the resolvers of a running container. One that was only on the default bridge has the
 /// host's. On another network it needs the node's name server, and the other way round.
-async fn renew_resolv_conf(info: &ContainerInfo, text: &str) {
+pub(crate) async fn renew_resolv_conf(info: &ContainerInfo, text: &str) {
     let changed = info.spec.resolv_conf.as_deref() != Some(text);
     let Some(file) = source_of(info, RESOLV_CONF).filter(|_| changed) else { return };
     let text = text.to_owned();

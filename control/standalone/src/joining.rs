@@ -73,11 +73,13 @@ pub(crate) fn own_entries(info: &ContainerInfo, endpoint: &Endpoint) -> Vec<Host
 }
 
 impl Shared {
-    /// Connects a container to its networks. Nothing stays connected after an error.
+    /// Connects a container to its networks. Nothing stays connected after an error. `kept` is the
+    /// namespace of its last run, if other containers still run in it.
     pub(crate) async fn join(
         &self,
         info: &ContainerInfo,
         request: &Request,
+        kept: Option<PathBuf>,
     ) -> Result<Joined, StandaloneError> {
         self.check_ipc(request)?;
         let host = &request.host_config;
@@ -99,7 +101,7 @@ impl Shared {
                 })
             }
             NetworkMode::Networks if !endpoints::wanted(request).is_empty() => {
-                let joined = self.join_networks(info, request).await;
+                let joined = self.join_networks(info, request, kept).await;
                 if joined.is_err() {
                     self.plane.detach(&info.id).await;
                     self.networks.release(&info.id);
@@ -112,7 +114,7 @@ impl Shared {
                 let mut entries = own_hosts(&[], hostname, domain);
                 entries.extend(extra_hosts(host, Some(gateway.into()))?);
                 Ok(Joined {
-                    netns: None,
+                    netns: kept,
                     networks: BTreeMap::new(),
                     hosts: entries,
                     link_env: Vec::new(),
@@ -176,6 +178,7 @@ impl Shared {
         &self,
         info: &ContainerInfo,
         request: &Request,
+        kept: Option<PathBuf>,
     ) -> Result<Joined, StandaloneError> {
         let host = &request.host_config;
         let wanted = self.wanted(info, request, &info.name).await;
@@ -193,6 +196,7 @@ impl Shared {
             networks: requests,
             ports: Vec::new(),
             resolvers: resolvers.collect(),
+            netns: kept,
         };
         let mut published = ports::published(&request.config, host)?;
         let address = networks.iter().find_map(|network| network.options.get(HOST_BINDING));

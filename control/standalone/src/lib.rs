@@ -20,6 +20,7 @@ mod conversion;
 mod creation;
 mod endpoints;
 mod error;
+mod guests;
 mod hosts;
 mod image;
 mod inside;

@@ -308,7 +308,7 @@ impl Shared {
     }
 
     /// Replaces the entries in the file of a running container.
-    async fn replace_hosts(
+    pub(crate) async fn replace_hosts(
         &self,
         info: &ContainerInfo,
         now: Vec<HostEntry>,

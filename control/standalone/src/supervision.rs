@@ -13,12 +13,14 @@
 //! There is one tokio task for each running or waiting container that a client has created. It ends
 //! with [`Standalone`]. It holds no clone of that while it waits.
 
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use shoal_containers::{ContainerInfo, ContainerState, Runtime, RuntimeError};
 
 use crate::error::StandaloneError;
+use crate::guests::netns_of;
 use crate::links::links_of;
 use crate::policy::Policy;
 use crate::request::Request;
@@ -63,10 +65,14 @@ impl Shared {
         slot.set_policy(Policy::of(&request.host_config));
         slot.set_restarts(restarts);
         slot.set_linked(links_of(&request).next().is_some());
-        let started = self.join_and_start(info, &request, restarts).await;
+        let guests = self.guests(info);
+        let started = self.join_and_start(info, &request, restarts, netns_of(&guests)).await;
         match &started {
-            // The tasks go on.
-            Ok(()) => drop(self.renew_links(&info.id)),
+            Ok(()) => {
+                // The tasks go on.
+                drop(self.renew_links(&info.id));
+                self.renew_guests(&info.id, guests);
+            }
             Err(error) => {
                 self.record_failed_start(info, error).await;
                 slot.settle(run);
@@ -102,8 +108,9 @@ impl Shared {
         info: &ContainerInfo,
         request: &Request,
         restarts: u64,
+        kept_netns: Option<PathBuf>,
     ) -> Result<(), StandaloneError> {
-        let joined = self.join(info, request).await?;
+        let joined = self.join(info, request, kept_netns).await?;
         let ran = info.started_at.is_some();
         let updated = self.runtime.update_for_start(&info.id, move |spec| {
             joined.apply(spec);

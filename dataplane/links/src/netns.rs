@@ -34,6 +34,16 @@ impl NetNs {
     /// # Errors
     /// When something is at `path` already, or without CAP_SYS_ADMIN.
     pub fn create(path: &Path) -> Result<NetNs, LinksError> {
+        NetNs::create_or_keep(path, None)
+    }
+
+    /// Like [`NetNs::create`], but mounts the namespace `kept` instead of a new one, if that still
+    /// exists and is not the caller's own.
+    ///
+    /// # Errors
+    /// As [`NetNs::create`].
+    pub fn create_or_keep(path: &Path, kept: Option<&Path>) -> Result<NetNs, LinksError> {
+        let kept = kept.and_then(|kept| NetNs::open(kept).ok()).filter(|kept| !kept.is_own());
         let failed =
             |source: io::Error| LinksError::NetNs { action: "create", path: path.into(), source };
         if let Some(dir) = path.parent() {
@@ -42,8 +52,13 @@ impl NetNs {
         }
         File::create_new(path).map_err(failed)?;
         let made = on_a_thread(|| -> io::Result<()> {
-            // SAFETY: only the network namespace of this thread changes, and the thread ends here.
-            unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?;
+            let network = Some(LinkNameSpaceType::Network);
+            match &kept {
+                Some(kept) => move_into_link_name_space(kept.as_fd(), network)?,
+                // SAFETY: only the network namespace of this thread changes, and the thread ends
+                // here.
+                None => unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?,
+            }
             Ok(mount_bind("/proc/thread-self/ns/net", path)?)
         });
         if let Err(source) = made {
@@ -90,6 +105,14 @@ impl NetNs {
         match rustix::fs::unlink(path) {
             Ok(()) | Err(Errno::NOENT) => Ok(()),
             Err(e) => Err(failed(e)),
+        }
+    }
+
+    /// Whether the calling thread is in it. Also if that cannot be told.
+    fn is_own(&self) -> bool {
+        match (rustix::fs::fstat(self), rustix::fs::stat("/proc/thread-self/ns/net")) {
+            (Ok(it), Ok(own)) => it.st_ino == own.st_ino,
+            _ => true,
         }
     }
 

@@ -72,6 +72,7 @@ async fn a_damaged_or_lost_file_costs_no_network_that_is_in_use() {
         mac: None,
         ports: Vec::new(),
         resolvers: Vec::new(),
+        netns: None,
     };
     plane.attach(request).await.unwrap();
     drop(networks);
@@ -114,6 +115,7 @@ async fn the_default_bridge_gets_other_addresses_when_no_container_runs_on_it() 
         mac: None,
         ports: Vec::new(),
         resolvers: Vec::new(),
+        netns: None,
     };
     plane.attach(request).await.unwrap();
     let kept = bridge("10.9.0.1/24").await;

@@ -115,7 +115,7 @@ impl Plane {
     }
 
     fn endpoint_of_single(&self, request: EndpointRequest) -> Result<NewEndpoint> {
-        let EndpointRequest { container, name, mac, networks, ports, resolvers } = request;
+        let EndpointRequest { container, name, mac, networks, ports, resolvers, netns } = request;
         let new = SingleContainer::new(name, &networks);
         // As in Docker: such a container is reached at its own addresses.
         let ports = if new.has_spare_veth { Vec::new() } else { ports };
@@ -133,6 +133,7 @@ impl Plane {
             resolvers: resolvers.into_iter().filter(|ip| *ip != NAME_SERVER.ip()).collect(),
             container: Some(single),
             children: Vec::new(),
+            kept_netns: netns,
         })
     }
 

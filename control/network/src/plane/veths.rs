@@ -32,6 +32,8 @@ pub(super) struct NewEndpoint {
     pub(super) container: Option<SingleContainer>,
     /// A task's interfaces on interfaces of the host.
     pub(super) children: Vec<ChildInterface>,
+    /// A namespace that it gets instead of a new one.
+    pub(super) kept_netns: Option<PathBuf>,
 }
 
 impl NewEndpoint {
@@ -144,6 +146,7 @@ impl Plane {
             resolvers: resolvers(task.spec.container_spec.as_ref()),
             container: None,
             children,
+            kept_netns: None,
         })
     }
 
@@ -161,7 +164,9 @@ impl Plane {
         let (mut container, mut children) = (new.container, new.children);
         let ports = self.reserve_ports(id, &ports, container.is_none())?;
         let path = self.paths.netns.join(id);
-        let netns = tokio::task::block_in_place(|| NetNs::create(&path))?;
+        let netns = tokio::task::block_in_place(|| {
+            NetNs::create_or_keep(&path, new.kept_netns.as_deref())
+        })?;
         let netns_cookie = netns.cookie()?;
         let ifname = host_ifname(id);
         // If the host has no IPv6, the container gets its IPv4 addresses only.

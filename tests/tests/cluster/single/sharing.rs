@@ -18,6 +18,33 @@ fn a_container_in_the_network_of_another_has_its_address_and_its_name() {
 }
 
 #[test]
+fn a_container_in_the_network_of_another_survives_its_restart() {
+    let cluster = cluster();
+    let docker = Docker::on(cluster.node(SPARE));
+    let idle = ["sleep", "1000"];
+    docker.network("single-vpn");
+    docker.start("single-tunnel", &["--network", "single-vpn", "--init"], &idle);
+    docker.start("single-behind", &["--network", "container:single-tunnel"], &[]);
+    let run = || docker.inspect("single-behind", "{{.State.Pid}}");
+    let (before, address) = (run(), docker.address("single-tunnel", "single-vpn"));
+    docker.ok(&["stop", "single-tunnel"]);
+    // It takes the address, so that the other one gets a new one.
+    docker.start("single-client", &["--network", "single-vpn"], &[]);
+    docker.ok(&["start", "single-tunnel"]);
+    let moved = docker.address("single-tunnel", "single-vpn");
+    assert_ne!(moved, address);
+    let works = || {
+        docker.page("single-client", "single-tunnel")?;
+        docker.page("single-behind", "single-client")?;
+        docker.exec("single-behind", &format!("grep -w {moved} /etc/hosts"))
+    };
+    wait_for("both directions", patiently(), works).unwrap();
+    docker.ok(&["restart", "single-tunnel"]);
+    wait_for("both directions again", patiently(), works).unwrap();
+    assert_eq!(run(), before);
+}
+
+#[test]
 fn a_container_in_the_hosts_network_is_in_its_namespace() {
     let cluster = cluster();
     let node = cluster.node(SPARE);
