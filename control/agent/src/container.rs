@@ -117,7 +117,10 @@ pub(crate) fn container_spec(
         stop_grace: grace.map_or(STOP_GRACE, Duration::from_nanos),
         cap_add: spec.capability_add.unwrap_or_default(),
         cap_drop: spec.capability_drop.unwrap_or_default(),
-        no_new_privileges: privileges.no_new_privileges == Some(true),
+        no_new_privileges: privileges.no_new_privileges == Some(true)
+            || node.defaults.no_new_privileges,
+        host_cgroupns: node.defaults.host_cgroupns,
+        shm_size: node.defaults.shm_size,
         seccomp: seccomp(privileges.seccomp),
         no_app_armor: privileges.app_armor.and_then(|a| a.mode)
             == Some(docker::TaskSpecContainerSpecPrivilegesAppArmorModeEnum::DISABLED),

@@ -72,7 +72,7 @@ fn parse_with<P: clap::Parser>(command: clap::Command) -> Result<P, clap::Error>
 }
 
 /// Lets switches have values, as in `--force=false`, and all values of Docker's.
-fn with_switch_values(command: clap::Command) -> clap::Command {
+pub fn with_switch_values(command: clap::Command) -> clap::Command {
     let switch = |arg: clap::Arg| match arg.get_action() {
         ArgAction::SetTrue => arg
             .action(ArgAction::Set)

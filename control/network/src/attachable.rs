@@ -109,6 +109,7 @@ mod tests {
             aliases: vec!["db".to_owned()],
             links: vec![],
             mac: None,
+            ifname: None,
         };
         let mut requests = [request(own), request(app)];
         let wanted = wanted("0123456789abcdef", "postgres", &requests).unwrap();

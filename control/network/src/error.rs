@@ -32,3 +32,8 @@ pub(crate) fn invalid<T>(reason: impl Into<String>) -> Result<T, NetworkError> {
 pub(crate) fn unsupported<T>(field: &str) -> Result<T, NetworkError> {
     Err(NetworkError::Unsupported(format!("{field} is not supported in this version")))
 }
+
+/// The same, with the reason or the remedy.
+pub(crate) fn refused<T>(field: &str, why: &str) -> Result<T, NetworkError> {
+    Err(NetworkError::Unsupported(format!("{field} is not supported: {why}")))
+}

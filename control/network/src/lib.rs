@@ -40,7 +40,8 @@ pub use networks::{
 pub use node_plane::{ClusterSettings, FIRST_MTU, NodePlane, NodePlaneConfig};
 pub use own_networks::addresses::{AddressPool, AddressSettings};
 pub use own_networks::configuration::{Configuration, define_node_local};
-pub use own_networks::definition::{HOST_BINDING, PREDEFINED};
+pub use own_networks::definition::PREDEFINED;
+pub use own_networks::options::{DefaultOption, HOST_BINDING, is_ifname};
 pub use own_networks::{NetworkEvent, OwnNetworks};
 pub use plane::{EdgeConfig, HostFirewall, Plane};
 pub use ports::InUse;

@@ -222,6 +222,9 @@ pub struct NetworkRequest {
     /// derived from the ids of both.
     #[serde(default)]
     pub mac: Option<[u8; 6]>,
+    /// Name of the container's interface on it. Default: `eth`, or the network's prefix, and a number.
+    #[serde(default)]
+    pub ifname: Option<String>,
 }
 
 /// A link to another container (`--link`).

@@ -2,7 +2,7 @@
 //! Configuration networks have a file of their own.
 //!
 //! The data plane gets the whole table at each change, before the file is written. The default
-//! bridge always exists, and is not in the file.
+//! bridge is not in the file.
 
 pub(crate) mod addresses;
 pub(crate) mod configuration;
@@ -10,6 +10,7 @@ mod configurations;
 pub(crate) mod definition;
 mod file;
 mod ipam;
+pub(crate) mod options;
 pub(crate) mod subnets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ use tokio::sync::broadcast;
 use self::addresses::{AddressPool, AddressSettings};
 use self::configuration::Configuration;
 use self::definition::{AddressSpace, PREDEFINED};
+use self::options::{DefaultOption, HOST_BINDING, ICC};
 use crate::error::{NetworkError, invalid};
 use crate::networks::BRIDGE;
 use crate::networks::endpoint_id;
@@ -62,6 +64,7 @@ pub struct OwnNetworks {
     plane: Arc<dyn DataPlane>,
     /// Subnets for networks whose clients name none.
     pools: Vec<AddressPool>,
+    default_options: Vec<DefaultOption>,
     /// Held while the definitions are changed.
     changing: tokio::sync::Mutex<()>,
     table: Mutex<Table>,
@@ -70,6 +73,8 @@ pub struct OwnNetworks {
 
 struct Table {
     bridge: NetworkDefinition,
+    /// Whether `bridge` is a network. Otherwise it only keeps its subnet for tasks without networks.
+    has_bridge: bool,
     /// Users' networks, by name.
     own: BTreeMap<String, NetworkDefinition>,
     /// Configuration networks, by name. No other network has the name of one.
@@ -88,12 +93,11 @@ struct User {
 impl Table {
     /// All definitions that the data plane has accepted.
     fn accepted(&self) -> Vec<NetworkDefinition> {
-        let own = self.own.values().filter(|network| !self.refused.contains(&network.id));
-        [&self.bridge].into_iter().chain(own).cloned().collect()
+        self.all().filter(|network| !self.refused.contains(&network.id)).cloned().collect()
     }
 
     fn all(&self) -> impl Iterator<Item = &NetworkDefinition> {
-        [&self.bridge].into_iter().chain(self.own.values())
+        self.has_bridge.then_some(&self.bridge).into_iter().chain(self.own.values())
     }
 
     /// Finds a network in Docker's order: full id, name, unique id prefix.
@@ -139,7 +143,14 @@ impl OwnNetworks {
             }
         };
         let mut bridge = default_bridge(hostname, addresses, &own);
-        keep_addresses(&mut bridge, &*plane);
+        let is_used = keep_addresses(&mut bridge, &*plane);
+        if is_used && addresses.without_bridge {
+            tracing::warn!(
+                "the default bridge stays, since containers run on it: stop them, and then restart \
+                 the daemon"
+            );
+        }
+        let has_bridge = is_used || !addresses.without_bridge;
         let own = own.into_iter().map(|network| (network.name.clone(), network)).collect();
         let (refused, users) = (BTreeSet::new(), BTreeMap::new());
         let configurations = configurations::open(directory).await?;
@@ -148,7 +159,7 @@ impl OwnNetworks {
         {
             tracing::warn!("the data plane refuses this node's configuration networks: {error:#}");
         }
-        let mut table = Table { bridge, own, configurations, refused, users };
+        let mut table = Table { bridge, has_bridge, own, configurations, refused, users };
         if let Err(error) = plane.set_networks(table.accepted()).await {
             tracing::warn!(
                 error = format!("{error:#}"),
@@ -178,6 +189,7 @@ impl OwnNetworks {
             directory: directory.to_owned(),
             plane,
             pools: addresses.pools(),
+            default_options: addresses.default_options.clone(),
             changing: tokio::sync::Mutex::default(),
             table: Mutex::new(table),
             events: broadcast::Sender::new(EVENTS),
@@ -187,6 +199,16 @@ impl OwnNetworks {
     /// The host's address on the default bridge.
     pub fn bridge_gateway(&self) -> Ipv4Addr {
         self.table.lock().bridge.gateway()
+    }
+
+    /// Whether there is a default bridge.
+    pub fn has_bridge(&self) -> bool {
+        self.table.lock().has_bridge
+    }
+
+    /// Adds the daemon's default options to a request for a network of any driver.
+    pub fn complete(&self, request: &mut docker::NetworkCreateRequest) {
+        options::complete(request, &self.default_options);
     }
 
     /// The default bridge, then users' networks by name.
@@ -231,7 +253,8 @@ impl OwnNetworks {
                     "this node already has {MAX_NETWORKS} networks: remove some (docker network prune)"
                 )));
             }
-            (table.accepted(), table.all().cloned().collect::<Vec<NetworkDefinition>>())
+            let all = [&table.bridge].into_iter().chain(table.own.values());
+            (table.accepted(), all.cloned().collect::<Vec<NetworkDefinition>>())
         };
         let (name, id) = (request.name.clone(), hex::encode(rand::random::<[u8; 32]>()));
         let taken = {
@@ -421,6 +444,8 @@ fn default_bridge(
     let used: Vec<Ipv4Network> = own.iter().map(|network| network.subnet).collect();
     let used6: Vec<Ipv6Network> = own.iter().filter_map(|network| network.subnet6).collect();
     let (subnet, subnet6) = addresses.of_bridge(&id, &used, &used6);
+    let closed = addresses.closed.then(|| (ICC.to_owned(), false.to_string()));
+    let binding = addresses.publish_at.map(|ip| (HOST_BINDING.to_owned(), ip.to_string()));
     NetworkDefinition {
         id,
         name: BRIDGE.to_owned(),
@@ -438,18 +463,18 @@ fn default_bridge(
         mtu: addresses.mtu,
         created: DateTime::<Utc>::UNIX_EPOCH,
         labels: BTreeMap::new(),
-        options: BTreeMap::new(),
+        options: closed.into_iter().chain(binding).collect(),
         attachable: false,
         config_from: None,
     }
 }
 
 /// Leaves the default bridge its addresses as long as containers run on it, whatever the flags say
-/// now.
-fn keep_addresses(bridge: &mut NetworkDefinition, plane: &dyn DataPlane) {
+/// now. Returns whether any do.
+fn keep_addresses(bridge: &mut NetworkDefinition, plane: &dyn DataPlane) -> bool {
     let mut attached = plane.attached().into_iter().flat_map(|id| plane.networks_of(&id));
     let former = attached.find(|n| n.driver == NetworkDriver::Bridge && n.name == BRIDGE);
-    let Some(former) = former else { return };
+    let Some(former) = former else { return false };
     if (former.subnet, former.subnet6) != (bridge.subnet, bridge.subnet6) {
         tracing::warn!(
             subnet = %former.subnet, new = %bridge.subnet,
@@ -459,6 +484,7 @@ fn keep_addresses(bridge: &mut NetworkDefinition, plane: &dyn DataPlane) {
         (bridge.subnet, bridge.subnet6) = (former.subnet, former.subnet6);
         (bridge.range, bridge.ipam) = (former.range, former.ipam);
     }
+    true
 }
 
 /// This node's networks that containers are attached to.

@@ -1,5 +1,6 @@
 //! Builds the tables of the load balancer and of the `shoal net` process. Their input is the
 //! manager's table and the containers that are attached on this node. Pure.
+mod closed;
 mod mesh;
 mod node_local;
 mod single;
@@ -8,6 +9,7 @@ mod unresponsive;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use closed::closed_networks;
 pub(crate) use mesh::ingress_of;
 pub(crate) use node_local::{task_children, task_veth_ifname, without_node_local};
 pub(crate) use single::{
@@ -122,6 +124,8 @@ pub(crate) struct NodeLinks {
     pub(crate) gateways: BTreeSet<IpNetwork>,
     /// The ports at which it listens for other nodes.
     pub(crate) own_ports: Vec<PortKey>,
+    /// Its own networks whose containers must not reach each other.
+    pub(crate) closed: BTreeSet<String>,
 }
 
 /// Local endpoints by the id of the task or of the single container.
@@ -219,6 +223,7 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
         !of_mesh.contains(&(port.protocol, port.published))
             && taken.insert((port.protocol, port.published, port.address))
     });
+    closed::separate_containers(&mut lb, &node.closed);
     mesh::spare_own_ports(&mut lb, &node.own_ports);
     if let Some(ingress) = ingress {
         mesh::separate_services(&mut lb, table, &ingress.id);

@@ -1,20 +1,27 @@
 //! Flags of `shoal daemon`, named as dockerd's where the meaning is the same, and of `shoal net`.
 mod containers;
+pub(crate) mod fixed;
 
 use crate::{
     description, generic,
     sockets::{self, TcpAccess},
 };
-use anyhow::{Context, Error, Result, ensure};
+use anyhow::{Context, Error, Result};
 use clap::{Args, builder::BoolishValueParser};
 use containers::ContainerArguments;
+use fixed::FixedArguments;
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use shoal_api::{DaemonSettings, ServerTls, TlsFiles};
 use shoal_lb::{FlowTimeout, parse_flows};
 use shoal_net::{CipherChoice, DomainResolver, EngineChoice, NetArguments, Offload};
-use shoal_network::{AddressPool, AddressSettings};
+use shoal_network::{AddressPool, AddressSettings, DefaultOption};
 use shoal_registry::{InsecureRegistry, Mirror, RegistryConfig};
-use std::{env, net::SocketAddr, path::PathBuf, sync::Arc};
+use std::{
+    env,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+};
 
 /// Port of DNS (RFC 1035).
 pub(crate) const DNS_PORT: u16 = 53;
@@ -65,6 +72,9 @@ pub(crate) struct DaemonArguments {
     #[arg(short = 'l', long, value_name = "LEVEL", default_value = "info")]
     #[arg(value_parser = ["debug", "info", "warn", "error", "fatal"])]
     pub(crate) log_level: String,
+    /// Log without colors, also to a terminal
+    #[arg(long)]
+    pub(crate) raw_logs: bool,
     /// Address to serve Prometheus metrics on
     #[arg(long, default_value = "127.0.0.1:9323")]
     pub(crate) metrics_addr: SocketAddr,
@@ -146,7 +156,7 @@ pub(crate) struct DaemonArguments {
     pub(crate) registries: RegistryArguments,
     /// For dockerd's command lines.
     #[command(flatten)]
-    pub(crate) fixed: FixedArguments,
+    _fixed: FixedArguments,
 }
 
 impl DaemonArguments {
@@ -171,7 +181,6 @@ impl DaemonArguments {
         self.tls.access()?;
         self.containers.defaults()?;
         self.networks.addresses()?;
-        self.fixed.check()?;
         generic::parse(&self.node_generic_resources).context("could not parse GenericResource")?;
         Ok(())
     }
@@ -215,6 +224,29 @@ pub(crate) struct NetworkArguments {
     #[arg(long = "mtu", value_name = "BYTES")]
     #[arg(value_parser = clap::value_parser!(u32).range(68..=65_535))]
     bridge_mtu: Option<u32>,
+    /// With none, there is no default bridge network, and containers on it have no network
+    #[arg(short = 'b', long, value_name = "none", value_parser = no_bridge)]
+    bridge: Option<String>,
+    /// Let containers on the default bridge network reach each other, as they do without this flag
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
+    icc: Option<bool>,
+    /// Host IP for port publishing from the default bridge network
+    #[arg(long, value_name = "ADDRESS")]
+    ip: Option<IpAddr>,
+    /// Default driver option for new networks
+    #[arg(long = "default-network-opt", value_name = "DRIVER=KEY=VALUE")]
+    default_options: Vec<DefaultOption>,
+}
+
+fn no_bridge(name: &str) -> Result<String, &'static str> {
+    match name {
+        "" | "none" => Ok(name.to_owned()),
+        _ => {
+            Err("only none is supported: containers are attached to no Linux bridge of the host; \
+                  a macvlan network with it as the parent puts them there")
+        }
+    }
 }
 
 impl NetworkArguments {
@@ -227,6 +259,10 @@ impl NetworkArguments {
             range6: self.fixed_cidr_v6,
             ipv6: self.ipv6,
             mtu: self.bridge_mtu,
+            without_bridge: self.bridge.as_deref() == Some("none"),
+            closed: self.icc == Some(false),
+            publish_at: self.ip.filter(|address| !address.is_unspecified()),
+            default_options: self.default_options.clone(),
         };
         addresses.check().map_err(Error::msg)?;
         Ok(addresses)
@@ -286,45 +322,6 @@ fn certificate_directory() -> PathBuf {
     named.unwrap_or_else(|| home().join(".docker"))
 }
 
-/// Flags of dockerd that can have one value here, as the same keys in the configuration file.
-#[derive(Args, Debug)]
-pub(crate) struct FixedArguments {
-    #[arg(short, long, hide = true)]
-    storage_driver: Option<String>,
-    #[arg(long, hide = true, num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
-    userland_proxy: Option<bool>,
-    #[arg(long, hide = true, num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
-    iptables: Option<bool>,
-    #[arg(long, hide = true, num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
-    ip6tables: Option<bool>,
-    #[arg(long, hide = true, num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
-    experimental: Option<bool>,
-    #[arg(long, hide = true, num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
-    selinux_enabled: Option<bool>,
-}
-
-impl FixedArguments {
-    pub(crate) fn check(&self) -> Result<()> {
-        for (flag, on) in [
-            ("userland-proxy", self.userland_proxy),
-            ("iptables", self.iptables),
-            ("ip6tables", self.ip6tables),
-            ("experimental", self.experimental),
-            ("selinux-enabled", self.selinux_enabled),
-        ] {
-            ensure!(on != Some(true), "--{flag}: only false is supported");
-        }
-        let driver = self.storage_driver.as_deref().unwrap_or("overlay2");
-        ensure!(driver == "overlay2", "--storage-driver: only overlay2 is supported");
-        Ok(())
-    }
-}
-
 /// Flags on registries.
 #[derive(Args, Debug)]
 pub(crate) struct RegistryArguments {
@@ -338,6 +335,12 @@ pub(crate) struct RegistryArguments {
     /// Set the max concurrent downloads for each pull
     #[arg(long, value_name = "N", default_value_t = 3)]
     max_concurrent_downloads: u16,
+    /// Set the max concurrent uploads for each push
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    max_concurrent_uploads: u16,
+    /// Set the max download attempts for each layer
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    max_download_attempts: u32,
     /// HTTP proxy URL to use for outgoing traffic
     #[arg(long, value_name = "URL", env = "HTTP_PROXY", hide_env_values = true)]
     http_proxy: Option<String>,
@@ -355,6 +358,8 @@ impl RegistryArguments {
             mirrors: self.mirrors,
             insecure: self.insecure,
             downloads: usize::from(self.max_concurrent_downloads),
+            uploads: usize::from(self.max_concurrent_uploads),
+            download_attempts: self.max_download_attempts,
             http_proxy: self.http_proxy,
             https_proxy: self.https_proxy,
             no_proxy: self.no_proxy,

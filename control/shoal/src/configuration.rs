@@ -4,8 +4,8 @@
 //! is checked like one on the command line, and a new flag needs nothing here.
 mod file;
 
-use crate::arguments::DaemonArguments;
-use anyhow::{Context, Result, anyhow, bail};
+use crate::arguments::{DaemonArguments, fixed::is_fixed};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, parser::ValueSource};
 use file::File;
 use serde_json::Value;
@@ -17,7 +17,7 @@ use std::{
     path::PathBuf,
 };
 
-/// Keys whose names differ from their flags: those that have lists.
+/// Keys whose names differ from their flags: mostly those that have lists.
 const LISTS: &[(&str, &str)] = &[
     ("hosts", "host"),
     ("cluster-hosts", "cluster-host"),
@@ -30,6 +30,12 @@ const LISTS: &[(&str, &str)] = &[
     ("default-ulimits", "default-ulimit"),
     ("plugin-dirs", "plugin-dir"),
     ("default-address-pools", "default-address-pool"),
+    ("default-network-opts", "default-network-opt"),
+    ("runtimes", "add-runtime"),
+    ("cdi-spec-dirs", "cdi-spec-dir"),
+    ("exec-opts", "exec-opt"),
+    ("storage-opts", "storage-opt"),
+    ("containerd-plugin-namespace", "containerd-plugins-namespace"),
     ("dns-opts", "dns-opt"),
     ("dns-forwards", "dns-forward"),
     ("lb-timeouts", "lb-timeout"),
@@ -39,66 +45,8 @@ const LISTS: &[(&str, &str)] = &[
 /// Flags that are no settings.
 const NO_SETTINGS: [&str; 2] = ["config-file", "teardown"];
 
-/// Keys that are accepted with one value only, since Shoal always works so.
-const FIXED: [(&str, &str); 6] = [
-    ("storage-driver", "\"overlay2\""),
-    ("userland-proxy", "false"),
-    ("iptables", "false"),
-    ("ip6tables", "false"),
-    ("experimental", "false"),
-    ("selinux-enabled", "false"),
-];
-
 /// Keys that dockerd does not check, either. They configure what Shoal does not have.
 const UNCHECKED: [&str; 2] = ["features", "builder"];
-
-/// dockerd's other keys. Their refusal says that they are not misspelled.
-const UNSUPPORTED: &[&str] = &[
-    "add-runtime",
-    "allow-direct-routing",
-    "bridge",
-    "bridge-accept-fwmark",
-    "cdi-spec-dirs",
-    "containerd",
-    "containerd-namespace",
-    "containerd-plugin-namespace",
-    "cpu-rt-period",
-    "cpu-rt-runtime",
-    "cri-containerd",
-    "default-cgroupns-mode",
-    "default-gateway",
-    "default-gateway-v6",
-    "default-ipc-mode",
-    "default-network-opts",
-    "default-runtime",
-    "default-shm-size",
-    "exec-opts",
-    "firewall-backend",
-    "host-gateway-ip",
-    "host-gateway-ips",
-    "icc",
-    "init-path",
-    "ip",
-    "ip-forward",
-    "ip-forward-no-drop",
-    "ip-masq",
-    "log-format",
-    "max-concurrent-uploads",
-    "max-download-attempts",
-    "min-api-version",
-    "network-control-plane-mtu",
-    "no-new-privileges",
-    "raw-logs",
-    "rootless",
-    "runtimes",
-    "seccomp-profile",
-    "shutdown-timeout",
-    "storage-opts",
-    "swarm-raft-election-tick",
-    "swarm-raft-heartbeat-tick",
-    "userland-proxy-path",
-    "userns-remap",
-];
 
 /// The key in the file for a flag. `None` if the flag is no setting.
 pub(crate) fn key_of(flag: &str) -> Option<&str> {
@@ -146,10 +94,12 @@ impl Configuration {
         let completed = text.and_then(|text| {
             let file = File::parse(&text)?;
             let flags = self.flags(&file, &given)?;
-            for (key, flags) in &flags {
-                let parsed = self.parse(flags.clone());
-                parsed.with_context(|| format!("{key}{}", file.line_of(key)))?;
-            }
+            let refusals = flags.iter().filter_map(|(key, flags)| {
+                let refusal = self.parse(flags.clone()).err()?;
+                Some(format!("{key}{}: {refusal}", file.line_of(key)))
+            });
+            let refusals: Vec<String> = refusals.collect();
+            ensure!(refusals.is_empty(), "{}", refusals.join("\n"));
             let flags = flags.into_iter().flat_map(|(_, flags)| flags).collect();
             self.settings(&self.parse(flags)?)
         });
@@ -170,7 +120,10 @@ impl Configuration {
     /// The daemon's part of the command line, with further flags at its end.
     fn parse(&self, further: Flags) -> Result<ArgMatches> {
         let all = self.given.iter().cloned().chain(further);
-        let parsed = self.command.clone().try_get_matches_from(all).map_err(|refusal| {
+        // As in dockerd, `--debug=false` is a flag, and of a repeated flag the last one counts.
+        let command = self.command.clone().args_override_self(true);
+        let command = command.mut_subcommand("daemon", shoal_cli::with_switch_values);
+        let parsed = command.try_get_matches_from(all).map_err(|refusal| {
             // Without the advice to read the help.
             let text = refusal.to_string();
             let first = text.lines().next().unwrap_or_default();
@@ -186,36 +139,28 @@ impl Configuration {
     fn flags<'a>(&self, file: &'a File, given: &ArgMatches) -> Result<Vec<(&'a str, Flags)>> {
         let daemon = self.command.find_subcommand("daemon").context("there is no daemon")?;
         let mut flags = Vec::new();
-        let (mut unknown, mut unsupported, mut conflicts) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut unknown, mut conflicts) = (Vec::new(), Vec::new());
         for (key, value) in file.settings() {
             let listed = LISTS.iter().find(|(name, _)| *name == key);
             let flag = listed.map_or(key, |(_, flag)| *flag);
             let argument = daemon.get_arguments().find(|a| a.get_long() == Some(flag));
-            let fixed = FIXED.iter().any(|(name, _)| *name == key);
-            let setting = !fixed && !NO_SETTINGS.contains(&flag);
-            let Some(argument) = argument.filter(|_| setting) else {
-                let written = value.to_string();
-                match FIXED.iter().find(|(name, _)| *name == key) {
-                    Some((_, only)) if written == *only => {}
-                    Some((_, only)) => {
-                        bail!("{key}{}: only {only} is supported", file.line_of(key))
-                    }
-                    None if UNCHECKED.contains(&key) => {}
-                    None if UNSUPPORTED.contains(&key) => unsupported.push(key),
-                    None => unknown.push(key),
-                }
+            let Some(argument) = argument.filter(|_| !NO_SETTINGS.contains(&flag)) else {
+                unknown.extend((!UNCHECKED.contains(&key)).then_some(key));
                 continue;
             };
-            if is_given(given, argument.get_id().as_str()) {
+            // Flag and key cannot contradict each other if they choose nothing.
+            if !is_fixed(flag) && is_given(given, argument.get_id().as_str()) {
                 conflicts.push(conflict(key, argument, given, value));
                 continue;
             }
+            // Such a key is refused with its reason, whatever its value looks like.
+            let whole = || is_fixed(flag).then(|| vec![value.to_string()]);
             let found: Option<Flags> = match argument.get_action() {
                 ArgAction::SetTrue => value.as_bool().map(|on| match on {
                     true => vec![format!("--{flag}").into()],
                     false => Vec::new(),
                 }),
-                _ => file::flag_values(value).map(|values| {
+                _ => file::flag_values(value).or_else(whole).map(|values| {
                     values.into_iter().map(|value| format!("--{flag}={value}").into()).collect()
                 }),
             };
@@ -223,13 +168,9 @@ impl Configuration {
                 found.with_context(|| format!("{key}{}: wrong type of value", file.line_of(key)));
             flags.push((key, found?));
         }
-        for (keys, problem) in [
-            (unknown, "don't match any configuration option"),
-            (unsupported, "are not supported in this version"),
-        ] {
-            if !keys.is_empty() {
-                bail!("the following directives {problem}: {}", keys.join(", "));
-            }
+        if !unknown.is_empty() {
+            let keys = unknown.join(", ");
+            bail!("the following directives don't match any configuration option: {keys}");
         }
         if !conflicts.is_empty() {
             bail!(

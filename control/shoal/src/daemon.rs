@@ -58,7 +58,6 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     memory::withstand_pressure();
     let pulse = presence::early_pulse(&arguments.data_root, &arguments.exec_root);
     let settings = arguments.settings()?;
-    arguments.fixed.check()?;
     let docker_host =
         DockerHost::claim(&arguments.hosts, &arguments.data_root, &arguments.exec_root).await?;
     // Before any task starts, as many tasks mount the socket. Early connections wait until the API

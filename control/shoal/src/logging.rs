@@ -6,11 +6,11 @@ use tracing_subscriber::EnvFilter;
 pub(crate) type SetLevel = Box<dyn Fn(&str) + Send + Sync>;
 
 /// Logs from now on, at this level and above. `SHOAL_LOG` sets tracing's filter instead, which is
-/// then not changed any more.
-pub(crate) fn to_stderr(level: &str) -> SetLevel {
+/// then not changed any more. With `raw`, a terminal gets no colors.
+pub(crate) fn to_stderr(level: &str, raw: bool) -> SetLevel {
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter(level))
-        .with_ansi(stderr().is_terminal())
+        .with_ansi(!raw && stderr().is_terminal())
         .with_writer(stderr)
         .with_filter_reloading();
     let handle = log.reload_handle();

@@ -7,7 +7,7 @@
 //! - For a membership: one that follows role and certificate (`role`), one while the node joins
 //!   (`membership::join_task`), and one while it cannot be resumed (`membership::resume`).
 //! - One for each connection that a manager forwards to the API (`forwarding`).
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Arg, ArgAction, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use std::{ffi::OsStr, path::PathBuf, process::ExitCode};
 
@@ -60,6 +60,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Run this host's daemon
+    #[command(arg = Arg::new("v").short('v').hide(true).action(ArgAction::Version))]
     Daemon(Box<DaemonArguments>),
     /// The process that carries the overlay and answers DNS; started by the daemon
     #[command(hide = true)]
@@ -108,7 +109,7 @@ fn main() -> ExitCode {
                     eprintln!("configuration OK");
                     return Ok(ExitCode::SUCCESS);
                 }
-                let log = logging::to_stderr(arguments.level());
+                let log = logging::to_stderr(arguments.level(), arguments.raw_logs);
                 if arguments.teardown {
                     return teardown::run(arguments).await.map(|()| ExitCode::SUCCESS);
                 }
@@ -116,7 +117,7 @@ fn main() -> ExitCode {
                 daemon::run(arguments, Reload::new(configuration, log)).await
             }
             Command::Net(command) => {
-                drop(logging::to_stderr("info"));
+                drop(logging::to_stderr("info", false));
                 limits::forbid_core_dumps();
                 Ok(shoal_net::run(command.into()).await?)
             }

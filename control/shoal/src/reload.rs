@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The keys that [`Reload::apply`] applies.
-const APPLIED: [&str; 10] = [
+const APPLIED: &[&str] = &[
     "authorization-plugins",
     "debug",
     "http-proxy",
@@ -21,6 +21,8 @@ const APPLIED: [&str; 10] = [
     "labels",
     "log-level",
     "max-concurrent-downloads",
+    "max-concurrent-uploads",
+    "max-download-attempts",
     "no-proxy",
     "registry-mirrors",
 ];

@@ -24,7 +24,7 @@ use crate::endpoints;
 use crate::error::{StandaloneError, invalid, unsupported};
 use crate::hosts;
 use crate::ports;
-use crate::request::Request;
+use crate::request::{Request, resolve_defaults};
 
 pub(crate) use namespaces::NetworkMode;
 pub(crate) use resources::{check_resources, merge_update, online, set_resources};
@@ -60,6 +60,8 @@ pub(crate) fn convert(
     node: Node<'_>,
 ) -> Result<(ContainerSpec, Vec<String>), StandaloneError> {
     let mut spec = ContainerSpec { id: id.to_owned(), ..ContainerSpec::default() };
+    spec.no_new_privileges = node.defaults.no_new_privileges;
+    resolve_defaults(&mut request.host_config, node.defaults);
     namespaces::normalise(request, node.container);
     namespaces::check_network(request)?;
     let mut warnings = check_resources(&mut request.host_config, node, false)?;

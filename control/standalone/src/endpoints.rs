@@ -9,12 +9,12 @@ use shoal_containers::{AttachedAddress, AttachedNetwork};
 use shoal_model::{INTERFACE_OPTIONS, docker::EndpointSettings};
 use shoal_network::{
     BRIDGE, Endpoint, EndpointNetwork, InUse, NetworkDefinition, NetworkDriver, NetworkRequest,
-    PREDEFINED,
+    PREDEFINED, is_ifname,
 };
 use shoal_options::check_sysctl;
 
 use crate::conversion::NetworkMode;
-use crate::error::{StandaloneError, invalid, unsupported};
+use crate::error::{StandaloneError, invalid, refused, unsupported};
 use crate::hosts;
 use crate::request::Request;
 
@@ -24,10 +24,16 @@ const OWN_MAC: u8 = 0x06;
 
 /// Driver option of an attachment: kernel parameters of the container's interface.
 const SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
+/// Driver option of an attachment: the name of the container's interface.
+const IFNAME: &str = "com.docker.network.endpoint.ifname";
 /// In the names of these parameters, this word stands for the interface.
 const ANY_INTERFACE: &str = "IFNAME";
-/// A container's interface. All its networks share it.
+/// A container's interface, unless it is given another name. All its networks share it.
 const INTERFACE: &str = "eth0";
+
+/// Why a container has one MAC address.
+const ONE_INTERFACE: &str = "its bridges and overlays share one interface, which gets its address \
+    when the container starts";
 
 /// Docker's words for an address on a network that has none, or whose addresses are not chosen.
 const FIXED_ADDRESS: &str = "user-specified IP address is supported on user-defined networks only";
@@ -85,7 +91,7 @@ pub(crate) fn mac_address<'r>(
         match mac_of(settings)? {
             Some(mac) if mac[0] == OWN_MAC => copied = copied.or(Some(mac)),
             Some(mac) if chosen.is_some_and(|other| other != mac) => {
-                return unsupported("a MAC address for each of a container's networks");
+                return refused("a MAC address for each of a container's networks", ONE_INTERFACE);
             }
             given => chosen = chosen.or(given),
         }
@@ -100,7 +106,7 @@ pub(crate) fn check_present_mac(
 ) -> Result<(), StandaloneError> {
     match mac_of(settings)? {
         Some(mac) if mac != present && mac[0] != OWN_MAC => {
-            unsupported("changing the MAC address of a running container")
+            refused("changing the MAC address of a running container", ONE_INTERFACE)
         }
         _ => Ok(()),
     }
@@ -135,8 +141,15 @@ pub(crate) fn check(network: &str, settings: &EndpointSettings) -> Result<(), St
     }
     link_local_addresses(settings)?;
     let mut of_interface = options(settings).filter(|(key, _)| key.starts_with(INTERFACE_OPTIONS));
-    if let Some((key, _)) = of_interface.find(|(key, _)| *key != SYSCTLS) {
+    if let Some((key, _)) = of_interface.find(|(key, _)| ![SYSCTLS, IFNAME].contains(&key.as_str()))
+    {
         return unsupported(&format!("EndpointSettings.DriverOpts ({key})"));
+    }
+    if let Some(name) = ifname(settings).filter(|name| !is_ifname(name)) {
+        return invalid(format!(
+            "invalid interface name {name:?}: want at most 15 characters, without spaces, \
+             '/' or ':'"
+        ));
     }
     mac_of(settings)?;
     settings.links.iter().flatten().try_for_each(|link| hosts::link(link).map(drop))
@@ -161,19 +174,24 @@ pub(crate) fn check_added(settings: &EndpointSettings) -> Result<(), StandaloneE
 
 /// The kernel parameters that the attachments of a request set for the container's interface.
 pub(crate) fn sysctls(request: &Request) -> Result<BTreeMap<String, String>, StandaloneError> {
-    let all = wanted(request).into_iter().flat_map(|(_, settings)| options(settings));
-    let texts = all.filter(|(key, _)| *key == SYSCTLS).flat_map(|(_, text)| text.split(','));
+    let all = wanted(request);
+    let shared = all.iter().find_map(|(_, settings)| ifname(settings)).unwrap_or(INTERFACE);
+    let texts = all.iter().flat_map(|(_, settings)| {
+        let interface = ifname(settings).unwrap_or(shared);
+        let texts = options(settings).filter(|(key, _)| *key == SYSCTLS);
+        texts.flat_map(|(_, text)| text.split(',')).map(move |text| (interface, text.trim()))
+    });
     let mut sysctls = BTreeMap::new();
-    for text in texts.map(str::trim).filter(|text| !text.is_empty()) {
+    for (interface, text) in texts.filter(|(_, text)| !text.is_empty()) {
         let Some((name, value)) = text.split_once('=') else {
             return invalid(format!("invalid {SYSCTLS}: {text:?} is not NAME=VALUE"));
         };
         let part = |part| match part {
-            part if ANY_INTERFACE.eq_ignore_ascii_case(part) => INTERFACE,
+            part if ANY_INTERFACE.eq_ignore_ascii_case(part) => interface,
             part => part,
         };
         let name = name.split('.').map(part).collect::<Vec<&str>>().join(".");
-        if !name.starts_with("net.") || !name.split('.').any(|part| part == INTERFACE) {
+        if !name.starts_with("net.") || !name.split('.').any(|part| part == interface) {
             return invalid(format!(
                 "invalid {SYSCTLS}: {text:?} is no parameter of an interface, such as \
                  net.ipv4.conf.{ANY_INTERFACE}.forwarding=1"
@@ -189,10 +207,16 @@ fn options(settings: &EndpointSettings) -> impl Iterator<Item = (&String, &Strin
     settings.driver_opts.iter().flatten()
 }
 
+/// The name that an attachment gives the container's interface.
+fn ifname(settings: &EndpointSettings) -> Option<&str> {
+    let name = settings.driver_opts.as_ref()?.get(IFNAME)?;
+    Some(name.as_str()).filter(|name| !name.is_empty())
+}
+
 /// Warnings about driver options that Docker ignores, too.
 pub(crate) fn ignored_options(request: &Request) -> BTreeSet<String> {
     let all = wanted(request).into_iter().flat_map(|(_, settings)| options(settings));
-    all.filter(|(key, _)| *key != SYSCTLS)
+    all.filter(|(key, _)| !key.starts_with(INTERFACE_OPTIONS))
         .map(|(key, _)| {
             format!("the driver option {key} of a network has no effect on a container")
         })
@@ -261,8 +285,18 @@ pub(crate) fn network_request(
         return unsupported(&format!("--link-local-ip for a network with the driver {driver}"));
     }
     let mac = mac_of(settings)?.filter(|_| network.driver.has_parent());
-    let links = Vec::new();
-    Ok(NetworkRequest { network, v4, v6, link_local, without_v6: false, aliases, links, mac })
+    let (links, ifname) = (Vec::new(), ifname(settings).map(str::to_owned));
+    Ok(NetworkRequest {
+        network,
+        v4,
+        v6,
+        link_local,
+        without_v6: false,
+        aliases,
+        links,
+        mac,
+        ifname,
+    })
 }
 
 /// A container's networks as `inspect` shows them. `asked` has name and requested aliases by the

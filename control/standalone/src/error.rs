@@ -71,3 +71,8 @@ pub(crate) fn invalid<T>(reason: impl Into<String>) -> Result<T, StandaloneError
 pub(crate) fn unsupported<T>(field: &str) -> Result<T, StandaloneError> {
     Err(StandaloneError::Unsupported(format!("{field} is not supported in this version")))
 }
+
+/// The same, with the reason or the remedy.
+pub(crate) fn refused<T>(field: &str, why: &str) -> Result<T, StandaloneError> {
+    Err(StandaloneError::Unsupported(format!("{field} is not supported: {why}")))
+}

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use shoal_common::short_id;
 use shoal_containers::{AttachedNetwork, ContainerInfo, ContainerSpec, ContainerState, HOST_NETNS};
+use shoal_model::docker::EndpointSettings;
 use shoal_network::{
     BRIDGE, Endpoint, EndpointRequest, HOST_BINDING, InUse, NetworkDefinition, NetworkRequest,
     endpoint_id,
@@ -16,8 +17,9 @@ use shoal_spec::{
 
 use crate::conversion::NetworkMode;
 use crate::endpoints::{self, Names, attach_error};
-use crate::error::{StandaloneError, invalid};
+use crate::error::{StandaloneError, invalid, refused};
 use crate::inside::RESOLV_CONF;
+use crate::links::links_of;
 use crate::ports::{self, Published};
 use crate::request::Request;
 use crate::standalone::{Shared, is_running};
@@ -100,7 +102,7 @@ impl Shared {
                     names: None,
                 })
             }
-            NetworkMode::Networks if !endpoints::wanted(request).is_empty() => {
+            NetworkMode::Networks if !self.attachments(request).is_empty() => {
                 let joined = self.join_networks(info, request, kept).await;
                 if joined.is_err() {
                     self.plane.detach(&info.id).await;
@@ -123,6 +125,13 @@ impl Shared {
                 })
             }
         }
+    }
+
+    /// The networks of a request, without the default bridge if the daemon has none.
+    fn attachments<'r>(&self, request: &'r Request) -> Vec<(&'r str, &'r EndpointSettings)> {
+        let mut all = endpoints::wanted(request);
+        all.retain(|(name, _)| *name != BRIDGE || self.networks.has_bridge());
+        all
     }
 
     /// Refuses the IPC namespace of a container that does not share it. The runtime could join it
@@ -185,7 +194,7 @@ impl Shared {
         let wanted = wanted.map_err(endpoints::set_up_error)?;
         let Wanted { networks, requests, asked } = wanted;
         // An interface on a network's parent has a MAC address of its own.
-        let shared = networks.iter().zip(endpoints::wanted(request));
+        let shared = networks.iter().zip(self.attachments(request));
         let shared = shared.filter(|(network, _)| !network.driver.has_parent());
         let mac = endpoints::mac_address(shared.map(|(_, attachment)| attachment))?;
         let resolvers = host.dns.iter().flatten().filter_map(|server| server.parse().ok());
@@ -226,7 +235,7 @@ impl Shared {
         request: &Request,
         known: &str,
     ) -> Result<Wanted, StandaloneError> {
-        let wanted = endpoints::wanted(request);
+        let wanted = self.attachments(request);
         let references: Vec<&str> = wanted.iter().map(|(name, _)| *name).collect();
         let networks = self.networks.reserve(&info.id, &info.name, &references).await?;
         let hostname = info.spec.hostname.as_deref().unwrap_or_default();
@@ -237,6 +246,11 @@ impl Shared {
         for (network, (_, settings)) in networks.iter().zip(wanted) {
             let aliases = settings.aliases.clone().unwrap_or_default();
             asked.insert(network.id.clone(), (network.name.clone(), aliases));
+            let is_link = |(of, _): (&str, _)| of == network.name || of == network.id;
+            if network.name == BRIDGE && network.is_closed() && links_of(request).any(is_link) {
+                let why = "it opens no way through; put both containers on a network of their own";
+                return refused("--link on a daemon with --icc=false", why);
+            }
             let links = self.name_links(request, network);
             let request = endpoints::network_request(network.clone(), settings, names)?;
             requests.push(NetworkRequest { without_v6, links, ..request });

@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use shoal_containers::{ContainerSpec, READ_ONLY_PATHS, masked_paths};
-use shoal_model::docker;
+use shoal_containers::{ContainerDefaults, ContainerSpec, READ_ONLY_PATHS, masked_paths};
+use shoal_model::docker::{self, HostConfigCgroupnsModeEnum as CgroupMode};
 use shoal_network::BRIDGE;
 
 use crate::error::StandaloneError;
@@ -37,8 +37,7 @@ pub(crate) struct Request {
 impl Request {
     /// Divides the body of a request to create a container.
     pub(crate) fn new(mut body: docker::ContainerCreateBody) -> Request {
-        let mut host_config = body.host_config.take().unwrap_or_default();
-        resolve_defaults(&mut host_config);
+        let host_config = body.host_config.take().unwrap_or_default();
         let networking_config = body.networking_config.take().unwrap_or_default();
         Request { config: body, host_config, networking_config, ..Request::default() }
     }
@@ -80,16 +79,21 @@ impl Request {
 
 /// Replaces values that stand for a default. Clients send most fields as zero or empty, and read the
 /// default from `inspect`.
-fn resolve_defaults(host: &mut docker::HostConfig) {
+pub(crate) fn resolve_defaults(host: &mut docker::HostConfig, defaults: &ContainerDefaults) {
     let empty = |text: &Option<String>| text.as_ref().is_none_or(String::is_empty);
     if empty(&host.ipc_mode) {
-        host.ipc_mode = Some("private".to_owned());
+        let mode = if defaults.shareable_ipc { "shareable" } else { "private" };
+        host.ipc_mode = Some(mode.to_owned());
+    }
+    if matches!(host.cgroupns_mode, None | Some(CgroupMode::EMPTY)) {
+        let mode = if defaults.host_cgroupns { CgroupMode::HOST } else { CgroupMode::PRIVATE };
+        host.cgroupns_mode = Some(mode);
     }
     if empty(&host.runtime) {
         host.runtime = Some("runc".to_owned());
     }
     if host.shm_size.is_none_or(|size| size == 0) {
-        host.shm_size = Some(SHM_SIZE);
+        host.shm_size = Some(defaults.shm_size.unwrap_or(SHM_SIZE));
     }
 }
 

@@ -98,6 +98,11 @@ impl Standalone {
         self.shared.networks.configurations()
     }
 
+    /// Adds the daemon's default options to a request for a network, also for one of the cluster.
+    pub fn complete_network(&self, request: &mut docker::NetworkCreateRequest) {
+        self.shared.networks.complete(request);
+    }
+
     /// Creates a network of this node. Returns its id and a warning, which may be empty.
     ///
     /// # Errors

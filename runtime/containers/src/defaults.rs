@@ -4,7 +4,7 @@ use shoal_options::{LogConfig, Ulimit};
 
 use crate::error::RuntimeError;
 use crate::runtime::Runtime;
-use crate::spec::ContainerSpec;
+use crate::spec::{ContainerSpec, Seccomp};
 
 /// Defaults that the user of the daemon has set.
 #[derive(Debug, Clone, Default)]
@@ -17,6 +17,18 @@ pub struct ContainerDefaults {
     pub init: bool,
     /// What replaces the settings in the host's `resolv.conf`.
     pub dns: DnsDefaults,
+    /// Whether new containers see the host's cgroups (`--default-cgroupns-mode`).
+    pub host_cgroupns: bool,
+    /// Whether others may join the IPC namespace of a new container (`--default-ipc-mode`).
+    pub shareable_ipc: bool,
+    /// Size of `/dev/shm` of new containers in bytes (`--default-shm-size`).
+    pub shm_size: Option<i64>,
+    /// Whether programs in new containers cannot gain privileges (`--no-new-privileges`).
+    pub no_new_privileges: bool,
+    /// What [`Seccomp::Default`] stands for at each start (`--seccomp-profile`).
+    pub seccomp: Seccomp,
+    /// The name of that profile for `docker info`. `None`: the built-in one.
+    pub seccomp_name: Option<String>,
 }
 
 /// Settings of `resolv.conf` for containers without their own. An empty list leaves the host's.

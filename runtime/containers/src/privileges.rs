@@ -75,13 +75,19 @@ pub(crate) fn make_privileged(process: &mut Value) {
 }
 
 /// The seccomp filter for a container with these capabilities, in OCI form; null for no filter.
+/// `default` is the node's profile.
 pub(crate) fn system_calls(
     spec: &ContainerSpec,
+    default: &Seccomp,
     capabilities: &BTreeSet<String>,
 ) -> Result<Value, RuntimeError> {
-    match &spec.seccomp {
-        Seccomp::Default if spec.privileged => Ok(Value::Null),
-        Seccomp::Default => Ok(filter::profile(capabilities)),
+    let chosen = match &spec.seccomp {
+        Seccomp::Default | Seccomp::Builtin if spec.privileged => &Seccomp::Unconfined,
+        Seccomp::Default => default,
+        own => own,
+    };
+    match chosen {
+        Seccomp::Default | Seccomp::Builtin => Ok(filter::profile(capabilities)),
         Seccomp::Unconfined => Ok(Value::Null),
         Seccomp::Profile(profile) => {
             let host = uname();
@@ -123,7 +129,7 @@ mod tests {
         assert_eq!(process["capabilities"]["bounding"], process["capabilities"]["permitted"]);
         assert_eq!(process[UNFILTERED], true);
         let spec = ContainerSpec { privileged: true, ..ContainerSpec::default() };
-        assert!(system_calls(&spec, &BTreeSet::new()).unwrap().is_null());
+        assert!(system_calls(&spec, &Seccomp::Default, &BTreeSet::new()).unwrap().is_null());
         assert!(app_armor(&spec).is_none());
     }
 }

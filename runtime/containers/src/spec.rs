@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_options::{LogConfig, Ulimit};
+use shoal_options::{LogConfig, Ulimit, encode_seccomp};
 
 use crate::disk_limits::DiskLimit;
 use crate::files::FileSpec;
@@ -297,13 +297,26 @@ pub struct AttachedAddress {
 /// The seccomp profile of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Seccomp {
-    /// Docker's default profile.
+    /// The node's default, which is the built-in profile unless the daemon was given another.
     #[default]
     Default,
+    /// Docker's default profile.
+    Builtin,
     /// No filter.
     Unconfined,
     /// A profile in Docker's format, base64-encoded.
     Profile(String),
+}
+
+impl Seccomp {
+    /// Checks a profile in Docker's format. Its conditions for capabilities and kernels are
+    /// evaluated at each start.
+    ///
+    /// # Errors
+    /// Why the profile is not valid.
+    pub fn parse(profile: &[u8]) -> Result<Seccomp, String> {
+        encode_seccomp(profile).map(Seccomp::Profile)
+    }
 }
 
 /// An additional process for a running container.

@@ -297,7 +297,7 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
         host_network,
         cwd: if cwd.is_some() { "/" } else { &process.cwd },
     };
-    let filter = privileges::system_calls(spec, &capabilities)?;
+    let filter = privileges::system_calls(spec, &shared.config.defaults.seccomp, &capabilities)?;
     let file = dirs.bundle.join(program::FILE);
     if filter.is_null() {
         remove_file(&file)?;

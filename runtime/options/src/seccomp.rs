@@ -271,6 +271,13 @@ fn version(text: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
+/// Checks the text of a profile, and returns it in the form that [`seccomp`] takes.
+pub fn encode_seccomp(profile: &[u8]) -> Result<String, String> {
+    let encoded = STANDARD.encode(profile);
+    seccomp(&encoded, &BTreeSet::new(), &Host::default())?;
+    Ok(encoded)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

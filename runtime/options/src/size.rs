@@ -1,8 +1,8 @@
-//! Sizes in options of log drivers.
+//! Sizes in options of log drivers and of the daemon.
 
 /// A size such as `10m`, `1.5 GB` or `20MiB`, in bytes. Each unit is `unit` times the previous one:
 /// 1000 for log files, 1024 for buffers, as in Docker.
-pub(crate) fn size(text: &str, unit: f64) -> Option<u64> {
+pub fn size(text: &str, unit: f64) -> Option<u64> {
     let lower = text.to_ascii_lowercase();
     let end = lower.rfind(|c: char| c.is_ascii_digit())? + 1;
     let (number, suffix) = lower.split_at(end);

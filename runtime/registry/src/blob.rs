@@ -19,10 +19,10 @@ use crate::session::Session;
 
 /// Maximum number of chunks between the network and the thread that unpacks.
 const QUEUE: usize = 64;
-/// Consecutive failures, with less than [`MIN_PROGRESS`] between them, before a download fails.
-const ATTEMPTS: u32 = 5;
 /// Bytes after which a connection counts as working.
 const MIN_PROGRESS: u64 = 1 << 20;
+/// Longest wait before a retry.
+const MAX_WAIT: Duration = Duration::from_secs(30);
 /// Wait before the first retry. It doubles before each further one.
 const FIRST_WAIT: Duration = Duration::from_millis(500);
 /// Interval between two progress lines of a layer.
@@ -55,10 +55,12 @@ pub(crate) struct Fetch {
 
 impl Fetch {
     /// Fetches the whole layer. Ends without an error if the unpacking thread has stopped, because
-    /// that thread returns the reason.
+    /// that thread returns the reason. Gives up after `attempts` failures with less than
+    /// [`MIN_PROGRESS`] between them.
     pub(crate) async fn run(
         self,
         session: &Session,
+        attempts: u32,
         id: &str,
         progress: Progress<'_>,
     ) -> Result<(), RegistryError> {
@@ -75,7 +77,7 @@ impl Fetch {
             failures += 1;
             let resumable =
                 matches!(failure, RegistryError::Unreachable { .. } | RegistryError::Server { .. });
-            if !resumable || failures == ATTEMPTS {
+            if !resumable || failures >= attempts {
                 return Err(failure);
             }
             tracing::info!(
@@ -86,7 +88,7 @@ impl Fetch {
             );
             progress(Step::of(id, format!("Retrying in {} seconds", wait.as_secs().max(1))));
             sleep(wait).await;
-            wait *= 2;
+            wait = (wait * 2).min(MAX_WAIT);
         }
     }
 

@@ -12,6 +12,10 @@ use reqwest::Url;
 const CERTIFICATES: &str = "/etc/docker/certs.d";
 /// Default number of layers of one image that are fetched at once, as in dockerd.
 const DOWNLOADS: usize = 3;
+/// The same for layers that are sent.
+const UPLOADS: usize = 5;
+/// Default number of failures in a row after which a download fails, as in dockerd.
+const DOWNLOAD_ATTEMPTS: u32 = 5;
 
 /// How registries are reached.
 #[derive(Clone, Debug)]
@@ -25,6 +29,11 @@ pub struct RegistryConfig {
     pub certificates: PathBuf,
     /// Layers of one image that are fetched at once (`--max-concurrent-downloads`).
     pub downloads: usize,
+    /// Layers of one image that are sent at once (`--max-concurrent-uploads`).
+    pub uploads: usize,
+    /// Failures in a row, without progress between them, after which the download of a layer fails
+    /// (`--max-download-attempts`).
+    pub download_attempts: u32,
     /// Proxy for plain HTTP (`--http-proxy`). Without any of the three proxy settings, those of the
     /// environment apply.
     pub http_proxy: Option<String>,
@@ -43,6 +52,8 @@ impl Default for RegistryConfig {
             insecure: Vec::new(),
             certificates: CERTIFICATES.into(),
             downloads: DOWNLOADS,
+            uploads: UPLOADS,
+            download_attempts: DOWNLOAD_ATTEMPTS,
             http_proxy: None,
             https_proxy: None,
             no_proxy: None,

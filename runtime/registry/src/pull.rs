@@ -293,7 +293,8 @@ impl Puller {
         let damaged = incoming.damaged();
         let what = format!("layer {}", descriptor.digest);
         let unpack = in_own_thread(move || intake.add_layer(&diff_id, incoming, &what));
-        let (fetched, unpacked) = tokio::join!(fetch.run(session, &id, progress), unpack);
+        let attempts = self.registries.config().download_attempts;
+        let (fetched, unpacked) = tokio::join!(fetch.run(session, attempts, &id, progress), unpack);
         fetched?;
         let content = |reason: &str| RegistryError::Content {
             registry: session.endpoint.registry.clone(),

@@ -24,8 +24,6 @@ use crate::registries::{Registries, invalid_host, try_next};
 use crate::session::Session;
 use crate::upload;
 
-/// Number of layers of an image that are sent at once, as in dockerd.
-const UPLOADS: usize = 5;
 /// Number of a layer's known blobs that a registry is asked for.
 const MAX_CHECKS: usize = 3;
 /// Number of other repositories from which layers are mounted in one push.
@@ -146,7 +144,8 @@ impl Pusher {
             }
             let coming =
                 missing.into_iter().map(|layer| self.layer(session, &image.name, layer, progress));
-            let coming = stream::iter(coming).buffer_unordered(UPLOADS);
+            let uploads = self.registries.config().uploads;
+            let coming = stream::iter(coming).buffer_unordered(uploads.max(1));
             let done: Vec<(String, Blob)> = coming.try_collect().await?;
             sent.extend(done);
             upload::small(session, image.config_json.clone()).await?;

@@ -5,6 +5,7 @@
 mod attachable;
 mod changes;
 mod commands;
+mod daemon_flags;
 mod events;
 mod killed;
 mod membership;

@@ -6,7 +6,7 @@ use chrono::{DateTime, Utc};
 use ipnetwork::{IpNetwork, Ipv4Network};
 use serde_json::{Map, Value, json};
 use shoal_model::{Balancer, Timestamp, docker};
-use shoal_network::{Configuration, NetworkDefinition};
+use shoal_network::{BRIDGE, Configuration, NetworkDefinition};
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// Docker's own networks, which cannot be created or removed, with their drivers.
@@ -35,7 +35,8 @@ pub(crate) fn predefined_ids(
 pub(crate) fn of_node(daemon: &str, local: &[NetworkDefinition]) -> Vec<Value> {
     let mut out: Vec<Value> = local.iter().map(of_engine).collect();
     for ((name, id), (_, driver)) in predefined_ids(daemon, local).into_iter().zip(PREDEFINED) {
-        if !local.iter().any(|network| network.name == name) {
+        // The default bridge is among `local` if there is one.
+        if name != BRIDGE {
             out.push(network(&id, name, driver, ZERO));
         }
     }
@@ -279,7 +280,7 @@ mod tests {
     #[test]
     fn docker_s_own_networks_have_ids_that_stay_and_differ_between_hosts() {
         let ids = |daemon| -> Vec<String> {
-            of_node(daemon, &[]).iter().map(|n| n["Id"].as_str().unwrap().to_owned()).collect()
+            predefined_ids(daemon, &[]).into_iter().map(|(_, id)| id).collect()
         };
         assert_eq!(ids("a"), ids("a"));
         let mut all = [ids("a"), ids("b")].concat();

@@ -30,9 +30,38 @@ pub(crate) fn config(config: &RegistryConfig) -> Value {
     json!({ "InsecureRegistryCIDRs": networks, "IndexConfigs": indexes, "Mirrors": mirrors })
 }
 
+/// The fields of `docker info` with the proxies. As in Docker, their credentials are hidden.
+pub(crate) fn proxies(config: &RegistryConfig) -> Value {
+    let shown = |url: &Option<String>| {
+        let url = url.as_deref().unwrap_or_default();
+        let Some((before, host)) = url.rsplit_once('@') else { return url.to_owned() };
+        let scheme = before.find("://").map_or("", |at| &before[..at + "://".len()]);
+        format!("{scheme}xxxxx:xxxxx@{host}")
+    };
+    json!({
+        "HttpProxy": shown(&config.http_proxy),
+        "HttpsProxy": shown(&config.https_proxy),
+        "NoProxy": config.no_proxy.as_deref().unwrap_or_default(),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn proxies_are_shown_without_their_credentials() {
+        let registries = RegistryConfig {
+            http_proxy: Some("http://user:p@ss@proxy.example:3128".to_owned()),
+            https_proxy: Some("proxy.example".to_owned()),
+            ..RegistryConfig::default()
+        };
+        let expected = json!({
+            "HttpProxy": "http://xxxxx:xxxxx@proxy.example:3128",
+            "HttpsProxy": "proxy.example", "NoProxy": "",
+        });
+        assert_eq!(proxies(&registries), expected);
+    }
 
     #[test]
     fn mirrors_and_insecure_registries_are_listed_as_in_docker() {

@@ -216,8 +216,9 @@ fn not_found(reference: &str) -> ApiError {
 const CHECK_DUPLICATE: &str = "CheckDuplicate";
 
 async fn create(State(ctx): State<ApiContext>, body: Body) -> Answer {
-    let Parsed::<docker::NetworkCreateRequest> { value: request, unknown } =
+    let Parsed::<docker::NetworkCreateRequest> { value: mut request, unknown } =
         params::given(body).await?;
+    ctx.containers.complete_network(&mut request);
     let name = request.name.clone();
     if node_networks::is_predefined(&name) {
         let text = format!("operation is not permitted on predefined {name} network");

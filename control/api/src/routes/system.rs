@@ -16,7 +16,7 @@ use axum::{
     routing::get,
 };
 use serde_json::{Map, Value, json};
-use shoal_containers::{Controller, Runtime};
+use shoal_containers::{ContainerDefaults, Controller, Runtime};
 use shoal_model::PluginKind;
 use std::path::Path;
 
@@ -107,6 +107,7 @@ async fn info(State(ctx): State<ApiContext>, Extension(version): Extension<ApiVe
     let mut out = host(&e);
     out.extend(constants());
     out.extend(limits(&ctx.runtime));
+    out.extend(object(convert::registries::proxies(&ctx.puller.registries().config())));
     if version < HAS_NO_BRIDGE_FILTER {
         for field in ["BridgeNfIptables", "BridgeNfIp6tables"] {
             out.insert(field.to_owned(), false.into());
@@ -124,6 +125,7 @@ async fn info(State(ctx): State<ApiContext>, Extension(version): Extension<ApiVe
             "Authorization": (!authorization.is_empty()).then_some(&authorization[..]),
             "Log": plugins(&e, PluginKind::Log),
         },
+        "SecurityOptions": security_options(ctx.runtime.defaults()),
         "LoggingDriver": ctx.runtime.defaults().log.driver.name(),
         "RegistryConfig": convert::registries::config(&ctx.puller.registries().config()),
         "SystemTime": crate::times::rfc3339(now()),
@@ -164,9 +166,6 @@ fn host(e: &DaemonInfo) -> Map<String, Value> {
         "Labels": labels,
         "GenericResources": generic_resources(&e.generic_resources),
         "Debug": settings.debug,
-        "HttpProxy": "",
-        "HttpsProxy": "",
-        "NoProxy": "",
     }))
 }
 
@@ -182,6 +181,13 @@ fn limits(runtime: &Runtime) -> Map<String, Value> {
         "CPUSet": has(Controller::Cpuset),
         "PidsLimit": has(Controller::Pids),
     }))
+}
+
+fn security_options(defaults: &ContainerDefaults) -> Vec<String> {
+    let profile = defaults.seccomp_name.as_deref().unwrap_or("builtin");
+    let mut all = vec![format!("name=seccomp,profile={profile}"), "name=cgroupns".to_owned()];
+    all.extend(defaults.no_new_privileges.then(|| "name=no-new-privileges".to_owned()));
+    all
 }
 
 fn plugins(e: &DaemonInfo, kind: PluginKind) -> Vec<&str> {
@@ -214,6 +220,5 @@ fn constants() -> Map<String, Value> {
         "ContainerdCommit": { "ID": "" },
         "RuncCommit": { "ID": "" },
         "InitCommit": { "ID": "" },
-        "SecurityOptions": ["name=seccomp,profile=builtin", "name=cgroupns"],
     }))
 }

@@ -1,9 +1,11 @@
 //! How this node's own networks get their addresses, as the daemon's flags say. Pure.
 
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
 
+use crate::own_networks::options::DefaultOption;
 use crate::own_networks::subnets::{self, MAX_PREFIX, MAX_PREFIX6};
 
 /// Subnets for networks whose clients name none: all subnets of one size in a larger one.
@@ -41,7 +43,7 @@ impl FromStr for AddressPool {
     }
 }
 
-/// Addresses of this node's own networks. The default is Docker's.
+/// Addresses and options of this node's own networks. The default is Docker's.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AddressSettings {
     /// Pools for the default bridge, and for networks whose clients name no subnet. Without any for
@@ -60,6 +62,14 @@ pub struct AddressSettings {
     pub ipv6: bool,
     /// MTU of the default bridge, bytes.
     pub mtu: Option<u32>,
+    /// Whether there is no default bridge.
+    pub without_bridge: bool,
+    /// Whether containers on the default bridge must not reach each other.
+    pub closed: bool,
+    /// Where containers on the default bridge publish ports that name no address. Default: at all.
+    pub publish_at: Option<IpAddr>,
+    /// Driver options for new networks.
+    pub default_options: Vec<DefaultOption>,
 }
 
 impl AddressSettings {
@@ -68,6 +78,9 @@ impl AddressSettings {
     /// # Errors
     /// If containers would get addresses outside the bridge's subnet, or it has room for none.
     pub fn check(&self) -> Result<(), String> {
+        if self.without_bridge && (self.bridge.is_some() || self.bridge6.is_some()) {
+            return Err("--bridge=none and --bip or --bip6 exclude each other".to_owned());
+        }
         for subnet in [self.bridge, self.range].into_iter().flatten() {
             if !(1..=MAX_PREFIX).contains(&subnet.prefix()) {
                 return Err(format!(
@@ -121,6 +134,12 @@ impl AddressSettings {
             free.first().copied().unwrap_or_else(|| subnets::network(subnets::DEFAULT_BRIDGE))
         };
         let given = self.bridge.or(self.range).map(subnets::whole);
+        // Tasks without networks have this one if the data plane is told no other.
+        let given = if self.without_bridge {
+            Some(subnets::network(subnets::DEFAULT_BRIDGE))
+        } else {
+            given
+        };
         let given6 = self.bridge6.or(self.range6).map(subnets::whole6);
         let subnet6 = || given6.unwrap_or_else(|| subnets::free6(&self.pools, used6, id));
         (given.unwrap_or_else(from_pools), self.ipv6.then(subnet6))

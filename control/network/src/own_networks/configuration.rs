@@ -5,9 +5,9 @@ use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 use shoal_model::{config_from, docker};
 
-use crate::error::{NetworkError, invalid, unsupported};
+use crate::error::{NetworkError, invalid};
 use crate::networks::{NetworkDefinition, PARENT, own_parent};
-use crate::own_networks::definition::{AddressSpace, candidates, check_name};
+use crate::own_networks::definition::{AddressSpace, candidates, check_ipv4, check_name};
 use crate::own_networks::ipam::addresses;
 
 /// A configuration network of this node.
@@ -43,9 +43,7 @@ impl Configuration {
                 "a configuration network cannot depend on another configuration network",
             );
         }
-        if request.enable_ipv4 == Some(false) {
-            return unsupported("a network without IPv4 (--ipv4=false)");
-        }
+        check_ipv4(&request)?;
         addresses(request.ipam.clone().unwrap_or_default())?;
         Ok(Configuration { id, created: now, request })
     }

@@ -1,47 +1,22 @@
 //! Reads a client's request to create a network of this node. Pure.
 
-use std::net::Ipv4Addr;
-
 use chrono::{DateTime, Utc};
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use shoal_model::{MTU_OPTION, config_from, docker};
 
-use crate::error::{NetworkError, invalid, unsupported};
+use crate::error::{NetworkError, invalid, refused, unsupported};
 use crate::networks::{IPVLAN_MODE, MACVLAN_MODE, NetworkDefinition, NetworkDriver, PARENT};
 use crate::own_networks::addresses::AddressPool;
 use crate::own_networks::ipam::{Addresses, addresses};
+use crate::own_networks::options::{self, ENABLE_IPV6, MAX_IFNAME, NEEDS_IPV4, PREFIX};
 use crate::own_networks::subnets;
 
 /// Names that Docker reserves for its own networks.
 pub const PREDEFINED: [&str; 4] = ["bridge", "host", "none", "default"];
-/// Driver option: address of this host on which ports are published, if a port names none.
-pub const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
-/// Driver option: name of the bridge's interface.
-const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
-/// Driver options of a bridge that can only have the value of the default.
-const FIXED: [(&str, &str); 7] = [
-    ("com.docker.network.bridge.default_bridge", "false"),
-    ("com.docker.network.bridge.enable_icc", "true"),
-    ("com.docker.network.bridge.enable_ip_masquerade", "true"),
-    ("com.docker.network.bridge.gateway_mode_ipv4", "nat"),
-    ("com.docker.network.bridge.gateway_mode_ipv6", "nat"),
-    ("com.docker.network.bridge.inhibit_ipv4", "false"),
-    ("com.docker.network.enable_ipv4", "true"),
-];
-/// Driver options that Docker's bridges have and ours have not.
-const MISSING: [&str; 5] = [
-    "com.docker.network.bridge.trusted_host_interfaces",
-    "com.docker.network.container_iface_prefix",
-    "com.docker.network.enable_ipv6",
-    "com.docker.network.host_ipv4",
-    "com.docker.network.host_ipv6",
-];
 /// Driver option of ipvlan that can only have the value of the default.
 const IPVLAN_FLAG: &str = "ipvlan_flag";
 /// Mode of macvlan in which one interface has the parent for itself.
 const PASSTHRU: &str = "passthru";
-/// Maximum length of an interface's name, bytes (`IFNAMSIZ` without the final zero).
-const MAX_IFNAME: usize = 15;
 /// Smallest MTU of IPv4 (RFC 791), and the largest that the kernel allows.
 const MTU: std::ops::RangeInclusive<u32> = 68..=65_535;
 
@@ -69,14 +44,19 @@ pub(crate) fn candidates(
     let config_from = config_from(&request).map(str::to_owned);
     let options = request.options.unwrap_or_default();
     let (mut mtu, mut warnings) = (None, Vec::new());
+    let mut v6 = request.enable_ipv6;
     for (key, value) in &options {
-        let allowed = FIXED.iter().find(|(fixed, _)| fixed == key).map(|(_, value)| *value);
         match key.as_str() {
             MTU_OPTION => match value.parse::<u32>() {
                 Ok(0) => {}
                 Ok(bytes) if MTU.contains(&bytes) => mtu = Some(bytes),
                 _ => return invalid(format!("invalid MTU: {MTU_OPTION}={value}")),
             },
+            ENABLE_IPV6 => v6 = v6.or(Some(options::switch(key, value)?)),
+            PREFIX if options::is_ifname(&format!("{value}00")) => {}
+            PREFIX => {
+                return invalid(format!("invalid start of an interface's name: {key}={value}"));
+            }
             PARENT | MACVLAN_MODE | IPVLAN_MODE | IPVLAN_FLAG if driver.has_parent() => {
                 check_parent(driver, key, value)?;
             }
@@ -85,23 +65,11 @@ pub(crate) fn candidates(
                 let name = driver.name();
                 warnings.push(format!("the driver option {key} has no effect on a {name} network"));
             }
-            HOST_BINDING if value.parse::<Ipv4Addr>().is_ok() => {}
-            HOST_BINDING => return invalid(format!("invalid address: {HOST_BINDING}={value}")),
-            // Some stacks name the interface for rules of a firewall.
-            BRIDGE_NAME => {
-                let reason = "has no effect: networks have no bridge interface";
-                warnings.push(format!("{BRIDGE_NAME} {reason}"));
-            }
-            _ if allowed.is_some_and(|allowed| same(allowed, value)) => {}
-            other if allowed.is_some() || MISSING.contains(&other) => {
-                return unsupported(&format!("the driver option {key}={value}"));
-            }
-            // Docker ignores them, too.
-            _ => warnings.push(format!("the driver option {key} has no effect on a bridge")),
+            _ => warnings.extend(options::check(key, value, request.internal == Some(true))?),
         }
     }
     let Addresses { subnet, range, subnet6, ipam } = addresses(request.ipam.unwrap_or_default())?;
-    let v6 = request.enable_ipv6 == Some(true);
+    let v6 = v6 == Some(true);
     let overlaps = subnet.is_some_and(|own| space.used.iter().any(|other| other.overlaps(own)))
         || v6 && subnet6.is_some_and(|own| space.used6.iter().any(|other| other.overlaps(own)));
     if overlaps {
@@ -139,16 +107,6 @@ pub(crate) fn candidates(
     // `HashMap` has no order.
     warnings.sort();
     Ok((all.collect(), warnings.join("; ")))
-}
-
-/// Whether two values of an option mean the same. Go reads several words for true and false.
-fn same(allowed: &str, value: &str) -> bool {
-    let word = value.to_ascii_lowercase();
-    match allowed {
-        "true" => ["1", "t", "true"].contains(&word.as_str()),
-        "false" => ["0", "f", "false"].contains(&word.as_str()),
-        _ => allowed == word,
-    }
 }
 
 /// Checks an option of a network with a parent.
@@ -227,13 +185,21 @@ fn check(request: &docker::NetworkCreateRequest) -> Result<NetworkDriver, Networ
     for (given, field) in [
         (!["", "local"].contains(&scope), "another Scope than \"local\" for a bridge network"),
         (request.ingress == Some(true), "Ingress for a bridge network"),
-        (request.enable_ipv4 == Some(false), "a network without IPv4 (--ipv4=false)"),
     ] {
         if given {
             return unsupported(field);
         }
     }
+    check_ipv4(request)?;
     Ok(driver)
+}
+
+/// Refuses a network without IPv4.
+pub(crate) fn check_ipv4(request: &docker::NetworkCreateRequest) -> Result<(), NetworkError> {
+    match request.enable_ipv4 {
+        Some(false) => refused("a network without IPv4 (--ipv4=false)", NEEDS_IPV4),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]
@@ -296,6 +262,12 @@ mod tests {
         assert!(warning.ends_with("; the driver option colour has no effect on a bridge"));
         let (all, _) = read(json!({ "Name": "app", "EnableIPv6": true })).unwrap();
         assert_eq!(all[0].subnet6.unwrap().to_string(), "fdab:abab:abab::/64");
+        let by_option = |field: Value| {
+            let request =
+                json!({ "Name": "app", "EnableIPv6": field, "Options": { ENABLE_IPV6: "true" } });
+            read(request).unwrap().0[0].subnet6.is_some()
+        };
+        assert!(by_option(Value::Null) && !by_option(false.into()));
     }
 
     #[test]
@@ -384,8 +356,11 @@ mod tests {
                 ),
                 "invalid auxiliary address 10.9.0.5",
             ),
-            (option("com.docker.network.bridge.enable_icc", "false"), "enable_icc=false"),
-            (option("com.docker.network.host_ipv4", "192.0.2.1"), "host_ipv4=192.0.2.1"),
+            (option("com.docker.network.bridge.enable_icc", "maybe"), "want true or false"),
+            (option("com.docker.network.host_ipv4", "192.0.2.1"), "the src of a route"),
+            (option("com.docker.network.bridge.gateway_mode_ipv4", "routed"), "macvlan or ipvlan"),
+            (option("com.docker.network.bridge.gateway_mode_ipv6", "isolated"), "internal network"),
+            (option("com.docker.network.container_iface_prefix", "a/b"), "interface's name"),
             (option("com.docker.network.driver.mtu", "20"), "mtu=20"),
         ] {
             let error = read(request).unwrap_err().to_string();

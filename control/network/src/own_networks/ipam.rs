@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
 use shoal_model::docker;
 
-use crate::error::{NetworkError, invalid, unsupported};
+use crate::error::{NetworkError, invalid, refused, unsupported};
 use crate::networks::IpamChoices;
 use crate::own_networks::subnets::MAX_PREFIX;
 
@@ -77,7 +77,10 @@ pub(crate) fn addresses(ipam: docker::Ipam) -> Result<Addresses, NetworkError> {
                     IpAddr::V4(_) => None,
                 });
             }
-            _ => return unsupported("more than one subnet of an address family"),
+            _ => {
+                let why = "a network has one gateway; use a larger subnet, or several networks";
+                return refused("more than one subnet of an address family", why);
+            }
         }
     }
     all.ipam.auxiliary.sort();
@@ -93,7 +96,8 @@ fn check_subnet(subnet: IpNetwork) -> Result<(), NetworkError> {
     }
     if subnet.is_ipv4() && (prefix > MAX_PREFIX || prefix == 0) {
         return invalid(format!(
-            "invalid subnet {subnet}: its prefix must be from 1 to {MAX_PREFIX}"
+            "invalid subnet {subnet}: its prefix must be from 1 to {MAX_PREFIX}, as network, \
+             gateway and broadcast take an address each"
         ));
     }
     Ok(())

@@ -64,6 +64,7 @@ async fn a_damaged_or_lost_file_costs_no_network_that_is_in_use() {
         aliases: Vec::new(),
         links: Vec::new(),
         mac: None,
+        ifname: None,
     };
     let request = EndpointRequest {
         container: "c1".to_owned(),
@@ -111,6 +112,7 @@ async fn the_default_bridge_gets_other_addresses_when_no_container_runs_on_it() 
             aliases: Vec::new(),
             links: Vec::new(),
             mac: None,
+            ifname: None,
         }],
         mac: None,
         ports: Vec::new(),

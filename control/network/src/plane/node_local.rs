@@ -45,6 +45,7 @@ impl Plane {
                 aliases: Vec::new(),
                 links: Vec::new(),
                 mac: None,
+                ifname: None,
             })
         });
         requests.collect()

@@ -5,8 +5,8 @@ use super::{
     veths::{NewEndpoint, outside},
 };
 use crate::tables::{
-    LocalEndpoint, SingleContainer, assign, describe, gateways, is_bridge, is_used,
-    link_local_endpoints, network_key, usable_mtu,
+    LocalEndpoint, SingleContainer, assign, closed_networks, describe, gateways, is_bridge,
+    is_used, link_local_endpoints, network_key, usable_mtu,
 };
 use crate::{Endpoint, EndpointRequest, NetworkDefinition, NetworkDriver, NetworkRequest};
 use anyhow::{Context, Error, Result, bail};
@@ -81,7 +81,9 @@ impl Plane {
         if let Some(bridge) = networks.iter().find(|network| is_bridge(network)) {
             desired.bridge = bridge.subnet;
         }
-        if desired.gateways != gateways {
+        let closed = closed_networks(networks);
+        if desired.gateways != gateways || desired.node.closed != closed {
+            desired.node.closed = closed;
             desired.gateways = gateways;
             drop(desired);
             self.request_update();
@@ -117,6 +119,7 @@ impl Plane {
     fn endpoint_of_single(&self, request: EndpointRequest) -> Result<NewEndpoint> {
         let EndpointRequest { container, name, mac, networks, ports, resolvers, netns } = request;
         let new = SingleContainer::new(name, &networks);
+        new.check_ifnames(&networks).map_err(Error::msg)?;
         // As in Docker: such a container is reached at its own addresses.
         let ports = if new.has_spare_veth { Vec::new() } else { ports };
         let mut desired = self.desired.lock();
@@ -151,6 +154,7 @@ impl Plane {
             let Some(container) = endpoint.container.clone() else {
                 bail!("the networks of a task's container are those of its service");
             };
+            container.check_ifnames(&requests).map_err(Error::msg)?;
             desired.check_link_local(id, &requests)?;
             ((endpoint, container), desired.assign(id, &requests)?)
         };

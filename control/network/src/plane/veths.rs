@@ -38,7 +38,7 @@ pub(super) struct NewEndpoint {
 
 impl NewEndpoint {
     /// Name of its veth, in the container.
-    fn veth_ifname(&self) -> &'static str {
+    fn veth_ifname(&self) -> &str {
         match &self.container {
             Some(container) => container.veth_ifname(),
             None => task_veth_ifname(&self.networks, &self.children),
@@ -159,7 +159,7 @@ impl Plane {
         mtu: u32,
     ) -> Result<PathBuf> {
         self.opened().await;
-        let container_ifname = new.veth_ifname();
+        let container_ifname = &new.veth_ifname().to_owned();
         let NewEndpoint { mac, networks, mut attachments, ports, max_mtu, resolvers, .. } = new;
         let (mut container, mut children) = (new.container, new.children);
         let ports = self.reserve_ports(id, &ports, container.is_none())?;

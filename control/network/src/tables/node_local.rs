@@ -26,7 +26,7 @@ pub(crate) fn task_children(
 
 impl LocalEndpoint {
     /// Name of its veth, in the container.
-    pub(crate) fn veth_ifname(&self) -> &'static str {
+    pub(crate) fn veth_ifname(&self) -> &str {
         match &self.container {
             Some(container) => container.veth_ifname(),
             None => task_veth_ifname(&self.networks, &self.children),

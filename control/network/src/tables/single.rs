@@ -181,7 +181,8 @@ pub(crate) fn gateways(networks: &[NetworkDefinition]) -> BTreeSet<IpNetwork> {
     let all = own.flat_map(|network| {
         let v4 = (IpAddr::V4(network.gateway()), network.subnet.prefix());
         let v6 = network.gateway6().zip(network.subnet6);
-        [v4].into_iter().chain(v6.map(|(gateway, subnet)| (gateway.into(), subnet.prefix())))
+        let v6 = v6.map(|(gateway, subnet)| (gateway.into(), subnet.prefix()));
+        [v4].into_iter().chain(v6).filter(|(gateway, _)| !network.is_isolated(gateway.is_ipv6()))
     });
     all.filter_map(|(gateway, prefix)| IpNetwork::new(gateway, prefix).ok()).collect()
 }
@@ -317,6 +318,7 @@ mod tests {
             aliases: vec![],
             links: vec![],
             mac: None,
+            ifname: None,
         }
     }
 
@@ -503,6 +505,33 @@ mod tests {
     }
 
     #[test]
+    fn interfaces_have_the_names_asked_for_if_one_veth_allows_that() {
+        let named = |network, name: &str| NetworkRequest {
+            ifname: Some(name.to_owned()).filter(|name| !name.is_empty()),
+            ..request(network)
+        };
+        let names = |requests: Vec<NetworkRequest>| {
+            let networks = requests.iter().map(|request| request.network.clone()).collect();
+            let single = SingleContainer::new("a".into(), &requests);
+            single.check_ifnames(&requests)?;
+            let (single, _) =
+                single.with_networks("a", requests, container("a", networks, 2).networks);
+            let children = single.children.iter().map(|child| child.ifname.as_str());
+            Ok::<_, String>(
+                [single.veth_ifname()].into_iter().chain(children).collect::<Vec<_>>().join(" "),
+            )
+        };
+        let (app, mut db) = (network("app", "172.18.0.0/16"), network("db", "172.19.0.0/16"));
+        db.options.insert("com.docker.network.container_iface_prefix".into(), "net".into());
+        assert_eq!(names(vec![named(app.clone(), ""), named(db.clone(), "")]).unwrap(), "net0");
+        assert_eq!(names(vec![named(app.clone(), "in"), named(lan(), "")]).unwrap(), "in eth0");
+        assert_eq!(names(vec![named(app.clone(), ""), named(lan(), "eth0")]).unwrap(), "eth1 eth0");
+        let two = names(vec![named(app.clone(), "a"), named(db, "b")]).unwrap_err();
+        assert!(two.contains("one interface for all its bridges"), "{two}");
+        names(vec![named(app, "a"), named(lan(), "a")]).unwrap_err();
+    }
+
+    #[test]
     fn an_interface_on_one_of_the_host_lies_beside_the_veth_or_takes_its_place() {
         let app = network("app", "172.18.0.0/16");
         let shown = |endpoint: &LocalEndpoint| {
@@ -511,14 +540,14 @@ mod tests {
             let routes = container.veth_attachments(&endpoint.networks);
             let routes = routes.iter().map(|a| a.default_route).collect::<Vec<_>>();
             let of_child = child.attachments()[0].default_route;
-            (container.veth_ifname(), routes, child.ifname.clone(), of_child)
+            (container.veth_ifname().to_owned(), routes, child.ifname.clone(), of_child)
         };
         let first = started("a", &[lan(), app.clone()], 2);
-        assert_eq!(shown(&first), ("eth0", vec![false], "eth1".to_owned(), true));
+        assert_eq!(shown(&first), ("eth0".to_owned(), vec![false], "eth1".to_owned(), true));
         let second = started("a", &[app.clone(), lan()], 2);
-        assert_eq!(shown(&second), ("eth0", vec![true], "eth1".to_owned(), false));
+        assert_eq!(shown(&second), ("eth0".to_owned(), vec![true], "eth1".to_owned(), false));
         let alone = started("a", &[lan()], 2);
-        assert_eq!(shown(&alone), ("shoal-veth", vec![], "eth0".to_owned(), true));
+        assert_eq!(shown(&alone), ("shoal-veth".to_owned(), vec![], "eth0".to_owned(), true));
         // It may be connected to a bridge later.
         assert_eq!(started("a", &[], 2).container.unwrap().veth_ifname(), "eth0");
 

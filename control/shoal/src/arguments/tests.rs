@@ -5,19 +5,6 @@ use clap::Parser;
 struct Cli {
     #[command(flatten)]
     tls: TlsArguments,
-    #[command(flatten)]
-    fixed: FixedArguments,
-}
-
-#[test]
-fn flags_of_dockerd_that_change_nothing_are_accepted() {
-    let check = |flags: &[&str]| {
-        let given = ["shoal"].into_iter().chain(flags.iter().copied());
-        Cli::try_parse_from(given).unwrap().fixed.check().map_err(|error| error.to_string())
-    };
-    assert_eq!(check(&["--iptables=false", "--ip6tables=false", "-s", "overlay2"]), Ok(()));
-    assert_eq!(check(&["--iptables"]), Err("--iptables: only false is supported".to_owned()));
-    assert!(check(&["--storage-driver=zfs"]).unwrap_err().contains("only overlay2"));
 }
 
 #[test]

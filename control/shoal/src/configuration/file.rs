@@ -74,7 +74,10 @@ fn decode(bytes: &[u8]) -> Option<String> {
 pub(super) fn flag_values(value: &Value) -> Option<Vec<String>> {
     match value {
         Value::Array(values) => values.iter().map(item).collect(),
-        Value::Object(options) => options.iter().map(|(key, value)| option(key, value)).collect(),
+        Value::Object(options) => {
+            let all = options.iter().map(|(key, value)| option(key, value));
+            Some(all.collect::<Option<Vec<_>>>()?.concat())
+        }
         value => Some(vec![scalar(value)?]),
     }
 }
@@ -94,11 +97,19 @@ fn scalar(value: &Value) -> Option<String> {
     }
 }
 
-/// `KEY=VALUE`, or a limit of processes (`{"Name": …, "Soft": …, "Hard": …}`) as `NAME=SOFT:HARD`.
-fn option(key: &str, value: &Value) -> Option<String> {
-    let Value::Object(limit) = value else { return Some(format!("{key}={}", scalar(value)?)) };
-    let number = |name: &str| limit.get(name).and_then(Value::as_i64);
-    Some(format!("{key}={}:{}", number("Soft")?, number("Hard")?))
+/// `KEY=VALUE`, a limit of processes (`{"Name": …, "Soft": …, "Hard": …}`) as `NAME=SOFT:HARD`, or
+/// the options of a driver, each as `DRIVER=KEY=VALUE`.
+fn option(key: &str, value: &Value) -> Option<Vec<String>> {
+    let Value::Object(inner) = value else {
+        return Some(vec![format!("{key}={}", scalar(value)?)]);
+    };
+    if !inner.contains_key("Soft") && !inner.contains_key("Hard") {
+        let one =
+            |(name, value): (&String, &Value)| Some(format!("{key}={name}={}", scalar(value)?));
+        return inner.iter().map(one).collect();
+    }
+    let number = |name: &str| inner.get(name).and_then(Value::as_i64);
+    Some(vec![format!("{key}={}:{}", number("Soft")?, number("Hard")?)])
 }
 
 /// A value as Go prints it (`%v`).

@@ -91,8 +91,6 @@ fn keys_that_are_flags_too_or_unknown_are_refused_in_dockerd_s_words() {
     assert!(refusal(&flags, file).ends_with(&format!("{both}{}", conflicts.join(", "))));
     let unknown = "the following directives don't match any configuration option: colour, size";
     assert!(refusal(&[], r#"{ "colour": "red", "size": 1, "debug": true }"#).ends_with(unknown));
-    let unsupported = "the following directives are not supported in this version: icc";
-    assert!(refusal(&[], r#"{ "icc": false }"#).ends_with(unsupported));
 }
 
 #[test]
@@ -103,7 +101,7 @@ fn a_mistake_is_named_with_its_line() {
         ("{\n\n  \"debug\": \"yes\"\n}", "debug (line 3): wrong type of value"),
         ("{\n  \"dns\": [\"x\"]\n}", "dns (line 2): invalid value 'x'"),
         ("{ \"dns-listen\": \"0.0.0.0\" }", "want one address of this host"),
-        ("{\n  \"storage-driver\": \"zfs\"\n}", "storage-driver (line 2): only \"overlay2\""),
+        ("{\n  \"storage-driver\": \"zfs\"\n}", "storage-driver (line 2): invalid value 'zfs'"),
         ("{\n  \"hosts\": [[]]\n}", "hosts (line 2): wrong type of value"),
         ("[]", "invalid JSON"),
     ] {
@@ -138,5 +136,54 @@ fn only_a_file_that_was_named_has_to_exist() {
         let given = ["shoal", "daemon"].iter().chain(flags).map(OsString::from).collect();
         let read = Configuration::new(command.clone(), given, missing.clone()).read();
         assert_eq!(read.is_ok(), fine);
+    }
+}
+
+#[test]
+fn a_flag_of_dockerd_that_chooses_nothing_is_accepted_or_refused_with_the_reason() {
+    let same = "--iptables=false --ip6tables=0 -s overlay2 --ip-forward --debug=false --ipv6=true \
+                --exec-opt native.cgroupdriver=cgroupfs --oom-score-adjust -500 \
+                --default-runtime=runc";
+    let file = r#"{ "iptables": false, "userns-remap": "", "runtimes": {}, "storage-opts": [] }"#;
+    assert!(!read(&same.split(' ').collect::<Vec<_>>(), file).unwrap().debug);
+    for (flag, words) in [
+        ("--iptables", "only false is supported: Shoal forwards packets in eBPF"),
+        ("--storage-driver=zfs", "only overlay2 is supported: layers"),
+        ("--userns-remap=default", "it is not supported: containers run in the host's user"),
+        ("--cdi-spec-dir=/etc/cdi", "CDI files are not read"),
+        ("--bridge=br0", "only none is supported"),
+    ] {
+        let error = refusal(&[flag], "");
+        assert!(error.contains(words), "{error}");
+    }
+    let file = r#"{ "runtimes": { "nvidia": { "path": "x", "args": [] } }, "rootless": true }"#;
+    let error = refusal(&[], file);
+    assert!(error.contains("calls no other runtime") && error.contains("needs root"), "{error}");
+}
+
+#[test]
+fn defaults_of_containers_and_networks_are_read_in_dockerd_s_form() {
+    let file = r#"{
+        "default-cgroupns-mode": "host", "default-ipc-mode": "shareable", "default-shm-size": "1G",
+        "no-new-privileges": true, "seccomp-profile": "unconfined", "icc": false, "ip": "127.0.0.1",
+        "dns-search": ["corp.example", ""], "dns-opts": ["ndots:2"], "bridge": "",
+        "default-network-opts": { "bridge": { "com.docker.network.driver.mtu": "1234" } }
+    }"#;
+    let arguments = read(&[], file).unwrap();
+    let defaults = arguments.containers.defaults().unwrap();
+    assert!(defaults.host_cgroupns && defaults.shareable_ipc && defaults.no_new_privileges);
+    assert_eq!(defaults.shm_size, Some(1 << 30));
+    assert_eq!(defaults.seccomp, shoal_containers::Seccomp::Unconfined);
+    assert_eq!([defaults.dns.search, defaults.dns.options], [["corp.example"], ["ndots:2"]]);
+    let networks = arguments.networks.addresses().unwrap();
+    assert!(networks.closed && !networks.without_bridge && networks.publish_at.is_some());
+    let option = "bridge=com.docker.network.driver.mtu=1234".parse().unwrap();
+    assert_eq!(networks.default_options, [option]);
+    for (flags, words) in [
+        (&["--seccomp-profile=/nowhere"][..], "opening seccomp profile (/nowhere) failed"),
+        (&["-b", "none", "--bip=10.8.0.1/24"], "--bridge=none and --bip"),
+    ] {
+        let error = format!("{:#}", read(flags, "").unwrap().check().unwrap_err());
+        assert!(error.contains(words), "{error}");
     }
 }

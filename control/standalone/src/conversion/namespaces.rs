@@ -148,7 +148,7 @@ pub(super) fn convert(
     node: Node<'_>,
     spec: &mut ContainerSpec,
 ) -> Result<(), StandaloneError> {
-    let host = &mut request.host_config;
+    let host = &request.host_config;
     spec.pid = match host.pid_mode.as_deref().unwrap_or_default() {
         "" => Namespace::Own,
         mode => shared(mode, "PID", node)?,
@@ -170,9 +170,6 @@ pub(super) fn convert(
     match host.userns_mode.as_deref().unwrap_or_default() {
         "" | "host" => {}
         mode => return invalid(format!("invalid user namespace mode: {mode}")),
-    }
-    if matches!(host.cgroupns_mode, None | Some(CgroupMode::EMPTY)) {
-        host.cgroupns_mode = Some(CgroupMode::PRIVATE);
     }
     spec.host_cgroupns = host.cgroupns_mode == Some(CgroupMode::HOST);
 

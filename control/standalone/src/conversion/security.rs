@@ -1,13 +1,9 @@
 //! Privileges: capabilities, `SecurityOpt`, hidden paths, kernel parameters.
 
-use std::collections::BTreeSet;
-
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use shoal_common::parse_bool;
 use shoal_containers::{ContainerSpec, Seccomp};
 use shoal_model::docker;
-use shoal_options::{Host, capabilities, check_sysctl, seccomp};
+use shoal_options::{capabilities, check_sysctl};
 
 use crate::error::{StandaloneError, invalid, unsupported};
 
@@ -51,13 +47,10 @@ fn option(text: &str, spec: &mut ContainerSpec) -> Result<(), StandaloneError> {
             None => return wrong(),
         },
         ("seccomp", "unconfined") => spec.seccomp = Seccomp::Unconfined,
-        ("seccomp", "" | "builtin") if parts.is_some() => spec.seccomp = Seccomp::Default,
+        ("seccomp", "") if parts.is_some() => spec.seccomp = Seccomp::Default,
+        ("seccomp", "builtin") => spec.seccomp = Seccomp::Builtin,
         ("seccomp", profile) if parts.is_some() => {
-            let encoded = STANDARD.encode(profile);
-            // The conditions for capabilities and kernels are evaluated at the start.
-            seccomp(&encoded, &BTreeSet::new(), &Host::default())
-                .map_err(StandaloneError::Invalid)?;
-            spec.seccomp = Seccomp::Profile(encoded);
+            spec.seccomp = Seccomp::parse(profile.as_bytes()).map_err(StandaloneError::Invalid)?;
         }
         ("apparmor", "unconfined") => spec.no_app_armor = true,
         ("apparmor", "" | APP_ARMOR) if parts.is_some() => spec.no_app_armor = false,

@@ -642,3 +642,26 @@ fn what_this_host_cannot_enforce_is_discarded_with_a_warning() {
     assert!(memory.starts_with("Your kernel does not support memory limit capabilities"));
     assert!(label.starts_with("--security-opt label=level:s0 has no effect"), "{label}");
 }
+
+#[test]
+fn the_nodes_modes_hold_where_a_request_names_none() {
+    let defaults = ContainerDefaults {
+        host_cgroupns: true,
+        shareable_ipc: true,
+        shm_size: Some(1 << 20),
+        no_new_privileges: true,
+        ..ContainerDefaults::default()
+    };
+    let of = |host: Value| {
+        let (spec, _, request) = run_with(&defaults, json!({ "HostConfig": host })).unwrap();
+        let ipc = request.host_config.ipc_mode.unwrap();
+        (spec.host_cgroupns, ipc, spec.shm_size, spec.no_new_privileges)
+    };
+    let open = json!({ "CgroupnsMode": "", "IpcMode": "", "ShmSize": 0 });
+    assert_eq!(of(open), (true, "shareable".to_owned(), Some(1 << 20), true));
+    let own = json!({
+        "CgroupnsMode": "private", "IpcMode": "private", "ShmSize": 4096,
+        "SecurityOpt": ["no-new-privileges=false"],
+    });
+    assert_eq!(of(own), (false, "private".to_owned(), Some(4096), false));
+}

@@ -56,8 +56,13 @@ fn what_an_attachment_cannot_have_is_refused() {
         ("own", json!({ "MacAddress": "01:00:5e:00:00:01" }), "invalid MAC address: 01:00:"),
         (
             "own",
-            json!({ "DriverOpts": { "com.docker.network.endpoint.ifname": "w0" } }),
-            "DriverOpts (com.docker.network.endpoint.ifname) is not supported",
+            json!({ "DriverOpts": { "com.docker.network.endpoint.ifname": "w 0" } }),
+            "invalid interface name \"w 0\"",
+        ),
+        (
+            "own",
+            json!({ "DriverOpts": { "com.docker.network.endpoint.other": "1" } }),
+            "DriverOpts (com.docker.network.endpoint.other) is not supported",
         ),
         ("own", json!({ "Links": ["a:b:c"] }), "bad format for links: a:b:c"),
     ] {

@@ -130,6 +130,12 @@ fn host_config_of_task(view: &ContainerView) -> Value {
     if let Some(init) = spec.init {
         config["Init"] = init.into();
     }
+    if let Some(bytes) = spec.shm_size {
+        config["ShmSize"] = bytes.into();
+    }
+    if spec.host_cgroupns {
+        config["CgroupnsMode"] = "host".into();
+    }
     complete_host_config(&mut config);
     if let Some(config) = config.as_object_mut() {
         config.retain(|key, _| !UNKNOWN.contains(&key.as_str()));

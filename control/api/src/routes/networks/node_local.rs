@@ -13,7 +13,8 @@ pub(super) fn check(
     let name = &request.name;
     if !is_node_local(request) {
         return Err(ApiError::bad(format!(
-            "network {name}: the scope \"swarm\" is only for the drivers overlay, macvlan and ipvlan"
+            "network {name}: the scope \"swarm\" is only for the drivers overlay, macvlan and ipvlan: \
+             a bridge network is one node's, so give services an overlay"
         )));
     }
     let Some(from) = config_from(request) else {

@@ -32,6 +32,9 @@ pub(crate) struct SingleContainer {
     /// Whether it was started on networks with a parent alone. Then its veth is not `eth0`.
     #[serde(default)]
     pub(crate) has_spare_veth: bool,
+    /// Name of its veth, in the container, if that is not the usual one.
+    #[serde(default)]
+    pub(crate) ifname: Option<String>,
 }
 
 /// A container's interface on an interface of the host (macvlan, ipvlan).
@@ -62,12 +65,54 @@ impl SingleContainer {
     pub(crate) fn new(name: String, requests: &[NetworkRequest]) -> SingleContainer {
         let has_parent = |request: &NetworkRequest| request.network.driver.has_parent();
         let has_spare_veth = !requests.is_empty() && requests.iter().all(has_parent);
-        SingleContainer { name, has_spare_veth, ..SingleContainer::default() }
+        let mut of_veth = requests.iter().filter(|request| !has_parent(request));
+        let asked = of_veth.clone().find_map(|request| request.ifname.clone());
+        let ifname = asked.unwrap_or_else(|| {
+            let prefix = of_veth.find_map(|request| request.network.ifname_prefix());
+            numbered(prefix, |name| requests.iter().all(|r| r.ifname.as_deref() != Some(name)))
+        });
+        let ifname = Some(ifname).filter(|name| name != CONTAINER_IFNAME && !has_spare_veth);
+        SingleContainer { name, has_spare_veth, ifname, ..SingleContainer::default() }
+    }
+
+    /// Checks that its interfaces can have the names that these requests ask for.
+    ///
+    /// # Errors
+    /// Which name it cannot have, and why.
+    pub(crate) fn check_ifnames(&self, requests: &[NetworkRequest]) -> Result<(), String> {
+        let veth = self.veth_ifname();
+        for request in requests {
+            let (Some(asked), network) = (request.ifname.as_deref(), &request.network) else {
+                continue;
+            };
+            let present = self.children.iter().map(|c| (&c.network.id, Some(c.ifname.as_str())));
+            let mut all =
+                requests.iter().map(|r| (&r.network.id, r.ifname.as_deref())).chain(present);
+            let why = match network.driver.has_parent() {
+                false if asked != veth => {
+                    format!(
+                        "a container has one interface for all its bridges and overlays, here {veth}"
+                    )
+                }
+                true if asked == veth
+                    || all.any(|(id, name)| *id != network.id && name == Some(asked)) =>
+                {
+                    "another of its interfaces has that name".to_owned()
+                }
+                _ => continue,
+            };
+            return Err(format!(
+                "the interface on {} cannot be named {asked}: {why}",
+                network.name
+            ));
+        }
+        Ok(())
     }
 
     /// Name of its veth, in the container.
-    pub(crate) fn veth_ifname(&self) -> &'static str {
-        if self.has_spare_veth { SPARE_IFNAME } else { CONTAINER_IFNAME }
+    pub(crate) fn veth_ifname(&self) -> &str {
+        let usual = if self.has_spare_veth { SPARE_IFNAME } else { CONTAINER_IFNAME };
+        self.ifname.as_deref().unwrap_or(usual)
     }
 
     /// Addresses and routes of its veth, which has these addresses.
@@ -99,11 +144,15 @@ impl SingleContainer {
         let mut changed = SingleContainer {
             name: self.name.clone(),
             has_spare_veth: self.has_spare_veth,
+            ifname: self.ifname.clone(),
             ..SingleContainer::default()
         };
         let (mut of_veth, mut has_default) = (Vec::new(), [false; 2]);
+        let mut taken: Vec<String> = requests.iter().filter_map(|r| r.ifname.clone()).collect();
+        taken.extend(self.children.iter().map(|child| child.ifname.clone()));
+        taken.push(self.veth_ifname().to_owned());
         for (request, at) in requests.into_iter().zip(addresses) {
-            let NetworkRequest { network, link_local, links, mac, .. } = request;
+            let NetworkRequest { network, link_local, links, mac, ifname, .. } = request;
             let key = network_key(&network);
             changed.links.extend(links.into_iter().map(|link| (key.to_owned(), link)));
             let link_local = link_local.into_iter().map(|address| (key.to_owned(), address));
@@ -122,21 +171,20 @@ impl SingleContainer {
                 Some(child) => (child.ifname.clone(), child.mac),
                 None => {
                     let derived = || child_mac(&format!("{id} {}", network.id));
-                    (changed.free_ifname(&self.children), mac.unwrap_or_else(derived))
+                    let is_free = |name: &str| taken.iter().all(|other| other != name);
+                    let free = || numbered(network.ifname_prefix(), is_free);
+                    (ifname.unwrap_or_else(free), mac.unwrap_or_else(derived))
                 }
             };
+            taken.push(ifname.clone());
             changed.children.push(ChildInterface { ifname, mac, network, at, default_routes });
         }
         (changed, of_veth)
     }
+}
 
-    /// The first name for an interface that neither this container has, nor one of `others`.
-    fn free_ifname(&self, others: &[ChildInterface]) -> String {
-        let is_free = |name: &String| {
-            let mut taken = self.children.iter().chain(others).map(|child| &child.ifname);
-            name != self.veth_ifname() && taken.all(|other| other != name)
-        };
-        let mut names = (0_u32..).map(|n| format!("eth{n}"));
-        names.find(is_free).expect("there are more names than interfaces")
-    }
+/// The first free name for an interface that is a prefix and a number.
+fn numbered(prefix: Option<&str>, is_free: impl Fn(&str) -> bool) -> String {
+    let mut names = (0_u32..).map(|n| format!("{}{n}", prefix.unwrap_or("eth")));
+    names.find(|name| is_free(name)).expect("there are more names than interfaces")
 }
