@@ -83,11 +83,19 @@ pub(crate) async fn info(client: &Client, format: Option<&str>) -> CliResult<()>
     println!(" Name: {}", at(&i, "/Name"));
     println!(" ID: {}", at(&i, "/ID"));
     println!(" Docker Root Dir: {}", at(&i, "/DockerRootDir"));
+    for (name, field) in [("HTTP", "/HttpProxy"), ("HTTPS", "/HttpsProxy"), ("No", "/NoProxy")] {
+        if !at(&i, field).is_empty() {
+            println!(" {name} Proxy: {}", at(&i, field));
+        }
+    }
     if !list(&i, "/Labels").is_empty() {
         println!(" Labels:");
         for label in list(&i, "/Labels") {
             println!("  {}", label.as_str().unwrap_or_default());
         }
+    }
+    for warning in list(&i, "/Warnings").iter().filter_map(Value::as_str) {
+        eprintln!("{warning}");
     }
     Ok(())
 }
