@@ -55,7 +55,7 @@ in_both_families! {
         let mut bench = bench(f, 100);
         let to = (far(f), 443);
         bench.run(&Frame::syn((f.app(2), 4_000), to, 1_380)).redirected();
-        ip_of(f, "rule add iif lo ipproto tcp dport 443 prohibit");
+        ip_of(f, "rule add iif lo ipproto 6 dport 443 prohibit");
         bench.expect_refusal(&Frame::tcp((f.app(2), 4_000), to), DropReason::Unroutable);
         bench.run(&Frame::udp((f.app(2), 4_000), to)).redirected();
     }
