@@ -71,6 +71,14 @@ const SOCKETS_AND_IPC: &str = "accept accept4 bind connect getpeername getsockna
     recvmmsg_time64 recvmsg semctl semget semop semtimedop semtimedop_time64 send sendmmsg sendmsg \
     sendto setsockopt shmat shmctl shmdt shmget shutdown socketcall socketpair";
 
+/// Calls that only 32-bit ARM has, whose images arm64 hosts run. No such program starts without
+/// `set_tls`.
+const ARM: &str = if cfg!(target_arch = "aarch64") {
+    "arm_fadvise64_64 arm_sync_file_range breakpoint cacheflush set_tls sync_file_range2"
+} else {
+    ""
+};
+
 /// Additional system calls per capability.
 const BY_CAPABILITY: [(&str, &str); 14] = [
     (
@@ -120,10 +128,11 @@ const EPERM: u32 = 1;
 /// configuration.
 pub(crate) fn profile(capabilities: &BTreeSet<String>) -> Value {
     let admin = capabilities.contains("CAP_SYS_ADMIN");
-    let mut allowed: BTreeSet<&str> = [FILES, EVENTS, MEMORY, PROCESSES, SYSTEM, SOCKETS_AND_IPC]
-        .iter()
-        .flat_map(|group| group.split_whitespace())
-        .collect();
+    let mut allowed: BTreeSet<&str> =
+        [FILES, EVENTS, MEMORY, PROCESSES, SYSTEM, SOCKETS_AND_IPC, ARM]
+            .iter()
+            .flat_map(|group| group.split_whitespace())
+            .collect();
     for (capability, calls) in BY_CAPABILITY {
         if capabilities.contains(capability) {
             allowed.extend(calls.split_whitespace());
