@@ -28,29 +28,48 @@ mod kind {
     pub(super) const ENUM_64: u32 = 19;
 }
 
-/// Describes all types but forward declarations, in their order. Names take the place of offsets.
-pub(crate) fn types(btf: &[u8]) -> anyhow::Result<Vec<String>> {
-    let word = |at: usize| -> anyhow::Result<u32> {
-        let bytes = btf.get(at..).and_then(<[u8]>::first_chunk).context("the BTF is cut off")?;
-        Ok(u32::from_le_bytes(*bytes))
-    };
-    ensure!(word(0)? & 0xffff == u32::from(MAGIC), "this is no BTF");
-    let header = word(4)? as usize;
-    let (start, length) = (header + word(8)? as usize, word(12)? as usize);
-    let strings = header + word(16)? as usize;
-    let text = |offset: u32| -> anyhow::Result<String> {
-        let rest = btf.get(strings + offset as usize..).context("a name is outside the BTF")?;
+/// The types of an object.
+struct Btf<'a> {
+    bytes: &'a [u8],
+    /// Where the names begin.
+    strings: usize,
+    /// Where each type begins, by its number. Number 0 is `void`.
+    types: Vec<Option<usize>>,
+}
+
+impl<'a> Btf<'a> {
+    fn parse(bytes: &'a [u8]) -> anyhow::Result<Self> {
+        let mut btf = Self { bytes, strings: 0, types: vec![None] };
+        ensure!(btf.word(0)? & 0xffff == u32::from(MAGIC), "this is no BTF");
+        let header = btf.word(4)? as usize;
+        let mut at = header + btf.word(8)? as usize;
+        let end = at + btf.word(12)? as usize;
+        btf.strings = header + btf.word(16)? as usize;
+        while at < end {
+            btf.types.push(Some(at));
+            let info = btf.word(at + 4)?;
+            at += TYPE + members_length(info >> 24 & 0x1f, (info & 0xffff) as usize);
+        }
+        Ok(btf)
+    }
+
+    fn word(&self, at: usize) -> anyhow::Result<u32> {
+        let bytes = self.bytes.get(at..).and_then(<[u8]>::first_chunk);
+        Ok(u32::from_le_bytes(*bytes.context("the BTF is cut off")?))
+    }
+
+    fn text(&self, offset: u32) -> anyhow::Result<String> {
+        let rest = self.bytes.get(self.strings + offset as usize..);
+        let rest = rest.context("a name is outside the BTF")?;
         let end = rest.iter().position(|byte| *byte == 0).context("a name has no end")?;
         Ok(String::from_utf8_lossy(&rest[..end]).into_owned())
-    };
-
-    // Where each type begins. Number 0 is `void`.
-    let (mut types, mut at) = (vec![None], start);
-    while at < start + length {
-        types.push(Some(at));
-        let info = word(at + 4)?;
-        at += TYPE + members_length(info >> 24 & 0x1f, (info & 0xffff) as usize);
     }
+}
+
+/// Describes all types but forward declarations, in their order. Names take the place of offsets.
+pub(crate) fn types(btf: &[u8]) -> anyhow::Result<Vec<String>> {
+    let btf = Btf::parse(btf)?;
+    let (word, text, types) = (|at: usize| btf.word(at), |offset| btf.text(offset), &btf.types);
     let name = |number: u32| -> anyhow::Result<String> {
         match types.get(number as usize).context("there is no such type")? {
             Some(at) if word(at + 4)? >> 24 & 0x1f == kind::FORWARD => text(word(*at)?),
