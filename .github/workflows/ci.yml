@@ -56,3 +56,6 @@ jobs:
             target/package/*.deb
             target/package/*.tar.xz
             target/package/*.cdx.json
+            target/package/arm64/*.deb
+            target/package/arm64/*.tar.xz
+            target/package/arm64/*.cdx.json

@@ -10,8 +10,8 @@
 # ends with the script.
 set -eu
 
-NODE=192.0.2.1
-OUTSIDE=192.0.2.2
+# shellcheck source=steps.sh
+. "$(dirname "$0")/steps.sh"
 
 is_package() {
     [ "${1##*.}" = deb ]
@@ -97,47 +97,11 @@ fi
 shift
 export root=$1 old=$2 new=$3 tarball=$4 docker=$5
 
-# Runs a command on the node.
-node() {
-    nsenter --target "$init" --all \
-        env -i HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin DEBIAN_FRONTEND=noninteractive "$@"
-}
-
 # --- What is looked at ----------------------------------------------------------------------------------------------
-
-step() {
-    now=$(date +%s%N)
-    printf '%6d ms  %s\n' $(((now - began) / 1000000)) "$1"
-    began=$(date +%s%N)
-}
-
-fail() {
-    echo "FAILED: $1" >&2
-    node journalctl --no-pager --unit shoal --unit shoal-containers --lines 40 >&2 || true
-    exit 1
-}
-
-apt() {
-    node apt-get --quiet --yes "$@" >"$work/apt" 2>&1 || { cat "$work/apt" >&2; fail "apt-get $*"; }
-}
-
-# Waits up to a minute until a command succeeds.
-wait_for() {
-    for _ in $(seq 300); do
-        ! "$@" >/dev/null 2>&1 || return 0
-        sleep 0.2
-    done
-    fail "waited in vain for: $*"
-}
 
 # The first process in the namespaces that an `unshare` has made.
 first_process() {
     tr -d ' ' <"/proc/$1/task/$1/children" | grep .
-}
-
-answers() {
-    # shellcheck disable=SC2016 # the inner shell expands it
-    timeout 2 bash -c 'exec 3<>"/dev/tcp/$0/8080" && printf "GET / HTTP/1.0\r\n\r\n" >&3 && grep -q hello <&3' $NODE
 }
 
 # Sends requests one after another until there is a file `stop`, and counts them.
@@ -213,19 +177,9 @@ same() {
     diff "$work/$1.before" "$work/$1.now" >&2 || fail "$2"
 }
 
-STACK='services:
-  web:
-    image: web:1
-    ports: ["8080:80"]
-    deploy: { replicas: 2 }'
-
 # The steps of docs/start.md, on a node that was installed when SECONDS was 0.
 first_stack() {
-    node systemctl is-active --quiet shoal || fail "the daemon does not run after the installation"
-    node shoal init >/dev/null
-    node shoal import -c 'CMD ["httpd", "-f", "-h", "/www"]' - web:1 <"$work/layer.tar" >/dev/null
-    echo "$STACK" | node sh -ec 'cd /tmp; cat >shop.yml; shoal bundle create --images -c shop.yml; shoal deploy shop.dab
-        rm shop.yml shop.dab' >/dev/null
+    deploy_stack
     wait_for answers
     [ $SECONDS -lt 60 ] || fail "the first stack needs more than a minute"
 }
@@ -352,11 +306,7 @@ began=$(date +%s%N)
 mount -t tmpfs work "$work"
 
 # An image of busybox's web server, as `docker save` writes it.
-mkdir -p "$work/layer/bin" "$work/layer/www"
-cp "$(command -v busybox)" "$work/layer/bin/busybox"
-ln -s busybox "$work/layer/bin/httpd"
-echo hello >"$work/layer/www/index.html"
-tar -C "$work/layer" --owner 0 --group 0 -cf "$work/layer.tar" .
+make_layer
 digest=$(sha256sum "$work/layer.tar" | cut -d' ' -f1)
 architecture=$(dpkg --print-architecture)
 cat >"$work/config.json" <<END

@@ -1,5 +1,6 @@
 //! `cargo xtask`: set-up, build, demo, tests, releases and benchmarks.
 
+mod architecture;
 mod btf;
 mod capture;
 mod cargo;
@@ -27,7 +28,8 @@ mod unsteady;
 mod vm;
 mod workspace;
 
-use clap::Parser;
+use architecture::Architecture;
+use clap::{ArgGroup, Parser};
 use std::{path::PathBuf, process::ExitCode};
 
 /// Developer tasks for a clone of Shoal, also used by CI.
@@ -46,6 +48,9 @@ enum Task {
     Package {
         #[command(flatten)]
         given: package::Given,
+        /// For this architecture instead of this machine's, below `target/package/ARCH`
+        #[arg(long)]
+        arch: Option<Architecture>,
         /// Then install it in bare Debian roots, upgrade, return and remove it: some minutes
         #[arg(long)]
         check: bool,
@@ -72,7 +77,8 @@ enum Task {
     },
     /// Run every check: format, lints, dependencies, unit tests, multi-node tests
     Test(test::Options),
-    /// Run the tests that depend on the kernel, or the demo, on another kernel in a virtual machine
+    /// Run the tests that depend on the kernel, the demo or the package in a virtual machine
+    #[command(group = ArgGroup::new("whole").args(["demo", "host"]))]
     Vm {
         /// Version of one of Debian's cloud kernels
         #[arg(long, value_name = "VERSION", default_value = "6.1")]
@@ -80,11 +86,17 @@ enum Task {
         /// Run the demo instead of tests
         #[arg(long, conflicts_with = "filter")]
         demo: bool,
+        /// Boot a whole Debian instead, install the package, serve a stack, reboot, serve it again
+        #[arg(long, conflicts_with_all = ["filter", "overlay_engine"])]
+        host: bool,
+        /// Architecture of that host, if it is not this machine's
+        #[arg(long, requires = "host", conflicts_with = "demo")]
+        arch: Option<Architecture>,
         /// What carries the demo's packets between nodes: auto, kernel or userspace
         #[arg(long, value_name = "ENGINE", requires = "demo")]
         overlay_engine: Option<String>,
-        /// Let the demo's nodes run this program, such as a release build
-        #[arg(long, value_name = "FILE", requires = "demo", value_parser = workspace::existing_file)]
+        /// Let the demo's nodes or the host run this program instead of building one
+        #[arg(long, value_name = "FILE", requires = "whole", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,
         /// Run only the tests whose name contains this
         #[arg(long, value_name = "NAME")]
@@ -144,11 +156,16 @@ fn run(task: Task) -> anyhow::Result<()> {
             Ok(())
         }
         Task::Build { release } => setup::build(setup::Purpose::Build, release),
-        Task::Package { given, check, earlier } => package::run(&given, check, earlier.as_deref()),
+        Task::Package { given, arch, check, earlier } => {
+            package::run(&given, Architecture::or_native(arch)?, check, earlier.as_deref())
+        }
         Task::Release(options) => release::run(&options),
         Task::Demo { keep, stop } => demo::demo(keep, stop),
         Task::Test(options) => test::run(&options),
-        Task::Vm { kernel, demo, overlay_engine, program, filter } => {
+        Task::Vm { host: true, kernel, arch, program, .. } => {
+            vm::host::run(&kernel, Architecture::or_native(arch)?, program.as_deref())
+        }
+        Task::Vm { kernel, demo, overlay_engine, program, filter, .. } => {
             let engine = overlay_engine.as_deref().unwrap_or("auto");
             let demo = demo.then_some(vm::Demo { engine, program: program.as_deref() });
             vm::run(&kernel, demo, filter.as_deref())

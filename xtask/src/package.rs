@@ -5,16 +5,19 @@
 //! machine are replaced, and all files have the time of the last commit.
 
 mod check;
+mod cross;
 mod inventory;
 mod program;
 mod version;
 
 use crate::{
+    architecture::Architecture,
     earlier::Earlier,
     packages::{self, Package},
     process, workspace,
 };
 use anyhow::{Context as _, ensure};
+pub(crate) use check::debian_root;
 use inventory::Inventory;
 use program::Linking;
 use std::{
@@ -64,65 +67,104 @@ pub(crate) struct Given {
 
 /// Makes everything below `target/package`. With `check`, then installs it, with an upgrade from
 /// `earlier`.
-pub(crate) fn run(given: &Given, check: bool, earlier: Option<&str>) -> anyhow::Result<()> {
+pub(crate) fn run(
+    given: &Given,
+    architecture: Architecture,
+    check: bool,
+    earlier: Option<&str>,
+) -> anyhow::Result<()> {
     // A wrong name is refused before the long build.
     let earlier = earlier.map(Earlier::find).transpose()?;
-    packages::install(&[
-        Package::new("dpkg-dev", "finds the libraries that the package depends on"),
-        Package::new("xz-utils", "compresses the packages"),
-    ])?;
+    ensure!(
+        !check || architecture.is_native(),
+        "--check needs a machine of that architecture: try `cargo xtask vm --host --arch {}`",
+        architecture.name()
+    );
+    prepare(architecture)?;
     let build = |given: Option<&PathBuf>, linking| match given {
         Some(program) => Ok(program.clone()),
-        None => program::build(&directory(), linking),
+        None => program::build(&directory(architecture), architecture, linking),
     };
     let program = build(given.program.as_ref(), Linking::Dynamic)?;
-    let packer = Packer::new(&program)?;
+    let packer = Packer::new(&program, architecture, directory(architecture))?;
     packer.remove_packages(earlier.as_ref())?;
-    let inventory = Inventory::read()?;
+    let inventory = Inventory::read(architecture)?;
     write(&packer.directory.join("shoal.cdx.json"), &inventory.bill()?)?;
     let fill = |tree: &Path, program: &Path| {
-        let size = program::strip(program, tree)?;
+        let size = program::strip(architecture, program, tree)?;
         println!("The program has {} MB without symbols.", size / 1_000_000);
         ensure!(
             given.program.is_some() || size <= MAX_PROGRAM,
             "that is more than {} MB: find out what has grown",
             MAX_PROGRAM / 1_000_000
         );
-        lay_out(tree, &inventory)
+        lay_out(architecture, tree, &inventory)
     };
     let (tree, symbols) = (packer.empty("tree")?, packer.empty("symbols")?);
     fill(&tree, &program)?;
-    program::keep_symbols(&program, &symbols)?;
+    program::keep_symbols(architecture, &program, &symbols)?;
     println!("{}", packer.pack(&tree, &packaging(), "xz")?.display());
     println!("{}", packer.pack_symbols(&symbols)?.display());
     let tree = packer.empty("static-tree")?;
     let given = given.static_program.as_ref().or(given.program.as_ref());
     fill(&tree, &build(given, Linking::Static)?)?;
     let licences = tree.join(DOCUMENTATION).join("licences-of-libraries");
-    write(&licences, &program::licences_of_static_libraries()?)?;
+    write(&licences, &program::licences_of_static_libraries(architecture)?)?;
     println!("{}", packer.pack_tarball(&tree)?.display());
     if check { check::run(&packer, earlier.as_ref()) } else { Ok(()) }
 }
 
-fn directory() -> PathBuf {
-    workspace::root().join("target/package")
+/// Makes the Debian package alone, uncompressed, in a directory of its own.
+pub(crate) fn make_for_trial(
+    program: Option<&Path>,
+    architecture: Architecture,
+    to: &Path,
+) -> anyhow::Result<PathBuf> {
+    prepare(architecture)?;
+    let program = match program {
+        Some(program) => program.to_owned(),
+        None => program::build(&directory(architecture), architecture, Linking::Dynamic)?,
+    };
+    let packer = Packer::new(&program, architecture, packages::empty(to)?)?;
+    let tree = packer.empty("tree")?;
+    program::strip(architecture, &program, &tree)?;
+    lay_out(architecture, &tree, &Inventory::read(architecture)?)?;
+    packer.pack(&tree, &packaging(), "none")
 }
 
-/// Returns the program of the Debian package that was made last.
+fn prepare(architecture: Architecture) -> anyhow::Result<()> {
+    packages::install(&[
+        Package::new("dpkg-dev", "finds the libraries that the package depends on"),
+        Package::new("xz-utils", "compresses the packages"),
+    ])?;
+    if architecture.is_native() { Ok(()) } else { cross::prepare(architecture) }
+}
+
+const DIRECTORY: &str = "target/package";
+
+/// Packages for another architecture have a directory of their own, so that `shoal_*.deb` is one
+/// file.
+fn directory(architecture: Architecture) -> PathBuf {
+    let native = workspace::root().join(DIRECTORY);
+    if architecture.is_native() { native } else { native.join(architecture.name()) }
+}
+
+/// Returns the program of the Debian package that was made last for this machine.
 pub(crate) fn packed_program() -> PathBuf {
-    directory().join("tree/usr/bin/shoal")
+    workspace::root().join(DIRECTORY).join("tree/usr/bin/shoal")
 }
 
 /// Puts all other files into the tree. The program makes its completions and manual pages.
-fn lay_out(tree: &Path, inventory: &Inventory) -> anyhow::Result<()> {
+fn lay_out(architecture: Architecture, tree: &Path, inventory: &Inventory) -> anyhow::Result<()> {
     let program = tree.join("usr/bin/shoal");
     copy_files(&packaging(), tree)?;
     for (shell, to) in COMPLETIONS {
-        let script = process::output(Command::new(&program).args(["completion", shell]))?;
+        let script =
+            process::output(cross::command(architecture, &program).args(["completion", shell]))?;
         write(&tree.join(to), &script)?;
     }
     let pages = tree.join(MAN_PAGES);
-    process::run(Command::new(&program).arg("man-pages").arg(&pages))?;
+    process::run(cross::command(architecture, &program).arg("man-pages").arg(&pages))?;
     let documentation = tree.join(DOCUMENTATION);
     let licence = fs::read_to_string(workspace::root().join("LICENSE"))?;
     let of_programs = fs::read_to_string(workspace::root().join("ebpf/LICENSE"))?;
@@ -134,7 +176,7 @@ fn lay_out(tree: &Path, inventory: &Inventory) -> anyhow::Result<()> {
 }
 
 /// Returns the directory with the files that are not generated.
-fn packaging() -> PathBuf {
+pub(crate) fn packaging() -> PathBuf {
     workspace::root().join("xtask/packaging")
 }
 
@@ -158,19 +200,18 @@ fn write(path: &Path, content: &str) -> anyhow::Result<()> {
     fs::write(path, content).with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Makes packages of one version for this machine's architecture.
+/// Makes packages of one version and architecture.
 #[derive(Clone)]
 struct Packer {
     directory: PathBuf,
     version: String,
-    architecture: String,
+    architecture: Architecture,
     /// Time of all files, in seconds since 1970.
     time: String,
 }
 
 impl Packer {
-    fn new(program: &Path) -> anyhow::Result<Self> {
-        let architecture = process::output(Command::new("dpkg").arg("--print-architecture"))?;
+    fn new(program: &Path, architecture: Architecture, directory: PathBuf) -> anyhow::Result<Self> {
         // The variable's meaning is defined at reproducible-builds.org.
         let time = match env::var("SOURCE_DATE_EPOCH") {
             Ok(time) => time,
@@ -181,9 +222,9 @@ impl Packer {
             Err(_) => workspace::root().join("Cargo.toml").metadata()?.mtime().to_string(),
         };
         Ok(Self {
-            directory: directory(),
-            version: version::of_program(program, &time)?,
-            architecture: architecture.trim().to_owned(),
+            directory,
+            version: version::of_program(cross::command(architecture, program), &time)?,
+            architecture,
             time,
         })
     }
@@ -203,17 +244,16 @@ impl Packer {
 
     /// Returns an empty directory.
     fn empty(&self, name: &str) -> anyhow::Result<PathBuf> {
-        let directory = self.directory.join(name);
-        if directory.exists() {
-            fs::remove_dir_all(&directory)?;
-        }
-        fs::create_dir_all(&directory)?;
-        Ok(directory)
+        packages::empty(&self.directory.join(name))
     }
 
     /// Returns the path of a package.
     fn file(&self, name: &str, extension: &str) -> PathBuf {
-        self.directory.join(format!("{name}_{}_{}.{extension}", self.version, self.architecture))
+        self.directory.join(format!(
+            "{name}_{}_{}.{extension}",
+            self.version,
+            self.architecture.name()
+        ))
     }
 
     /// Packs the files for hosts without dpkg. It contains no directories, so that unpacking it at
@@ -277,7 +317,7 @@ impl Packer {
         for file in &files {
             bytes += tree.join(file).metadata()?.len();
         }
-        let Self { version, architecture, .. } = self;
+        let (version, architecture) = (&self.version, self.architecture.name());
         let control = format!(
             "Package: {name}\nVersion: {version}\nArchitecture: {architecture}\n\
              Maintainer: Shoal maintainers <maintainers@shoal.invalid>\n\
@@ -306,6 +346,10 @@ impl Packer {
         let directory = self.empty("libraries")?;
         write(&directory.join("debian/control"), CONTROL)?;
         let mut dependencies = Command::new("dpkg-shlibdeps");
+        if !self.architecture.is_native() {
+            dependencies.arg(format!("-S{}", cross::root(self.architecture).display()));
+            dependencies.env("DEB_HOST_ARCH", self.architecture.name());
+        }
         dependencies.current_dir(directory).arg("-O").arg(tree.join("usr/bin/shoal"));
         let found = process::output(&mut dependencies)?;
         let found = found.trim().strip_prefix("shlibs:Depends=");

@@ -1,6 +1,6 @@
 //! Checks for missing Debian packages and installs them.
 
-use crate::process;
+use crate::{architecture::Architecture, process, workspace};
 use anyhow::{Context as _, bail};
 use std::{
     collections::HashSet,
@@ -102,16 +102,13 @@ pub(crate) fn unpack_from(
         format!("{} has no source of Debian's packages: {}", distribution(), packages.join(", "))
     })?;
     let apt = empty(&directory.join("apt"))?;
-    let (list, cache) = (apt.join("sources.list"), apt.join("cache"));
-    fs::create_dir_all(apt.join("lists/partial"))?;
-    fs::create_dir_all(cache.join("archives/partial"))?;
+    let list = apt.join("sources.list");
     fs::write(&list, format!("deb {archive} {release} main\n"))?;
-    let options = [
+    let mut options = own_lists(&apt)?;
+    options.extend([
         format!("-oDir::Etc::sourcelist={}", list.display()),
         "-oDir::Etc::sourceparts=/dev/null".to_owned(),
-        format!("-oDir::State::lists={}", apt.join("lists").display()),
-        format!("-oDir::Cache={}", cache.display()),
-    ];
+    ]);
     process::run(Command::new("apt-get").args(&options).args(["update", "-q"]))?;
     let download = empty(&directory.join("download"))?;
     fetch(packages, &download, &options)?;
@@ -119,8 +116,64 @@ pub(crate) fn unpack_from(
     extract(&download, directory)
 }
 
+/// What this machine's sources offer for an architecture. The lists are below `target/apt`, and
+/// apt's own stay unchanged.
+pub(crate) struct Lists {
+    options: Vec<String>,
+}
+
+impl Lists {
+    /// Refreshes the lists.
+    pub(crate) fn of(architecture: Architecture) -> anyhow::Result<Self> {
+        let name = architecture.name();
+        let mut options = own_lists(&workspace::root().join("target/apt").join(name))?;
+        options.extend([
+            format!("-oAPT::Architecture={name}"),
+            format!("-oAPT::Architectures={name}"),
+            "-oDir::State::status=/dev/null".to_owned(),
+        ]);
+        if let Err(error) =
+            process::run(Command::new("apt-get").args(&options).args(["update", "-qq"]))
+        {
+            println!("{error:#}; continuing with the existing lists.");
+        }
+        Ok(Self { options })
+    }
+
+    /// Returns the names of the packages that begin with a prefix.
+    pub(crate) fn names(&self, prefix: &str) -> anyhow::Result<Vec<String>> {
+        let mut apt = Command::new("apt-cache");
+        let found =
+            process::output(apt.args(&self.options).args(["search", "--names-only", prefix]))?;
+        let names = found.lines().filter_map(|line| line.split(' ').next());
+        Ok(names.filter(|name| name.starts_with(prefix)).map(str::to_owned).collect())
+    }
+
+    /// Downloads packages into a new directory.
+    pub(crate) fn download(&self, packages: &[&str], directory: &Path) -> anyhow::Result<()> {
+        fetch(packages, &empty(directory)?, &self.options)
+    }
+
+    /// Like [`unpack`].
+    pub(crate) fn unpack(&self, package: &str, directory: &Path) -> anyhow::Result<()> {
+        let download = directory.join("download");
+        self.download(&[package], &download)?;
+        extract(&download, directory)
+    }
+}
+
+/// Returns the options by which apt keeps its lists in this directory.
+fn own_lists(apt: &Path) -> anyhow::Result<Vec<String>> {
+    fs::create_dir_all(apt.join("lists/partial"))?;
+    fs::create_dir_all(apt.join("cache/archives/partial"))?;
+    Ok(vec![
+        format!("-oDir::State::lists={}", apt.join("lists").display()),
+        format!("-oDir::Cache={}", apt.join("cache").display()),
+    ])
+}
+
 /// Creates an empty directory, replacing an existing one.
-fn empty(directory: &Path) -> anyhow::Result<PathBuf> {
+pub(crate) fn empty(directory: &Path) -> anyhow::Result<PathBuf> {
     if directory.exists() {
         fs::remove_dir_all(directory)?;
     }

@@ -68,10 +68,15 @@ pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
 
 /// Returns the version that a `shoal` program reports.
 pub(crate) fn version_of(program: &Path) -> anyhow::Result<semver::Version> {
-    let printed = output(Command::new(program).arg("--version"))?;
+    version_by(Command::new(program))
+}
+
+/// The same for a command that runs such a program.
+pub(crate) fn version_by(mut program: Command) -> anyhow::Result<semver::Version> {
+    let name = line(&program);
+    let printed = output(program.arg("--version"))?;
     let version = printed.trim().strip_prefix("shoal ").and_then(|version| version.parse().ok());
-    version
-        .with_context(|| format!("{} is no shoal program: it says {printed:?}", program.display()))
+    version.with_context(|| format!("{name} is no shoal program: it says {printed:?}"))
 }
 
 /// Returns the command line as a user would type it.

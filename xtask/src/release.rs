@@ -44,6 +44,8 @@ enum Step {
     Version,
     /// Installation, upgrade from the earlier release and back, removal
     Packages,
+    /// The packages for arm64
+    Arm64,
     /// Clusters with nodes of both versions
     Mixed,
     /// The tests that depend on the kernel, on the oldest supported one
@@ -99,6 +101,7 @@ fn arguments(step: Step, options: &Options, program: Option<&Path>) -> Option<Ve
             let static_program = options.given.static_program.as_deref();
             (&["package", "--check", "--earlier", earlier], program, static_program)
         }
+        Step::Arm64 => (&["package", "--arch", "arm64"], None, None),
         Step::Mixed => {
             (&["test", "--clusters=1", "--filter", "upgrade", "--earlier", earlier], program, None)
         }
@@ -193,6 +196,7 @@ mod tests {
         let lines: Vec<String> = Step::value_variants().iter().filter_map(line).collect();
         let expected = [
             "package --check --earlier last-release --program=FILE --static-program=FILE",
+            "package --arch arm64",
             "test --clusters=1 --filter upgrade --earlier last-release --program=FILE",
             "vm --kernel 6.1",
             "vm --kernel 6.1 --demo --program=FILE",

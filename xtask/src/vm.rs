@@ -1,9 +1,12 @@
 //! Runs the kernel-dependent tests, or the demo, on a Debian kernel in a virtual machine without
 //! KVM. The kernel is not installed. All files are below `target/vm`.
 
+pub(crate) mod host;
+
 use crate::{
+    architecture::Architecture,
     docker, object,
-    packages::{self, Package},
+    packages::{self, Lists, Package},
     process, setup,
     test::{self, TestProgram},
     workspace,
@@ -37,12 +40,15 @@ const PROGRAMS: [&str; 12] = [
     "readlink", "tar",
 ];
 /// Kernel modules that are needed to mount the root file system.
-const ROOT_MODULES: [&str; 2] = ["virtio_pci", "virtio_blk"];
+const ROOT_MODULES: [&str; 3] = ["virtio_pci", "virtio_blk", "ext4"];
 /// Prefix of the virtual machine's last line, followed by the number of failures.
 const END: &str = "VM-END ";
 /// Size of the disk image. The file is sparse.
 const DISK: &str = "4G";
 const MEMORY: &str = "3G";
+const TWO_PROCESSORS: [&str; 4] = ["-accel", "tcg,thread=multi", "-smp", "2"];
+/// After this time a virtual machine counts as hung, and is ended.
+const LIMIT: &str = "2h";
 
 /// tcpdump drops its privileges and needs its own user.
 const PASSWD: &str = "root:x:0:0::/root:/bin/bash\ntcpdump:x:100:100::/:/bin/false\n";
@@ -85,13 +91,7 @@ pub(crate) fn run(
     if std::env::consts::ARCH != "x86_64" {
         bail!("the virtual machine needs an x86-64 host");
     }
-    packages::install(&[
-        Package::new("qemu-system-x86", "the virtual machine"),
-        Package::new("e2fsprogs", "makes its disk"),
-        Package::new("kmod", "loads modules in it"),
-        Package::new("cpio", "packs its first file system"),
-        Package::new("util-linux", "namespaces for the demo's nodes"),
-    ])?;
+    prepare(Architecture::Amd64)?;
     if demo.is_some() {
         setup::build(setup::Purpose::Demo, false)?;
     } else {
@@ -99,7 +99,8 @@ pub(crate) fn run(
         object::provide()?;
     }
     let directory = workspace::root().join("target/vm").join(version);
-    let kernel = Kernel::fetch(version, &directory)?;
+    let kernel =
+        Kernel::fetch(version, Architecture::Amd64, &Lists::of(Architecture::Amd64)?, &directory)?;
     let root = Root::make(&kernel, &directory.join("root"))?;
     let job = match demo {
         Some(demo) => root.demo(demo)?,
@@ -114,28 +115,46 @@ pub(crate) fn run(
     process::run(
         mkfs.args(["-q", "-E", "root_owner=0:0", "-d"]).arg(&root.path).arg(&disk).arg(DISK),
     )?;
-    let initrd = initrd(&kernel, &directory)?;
-    boot(&kernel, &initrd, &disk)
+    let busybox = process::find("busybox").context("there is no busybox")?;
+    let initrd = initrd(&kernel, &busybox, &directory)?;
+    boot(&kernel, &TWO_PROCESSORS, &initrd, &disk)
+}
+
+fn prepare(architecture: Architecture) -> anyhow::Result<()> {
+    let qemu = match architecture {
+        Architecture::Amd64 => "qemu-system-x86",
+        Architecture::Arm64 => "qemu-system-arm",
+    };
+    packages::install(&[
+        Package::new(qemu, "the virtual machine"),
+        Package::new("e2fsprogs", "makes its disk"),
+        Package::new("kmod", "loads modules in it"),
+        Package::new("cpio", "packs its first file system"),
+        Package::new("util-linux", "namespaces for the demo's nodes"),
+    ])
 }
 
 /// An unpacked kernel package.
 struct Kernel {
     directory: PathBuf,
     release: String,
+    architecture: Architecture,
 }
 
 impl Kernel {
     /// Downloads and unpacks the newest matching kernel, unless it is there already.
-    fn fetch(version: &str, directory: &Path) -> anyhow::Result<Self> {
+    fn fetch(
+        version: &str,
+        architecture: Architecture,
+        lists: &Lists,
+        directory: &Path,
+    ) -> anyhow::Result<Self> {
         let prefix = format!("linux-image-{version}.");
-        let mut offered = offered(&prefix)?;
-        if offered.is_empty() {
-            packages::refresh()?;
-            offered = self::offered(&prefix)?;
-        }
-        let Some(package) = offered.pop() else {
+        let suffix = format!("-cloud-{}", architecture.name());
+        let offered = lists.names(&prefix)?.into_iter().filter(|name| name.ends_with(&suffix));
+        let Some(package) = offered.max_by_key(|name| numbers(name)) else {
             bail!(
-                "{} offers no package {prefix}*-cloud-amd64: name another version, or add a source \
+                "{} offers no package {prefix}*{suffix}: name another version, or add a source \
                  that has it (6.1 is in Debian 12, 6.12 in its backports)",
                 packages::distribution()
             );
@@ -143,38 +162,28 @@ impl Kernel {
         let unpacked = directory.join(&package);
         if !unpacked.exists() {
             println!("Downloading {package}: it is unpacked below target/vm, not installed.");
-            let new = directory.join("new");
-            // An interrupted run may have left this directory.
-            if new.exists() {
-                fs::remove_dir_all(&new)?;
-            }
-            packages::unpack(&package, &new)?;
+            let new = packages::empty(&directory.join("new"))?;
+            lists.unpack(&package, &new)?;
             fs::rename(&new, &unpacked)?;
         }
         let release = package.trim_start_matches("linux-image-").to_owned();
-        Ok(Self { directory: unpacked, release })
+        Ok(Self { directory: unpacked, release, architecture })
     }
 
     fn image(&self) -> PathBuf {
         self.directory.join("boot").join(format!("vmlinuz-{}", self.release))
     }
 
-    fn modules(&self) -> PathBuf {
+    /// Copies the modules into a root file system.
+    fn copy_modules(&self, root: &Path) -> anyhow::Result<()> {
         // Debian 13 moved the modules to /usr.
         let places = ["lib/modules", "usr/lib/modules"].map(|p| self.directory.join(p));
         let place = places.iter().find(|p| p.is_dir()).unwrap_or(&places[0]);
-        place.join(&self.release)
+        let to = root.join("lib/modules");
+        fs::create_dir_all(&to)?;
+        process::run(Command::new("cp").arg("-a").arg(place.join(&self.release)).arg(to))?;
+        process::run(Command::new("/usr/sbin/depmod").arg("-b").arg(root).arg(&self.release))
     }
-}
-
-/// Returns the cloud kernel packages whose names have this prefix, the newest last.
-fn offered(prefix: &str) -> anyhow::Result<Vec<String>> {
-    let names = process::output(Command::new("apt-cache").args(["pkgnames", prefix]))?;
-    let clouds = names.lines().filter(|name| name.ends_with("-cloud-amd64"));
-    let mut offered: Vec<String> =
-        clouds.filter(|name| packages::is_offered(name)).map(str::to_owned).collect();
-    offered.sort_by_key(|name| numbers(name));
-    Ok(offered)
 }
 
 /// Returns the numbers in a package's name, which order its versions.
@@ -193,16 +202,14 @@ impl Root {
         if path.exists() {
             fs::remove_dir_all(path)?;
         }
-        for directory in ["bin", "dev", "etc", "lib/modules", "proc", "root", "run", "sys", "tmp"] {
+        for directory in ["bin", "dev", "etc", "proc", "root", "run", "sys", "tmp"] {
             fs::create_dir_all(path.join(directory))?;
         }
         fs::create_dir(path.join("var"))?;
         // Programs look for named network namespaces in /var/run.
         symlink("/run", path.join("var/run"))?;
         let root = Self { path: path.to_owned() };
-        let mut copy = Command::new("cp");
-        process::run(copy.arg("-a").arg(kernel.modules()).arg(path.join("lib/modules")))?;
-        process::run(Command::new("/usr/sbin/depmod").arg("-b").arg(path).arg(&kernel.release))?;
+        kernel.copy_modules(path)?;
         for program in PROGRAMS {
             let here =
                 ["/bin", "/sbin", "/usr/bin", "/usr/sbin"].map(|d| Path::new(d).join(program));
@@ -288,8 +295,9 @@ impl Root {
     }
 }
 
-/// Packs the initrd, which loads the disk's modules and switches to the root file system.
-fn initrd(kernel: &Kernel, directory: &Path) -> anyhow::Result<PathBuf> {
+/// Packs the initrd, which loads the disk's modules and switches to the root file system. The modules
+/// are those of `root` in the directory.
+fn initrd(kernel: &Kernel, busybox: &Path, directory: &Path) -> anyhow::Result<PathBuf> {
     let root = directory.join("initrd.root");
     if root.exists() {
         fs::remove_dir_all(&root)?;
@@ -297,7 +305,7 @@ fn initrd(kernel: &Kernel, directory: &Path) -> anyhow::Result<PathBuf> {
     for name in ["bin", "dev", "mnt"] {
         fs::create_dir_all(root.join(name))?;
     }
-    fs::copy(process::find("busybox").context("there is no busybox")?, root.join("bin/busybox"))?;
+    fs::copy(busybox, root.join("bin/busybox"))?;
     let mut init =
         "#!/bin/busybox sh\nexport PATH=/bin\nbusybox mount -t devtmpfs dev /dev\n".to_owned();
     let mut seen = BTreeSet::new();
@@ -332,11 +340,23 @@ fn pack(root: &Path, packed: &Path) -> anyhow::Result<()> {
 }
 
 /// Runs the virtual machine, prints its output, and reads the result from the last line.
-fn boot(kernel: &Kernel, initrd: &Path, disk: &Path) -> anyhow::Result<()> {
-    let mut qemu = Command::new("qemu-system-x86_64");
-    qemu.args(["-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2", "-m", MEMORY])
+fn boot(kernel: &Kernel, processors: &[&str], initrd: &Path, disk: &Path) -> anyhow::Result<()> {
+    let (board, console): (&[&str], _) = match kernel.architecture {
+        Architecture::Amd64 => (&["-cpu", "max"], "ttyS0"),
+        // The processor of a Raspberry Pi 4.
+        Architecture::Arm64 => (&["-machine", "virt", "-cpu", "cortex-a72"], "ttyAMA0"),
+    };
+    let mut qemu = Command::new("timeout");
+    qemu.args(["--foreground", LIMIT, &format!("qemu-system-{}", kernel.architecture.machine())])
+        .args(board)
+        .args(processors)
+        .args(["-m", MEMORY])
         .args(["-display", "none", "-monitor", "none", "-serial", "stdio", "-nic", "none"])
-        .args(["-no-reboot", "-append", "console=ttyS0 quiet panic=-1"])
+        .args([
+            "-no-reboot",
+            "-append",
+            &format!("console={console} quiet panic=-1 mitigations=off"),
+        ])
         .arg("-kernel")
         .arg(kernel.image())
         .arg("-initrd")
@@ -344,11 +364,8 @@ fn boot(kernel: &Kernel, initrd: &Path, disk: &Path) -> anyhow::Result<()> {
         .arg("-drive")
         .arg(format!("file={},format=raw,if=virtio,cache=unsafe", disk.display()));
     println!("Booting Linux {} without KVM: slow.", kernel.release);
-    let mut machine = qemu
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .spawn()
-        .context("cannot start qemu-system-x86_64")?;
+    let mut machine =
+        qemu.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context("cannot start qemu")?;
     let mut failed = None;
     for line in BufReader::new(machine.stdout.take().expect("it is piped")).split(b'\n') {
         let line = String::from_utf8_lossy(&line?).trim_end().to_owned();

@@ -1,7 +1,8 @@
 //! Installs the packages in bare Debian roots, with an upgrade from an earlier version and back.
 
-use super::{Packer, copy_files, packaging, packed_program, program, version};
+use super::{Packer, copy_files, directory, packaging, packed_program, program, version};
 use crate::{
+    architecture::Architecture,
     docker,
     earlier::{self, Earlier},
     packages::{self, Package},
@@ -11,6 +12,7 @@ use anyhow::ensure;
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 /// Debian releases in which the package is checked.
@@ -22,7 +24,6 @@ const PACKAGING: [&str; 2] = ["xtask/packaging", "packaging"];
 /// Runs `check.sh` in each root. Without `earlier` the same files stand in for an earlier version.
 pub(super) fn run(packer: &Packer, earlier: Option<&Earlier>) -> anyhow::Result<()> {
     packages::install(&[
-        Package::new("mmdebstrap", "makes bare Debian roots"),
         Package::new("busybox-static", "the image of the first service is made of it"),
         Package::new("iproute2", "connects the host with an outside client"),
     ])?;
@@ -32,8 +33,9 @@ pub(super) fn run(packer: &Packer, earlier: Option<&Earlier>) -> anyhow::Result<
     };
     let docker = docker::client()?;
     for release in RELEASES {
+        let root = debian_root(release, release, packer.architecture, &[])?;
         let mut check = process::as_root(Path::new("/bin/bash"), &[])?;
-        check.arg(packaging().join("check.sh")).arg(root(packer, release)?).arg(&old);
+        check.arg(packaging().join("check.sh")).arg(root).arg(&old);
         check.arg(packer.file("shoal", "deb")).arg(packer.file("shoal", "tar.xz"));
         process::run(check.arg(&docker))?;
     }
@@ -53,7 +55,7 @@ fn installable(packer: &Packer, earlier: &Earlier) -> anyhow::Result<PathBuf> {
     };
     let program = earlier.program()?;
     let Some(files) = files else { return Ok(program) };
-    pack(packer, &program, &files, &version::of_program(&program, "0")?)
+    pack(packer, &program, &files, &version::of_program(Command::new(&program), "0")?)
 }
 
 /// Packs a program as an earlier version, apart from the packages that are published.
@@ -66,20 +68,34 @@ fn pack(packer: &Packer, program: &Path, files: &Path, version: &str) -> anyhow:
     let directory = packer.empty("earlier")?;
     let old = Packer { directory, version: version.to_owned(), ..packer.clone() };
     let tree = old.empty("tree")?;
-    program::strip(program, &tree)?;
+    program::strip(packer.architecture, program, &tree)?;
     copy_files(files, &tree)?;
     old.pack(&tree, files, "none")
 }
 
-/// Returns the archive of a bare Debian root, which is made once.
-fn root(packer: &Packer, release: &str) -> anyhow::Result<PathBuf> {
-    let root = packer.directory.join(release).with_extension("tar");
+/// Returns the archive of a bare Debian root with systemd and some packages. It is made once for
+/// each `name`.
+pub(crate) fn debian_root(
+    name: &str,
+    release: &str,
+    architecture: Architecture,
+    more: &[&str],
+) -> anyhow::Result<PathBuf> {
+    let root = directory(architecture).join(name).with_extension("tar");
     if !root.exists() {
+        let mut tools = vec![Package::new("mmdebstrap", "makes bare Debian roots")];
+        if !architecture.is_native() {
+            tools.push(Package::new("arch-test", "tells it which programs qemu runs here"));
+        }
+        packages::install(&tools)?;
         println!("Making a bare Debian root ({release}): some minutes.");
+        fs::create_dir_all(directory(architecture))?;
         let incomplete = root.with_extension("incomplete");
+        let included = [&["systemd-sysv", "ca-certificates"], more].concat().join(",");
         let mut make = process::as_root(Path::new("/usr/bin/mmdebstrap"), &[])?;
         make.args(["--quiet", "--variant=minbase", "--format=tar"])
-            .arg("--include=systemd-sysv,ca-certificates")
+            .arg(format!("--architectures={}", architecture.name()))
+            .arg(format!("--include={included}"))
             .arg(release)
             .arg(&incomplete);
         process::run(&mut make)?;

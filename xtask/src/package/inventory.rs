@@ -1,6 +1,6 @@
 //! The crates in the program: a bill of materials, and their licences.
 
-use crate::{process, workspace};
+use crate::{architecture::Architecture, process, workspace};
 use anyhow::Context as _;
 use serde_json::{Value, json};
 use std::{
@@ -22,10 +22,10 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
-    pub(super) fn read() -> anyhow::Result<Self> {
+    pub(super) fn read(architecture: Architecture) -> anyhow::Result<Self> {
         // Only `cargo tree` knows which optional dependencies this program has.
         let tree = ["tree", "--package=shoal", "--edges=normal,no-proc-macro", "--prefix=none"];
-        let tree = process::output(&mut cargo(&tree))?;
+        let tree = process::output(cargo(&tree).args(["--target", &architecture.rust_target()]))?;
         let metadata = process::output(&mut cargo(&["metadata", "--format-version=1"]))?;
         Self::parse(&tree, &serde_json::from_str(&metadata)?)
     }

@@ -1,7 +1,7 @@
 //! Builds the program for the packages, and separates it from its symbols.
 
-use super::read;
-use crate::{object, process, setup, workspace};
+use super::{cross, read};
+use crate::{architecture::Architecture, object, packages, process, setup, workspace};
 use anyhow::{Context as _, ensure};
 use std::{
     fs,
@@ -11,7 +11,7 @@ use std::{
 
 /// Debian packages of the libraries that are part of the static program, and whose licence (LGPL)
 /// is passed on with it.
-const STATIC_LIBRARIES: [&str; 2] = ["libc6-dev", "libseccomp-dev"];
+pub(super) const STATIC_LIBRARIES: [&str; 2] = ["libc6-dev", "libseccomp-dev"];
 const LGPL: &str = "/usr/share/common-licenses/LGPL-2.1";
 
 /// How the program gets glibc and libseccomp.
@@ -25,13 +25,17 @@ pub(super) enum Linking {
 
 /// Builds the program in a target directory of its own, as other paths in it would make cargo
 /// compile everything again. Both kinds share all crates but the last, and the returned path.
-pub(super) fn build(directory: &Path, linking: Linking) -> anyhow::Result<PathBuf> {
+pub(super) fn build(
+    directory: &Path,
+    architecture: Architecture,
+    linking: Linking,
+) -> anyhow::Result<PathBuf> {
     setup::run(setup::Purpose::Build)?;
     object::provide()?;
     let mut sysroot = Command::new("rustc");
     sysroot.current_dir(workspace::root()).args(["--print", "sysroot"]);
     let sysroot = process::output(&mut sysroot)?;
-    let target = directory.join("build");
+    let mut target = directory.join("build");
     let mut cargo = Command::new(env!("CARGO"));
     cargo
         .current_dir(workspace::root())
@@ -43,9 +47,13 @@ pub(super) fn build(directory: &Path, linking: Linking) -> anyhow::Result<PathBu
         // They would replace the flags above.
         .env_remove("RUSTFLAGS")
         .env_remove("CARGO_ENCODED_RUSTFLAGS");
+    if !architecture.is_native() {
+        cross::set_target(architecture, Path::new(sysroot.trim()), &mut cargo)?;
+        target.push(architecture.rust_target());
+    }
+    cargo.args(["--", "-L"]).arg(libraries(directory, architecture, linking)?);
     if linking == Linking::Static {
-        cargo.args(["--", "-Ctarget-feature=+crt-static", "-Crelocation-model=static", "-L"]);
-        cargo.arg(static_libseccomp(directory)?);
+        cargo.args(["-Ctarget-feature=+crt-static", "-Crelocation-model=static"]);
     }
     process::run(&mut cargo)?;
     let program = target.join("release/shoal");
@@ -57,47 +65,76 @@ pub(super) fn build(directory: &Path, linking: Linking) -> anyhow::Result<PathBu
     Ok(program)
 }
 
-/// Returns a directory with libseccomp's archive alone. The linker prefers a shared library that is
-/// in the same directory.
-fn static_libseccomp(directory: &Path) -> anyhow::Result<PathBuf> {
-    let found = process::output(Command::new("cc").arg("-print-file-name=libseccomp.a"))?;
-    let alone = directory.join("static-libraries");
-    fs::create_dir_all(&alone)?;
-    fs::copy(found.trim(), alone.join("libseccomp.a"))
-        .context("cannot copy libseccomp.a, which is in the package libseccomp-dev")?;
+/// Returns a directory with the libraries that the linker would not choose by itself. It prefers a
+/// shared library to an archive beside it. The cross compiler has no libseccomp, and its glibc gets
+/// no security updates.
+fn libraries(
+    directory: &Path,
+    architecture: Architecture,
+    linking: Linking,
+) -> anyhow::Result<PathBuf> {
+    let (root, files): (_, &[&str]) = match (architecture.is_native(), linking) {
+        (true, Linking::Dynamic) => ("/".into(), &[]),
+        (true, Linking::Static) => ("/".into(), &["libseccomp.a"]),
+        (false, Linking::Dynamic) => (cross::root(architecture), &["libseccomp.so"]),
+        (false, Linking::Static) => (cross::root(architecture), &["libseccomp.a", "libc.a"]),
+    };
+    let alone = packages::empty(&directory.join("linked-libraries"))?;
+    for name in files {
+        let file = root.join("usr/lib").join(architecture.triplet()).join(name);
+        fs::copy(&file, alone.join(name))
+            .with_context(|| format!("cannot copy {}", file.display()))?;
+    }
     Ok(alone)
 }
 
 /// Returns versions, authors and licence of the libraries in the static program.
-pub(super) fn licences_of_static_libraries() -> anyhow::Result<String> {
+pub(super) fn licences_of_static_libraries(architecture: Architecture) -> anyhow::Result<String> {
     let mut text = "The program contains these libraries, as Debian builds them from the named \
         source packages.\n`cargo xtask package` in Shoal's sources links it with other versions.\n"
         .to_owned();
     for package in STATIC_LIBRARIES {
         let format = "--showformat=\\n${source:Package} ${source:Version}\\n\\n";
-        text += &process::output(Command::new("dpkg-query").args(["--show", format, package]))?;
+        let (dpkg, argument) = match architecture.is_native() {
+            true => ("dpkg-query", package.into()),
+            false => ("dpkg-deb", cross::package(architecture, package)?),
+        };
+        text += &process::output(Command::new(dpkg).args(["--show", format]).arg(argument))?;
         text += &read(&Path::new("/usr/share/doc").join(package).join("copyright"))?;
     }
     Ok(text + "\n" + &read(Path::new(LGPL))?)
 }
 
 /// Puts the program without symbols into a tree. Returns its size.
-pub(super) fn strip(program: &Path, tree: &Path) -> anyhow::Result<u64> {
+pub(super) fn strip(
+    architecture: Architecture,
+    program: &Path,
+    tree: &Path,
+) -> anyhow::Result<u64> {
     let stripped = tree.join("usr/bin/shoal");
-    objcopy("--strip-all", program, &stripped)?;
+    objcopy(architecture, "--strip-all", program, &stripped)?;
     Ok(stripped.metadata()?.len())
 }
 
 /// Puts the program's symbols into a tree, where debuggers and profilers look for them.
-pub(super) fn keep_symbols(program: &Path, tree: &Path) -> anyhow::Result<()> {
+pub(super) fn keep_symbols(
+    architecture: Architecture,
+    program: &Path,
+    tree: &Path,
+) -> anyhow::Result<()> {
     let notes = process::output(Command::new("readelf").arg("--notes").arg(program))?;
     let id = notes.lines().find_map(|line| line.trim().strip_prefix("Build ID: "));
     let (first, rest) = id.context("the linker gave the program no build id")?.split_at(2);
     let symbols = tree.join(format!("usr/lib/debug/.build-id/{first}/{rest}.debug"));
-    objcopy("--only-keep-debug", program, &symbols)
+    objcopy(architecture, "--only-keep-debug", program, &symbols)
 }
 
-fn objcopy(mode: &str, program: &Path, to: &Path) -> anyhow::Result<()> {
+fn objcopy(
+    architecture: Architecture,
+    mode: &str,
+    program: &Path,
+    to: &Path,
+) -> anyhow::Result<()> {
     fs::create_dir_all(to.parent().context("a file is in a directory")?)?;
-    process::run(Command::new("objcopy").arg(mode).arg(program).arg(to))
+    process::run(architecture.tool("objcopy").arg(mode).arg(program).arg(to))
 }

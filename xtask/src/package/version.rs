@@ -2,11 +2,11 @@
 
 use crate::{process, workspace};
 use semver::Version;
-use std::path::Path;
+use std::process::Command;
 
 /// Returns Debian's version for a program. `time` stands in for that of an unknown commit.
-pub(super) fn of_program(program: &Path, time: &str) -> anyhow::Result<String> {
-    let version = process::version_of(program)?;
+pub(super) fn of_program(program: Command, time: &str) -> anyhow::Result<String> {
+    let version = process::version_by(program)?;
     let committed = workspace::git(&["log", "-1", "--format=%ct", &format!("{}^!", version.build)]);
     Ok(debian(&version, committed.as_deref().unwrap_or(time)))
 }
@@ -25,7 +25,7 @@ fn debian(version: &Version, time: &str) -> String {
 
 /// Whether dpkg takes `new` for an upgrade of `old`.
 pub(super) fn rises(old: &str, new: &str) -> bool {
-    let mut dpkg = std::process::Command::new("dpkg");
+    let mut dpkg = Command::new("dpkg");
     process::run(dpkg.args(["--compare-versions", old, "lt", new])).is_ok()
 }
 
