@@ -10,6 +10,7 @@ use crate::{
 use anyhow::{Context as _, bail, ensure};
 use std::{
     env, fs,
+    net::Ipv4Addr,
     path::{Path, PathBuf},
     process,
     sync::{
@@ -163,6 +164,46 @@ impl Cluster {
             self.wire.join(node, Segment::Nodes, *index)?;
         }
         Ok(())
+    }
+
+    /// Puts a router in front of a node. The router takes the node's place and IPv4 address, and the
+    /// node gets `private` in a /24, and no IPv6 address. The router translates what the node sends,
+    /// and forwards these ports (protocol, outside, inside), but only for clients on the other side.
+    pub fn behind_router(
+        &self,
+        index: usize,
+        private: Ipv4Addr,
+        forwarded: &[(&str, u16, u16)],
+    ) -> anyhow::Result<Host> {
+        let node = &self.nodes[index];
+        let router = Host::start(&format!("router{}", index + 1), &self.guardian, "")?;
+        self.wire.leave(node)?;
+        self.wire.join(&router, Segment::Nodes, index)?;
+        let gateway = Ipv4Addr::from_bits((private.to_bits() & !0xff) + 1);
+        let forward = |(protocol, outside, inside): &(&str, u16, u16)| {
+            format!(
+                "nft add rule nat in iif eth0 {protocol} dport {outside} dnat {private}:{inside}\n"
+            )
+        };
+        let forwarded: String = forwarded.iter().map(forward).collect();
+        router.script(&format!(
+            "echo 1 >/proc/sys/net/ipv4/ip_forward\n\
+             ip link add lan type veth peer name eth0 netns {}\n\
+             ip address add {gateway}/24 dev lan\n\
+             ip link set lan up\n\
+             nft add table nat\n\
+             nft 'add chain nat in {{ type nat hook prerouting priority -100; }}'\n\
+             nft 'add chain nat out {{ type nat hook postrouting priority 100; }}'\n\
+             nft add rule nat out oif eth0 masquerade\n\
+             {forwarded}",
+            node.holder()
+        ))?;
+        node.script(&format!(
+            "ip address add {private}/24 dev eth0\n\
+             ip link set eth0 up\n\
+             ip route add default via {gateway}"
+        ))?;
+        Ok(router)
     }
 
     /// Disconnects a node from the network. It continues to run.

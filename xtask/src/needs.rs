@@ -51,6 +51,7 @@ const PACKAGES: [(&str, &str, Users); 20] = [
     ("nftables", "a host's firewall", &["tests: edge::"]),
     ("wireguard-tools", "sets up the other WireGuard", &[CLUSTERS, OVERLAY]),
     ("tshark", "reads captures of the tunnel with the keys", &[OVERLAY]),
+    ("nftables", "translates addresses in front of nodes", &[CLUSTERS]),
     ("libfaketime", "sets the clock of one daemon", &[CLUSTERS]),
     ("rclone", "a third-party volume plugin", PLUGINS),
     ("fuse3", "mounts volumes for rclone", PLUGINS),

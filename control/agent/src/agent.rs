@@ -75,9 +75,13 @@ pub struct AgentConfig {
     pub listen: SocketAddr,
     /// Address and port at which other nodes reach this node's control port.
     pub control_addr: SocketAddr,
-    /// Address at which other nodes reach this node's overlay port.
+    /// Address at which this node reaches its own manager, if it has one.
+    pub own_manager: SocketAddr,
+    /// Address and port at which other nodes reach this node's overlay. A router may translate them.
+    pub overlay_endpoint: SocketAddr,
+    /// The host's own address that the overlay uses.
     pub data_path_addr: IpAddr,
-    /// UDP port of the overlay.
+    /// UDP port that the overlay is bound to.
     pub data_path_port: u16,
 }
 
@@ -110,8 +114,9 @@ impl Agent {
             Err(LinksError::NoSuchAddress(address)) => {
                 tracing::error!(
                     %address,
-                    "this host has lost the address by which the other nodes know it: give it the \
-                     address again, or let it leave the cluster and join with its new one"
+                    "this host has lost the address by which the other nodes know it: unless it \
+                     follows the new one by itself, give it the address again, or let it leave the \
+                     cluster and join with its new one"
                 );
                 FIRST_MTU
             }
@@ -126,6 +131,8 @@ impl Agent {
             uplink_mtu,
         };
         let (plane, status) = config.plane.join(settings).await?;
+        let public = config.overlay_endpoint.ip();
+        plane.set_public_address(Some(public).filter(|public| *public != config.data_path_addr));
         let mut reported =
             NodeDescription { accepts_aes: status.accepts_aes, ..config.description.clone() };
         inventory::describe_volumes(runtime.volumes(), &mut reported);
@@ -159,8 +166,9 @@ impl Agent {
             tls: watch::Sender::default(),
             description: context.reported.clone(),
             public_key: status.public_key,
-            data_path_addr: config.data_path_addr.to_string(),
-            data_path_port: config.data_path_port,
+            data_path_addr: public.to_string(),
+            data_path_port: config.overlay_endpoint.port(),
+            own_manager: Some((config.control_addr, config.own_manager)),
         };
         config.plane.set_managers(Arc::new(session_config.clone()));
         let data_root = config.state_dir.parent().unwrap_or(&config.state_dir).to_owned();

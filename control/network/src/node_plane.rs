@@ -105,7 +105,7 @@ enum Owner {
 pub struct ClusterSettings<'a> {
     /// Id of this node.
     pub node_id: String,
-    /// Address at which other nodes reach this node's overlay port.
+    /// The host's own address that the overlay uses.
     pub data_path_addr: IpAddr,
     /// UDP port of the overlay.
     pub data_path_port: u16,

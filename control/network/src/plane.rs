@@ -112,8 +112,10 @@ struct DesiredState {
     table: Arc<NodeTable>,
     local: Endpoints,
     node: NodeLinks,
-    /// The address that other nodes know. `None` without a cluster.
+    /// The host's own address that the overlay uses. `None` without a cluster.
     data_path_addr: Option<IpAddr>,
+    /// The address that other nodes know in its place, if a router translates it.
+    public_address: Option<IpAddr>,
     uplink: Option<String>,
     /// The node's address on the uplink.
     uplink_address: Option<IpAddr>,
@@ -147,7 +149,7 @@ pub(crate) enum PlaneNode {
     /// In a cluster.
     Member {
         node_id: String,
-        /// Address at which other nodes reach its overlay port.
+        /// The host's own address that the overlay uses.
         data_path_addr: IpAddr,
         /// The ports at which it listens for other nodes.
         own_ports: Vec<PortKey>,
@@ -197,6 +199,7 @@ impl Plane {
                 local,
                 node: NodeLinks { node_id, own_ports, ..NodeLinks::default() },
                 data_path_addr,
+                public_address: None,
                 uplink: None,
                 uplink_address: None,
                 unresponsive: BTreeSet::new(),
@@ -261,6 +264,12 @@ impl Plane {
     /// The generation of the applied table.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
+    }
+
+    /// Sets the address of a router at which other machines reach this node. Must be called before
+    /// [`Plane::run`].
+    pub fn set_public_address(&self, address: Option<IpAddr>) {
+        self.desired.lock().public_address = address;
     }
 
     /// Sets the table that the manager sent. If the same content is applied already, only the
@@ -441,8 +450,9 @@ impl Plane {
             };
             let table = with_own_networks(&table, local);
             let named = with_containers(&table, local, &node.node_id);
+            let own = desired.public_address.or_else(|| desired.host_address());
             let net = NetTable {
-                zone: public_zone(&table, node, desired.host_address(), local),
+                zone: public_zone(&table, node, own, local),
                 ..net_table(*generation, &named, node.overlay_mtu, local)
             };
             let table = without_node_local(&table);

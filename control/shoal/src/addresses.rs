@@ -1,5 +1,5 @@
 //! Parses addresses as users write them: `ADDRESS` or `INTERFACE`, with `:PORT` or without.
-use shoal_links::{HOST_VETH_PEER, HostAddress, Links};
+use shoal_links::{HOST_VETH_PEER, HostAddress, Links, is_global_unicast};
 use shoal_model::{ControlError, ErrorKind};
 use std::{
     io,
@@ -38,7 +38,7 @@ pub(crate) fn listen_for(advertised: IpAddr, listen: SocketAddr) -> SocketAddr {
 }
 
 /// The address at which other nodes reach this one: as given, else the listening address, else the
-/// host's only address.
+/// host's only address. One that is given need not be the host's: a router may translate it.
 pub(crate) async fn advertise(
     links: &Links,
     text: &str,
@@ -62,32 +62,58 @@ pub(crate) async fn advertise(
         ));
     }
     // Loopback suits a swarm of one node, which then does not depend on the host's other addresses.
-    if ip.is_loopback() {
-        return Ok(SocketAddr::new(ip, port.unwrap_or(listen.port())));
-    }
-    let mine = all(links).await?;
-    if !mine.iter().any(|a| a.address == ip) {
+    if !ip.is_loopback() && !is_global_unicast(ip) {
         return Err(invalid(format!(
-            "advertise address {ip} is not an address of this host; the overlay needs one of {}",
-            mine.iter().map(|a| a.address.to_string()).collect::<Vec<_>>().join(", ")
+            "other hosts cannot connect to the advertise address {ip}: choose one that is not \
+             link-local, multicast or broadcast"
         )));
     }
     Ok(SocketAddr::new(ip, port.unwrap_or(listen.port())))
 }
 
-/// The overlay's address, as given.
+/// The address at which other nodes reach the overlay, as given, and its port if one is given.
 pub(crate) async fn data_path(
     links: &Links,
     text: &str,
     listen: SocketAddr,
-) -> Result<IpAddr, ControlError> {
-    let (host, _) = split(text)?;
+) -> Result<(IpAddr, Option<u16>), ControlError> {
+    let (host, port) = split(text)?;
     if host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
         return Err(invalid(
-            "data path address must be a non-zero IP address or network interface (without a port number)",
+            "data path address must be a non-zero IP address or network interface (with optional port number)",
         ));
     }
-    Ok(advertise(links, text, listen).await?.ip())
+    Ok((advertise(links, text, listen).await?.ip(), port))
+}
+
+/// Whether an interface of this host has the address.
+pub(crate) async fn is_own(links: &Links, address: IpAddr) -> Result<bool, ControlError> {
+    Ok(address.is_loopback() || all(links).await?.iter().any(|own| own.address == address))
+}
+
+/// The host's own address behind `public`, which a router translates: the one that it listens on,
+/// else that on its route to the managers or to the router's other side. `None` if the host has
+/// `public` itself, or no address at all.
+pub(crate) async fn behind(
+    links: &Links,
+    public: IpAddr,
+    listen: SocketAddr,
+    managers: &[SocketAddr],
+) -> Result<Option<IpAddr>, ControlError> {
+    if is_own(links, public).await? {
+        return Ok(None);
+    }
+    let bound = Some(listen.ip()).filter(|ip| is_global_unicast(*ip));
+    let routed = || on_route_to(&[managers, &[SocketAddr::new(public, CONTROL_PORT)]].concat());
+    match bound.or_else(routed) {
+        Some(own) => Ok(Some(own)),
+        None => links.likely_address(&EXCLUDED_DEVICES).await.map_err(unknown),
+    }
+}
+
+/// The interface that `text` names, unless that is an address.
+pub(crate) fn interface(text: &str) -> Option<String> {
+    split(text).ok().map(|(host, _)| host).filter(|host| host.parse::<IpAddr>().is_err())
 }
 
 /// Addresses of the managers to join, given as `HOST[:PORT]`. Host names are resolved.
@@ -105,18 +131,20 @@ pub(crate) async fn remotes(texts: &[String]) -> Result<Vec<SocketAddr>, Control
 /// This host's address on its route to the first manager that it has a route to, preferably by
 /// IPv4, like [`advertise`]. `None` if that manager is on this host.
 pub(crate) fn on_route_to(managers: &[SocketAddr]) -> Option<IpAddr> {
-    let own = |manager: &SocketAddr| {
-        let any: IpAddr = match manager.is_ipv4() {
-            true => Ipv4Addr::UNSPECIFIED.into(),
-            false => Ipv6Addr::UNSPECIFIED.into(),
-        };
-        // Connecting a UDP socket selects its address, and sends nothing.
-        let socket = UdpSocket::bind((any, 0)).ok()?;
-        socket.connect(manager).ok()?;
-        socket.local_addr().ok().map(|own| own.ip())
-    };
     let (v4, v6): (Vec<_>, Vec<_>) = managers.iter().partition(|manager| manager.is_ipv4());
-    v4.into_iter().chain(v6).find_map(own).filter(|own| !own.is_loopback())
+    v4.into_iter().chain(v6).find_map(source_for).filter(|own| !own.is_loopback())
+}
+
+/// This host's address on its route to `to`. `None` without a route.
+pub(crate) fn source_for(to: &SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr = match to.is_ipv4() {
+        true => Ipv4Addr::UNSPECIFIED.into(),
+        false => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    // Connecting a UDP socket selects its address, and sends nothing.
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(to).ok()?;
+    socket.local_addr().ok().map(|own| own.ip())
 }
 
 /// The request is valid, and may succeed later: the name may be new, or the name server may be down.

@@ -1,6 +1,6 @@
 //! Gathers the facts by which a host is judged before it creates or joins a cluster. Nothing is
 //! changed: ports are bound for a moment, and managers are only asked for their time.
-use crate::{docker_host::docker_presence, membership::Host};
+use crate::{docker_host::docker_presence, membership::Host, record::Record};
 use anyhow::Result;
 use futures_util::future::join_all;
 use ipnetwork::Ipv4Network;
@@ -26,28 +26,27 @@ const MIN_PREFIX: u8 = 2;
 /// cgroup controllers that limit containers.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
-/// Gathers the facts for a node that listens on `listen` and whose overlay has the address
-/// `data_path`.
+/// Gathers the facts for a node with the addresses in `record`.
 pub(crate) async fn gather(
     host: &Host,
     request: &HostCheckRequest,
     managers: Vec<SocketAddr>,
-    listen: SocketAddr,
-    data_path: IpAddr,
+    record: &Record,
 ) -> Result<HostFacts, ControlError> {
     let is_new = managers.is_empty();
     let managers = join_all(managers.into_iter().map(probe)).await;
     let (missing, busy_ports, docker) = block_in_place(|| {
         let missing = shoal_lb::check_host().into_iter();
         let missing = missing.map(|problem| (problem.what, problem.remedy)).collect();
-        (missing, busy_ports(listen, request.data_path_port), docker_presence())
+        (missing, busy_ports(record.listen(), request.data_path_port), docker_presence())
     });
-    let uplink = host.links.uplink_for(data_path).await.ok();
+    let uplink = host.links.uplink_for(record.local()).await.ok();
     Ok(HostFacts {
         hostname: host.daemon.hostname.clone(),
         missing,
         missing_controllers: missing_controllers(&enabled_controllers()),
         busy_ports,
+        translated: record.local.map(|local| (record.data_path, local)),
         uplink: uplink.map(|uplink| (uplink.ifname, uplink.mtu)),
         pools: if is_new { pools(&request.default_addr_pool) } else { Vec::new() },
         subnet_size: if request.subnet_size == 0 { SUBNET_SIZE } else { request.subnet_size },

@@ -3,11 +3,13 @@
 //!
 //! One lock serialises init, join and leave. All other calls use the present membership without it.
 //! A join has a task of its own, which may outlast the call ([`join_task`]). Each member has a task
-//! that applies the role and certificate that the cluster requires ([`crate::role`]).
+//! that applies the role and certificate that the cluster requires ([`crate::role`]). One task
+//! follows the host's address ([`following`]).
 
 mod balancing;
 mod diagnosis;
 mod errors;
+mod following;
 mod forced;
 mod join;
 mod join_state;
@@ -160,7 +162,12 @@ impl Membership {
             server: Arc::clone(&self.host.server),
             listen: record.listen(),
             control_addr: record.advertise,
-            data_path_addr: record.data_path,
+            own_manager: record.own_manager(),
+            data_path_addr: record.local(),
+            overlay_endpoint: SocketAddr::new(
+                record.data_path,
+                record.public_port.unwrap_or(record.data_path_port),
+            ),
             data_path_port: record.data_path_port,
         };
         let agent = match Agent::start(config, self.host.runtime.clone()).await {

@@ -49,5 +49,6 @@ fn saved_session(data_root: &Path) -> Option<SessionConfig> {
     let state_dir = data_root.join("swarm");
     let record = Record::load(&state_dir).ok()??;
     let certificate = CertificateDir::new(data_root).load().ok()??;
-    Some(SessionConfig::saved(&state_dir, certificate, &record.managers))
+    let session = SessionConfig::saved(&state_dir, certificate, &record.managers);
+    Some(session.with_own_manager(record.advertise, record.own_manager()))
 }

@@ -7,7 +7,7 @@ use shoal_common::{Durability, replace_file};
 use std::{
     fs,
     io::ErrorKind,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
 };
 
@@ -19,12 +19,31 @@ pub(crate) struct Record {
     pub(crate) listen: Option<SocketAddr>,
     /// Address at which other nodes reach this one. The port is the control port.
     pub(crate) advertise: SocketAddr,
-    /// Address of the overlay.
+    /// Address at which other nodes reach the overlay.
     pub(crate) data_path: IpAddr,
-    /// UDP port of the overlay.
+    /// UDP port that the overlay is bound to.
     pub(crate) data_path_port: u16,
+    /// UDP port at which other nodes reach the overlay, if a router translates it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) public_port: Option<u16>,
+    /// The host's own address, if a router translates `data_path`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) local: Option<IpAddr>,
+    /// Where the advertised address is from. `None`: it was given, and stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) origin: Option<Origin>,
     /// Managers known when it joined. The agent has the present ones.
     pub(crate) managers: Vec<SocketAddr>,
+}
+
+/// Where a node has found the address that it advertises.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Origin {
+    /// On its route to the managers.
+    Route,
+    /// On the interface with this name.
+    Interface(String),
 }
 
 fn file(state_dir: &Path) -> PathBuf {
@@ -36,6 +55,23 @@ impl Record {
     pub(crate) fn listen(&self) -> SocketAddr {
         let any = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), CONTROL_PORT);
         listen_for(self.advertise.ip(), self.listen.unwrap_or(any))
+    }
+
+    /// Address at which this node reaches its own manager. Few routers lead a host to its own public
+    /// address.
+    pub(crate) fn own_manager(&self) -> SocketAddr {
+        let listen = self.listen();
+        let ip = match listen.ip() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            bound => bound,
+        };
+        SocketAddr::new(ip, listen.port())
+    }
+
+    /// The host's own address that the overlay uses.
+    pub(crate) fn local(&self) -> IpAddr {
+        self.local.unwrap_or(self.data_path)
     }
 
     pub(crate) fn load(state_dir: &Path) -> Result<Option<Record>> {

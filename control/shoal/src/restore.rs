@@ -133,25 +133,25 @@ async fn record(
     let advertise = match (&arguments.advertise_addr, &present, backup.address()) {
         (Some(text), ..) => addresses::advertise(&links, text, listen).await?,
         (None, Some(present), _) => present.advertise,
-        (None, None, Some(earlier)) => {
-            match addresses::advertise(&links, &earlier.to_string(), listen).await {
-                Ok(same) => same,
-                // Another host has another address.
-                Err(_) => only_address(&links, listen).await?,
-            }
-        }
-        (None, None, None) => only_address(&links, listen).await?,
+        (None, None, Some(earlier)) if addresses::is_own(&links, earlier.ip()).await? => earlier,
+        // Another host has another address.
+        (None, None, _) => only_address(&links, listen).await?,
     };
-    let data_path = match (&arguments.data_path_addr, &present) {
-        (Some(text), _) => addresses::advertise(&links, text, listen).await?.ip(),
-        (None, Some(present)) if arguments.advertise_addr.is_none() => present.data_path,
-        _ => advertise.ip(),
+    let (data_path, public_port) = match (&arguments.data_path_addr, &present) {
+        (Some(text), _) => addresses::data_path(&links, text, listen).await?,
+        (None, Some(present)) if arguments.advertise_addr.is_none() => {
+            (present.data_path, present.public_port)
+        }
+        _ => (advertise.ip(), None),
     };
     Ok(Record {
         listen: Some(addresses::listen_for(advertise.ip(), listen)),
         advertise,
         data_path,
         data_path_port: backup.data_path_port()?,
+        public_port,
+        local: addresses::behind(&links, data_path, listen, &[]).await?,
+        origin: None,
         managers: vec![advertise],
     })
 }

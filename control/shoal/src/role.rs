@@ -255,7 +255,7 @@ async fn start_manager(
     let config = context.of_manager(member);
     if member.start_error().is_none() {
         let managers = manager_addresses(member);
-        if managers.iter().all(|addr| *addr == member.record.advertise) {
+        if managers.iter().all(|addr| *addr == member.record.own_manager()) {
             let lost = format!(
                 "Its data in {} is gone, and no other manager is known: restore a backup of this \
                  directory, or use \"docker swarm leave --force\" and make a new swarm.",
@@ -344,7 +344,9 @@ fn manager_addresses(member: &Member) -> Vec<SocketAddr> {
     let own = member.record.advertise;
     let mut all: Vec<SocketAddr> = member.agent.managers().into_iter().map(|(_, a)| a).collect();
     all.sort_by_key(|addr| *addr == own);
-    all
+    all.into_iter()
+        .map(|addr| if addr == own { member.record.own_manager() } else { addr })
+        .collect()
 }
 
 /// Removes the Raft store.

@@ -249,7 +249,7 @@ pub fn choose_advertise_address(addresses: &[HostAddress]) -> Result<&HostAddres
 }
 
 /// Whether other hosts may reach the address: neither host-local, link-local nor multicast.
-pub(crate) fn is_global_unicast(address: IpAddr) -> bool {
+pub fn is_global_unicast(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(a) => {
             !(a.is_loopback()

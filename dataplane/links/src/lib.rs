@@ -35,7 +35,7 @@ pub use error::LinksError;
 pub use events::Events;
 pub use firewall::{PriorityTag, set_firewall_rules};
 pub use hops::NextHop;
-pub use host::{AdvertiseError, HostAddress, Uplink, choose_advertise_address};
+pub use host::{AdvertiseError, HostAddress, Uplink, choose_advertise_address, is_global_unicast};
 pub use links::Links;
 pub use netns::{NetNs, namespaces};
 pub use routes::{HostRoutes, RouteSource, Routes, is_routed, route_to};

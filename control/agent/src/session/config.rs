@@ -63,6 +63,8 @@ pub struct SessionConfig {
     pub(crate) public_key: String,
     pub(crate) data_path_addr: String,
     pub(crate) data_path_port: u16,
+    /// The address that this node advertises, and the one at which it reaches its own manager.
+    pub(crate) own_manager: Option<(SocketAddr, SocketAddr)>,
 }
 
 /// What the managers require of a node's TLS.
@@ -96,6 +98,7 @@ impl SessionConfig {
             public_key,
             data_path_addr: String::new(),
             data_path_port: 0,
+            own_manager: None,
         }
     }
 
@@ -112,6 +115,11 @@ impl SessionConfig {
             selector: Arc::new(Mutex::new(ManagerSelector::new(saved, managers))),
             ..SessionConfig::new(certificate, &[], NodeDescription::default(), String::new())
         }
+    }
+
+    /// Lets a manager connect to itself at `local` instead of the address that it advertises.
+    pub fn with_own_manager(self, advertised: SocketAddr, local: SocketAddr) -> SessionConfig {
+        SessionConfig { own_manager: Some((advertised, local)), ..self }
     }
 
     /// Whether this node knows a manager on another node.
@@ -171,6 +179,9 @@ impl SessionConfig {
     ) -> Result<Channel> {
         let certificate = self.certificate.borrow().clone();
         let tls = client_config(certificate.trust(), Some(&certificate))?;
+        let is_manager = certificate.identity().role == Role::Manager;
+        let own = self.own_manager.filter(|(advertised, _)| is_manager && *advertised == manager);
+        let manager = own.map_or(manager, |(_, local)| local);
         let limit = CONNECT_TIMEOUT.max(max_retry_delay / 4);
         let began = Instant::now();
         let channel = connect_within(limit, None, manager, tls).await?;

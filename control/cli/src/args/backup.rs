@@ -28,7 +28,7 @@ pub struct SwarmRestore {
     /// Listen address (format: "<ip|interface>[:port]"), if it is to change
     #[arg(long)]
     pub listen_addr: Option<String>,
-    /// Address or interface to use for data path traffic (format: "<ip|interface>"), if it is to change
+    /// Address or interface to use for data path traffic (format: "<ip|interface>[:port]"), if it is to change
     #[arg(long)]
     pub data_path_addr: Option<String>,
 }

@@ -146,7 +146,7 @@ pub struct MemberAddresses {
     /// Listen address (format: "<ip|interface>[:port]")
     #[arg(long, default_value = "0.0.0.0:2377")]
     pub listen_addr: String,
-    /// Address or interface to use for data path traffic (format: "<ip|interface>")
+    /// Address or interface to use for data path traffic (format: "<ip|interface>[:port]")
     #[arg(long, default_value = "", hide_default_value = true)]
     pub data_path_addr: String,
     /// Availability of the node

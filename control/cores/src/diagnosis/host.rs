@@ -2,7 +2,7 @@
 use super::{finding, reports};
 use ipnetwork::Ipv4Network;
 use shoal_model::{ClusterStatus, Fault, Finding, NearlyFullDisk, Severity, Timestamp};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Smallest MTU of an uplink, bytes. IPv6 needs 1280 (RFC 8200, section 5), and the tunnel 80.
 const MIN_UPLINK_MTU: u32 = 1_360;
@@ -45,6 +45,8 @@ pub struct HostFacts {
     pub missing_controllers: Vec<String>,
     /// Ports that the node needs and another program uses, as `2377/tcp`.
     pub busy_ports: Vec<String>,
+    /// An address that the node is to advertise and the host does not have, and the host's own.
+    pub translated: Option<(IpAddr, IpAddr)>,
     /// Name and MTU of the interface to the other nodes.
     pub uplink: Option<(String, u32)>,
     /// Address pools of the new cluster; empty for a host that joins one.
@@ -100,6 +102,15 @@ pub fn check_host(facts: &HostFacts, now: Timestamp) -> ClusterStatus {
                 "stop it{swarm}; `ss -lnp 'sport = :{number}'` names it; or choose another port with \
                  {option}"
             ),
+        );
+    }
+    // It may as well be a typing error.
+    if let Some((public, own)) = facts.translated {
+        add(
+            Severity::Notice,
+            Fault::PortBlocked,
+            format!("{public} is no address of this host, so it is taken for that of a router"),
+            format!("let the router forward the control port and the data path port to {own}"),
         );
     }
     if let Some((name, mtu)) = facts.uplink.as_ref().filter(|(_, mtu)| *mtu < MIN_UPLINK_MTU) {

@@ -38,14 +38,14 @@ impl Diagnosis for Membership {
         self.not_member()?;
         let text = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let managers = remotes(&request.remote_addrs).await?;
-        let addresses = self.own_addresses(
+        let record = self.new_record(
             text(&request.listen_addr),
             text(&request.advertise_addr),
             text(&request.data_path_addr),
             &managers,
         );
-        let (listen, _, data_path) = addresses.await?;
-        let facts = host_check::gather(&self.host, &request, managers, listen, data_path).await?;
+        let record = record.await?;
+        let facts = host_check::gather(&self.host, &request, managers, &record).await?;
         Ok(check_host(&facts, now()))
     }
 }

@@ -32,7 +32,8 @@ impl Membership {
             changed.push("--listen-addr");
         }
         if let Some(text) = request.data_path_addr.as_deref().filter(|text| !text.is_empty())
-            && data_path(links, text, member.listen()).await? != record.data_path
+            && data_path(links, text, member.listen()).await?
+                != (record.data_path, record.public_port)
         {
             changed.push("--data-path-addr");
         }

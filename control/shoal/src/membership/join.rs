@@ -7,9 +7,11 @@ use super::{
     join_task::{JoinRequest, JoinTask},
 };
 use crate::{
-    addresses::{advertise, data_path, listen, listen_for, on_route_to, remotes},
+    addresses::{
+        advertise, behind, data_path, interface, listen, listen_for, on_route_to, remotes,
+    },
     host_check::DATA_PATH_PORT,
-    record::Record,
+    record::{Origin, Record},
     role,
 };
 use anyhow::Result;
@@ -17,11 +19,7 @@ use shoal_api::Swarm;
 use shoal_identity::{CertificateDir, NodeCertificate, chain};
 use shoal_manager::{InitRequest, Manager, ManagerConfig};
 use shoal_model::{Availability, ControlError, ErrorKind, Role, docker};
-use std::{
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::time::timeout;
 
 /// How long init and join wait until the leader has answered this node (Docker's
@@ -45,14 +43,15 @@ impl Membership {
             return Ok(node_id);
         }
         self.not_member()?;
-        let (listen, advertised, data_path) = self
-            .own_addresses(
+        let record = self
+            .new_record(
                 request.listen_addr.clone(),
                 request.advertise_addr.clone(),
                 request.data_path_addr.clone(),
                 &[],
             )
             .await?;
+        let (listen, advertised) = (record.listen(), record.advertise);
         self.check_control_ports(listen, advertised)?;
         // The manager refuses a number that is no port.
         let asked = request.data_path_port.filter(|port| *port != 0);
@@ -64,11 +63,9 @@ impl Membership {
         let node_id = manager.node_id().to_owned();
         let port = manager.store().read(|s| s.cluster.as_ref().map(|c| c.data_path_port));
         let record = Record {
-            listen: Some(listen),
-            advertise: advertised,
-            data_path,
             data_path_port: port.unwrap_or_default(),
             managers: vec![advertised],
+            ..record
         };
         let certificate = manager.certificate();
         let started = match self.save_state(&record, &certificate) {
@@ -142,28 +139,22 @@ impl Membership {
         let _changing = self.changing.lock().await;
         self.not_member()?;
         let managers = remotes(&request.remote_addrs.unwrap_or_default()).await?;
-        let (listen, advertised, data_path) = self
-            .own_addresses(
+        let record = self
+            .new_record(
                 request.listen_addr,
                 request.advertise_addr,
                 request.data_path_addr,
                 &managers,
             )
             .await?;
-        if advertised.ip().is_loopback() || data_path.is_loopback() {
+        if record.advertise.ip().is_loopback() || record.data_path.is_loopback() {
             let text = "a node that joins others needs an address they can reach: choose another \
                         --advertise-addr";
             return Err(ControlError::new(ErrorKind::InvalidArgument, text));
         }
-        self.check_control_ports(listen, advertised)?;
-        let request = JoinRequest {
-            managers,
-            token: request.join_token.unwrap_or_default(),
-            availability,
-            listen,
-            advertise: advertised,
-            data_path,
-        };
+        self.check_control_ports(record.listen(), record.advertise)?;
+        let token = request.join_token.unwrap_or_default();
+        let request = JoinRequest { managers, token, availability, record };
         let membership = self.this.upgrade().expect("a membership is always in an Arc");
         let join_task = JoinTask::start(membership, request);
         let mut state = join_task.state();
@@ -208,30 +199,41 @@ impl Membership {
         self.start(record, certificate, (manager, None), None).await
     }
 
-    /// Listening address, advertised address and overlay address of a new member. If a node that
-    /// joins `managers` is not told what to advertise, it takes its address on the route to them.
-    pub(super) async fn own_addresses(
+    /// The record of a new member, without what only the managers know. If a node that joins
+    /// `managers` is not told what to advertise, it takes its address on the route to them.
+    pub(super) async fn new_record(
         &self,
         listen_addr: Option<String>,
         advertise_addr: Option<String>,
         data_path_addr: Option<String>,
         managers: &[SocketAddr],
-    ) -> Result<(SocketAddr, SocketAddr, IpAddr), ControlError> {
+    ) -> Result<Record, ControlError> {
         let links = &self.host.links;
         let listen = listen(links, &listen_addr.unwrap_or_default()).await?;
         let asked = advertise_addr.filter(|a| !a.is_empty());
         let asked = asked.or_else(|| self.host.default_advertise.clone());
-        let on_route = || {
-            let any = listen.ip().is_unspecified();
-            any.then(|| on_route_to(managers)).flatten().map(|own| own.to_string())
+        let any = listen.ip().is_unspecified();
+        let origin = match &asked {
+            Some(text) => interface(text).map(Origin::Interface),
+            None => Some(Origin::Route),
         };
+        let on_route = || any.then(|| on_route_to(managers)).flatten().map(|own| own.to_string());
         let asked = asked.or_else(on_route).unwrap_or_default();
         let advertised = advertise(links, &asked, listen).await?;
-        let data_path = match data_path_addr.filter(|a| !a.is_empty()) {
+        let (data_path, public_port) = match data_path_addr.filter(|a| !a.is_empty()) {
             Some(text) => data_path(links, &text, listen).await?,
-            None => advertised.ip(),
+            None => (advertised.ip(), None),
         };
-        Ok((listen_for(advertised.ip(), listen), advertised, data_path))
+        Ok(Record {
+            listen: Some(listen_for(advertised.ip(), listen)),
+            advertise: advertised,
+            data_path,
+            data_path_port: 0,
+            public_port,
+            local: behind(links, data_path, listen, managers).await?,
+            origin: origin.filter(|_| any),
+            managers: Vec::new(),
+        })
     }
 
     pub(super) fn not_member(&self) -> Result<(), ControlError> {

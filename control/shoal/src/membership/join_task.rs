@@ -9,11 +9,7 @@ use crate::record::Record;
 use shoal_agent::{Joined, join};
 use shoal_api::SwarmInfo;
 use shoal_model::{Availability, ControlError};
-use std::{
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -22,9 +18,8 @@ pub(super) struct JoinRequest {
     pub(super) managers: Vec<SocketAddr>,
     pub(super) token: String,
     pub(super) availability: Availability,
-    pub(super) listen: SocketAddr,
-    pub(super) advertise: SocketAddr,
-    pub(super) data_path: IpAddr,
+    /// Lacks what only the managers know.
+    pub(super) record: Record,
 }
 
 /// A join that runs or has ended.
@@ -40,7 +35,7 @@ impl JoinTask {
     pub(super) fn start(membership: Arc<Membership>, request: JoinRequest) -> JoinTask {
         let (sender, state) = watch::channel(JoinState::new());
         let stop = CancellationToken::new();
-        let advertise = request.advertise;
+        let advertise = request.record.advertise;
         let task = tokio::spawn(run(membership, request, sender, stop.clone()));
         JoinTask { advertise, state, stop, task }
     }
@@ -85,11 +80,9 @@ async fn run(
     let joined = stop.run_until_cancelled(request.certificate(&state)).await.flatten();
     let Some(joined) = joined else { return };
     let record = Record {
-        listen: Some(request.listen),
-        advertise: request.advertise,
-        data_path: request.data_path,
         data_path_port: joined.data_path_port,
         managers: vec![joined.manager],
+        ..request.record
     };
     let started = membership.start_joined(record, joined.certificate, &request.managers).await;
     if let Err(error) = started {

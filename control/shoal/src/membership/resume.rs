@@ -4,7 +4,7 @@
 //! the single containers of this node must not wait for a repair. Tasks, traffic and DNS go on as
 //! without a daemon. A tokio task tries again until the membership is resumed or the node leaves.
 
-use super::{Host, Membership, errors::is_locked};
+use super::{Host, Membership, errors::is_locked, following};
 use crate::record::Record;
 use anyhow::{Context, Result};
 use parking_lot::{Mutex, RwLock};
@@ -63,6 +63,7 @@ impl Membership {
         if let Err(error) = resumed {
             membership.suspend(&error).await;
         }
+        tokio::spawn(following::run(Arc::downgrade(&membership)));
         membership
     }
 
@@ -79,7 +80,7 @@ impl Membership {
         }
     }
 
-    async fn suspend(&self, error: &anyhow::Error) {
+    pub(super) async fn suspend(&self, error: &anyhow::Error) {
         tracing::error!(
             "the node cannot resume its membership of the swarm; trying again: {error:#}"
         );

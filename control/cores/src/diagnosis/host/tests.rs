@@ -37,6 +37,12 @@ const HOST_CASES: &[HostCase] = &[
         "--data-path-port",
     ),
     (
+        |f| f.translated = Some(([203, 0, 113, 5].into(), [192, 168, 1, 2].into())),
+        Severity::Notice,
+        Fault::PortBlocked,
+        "data path port to 192.168.1.2",
+    ),
+    (
         |f| f.uplink = Some(("wg0".to_owned(), 1_280)),
         Severity::Warning,
         Fault::SmallMtu,
