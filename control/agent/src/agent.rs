@@ -135,6 +135,8 @@ impl Agent {
         plane.set_public_address(Some(public).filter(|public| *public != config.data_path_addr));
         let mut reported =
             NodeDescription { accepts_aes: status.accepts_aes, ..config.description.clone() };
+        // After an error they follow later.
+        reported.host_networks = config.plane.host_networks().await.unwrap_or_default();
         inventory::describe_volumes(runtime.volumes(), &mut reported);
         let context = Arc::new(RunnerContext {
             reported: watch::Sender::new(reported),
@@ -189,6 +191,11 @@ impl Agent {
             "its inventory",
             (context.runtime.volumes().clone(), plane.clone(), session_config.description.clone()),
             |(volumes, plane, description)| inventory::follow(volumes, plane, description),
+        ));
+        tasks.spawn(supervised(
+            "the host's networks",
+            (Arc::clone(&config.plane), session_config.description.clone()),
+            |(plane, description)| inventory::follow_host(plane, description),
         ));
         tasks.spawn(supervised(
             "unresponsive nodes",

@@ -1,9 +1,10 @@
-//! Keeps the node's description up to date with its volumes, its volume drivers and its tunnel.
+//! Keeps the node's description up to date with its volumes, its volume drivers, its tunnel and its
+//! host's networks.
 //!
 //! The agent reports a new volume to the managers at once, so that a restarted task is placed where
 //! its data is. A node without volumes and plugins sends nothing after its first message.
 use shoal_model::{DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, NodeDescription, Plugin, PluginKind};
-use shoal_network::Plane;
+use shoal_network::{NodePlane, Plane};
 use shoal_volumes::Volumes;
 use std::{fs, path::Path, sync::Arc, time::Duration};
 use tokio::{
@@ -16,6 +17,10 @@ use tokio::{
 const PLUGIN_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Shortest time between two updates. Each is an entry of the managers' Raft log.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
+/// Shortest time between two readings of the host's routes.
+const ROUTES_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause is at least this many times as long as a reading, for a router with very many.
+const ROUTES_PAUSE_FACTOR: u32 = 50;
 /// Maximum length of the names of disposable volumes together, so that the managers accept the
 /// description. Further ones count as worth keeping.
 const MAX_DISPOSABLE_BYTES: usize = 64 << 10;
@@ -107,6 +112,25 @@ pub(crate) async fn follow(
             _ = changes.changed() => {}
             () = sleep_until(next_poll) => {}
         }
+    }
+}
+
+/// Follows the host's routes and resolvers. Never returns.
+pub(crate) async fn follow_host(
+    plane: Arc<NodePlane>,
+    description: watch::Sender<NodeDescription>,
+) {
+    let mut pause = ROUTES_POLL_INTERVAL;
+    loop {
+        sleep(pause).await;
+        let began = Instant::now();
+        match plane.host_networks().await {
+            Ok(read) => {
+                description.send_if_modified(|d| replace(&mut d.host_networks, read));
+            }
+            Err(error) => tracing::debug!("the managers do not learn the host's routes: {error:#}"),
+        }
+        pause = ROUTES_POLL_INTERVAL.max(began.elapsed() * ROUTES_PAUSE_FACTOR);
     }
 }
 

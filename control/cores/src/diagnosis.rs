@@ -10,6 +10,7 @@
 //! | `paths` | which node is to blame when several paths have a problem |
 //! | `services` | services whose tasks do not run, and updates that have failed |
 //! | `ports` | published ports that a node uses itself |
+//! | `overlaps` | networks with addresses that the hosts use |
 //! | `volumes` | tasks that wait for a volume, or run on another copy of it |
 //! | `own_node` | a node that cannot ask a manager |
 //! | `host` | a host that is to become a node |
@@ -20,6 +21,7 @@ mod firewall;
 mod host;
 mod nodes;
 mod oom_kills;
+mod overlaps;
 mod own_node;
 mod paths;
 mod ports;
@@ -54,6 +56,7 @@ pub type HealthReports = BTreeMap<String, Arc<NodeHealth>>;
 pub fn cluster_status(state: &State, health: &HealthReports, now: Timestamp) -> ClusterStatus {
     let mut findings = reports::findings(state, health, now);
     findings.extend(ports::findings(state, |_| true));
+    findings.extend(overlaps::findings(state));
     let comparisons = Cell::new(services::MAX_COMPARISONS);
     let volumes = Volumes::of(state);
     let (mut running_tasks, mut stopped) = (0, BTreeSet::new());

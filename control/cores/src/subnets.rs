@@ -163,29 +163,35 @@ fn requested_v6(state: &State, text: &str, net: Ipv6Network) -> Result<Ipv6Netwo
     }
 }
 
-/// The lowest free subnet without a node's own address, if there is one. By such a subnet no
-/// container would reach the hosts that the node shares a network with.
+/// The lowest free subnet that no node's host uses, if there is one. Otherwise the largest networks
+/// of the hosts are disregarded first: a VPN may have a route to the whole pool, and use little of it.
 fn free_v4(
     state: &State,
     spec: &docker::NetworkCreateRequest,
     pools: &[Ipv4Network],
     size: u8,
 ) -> Result<Ipv4Network, SubnetError> {
-    let of_networks = state
-        .networks_of_tasks()
-        .map(|n| (n.subnet.network().to_bits().into(), n.subnet.broadcast().to_bits().into()));
-    let of_tasks = conflicting_addresses(state, spec)
-        .map(|a| (u64::from(a.to_bits()), u64::from(a.to_bits())));
-    let taken: Vec<(u64, u64)> = of_networks.chain(of_tasks).collect();
-    let of_hosts = host_addresses(state).map(|a| (u64::from(a.to_bits()), u64::from(a.to_bits())));
-    let avoided = taken.iter().copied().chain(of_hosts).collect();
-    lowest_free(pools, size, avoided)
-        .or_else(|| lowest_free(pools, size, taken))
-        .ok_or_else(|| SubnetError::Exhausted { version: 4, size, pools: list(pools) })
+    let of_networks = state.networks_of_tasks().map(|n| n.subnet);
+    let of_tasks = conflicting_addresses(state, spec).map(Ipv4Network::from);
+    let taken: Vec<Ipv4Network> = of_networks.chain(of_tasks).collect();
+    let of_hosts = host_networks(state);
+    let prefixes: BTreeSet<u8> = of_hosts.iter().map(|network| network.prefix()).collect();
+    let avoiding = |shortest: u8| {
+        let avoided = of_hosts.iter().filter(|network| network.prefix() >= shortest);
+        lowest_free(pools, size, avoided.chain(&taken))
+    };
+    let free = prefixes.into_iter().chain([u8::MAX]).find_map(avoiding);
+    free.ok_or_else(|| SubnetError::Exhausted { version: 4, size, pools: list(pools) })
 }
 
-/// The lowest subnet of the pools that overlaps none of these ranges.
-fn lowest_free(pools: &[Ipv4Network], size: u8, mut taken: Vec<(u64, u64)>) -> Option<Ipv4Network> {
+/// The lowest subnet of the pools that overlaps none of these networks.
+pub(crate) fn lowest_free<'a>(
+    pools: &[Ipv4Network],
+    size: u8,
+    taken: impl Iterator<Item = &'a Ipv4Network>,
+) -> Option<Ipv4Network> {
+    let range = |n: &Ipv4Network| (n.network().to_bits().into(), n.broadcast().to_bits().into());
+    let mut taken: Vec<(u64, u64)> = taken.map(range).collect();
     let step = 1_u64 << (32 - u32::from(size.clamp(8, MAX_PREFIX_V4)));
     taken.sort();
     for pool in pools {
@@ -203,16 +209,19 @@ fn lowest_free(pools: &[Ipv4Network], size: u8, mut taken: Vec<(u64, u64)>) -> O
     None
 }
 
-/// The nodes' own addresses, by which other hosts know them.
-fn host_addresses(state: &State) -> impl Iterator<Item = Ipv4Addr> {
+/// The nodes' addresses, routes and resolvers.
+fn host_networks(state: &State) -> BTreeSet<Ipv4Network> {
     let of_nodes = state.nodes.values().flat_map(|node| {
         let data_path = node.overlay.endpoint.map(|endpoint| endpoint.ip());
-        [data_path, node.status.addr.parse().ok()]
+        let addresses = [data_path, node.status.addr.parse::<IpAddr>().ok()];
+        let reported = node.description.iter().flat_map(|d| d.host_networks.all());
+        addresses.into_iter().flatten().map(IpNetwork::from).chain(reported)
     });
-    of_nodes.flatten().filter_map(|address| match address {
-        IpAddr::V4(v4) => Some(v4),
-        IpAddr::V6(_) => None,
-    })
+    let v4 = of_nodes.filter_map(|network| match network {
+        IpNetwork::V4(v4) => Some(v4),
+        IpNetwork::V6(_) => None,
+    });
+    v4.collect()
 }
 
 /// Addresses in use outside of the present networks. Nodes' addresses do not conflict with the next

@@ -7,8 +7,9 @@ use shoal_identity::{
     Identity, JoinToken, NODE_VALIDITY, NodeCertificate, NodeKey, RootCa, RootCertificate, id,
 };
 use shoal_model::{
-    Availability, Change, Cluster, ControlError, ErrorKind, JoinTokens, Meta, Network, Node,
-    NodeOverlay, NodeState, NodeStatus, Object, Role, State, docker,
+    Availability, Change, Cluster, ControlError, ErrorKind, HostNetworks, JoinTokens, Meta,
+    Network, Node, NodeDescription, NodeOverlay, NodeState, NodeStatus, Object, Role, State,
+    docker,
 };
 use shoal_store::UnlockKey;
 use std::{collections::BTreeMap, net::Ipv6Addr, time::Duration};
@@ -38,6 +39,8 @@ pub struct InitRequest {
     pub request: docker::SwarmInitRequest,
     /// Whether the first node gets tasks.
     pub availability: Availability,
+    /// What its host reaches. The ingress network is made before the node reports that.
+    pub host_networks: HostNetworks,
 }
 
 /// A cluster that is not in a store yet.
@@ -145,7 +148,7 @@ pub(crate) fn create_with(
     first: FirstCertificate,
 ) -> Result<NewCluster, crate::ManagerError> {
     let FirstCertificate { root, root_key, certificate } = first;
-    let InitRequest { request, availability } = request;
+    let InitRequest { request, availability, host_networks } = request;
     let (address_pools, subnet_size) = pools(&request)?;
     let data_path_port = data_path_port(request.data_path_port)?;
     let mut spec = filled(request.spec.unwrap_or_default());
@@ -171,7 +174,6 @@ pub(crate) fn create_with(
         unlock_key,
         root_rotation: None,
     };
-    let ingress = ingress(&cluster)?;
     let node = Node {
         id: node_id,
         meta: Meta::default(),
@@ -193,6 +195,8 @@ pub(crate) fn create_with(
         attachments: vec![],
         tls: None,
     };
+    let description = Some(NodeDescription { host_networks, ..NodeDescription::default() });
+    let ingress = ingress(&cluster, Node { description, ..node.clone() })?;
     let objects = [
         Object::Cluster(Box::new(cluster)),
         Object::Network(Box::new(ingress)),
@@ -253,7 +257,7 @@ fn unique_local_pool() -> Ipv6Network {
     Ipv6Network::new(Ipv6Addr::from(bytes), 48).expect("48 is a prefix length of IPv6")
 }
 
-fn ingress(cluster: &Cluster) -> Result<Network, ControlError> {
+fn ingress(cluster: &Cluster, first: Node) -> Result<Network, ControlError> {
     let spec = docker::NetworkCreateRequest {
         name: "ingress".to_owned(),
         driver: Some("overlay".to_owned()),
@@ -265,6 +269,7 @@ fn ingress(cluster: &Cluster) -> Result<Network, ControlError> {
     };
     let mut state = State::default();
     state.cluster = Some(cluster.clone());
+    state.nodes.insert(first.id.clone(), first);
     let (subnet, subnet6) = allocate_subnet(&state, &spec).map_err(refused)?;
     let meta = Meta::default();
     Ok(Network { id: id::new(), meta, spec, ingress: true, subnet, subnet6 })

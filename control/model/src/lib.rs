@@ -18,6 +18,7 @@ mod findings;
 mod firewall;
 mod generic;
 pub mod gojson;
+mod host_networks;
 mod index;
 mod journal;
 mod key;
@@ -64,6 +65,7 @@ pub use findings::{
 };
 pub use firewall::{FirewallBypass, FirewallHealth, FirewallProgram, PortRange};
 pub use generic::GenericResource;
+pub use host_networks::HostNetworks;
 pub use index::WaitingTask;
 pub use key::IdKey;
 pub use load::Load;

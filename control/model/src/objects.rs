@@ -3,6 +3,7 @@ use crate::{
     dependency::Content,
     docker,
     generic::GenericResource,
+    host_networks::HostNetworks,
     network_requests::is_node_local,
     progress::{JobStatus, UpdateStatus},
     task::PublishedPort,
@@ -209,6 +210,9 @@ pub struct NodeDescription {
     /// Round trip to the leader when its session began, milliseconds, rounded down to a coarse step.
     #[serde(default)]
     pub round_trip_ms: u32,
+    /// What its host reaches outside the cluster.
+    #[serde(default, skip_serializing_if = "HostNetworks::is_empty")]
+    pub host_networks: HostNetworks,
 }
 
 /// A driver a node has.

@@ -37,6 +37,16 @@ pub trait DataPlane: Send + Sync + 'static {
     /// Removes a container's network namespace and interface, if they exist.
     async fn detach(&self, container: &str);
 
+    /// The networks that the host has routes to, and its resolvers.
+    async fn used_by_host(&self) -> Vec<ipnetwork::IpNetwork> {
+        Vec::new()
+    }
+
+    /// The address of some task or single container on the default bridge.
+    fn address_on_bridge(&self) -> Option<Ipv4Addr> {
+        None
+    }
+
     /// Ids of the attached single containers.
     fn attached(&self) -> Vec<String>;
 

@@ -7,6 +7,8 @@
 //!
 //! Tokio tasks: the loops of the node's own data plane, which end when the agent takes over, or
 //! with [`NodePlane::shutdown`]. Those of the cluster's data plane belong to the agent.
+mod host_networks;
+
 use crate::{
     Configuration, DataPlane, Endpoint, EndpointRequest, NetworkDefinition, NetworkRequest,
 };
@@ -558,6 +560,18 @@ impl DataPlane for NodePlane {
             }
             Err(error) => tracing::warn!(container, "cannot disconnect a container: {error:#}"),
         }
+    }
+
+    async fn used_by_host(&self) -> Vec<ipnetwork::IpNetwork> {
+        let read = self.host_networks().await.unwrap_or_else(|error| {
+            tracing::warn!("a network may get addresses that the host uses: {error:#}");
+            Default::default()
+        });
+        read.all().collect()
+    }
+
+    fn address_on_bridge(&self) -> Option<std::net::Ipv4Addr> {
+        self.recorded_on_bridge()
     }
 
     fn attached(&self) -> Vec<String> {

@@ -26,7 +26,7 @@ use shoal_common::short_id;
 use shoal_model::docker;
 use tokio::sync::broadcast;
 
-use self::addresses::{AddressPool, AddressSettings};
+use self::addresses::{AddressPool, AddressSettings, BridgeHost};
 use self::configuration::Configuration;
 use self::definition::{AddressSpace, PREDEFINED};
 use self::options::{DefaultOption, HOST_BINDING, ICC};
@@ -38,8 +38,6 @@ use file::{read, write};
 
 /// Name of the file in the daemon's directory.
 const FILE: &str = "networks.json";
-/// The kernel's table of routes.
-const ROUTES: &str = "/proc/net/route";
 /// Maximum number of a user's networks on a node. Docker has no limit.
 const MAX_NETWORKS: usize = 1_000;
 /// Events that a receiver may be behind. It loses the oldest ones if there are more.
@@ -142,7 +140,9 @@ impl OwnNetworks {
                 own
             }
         };
-        let mut bridge = default_bridge(hostname, addresses, &own);
+        let host =
+            BridgeHost { used: plane.used_by_host().await, present: plane.address_on_bridge() };
+        let mut bridge = default_bridge(hostname, addresses, &own, &host);
         let is_used = keep_addresses(&mut bridge, &*plane);
         if is_used && addresses.without_bridge {
             tracing::warn!(
@@ -269,12 +269,11 @@ impl OwnNetworks {
             return self.create_configuration(request, id).await;
         }
         let request = self.table.lock().configured(request)?;
-        let routes = tokio::fs::read_to_string(ROUTES).await.unwrap_or_default();
         let space = AddressSpace {
             pools: self.pools.clone(),
             used: all.iter().map(|network| network.subnet).collect(),
             used6: all.iter().filter_map(|network| network.subnet6).collect(),
-            routed: subnets::routed(&routes),
+            routed: self.plane.used_by_host().await,
         };
         let (candidates, warning) =
             definition::candidates(request, id.clone(), Utc::now(), &space)?;
@@ -438,12 +437,13 @@ fn default_bridge(
     hostname: &str,
     addresses: &AddressSettings,
     own: &[NetworkDefinition],
+    host: &BridgeHost,
 ) -> NetworkDefinition {
     // Differs between hosts, and is the same after a restart.
     let id = hex::encode(Sha256::digest(format!("{hostname} {BRIDGE}")));
     let used: Vec<Ipv4Network> = own.iter().map(|network| network.subnet).collect();
     let used6: Vec<Ipv6Network> = own.iter().filter_map(|network| network.subnet6).collect();
-    let (subnet, subnet6) = addresses.of_bridge(&id, &used, &used6);
+    let (subnet, subnet6) = addresses.of_bridge(&id, &used, &used6, host);
     let closed = addresses.closed.then(|| (ICC.to_owned(), false.to_string()));
     let binding = addresses.publish_at.map(|ip| (HOST_BINDING.to_owned(), ip.to_string()));
     NetworkDefinition {

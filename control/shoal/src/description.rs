@@ -74,7 +74,8 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         control_addr: None, // depends on the membership
         listen_port: None,
         round_trip_ms: 0,
-        accepts_aes: false, // the agent asks the tunnel
+        host_networks: Default::default(), // the agent reads them
+        accepts_aes: false,                // the agent asks the tunnel
     }
 }
 

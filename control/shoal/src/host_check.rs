@@ -3,7 +3,7 @@
 use crate::{docker_host::docker_presence, membership::Host, record::Record};
 use anyhow::Result;
 use futures_util::future::join_all;
-use ipnetwork::Ipv4Network;
+use ipnetwork::{IpNetwork, Ipv4Network};
 use shoal_agent::nearly_full_disk;
 use shoal_cores::{HostFacts, ManagerProbe};
 use shoal_identity::fetch_clock_offset;
@@ -11,7 +11,7 @@ use shoal_links::Links;
 use shoal_model::{ControlError, HostCheckRequest, Timestamp};
 use std::{
     fs, io,
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
 };
 use tokio::task::block_in_place;
 
@@ -21,8 +21,6 @@ pub(crate) const DATA_PATH_PORT: u16 = 51_820;
 const ADDRESS_POOL: &str = "10.0.0.0/8";
 /// Default prefix length of a subnet (Docker's).
 const SUBNET_SIZE: u8 = 24;
-/// Routes to larger networks are default routes, or the halves by which some VPNs replace them.
-const MIN_PREFIX: u8 = 2;
 /// cgroup controllers that limit containers.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
@@ -91,15 +89,9 @@ fn pools(requested: &[String]) -> Vec<Ipv4Network> {
 /// IPv4 networks that the host reaches by another route than the default one, each with its
 /// interface.
 async fn routes(links: &Links) -> Result<Vec<(Ipv4Network, String)>> {
-    let addresses = links.node_addresses(&[]).await?;
-    let interface = |index: u32| {
-        let address = addresses.iter().find(|address| address.ifindex == index);
-        address.map_or_else(|| format!("interface {index}"), |address| address.ifname.clone())
-    };
-    let routes = links.routes().await?.into_iter().filter_map(|((to, prefix), link)| {
-        let IpAddr::V4(to) = to else { return None };
-        let network = Ipv4Network::new(to, prefix).ok().filter(|_| prefix >= MIN_PREFIX)?;
-        Some((network, interface(link?)))
+    let routes = links.reached_networks().await?.into_iter().filter_map(|(to, link)| match to {
+        IpNetwork::V4(to) => Some((to, link)),
+        IpNetwork::V6(_) => None,
     });
     Ok(routes.collect())
 }

@@ -48,6 +48,13 @@ pub struct DomainResolver {
     resolver: SocketAddr,
 }
 
+impl DomainResolver {
+    /// The resolver's address.
+    pub fn address(&self) -> SocketAddr {
+        self.resolver
+    }
+}
+
 impl fmt::Display for DomainResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}={}", self.domain, self.resolver)

@@ -22,6 +22,7 @@ mod hops;
 mod host;
 mod links;
 mod netns;
+mod reached;
 mod routes;
 mod sockets;
 pub mod sysctl;

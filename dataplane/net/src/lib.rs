@@ -31,5 +31,6 @@ pub use client::{NetClient, NetClientError};
 pub use engine::EngineChoice;
 pub use process::{NetArguments, NetError, run};
 pub use protocol::{NetEndpoint, NetPeer, NetStatus, NetTable, PeerReport};
+pub use resolvers::host_resolvers;
 pub use shoal_dns::DomainResolver;
 pub use shoal_overlay::{DropReason, Offload};

@@ -17,6 +17,12 @@ pub(crate) fn of_host() -> Vec<SocketAddr> {
     })
 }
 
+/// The addresses of the host's resolvers, with those that systemd-resolved forwards to.
+pub fn host_resolvers() -> Vec<IpAddr> {
+    let behind = fs::read_to_string("/run/systemd/resolve/resolv.conf").unwrap_or_default();
+    of_host().into_iter().chain(parse(&behind, |_| None)).map(|resolver| resolver.ip()).collect()
+}
+
 /// Reads the `nameserver` lines. `index_of` returns the index of an interface. A link-local address
 /// has the interface's name or index after it: `fe80::1%eth0`.
 fn parse(text: &str, index_of: impl Fn(&str) -> Option<u32>) -> Vec<SocketAddr> {

@@ -1,4 +1,5 @@
-//! Nodes that advertise an address which is not their own, and nodes whose address changes.
+//! Nodes that advertise an address which is not their own, nodes whose address changes, and
+//! networks beside those of the hosts.
 
 use crate::{
     fixture::Scene,
@@ -95,4 +96,37 @@ fn a_worker_that_was_given_no_address_follows_a_changed_one_and_keeps_its_task()
     assert_eq!(scene.tasks("web", 2), tasks);
     worker.restart_daemon().unwrap();
     assert_eq!(advertised(), new);
+}
+
+#[test]
+fn new_networks_avoid_routes_and_resolvers_and_status_names_a_later_overlap() {
+    let cluster = Cluster::builder().without_daemons().start().unwrap();
+    let node = cluster.node(0);
+    shell(
+        node,
+        "ip route add 10.0.0.0/23 via 192.0.2.254 table 52\n\
+         ip route add 172.17.0.0/16 via 192.0.2.254 table 52\n\
+         ip route add 0.0.0.0/1 via 192.0.2.254\n\
+         ip route add 128.0.0.0/1 via 192.0.2.254",
+    );
+    node.set_resolver([10, 0, 3, 2].into()).unwrap();
+    node.start_daemon().unwrap();
+    cluster.form_swarm(1).unwrap();
+    let mut scene = Scene::on(&cluster);
+    scene.network("app", &[]);
+    shell(node, "ip route add 172.19.7.0/24 via 192.0.2.254 table 1000");
+    scene.docker(&["network", "create", "own"]);
+    let format = "{{(index .IPAM.Config 0).Subnet}}";
+    let subnets = ["ingress", "app", "bridge", "own"]
+        .map(|name| scene.docker(&["network", "inspect", "-f", format, name]));
+    assert_eq!(subnets, ["10.0.2.0/24", "10.0.4.0/24", "172.18.0.0/16", "172.20.0.0/16"]);
+    for (action, is_named) in [("add", true), ("del", false)] {
+        shell(node, &format!("ip route {action} 10.0.4.128/25 via 192.0.2.254"));
+        wait_for("the status to follow the route", patiently(), || {
+            let status = node.shoal(&["status"])?.stdout;
+            ensure!(status.contains("10.0.4.128/25") == is_named, "{status}");
+            Ok(())
+        })
+        .unwrap();
+    }
 }

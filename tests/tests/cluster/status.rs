@@ -348,11 +348,11 @@ fn a_host_whose_ports_or_addresses_are_taken_is_not_initialised() {
     assert!(refused.contains("another program uses port 2377/tcp"), "{refused}");
     drop(listener);
     let route = |action: &str| {
-        node.run(&["ip", "route", action, "10.0.0.0/16", "dev", "eth0"]).unwrap().ok().unwrap();
+        node.run(&["ip", "route", action, "10.0.0.0/8", "dev", "eth0"]).unwrap().ok().unwrap();
     };
     route("add");
     let refused = node.shoal(&init).unwrap().message().unwrap();
-    assert!(refused.contains("10.0.0.0/16 is in use on eth0"), "{refused}");
+    assert!(refused.contains("10.0.0.0/8 is in use on eth0"), "{refused}");
     route("del");
     node.shoal(&init).unwrap().ok().unwrap();
     healthy(&cluster);

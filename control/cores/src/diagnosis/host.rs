@@ -1,5 +1,6 @@
 //! What would keep a host from working as a node, before it creates or joins a cluster.
 use super::{finding, reports};
+use crate::subnets::lowest_free;
 use ipnetwork::Ipv4Network;
 use shoal_model::{ClusterStatus, Fault, Finding, NearlyFullDisk, Severity, Timestamp};
 use std::net::{IpAddr, SocketAddr};
@@ -51,7 +52,7 @@ pub struct HostFacts {
     pub uplink: Option<(String, u32)>,
     /// Address pools of the new cluster; empty for a host that joins one.
     pub pools: Vec<Ipv4Network>,
-    /// Prefix length of the networks' subnets. The first subnet is the ingress network's.
+    /// Prefix length of the networks' subnets.
     pub subnet_size: u8,
     /// Networks that the host reaches, with the interface of each.
     pub routes: Vec<(Ipv4Network, String)>,
@@ -134,26 +135,21 @@ pub fn check_host(facts: &HostFacts, now: Timestamp) -> ClusterStatus {
     ClusterStatus::new(now, None, found)
 }
 
-/// Containers could not reach other hosts that have addresses of their networks.
+/// Networks avoid the host's routes, unless those cover the pools.
 fn address_conflicts(object: &str, facts: &HostFacts) -> Option<Finding> {
+    let routes = facts.routes.iter().map(|(route, _)| route);
+    if lowest_free(&facts.pools, facts.subnet_size, routes).is_some() {
+        return None;
+    }
     let conflict = |pool: &Ipv4Network| {
         let overlapping = facts.routes.iter().filter(|(route, _)| route.overlaps(*pool));
-        // The smallest networks are the host's own, and say most.
-        overlapping.max_by_key(|(route, _)| route.prefix())
+        overlapping.min_by_key(|(route, _)| route.prefix())
     };
     let (pool, (route, interface)) =
         facts.pools.iter().find_map(|pool| Some((pool, conflict(pool)?)))?;
-    let first = facts.pools.first().and_then(|pool| {
-        Ipv4Network::new(pool.network(), facts.subnet_size.max(pool.prefix())).ok()
-    });
-    // The first subnet is in use at once, the others some day.
-    let (severity, when) = match first.is_some_and(|first| conflict(&first).is_some()) {
-        true => (Severity::Critical, "will"),
-        false => (Severity::Warning, "may"),
-    };
     let what = format!(
         "the cluster's networks get addresses from {pool}, and {route} is in use on {interface}: \
-         containers {when} not reach it"
+         containers will not reach all of it"
     );
     let other = OTHER_POOLS.iter().find(|text| {
         let pool: Result<Ipv4Network, _> = text.parse();
@@ -161,7 +157,7 @@ fn address_conflicts(object: &str, facts: &HostFacts) -> Option<Finding> {
     });
     let other = other.unwrap_or(&"RANGE");
     let remedy = format!("choose another range: `--default-addr-pool {other}`");
-    Some(finding(severity, Fault::AddressConflict, object, what, remedy))
+    Some(finding(Severity::Critical, Fault::AddressConflict, object, what, remedy))
 }
 
 fn docker(object: &str, facts: &HostFacts) -> Option<Finding> {

@@ -72,6 +72,15 @@ pub struct AddressSettings {
     pub default_options: Vec<DefaultOption>,
 }
 
+/// What the host says about the subnet of the default bridge.
+#[derive(Default)]
+pub(crate) struct BridgeHost {
+    /// The networks that the host reaches otherwise.
+    pub(crate) used: Vec<IpNetwork>,
+    /// The address of a container that is on the bridge.
+    pub(crate) present: Option<std::net::Ipv4Addr>,
+}
+
 impl AddressSettings {
     /// Checks what the flags say together.
     ///
@@ -128,10 +137,18 @@ impl AddressSettings {
         id: &str,
         used: &[Ipv4Network],
         used6: &[Ipv6Network],
+        host: &BridgeHost,
     ) -> (Ipv4Network, Option<Ipv6Network>) {
         let from_pools = || {
-            let free = subnets::free(&self.pools, used);
-            free.first().copied().unwrap_or_else(|| subnets::network(subnets::DEFAULT_BRIDGE))
+            let (pools, routed) = (self.pools(), subnets::v4(&host.used));
+            let free = subnets::free(&pools, used);
+            let unrouted = subnets::free(&pools, &[used, &routed[..]].concat());
+            // It does not move while containers are on it, whatever routes the host gets.
+            let is_present =
+                |subnet: &&Ipv4Network| host.present.is_some_and(|at| subnet.contains(at));
+            let chosen = unrouted.iter().chain(&free).find(is_present);
+            let chosen = chosen.or(unrouted.first()).or(free.first());
+            chosen.copied().unwrap_or_else(|| subnets::network(subnets::DEFAULT_BRIDGE))
         };
         let given = self.bridge.or(self.range).map(subnets::whole);
         // Tasks without networks have this one if the data plane is told no other.
@@ -154,8 +171,22 @@ mod tests {
     fn of_bridge(settings: &AddressSettings) -> (String, Option<String>) {
         settings.check().unwrap();
         let used = ["10.8.0.0/24".parse().unwrap()];
-        let (subnet, subnet6) = settings.of_bridge("0123456789ab", &used, &[]);
+        let (subnet, subnet6) =
+            settings.of_bridge("0123456789ab", &used, &[], &BridgeHost::default());
         (subnet.to_string(), subnet6.map(|subnet| subnet.to_string()))
+    }
+
+    #[test]
+    fn the_default_bridge_avoids_the_hosts_routes_unless_containers_are_on_it() {
+        let subnet = |used: &[&str], present: Option<[u8; 4]>| {
+            let used = used.iter().map(|network| network.parse().unwrap()).collect();
+            let host = BridgeHost { used, present: present.map(Into::into) };
+            AddressSettings::default().of_bridge("", &[], &[], &host).0.to_string()
+        };
+        assert_eq!(subnet(&["172.17.3.0/24"], None), "172.18.0.0/16");
+        assert_eq!(subnet(&["172.17.3.0/24"], Some([172, 17, 0, 2])), "172.17.0.0/16");
+        assert_eq!(subnet(&[], Some([172, 18, 0, 2])), "172.18.0.0/16");
+        assert_eq!(subnet(&["172.16.0.0/12", "192.168.0.0/16"], None), "172.17.0.0/16");
     }
 
     #[test]

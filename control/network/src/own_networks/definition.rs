@@ -28,8 +28,8 @@ pub(crate) struct AddressSpace {
     pub(crate) used: Vec<Ipv4Network>,
     /// The same for IPv6.
     pub(crate) used6: Vec<Ipv6Network>,
-    /// Subnets that the host reaches otherwise. Only one that the client gives may be among them.
-    pub(crate) routed: Vec<Ipv4Network>,
+    /// Subnets that the host reaches otherwise. They are avoided while others are free.
+    pub(crate) routed: Vec<ipnetwork::IpNetwork>,
 }
 
 /// The definition of the network with each subnet that it may have, in the order in which they are
@@ -77,10 +77,31 @@ pub(crate) fn candidates(
             "invalid pool request: Pool overlaps with other one on this address space".to_owned(),
         ));
     }
-    let free6 = |id: &str| subnets::free6(&space.pools, &space.used6, id);
+    // A site has a route to the prefix that it has set aside as a pool; only parts of it are taken.
+    let mut avoided6 = subnets::v6(&space.routed);
+    avoided6.retain(|route| {
+        !space.pools.iter().any(|pool| {
+            route.prefix() <= pool.base.prefix()
+                && ipnetwork::IpNetwork::V6(*route).contains(pool.base.network())
+        })
+    });
+    avoided6.extend(&space.used6);
+    let free6 = |id: &str| subnets::free6(&space.pools, &avoided6, id);
     let subnet6 = v6.then(|| subnet6.unwrap_or_else(|| free6(&id)));
     let subnets = match subnet {
-        None => subnets::free(&space.pools, &[&space.used[..], &space.routed[..]].concat()),
+        None => {
+            let avoided = [space.used.clone(), subnets::v4(&space.routed)].concat();
+            let mut free = subnets::free(&space.pools, &avoided);
+            if free.is_empty() {
+                free = subnets::free(&space.pools, &space.used);
+                warnings.push(
+                    "the host has routes to all free subnets of the address pools, so containers on \
+                     this network do not reach some machines: name a --subnet"
+                        .to_owned(),
+                );
+            }
+            free
+        }
         Some(subnet) => vec![subnet],
     };
     if subnets.is_empty() {

@@ -29,9 +29,6 @@ const MAX_TRIED: usize = 64;
 /// Maximum number of subnets of an IPv6 pool that are looked at. A node has fewer networks.
 const MAX_SUBNETS6: u128 = 1 << 16;
 
-/// The interface by which the host reaches this node's own networks.
-const OWN_INTERFACE: &str = "shoal-host";
-
 /// A network with these addresses, which must be valid.
 pub(crate) fn network((address, prefix): (Ipv4Addr, u8)) -> Ipv4Network {
     Ipv4Network::new(address, prefix).expect("the prefixes here are at most 32")
@@ -91,21 +88,22 @@ pub(crate) fn free6(pools: &[AddressPool], used: &[Ipv6Network], id: &str) -> Ip
     free.unwrap_or_else(|| private_v6(id))
 }
 
-/// The destinations of this host's routes, from `/proc/net/route`, without the default route. Those
-/// to this node's own networks are left out: one may be left of a network that was just removed.
-pub(crate) fn routed(table: &str) -> Vec<Ipv4Network> {
-    let line = |line: &str| {
-        let mut words = line.split_whitespace();
-        if words.next()? == OWN_INTERFACE {
-            return None;
-        }
-        // The kernel writes addresses as if they were numbers in the host's byte order.
-        let hex = |word: &str| u32::from_str_radix(word, 16).ok().map(u32::from_be);
-        let (destination, mask) = (hex(words.next()?)?, hex(words.nth(5)?)?);
-        let prefix = u8::try_from(mask.count_ones()).ok().filter(|prefix| *prefix > 0)?;
-        Ipv4Network::new(Ipv4Addr::from(destination), prefix).ok()
+/// The IPv4 networks among these.
+pub(crate) fn v4(networks: &[IpNetwork]) -> Vec<Ipv4Network> {
+    let of_family = |network: &IpNetwork| match network {
+        IpNetwork::V4(network) => Some(*network),
+        IpNetwork::V6(_) => None,
     };
-    table.lines().filter_map(line).collect()
+    networks.iter().filter_map(of_family).collect()
+}
+
+/// The same for IPv6.
+pub(crate) fn v6(networks: &[IpNetwork]) -> Vec<Ipv6Network> {
+    let of_family = |network: &IpNetwork| match network {
+        IpNetwork::V4(_) => None,
+        IpNetwork::V6(network) => Some(*network),
+    };
+    networks.iter().filter_map(of_family).collect()
 }
 
 /// A private IPv6 subnet (RFC 4193) for the network with this id of hex digits.
@@ -163,15 +161,6 @@ mod tests {
         assert_eq!(first.to_string(), "2001:db8::/64");
         assert_eq!(free6(&pools, &[first], "").to_string(), "2001:db8:0:1::/64");
         assert_eq!(free6(&pools[..2], &[], "0123456789ab"), private_v6("0123456789ab"));
-    }
-
-    #[test]
-    fn subnets_that_the_host_reaches_elsewhere_are_known() {
-        let table = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\n\
-                     eth0\t00000000\t010200C0\t0003\t0\t0\t0\t00000000\t0\n\
-                     shoal-host\t000012AC\t6853FEA9\t0003\t0\t0\t0\t0000FFFF\t0\n\
-                     eth0\t000200C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\n";
-        assert_eq!(routed(table), ["192.0.2.0/24".parse().unwrap()]);
     }
 
     #[test]

@@ -59,7 +59,9 @@ impl Membership {
             self.check_data_path_port(port)?;
         }
         let config = self.manager_config(listen, advertised);
-        let manager = Manager::init(config, InitRequest { request, availability }).await?;
+        let host_networks = self.host.plane.host_networks().await.map_err(unknown)?;
+        let request = InitRequest { request, availability, host_networks };
+        let manager = Manager::init(config, request).await?;
         let node_id = manager.node_id().to_owned();
         let port = manager.store().read(|s| s.cluster.as_ref().map(|c| c.data_path_port));
         let record = Record {

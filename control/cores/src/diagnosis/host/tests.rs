@@ -49,14 +49,8 @@ const HOST_CASES: &[HostCase] = &[
         "ip link set wg0 mtu 1500",
     ),
     (
-        |f| f.routes.push(("10.0.0.0/16".parse().unwrap(), "eth1".to_owned())),
+        |f| f.routes.push(("10.0.0.0/8".parse().unwrap(), "eth1".to_owned())),
         Severity::Critical,
-        Fault::AddressConflict,
-        "--default-addr-pool 10.128.0.0/9",
-    ),
-    (
-        |f| f.routes.push(("10.200.0.0/16".parse().unwrap(), "eth1".to_owned())),
-        Severity::Warning,
         Fault::AddressConflict,
         "--default-addr-pool 172.24.0.0/13",
     ),
@@ -92,6 +86,9 @@ fn each_obstacle_on_a_host_is_named_with_its_remedy() {
         let shown = format!("{}. {}", found[0].what, found[0].remedy);
         assert!(shown.contains(text), "{shown}");
     }
+    // Networks avoid a route that leaves room in the pool.
+    let route = ("10.0.0.0/16".parse().unwrap(), "eth1".to_owned());
+    assert_eq!(check_host(&facts(|f| f.routes.push(route)), Timestamp(1)).findings, []);
     // One manager that answers is enough.
     let managers = vec![probe(Some("refused"), None), probe(None, Some(1))];
     assert_eq!(check_host(&facts(|f| f.managers = managers), Timestamp(1)).findings, []);
