@@ -19,6 +19,7 @@ use crate::{
     inventory::describe_volumes,
     reports::Reports,
 };
+use shoal_common::short_id;
 use shoal_containers::{
     ContainerInfo, ContainerState, ExitStatus, HOST_NETNS, Health, HealthStatus, Runtime,
     RuntimeError, new_id,
@@ -509,7 +510,17 @@ impl RunnerContext {
             None => (self.plane.ports_of(task), self.plane.node_local_addresses(task)),
             Some(_) => (Vec::new(), Vec::new()),
         };
-        Some(ContainerStatus { id: info.id, pid, exit_code, unhealthy: false, ports, networks })
+        let is_told = |name: &String| exit_code.is_none() && name != short_id(&info.id);
+        let hostname = info.spec.hostname.clone().filter(is_told).unwrap_or_default();
+        Some(ContainerStatus {
+            id: info.id,
+            hostname,
+            pid,
+            exit_code,
+            unhealthy: false,
+            ports,
+            networks,
+        })
     }
 
     fn report(

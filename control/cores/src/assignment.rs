@@ -81,6 +81,22 @@ pub(crate) fn is_backend(state: &State, task: &Task) -> bool {
     task.status.state == TaskState::Running && wanted && !unhealthy
 }
 
+/// The short id and the host name of a task's container. They are names from its start, since the
+/// members of a cluster may have to find each other before they are healthy, until it is to stop.
+pub(crate) fn host_names(task: &Task) -> Vec<String> {
+    /// Characters of a short id (Docker's).
+    const SHORT_ID: usize = 12;
+    /// Longest name in DNS (RFC 1035, 2.3.4).
+    const MAX_NAME: usize = 253;
+    let runs = task.desired == TaskState::Running && !task.status.state.is_terminal();
+    let Some(container) = task.status.container.as_ref().filter(|c| runs && !c.unhealthy) else {
+        return Vec::new();
+    };
+    let hostname = container.hostname.trim_end_matches('.');
+    let names = container.id.get(..SHORT_ID).into_iter().chain([hostname]);
+    names.filter(|name| (1..=MAX_NAME).contains(&name.len())).map(str::to_owned).collect()
+}
+
 /// A task as its own node gets it. Most of what the node reported is left out: otherwise it would
 /// receive each of its own reports. It does get whether the task has run or ended, which a
 /// restarted daemon needs. It also gets when and why the task ended, and tells that to a manager
@@ -272,6 +288,7 @@ fn services(state: &State, joined: &BTreeSet<&str>) -> Vec<TableService> {
         tasks.entry(task.service_id.as_str()).or_default().push(TableTask {
             id: task.id.clone(),
             name: task.name.clone(),
+            host_names: host_names(task),
             slot: task.slot,
             node_id: node_id.clone(),
             serving: is_backend(state, task),
@@ -321,6 +338,7 @@ fn service_of(
         tasks: vec![TableTask {
             id: container.container.clone(),
             name: container.name.clone(),
+            host_names: Vec::new(),
             slot: 0,
             node_id: node.to_owned(),
             serving: true,

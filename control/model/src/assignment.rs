@@ -163,6 +163,9 @@ pub struct TableTask {
     pub id: String,
     /// Container name, `service.slot.id`.
     pub name: String,
+    /// Further names in DNS: its container's short id and host name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_names: Vec<String>,
     /// Slot.
     pub slot: u64,
     /// Node it runs on.

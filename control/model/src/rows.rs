@@ -135,6 +135,9 @@ pub struct MemberRow {
     pub id: String,
     /// Container name.
     pub name: String,
+    /// Further names in DNS.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_names: Vec<String>,
     /// Slot.
     pub slot: u64,
     /// Node it runs on.
@@ -308,6 +311,7 @@ impl Rows {
                         let task = TableTask {
                             id: row.id.clone(),
                             name: row.name.clone(),
+                            host_names: row.host_names.clone(),
                             slot: row.slot,
                             node_id: row.node_id.clone(),
                             serving: row.serving,
@@ -369,6 +373,7 @@ mod tests {
             service_id: "s".into(),
             id: task.into(),
             name: format!("web.1.{task}"),
+            host_names: vec![],
             slot: 1,
             node_id: node.into(),
             serving: true,

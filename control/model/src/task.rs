@@ -114,6 +114,9 @@ pub struct TaskStatus {
 pub struct ContainerStatus {
     /// Container id, 64 hex digits.
     pub id: String,
+    /// Its host name while it runs, unless that is the beginning of its id.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub hostname: String,
     /// Process id on its node while it runs.
     pub pid: i64,
     /// Exit code once it has ended.

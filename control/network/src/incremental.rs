@@ -134,6 +134,7 @@ mod tests {
         let task = |slot: u8| TableTask {
             id: format!("t{number}.{slot}"),
             name: format!("s{number}.{slot}"),
+            host_names: Vec::new(),
             slot: slot.into(),
             node_id: "other".into(),
             serving: true,

@@ -90,6 +90,15 @@ impl NameTable {
         self.networks.insert(id.to_owned(), names);
     }
 
+    /// Adds the host name of tasks to a network, unless a service, an alias or a task has that name
+    /// there. Many stacks give the tasks of `db` the host name `db`, and mean the service by it.
+    pub fn add_host_name(&mut self, network: &str, name: &str, addresses: Vec<IpAddr>) {
+        if let Some(network) = self.networks.get_mut(network) {
+            let entry = Entry { addresses, ttl: TASK_TTL, ports: PortRanges::default() };
+            network.names.entry(name.to_ascii_lowercase()).or_insert(entry);
+        }
+    }
+
     /// Adds a name that only one container finds: `alias` leads to what `name` leads to on `network`.
     /// Such names are on a network of their own, whose id is the container's. It has to be the first
     /// of the container's networks, since an alias has precedence over their names.

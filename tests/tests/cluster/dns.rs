@@ -38,6 +38,29 @@ fn a_service_is_its_vip_and_tasks_dot_service_its_tasks() {
 }
 
 #[test]
+fn the_host_name_of_a_task_is_the_address_at_which_its_neighbours_reach_it() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    scene.network("dns-ring", &[]);
+    let named = ["--network", "dns-ring", "--hostname", "member-{{.Task.Slot}}", "-p", "8171:80"];
+    scene.begin("dns-ring-member", 2, &named, &[]);
+    let probe = scene.probe("dns-ring-probe", "dns-ring");
+    let network = cluster.network_id("dns-ring").unwrap();
+    for task in scene.tasks("dns-ring-member", 2).iter().chain([&probe]) {
+        let said = cluster.exec(task, "echo $(hostname) $(hostname -i)").unwrap().ok().unwrap();
+        let (name, own) = said.split_once(' ').unwrap();
+        let address = IpAddr::from(task.address_on(&network).unwrap());
+        assert_eq!(own, address.to_string());
+        wait_for("the host name", patiently(), || {
+            let found = look_up(&scene, &probe, name);
+            ensure!(found == BTreeSet::from([address]), "{name} is {found:?}, not {address}");
+            Ok(())
+        })
+        .unwrap();
+    }
+}
+
+#[test]
 fn a_name_is_gone_with_its_service() {
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);

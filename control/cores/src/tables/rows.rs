@@ -1,7 +1,8 @@
 //! Updates rows after changes of networks, nodes, services and tasks.
 use super::{OwnRow, Tables, TaskEntry, decrement, versioned_rows::write};
 use crate::assignment::{
-    data_path_port, digest, is_announced, is_backend, may_have_container, network, options,
+    data_path_port, digest, host_names, is_announced, is_backend, may_have_container, network,
+    options,
 };
 use shoal_model::{
     ALL_NODES, ContainerAttachment, MemberRow, NetAddresses, NodeState, PeerRow, Row, RowKey,
@@ -185,6 +186,7 @@ impl Tables {
                 service_id: id.to_owned(),
                 id: id.to_owned(),
                 name: container.name.clone(),
+                host_names: Vec::new(),
                 slot: 0,
                 node_id: node.to_owned(),
                 serving: true,
@@ -301,6 +303,7 @@ impl Tables {
                     service_id: task.service_id.clone(),
                     id: task.id.clone(),
                     name: task.name.clone(),
+                    host_names: host_names(task),
                     slot: task.slot,
                     node_id: task.node_id.clone().unwrap_or_default(),
                     serving: is_backend(state, task),

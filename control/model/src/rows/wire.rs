@@ -135,6 +135,8 @@ struct Member {
     at: Option<Addresses>,
     #[prost(bool, tag = "8")]
     ended: bool,
+    #[prost(string, repeated, tag = "9")]
+    host_names: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -308,6 +310,7 @@ impl From<&MemberRow> for Member {
             service_id: row.service_id.clone(),
             id: row.id.clone(),
             name: row.name.clone(),
+            host_names: row.host_names.clone(),
             slot: row.slot,
             node_id: row.node_id.clone(),
             serving: row.serving,
@@ -326,6 +329,7 @@ impl TryFrom<Member> for MemberRow {
             service_id: row.service_id,
             id: row.id,
             name: row.name,
+            host_names: row.host_names,
             slot: row.slot,
             node_id: row.node_id,
             serving: row.serving,

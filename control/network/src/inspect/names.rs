@@ -173,6 +173,7 @@ mod tests {
         let task = |id: &str, host: u8| TableTask {
             id: id.into(),
             name: format!("web.1.{id}"),
+            host_names: Vec::new(),
             slot: 1,
             node_id: "here".into(),
             serving: true,

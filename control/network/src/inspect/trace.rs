@@ -454,6 +454,7 @@ mod tests {
         TableTask {
             id: id.into(),
             name: format!("{service}.1.{id}"),
+            host_names: Vec::new(),
             slot: 1,
             node_id: node.into(),
             serving: true,

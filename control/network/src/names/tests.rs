@@ -16,6 +16,7 @@ fn task(slot: u64, serving: bool, networks: Vec<NetAddresses>) -> TableTask {
     TableTask {
         id: format!("t{slot}"),
         name,
+        host_names: vec![format!("Member-{slot}"), "shared".into(), "web".into()],
         slot,
         node_id: "n".into(),
         serving,
@@ -92,6 +93,16 @@ fn tasks_lists_serving_tasks_only() {
     assert_eq!(ask(&["a"], "tasks.web"), found(&both, TASK_TTL));
     assert_eq!(ask(&["a"], "web.3.t3"), None);
     assert_eq!(ask(&["a"], "web.1.t1"), found(&[[10, 0, 1, 3]], TASK_TTL));
+}
+
+#[test]
+fn a_host_name_leads_to_its_task_also_before_it_serves_but_hides_no_service() {
+    assert_eq!(ask(&["a"], "member-2"), found(&[[10, 0, 1, 4]], TASK_TTL));
+    assert_eq!(ask(&["a"], "member-3.app"), found(&[[10, 0, 1, 5]], TASK_TTL));
+    let serving = [[10, 0, 1, 3], [10, 0, 1, 4], [10, 0, 1, 20]];
+    assert_eq!(ask(&["a"], "shared"), found(&serving, TASK_TTL));
+    assert_eq!(ask(&["a"], "web").unwrap().1, VIP_TTL);
+    assert_eq!(ask(&["b"], "member-2"), None);
 }
 
 #[test]

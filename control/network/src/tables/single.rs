@@ -253,6 +253,7 @@ pub(crate) fn with_containers(
             tasks: vec![TableTask {
                 id: id.clone(),
                 name: container.name.clone(),
+                host_names: Vec::new(),
                 slot: 0,
                 node_id: node_id.to_owned(),
                 serving: endpoint.serving,

@@ -11,6 +11,7 @@ pub(super) fn task(id: &str, node: &str, serving: bool, host: u8) -> TableTask {
     TableTask {
         id: id.into(),
         name: format!("web.1.{id}"),
+        host_names: Vec::new(),
         slot: 1,
         node_id: node.into(),
         serving,

@@ -49,13 +49,14 @@ fn service() -> impl Strategy<Value = Row> {
 }
 
 fn member() -> impl Strategy<Value = Row> {
-    (vec(".{0,30}", 4), any::<u64>(), any::<bool>(), addresses()).prop_map(
+    (vec(".{0,30}", 5), any::<u64>(), any::<bool>(), addresses()).prop_map(
         |(mut text, slot, serving, at)| {
             let mut text = || text.pop().unwrap_or_default();
             Row::Member(MemberRow {
                 service_id: text(),
                 id: text(),
                 name: text(),
+                host_names: if serving { vec![text()] } else { vec![] },
                 slot,
                 node_id: text(),
                 serving,
