@@ -12,11 +12,12 @@ use shoal_model::gojson::{self, Parsed};
 use std::{collections::BTreeMap, io, time::Duration};
 use tokio::time::timeout;
 
-/// Maximum JSON body, bytes. A service specification has some kilobytes, and 1.5 MiB at most.
+/// Maximum JSON body, bytes.
 const MAX_JSON: usize = 2 << 20;
 
-/// The same for a new container, bytes. One that publishes all ports of TCP and UDP has 8 MiB.
-const MAX_CONTAINER: usize = 16 << 20;
+/// The same for a new container and for a service, bytes. With all ports of TCP and UDP the one has
+/// 8 MiB, and the other 11 MiB.
+const MAX_WITH_PORTS: usize = 16 << 20;
 
 /// Maximum body that is read to be discarded, bytes. A client sends its whole body (a build's
 /// files) before it reads the refusal.
@@ -94,7 +95,8 @@ impl Params {
 
 /// Maximum length of the JSON body of a request to this path, bytes.
 pub(crate) fn max_json(path: &str) -> usize {
-    if path.ends_with("/containers/create") { MAX_CONTAINER } else { MAX_JSON }
+    let is_service = path.contains("/services/");
+    if is_service || path.ends_with("/containers/create") { MAX_WITH_PORTS } else { MAX_JSON }
 }
 
 /// Like [`buffer`], but a body whose content type is not JSON fails when a handler reads it.
@@ -173,7 +175,7 @@ fn failing(reason: String) -> Body {
 
 /// Reads a body, whose length was checked when it was received.
 pub(crate) async fn bytes(body: Body) -> Result<Bytes, ApiError> {
-    axum::body::to_bytes(body, MAX_CONTAINER).await.map_err(|e| ApiError::bad(e.to_string()))
+    axum::body::to_bytes(body, MAX_WITH_PORTS).await.map_err(|e| ApiError::bad(e.to_string()))
 }
 
 /// Reads a JSON body as Docker does ([`gojson`]), ignoring unknown keys.

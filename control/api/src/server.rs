@@ -64,6 +64,14 @@ pub enum Listener {
 }
 
 impl Listener {
+    /// Its address, if it is a TCP socket.
+    pub fn tcp_addr(&self) -> Option<std::net::SocketAddr> {
+        match self {
+            Listener::Unix(_) => None,
+            Listener::Tcp(listener) | Listener::Tls(listener, _) => listener.local_addr().ok(),
+        }
+    }
+
     async fn accept(&self) -> io::Result<Socket> {
         match self {
             Listener::Unix(listener) => Ok(Socket::Unix(listener.accept().await?.0)),

@@ -5,9 +5,10 @@ use crate::{
 };
 use shoal_maps::GENEVE_PORT;
 use shoal_model::{
-    HostPort, PortKey, PortRequest, PublishedPort, Service, ServiceOptions, State, Transport,
+    HostPort, MAX_LISTED_PORTS, PortKey, PortRequest, PublishedPort, Service, ServiceOptions,
+    State, Transport,
     bugs::{self, Bug},
-    docker, option_labels, requested_ports,
+    docker, is_in_range, option_labels, requested_ports,
 };
 use std::{
     cell::OnceCell,
@@ -16,6 +17,9 @@ use std::{
 
 /// Range for ports that the cluster chooses (Docker's).
 const DYNAMIC_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
+
+/// Number of published ports for which nodes of 0.2.0 and earlier have room.
+const EARLIER_MAX_PORTS: usize = 16_384;
 
 /// The port of packets with transport `direct`.
 const GENEVE: PortKey = (UDP, GENEVE_PORT);
@@ -58,18 +62,19 @@ pub enum PortError {
         /// Name of the service with that transport.
         direct: String,
     },
-    /// The table of the eBPF programs has no room for more ports.
+    /// A node of an earlier version would refuse its table.
     #[error(
-        "too many published ports: the cluster has {held} of {max}, and this service asks for {asked} \
-         more; remove a service that publishes some, or publish fewer"
+        "too many published ports for node {node}, whose version takes {MAX_LISTED_PORTS} of a service \
+         and {EARLIER_MAX_PORTS} of the cluster: this service asks for {asked}, and others have \
+         {held}; upgrade or remove that node, or publish fewer"
     )]
     TooMany {
         /// Number of ports of other services.
         held: usize,
         /// Number of ports of this one.
         asked: usize,
-        /// Size of the table.
-        max: usize,
+        /// Host name of the node.
+        node: String,
     },
     /// No free port is left in the range.
     #[error(
@@ -98,13 +103,15 @@ pub fn check_ports(
     if !mesh.is_empty() || !host.is_empty() {
         let (had_mesh, had_host) = present.map(|s| fixed_ports(&s.spec)).unwrap_or_default();
         let is_new = |key| !had_mesh.contains(key) && !had_host.contains(key);
-        let asked = |own: &&OwnPort| mesh.contains(&own.key) || host.contains(&own.key);
+        let has = |key: PortKey| mesh.contains(&key) || host.contains(&key);
+        let asked = |own: &&OwnPort| has(own.key) && !is_in_range(own.key, has);
         let mut asked = ports.own().iter().filter(asked);
         if let Some(own) = asked.find(|own| own.node.is_none() || is_new(&own.key)) {
             return Err(PortError::Own(own.clone()));
         }
     }
     ports.check(service, &requests)?;
+    check_earlier_nodes(&ports, present, spec, requests.len())?;
     let is_other = |other: &&Service| service != Some(other.id.as_str());
     for key in &host {
         if let Some(other) = state.port_holder(*key).filter(is_other) {
@@ -133,6 +140,44 @@ pub fn check_ports(
         *left = left.checked_sub(1).ok_or(PortError::Exhausted { target })?;
     }
     Ok(())
+}
+
+/// Warnings about the nodes' own ports in the ranges of a specification.
+pub fn ports_left_out(state: &State, spec: &docker::ServiceSpec) -> Vec<String> {
+    let (mesh, host) = fixed_ports(spec);
+    if mesh.is_empty() && host.is_empty() {
+        return Vec::new();
+    }
+    let has = |key: PortKey| mesh.contains(&key) || host.contains(&key);
+    let own = OwnPorts::of(state);
+    let left_out = own.iter().filter(|own| has(own.key) && is_in_range(own.key, has));
+    left_out.map(|own| format!("{own}, so the range is published without it")).collect()
+}
+
+/// Refuses to add ports beyond what a node of an earlier version takes. `of_mesh` is the number of
+/// those in the routing mesh.
+fn check_earlier_nodes(
+    ports: &Ports<'_>,
+    present: Option<&Service>,
+    spec: &docker::ServiceSpec,
+    of_mesh: usize,
+) -> Result<(), PortError> {
+    let count = |spec: &docker::ServiceSpec| {
+        spec.endpoint_spec.as_ref().and_then(|endpoint| endpoint.ports.as_ref()).map_or(0, Vec::len)
+    };
+    let asked = count(spec);
+    if asked <= present.map_or(0, |present| count(&present.spec)) {
+        return Ok(());
+    }
+    let held = ports.held_by_others(present.map(|present| present.id.as_str()));
+    if asked <= MAX_LISTED_PORTS && held + of_mesh <= EARLIER_MAX_PORTS {
+        return Ok(());
+    }
+    let mut described = ports.state.nodes.values().filter_map(|node| node.description.as_ref());
+    match described.find(|node| !node.takes_all_ports) {
+        Some(node) => Err(PortError::TooMany { held, asked, node: node.hostname.clone() }),
+        None => Ok(()),
+    }
 }
 
 /// The ports whose numbers a specification names: those of the routing mesh, and those in mode
@@ -229,20 +274,12 @@ impl<'a> Ports<'a> {
                 return Err(PortError::InUse { port: request.published, name, id });
             }
         }
-        if requests.is_empty() {
-            return Ok(());
-        }
-        let (held, asked) = (self.held_by_others(service), requests.len());
-        let max = usize::try_from(shoal_maps::MAX_PORTS).unwrap_or(usize::MAX);
-        if held + asked > max {
-            return Err(PortError::TooMany { held, asked, max });
-        }
         Ok(())
     }
 
     /// Allocates the ports of a service: the requested one, else the one that it had, else the
-    /// lowest free one. A port that all nodes use themselves is left out, and returned as an error
-    /// beside the others: earlier versions accepted it.
+    /// lowest free one. A port that all nodes use themselves is left out. Unless it is part of a
+    /// range, it is returned as an error beside the others: earlier versions accepted it.
     pub(crate) fn allocate(
         &mut self,
         service: &'a Service,
@@ -265,7 +302,9 @@ impl<'a> Ports<'a> {
         let (mut given, mut left_out) = (Vec::with_capacity(requests.len()), None);
         for PortRequest { protocol, published, target } in requests {
             if let Some(own) = self.own().everywhere((protocol, published)) {
-                left_out = Some(PortError::Own(own.clone()));
+                if !is_in_range(own.key, |key| mesh.contains(&key) || host.contains(&key)) {
+                    left_out = Some(PortError::Own(own.clone()));
+                }
                 continue;
             }
             let published = Some(published)

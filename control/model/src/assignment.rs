@@ -137,6 +137,7 @@ pub struct TableService {
     /// Virtual addresses on the node's networks (with aliases); empty with `dnsrr`.
     pub vips: Vec<NetAddresses>,
     /// Published ports.
+    #[serde(with = "crate::port_ranges::list")]
     pub ports: Vec<PublishedPort>,
     /// Network options from its labels.
     #[serde(default)]

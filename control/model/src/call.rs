@@ -47,6 +47,7 @@ pub enum ControlCall {
     /// Creates a service.
     CreateService {
         /// Its specification.
+        #[serde(with = "crate::port_ranges::spec")]
         spec: Box<docker::ServiceSpec>,
         /// Credentials for its image.
         #[serde(default)]
@@ -59,6 +60,7 @@ pub enum ControlCall {
         /// The version that the user has read.
         version: u64,
         /// The new specification.
+        #[serde(with = "crate::port_ranges::spec")]
         spec: Box<docker::ServiceSpec>,
         /// Restore the previous specification instead.
         rollback: bool,

@@ -29,6 +29,7 @@ mod objects;
 mod oom_kills;
 mod options;
 mod overlay;
+mod port_ranges;
 mod progress;
 mod reconnect;
 mod rows;
@@ -86,6 +87,7 @@ pub use options::{
     Transport, node_options, option_labels,
 };
 pub use overlay::{Overlay, OverlayPeer};
+pub use port_ranges::{MAX_LISTED_PORTS, is_in_range, packed_spec, sort_ports};
 pub use progress::{JobStatus, Mode, ServiceTaskCounts, UpdateFailure, UpdateState, UpdateStatus};
 pub use reconnect::{manager_timeout, max_reconnect_interval, reconnect_spread};
 pub use rows::{

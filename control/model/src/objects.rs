@@ -210,6 +210,9 @@ pub struct NodeDescription {
     /// Round trip to the leader when its session began, milliseconds, rounded down to a coarse step.
     #[serde(default)]
     pub round_trip_ms: u32,
+    /// Whether it takes all ports of TCP and UDP, and reads long lists of them as runs.
+    #[serde(default)]
+    pub takes_all_ports: bool,
     /// What its host reaches outside the cluster.
     #[serde(default, skip_serializing_if = "HostNetworks::is_empty")]
     pub host_networks: HostNetworks,
@@ -397,6 +400,7 @@ pub struct EndpointState {
     /// Virtual addresses, one entry per network (none with endpoint mode `dnsrr`).
     pub vips: Vec<NetAddresses>,
     /// Published ports (`ingress` mode).
+    #[serde(with = "crate::port_ranges::list")]
     pub ports: Vec<PublishedPort>,
     /// Why a request could not be satisfied; empty when everything is allocated.
     pub err: String,
@@ -410,12 +414,14 @@ pub struct Service {
     /// Version and times.
     pub meta: Meta,
     /// Specification as requested, with replicas and mode filled in.
+    #[serde(with = "crate::port_ranges::spec")]
     pub spec: docker::ServiceSpec,
     /// Version of the service (for a new one, of the state) before the present specification.
     /// `None` if an earlier release stored it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_version: Option<u64>,
     /// The specification before the last update.
+    #[serde(default, with = "crate::port_ranges::optional_spec")]
     pub previous_spec: Option<docker::ServiceSpec>,
     /// Increases when the task template changes. Tasks of an older version are replaced.
     pub spec_version: u64,

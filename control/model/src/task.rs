@@ -126,6 +126,7 @@ pub struct ContainerStatus {
     pub unhealthy: bool,
     /// Ports of its node that lead to it while it runs (publish mode `host`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(with = "crate::port_ranges::list")]
     pub ports: Vec<PublishedPort>,
     /// Its addresses on node-local networks while it runs. Its node has assigned them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -238,6 +239,7 @@ pub struct Task {
     pub assigned_generic_resources: Vec<GenericResource>,
     /// Ports of its node (publish mode `host`), from `Assigned` on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(with = "crate::port_ranges::list")]
     pub host_ports: Vec<PublishedPort>,
 }
 

@@ -47,6 +47,16 @@ pub trait DataPlane: Send + Sync + 'static {
         None
     }
 
+    /// The ports at which this node listens for other nodes.
+    fn own_ports(&self) -> Vec<shoal_model::PortKey> {
+        Vec::new()
+    }
+
+    /// Warnings about the node's own ports in ranges, which [`DataPlane::attach`] leaves out.
+    fn ports_left_out(&self, _ports: &[PortBinding]) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Ids of the attached single containers.
     fn attached(&self) -> Vec<String>;
 

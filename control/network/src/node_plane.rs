@@ -15,7 +15,7 @@ use crate::{
 use crate::{
     attachable::{self, ClusterNetworks, local_network, set_addresses},
     plane::{OVERLAY, Plane, PlaneNode, PlanePaths, overlay_mtu, remove_parents, update_parents},
-    ports::{TCP, UDP},
+    ports::{OwnPorts, TCP, UDP},
     supervisor::{NetCommand, NetSupervisor, RUNTIME},
     tables::{LocalEndpoint, SingleContainer, describe, is_bridge},
 };
@@ -74,6 +74,8 @@ pub struct NodePlaneConfig {
     pub domain_resolvers: Vec<DomainResolver>,
     /// Addresses at which clients outside the cluster can resolve names.
     pub dns_listen: Vec<SocketAddr>,
+    /// Addresses at which the daemon serves its API and its metrics over TCP.
+    pub served: Vec<SocketAddr>,
 }
 
 /// The node's present data plane.
@@ -370,7 +372,9 @@ impl NodePlane {
             endpoints: self.endpoints(),
         };
         let (lb, net) = (self.lb_config(), NetSupervisor::new(net));
-        let plane = Arc::new(Plane::new(paths, lb, net, node, self.config.edge)?);
+        let mut plane = Plane::new(paths, lb, net, node, self.config.edge)?;
+        plane.daemon_ports = self.daemon_ports();
+        let plane = Arc::new(plane);
         plane.set_networks(&self.networks.lock());
         plane.set_configurations(&self.configurations.lock());
         *self.present.write() = Some(Arc::clone(&plane));
@@ -408,6 +412,12 @@ impl NodePlane {
     fn lb_config(&self) -> LbConfig {
         let NodePlaneConfig { bpf_root, cgroup, flows, .. } = self.config.clone();
         LbConfig { bpf_root, cgroup, flows }
+    }
+
+    /// Where the daemon serves, by IP protocol number.
+    fn daemon_ports(&self) -> Vec<(u8, SocketAddr)> {
+        let names = self.config.dns_listen.iter().flat_map(|at| [(TCP, *at), (UDP, *at)]);
+        self.config.served.iter().map(|at| (TCP, *at)).chain(names).collect()
     }
 
     /// Records of attached containers.
@@ -572,6 +582,15 @@ impl DataPlane for NodePlane {
 
     fn address_on_bridge(&self) -> Option<std::net::Ipv4Addr> {
         self.recorded_on_bridge()
+    }
+
+    fn own_ports(&self) -> Vec<shoal_model::PortKey> {
+        self.present.read().as_ref().map(|plane| plane.own_ports()).unwrap_or_default()
+    }
+
+    fn ports_left_out(&self, ports: &[crate::PortBinding]) -> Vec<String> {
+        let own = OwnPorts { of_cluster: &self.own_ports(), of_daemon: &self.daemon_ports() };
+        own.in_ranges(ports).into_values().collect()
     }
 
     fn attached(&self) -> Vec<String> {

@@ -87,6 +87,8 @@ pub struct Plane {
     opened: watch::Sender<bool>,
     net: NetSupervisor,
     ports: Mutex<HostPorts>,
+    /// Where the daemon serves, by IP protocol number.
+    pub(crate) daemon_ports: Vec<(u8, std::net::SocketAddr)>,
     desired: Mutex<DesiredState>,
     /// The input of the load balancer's present table. `None` at first and after an error.
     applied_input: Mutex<Option<LbInput>>,
@@ -173,7 +175,7 @@ impl Plane {
         let local = load(&paths.endpoints)?;
         let mut ports = HostPorts::default();
         for (task, endpoint) in local.iter().filter(|(_, endpoint)| endpoint.serving) {
-            if let Err(error) = ports.take(task, &endpoint.ports, |_| false) {
+            if let Err(error) = ports.adopt(task, &endpoint.ports) {
                 tracing::warn!(task, "{error:#}; connections still go to the task");
             }
         }
@@ -193,6 +195,7 @@ impl Plane {
             opened: watch::channel(false).0,
             net,
             ports: Mutex::new(ports),
+            daemon_ports: Vec::new(),
             desired: Mutex::new(DesiredState {
                 generation,
                 table: Arc::default(),

@@ -4,11 +4,19 @@
 //! The sockets are only bound. The load balancer's programs take the packets before they reach a
 //! socket. The sockets close with the daemon, and the next daemon binds them again. A container
 //! without IPv6 is reached over IPv6 all the same, by a [`relay`].
+//!
+//! A large range would need more sockets than the daemon may have, and would leave the host no ports
+//! for its own connections. So only a part of it has sockets, and only servers stand in its way.
+mod own;
 mod relay;
+mod servers;
+
+pub(crate) use own::OwnPorts;
 
 use crate::PortBinding;
 use anyhow::{Error, Result, bail};
 use rustix::process::{Resource, getrlimit};
+use servers::PortSet;
 use shoal_lb::MAX_HOST_PORTS;
 use shoal_links::has_ipv6;
 use shoal_model::PortKey;
@@ -26,6 +34,11 @@ pub(crate) const UDP: u8 = 17;
 /// Number of attempts to find a port that is free in both address families and in the routing mesh,
 /// which may have more than half of those that the kernel chooses from.
 const ATTEMPTS: u32 = 64;
+/// A container with more ports than this does not need a socket for each.
+const MAX_FEW: usize = 256;
+/// Such containers get no more sockets once this many ports have some, or once these take half of the
+/// daemon's files. The host has 28,232 ports for its own connections by default.
+const MAX_RESERVED: usize = 16_384;
 
 /// A reserved port: its socket, and the relay for IPv6 if it is published on all addresses.
 type Reserved = (Socket, Option<JoinSet<()>>);
@@ -34,7 +47,17 @@ type Reserved = (Socket, Option<JoinSet<()>>);
 /// node's containers.
 #[derive(Debug, Default)]
 pub(crate) struct HostPorts {
-    by_owner: BTreeMap<String, Vec<Reserved>>,
+    by_owner: BTreeMap<String, Owned>,
+    /// The ports of all owners.
+    all: PortSet,
+    /// The `shoal net` process. A large range may have the ports that it sends from.
+    pub(crate) net_pid: u32,
+}
+
+#[derive(Debug, Default)]
+struct Owned {
+    ports: Vec<PortBinding>,
+    sockets: Vec<Reserved>,
 }
 
 impl HostPorts {
@@ -48,8 +71,8 @@ impl HostPorts {
         ports: &[PortBinding],
         avoid: impl Fn(PortKey) -> bool,
     ) -> Result<Vec<PortBinding>> {
-        let others = self.by_owner.iter().filter(|(other, _)| *other != owner);
-        let others: usize = others.map(|(_, ports)| ports.len()).sum();
+        self.release(owner);
+        let others = self.all.0.len();
         if others + ports.len() > MAX_HOST_PORTS as usize {
             bail!(
                 "cannot publish {} ports: a node has at most {MAX_HOST_PORTS} ports of its own, \
@@ -57,22 +80,85 @@ impl HostPorts {
                 ports.len()
             );
         }
-        let with_v6 = has_ipv6();
-        check_files(others + ports.len(), with_v6, getrlimit(Resource::Nofile).current)?;
-        let mut taken = Vec::with_capacity(ports.len());
-        let mut reserved = Vec::with_capacity(ports.len());
-        for port in ports {
-            let (reservation, published) = reserve(port, with_v6, &avoid)?;
-            reserved.push(reservation);
-            taken.push(PortBinding { published, ..port.clone() });
+        let mut owned = Owned::default();
+        let added = self.add(&mut owned, ports, avoid, getrlimit(Resource::Nofile).current);
+        let (taken, without) = (owned.ports.clone(), owned.ports.len() - owned.sockets.len());
+        self.by_owner.insert(owner.to_owned(), owned);
+        added.inspect_err(|_| self.release(owner))?;
+        if without > 0 {
+            tracing::info!(
+                container = owner,
+                "{without} of its ports have no socket: they answer over IPv6 only if it has an IPv6 \
+                 address"
+            );
         }
-        self.by_owner.insert(owner.to_owned(), reserved);
         Ok(taken)
+    }
+
+    /// Reserves the ports of a container that an earlier daemon has started. After an error they have
+    /// no sockets, but no other container gets them.
+    pub(crate) fn adopt(&mut self, owner: &str, ports: &[PortBinding]) -> Result<()> {
+        self.take(owner, ports, |_| false).map(drop).inspect_err(|_| {
+            self.all
+                .0
+                .extend(ports.iter().map(|port| ((port.protocol, port.published), port.host_ip)));
+            let owned = Owned { ports: ports.to_vec(), sockets: Vec::new() };
+            self.by_owner.insert(owner.to_owned(), owned);
+        })
+    }
+
+    /// Adds ports until one fails. `files` is the number of files that the daemon may open.
+    fn add(
+        &mut self,
+        owned: &mut Owned,
+        ports: &[PortBinding],
+        avoid: impl Fn(PortKey) -> bool,
+        files: Option<u64>,
+    ) -> Result<()> {
+        let with_v6 = has_ipv6();
+        let reserved: usize = self.by_owner.values().map(|other| other.sockets.len()).sum();
+        let (room, servers) = if ports.len() <= MAX_FEW {
+            check_files(reserved + ports.len(), with_v6, files)?;
+            (ports.len(), None)
+        } else {
+            let half = files.and_then(|files| usize::try_from(files / 2).ok());
+            let most = half.unwrap_or(usize::MAX) / if with_v6 { 2 } else { 1 };
+            let servers = servers::of_host(&[self.net_pid, std::process::id()]);
+            (most.min(MAX_RESERVED).saturating_sub(reserved), Some(servers))
+        };
+        for port in ports {
+            let key = (port.protocol, port.published);
+            let in_use = || Error::msg(InUse::of(port));
+            if self.all.has(key, port.host_ip) {
+                return Err(in_use());
+            }
+            let is_free = || servers.as_ref().is_some_and(|all| !all.has(key, port.host_ip));
+            let has_room = owned.sockets.len() < room;
+            let mut published = port.published;
+            if has_room || published == 0 {
+                match reserve(port, with_v6, |key| avoid(key) || self.all.has(key, port.host_ip)) {
+                    Ok((reservation, number)) => {
+                        owned.sockets.extend(Some(reservation).filter(|_| has_room));
+                        published = number;
+                    }
+                    // A connection of the host has it as its source port.
+                    Err(error) if error.is::<InUse>() && is_free() => {}
+                    Err(error) => return Err(error),
+                }
+            } else if !is_free() {
+                return Err(in_use());
+            }
+            self.all.0.insert(((port.protocol, published), port.host_ip));
+            owned.ports.push(PortBinding { published, ..port.clone() });
+        }
+        Ok(())
     }
 
     /// Frees a container's ports.
     pub(crate) fn release(&mut self, owner: &str) {
-        self.by_owner.remove(owner);
+        for port in self.by_owner.remove(owner).into_iter().flat_map(|owned| owned.ports) {
+            self.all.0.remove(&((port.protocol, port.published), port.host_ip));
+        }
     }
 }
 
@@ -226,14 +312,35 @@ mod tests {
         let error = ports.take("b", &many, |_| false).unwrap_err().to_string();
         assert_eq!(
             error,
-            "cannot publish 16384 ports: a node has at most 16384 ports of its own, and its other \
+            "cannot publish 131070 ports: a node has at most 131070 ports of its own, and its other \
              containers have 1"
         );
     }
 
+    #[tokio::test]
+    async fn a_large_range_needs_few_files_and_yields_only_to_servers() {
+        let address: IpAddr = [127, 0, 0, 9].into();
+        let on = |published| PortBinding { host_ip: Some(address), ..port(UDP, published) };
+        let server = std::net::UdpSocket::bind((address, 0)).unwrap();
+        let number = server.local_addr().unwrap().port();
+        // Other programs of this machine have ports on all addresses.
+        let others = servers::of_host(&[]);
+        let free = (1_024..32_768).filter(|port| !others.has((UDP, *port), Some(address)));
+        let mut range: Vec<PortBinding> = free.take(2_000).map(on).collect();
+        let (mut ports, mut owned) = (HostPorts::default(), Owned::default());
+        ports.add(&mut owned, &range, |_| false, Some(40)).unwrap();
+        assert!(owned.ports == range && owned.sockets.len() <= 20, "{}", owned.sockets.len());
+        let last = ports.take("b", &range[1_999..], |_| false);
+        assert!(last.unwrap_err().is::<InUse>(), "it has no socket, and is taken");
+        drop(owned);
+        range.push(on(number));
+        let refused = HostPorts::default().add(&mut Owned::default(), &range, |_| false, Some(40));
+        assert_eq!(refused.unwrap_err().downcast_ref::<InUse>().unwrap().key, (UDP, number));
+    }
+
     #[test]
     fn ports_leave_the_daemon_files_for_its_other_work() {
-        check_files(MAX_HOST_PORTS as usize, true, Some(40_960)).unwrap();
+        check_files(MAX_RESERVED, true, Some(40_960)).unwrap();
         check_files(10_000, false, Some(20_000)).unwrap();
         let error = check_files(10_000, true, Some(20_000)).unwrap_err().to_string();
         assert!(error.contains("25000 open files, not 20000; raise LimitNOFILE"), "{error}");

@@ -140,6 +140,11 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
             .collect(),
         domain_resolvers: arguments.dns_forwards,
         dns_listen: arguments.dns_listen,
+        served: listeners
+            .iter()
+            .filter_map(shoal_api::Listener::tcp_addr)
+            .chain([arguments.metrics_addr])
+            .collect(),
     }));
     // It defines the node's own networks, which the data plane needs first.
     let containers = Standalone::open(StandaloneConfig {

@@ -74,6 +74,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         control_addr: None, // depends on the membership
         listen_port: None,
         round_trip_ms: 0,
+        takes_all_ports: true,
         host_networks: Default::default(), // the agent reads them
         accepts_aes: false,                // the agent asks the tunnel
     }

@@ -75,6 +75,12 @@ impl Shared {
         })?;
         let has_ports = !matches!(NetworkMode::of(&request), NetworkMode::Container(_));
         inherit(&mut request.config, defaults, has_ports)?;
+        if NetworkMode::of(&request) != NetworkMode::Host {
+            let published = crate::ports::published(&request.config, &request.host_config)?;
+            let fixed = published.into_iter().filter(|port| !port.is_range());
+            let fixed = Vec::from_iter(fixed.map(|port| port.binding));
+            warnings.extend(self.plane.ports_left_out(&fixed));
+        }
         spec.image = reference;
         spec.entrypoint = Some(request.config.entrypoint.clone().unwrap_or_default());
         spec.command = Some(request.config.cmd.clone().unwrap_or_default());

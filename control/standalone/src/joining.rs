@@ -269,6 +269,7 @@ impl Shared {
             let others = self.runtime.list().into_iter().filter_map(|c| self.plane.endpoint(&c.id));
             let ports = others.flat_map(|endpoint| endpoint.ports);
             taken.extend(ports.map(|port| (port.protocol, port.published)));
+            taken.extend(self.plane.own_ports());
         }
         ports::choose(&mut published, &taken);
         let mut attempt = 1;

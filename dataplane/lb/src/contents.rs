@@ -12,9 +12,9 @@ use shoal_maps::{
     ANY_V4, ANY_V6, Address, AllowedKey, BACKEND_GROUP, Backend, BackendGroup, BackendKey, Caller,
     CallerKey, EgressInterface, EgressInterfaceKey, Endpoint, FIRST_HOST_PORT, FROM_TASK,
     HOST_ROUTE, IngressTask, MAX_ALLOWED_PAIRS, MAX_BACKENDS, MAX_CALLERS, MAX_ENDPOINTS,
-    MAX_HOST_PORTS, MAX_NODE_ADDRESSES, MAX_PORT_TASKS, MAX_PORTS, MAX_ROUTES, MAX_VIPS,
-    Masquerade, NodeConfig, OUTBOUND, PortKey, PortTasks, PortTasksKey, PublishedPort, SlotKey,
-    Vip, backend_seal, id, port_address,
+    MAX_HOST_PORTS, MAX_NODE_ADDRESSES, MAX_PORT_TASKS, MAX_ROUTES, MAX_VIPS, Masquerade,
+    NodeConfig, OUTBOUND, PortKey, PortTasks, PortTasksKey, PublishedPort, SlotKey, Vip,
+    backend_seal, id, port_address,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -283,12 +283,6 @@ fn add_ports<'a>(
             });
         }
     }
-    check(
-        "published ports",
-        owners.len(),
-        MAX_PORTS,
-        "publish fewer ports in the cluster, or in mode host",
-    )?;
     // All ports of a service have the same tasks, so their entries differ only in the target.
     let mut published: BTreeMap<&str, PublishedPort> = BTreeMap::new();
     for (key, port) in owners {

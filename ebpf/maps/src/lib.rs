@@ -104,12 +104,13 @@ pub const MAX_CALLERS: u32 = 16_384;
 pub const MAX_CACHED_CALLERS: u32 = 8_192;
 /// Entries of `SOCKET_CACHE`. Further connected sockets need socket storage, which costs more.
 pub const MAX_CACHED_SOCKETS: u32 = 32_768;
-/// Published ports of the cluster.
-pub const MAX_PORTS: u32 = 16_384;
+/// Published ports of the cluster: all of TCP and UDP.
+pub const MAX_PORTS: u32 = 2 * 65_535;
 /// Ports published on this node alone (publish mode `host`, and single containers' ports).
-pub const MAX_HOST_PORTS: u32 = 16_384;
-/// Entries of `PORTS`. A port on a single address may need a second entry, with `by_address` set.
-pub const MAX_PORT_ENTRIES: u32 = MAX_PORTS + 2 * MAX_HOST_PORTS;
+pub const MAX_HOST_PORTS: u32 = MAX_PORTS;
+/// Entries of `PORTS`. Each number has one. Where that has `by_address` set, each port of this node
+/// with the number has another.
+pub const MAX_PORT_ENTRIES: u32 = MAX_PORTS + MAX_HOST_PORTS;
 /// Flag beside a task's key in a Geneve VNI: the packet is from the task, not for it. Keys are
 /// smaller.
 pub const FROM_TASK: u32 = 1 << 23;

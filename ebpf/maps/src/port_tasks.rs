@@ -7,13 +7,13 @@
 //! Of many tasks only some are compared. The tasks are sorted by their keys, and the flow selects
 //! the first of [`CANDIDATES`] successive ones. When a task is added or removed, such a selection
 //! changes by one task at each end. On average that moves less than 2 % of the other tasks' flows.
-use crate::{MAX_ENDPOINTS, MAX_PORTS, MAX_SUBSETS};
+use crate::{MAX_ENDPOINTS, MAX_SUBSETS, MAX_VIPS};
 
 /// Maximum number of tasks that are compared for a flow.
 pub const CANDIDATES: u32 = 64;
 /// Entries of map `PORT_TASKS`: one for each service with published ports, and further ones for
 /// those with more than [`CANDIDATES`] tasks or with canaries.
-pub const MAX_PORT_TASKS: u32 = MAX_PORTS + 2 * MAX_ENDPOINTS / CANDIDATES;
+pub const MAX_PORT_TASKS: u32 = MAX_VIPS + 2 * MAX_ENDPOINTS / CANDIDATES;
 
 /// Key of map `PORT_TASKS` (hash): serving tasks of a service with published ports.
 #[repr(C)]

@@ -53,12 +53,13 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
         if !packet.opens() {
             return Err(Refusal::Pass);
         }
-    } else if port.host_task == 0
-        && masquerade_ports::has_host_socket(&packet, &Entry::of(&packet)?.key)
+    } else if masquerade_ports::has_host_socket(&packet, &Entry::of(&packet)?.key)
+        && (port.host_task == 0
+            || crate::uplink::is_for_connection_of_host(&packet, Entry::of(&packet)?))
     {
         // A socket of the host would receive this datagram, which may be an answer. The daemon
-        // itself has sockets at the ports that are published on this node alone, so the check is
-        // left out for those.
+        // itself has sockets at ports that are published on this node alone, so there only a
+        // connected one counts.
         return Err(Refusal::Pass);
     }
     let Some(address) = own_address(&packet)? else { return Err(Refusal::Pass) };

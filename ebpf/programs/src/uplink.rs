@@ -135,7 +135,7 @@ fn assign(
         }
         return Ok(Some((vni, task)));
     }
-    if !opening && port.host_task == 0 && is_for_connection_of_host(packet, entry) {
+    if !opening && is_for_connection_of_host(packet, entry) {
         return Err(Refusal::Pass);
     }
     source::check(&packet.source)?;
@@ -186,10 +186,11 @@ fn assign(
 }
 
 /// Whether the packet belongs to a connection of the host. No socket reserves the routing mesh's
-/// ports, so the kernel may choose one as the source port of a connection, such as the node's own to
-/// its manager. A socket that would also accept another sender is a server's, and does not count.
+/// ports, or all of a large range. So the kernel may choose one as the source port of a connection,
+/// such as the node's own to its manager. A socket that would also accept another sender is a
+/// server's, and does not count.
 #[inline(always)]
-fn is_for_connection_of_host(packet: &Packet<'_>, entry: &mut Entry) -> bool {
+pub(crate) fn is_for_connection_of_host(packet: &Packet<'_>, entry: &mut Entry) -> bool {
     if !masquerade_ports::has_host_socket(packet, &entry.key) {
         return false;
     }

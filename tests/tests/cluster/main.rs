@@ -44,6 +44,7 @@ mod overlay;
 mod plugins;
 mod publish;
 mod purge;
+mod ranges;
 mod reboot;
 mod released;
 mod renewal;

@@ -12,6 +12,8 @@ pub(crate) fn specification(
     mut spec: docker::ServiceSpec,
 ) -> Result<docker::ServiceSpec, serde_json::Error> {
     move_networks(&mut spec);
+    // A long list reaches the leader only as runs.
+    shoal_model::sort_ports(&mut spec);
     // Docker's API has no default for this number if its block is present: it is 0, all tasks at
     // once.
     if let Some(update) = &mut spec.update_config {

@@ -18,6 +18,7 @@ use axum::{
     routing::{get, post},
 };
 use serde_json::json;
+use shoal_cores::ports_left_out;
 use shoal_images::Reference;
 use shoal_model::{
     ControlCall, INTERFACE_OPTIONS, LogSelector, Service, ServiceOptions, attachments, docker,
@@ -69,6 +70,7 @@ async fn create(
     let mut warnings = params::warnings(&unknown, &PARAMETERS);
     warnings.extend(ignored_options(&spec));
     warnings.extend(missing_services(&ctx, &spec)?);
+    warnings.extend(ctx.read(|state| ports_left_out(state, &spec))?);
     let id = ctx.swarm.call(ControlCall::CreateService { spec: Box::new(spec), auth }).await?;
     Ok(created(json!({ "ID": id, "Warnings": unless_empty(warnings) })))
 }
@@ -177,6 +179,7 @@ async fn update(
         warnings = params::warnings(&unknown, &PARAMETERS);
         warnings.extend(ignored_options(&spec));
         warnings.extend(missing_services(&ctx, &spec)?);
+        warnings.extend(ctx.read(|state| ports_left_out(state, &spec))?);
     }
     let (id, present, unpinned) = ctx.read(|state| {
         lookup::service(state, &reference).map(|present| {

@@ -50,7 +50,7 @@ fn the_ports_that_any_node_uses_itself_are_refused_in_both_modes() {
     for mode in [Mode::INGRESS, Mode::HOST] {
         for (ports, udp, expected) in [
             (51_820..=51_820, true, "port 51820/udp is the cluster's data path port and"),
-            (2_000..=2_400, false, "port 2377/tcp is the cluster's control port and"),
+            (2_377..=2_377, false, "port 2377/tcp is the cluster's control port and"),
             (2_500..=2_500, false, "port 2500/tcp is the cluster's control port on node host-n2"),
         ] {
             let text = refusal(&world, ports.clone(), udp, mode).unwrap();
@@ -58,6 +58,22 @@ fn the_ports_that_any_node_uses_itself_are_refused_in_both_modes() {
             assert_eq!(refusal(&world, ports, !udp, mode), None, "the other protocol");
         }
     }
+}
+
+#[test]
+fn a_range_is_taken_without_the_clusters_port_and_with_a_warning() {
+    let mut world = cluster();
+    for mode in [Mode::INGRESS, Mode::HOST] {
+        assert_eq!(refusal(&world, 2_377..=2_378, false, mode), None);
+    }
+    world.service("turn", 1, &[], |spec| publish(spec, 51_819..=51_821, true, Mode::INGRESS));
+    world.run();
+    assert_eq!(published(&world, "turn"), [51_819, 51_821]);
+    assert_eq!(world.running("turn").len(), 1);
+    assert_eq!(
+        ports_left_out(&world.state, &world.of("turn").spec),
+        ["port 51820/udp is the cluster's data path port, so the range is published without it"]
+    );
 }
 
 #[test]
@@ -79,13 +95,16 @@ fn the_default_ports_are_free_in_a_cluster_that_has_others_and_those_are_never_c
 #[test]
 fn a_service_that_was_accepted_with_such_a_port_loses_it_and_says_why() {
     let mut world = cluster();
-    world.service("vpn", 1, &[], |spec| publish(spec, 51_820..=51_821, true, Mode::INGRESS));
+    world.service("vpn", 1, &[], |spec| {
+        publish(spec, 51_820..=51_820, true, Mode::INGRESS);
+        publish(spec, 51_822..=51_822, true, Mode::INGRESS);
+    });
     let port = |published| PublishedPort { protocol: UDP, published, target: published };
     world.set_service("vpn", |service| {
-        service.endpoint.get_or_insert_default().ports = vec![port(51_820), port(51_821)];
+        service.endpoint.get_or_insert_default().ports = vec![port(51_820), port(51_822)];
     });
     world.run();
-    assert_eq!(published(&world, "vpn"), [51_821]);
+    assert_eq!(published(&world, "vpn"), [51_822]);
     assert!(world.tasks("vpn")[0].status.err.starts_with("port 51820/udp is the cluster's"));
     let findings = cluster_status(&world.state, &BTreeMap::new(), world.now).findings;
     let found = findings.iter().find(|found| found.fault == Fault::PortConflict).unwrap();

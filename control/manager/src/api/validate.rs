@@ -263,6 +263,7 @@ pub(crate) fn filled(mut spec: docker::ServiceSpec) -> docker::ServiceSpec {
             port.publish_mode = Some(PublishMode::INGRESS);
         }
     }
+    shoal_model::sort_ports(&mut spec);
     spec
 }
 

@@ -24,19 +24,22 @@ async fn update(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_with_the_most_ports_is_allocated_and_updated() {
-    let dir = tempfile::tempdir().unwrap();
-    let manager = init(dir.path()).await;
-    let spec = with_ports("phone", 12_000, "ingress");
-    let id = manager.create_service(spec.clone()).await.unwrap();
-    wait_until(&manager, "a task with addresses", |state| {
-        state.tasks.values().any(|task| task.status.state == TaskState::Pending)
-    })
-    .await;
-    let mode = service("phone", 2, &[]).mode;
-    update(&manager, &id, docker::ServiceSpec { mode, ..spec }, false).await.unwrap();
-    let ports = manager.store().read(|s| s.services[&id].endpoint.as_ref().unwrap().ports.len());
-    assert_eq!(ports, 12_000);
+async fn a_service_with_the_longest_list_of_ports_or_more_is_allocated_and_updated() {
+    for count in [12_000_u16, 20_000] {
+        let dir = tempfile::tempdir().unwrap();
+        let manager = init(dir.path()).await;
+        let spec = with_ports("phone", count.into(), "ingress");
+        let id = manager.create_service(spec.clone()).await.unwrap();
+        wait_until(&manager, "a task with addresses", |state| {
+            state.tasks.values().any(|task| task.status.state == TaskState::Pending)
+        })
+        .await;
+        let mode = service("phone", 2, &[]).mode;
+        update(&manager, &id, docker::ServiceSpec { mode, ..spec }, false).await.unwrap();
+        let ports =
+            manager.store().read(|s| s.services[&id].endpoint.as_ref().unwrap().ports.len());
+        assert_eq!(ports, usize::from(count));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -51,9 +54,11 @@ async fn what_would_not_fit_later_is_refused_at_once() {
     let mut aliased = service("web", 1, &["a"]);
     aliased.task_template.as_mut().unwrap().networks.as_mut().unwrap()[0].aliases =
         Some((0..1_001).map(|number| format!("name{number}")).collect());
+    let mut unnumbered = with_ports("web", 16_385, "host");
+    let ports = unnumbered.endpoint_spec.as_mut().unwrap().ports.as_mut().unwrap();
+    ports.iter_mut().for_each(|port| port.published_port = None);
     for (spec, words) in [
-        (with_ports("web", 12_001, "ingress"), "at most 12000, not 12001"),
-        (with_ports("web", 16_385, "host"), "at most 16384, not 16385"),
+        (unnumbered, "at most 16384, not 16385"),
         (aliased, "too many aliases"),
         (
             docker::ServiceSpec { labels: labels(500_000), ..with_ports("web", 10_000, "ingress") },

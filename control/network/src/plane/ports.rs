@@ -1,13 +1,14 @@
 //! Reserves the ports of a new container, and says who has one that is taken.
 use super::{DesiredState, Plane};
 use crate::PortBinding;
-use crate::ports::{InUse, UDP};
+use crate::ports::{InUse, OwnPorts, UDP};
 use anyhow::Result;
 use shoal_model::PortKey;
 use std::collections::BTreeSet;
 
 impl Plane {
-    /// Reserves the ports of a task or a single container. Returns them with their numbers.
+    /// Reserves the ports of a task or a single container. Returns them with their numbers, and
+    /// without the node's own ports in ranges.
     pub(super) fn reserve_ports(
         &self,
         id: &str,
@@ -23,6 +24,14 @@ impl Plane {
             let of_mesh: BTreeSet<PortKey> = of_mesh.map(|p| (p.protocol, p.published)).collect();
             (desired.node.own_ports.clone(), of_mesh)
         };
+        let left_out =
+            OwnPorts { of_cluster: &own, of_daemon: &self.daemon_ports }.in_ranges(ports);
+        left_out.values().for_each(|warning| tracing::warn!(container = id, "{warning}"));
+        let is_kept =
+            |port: &&PortBinding| !left_out.contains_key(&(port.protocol, port.published));
+        let ports: &[PortBinding] = &Vec::from_iter(ports.iter().filter(is_kept).cloned());
+        let net_pid = self.status.lock().pid;
+        self.ports.lock().net_pid = net_pid;
         // No socket holds the routing mesh's ports, nor the node's own while a process restarts.
         let is_refused = |port: &&PortBinding| {
             let key = (port.protocol, port.published);
@@ -41,6 +50,11 @@ impl Plane {
             }
             error
         })
+    }
+
+    /// The ports at which this node listens for other nodes.
+    pub(crate) fn own_ports(&self) -> Vec<PortKey> {
+        self.desired.lock().node.own_ports.clone()
     }
 
     /// The container that has published a port on this node, as `container web`.

@@ -8,7 +8,7 @@ use shoal_lb::{
 use shoal_maps::{
     Address, BACKEND_GROUP, BackendKey, CANDIDATES, CallerKey, EgressInterfaceKey, FIRST_HOST_PORT,
     GATEWAY, HOST_ROUTE, LOCAL_ROUTE, MAX_EGRESS_INTERFACES, MAX_ENDPOINTS, MAX_NODE_ADDRESSES,
-    MAX_PORTS, PortKey, PortTasksKey, port_address, subnet_id,
+    MAX_PORTS, MAX_VIPS, PortKey, PortTasksKey, port_address, subnet_id,
 };
 use std::{
     collections::BTreeMap,
@@ -387,24 +387,26 @@ fn a_table_that_does_not_fit_is_refused_with_both_numbers() {
         message.starts_with("131073 endpoints do not fit a node's table of 131072: "),
         "{message}"
     );
+}
 
-    let ports = (1..=MAX_PORTS as u16 + 1).map(|n| port(n, &[])).collect();
-    let table = LbTable { ports, ..LbTable::default() };
-    let error = contents(&table, &Contents::default()).unwrap_err();
-    assert!(error.to_string().starts_with("16385 published ports do not fit"), "{error}");
+#[test]
+fn all_ports_of_both_protocols_fit() {
+    let both = |n| [port(n, &[]), PortEntry { protocol: Protocol::Udp, ..port(n, &[]) }];
+    let table = LbTable { ports: (1..=u16::MAX).flat_map(both).collect(), ..LbTable::default() };
+    assert_eq!(fresh(&table).ports.len(), MAX_PORTS as usize);
 }
 
 #[test]
 fn every_service_can_publish_ports_and_all_can_be_replaced() {
     let full = |prefix: &str| LbTable {
-        ports: (1..=MAX_PORTS as u16)
+        ports: (1..=MAX_VIPS as u16)
             .map(|n| PortEntry { service: format!("{prefix}{n}"), ..port(n, &[11]) })
             .collect(),
         ..web(&[11])
     };
     let old = fresh(&full("old"));
     let new = contents(&full("new"), &old).unwrap();
-    assert_eq!(new.port_tasks.len(), MAX_PORTS as usize);
+    assert_eq!(new.port_tasks.len(), MAX_VIPS as usize);
     // There is no room for the tasks of both.
     assert_eq!(kinds(&plan(&old, &new)), ["no port tasks", "port tasks", "port"]);
 }

@@ -206,6 +206,7 @@ fn description(index: usize) -> NodeDescription {
         control_addr: None,
         listen_port: None,
         round_trip_ms: 0,
+        takes_all_ports: true,
         host_networks: Default::default(),
         accepts_aes: true,
     }

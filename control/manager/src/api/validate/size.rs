@@ -5,17 +5,20 @@
 //! fail for ever, and no task of any service would be scheduled.
 use super::{Verdict, check};
 use shoal_cores::network_of;
-use shoal_model::{Service, State, attachments, docker, host_mode_ports, requested_ports};
+use shoal_model::{
+    MAX_LISTED_PORTS, Service, State, attachments, docker, host_mode_ports, packed_spec,
+    requested_ports,
+};
 use shoal_store::MAX_PROPOSAL_BYTES;
 
-/// Maximum number of ports of one service in the routing mesh. With so many it can still be updated.
-const MAX_MESH_PORTS: usize = 12_000;
-/// Maximum number of ports in mode `host`: as many as a node has room for.
-const MAX_HOST_PORTS: usize = 16_384;
+/// Maximum number of ports in mode `host` whose numbers the node chooses. It reports each of them.
+const MAX_CHOSEN_PORTS: usize = 16_384;
 /// Maximum number of aliases of one service. Each of its tasks has all of them in the nodes' tables.
 const MAX_ALIASES: usize = 1_000;
 /// Bytes of an allocated port in JSON, with five digits in both numbers.
 const PORT_BYTES: usize = r#"{"protocol":17,"published":10000,"target":10000},"#.len();
+/// Bytes that a run of ports has besides its first one.
+const RUN_BYTES: usize = r#","run":{"more":10000,"rises":[false,true]}"#.len();
 /// Bytes of a VIP in JSON, without its aliases.
 const VIP_BYTES: usize = 160;
 /// Bytes for the other fields of a service or a task, and for its status.
@@ -27,10 +30,9 @@ const MAX_NETWORK_BYTES: usize = 1 << 20;
 /// Checks the numbers of ports and aliases.
 pub(super) fn counts(spec: &docker::ServiceSpec) -> Verdict {
     let aliases = attachments(spec).iter().flat_map(|a| a.aliases.iter().flatten()).count();
-    let ports = "publish a smaller range, or run it with `--network host`, which needs none";
+    let chosen = host_mode_ports(spec).iter().filter(|port| port.published == 0).count();
     for (count, max, what, remedy) in [
-        (requested_ports(spec).len(), MAX_MESH_PORTS, "published ports", ports),
-        (host_mode_ports(spec).len(), MAX_HOST_PORTS, "ports in mode host", ports),
+        (chosen, MAX_CHOSEN_PORTS, "ports in mode host without a number", "name their numbers"),
         (aliases, MAX_ALIASES, "aliases", "name fewer"),
     ] {
         let text = format!("too many {what}: a service has at most {max}, not {count}; {remedy}");
@@ -41,15 +43,16 @@ pub(super) fn counts(spec: &docker::ServiceSpec) -> Verdict {
 
 /// Checks that the service fits once it is allocated, also after it was scaled or rolled back.
 pub(crate) fn size(state: &State, service: &Service) -> Verdict {
-    let own = (bytes(&(&service.spec, &service.registry_auth)), allocated(&service.spec));
+    let own =
+        (bytes(&(packed_spec(&service.spec), &service.registry_auth)), allocated(&service.spec));
     let previous = service.previous_spec.as_ref().map_or((0, 0), |previous| {
-        (bytes(&(previous, &service.previous_registry_auth)), allocated(previous))
+        (bytes(&(packed_spec(previous), &service.previous_registry_auth)), allocated(previous))
     });
     let needed = own.0 + own.0.max(previous.0) + own.1.max(previous.1) + RESERVE;
     let text = format!(
         "service {} is too large: with its previous specification and its ports it needs {needed} \
          bytes, and at most {MAX_PROPOSAL_BYTES} are possible; move long values into configs, or \
-         publish fewer ports",
+         publish ranges in place of single ports",
         service.name()
     );
     check(needed <= MAX_PROPOSAL_BYTES, text)?;
@@ -66,7 +69,15 @@ pub(crate) fn size(state: &State, service: &Service) -> Verdict {
 /// Bytes that the allocator adds.
 fn allocated(spec: &docker::ServiceSpec) -> usize {
     let vips = attachments(spec).iter().map(|attachment| VIP_BYTES + bytes(&attachment.aliases));
-    requested_ports(spec).len() * PORT_BYTES + vips.sum::<usize>()
+    let requested = requested_ports(spec);
+    let ports = match requested.len() {
+        count @ ..=MAX_LISTED_PORTS => count * PORT_BYTES,
+        _ => {
+            let chosen = requested.iter().filter(|port| port.published == 0).count();
+            (requested_ports(&packed_spec(spec)).len() + chosen) * (PORT_BYTES + RUN_BYTES)
+        }
+    };
+    ports + vips.sum::<usize>()
 }
 
 fn bytes(value: &impl serde::Serialize) -> usize {
