@@ -178,6 +178,27 @@ pub(crate) fn resolved() -> Option<PathBuf> {
     unpacked.exists().then_some(directory)
 }
 
+/// The directory with Debian's ufw, firewalld and fail2ban unpacked in it, below `target/`. Only
+/// what they need is installed, as their packages would take over this machine's firewall.
+pub(crate) fn firewalls() -> Option<PathBuf> {
+    const PACKAGES: [&str; 4] = ["ufw", "fail2ban", "python3-firewall", "firewalld"];
+    const NEEDED: [&str; 6] =
+        ["nftables", "iptables", "dbus-daemon", "python3-dbus", "python3-gi", "python3-nftables"];
+    let directory = workspace::root().join("target/firewalls");
+    let provide = || {
+        packages::install(&NEEDED.map(|name| Package::new(name, "for ufw, firewalld, fail2ban")))?;
+        // The last package has this program.
+        if !directory.join("usr/sbin/firewalld").is_file() {
+            println!("Unpacking Debian's firewalls under target/, for tests: not installed.");
+            PACKAGES.into_iter().try_for_each(|package| packages::unpack(package, &directory))?;
+        }
+        anyhow::Ok(())
+    };
+    let provided =
+        provide().inspect_err(|error| eprintln!("firewalls are not available: {error:#}"));
+    provided.is_ok().then_some(directory)
+}
+
 /// cAdvisor, which a test starts on a node. Debian 11 is the last release that has it.
 pub(crate) fn cadvisor() -> Option<PathBuf> {
     const PACKAGE: &str = "cadvisor";

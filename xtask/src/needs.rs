@@ -68,13 +68,14 @@ const PACKAGES: [(&str, &str, Users); 20] = [
 type Get = fn() -> Option<PathBuf>;
 
 /// Programs, by the environment variables that name them.
-const PROGRAMS: [(&str, Get, Users); 10] = [
+const PROGRAMS: [(&str, Get, Users); 11] = [
     ("SHOAL_CADVISOR", docker::cadvisor, &["tests: cadvisor::"]),
     ("SHOAL_CFSSL", docker::cfssl, &["tests: rotation::"]),
     ("SHOAL_CHROMIUM", docker::chromium, &["tests: ui::"]),
     ("SHOAL_COMPOSE", docker::compose, &["tests: compose::"]),
     ("SHOAL_DOCKERD", docker::newest_daemon, &["tests: migrate::", "tests: transcripts::"]),
     ("SHOAL_DOCKER_PY", docker::python_sdk, &["tests: docker_py::"]),
+    ("SHOAL_FIREWALLS", docker::firewalls, &["tests: firewalls::"]),
     ("SHOAL_POSTGRES", docker::postgres, &["tests: databases::"]),
     ("SHOAL_PROMETHEUS", docker::prometheus, &["tests: monitoring::", "tests: docker_sd::"]),
     ("SHOAL_RESOLVED", docker::resolved, RESOLVERS),

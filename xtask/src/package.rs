@@ -31,9 +31,13 @@ use std::{
 const MAX_PROGRAM: u64 = 60_000_000;
 
 /// Files in `xtask/packaging/`, and where they are installed.
-const FILES: [(&str, &str); 6] = [
+const FILES: [(&str, &str); 10] = [
     ("apparmor.profile", "etc/apparmor.d/shoal"),
     ("daemon.json", "etc/shoal/daemon.json"),
+    ("firewalls/etc/fail2ban/action.d/shoal.conf", "etc/fail2ban/action.d/shoal.conf"),
+    ("firewalls/etc/ufw/applications.d/shoal", "etc/ufw/applications.d/shoal"),
+    ("firewalls/usr/lib/firewalld/services/shoal.xml", "usr/lib/firewalld/services/shoal.xml"),
+    ("firewalls/usr/lib/firewalld/zones/shoal.xml", "usr/lib/firewalld/zones/shoal.xml"),
     ("shoal-containers.service", "usr/lib/systemd/system/shoal-containers.service"),
     // Of several files that match an interface, systemd-networkd uses the first by name.
     ("shoal.network", "usr/lib/systemd/network/05-shoal.network"),

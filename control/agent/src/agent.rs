@@ -5,6 +5,7 @@
 //! server for other nodes, the health monitor, and the runners. One that panics is started again.
 //! [`Agent::shutdown`] ends them all. Containers, traffic and DNS continue without them.
 use crate::{
+    bans,
     container::task_of,
     dispatch::{dispatch, load_assignment},
     health::{HealthMonitor, HealthSources},
@@ -28,8 +29,8 @@ use shoal_images::ImageStore;
 use shoal_lb::{Counters, FlowUsage};
 use shoal_links::{Links, LinksError};
 use shoal_model::{
-    Balancer, ControlError, FlowLine, FlowTrace, NodeAssignment, NodeDescription, NodeHealth,
-    Overlay, PublishedPort, Role, TaskState, TraceRequest,
+    Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, NodeAssignment,
+    NodeDescription, NodeHealth, Overlay, PublishedPort, Role, TaskState, TraceRequest,
 };
 use shoal_net::NetStatus;
 use shoal_network::{ClusterSettings, FIRST_MTU, NodePlane, Plane};
@@ -184,6 +185,7 @@ impl Agent {
             context: Arc::clone(&context),
             assignments,
             health: Arc::clone(&health),
+            bans: Arc::clone(config.plane.bans()),
         });
         let hostname = context.description.hostname.clone();
         let mut tasks = JoinSet::new();
@@ -337,6 +339,14 @@ impl Agent {
     /// When an end of the connection is unknown or invalid, or the maps cannot be read.
     pub fn trace(&self, question: &TraceRequest) -> Result<FlowTrace, ControlError> {
         self.context.plane.trace(&self.context.description.hostname, question)
+    }
+
+    /// Changes the bans of the cluster, and waits until that is in force on this node.
+    ///
+    /// # Errors
+    /// When the leader refuses, or none answers.
+    pub async fn change_bans(&self, request: &BanRequest) -> Result<BanOutcome, ControlError> {
+        bans::change(&self.config, self.node_plane.bans(), request).await
     }
 
     /// Ports published on this node alone that lead to `task`.

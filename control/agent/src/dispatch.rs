@@ -65,6 +65,7 @@ pub(crate) async fn dispatch(
         let assignment = assignments.borrow_and_update().clone();
         if let Some(assignment) = assignment {
             saved.update(&assignment);
+            context.plane.set_task_clients(&assignment.tasks);
             context.plane.set_table(assignment.generation, &assignment.table);
             context.forget_released(&assignment);
             let wanted = assignment.tasks.iter().filter(|assigned| assigned.task.is_wanted());
@@ -205,6 +206,7 @@ pub(crate) mod tests {
             task,
             service_name: "web".into(),
             service_labels: BTreeMap::new(),
+            service_removed: false,
             networks: vec![],
         }
     }

@@ -9,6 +9,7 @@
 
 mod agent;
 mod assembler;
+mod bans;
 mod cluster_networks;
 mod container;
 mod dispatch;

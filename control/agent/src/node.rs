@@ -2,6 +2,7 @@
 //! the manager.
 use crate::{
     assembler::{AssignmentAssembler, AssignmentUpdate},
+    bans,
     files::Payloads,
     health::HealthMonitor,
     logs, paths,
@@ -12,6 +13,7 @@ use crate::{
 use anyhow::Result;
 use shoal_identity::NodeCertificate;
 use shoal_model::{NodeAssignment, WrongBase};
+use shoal_network::Bans;
 use shoal_rpc::{Assignment, LogSubscription, Section};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -21,6 +23,7 @@ pub(crate) struct Node {
     pub(crate) context: Arc<RunnerContext>,
     pub(crate) assignments: watch::Sender<Option<Arc<NodeAssignment>>>,
     pub(crate) health: Arc<HealthMonitor>,
+    pub(crate) bans: Arc<Bans>,
 }
 
 impl SessionHandler for Node {
@@ -92,6 +95,10 @@ impl SessionHandler for Node {
 
     fn report_health(&self, channel: Channel) -> impl Future<Output = ()> + Send {
         Arc::clone(&self.health).report(channel)
+    }
+
+    fn follow_bans(&self, channel: Channel) -> impl Future<Output = ()> + Send {
+        bans::follow(Arc::clone(&self.bans), channel)
     }
 
     fn share(

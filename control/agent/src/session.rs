@@ -182,6 +182,7 @@ impl<B: SessionHandler> Session<B> {
             bail!("the manager closed the session")
         };
         let report_health = self.handler.report_health(channel.clone());
+        let follow_bans = self.handler.follow_bans(channel.clone());
         let share = self.handler.share(channel, self.config.certificate.clone());
         tokio::select! {
             result = receive => result,
@@ -189,6 +190,7 @@ impl<B: SessionHandler> Session<B> {
             result = self.check_tunnels(asked, &tx) => result,
             () = share => bail!("the daemon ends"),
             () = report_health => bail!("the daemon ends"),
+            () = follow_bans => bail!("the daemon ends"),
             waited = no_answer(last_received.subscribe(), || timing.borrow().response_timeout() + far) => {
                 bail!("the manager sent nothing for {waited:?}")
             }

@@ -1,10 +1,15 @@
 //! The API server's view of this node's load balancer. The daemon implements it on top of its
 //! agent.
+use async_trait::async_trait;
 use futures_util::stream::BoxStream;
-use shoal_model::{Balancer, ControlError, FlowLine, FlowTrace, PublishedPort, TraceRequest};
+use shoal_model::{
+    Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, PublishedPort,
+    TraceRequest,
+};
 use std::sync::Arc;
 
 /// A node's load balancer, as the API uses it. Errors have the text that users read.
+#[async_trait]
 pub trait Balancing: Send + Sync + 'static {
     /// Streams the flows seen from now on, sampled at random: at least one in `one_in`.
     fn flows(&self, one_in: u32) -> Result<BoxStream<'static, Arc<FlowLine>>, ControlError>;
@@ -19,4 +24,10 @@ pub trait Balancing: Send + Sync + 'static {
     /// Returns the ports of this node that are published for one of its tasks (publish mode
     /// `host`).
     fn host_ports(&self, task: &str) -> Vec<PublishedPort>;
+
+    /// Returns the bans that hold on this node. May wait for a change in progress.
+    fn bans(&self) -> Vec<ListedBan>;
+
+    /// Changes the bans of the cluster, or without one those of this node.
+    async fn change_bans(&self, request: BanRequest) -> Result<BanOutcome, ControlError>;
 }

@@ -2,6 +2,7 @@
 
 mod backup;
 mod balancer;
+mod ban;
 mod bundle;
 mod connection;
 mod container;
@@ -31,6 +32,7 @@ pub use connection::Connection;
 
 pub(crate) use backup::SwarmBackup;
 pub(crate) use balancer::*;
+pub(crate) use ban::*;
 pub(crate) use bundle::*;
 pub(crate) use container::*;
 pub(crate) use container_flags::*;
@@ -120,6 +122,10 @@ pub enum Command {
     /// Inspect the load balancer of the daemon's node
     #[command(subcommand)]
     Lb(LbCommand),
+    /// Keep clients from all published ports, on all nodes
+    Ban(Ban),
+    /// Lift bans
+    Unban(Unban),
     /// Inspect the overlay between the daemon's node and the others
     #[command(subcommand)]
     Overlay(OverlayCommand),

@@ -124,6 +124,7 @@ pub(crate) fn assigned_task(state: &State, task: &Task) -> AssignedTask {
         },
         service_name: service_name(service, &task.name).to_owned(),
         service_labels: labels.into_iter().collect(),
+        service_removed: service.is_none(),
         networks: task
             .networks
             .iter()

@@ -56,6 +56,7 @@ impl Certificates for Manager {
 #[tonic::async_trait]
 impl Dispatcher for Manager {
     type SessionStream = tokio_stream::Pending<Result<ManagerMessage, Status>>;
+    type WatchBansStream = tokio_stream::Pending<Result<shoal_rpc::BanPart, Status>>;
 
     async fn session(
         &self,
@@ -114,6 +115,20 @@ impl Dispatcher for Manager {
         _: Request<FindNetworkRequest>,
     ) -> Result<Response<FindNetworkReply>, Status> {
         Ok(Response::new(FindNetworkReply::default()))
+    }
+
+    async fn change_bans(
+        &self,
+        _: Request<shoal_rpc::ChangeBansRequest>,
+    ) -> Result<Response<shoal_rpc::ChangeBansReply>, Status> {
+        Err(Status::unimplemented("no test calls it"))
+    }
+
+    async fn watch_bans(
+        &self,
+        _: Request<shoal_rpc::WatchBansRequest>,
+    ) -> Result<Response<Self::WatchBansStream>, Status> {
+        Err(Status::unimplemented("no test calls it"))
     }
 }
 

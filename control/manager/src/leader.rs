@@ -30,9 +30,10 @@ use crate::{
     error::chain,
     manager::Shared,
     sessions::{
-        Sessions, broker::LogBroker, dispatcher::SessionContext, health::HealthReports,
-        images::ImageSources, paths::PathReports, publisher::AssignmentPublisher,
-        registrations::RegistrationLimiter, update_limiter::UpdateLimiter,
+        Sessions, bans::BanPublisher, broker::LogBroker, dispatcher::SessionContext,
+        health::HealthReports, images::ImageSources, paths::PathReports,
+        publisher::AssignmentPublisher, registrations::RegistrationLimiter,
+        update_limiter::UpdateLimiter,
     },
     supervise::Supervisor,
 };
@@ -72,6 +73,7 @@ pub(crate) struct Term {
     pub(crate) path_reports: PathReports,
     pub(crate) health_reports: HealthReports,
     pub(crate) image_sources: Arc<ImageSources>,
+    pub(crate) bans: Arc<BanPublisher>,
     /// Cancelled when the term ends.
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
@@ -222,6 +224,7 @@ async fn start(
         cluster_id: cluster.id,
         certificate: shared.credentials.subscribe(),
     };
+    let bans = BanPublisher::new(store.clone());
     let log_broker = LogBroker::new(store, sessions.clone(), stop.clone(), tasks.clone());
     Ok(Arc::new(Term {
         sessions,
@@ -232,6 +235,7 @@ async fn start(
         path_reports: PathReports::default(),
         health_reports: HealthReports::default(),
         image_sources: Arc::default(),
+        bans,
         stop,
         tasks,
     }))

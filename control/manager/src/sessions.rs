@@ -12,8 +12,10 @@
 //! | `health` | what nodes report of their own health |
 //! | `images` | which node gets an image from which other |
 //! | `attachments` | single containers on networks of the cluster |
+//! | `bans` | clients that all nodes keep from published ports |
 
 mod attachments;
+pub(crate) mod bans;
 pub(crate) mod broker;
 pub(crate) mod dispatcher;
 mod generations;

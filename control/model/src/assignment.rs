@@ -40,6 +40,9 @@ pub struct AssignedTask {
     pub service_name: String,
     /// Labels of its service.
     pub service_labels: BTreeMap<String, String>,
+    /// Whether its service is removed, so that the labels are unknown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub service_removed: bool,
     /// Networks it is attached to, as its addresses name them.
     pub networks: Vec<Network>,
     /// Credentials for the registry of its image, until the task has started. Empty content: there

@@ -6,9 +6,11 @@
 
 mod assignment;
 mod balancer;
+mod bans;
 pub mod bugs;
 mod call;
 mod claims;
+mod clients;
 mod comparable;
 mod control;
 mod dependency;
@@ -48,8 +50,13 @@ pub use balancer::{
     BackendState, BalancedPort, BalancedService, BalancedTask, BalancedTraffic, BalancedVip,
     Balancer, Flow, FlowEnd, FlowFilter, FlowLine, Verdict,
 };
+pub use bans::{
+    Ban, BanAction, BanChange, BanList, BanOutcome, BanRequest, BanUpdate, ClusterBans, ListedBan,
+    MAX_BANS, MAX_BANS_AT_ONCE, some_of,
+};
 pub use call::ControlCall;
 pub use claims::{AddressHolders, PortKey};
+pub use clients::{ALLOW_CLIENTS, ClientPolicy, ClientPrefix, DENY_CLIENTS, PrefixError};
 pub use comparable::{USER_MAPS, comparable};
 pub use control::{
     ControlError, ErrorKind, LogLine, LogOptions, LogSelector, OUT_OF_SEQUENCE, Rotations,

@@ -207,6 +207,9 @@ pub struct NodeDescription {
     /// Whether its tunnel accepts AES-256-GCM beside WireGuard's own cipher.
     #[serde(default)]
     pub accepts_aes: bool,
+    /// Whether it enforces bans, and as a manager keeps them.
+    #[serde(default)]
+    pub knows_bans: bool,
     /// Round trip to the leader when its session began, milliseconds, rounded down to a coarse step.
     #[serde(default)]
     pub round_trip_ms: u32,

@@ -7,7 +7,7 @@
 //! A new option needs a constant, which is also listed in [`KNOWN`], a field of [`ServiceOptions`]
 //! and an arm of [`ServiceOptions::set`]. The agent passes it on to the load balancer
 //! (`control/network/src/services.rs`).
-use crate::{docker, network_requests::protocol_number};
+use crate::{ALLOW_CLIENTS, ClientPolicy, DENY_CLIENTS, docker, network_requests::protocol_number};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, str::FromStr};
 
@@ -30,7 +30,7 @@ const PORTS: &str = "shoal.dns.ports";
 /// The names of a service's networks. No label: the managers add it for nodes ([`node_options`]).
 const NETWORKS: &str = "shoal.dns.networks";
 /// All options, listed when a label is unknown.
-const KNOWN: [&str; 9] = [
+const KNOWN: [&str; 11] = [
     ALGORITHM,
     AFFINITY,
     AFFINITY_TIMEOUT,
@@ -39,6 +39,8 @@ const KNOWN: [&str; 9] = [
     CANARY_WEIGHT,
     TRANSPORT,
     ALLOW_FROM,
+    ALLOW_CLIENTS,
+    DENY_CLIENTS,
     PORTS,
 ];
 
@@ -158,6 +160,9 @@ pub struct ServiceOptions {
     /// Names of services whose tasks may open connections to it, and [`OUTSIDE`]. `None`: every
     /// client that can reach it.
     pub allow_from: Option<Vec<String>>,
+    /// Which clients its published ports admit.
+    #[serde(skip_serializing_if = "ClientPolicy::is_open")]
+    pub clients: ClientPolicy,
     /// Names of its ports.
     pub ports: Vec<PortName>,
     /// Names of its networks. Only nodes have them, and only of services with published ports.
@@ -184,6 +189,14 @@ pub enum OptionError {
         value: String,
         /// The allowed values.
         allowed: &'static str,
+    },
+    /// A list of clients is not allowed.
+    #[error("label {label}: {reason}")]
+    Clients {
+        /// Its name.
+        label: &'static str,
+        /// What is wrong with it.
+        reason: String,
     },
     /// The label needs another one that is missing.
     #[error("label {label} means nothing without {missing}: add that, or remove this")]
@@ -292,6 +305,7 @@ impl ServiceOptions {
                 let names = names.filter(|names| names.len() <= MAX_ALLOWED_SERVICES);
                 self.allow_from = Some(names.ok_or_else(|| refused(ALLOW_FROM, allowed))?);
             }
+            ALLOW_CLIENTS | DENY_CLIENTS => self.clients.set(label, value)?,
             PORTS => {
                 let ports = value.split(',').map(str::trim).filter(|port| !port.is_empty());
                 let ports: Option<Vec<PortName>> = ports.map(PortName::parse).collect();

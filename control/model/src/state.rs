@@ -10,6 +10,7 @@ pub use object::{Object, ObjectKind};
 pub use stored::StateSnapshot;
 
 use crate::{
+    bans::ClusterBans,
     claims::Claims,
     dependency::{Dependency, DependencyKind},
     failures::Failures,
@@ -51,6 +52,9 @@ pub struct State {
     pub removed_networks: BTreeMap<String, Network>,
     /// Recent failures of services by node.
     pub failures: Failures,
+    /// Clients that are kept from all published ports.
+    #[serde(skip_serializing_if = "ClusterBans::is_unused")]
+    pub bans: ClusterBans,
     /// Time of the last transaction.
     latest: Timestamp,
     #[serde(skip)]

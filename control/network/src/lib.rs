@@ -14,6 +14,7 @@
 //! changes any more, and traffic continues.
 
 mod attachable;
+mod bans;
 mod direct;
 mod error;
 mod incremental;
@@ -31,6 +32,7 @@ mod teardown;
 pub mod testing;
 
 pub use attachable::ClusterNetworks;
+pub use bans::Bans;
 pub use error::NetworkError;
 pub use inspect::{Ejected, Flows, Standing, overlay as overlay_state};
 pub use networks::{

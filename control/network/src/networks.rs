@@ -290,6 +290,9 @@ pub struct EndpointRequest {
     /// one.
     #[serde(default)]
     pub netns: Option<PathBuf>,
+    /// Which clients its published ports admit.
+    #[serde(default)]
+    pub clients: shoal_model::ClientPolicy,
 }
 
 /// A container's attachment.

@@ -10,7 +10,7 @@
 mod host_networks;
 
 use crate::{
-    Configuration, DataPlane, Endpoint, EndpointRequest, NetworkDefinition, NetworkRequest,
+    Bans, Configuration, DataPlane, Endpoint, EndpointRequest, NetworkDefinition, NetworkRequest,
 };
 use crate::{
     attachable::{self, ClusterNetworks, local_network, set_addresses},
@@ -56,6 +56,8 @@ pub(crate) const NAMESPACES: &str = "netns";
 /// Directories, programs and settings of a node's data plane.
 #[derive(Clone, Debug)]
 pub struct NodePlaneConfig {
+    /// Directory of the data that survives a restart of the host.
+    pub data_root: PathBuf,
     /// Run-time directory.
     pub exec_root: PathBuf,
     /// Directory in the BPF file system for pinned programs and maps.
@@ -91,6 +93,7 @@ pub struct NodePlane {
     configurations: Mutex<Vec<Configuration>>,
     /// How to reach the managers of its cluster. `None` without one.
     managers: RwLock<Option<Arc<dyn ClusterNetworks>>>,
+    bans: Arc<Bans>,
 }
 
 enum Owner {
@@ -131,6 +134,7 @@ impl NodePlane {
     /// Starts nothing yet.
     pub fn new(config: NodePlaneConfig) -> NodePlane {
         NodePlane {
+            bans: Arc::new(Bans::open(&config.data_root)),
             config,
             present: RwLock::default(),
             owner: tokio::sync::RwLock::new(Owner::None),
@@ -138,6 +142,11 @@ impl NodePlane {
             configurations: Mutex::default(),
             managers: RwLock::default(),
         }
+    }
+
+    /// The clients that this node keeps from all published ports.
+    pub fn bans(&self) -> &Arc<Bans> {
+        &self.bans
     }
 
     /// Starts the node's own data plane if an earlier daemon has left single containers and the
@@ -204,6 +213,7 @@ impl NodePlane {
 
     /// The node has left a cluster without resuming its membership.
     pub async fn leave_suspended(&self) {
+        self.bans.forget_cluster();
         {
             let mut owner = self.owner.write().await;
             if matches!(*owner, Owner::Suspended) {
@@ -336,6 +346,7 @@ impl NodePlane {
     pub async fn leave(&self, plane: &Plane) {
         let mut owner = self.owner.write().await;
         *self.managers.write() = None;
+        self.bans.forget_cluster();
         plane.remove().await;
         *owner = Owner::None;
         if plane.has_endpoints()
@@ -372,7 +383,8 @@ impl NodePlane {
             endpoints: self.endpoints(),
         };
         let (lb, net) = (self.lb_config(), NetSupervisor::new(net));
-        let mut plane = Plane::new(paths, lb, net, node, self.config.edge)?;
+        let bans = Arc::clone(&self.bans);
+        let mut plane = Plane::new(paths, lb, net, node, self.config.edge, bans)?;
         plane.daemon_ports = self.daemon_ports();
         let plane = Arc::new(plane);
         plane.set_networks(&self.networks.lock());

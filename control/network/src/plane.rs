@@ -5,6 +5,7 @@
 //! checks the `shoal net` process once a second. If it is cancelled, there are no more changes, but
 //! traffic continues.
 mod children;
+mod clients;
 mod edge;
 mod firewall;
 mod host_events;
@@ -22,7 +23,7 @@ mod witness;
 pub(crate) use children::{remove_parents, update_parents};
 pub use edge::{EdgeConfig, HostFirewall};
 
-use crate::Configuration;
+use crate::{Bans, Configuration};
 use crate::{
     incremental::LbInput,
     inspect::Flows,
@@ -39,7 +40,7 @@ use parking_lot::Mutex;
 use shoal_common::RepeatedErrors;
 use shoal_lb::{Counters, FlowUsage, Lb, LbConfig, LbError};
 use shoal_links::Links;
-use shoal_model::{NetAddresses, NodeTable, PortKey};
+use shoal_model::{ClientPolicy, NetAddresses, NodeTable, PortKey};
 use shoal_net::{NetStatus, NetTable};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -85,6 +86,7 @@ pub struct Plane {
     lb_config: LbConfig,
     /// Whether the load balancer was opened.
     opened: watch::Sender<bool>,
+    bans: Arc<Bans>,
     net: NetSupervisor,
     ports: Mutex<HostPorts>,
     /// Where the daemon serves, by IP protocol number.
@@ -136,6 +138,8 @@ struct DesiredState {
     assigned: BTreeMap<String, Vec<NetAddresses>>,
     /// This node's configuration networks.
     configurations: Vec<Configuration>,
+    /// The lists of clients of this node's tasks, by their ids.
+    task_clients: BTreeMap<String, ClientPolicy>,
 }
 
 impl DesiredState {
@@ -168,6 +172,7 @@ impl Plane {
         net: NetSupervisor,
         node: PlaneNode,
         edge: EdgeConfig,
+        bans: Arc<Bans>,
     ) -> Result<Plane> {
         for dir in [&paths.netns, &paths.endpoints] {
             fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
@@ -193,6 +198,7 @@ impl Plane {
             lb: Mutex::default(),
             lb_config,
             opened: watch::channel(false).0,
+            bans,
             net,
             ports: Mutex::new(ports),
             daemon_ports: Vec::new(),
@@ -212,6 +218,7 @@ impl Plane {
                 gateways: BTreeSet::new(),
                 assigned,
                 configurations: Vec::new(),
+                task_clients: BTreeMap::new(),
             }),
             applied_input: Mutex::default(),
             ended: watch::Sender::default(),
@@ -232,6 +239,8 @@ impl Plane {
     pub(crate) fn open(&self) -> Result<()> {
         if !*self.opened.borrow() {
             let lb = tokio::task::block_in_place(|| Lb::open(&self.lb_config))?;
+            let map = lb.ban_map()?;
+            tokio::task::block_in_place(|| self.bans.enforce_by(map));
             *self.lb.lock() = Some(lb);
             self.opened.send_replace(true);
         }
@@ -427,6 +436,7 @@ impl Plane {
                     if ticks % HOST_CHECK_EVERY == 0 {
                         host.follow(&self, host_events::Change::Network).await;
                     }
+                    self.bans.remove_ended();
                     self.confirm_next_hops().await;
                     if !self.desired.lock().unresponsive.is_empty() {
                         // By now a node may have been unresponsive for long enough to count as
@@ -441,7 +451,7 @@ impl Plane {
     async fn apply_desired(&self) -> Result<u64> {
         self.update_host_links().await?;
         self.update_mtus().await;
-        let (generation, lb, net) = {
+        let (generation, lb, net, clients) = {
             let desired = self.desired.lock();
             let DesiredState { generation, table, node, local, unresponsive, .. } = &*desired;
             let table = match unresponsive.is_empty() {
@@ -459,11 +469,17 @@ impl Plane {
                 ..net_table(*generation, &named, node.overlay_mtu, local)
             };
             let table = without_node_local(&table);
-            (*generation, LbInput { table, node: node.clone(), local: local.clone() }, net)
+            let lb = LbInput { table, node: node.clone(), local: local.clone() };
+            (*generation, lb, net, desired.client_rules())
         };
         // The peers are set first, because the tunnel must reach every endpoint in the maps.
         self.net.apply(net).await.context("shoal net")?;
+        self.with_lb(|lb| lb.add_client_rules(&clients)).context("lists of clients")?;
         tokio::task::block_in_place(|| self.balance(lb)).context("load balancer")?;
+        // A restarted daemon knows the ports of its tasks before it knows their lists.
+        if generation != 0 {
+            self.with_lb(|lb| lb.retain_client_rules(&clients)).context("lists of clients")?;
+        }
         tokio::task::block_in_place(|| self.close_sockets());
         Ok(generation)
     }

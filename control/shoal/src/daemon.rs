@@ -117,6 +117,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     fs::create_dir_all(&state_dir).with_context(|| format!("create {}", state_dir.display()))?;
     fs::set_permissions(&state_dir, fs::Permissions::from_mode(0o700))?;
     let plane = Arc::new(NodePlane::new(NodePlaneConfig {
+        data_root: arguments.data_root.clone(),
         exec_root: arguments.exec_root.clone(),
         bpf_root: arguments.bpf_root,
         flows: FlowSettings { size: arguments.lb_flows, timeouts: arguments.lb_timeouts },

@@ -73,6 +73,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         disposable_volumes: Vec::new(),
         control_addr: None, // depends on the membership
         listen_port: None,
+        knows_bans: true,
         round_trip_ms: 0,
         takes_all_ports: true,
         host_networks: Default::default(), // the agent reads them

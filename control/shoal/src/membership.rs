@@ -7,6 +7,7 @@
 //! follows the host's address ([`following`]).
 
 mod balancing;
+mod bans;
 mod diagnosis;
 mod errors;
 mod following;

@@ -87,6 +87,7 @@ pub(crate) fn convert(
     ports::fill_bindings(&mut request.host_config);
     ports::published(&request.config, &request.host_config)?;
     hosts::check(&request.host_config)?;
+    request.clients()?;
     namespaces::resolve_links(request, node)?;
     endpoints::check_all(request)?;
     for (name, value) in endpoints::sysctls(request)? {

@@ -206,6 +206,7 @@ impl Shared {
             ports: Vec::new(),
             resolvers: resolvers.collect(),
             netns: kept,
+            clients: request.clients()?,
         };
         let mut published = ports::published(&request.config, host)?;
         let address = networks.iter().find_map(|network| network.options.get(HOST_BINDING));

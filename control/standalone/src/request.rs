@@ -35,6 +35,12 @@ pub(crate) struct Request {
 }
 
 impl Request {
+    /// Which clients its published ports admit, by its labels.
+    pub(crate) fn clients(&self) -> Result<shoal_model::ClientPolicy, StandaloneError> {
+        let labels = self.config.labels.iter().flatten();
+        shoal_model::ClientPolicy::parse(labels).or_else(|e| crate::error::invalid(e.to_string()))
+    }
+
     /// Divides the body of a request to create a container.
     pub(crate) fn new(mut body: docker::ContainerCreateBody) -> Request {
         let host_config = body.host_config.take().unwrap_or_default();

@@ -84,7 +84,7 @@ use crate::{
     tasks::Failure,
     types::{ManagerId, Raft},
 };
-use shoal_model::{Change, State};
+use shoal_model::{BanChange, Change, State};
 use std::{
     sync::{Arc, Weak},
     time::Duration,
@@ -129,7 +129,12 @@ impl Store {
         if changes.is_empty() {
             return Ok(self.read(|state| state.version));
         }
-        self.0.proposals.propose(changes).await
+        self.0.proposals.propose(changes, None).await
+    }
+
+    /// Proposes a change of the bans, as [`Store::propose`] does. The state refuses none.
+    pub async fn propose_bans(&self, change: BanChange) -> Result<(), StoreError> {
+        self.0.proposals.propose(Vec::new(), Some(change)).await.map(drop)
     }
 
     /// Returns when everything acknowledged before the call can be read here. Only on the leader,

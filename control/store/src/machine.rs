@@ -122,14 +122,7 @@ impl Machine {
                 Vec::new()
             }
             EntryPayload::Normal(_) => self.replica.write(|state| {
-                transactions
-                    .into_iter()
-                    .map(|transaction| {
-                        let version = state.version + 1;
-                        state.apply(version, transaction.now, transaction.changes)?;
-                        Ok(version)
-                    })
-                    .collect()
+                transactions.into_iter().map(|transaction| transaction.apply(state)).collect()
             }),
         })
     }
@@ -266,8 +259,7 @@ pub(crate) fn state_with_uncommitted(disk: &Disk) -> Result<State, DiskError> {
             let EntryPayload::Normal(batch) = &entry.payload else { continue };
             for transaction in read(batch)? {
                 // A refused proposal changes nothing.
-                let version = state.version + 1;
-                drop(state.apply(version, transaction.now, transaction.changes));
+                drop(transaction.apply(&mut state));
             }
         }
     }

@@ -16,7 +16,7 @@ use openraft::{
     error::{ClientWriteError, RaftError},
     raft::ClientWriteResponse,
 };
-use shoal_model::{Change, Timestamp};
+use shoal_model::{BanChange, Change, Timestamp};
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -62,8 +62,12 @@ impl Proposals {
         Proposals(sender)
     }
 
-    pub(crate) async fn propose(&self, changes: Vec<Change>) -> Result<u64, StoreError> {
-        let transaction = Transaction { now: now(), changes };
+    pub(crate) async fn propose(
+        &self,
+        changes: Vec<Change>,
+        bans: Option<BanChange>,
+    ) -> Result<u64, StoreError> {
+        let transaction = Transaction { now: now(), changes, bans };
         let transaction: Arc<[u8]> = transaction.encode().map_err(StoreError::raft)?.into();
         let bytes = transaction.len();
         if bytes > MAX_PROPOSAL_BYTES {

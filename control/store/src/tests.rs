@@ -477,7 +477,8 @@ fn a_node_id_reads_back_and_others_are_refused() {
 #[test]
 fn debug_of_log_entries_shows_no_content() {
     let changes = vec![put("id", 0, "SECRET")];
-    let batch = Batch::new(&[Transaction { now: Timestamp(0), changes }.encode().unwrap()]);
+    let batch =
+        Batch::new(&[Transaction { now: Timestamp(0), changes, bans: None }.encode().unwrap()]);
     let entry = openraft::Entry::<crate::types::Types> {
         log_id: Default::default(),
         payload: openraft::EntryPayload::Normal(batch),

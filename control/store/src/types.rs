@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Visitor};
-use shoal_model::{ApplyError, Change, Timestamp};
+use shoal_model::{ApplyError, BanChange, Change, State, Timestamp};
 use std::{fmt, io::Cursor, sync::Arc};
 
 openraft::declare_raft_types!(
@@ -217,9 +217,23 @@ pub(crate) struct Transaction {
     pub(crate) now: Timestamp,
     /// Applied whole or not at all.
     pub(crate) changes: Vec<Change>,
+    /// It is no [`Change`], since earlier versions would stop at one that they do not know. This
+    /// field they ignore, and count the transaction all the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bans: Option<BanChange>,
 }
 
 impl Transaction {
+    /// Applies it, and returns the state's new version.
+    pub(crate) fn apply(self, state: &mut State) -> Result<u64, ApplyError> {
+        let version = state.version + 1;
+        state.apply(version, self.now, self.changes)?;
+        if let Some(change) = &self.bans {
+            state.bans.apply(change, self.now);
+        }
+        Ok(version)
+    }
+
     /// JSON, because the objects are Docker's own types, which need a format with field names, and
     /// because managers of different versions must understand each other.
     pub(crate) fn encode(&self) -> serde_json::Result<Vec<u8>> {
@@ -241,7 +255,7 @@ mod tests {
 
     fn delete(id: &str) -> Arc<[u8]> {
         let changes = vec![Change::Delete(ObjectKind::Service, id.to_owned())];
-        Transaction { now: Timestamp(1), changes }.encode().unwrap().into()
+        Transaction { now: Timestamp(1), changes, bans: None }.encode().unwrap().into()
     }
 
     fn ids(batch: &Batch) -> Vec<String> {

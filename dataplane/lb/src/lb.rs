@@ -1,4 +1,5 @@
 //! The load balancer of a node: programs, maps and links of one pin directory.
+mod clients;
 mod release;
 
 use crate::{

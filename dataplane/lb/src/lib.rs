@@ -16,6 +16,7 @@ mod attempts;
 mod batch;
 mod bpffs;
 mod callers;
+mod clients;
 mod contents;
 mod counters;
 mod direct;
@@ -48,6 +49,7 @@ mod trial;
 mod vips;
 mod xdp;
 
+pub use clients::{BanMap, ClientLists, ClientRules};
 pub use contents::{Contents, Prefix, contents};
 pub use counters::Counters;
 pub use direct::{DirectTable, Hop};

@@ -1,7 +1,7 @@
 //! The maps: names and shapes, reading all of them, writing one change.
 use crate::{
-    Change, Contents, Counters, DirectTable, LbError, callers::Callers, model::Memory,
-    program_maps::ProgramMaps, stats_memory::StatsMemory, vips::Vips, xdp,
+    Change, Contents, Counters, DirectTable, LbError, callers::Callers, clients::ClientMaps,
+    model::Memory, program_maps::ProgramMaps, stats_memory::StatsMemory, vips::Vips, xdp,
 };
 use aya::{
     Ebpf,
@@ -22,6 +22,7 @@ use shoal_maps::{
     PortTasksKey, PublishedPort, RoundRobinKey, SlotKey, SocketVip, TcpKey, TcpSide, TcpStats,
     Traffic, UdpForward, UdpForwardKey, UdpReverse, UdpReverseKey, VIP_FILTER_WORDS, Vip,
 };
+use shoal_maps::{BanEnd, CLIENT_LISTS, ClientKey, MAX_BAN_ENTRIES, MAX_CLIENT_RULES};
 use shoal_maps::{
     CONNECTION_STATES, EVENTS_BYTES, EventAllowance, EventSettings, FragmentPorts,
     MAX_DIRECT_NODES, MAX_FRAGMENTS, MAX_SOURCES, XDP_PORT_WORDS, source_key,
@@ -47,7 +48,7 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 41] = [
+pub(crate) const SHAPES: [Shape; 44] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
     shape::<CallerKey, Caller>("CALLERS", MAX_CALLERS),
@@ -89,6 +90,9 @@ pub(crate) const SHAPES: [Shape; 41] = [
     shape::<(), ()>("EVENTS", EVENTS_BYTES),
     shape::<u32, EventSettings>("EVENT_SETTINGS", 1),
     shape::<u32, EventAllowance>("EVENT_ALLOWANCE", 1),
+    shape::<u32, u32>("CLIENT_LISTS", CLIENT_LISTS),
+    shape::<ClientKey, BanEnd>("BANS", MAX_BAN_ENTRIES),
+    shape::<ClientKey, u32>("CLIENT_RULES", 2 * MAX_CLIENT_RULES),
 ];
 
 /// Refuses pinned maps of another shape. They may come from a build whose sources differ although
@@ -138,6 +142,7 @@ pub struct Maps {
     pub program_maps: ProgramMaps,
     direct_nodes: HashMap<MapData, Address, u8>,
     direct_ports: Array<MapData, u64>,
+    pub(crate) clients: ClientMaps,
 }
 
 impl Maps {
@@ -170,6 +175,7 @@ impl Maps {
             program_maps: ProgramMaps::take(ebpf)?,
             direct_nodes: take(ebpf, "DIRECT_NODES")?,
             direct_ports: take(ebpf, "XDP_PORTS")?,
+            clients: ClientMaps::take(ebpf)?,
         })
     }
 
@@ -245,7 +251,7 @@ impl Maps {
     /// # Errors
     /// When a map cannot be read.
     pub fn memory(&self, contents: &Contents) -> Result<Memory, LbError> {
-        self.program_maps.read(Counters::read(self, contents)?, &self.ejected)
+        self.program_maps.read(Counters::read(self, contents)?, &self.ejected, self.clients.read()?)
     }
 
     /// Writes one change. An entry that is to be removed may already be gone.
@@ -338,7 +344,7 @@ fn zeros() -> Result<PerCpuValues<Traffic>, MapError> {
     Ok(PerCpuValues::try_from(vec![Traffic::default(); cpus])?)
 }
 
-fn missing_is_fine(result: Result<(), MapError>) -> Result<(), MapError> {
+pub(crate) fn missing_is_fine(result: Result<(), MapError>) -> Result<(), MapError> {
     match result {
         Err(MapError::KeyNotFound) => Ok(()),
         Err(MapError::SyscallError(e)) if e.io_error.raw_os_error() == Some(libc::ENOENT) => Ok(()),

@@ -1,6 +1,6 @@
 //! The maps that the programs fill themselves, and the timeouts that apply to them.
 use crate::{
-    Counters, LbError, Protocol,
+    ClientLists, Counters, LbError, Protocol,
     attempts::Attempts,
     maps::{failed, take},
     model::Memory,
@@ -80,6 +80,7 @@ impl ProgramMaps {
         &self,
         counters: Counters,
         ejected: &HashMap<MapData, EjectedKey, Ejection>,
+        clients: ClientLists,
     ) -> Result<Memory, LbError> {
         let drops = DROP_REASONS.iter().map(|(reason, label)| {
             (*reason as u32, counters.drops.get(label).copied().unwrap_or_default())
@@ -89,6 +90,7 @@ impl ProgramMaps {
             *timeout = self.timeouts.get(&state, 0).map_err(failed("read", "FLOW_TIMEOUTS"))?;
         }
         Ok(Memory {
+            clients,
             half_open: entries(&self.half_open).map_err(failed("read", "HALF_OPEN"))?,
             timeouts,
             fragments: entries(&self.fragments).map_err(failed("read", "FRAGMENTS"))?,

@@ -32,8 +32,11 @@ const PROGRAM: &str = "xdp_uplink";
 /// Its own maps that are pinned.
 const PINNED: [&str; 2] = ["XDP_CONFIG", "XDP_FLOWS"];
 /// Maps that it shares with the load balancer.
-const SHARED: [&str; 9] = [
+const SHARED: [&str; 12] = [
     "BACKEND_STATS",
+    "BANS",
+    "CLIENT_LISTS",
+    "CLIENT_RULES",
     "DIRECT_NODES",
     "DROPS",
     "XDP_PORTS",

@@ -38,10 +38,14 @@ pub enum DropReason {
     Unroutable = 14,
     /// Every port that was tried for a new flow is in use.
     NoPort = 15,
+    /// To a published port, from a client that is banned.
+    Banned = 16,
+    /// To a published port, from a client that the list of its service or container refuses.
+    ClientRefused = 17,
 }
 
 /// Every reason with its label in metrics.
-pub const DROP_REASONS: [(DropReason, &str); 16] = [
+pub const DROP_REASONS: [(DropReason, &str); 18] = [
     (DropReason::Malformed, "malformed"),
     (DropReason::NotIp, "not_ip"),
     (DropReason::SpoofedSource, "spoofed_source"),
@@ -58,4 +62,6 @@ pub const DROP_REASONS: [(DropReason, &str); 16] = [
     (DropReason::Internal, "internal"),
     (DropReason::Unroutable, "unroutable"),
     (DropReason::NoPort, "no_port"),
+    (DropReason::Banned, "banned"),
+    (DropReason::ClientRefused, "client_refused"),
 ];

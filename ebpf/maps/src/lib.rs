@@ -14,6 +14,7 @@
 #![cfg_attr(not(feature = "user"), no_std)]
 
 mod choice;
+mod clients;
 mod connection;
 mod drop;
 mod egress;
@@ -35,6 +36,10 @@ mod xdp;
 pub use choice::{
     Affinity, AffinityKey, Algorithm, Choice, MAX_AFFINITIES, MAX_ROUND_ROBIN, MAX_SUBSETS,
     RoundRobinKey, SUBSET_RANGE, SlotKey, Subset,
+};
+pub use clients::{
+    ADMITTED, BanEnd, CLIENT_LISTS, ClientBits, ClientKey, HAS_BANS, HAS_CLIENT_RULES,
+    MAX_BAN_ENTRIES, MAX_CLIENT_RULES, MAX_NESTED_BANS, REFUSED,
 };
 pub use connection::{
     CONNECTION_STATES, ConnectionState, TCP_ACK, TCP_EVENTS, TCP_FIN, TCP_RST, TCP_SYN,
@@ -329,6 +334,7 @@ mod pod {
         RoundRobinKey,
         SlotKey,
         AllowedKey,
+        BanEnd,
         ExpectedReplyKey,
         Vip,
         BackendKey,

@@ -24,6 +24,8 @@
 
 mod balance;
 mod choice;
+mod client_lists;
+mod clients;
 mod container;
 mod counters;
 mod deliver;

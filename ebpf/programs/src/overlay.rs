@@ -9,7 +9,7 @@ use shoal_maps::{
 };
 
 use crate::{
-    Refusal, deliver, egress,
+    Refusal, clients, deliver, egress,
     flows::{self, Entry},
     fragments,
     geneve::{self, Inner},
@@ -115,6 +115,7 @@ pub(crate) fn to_task(packet: &mut Packet<'_>, node: &Address, vni: u32) -> Resu
         Some(port) if port.by_address == 0 => port,
         _ => return Err(DropReason::BadEncapsulation.into()),
     };
+    clients::check_forwarded(packet, port)?;
     check_access(packet, port)?;
     if packet.opens() || packet.protocol != TCP {
         // The ingress node has checked this as well. The check is repeated, so that this node need

@@ -50,6 +50,7 @@ pub(crate) fn handle(ctx: &TcContext, link_header: u32) -> Result<i32, Refusal> 
     if !route::is_local(&packet.destination) {
         return Err(Refusal::Pass);
     }
+    crate::clients::check(&packet, port)?;
     if port.by_address != 0 {
         match ports::on_address(called_address(&packet)?, !packet.v6, key) {
             Some(of_address) => port = of_address,

@@ -5,6 +5,7 @@
 mod addresses;
 mod api;
 mod backup;
+mod bans;
 mod cadvisor;
 mod compose;
 mod control;
@@ -23,6 +24,7 @@ mod exchange;
 mod far;
 mod faults;
 mod fields;
+mod firewalls;
 mod fixture;
 mod given;
 mod host_access;

@@ -72,6 +72,11 @@ pub trait SessionHandler: Send + Sync + 'static {
         std::future::pending()
     }
 
+    /// Follows the cluster's bans while the session lasts.
+    fn follow_bans(&self, _channel: Channel) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
     /// Exchanges images with other nodes, coordinated by the leader, while the session lasts.
     fn share(
         &self,

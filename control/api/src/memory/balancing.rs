@@ -7,12 +7,24 @@ use futures_util::{
 };
 use shoal_model::{
     BackendState, BalancedPort, BalancedService, BalancedTask, BalancedTraffic, BalancedVip,
-    Balancer, ControlError, Flow, FlowEnd, FlowLine, FlowTrace, PublishedPort, Timestamp,
-    TraceRequest, TraceStage, Verdict,
+    Balancer, BanOutcome, BanRequest, ControlError, Flow, FlowEnd, FlowLine, FlowTrace, ListedBan,
+    PublishedPort, Timestamp, TraceRequest, TraceStage, Verdict,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
+#[async_trait::async_trait]
 impl Balancing for MemorySwarm {
+    fn bans(&self) -> Vec<ListedBan> {
+        self.inner().state.bans.list().listed(true, now()).collect()
+    }
+
+    async fn change_bans(&self, request: BanRequest) -> Result<BanOutcome, ControlError> {
+        let bans = &mut self.inner().state.bans;
+        let (change, outcome) = bans.list().decide(&request, ("alpha", false), now())?;
+        bans.apply(&change, now());
+        Ok(BanOutcome { cluster: true, ..outcome })
+    }
+
     fn flows(&self, _one_in: u32) -> Result<BoxStream<'static, Arc<FlowLine>>, ControlError> {
         let end = |service: &str, port| FlowEnd {
             address: Some([10, 0, 1, 2].into()),

@@ -1,6 +1,7 @@
 //! Routes, one file per kind of object.
 mod auth;
 mod balancer;
+mod bans;
 mod container_files;
 mod container_usage;
 mod containers;
@@ -57,6 +58,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(volumes::routes())
         .merge(plugins::routes())
         .merge(balancer::routes())
+        .merge(bans::routes())
         .merge(overlay::routes())
         .merge(diagnosis::routes())
         .merge(ui::routes())

@@ -3,6 +3,7 @@ mod archive;
 mod attach;
 mod backup;
 mod balancer;
+mod ban;
 mod bundle;
 mod ca;
 mod commit;
@@ -128,6 +129,8 @@ pub(crate) async fn run(
         Command::Logout(logout) => registry::logout(client, &logout)?,
         Command::Flows(flows) => flows::run(client, flows).await?,
         Command::Lb(command) => balancer::run(client, command).await?,
+        Command::Ban(args) => ban::ban(client, args).await?,
+        Command::Unban(args) => ban::unban(client, args).await?,
         Command::Overlay(command) => overlay::run(client, command).await?,
         Command::Top(top) if top.words.is_empty() => top::run(client, top).await?,
         Command::Top(top) => processes::run(client, &top.words).await?,

@@ -139,6 +139,9 @@ fn access(service: &Service) -> Vec<String> {
             allowed.join(", ")
         ));
     }
+    for (label, clients) in options.clients.labels() {
+        access.push(format!("its published ports have a list of clients: {label}={clients}"));
+    }
     if let Some(canary) = &options.canary {
         access.push(format!(
             "it gets {} % of the connections to {} (label shoal.lb.canary-weight)",

@@ -60,6 +60,7 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     mode(spec)?;
     endpoint(spec)?;
     ServiceOptions::parse(spec.labels.iter().flatten()).map_err(invalid)?;
+    client_lists(spec)?;
     shoal_cores::check_failover(spec).map_err(invalid)?;
     if let Some(update) = &spec.update_config {
         self::update(update)?;
@@ -90,6 +91,22 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
         for alias in attachment.aliases.iter().flatten() {
             check(!alias.is_empty() && alias.len() <= 253, format!("invalid alias {alias:?}"))?;
         }
+    }
+    Ok(())
+}
+
+/// Refuses a list of clients that only the containers have: the ports would be open to all.
+fn client_lists(spec: &docker::ServiceSpec) -> Verdict {
+    let container = spec.task_template.as_ref().and_then(|task| task.container_spec.as_ref());
+    let of_containers = container.and_then(|container| container.labels.as_ref());
+    for label in [shoal_model::ALLOW_CLIENTS, shoal_model::DENY_CLIENTS] {
+        let misplaced = of_containers.is_some_and(|labels| labels.contains_key(label))
+            && spec.labels.as_ref().is_none_or(|labels| !labels.contains_key(label));
+        let text = format!(
+            "label {label} has no effect on the containers of a service: give it to the service, \
+             with --label or under deploy.labels"
+        );
+        check(!misplaced, text)?;
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use crate::{
     manager::Shared,
     raft::managers::role_of,
     sessions::{
-        Outgoing, QUEUE, SessionHandle, Sessions, attachments,
+        Outgoing, QUEUE, SessionHandle, Sessions, attachments, bans,
         generations::Generations,
         messages::messages,
         publisher::{AssignmentPublisher, CommonSettings},
@@ -28,14 +28,14 @@ use futures_util::{StreamExt, stream::BoxStream};
 use serde::Serialize;
 use shoal_cores::{HOST_SHUT_DOWN, NODE_LEFT, Report, Subscriber, daemon_ends};
 use shoal_identity::{Peer, unknown_node};
-use shoal_model::{NodeDescription, NodeState, NodeTls, TaskStatus};
+use shoal_model::{NodeDescription, NodeState, NodeTls, TaskStatus, Timestamp};
 use shoal_rpc::{
-    AgentMessage, Announcement, AnnouncementAck, Assignment, AttachReply, AttachRequest,
-    FindNetworkReply, FindNetworkRequest, HealthReport, HealthReportAck, HeartbeatAck, Hello,
-    LeaveReply, LeaveRequest, LogAck, LogBatch, ManagerMessage, ManagersInfo, PathReport,
-    PathReportAck, SessionSettings, TaskStatuses, Tls, TrustedRoots,
-    agent_message::Kind as FromAgent, announcement::News, dispatcher_server::Dispatcher,
-    manager_message::Kind,
+    AgentMessage, Announcement, AnnouncementAck, Assignment, AttachReply, AttachRequest, BanPart,
+    ChangeBansReply, ChangeBansRequest, FindNetworkReply, FindNetworkRequest, HealthReport,
+    HealthReportAck, HeartbeatAck, Hello, LeaveReply, LeaveRequest, LogAck, LogBatch,
+    ManagerMessage, ManagersInfo, PathReport, PathReportAck, SessionSettings, TaskStatuses, Tls,
+    TrustedRoots, WatchBansRequest, agent_message::Kind as FromAgent, announcement::News,
+    dispatcher_server::Dispatcher, manager_message::Kind,
 };
 use shoal_store::Store;
 use std::{
@@ -62,6 +62,7 @@ pub(crate) struct DispatcherService(pub(crate) Arc<Shared>);
 #[tonic::async_trait]
 impl Dispatcher for DispatcherService {
     type SessionStream = BoxStream<'static, Outgoing>;
+    type WatchBansStream = ReceiverStream<Result<BanPart, Status>>;
 
     async fn session(
         &self,
@@ -173,6 +174,22 @@ impl Dispatcher for DispatcherService {
         let found = attachments::find(&self.0.store, &request.get_ref().name);
         let network = found.map(|network| json(&network)).transpose()?.unwrap_or_default();
         Ok(Response::new(FindNetworkReply { network }))
+    }
+
+    async fn change_bans(
+        &self,
+        request: Request<ChangeBansRequest>,
+    ) -> Result<Response<ChangeBansReply>, Status> {
+        let (node, term) = (Peer::of(&request)?.node()?.node_id.clone(), self.0.term()?);
+        bans::change(&term, node, &request.get_ref().request).await.map(Response::new)
+    }
+
+    async fn watch_bans(
+        &self,
+        request: Request<WatchBansRequest>,
+    ) -> Result<Response<Self::WatchBansStream>, Status> {
+        let (known, term) = (Timestamp(request.get_ref().stamp), self.0.term()?);
+        Ok(Response::new(ReceiverStream::new(bans::watch(&term, known))))
     }
 }
 

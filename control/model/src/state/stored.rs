@@ -2,6 +2,7 @@
 
 use super::{State, VersionMark};
 use crate::{
+    bans::ClusterBans,
     claims::Claims,
     dependency::{Dependency, DependencyKind},
     failures::Failures,
@@ -35,6 +36,7 @@ impl State {
             secrets: self.secrets.clone(),
             configs: self.configs.clone(),
             failures: self.failures.clone(),
+            bans: self.bans.clone(),
             latest: self.latest,
             index: Index::default(),
             claims: Claims::default(),
@@ -64,13 +66,15 @@ pub(super) struct Stored {
     #[serde(default)]
     failures: Failures,
     #[serde(default)]
+    bans: ClusterBans,
+    #[serde(default)]
     latest: Timestamp,
 }
 
 impl From<Stored> for State {
     fn from(stored: Stored) -> State {
         let Stored { version, cluster, nodes, networks, services, tasks, .. } = stored;
-        let Stored { secrets, configs, removed_networks, failures, latest, .. } = stored;
+        let Stored { secrets, configs, removed_networks, failures, bans, latest, .. } = stored;
         let mut index = Index::default();
         let mut claims = Claims::default();
         nodes.values().for_each(|node| claims.update_node(None, Some(node)));
@@ -96,6 +100,7 @@ impl From<Stored> for State {
             configs,
             removed_networks,
             failures,
+            bans,
             latest,
             index,
             claims,

@@ -104,6 +104,7 @@ fn options(options: &ServiceOptions) -> BTreeMap<String, String> {
     if let Some(allowed) = &options.allow_from {
         label("shoal.policy.allow-from", allowed.join(","));
     }
+    options.clients.labels().for_each(|(name, clients)| label(name, clients));
     labels
 }
 

@@ -67,6 +67,7 @@ async fn a_damaged_or_lost_file_costs_no_network_that_is_in_use() {
         ifname: None,
     };
     let request = EndpointRequest {
+        clients: Default::default(),
         container: "c1".to_owned(),
         name: "web".to_owned(),
         networks: vec![request],
@@ -101,6 +102,7 @@ async fn the_default_bridge_gets_other_addresses_when_no_container_runs_on_it() 
     assert_eq!((first.subnet.to_string(), first.mtu), ("10.8.0.0/24".to_owned(), Some(1400)));
     assert_eq!(first.gateway(), Ipv4Addr::new(10, 8, 0, 9));
     let request = EndpointRequest {
+        clients: Default::default(),
         container: "c1".to_owned(),
         name: "web".to_owned(),
         networks: vec![NetworkRequest {

@@ -117,8 +117,9 @@ impl Plane {
     }
 
     fn endpoint_of_single(&self, request: EndpointRequest) -> Result<NewEndpoint> {
-        let EndpointRequest { container, name, mac, networks, ports, resolvers, netns } = request;
-        let new = SingleContainer::new(name, &networks);
+        let EndpointRequest { container, name, mac, networks, ports, resolvers, netns, clients } =
+            request;
+        let new = SingleContainer { clients, ..SingleContainer::new(name, &networks) };
         new.check_ifnames(&networks).map_err(Error::msg)?;
         // As in Docker: such a container is reached at its own addresses.
         let ports = if new.has_spare_veth { Vec::new() } else { ports };

@@ -3,11 +3,16 @@ use super::{
     Membership,
     errors::{NO_MEMBER, unavailable, unknown},
 };
+use async_trait::async_trait;
 use futures_util::{StreamExt, stream::BoxStream};
 use shoal_api::Balancing;
-use shoal_model::{Balancer, ControlError, FlowLine, FlowTrace, PublishedPort, TraceRequest};
+use shoal_model::{
+    Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, PublishedPort,
+    TraceRequest,
+};
 use std::sync::Arc;
 
+#[async_trait]
 impl Balancing for Membership {
     fn flows(&self, one_in: u32) -> Result<BoxStream<'static, Arc<FlowLine>>, ControlError> {
         let flows = self.with_agent(|agent| agent.flows(one_in));
@@ -26,5 +31,13 @@ impl Balancing for Membership {
 
     fn host_ports(&self, task: &str) -> Vec<PublishedPort> {
         self.with_agent(|agent| agent.host_ports(task)).unwrap_or_default()
+    }
+
+    fn bans(&self) -> Vec<ListedBan> {
+        self.host.plane.bans().list()
+    }
+
+    async fn change_bans(&self, request: BanRequest) -> Result<BanOutcome, ControlError> {
+        self.ban(request).await
     }
 }

@@ -120,10 +120,16 @@ const ADVICE: [(&str, &str); 16] = [
 ];
 
 /// Why the load balancer's programs drop packets.
-const LB_REASONS: [(&str, &str); 16] = [
+const LB_REASONS: [(&str, &str); 18] = [
     (
         "bad_encapsulation",
         "A container sent a packet of the routing mesh, or one arrived for a task that has left.",
+    ),
+    ("banned", "To a published port, from a client that `shoal ban ls` lists."),
+    (
+        "client_refused",
+        "To a published port, from a client that `shoal.policy.allow-clients` or `deny-clients` \
+         keeps out.",
     ),
     ("denied", "The service's `shoal.policy.allow-from` does not name the sender."),
     ("fragment", "A fragment whose ports are unknown, mostly because its first part is missing."),

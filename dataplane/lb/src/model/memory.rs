@@ -1,4 +1,5 @@
 //! The tables that the programs fill themselves.
+use crate::ClientLists;
 use shoal_maps::{
     Affinity, AffinityKey, Attempt, BackendStats, CONNECTION_STATES, DropReason, EjectedKey,
     Ejection, ExpectedReplyKey, Flow, FlowKey, FragmentPorts, RoundRobinKey, Traffic, UdpForward,
@@ -40,6 +41,8 @@ pub struct Memory {
     pub udp_forward: BTreeMap<UdpForwardKey, UdpForward>,
     /// `UDP_REVERSE`.
     pub udp_reverse: BTreeMap<UdpReverseKey, UdpReverse>,
+    /// `BANS` and `CLIENT_RULES`. The daemon writes them.
+    pub clients: ClientLists,
 }
 
 impl Memory {

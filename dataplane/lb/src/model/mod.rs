@@ -19,6 +19,7 @@
 mod answer;
 mod balance;
 mod choice;
+mod clients;
 mod container;
 mod egress;
 mod flows;

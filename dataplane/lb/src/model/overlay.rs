@@ -117,6 +117,7 @@ impl Run<'_> {
         };
         let (name, from) = (self.context.names.of_task(task.task), ip(packet.source));
         self.step(format!("client {from} of published port {}, for {name}", port(key.port)));
+        self.check_lists_again(packet, published)?;
         self.check_access(packet, published)?;
         if packet.opens() || packet.protocol != TCP {
             self.check_client(packet.source)?;

@@ -36,6 +36,7 @@ impl<'a> Run<'a> {
         if !self.is_local(packet.destination) {
             return pass(format!("{destination} is no address of this node"));
         }
+        self.check_lists(packet, published)?;
         let published = match published.by_address {
             0 => published,
             _ => {

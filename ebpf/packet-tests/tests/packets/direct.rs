@@ -62,6 +62,15 @@ in_both_families! {
         let inner = Frame::tcp((f.outside(9), 40_000), (f.outside(2), 8_080));
         node(f).expect_drop(Port::Outside, &direct(OTHER, 9, &inner), DropReason::BadEncapsulation);
     }
+    fn banned_and_refused_clients_are_dropped_at_the_tasks_node_too(f) {
+        let mut node = node(f);
+        crate::clients::ban(&mut node.tables, f.outside(9), 0, u64::MAX);
+        crate::clients::rule(&mut node.tables, WEB, f.outside(10), 0, shoal_maps::REFUSED);
+        for (host, reason) in [(9, DropReason::Banned), (10, DropReason::ClientRefused)] {
+            let inner = Frame::tcp((f.outside(host), 40_000), (f.outside(2), 8_080));
+            node.expect_drop(Port::Outside, &direct(OTHER, 2, &inner), reason);
+        }
+    }
     fn foreign_hosts_and_services_without_this_transport_reach_no_task(f) {
         let mut node = node(f);
         let inner = |port| Frame::tcp((f.outside(9), 40_000), (f.outside(2), port));

@@ -114,6 +114,17 @@ in_both_families! {
             assert_eq!(refused.kind(), ErrorKind::ConnectionRefused, "{name}");
         }
     }
+    fn a_ban_cuts_no_connection_that_the_host_has_opened_from_a_published_port(f) {
+        let mut node = node(f);
+        node.configure(Port::Outside, f.outside(8), f.outside(1));
+        let listener = node.run(Port::Outside, move || TcpListener::bind((f.outside(8), 2_377)).unwrap());
+        let mut stream = TcpStream::connect_timeout(&listener.local_addr().unwrap(), TIMEOUT).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        node.tables.port(stream.local_addr().unwrap().port(), TCP, 80, WEB, &[2]);
+        crate::clients::ban(&mut node.tables, f.outside(8), 0, u64::MAX);
+        listener.accept().unwrap().0.write_all(b"x").unwrap();
+        assert_eq!(stream.read(&mut [0; 1]).unwrap(), 1);
+    }
     fn the_hosts_connections_to_other_hosts_are_answered_at_a_port_that_is_published(f) {
         let mut node = node(f);
         node.configure(Port::Outside, f.outside(8), f.outside(1));

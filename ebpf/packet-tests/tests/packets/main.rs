@@ -1,5 +1,6 @@
 //! Tests of each program's effect on packets and socket calls, run by the kernel.
 mod choice;
+mod clients;
 mod connections;
 mod direct;
 mod egress;

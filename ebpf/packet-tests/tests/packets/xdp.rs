@@ -126,6 +126,16 @@ in_both_families! {
         assert_eq!(bench.sent(&Frame::tcp(client(40_000, f), (f.outside(1), 8_080))), 8);
         assert_eq!(bench.sent(&Frame::udp(client(40_000, f), (f.outside(1), 8_053))), 8);
     }
+    fn banned_and_refused_clients_are_left_to_the_other_programs(f) {
+        let mut bench = XdpBench::new(f, &[8]);
+        let from = |host| Frame::tcp((f.outside(host), 40_000), (f.outside(1), 8_080));
+        bench.sent(&from(9));
+        crate::clients::ban(&mut bench.0, f.outside(9), 0, u64::MAX);
+        crate::clients::rule(&mut bench.0, WEB, f.outside(10), 0, shoal_maps::REFUSED);
+        bench.passes(&from(9).ethernet());
+        bench.passes(&from(10).ethernet());
+        bench.sent(&from(11));
+    }
     fn of_many_tasks_each_flow_gets_the_one_that_user_space_computes(f) {
         let keys: Vec<u32> = (10..=150).collect();
         let mut bench = XdpBench::new(f, &keys);

@@ -6,6 +6,7 @@ use shoal_maps::{
 };
 
 use crate::{
+    client_lists::{self, shoal_is_banned, shoal_is_refused},
     maps::{PORT_TASKS, PORTS, XDP_PORTS},
     wire::{Packet, address},
 };
@@ -15,6 +16,19 @@ use crate::{
 pub(crate) fn is_direct(packet: &Packet) -> bool {
     let (word, bit) = xdp_port_bit(packet.protocol, packet.published());
     XDP_PORTS.get(word).is_some_and(|bits| bits & bit != 0)
+}
+
+/// Whether the client is banned, or the service's list refuses it. `from_uplink` then decides.
+#[inline(always)]
+pub(crate) fn is_kept_out(packet: &Packet) -> bool {
+    if !client_lists::exist() {
+        return false;
+    }
+    let key = PortKey::new(packet.published(), packet.protocol);
+    // SAFETY: plain integers: any bytes are a valid value.
+    let service = unsafe { PORTS.get(&key) }.map_or(0, |port| port.service);
+    let [first, second] = packet.source;
+    shoal_is_banned(first, second) != 0 || shoal_is_refused(first, second, service) != 0
 }
 
 /// The key of a new connection's task in `INGRESS_TASKS`.

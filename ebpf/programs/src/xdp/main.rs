@@ -15,6 +15,8 @@
 #![feature(asm_experimental_arch)]
 
 mod choice;
+#[path = "../client_lists.rs"]
+mod client_lists;
 mod flows;
 mod maps;
 mod send;
@@ -62,7 +64,7 @@ pub fn xdp_uplink(ctx: XdpContext) -> u32 {
 fn handle(ctx: &XdpContext) -> Result<u32, Refusal> {
     let packet = wire::Packet::read(&Frame::of(ctx))?;
     source::check(&packet)?;
-    if !packet.has_ports || !choice::is_direct(&packet) {
+    if !packet.has_ports || !choice::is_direct(&packet) || choice::is_kept_out(&packet) {
         return Err(Refusal::Pass);
     }
     let hash = flows::hash(&packet)?;

@@ -209,6 +209,7 @@ fn description(index: usize) -> NodeDescription {
         takes_all_ports: true,
         host_networks: Default::default(),
         accepts_aes: true,
+        knows_bans: true,
     }
 }
 

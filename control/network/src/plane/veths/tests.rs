@@ -72,7 +72,8 @@ pub(crate) fn plane_of(dir: &Path, node: PlaneNode) -> Plane {
     };
     let (socket, log) = (dir.join("net.sock"), dir.join("net.log"));
     let net = NetSupervisor::new(NetCommand { program: vec![], socket, log });
-    Plane::new(paths, lb, net, node, crate::EdgeConfig::default()).unwrap()
+    Plane::new(paths, lb, net, node, crate::EdgeConfig::default(), crate::Bans::open(dir).into())
+        .unwrap()
 }
 
 #[test]

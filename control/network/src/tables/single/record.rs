@@ -4,7 +4,7 @@ use super::{link_local, network_key, single_attachments};
 use crate::{ContainerLink, NetworkDefinition, NetworkRequest};
 use serde::{Deserialize, Serialize};
 use shoal_links::{Attachment, child_mac};
-use shoal_model::NetAddresses;
+use shoal_model::{ClientPolicy, NetAddresses};
 use std::{mem, net::Ipv4Addr, slice};
 
 /// Name of a container's veth, in the container.
@@ -35,6 +35,9 @@ pub(crate) struct SingleContainer {
     /// Name of its veth, in the container, if that is not the usual one.
     #[serde(default)]
     pub(crate) ifname: Option<String>,
+    /// Which clients its published ports admit.
+    #[serde(default, skip_serializing_if = "ClientPolicy::is_open")]
+    pub(crate) clients: ClientPolicy,
 }
 
 /// A container's interface on an interface of the host (macvlan, ipvlan).
@@ -145,6 +148,7 @@ impl SingleContainer {
             name: self.name.clone(),
             has_spare_veth: self.has_spare_veth,
             ifname: self.ifname.clone(),
+            clients: self.clients.clone(),
             ..SingleContainer::default()
         };
         let (mut of_veth, mut has_default) = (Vec::new(), [false; 2]);

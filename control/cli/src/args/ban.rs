@@ -1,0 +1,84 @@
+//! `ban` and `unban`.
+
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+
+const NANOS: u64 = 1_000_000_000;
+
+/// `ban`.
+#[derive(Args, Clone, Debug)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub struct Ban {
+    /// In place of a ban.
+    #[command(subcommand)]
+    pub command: Option<BanCommand>,
+    /// Who is banned.
+    #[command(flatten)]
+    pub clients: BannedClients,
+    /// How long the ban lasts, such as 90s, 1h30m or 7d [default: until it is lifted]
+    #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
+    pub seconds: Option<u64>,
+}
+
+/// Commands below `ban`.
+#[derive(Subcommand, Clone, Debug)]
+pub enum BanCommand {
+    /// List the bans that hold on the daemon's node
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Format output using a custom template ('table', 'table TEMPLATE', 'json', or a Go template)
+        #[arg(long)]
+        format: Option<String>,
+        /// Only display the addresses and prefixes
+        #[arg(short, long)]
+        quiet: bool,
+    },
+}
+
+/// `unban`.
+#[derive(Args, Clone, Debug)]
+pub struct Unban {
+    /// Whose bans are lifted.
+    #[command(flatten)]
+    pub clients: BannedClients,
+    /// Lift only bans that the daemon's node has made, and succeed if there is none
+    #[arg(long)]
+    pub own: bool,
+}
+
+/// The clients of `ban` and `unban`.
+#[derive(Args, Clone, Debug)]
+pub struct BannedClients {
+    /// Addresses or prefixes, of IPv4 or IPv6
+    #[arg(value_name = "ADDRESS|PREFIX", required_unless_present = "file")]
+    pub given: Vec<String>,
+    /// Read them from a file, or with - from standard input. # and ; begin a comment
+    #[arg(short, long)]
+    pub file: Option<PathBuf>,
+}
+
+/// Reads a duration of Go, which may begin with days. Parts of a second are rounded up.
+fn seconds(text: &str) -> Result<u64, String> {
+    let read = || {
+        let (days, rest) = text.split_once('d').unwrap_or(("0", text));
+        let nanos = if rest.is_empty() { 0 } else { crate::durations::parse(rest).ok()? };
+        let days: u32 = days.parse().ok()?;
+        Some(u64::from(days) * 86_400 + nanos.unsigned_abs().div_ceil(NANOS))
+    };
+    let advice = "give a time above zero with its unit, such as 90s, 1h30m or 7d";
+    read().filter(|seconds| *seconds > 0).ok_or_else(|| advice.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ban_lasts_for_days_or_for_a_duration_of_go() {
+        let read = ["1h", "7d", "1d12h", "500ms"].map(|text| seconds(text).unwrap());
+        assert_eq!(read, [3_600, 604_800, 129_600, 1]);
+        for wrong in ["", "0", "0s", "60", "-1h", "d", "1day"] {
+            assert!(seconds(wrong).is_err(), "{wrong}");
+        }
+    }
+}

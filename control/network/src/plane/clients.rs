@@ -1,0 +1,47 @@
+//! Which clients the published ports admit, by the labels of their services and containers.
+use super::{DesiredState, Plane};
+use shoal_lb::ClientRules;
+use shoal_model::{AssignedTask, ClientPolicy};
+use std::collections::BTreeMap;
+
+impl DesiredState {
+    pub(super) fn client_rules(&self) -> ClientRules {
+        let in_mesh = self.table.services.iter().filter(|service| !service.ports.is_empty());
+        let in_mesh = in_mesh.map(|service| (&service.id, &service.options.clients));
+        let with_ports = self.local.iter().filter(|(_, endpoint)| !endpoint.ports.is_empty());
+        let local = with_ports.filter_map(|(id, endpoint)| match &endpoint.container {
+            Some(container) => Some((id, &container.clients)),
+            None => Some((id, self.task_clients.get(id)?)),
+        });
+        let mut rules = ClientRules::default();
+        for (owner, policy) in in_mesh.chain(local) {
+            policy.rules().for_each(|(prefix, admit)| rules.insert(owner, prefix.parts(), admit));
+        }
+        rules
+    }
+}
+
+impl Plane {
+    /// Sets the lists for the ports that tasks publish on this node alone. The table does not have
+    /// their services unless these are on a network. Call it before [`Plane::set_table`].
+    pub fn set_task_clients(&self, tasks: &[AssignedTask]) {
+        let mut desired = self.desired.lock();
+        // A task keeps its list while it stops, also when its service and its labels are gone.
+        let mut lists: BTreeMap<String, ClientPolicy> = desired.task_clients.clone();
+        lists.retain(|task, _| desired.local.contains_key(task));
+        for assigned in tasks.iter().filter(|assigned| !assigned.service_removed) {
+            let task = assigned.task.id.clone();
+            match ClientPolicy::parse(&assigned.service_labels) {
+                Ok(policy) if policy.is_open() => lists.remove(&task),
+                Ok(policy) => lists.insert(task, policy),
+                // Only a manager of a later version accepts such a label.
+                Err(_) => lists.insert(task, ClientPolicy { allow: Some(vec![]), deny: vec![] }),
+            };
+        }
+        if desired.task_clients != lists {
+            desired.task_clients = lists;
+            drop(desired);
+            self.request_update();
+        }
+    }
+}
