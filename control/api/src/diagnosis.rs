@@ -17,4 +17,7 @@ pub trait Diagnosis: Send + Sync + 'static {
 
     /// Looks for what would keep this host from working as a node.
     async fn check_host(&self, request: HostCheckRequest) -> Result<ClusterStatus, ControlError>;
+
+    /// The operator's rules in Docker's chain `DOCKER-USER` on this host.
+    async fn docker_user_rules(&self) -> Result<Vec<String>, ControlError>;
 }

@@ -17,6 +17,7 @@ mod configuration;
 mod daemon;
 mod description;
 mod docker_host;
+mod docker_user;
 mod forwarding;
 mod generic;
 mod host_check;

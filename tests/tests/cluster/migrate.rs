@@ -179,3 +179,42 @@ fn the_services_of_a_docker_swarm_run_here_after_a_move() {
     let db = cluster.wait_for_tasks("db", 1, patiently()).unwrap();
     assert_eq!(cluster.exec(&db[0], "cat /data/file").unwrap().ok().unwrap(), "kept");
 }
+
+#[test]
+fn rules_in_docker_user_on_any_node_stop_a_move_until_it_is_told_to_go_on() {
+    let cluster = Cluster::builder().nodes(3).start().unwrap();
+    cluster.form_swarm(2).unwrap();
+    // A swarm of Shoal stands for Docker's.
+    let (manager, worker, docker) = (cluster.node(0), cluster.node(1), cluster.node(2));
+    let init = ["swarm", "init", "--advertise-addr", &docker.addr().to_string()];
+    docker.docker(&init).unwrap().ok().unwrap();
+    let create = ["service", "create", "-d", "--name", "web", "--replicas", "0", WEB_IMAGE];
+    docker.docker(&create).unwrap().ok().unwrap();
+    let from = docker.docker_host();
+    let migrate = |more: &[&str]| manager.shoal(&[&["migrate", "--from", &from], more].concat());
+    let run = |script: &str| worker.run(&["sh", "-ec", script]).unwrap().ok();
+
+    let mut programs = vec!["iptables-nft", "ip6tables-nft", "iptables-legacy", "ip6tables-legacy"];
+    // A kernel may lack one kind of tables.
+    programs.retain(|program| run(&format!("{program} -N DOCKER-USER")).is_ok());
+    assert!(programs.len() >= 2, "{programs:?}");
+    for program in &programs {
+        run(&format!("{program} -A DOCKER-USER -j RETURN")).unwrap();
+    }
+    let plan = migrate(&["--dry-run"]).unwrap().ok().unwrap();
+    assert!(plan.contains("DOCKER-USER cannot be read on node3"), "{plan}");
+
+    let rule = |port| format!("-A DOCKER-USER -p tcp -m tcp --dport {port} -j DROP");
+    for (port, program) in (8080..).zip(&programs) {
+        run(&format!("{program} {}", rule(port))).unwrap();
+    }
+    let refusal = migrate(&[]).unwrap().message().unwrap();
+    for (port, program) in (8080..).zip(&programs) {
+        assert!(refusal.contains(&format!("node2: {program} {}\n", rule(port))), "{refusal}");
+    }
+    assert_eq!(refusal.matches("node2: ").count(), programs.len(), "{refusal}");
+    let services = || manager.docker(&["service", "ls", "-q"]).unwrap().ok().unwrap();
+    assert_eq!(services(), "");
+    migrate(&["--ignore-docker-user"]).unwrap().ok().unwrap();
+    assert_ne!(services(), "");
+}

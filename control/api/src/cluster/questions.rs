@@ -8,12 +8,12 @@ use shoal_model::{Node, TaskState};
 use std::collections::BTreeSet;
 
 impl Cluster {
-    /// The answer of the node with this host name to `GET /volumes`.
-    pub(crate) async fn volumes_of(&self, hostname: &str) -> Result<Value, ApiError> {
+    /// The answer of the node with this host name to a `GET`.
+    pub(crate) async fn get_at(&self, hostname: &str, path: &str) -> Result<Value, ApiError> {
         let nodes = self.nodes()?;
         let node = nodes.iter().find(|node| node.hostname() == hostname);
         let node = node.ok_or_else(|| ApiError::not_found(format!("no ready node {hostname}")))?;
-        self.get(node, "/volumes").await
+        self.get(node, path).await
     }
 
     /// Whether a service has tasks, and all of them run the image with this name. False if a node

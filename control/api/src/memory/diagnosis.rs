@@ -36,6 +36,10 @@ impl Diagnosis for MemorySwarm {
         explanation.ok_or_else(|| ControlError::new(ErrorKind::NotFound, "service not found"))
     }
 
+    async fn docker_user_rules(&self) -> Result<Vec<String>, ControlError> {
+        Ok(Vec::new())
+    }
+
     async fn check_host(&self, request: HostCheckRequest) -> Result<ClusterStatus, ControlError> {
         let busy = (request.data_path_port == BUSY_PORT).then(|| format!("{BUSY_PORT}/udp"));
         let facts = HostFacts {

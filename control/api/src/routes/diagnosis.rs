@@ -1,24 +1,29 @@
 //! What is wrong with the cluster, a service or this host. These routes are not part of Docker's
 //! API.
 use crate::{
+    cluster::Cluster,
     context::ApiContext,
-    error::Answer,
+    error::{Answer, ApiError},
     lookup,
     params::{self, Params},
 };
 use axum::{
-    Json, Router,
+    Extension, Json, Router,
     body::Body,
     extract::{Path, State},
     response::IntoResponse,
     routing::{get, post},
 };
 
+const DOCKER_USER_RULES: &str = "/shoal/docker-user-rules";
+
 pub(super) fn routes() -> Router<ApiContext> {
     Router::new()
         .route("/shoal/status", get(status))
         .route("/shoal/services/{service}/explanation", get(explain_service))
         .route("/shoal/host-check", post(check_host))
+        .route(DOCKER_USER_RULES, get(docker_user_rules))
+        .route("/shoal/nodes/{hostname}/docker-user-rules", get(docker_user_rules_of_node))
 }
 
 async fn status(State(ctx): State<ApiContext>, params: Params) -> Answer {
@@ -35,4 +40,16 @@ async fn explain_service(State(ctx): State<ApiContext>, Path(reference): Path<St
 async fn check_host(State(ctx): State<ApiContext>, body: Body) -> Answer {
     let request = params::json(body).await?;
     Ok(Json(ctx.diagnosis.check_host(request).await?).into_response())
+}
+
+async fn docker_user_rules(State(ctx): State<ApiContext>) -> Answer {
+    Ok(Json(ctx.diagnosis.docker_user_rules().await?).into_response())
+}
+
+async fn docker_user_rules_of_node(
+    cluster: Option<Extension<Cluster>>,
+    Path(hostname): Path<String>,
+) -> Answer {
+    let cluster = cluster.ok_or_else(|| ApiError::unsupported("asking other nodes here is"))?;
+    Ok(Json(cluster.get_at(&hostname, DOCKER_USER_RULES).await?).into_response())
 }

@@ -90,7 +90,7 @@ async fn volumes_of_node(
     Path(hostname): Path<String>,
 ) -> Answer {
     let cluster = cluster.ok_or_else(|| ApiError::unsupported("asking other nodes here is"))?;
-    Ok(ok(cluster.volumes_of(&hostname).await?))
+    Ok(ok(cluster.get_at(&hostname, "/volumes").await?))
 }
 
 /// The current copies of the volumes that belong to tasks. Not part of Docker's API.

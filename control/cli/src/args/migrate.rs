@@ -23,6 +23,9 @@ pub struct Migrate {
     /// Let Docker's services run on beside their copies
     #[arg(long)]
     pub keep_running: bool,
+    /// Go on although a host has rules in the chain DOCKER-USER, which do not apply to Shoal
+    #[arg(long)]
+    pub ignore_docker_user: bool,
     /// Time for the tasks of one service to start or to end (ns|us|ms|s|m|h)
     #[arg(long, default_value = "5m", value_parser = crate::durations::parse)]
     pub timeout: i64,

@@ -5,12 +5,14 @@
 //! | `side` | reads what a daemon and its swarm have |
 //! | `plan` | compares both sides; pure |
 //! | `service` | specifications of a service while it is moved; pure |
+//! | `firewall` | stops at rules of Docker's firewall that would not apply any more |
 //! | `change` | takes the steps of a plan |
 //!
 //! Each step is also right after an interruption: another run compares both sides again and does
 //! what is left.
 
 mod change;
+mod firewall;
 mod plan;
 mod service;
 mod side;
@@ -55,6 +57,11 @@ pub(crate) async fn run(client: &Client, migrate: Migrate) -> CliResult<()> {
         for step in &plan.steps {
             println!("would {step}");
         }
+    }
+    if !migrate.ignore_docker_user && !plan.steps.is_empty() {
+        firewall::check(client, &here, &daemons).await?;
+    }
+    if migrate.dry_run {
         return finish(&plan, 0);
     }
     let timeout = Duration::from_nanos(u64::try_from(migrate.timeout).unwrap_or(0));

@@ -34,6 +34,10 @@ impl Diagnosis for Membership {
         self.control()?.explain_service(id).await
     }
 
+    async fn docker_user_rules(&self) -> Result<Vec<String>, ControlError> {
+        crate::docker_user::rules().await.map_err(super::errors::unknown)
+    }
+
     async fn check_host(&self, request: HostCheckRequest) -> Result<ClusterStatus, ControlError> {
         self.not_member()?;
         let text = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
