@@ -41,7 +41,7 @@ const LINKS: Users = &[
 ];
 
 /// Debian packages, with their purposes.
-const PACKAGES: [(&str, &str, Users); 20] = [
+const PACKAGES: [(&str, &str, Users); 21] = [
     ("busybox-static", "the images of tests are made of it", CONTAINERS),
     ("procps", "lists the processes of a container", CONTAINERS),
     ("bzip2", "decompresses archives for containers", CONTAINERS),
@@ -51,6 +51,7 @@ const PACKAGES: [(&str, &str, Users); 20] = [
     ("nftables", "firewalls and routers", &["tests: edge::", "tests: addresses::"]),
     ("wireguard-tools", "sets up the other WireGuard", &[CLUSTERS, OVERLAY]),
     ("tshark", "reads captures of the tunnel with the keys", &[OVERLAY]),
+    ("keepalived", "moves an address between containers", &["tests: single::segments::"]),
     ("libfaketime", "sets the clock of one daemon", &[CLUSTERS]),
     ("rclone", "a third-party volume plugin", PLUGINS),
     ("fuse3", "mounts volumes for rclone", PLUGINS),

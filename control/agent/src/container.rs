@@ -40,8 +40,8 @@ pub(crate) struct NodeContext<'a> {
     pub(crate) payloads: &'a Payloads,
     /// Addresses of the container, including one on the node's bridge.
     pub(crate) addresses: &'a [NetAddresses],
-    /// Address at which containers reach this host.
-    pub(crate) host: Option<IpAddr>,
+    /// The addresses that `host-gateway` stands for.
+    pub(crate) host: &'a [IpAddr],
     /// Content of the host's `resolv.conf`.
     pub(crate) host_resolv_conf: &'a str,
     /// The daemon's settings for containers.
@@ -80,7 +80,7 @@ pub(crate) fn container_spec(
     let ingress = assigned.networks.iter().find(|n| n.ingress).map(|n| n.id.as_str());
     let mut hosts = own_host_entry(addresses, ingress, &hostname);
     for line in spec.hosts.unwrap_or_default() {
-        hosts.push(service_host(&line, host).map_err(|e| e.to_string())?);
+        hosts.extend(service_host(&line, host).map_err(|e| e.to_string())?);
     }
     let resources = task.spec.resources.as_ref();
     let limits = resources.and_then(|r| r.limits.as_ref());

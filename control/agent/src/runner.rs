@@ -286,7 +286,7 @@ impl RunnerContext {
         let id = new_id();
         let (node_id, description) = (self.node_id.as_str(), &self.description);
         let addresses = self.plane.addresses_of(&task.id);
-        let (payloads, addresses, host) = (&payloads, &addresses[..], self.plane.host_address());
+        let (payloads, addresses, host) = (&payloads, &addresses[..], &self.plane.host_gateway());
         // If the host has no such file, the container gets an empty one.
         let host_resolv_conf = &fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
         let defaults = self.runtime.defaults();

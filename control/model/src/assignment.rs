@@ -100,6 +100,9 @@ pub struct TableNetwork {
     /// outside.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overlays: Vec<IpNetwork>,
+    /// Packets of multicast and broadcast a second that each node sends to the others; 0: none.
+    #[serde(default)]
+    pub multicast_rate: u32,
 }
 
 impl TableNetwork {

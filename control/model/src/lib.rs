@@ -25,6 +25,7 @@ mod index;
 mod journal;
 mod key;
 mod load;
+mod multicast;
 mod network_requests;
 mod node_health;
 mod objects;
@@ -77,6 +78,7 @@ pub use host_networks::HostNetworks;
 pub use index::WaitingTask;
 pub use key::IdKey;
 pub use load::Load;
+pub use multicast::multicast_rate;
 pub use network_requests::{
     NodeNetwork, PortRequest, attachments, cluster_attachments, config_from, host_mode_ports,
     is_node_local, protocol_number, publishes_ports, requested_ports, uses_routing_mesh, uses_vip,

@@ -1,6 +1,6 @@
 //! Finds the services that a new table changes, so that only their entries are computed and
 //! written. Pure.
-use crate::tables::{Endpoints, LocalEndpoint, NodeLinks, lb_table};
+use crate::tables::{Endpoints, LocalEndpoint, NodeLinks, lb_table, segments};
 use shoal_lb::LbTable;
 use shoal_model::{NodeTable, TablePeer, TableService, Transport};
 use std::{
@@ -66,10 +66,12 @@ impl LbInput {
             .flat_map(|service| &service.tasks)
             .map(|task| (task.id.as_str(), task.node_id.as_str()))
             .collect();
-        Some((
-            self.restricted_to(&changed, &tasks).lb_table(),
-            next.restricted_to(&changed, &tasks).lb_table(),
-        ))
+        // A segment has containers of many services, so both tables get all segments.
+        let table = |input: &LbInput| LbTable {
+            segments: segments(&input.table, &input.node, &input.local),
+            ..input.restricted_to(&changed, &tasks).lb_table()
+        };
+        Some((table(self), table(next)))
     }
 
     /// The input for some services, with only the nodes and containers of `tasks` (node id by task
@@ -160,6 +162,7 @@ mod tests {
             subnet: "10.0.1.0/24".parse().unwrap(),
             subnet6: None,
             overlays: vec![],
+            multicast_rate: 0,
         };
         let table = NodeTable { networks: vec![network], services, ..NodeTable::default() };
         LbInput { table: Arc::new(table), node: NodeLinks::default(), local: Endpoints::new() }

@@ -17,6 +17,7 @@ mod attachable;
 mod bans;
 mod direct;
 mod error;
+mod host_gateway;
 mod incremental;
 mod inspect;
 mod names;

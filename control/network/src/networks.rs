@@ -57,6 +57,9 @@ pub trait DataPlane: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// The addresses that `host-gateway` stands for. There may be none while no container is attached.
+    fn host_gateway(&self) -> Vec<IpAddr>;
+
     /// Ids of the attached single containers.
     fn attached(&self) -> Vec<String>;
 
@@ -176,6 +179,11 @@ impl NetworkDefinition {
     pub fn gateway6(&self) -> Option<Ipv6Addr> {
         let first = subnets::gateway6(self.subnet6?);
         Some(self.ipam.gateway6.unwrap_or(first))
+    }
+
+    /// Whether its containers find each other on the link, and get each other's frames.
+    pub(crate) fn is_segment(&self) -> bool {
+        self.driver == NetworkDriver::Bridge && !self.is_closed()
     }
 
     /// Name of its parent, the host's interface that its containers have interfaces on. `None`: its
@@ -306,8 +314,6 @@ pub struct Endpoint {
     pub networks: Vec<EndpointNetwork>,
     /// Its published ports, with the numbers chosen.
     pub ports: Vec<PortBinding>,
-    /// Address at which containers reach this host.
-    pub host: Option<IpAddr>,
 }
 
 /// Id of a container's attachment to a network, 64 hex digits. The same at each start.

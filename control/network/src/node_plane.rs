@@ -78,6 +78,8 @@ pub struct NodePlaneConfig {
     pub dns_listen: Vec<SocketAddr>,
     /// Addresses at which the daemon serves its API and its metrics over TCP.
     pub served: Vec<SocketAddr>,
+    /// What `host-gateway` stands for. If empty, the default bridge's gateways.
+    pub host_gateway: Vec<IpAddr>,
 }
 
 /// The node's present data plane.
@@ -388,6 +390,7 @@ impl NodePlane {
         plane.daemon_ports = self.daemon_ports();
         let plane = Arc::new(plane);
         plane.set_networks(&self.networks.lock());
+        plane.set_host_gateway(&self.config.host_gateway);
         plane.set_configurations(&self.configurations.lock());
         *self.present.write() = Some(Arc::clone(&plane));
         if let Err(error) = plane.remove_unrecorded().await {
@@ -605,6 +608,11 @@ impl DataPlane for NodePlane {
         own.in_ranges(ports).into_values().collect()
     }
 
+    fn host_gateway(&self) -> Vec<IpAddr> {
+        let present = self.present.read();
+        present.as_ref().map_or_else(|| self.config.host_gateway.clone(), |p| p.host_gateway())
+    }
+
     fn attached(&self) -> Vec<String> {
         if let Some(plane) = self.present.read().as_ref() {
             return plane.attached_containers();
@@ -621,7 +629,7 @@ impl DataPlane for NodePlane {
             return plane.endpoint(container);
         }
         let record = fs::read(self.endpoints().join(format!("{container}.json"))).ok()?;
-        describe(&serde_json::from_slice(&record).ok()?, None)
+        describe(&serde_json::from_slice(&record).ok()?)
     }
 
     fn networks_of(&self, container: &str) -> Vec<NetworkDefinition> {

@@ -14,7 +14,7 @@ pub(crate) mod options;
 pub(crate) mod subnets;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -196,9 +196,9 @@ impl OwnNetworks {
         })
     }
 
-    /// The host's address on the default bridge.
-    pub fn bridge_gateway(&self) -> Ipv4Addr {
-        self.table.lock().bridge.gateway()
+    /// The host's addresses on the default bridge.
+    pub fn bridge_gateways(&self) -> Vec<IpAddr> {
+        self.table.lock().bridge.gateways()
     }
 
     /// Whether there is a default bridge.

@@ -131,6 +131,8 @@ struct DesiredState {
     lost_addresses: BTreeSet<IpAddr>,
     /// Subnet of the node's own bridge.
     bridge: Ipv4Network,
+    /// What the operator has chosen for `host-gateway`.
+    host_gateway: Vec<IpAddr>,
     /// The host's addresses on the node's own networks, with the subnets' prefixes.
     gateways: BTreeSet<IpNetwork>,
     /// Addresses that this node has assigned, by the id of the task or single container. An address
@@ -215,6 +217,7 @@ impl Plane {
                 unresponsive_since: BTreeMap::new(),
                 lost_addresses: BTreeSet::new(),
                 bridge: BRIDGE_SUBNET,
+                host_gateway: Vec::new(),
                 gateways: BTreeSet::new(),
                 assigned,
                 configurations: Vec::new(),

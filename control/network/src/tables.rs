@@ -3,6 +3,7 @@
 mod closed;
 mod mesh;
 mod node_local;
+mod segments;
 mod single;
 mod unresponsive;
 
@@ -12,13 +13,14 @@ mod tests;
 pub(crate) use closed::closed_networks;
 pub(crate) use mesh::ingress_of;
 pub(crate) use node_local::{task_children, task_veth_ifname, without_node_local};
+pub(crate) use segments::segments;
 pub(crate) use single::{
     CONTAINER_IFNAME, ChildInterface, SingleContainer, assign, describe, gateways, is_bridge,
     is_used, link_local_endpoints, network_key, with_containers, with_own_networks,
 };
 pub(crate) use unresponsive::{lost_addresses, without_lost, without_unresponsive};
 
-use crate::{ContainerLink, PortBinding};
+use crate::{ContainerLink, NetworkDefinition, PortBinding};
 use crate::{
     direct::direct,
     names::{name_table, publish},
@@ -32,7 +34,7 @@ use shoal_lb::{
     BackendEntry, Caller, EndpointEntry, HostPortEntry, IngressTaskEntry, LbTable, LocalVeth,
     MasqueradeSettings, NodeSettings, PortEntry, Protocol, Subnet, VipEntry,
 };
-use shoal_links::Attachment;
+use shoal_links::{Attachment, Reach};
 use shoal_model::{NetAddresses, NodeTable, PortKey, TableNetwork, TableService, TableTask};
 use shoal_net::{NetEndpoint, NetPeer, NetTable};
 use std::{
@@ -122,6 +124,8 @@ pub(crate) struct NodeLinks {
     /// The host's addresses on the node's own networks to which it has a route, with the subnets'
     /// prefixes.
     pub(crate) gateways: BTreeSet<IpNetwork>,
+    /// The default bridge.
+    pub(crate) bridge: Option<NetworkDefinition>,
     /// The ports at which it listens for other nodes.
     pub(crate) own_ports: Vec<PortKey>,
     /// Its own networks whose containers must not reach each other.
@@ -145,19 +149,13 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
             masquerade: node.masquerade.clone(),
         },
         subnets: subnets(table),
+        segments: segments(table, node, local),
         direct: direct(table),
         ..LbTable::default()
     };
     let reassigned = addresses_reassigned(table, local);
     for (task, endpoint) in local {
-        let LocalEndpoint { ifindex, mac, host_mac, .. } = *endpoint;
-        let veth = LocalVeth { ifindex, mac, host_mac, outbound: false, host_route: false };
-        let outbound_networks = outbound(table, &endpoint.networks);
-        // Tasks are left out, since their services may have policies.
-        let host_route = |address: IpAddr| {
-            endpoint.container.is_some() && node.gateways.iter().any(|net| net.contains(address))
-        };
-        if !outbound_networks.is_empty() {
+        if !outbound(table, &endpoint.networks).is_empty() {
             let (netns_cookie, network) = (endpoint.netns_cookie, shoal_lb::OUTSIDE.to_owned());
             lb.callers.push(Caller { netns_cookie, network, task: task.clone() });
         }
@@ -174,11 +172,7 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
                 address,
                 network: at.network_id.clone(),
                 task: Some(task.clone()),
-                local: Some(LocalVeth {
-                    outbound: outbound_networks.contains(at.network_id.as_str()),
-                    host_route: host_route(address),
-                    ..veth
-                }),
+                local: Some(local_veth(table, node, endpoint, at, address)),
             }));
         }
     }
@@ -229,6 +223,22 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
         mesh::separate_services(&mut lb, table, &ingress.id);
     }
     lb
+}
+
+/// A container's veth pair, with the rights of its address on a network.
+fn local_veth(
+    table: &NodeTable,
+    node: &NodeLinks,
+    endpoint: &LocalEndpoint,
+    at: &NetAddresses,
+    address: IpAddr,
+) -> LocalVeth {
+    let LocalEndpoint { ifindex, mac, host_mac, .. } = *endpoint;
+    let outbound = outbound(table, &endpoint.networks).contains(at.network_id.as_str());
+    // Tasks are left out, since their services may have policies.
+    let host_route =
+        endpoint.container.is_some() && node.gateways.iter().any(|net| net.contains(address));
+    LocalVeth { ifindex, mac, host_mac, outbound, host_route }
 }
 
 /// Addresses of ended local tasks that now belong to other tasks, to services or to nodes. A veth
@@ -534,7 +544,8 @@ pub(crate) fn attachments(
             let first = !attachments.iter().any(|a| a.address.is_ipv4() == address.is_ipv4());
             let default_route = first && !internal(network);
             let gateway = gateway(subnet);
-            attachments.push(Attachment { address, subnet, gateway, default_route });
+            let reach = segments::overlay_reach(&network.spec);
+            attachments.push(Attachment { address, subnet, gateway, default_route, reach });
         }
     }
     attachments
@@ -552,7 +563,8 @@ pub(crate) fn on_bridge(subnet: Ipv4Network, taken: &BTreeSet<IpAddr>) -> Option
 /// The attachment of a task without networks.
 pub(crate) fn bridge_attachment(subnet: Ipv4Network, at: &NetAddresses) -> Attachment {
     let subnet = IpNetwork::V4(subnet);
-    Attachment { address: at.v4.into(), subnet, gateway: gateway(subnet), default_route: true }
+    let (address, gateway) = (at.v4.into(), gateway(subnet));
+    Attachment { address, subnet, gateway, default_route: true, reach: Reach::Gateway }
 }
 
 /// The first host address of a subnet. No task has it.

@@ -124,7 +124,6 @@ impl DataPlane for MemoryNetworks {
             mac: request.mac.unwrap_or([6, 0, 0, 0, 0, 1]),
             networks: request.networks.into_iter().map(|network| state.attach(network)).collect(),
             ports,
-            host: Some(Ipv4Addr::new(172, 17, 0, 1).into()),
         };
         state.endpoints.insert(request.container, endpoint.clone());
         Ok(endpoint)
@@ -148,6 +147,10 @@ impl DataPlane for MemoryNetworks {
         let mut state = self.0.lock();
         state.endpoints.remove(container);
         state.used.remove(container);
+    }
+
+    fn host_gateway(&self) -> Vec<std::net::IpAddr> {
+        vec![Ipv4Addr::new(172, 17, 0, 1).into()]
     }
 
     fn attached(&self) -> Vec<String> {

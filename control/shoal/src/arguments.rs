@@ -181,6 +181,7 @@ impl DaemonArguments {
         self.tls.access()?;
         self.containers.defaults()?;
         self.networks.addresses()?;
+        self.networks.host_gateway()?;
         generic::parse(&self.node_generic_resources).context("could not parse GenericResource")?;
         Ok(())
     }
@@ -217,6 +218,10 @@ pub(crate) struct NetworkArguments {
     /// IPv6 subnet for containers on the default bridge network
     #[arg(long, value_name = "SUBNET")]
     fixed_cidr_v6: Option<Ipv6Network>,
+    /// Addresses that the special "host-gateway" in --add-host stands for; by default the gateways of
+    /// the default bridge network
+    #[arg(long = "host-gateway-ip", value_name = "ADDRESS")]
+    host_gateway: Vec<IpAddr>,
     /// Enable IPv6 networking for the default bridge network
     #[arg(long)]
     ipv6: bool,
@@ -250,6 +255,17 @@ fn no_bridge(name: &str) -> Result<String, &'static str> {
 }
 
 impl NetworkArguments {
+    /// The addresses of `--host-gateway-ip`, at most one of each family.
+    pub(crate) fn host_gateway(&self) -> Result<Vec<IpAddr>> {
+        for (family, v4) in [("IPv4", true), ("IPv6", false)] {
+            if self.host_gateway.iter().filter(|address| address.is_ipv4() == v4).count() > 1 {
+                // Docker's words.
+                anyhow::bail!("only one {family} host gateway IP address can be specified");
+            }
+        }
+        Ok(self.host_gateway.clone())
+    }
+
     pub(crate) fn addresses(&self) -> Result<AddressSettings> {
         let addresses = AddressSettings {
             pools: self.pools.clone(),

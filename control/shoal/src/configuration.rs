@@ -22,6 +22,7 @@ const LISTS: &[(&str, &str)] = &[
     ("hosts", "host"),
     ("cluster-hosts", "cluster-host"),
     ("labels", "label"),
+    ("host-gateway-ips", "host-gateway-ip"),
     ("insecure-registries", "insecure-registry"),
     ("registry-mirrors", "registry-mirror"),
     ("node-generic-resources", "node-generic-resource"),

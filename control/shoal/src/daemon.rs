@@ -146,6 +146,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
             .filter_map(shoal_api::Listener::tcp_addr)
             .chain([arguments.metrics_addr])
             .collect(),
+        host_gateway: arguments.networks.host_gateway()?,
     }));
     // It defines the node's own networks, which the data plane needs first.
     let containers = Standalone::open(StandaloneConfig {

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 /// An entry: address, and names separated by spaces.
 pub type HostEntry = (IpAddr, String);
 
-/// In a user's entries, this word stands for an address of the container's host.
+/// In a user's entries, this word stands for addresses of the container's host.
 const HOST_GATEWAY: &str = "host-gateway";
 
 /// A container's entries for itself: its host name at each of its addresses, or at the loopback
@@ -24,14 +24,14 @@ pub fn own_hosts(addresses: &[IpAddr], hostname: &str, domain: Option<&str>) -> 
     }
 }
 
-/// The entries of a single container's `ExtraHosts`: `NAME:ADDRESS`. `gateway` is the address at
-/// which the container reaches its host.
+/// The entries of a single container's `ExtraHosts`: `NAME:ADDRESS`. `gateway` has the addresses
+/// at which the container reaches its host.
 ///
 /// # Errors
 /// If an entry is invalid, or needs the gateway and there is none.
 pub fn extra_hosts(
     host: &docker::HostConfig,
-    gateway: Option<IpAddr>,
+    gateway: &[IpAddr],
 ) -> Result<Vec<HostEntry>, SpecError> {
     let entry = |text: &String| {
         let is_name = |name: &str| {
@@ -42,26 +42,23 @@ pub fn extra_hosts(
             return Err(SpecError::Invalid(format!("bad format for add-host: {text:?}")));
         };
         let word = word.trim_start_matches('[').trim_end_matches(']');
-        match address(word, gateway)? {
-            Some(address) => Ok((address, name.to_owned())),
-            None => Err(SpecError::Invalid(format!("invalid IP address in add-host: {word:?}"))),
-        }
+        entries(word, name, gateway)?
+            .ok_or_else(|| SpecError::Invalid(format!("invalid IP address in add-host: {word:?}")))
     };
-    host.extra_hosts.iter().flatten().map(entry).collect()
+    let all: Result<Vec<_>, _> = host.extra_hosts.iter().flatten().map(entry).collect();
+    Ok(all?.concat())
 }
 
-/// An entry of a service's `Hosts`: `ADDRESS NAME…`.
+/// The entries for a line of a service's `Hosts`: `ADDRESS NAME…`.
 ///
 /// # Errors
 /// Those of [`extra_hosts`].
-pub fn service_host(line: &str, gateway: Option<IpAddr>) -> Result<HostEntry, SpecError> {
+pub fn service_host(line: &str, gateway: &[IpAddr]) -> Result<Vec<HostEntry>, SpecError> {
     let mut words = line.split_whitespace();
-    let address = address(words.next().unwrap_or_default(), gateway)?;
+    let address = words.next().unwrap_or_default();
     let names = words.collect::<Vec<_>>().join(" ");
-    match address {
-        Some(address) if !names.is_empty() => Ok((address, names)),
-        _ => Err(invalid_entry(line)),
-    }
+    let found = entries(address, &names, gateway)?;
+    found.filter(|_| !names.is_empty()).ok_or_else(|| invalid_entry(line))
 }
 
 /// Checks an entry of a new service. It must be one line without a comment.
@@ -72,7 +69,7 @@ pub fn check_service_host(line: &str) -> Result<(), SpecError> {
     if line.contains(['#', '\n', '\r', '\0']) {
         return Err(invalid_entry(line));
     }
-    service_host(line, Some(Ipv4Addr::LOCALHOST.into())).map(drop)
+    service_host(line, &[Ipv4Addr::LOCALHOST.into()]).map(drop)
 }
 
 fn invalid_entry(line: &str) -> SpecError {
@@ -81,11 +78,17 @@ fn invalid_entry(line: &str) -> SpecError {
     ))
 }
 
-/// The address that a word stands for; `None` if it is no address.
-fn address(word: &str, gateway: Option<IpAddr>) -> Result<Option<IpAddr>, SpecError> {
+/// An entry for each address that a word stands for; `None` if it is no address.
+fn entries(
+    word: &str,
+    names: &str,
+    gateway: &[IpAddr],
+) -> Result<Option<Vec<HostEntry>>, SpecError> {
+    let entry = |address| (address, names.to_owned());
     match word {
-        HOST_GATEWAY => gateway.map(Some).ok_or(SpecError::NoGateway),
-        word => Ok(word.parse().ok()),
+        HOST_GATEWAY if gateway.is_empty() => Err(SpecError::NoGateway),
+        HOST_GATEWAY => Ok(Some(gateway.iter().copied().map(entry).collect())),
+        word => Ok(word.parse().ok().map(|address| vec![entry(address)])),
     }
 }
 
@@ -100,10 +103,10 @@ mod tests {
 
     #[test]
     fn extra_hosts_have_addresses_or_that_of_the_host() {
-        let read = |text: &str, gateway: Option<IpAddr>| {
+        let read = |text: &str, gateway: &[IpAddr]| {
             extra_hosts(&serde_json::from_value(json!({ "ExtraHosts": [text] })).unwrap(), gateway)
         };
-        let gateway = Some("172.17.0.1".parse().unwrap());
+        let gateway = &["172.17.0.1".parse().unwrap()];
         for (text, expected) in [
             ("db:10.0.0.1", entry("10.0.0.1", "db")),
             ("db:2001:db8::1", entry("2001:db8::1", "db")),
@@ -115,7 +118,7 @@ mod tests {
         for text in ["db", ":10.0.0.1", "db:x", "db:", "a b:10.0.0.1"] {
             assert!(matches!(read(text, gateway), Err(SpecError::Invalid(_))), "{text}");
         }
-        assert!(read("x:host-gateway", None).unwrap_err().to_string().contains("host-gateway"));
+        assert!(read("x:host-gateway", &[]).unwrap_err().to_string().contains("host-gateway"));
     }
 
     #[test]
@@ -132,13 +135,14 @@ mod tests {
 
     #[test]
     fn host_entries_need_an_address_and_a_name() {
-        let line = |text| service_host(text, Some([192, 0, 2, 9].into()));
-        assert_eq!(line("10.1.1.1 db").unwrap(), ([10, 1, 1, 1].into(), "db".to_owned()));
-        let host = ([192, 0, 2, 9].into(), "host.docker.internal".to_owned());
+        let gateway = ["172.17.0.1", "fd00::1"];
+        let line = |text| service_host(text, &gateway.map(|address| address.parse().unwrap()));
+        assert_eq!(line("10.1.1.1 db").unwrap(), [entry("10.1.1.1", "db")]);
+        let host = gateway.map(|address| entry(address, "host.docker.internal"));
         assert_eq!(line("host-gateway host.docker.internal").unwrap(), host);
         assert!(line("db").unwrap_err().to_string().contains("\"db\""));
         assert!(
-            service_host("host-gateway x", None).unwrap_err().to_string().contains("host-gateway")
+            service_host("host-gateway x", &[]).unwrap_err().to_string().contains("host-gateway")
         );
     }
 }

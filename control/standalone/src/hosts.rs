@@ -9,7 +9,7 @@ use crate::error::{StandaloneError, invalid};
 
 /// Checks the entries of a request.
 pub(crate) fn check(host: &docker::HostConfig) -> Result<(), StandaloneError> {
-    extra_hosts(host, Some(Ipv4Addr::LOCALHOST.into())).map(drop)?;
+    extra_hosts(host, &[Ipv4Addr::LOCALHOST.into()]).map(drop)?;
     host.links.iter().flatten().try_for_each(|link| self::link(link).map(drop))
 }
 

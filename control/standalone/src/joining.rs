@@ -92,11 +92,11 @@ impl Shared {
             NetworkMode::Container(other) => self.join_container(info, &other),
             NetworkMode::Host => {
                 let file = read(RESOLV_CONF).await;
-                let loopback = IpAddr::from(Ipv4Addr::LOCALHOST);
+                let gateway = self.host_gateway(vec![Ipv4Addr::LOCALHOST.into()]);
                 Ok(Joined {
                     netns: Some(HOST_NETNS.into()),
                     networks: BTreeMap::new(),
-                    hosts: extra_hosts(host, Some(loopback))?,
+                    hosts: extra_hosts(host, &gateway)?,
                     link_env: Vec::new(),
                     resolv_conf: Some(resolv_conf(&file, dns, Reach::Host)),
                     names: None,
@@ -112,9 +112,9 @@ impl Shared {
             }
             NetworkMode::None | NetworkMode::Networks => {
                 let file = read(RESOLV_CONF).await;
-                let gateway = self.networks.bridge_gateway();
+                let gateway = self.host_gateway(self.networks.bridge_gateways());
                 let mut entries = own_hosts(&[], hostname, domain);
-                entries.extend(extra_hosts(host, Some(gateway.into()))?);
+                entries.extend(extra_hosts(host, &gateway)?);
                 Ok(Joined {
                     netns: kept,
                     networks: BTreeMap::new(),
@@ -132,6 +132,11 @@ impl Shared {
         let mut all = endpoints::wanted(request);
         all.retain(|(name, _)| *name != BRIDGE || self.networks.has_bridge());
         all
+    }
+
+    /// The addresses that `host-gateway` stands for, or these on a node without a data plane.
+    fn host_gateway(&self, otherwise: Vec<IpAddr>) -> Vec<IpAddr> {
+        Some(self.plane.host_gateway()).filter(|known| !known.is_empty()).unwrap_or(otherwise)
     }
 
     /// Refuses the IPC namespace of a container that does not share it. The runtime could join it
@@ -216,7 +221,7 @@ impl Shared {
         }
         let endpoint = self.attach(attach, published).await?;
         let mut entries = own_entries(info, &endpoint);
-        entries.extend(extra_hosts(host, endpoint.host)?);
+        entries.extend(extra_hosts(host, &self.plane.host_gateway())?);
         entries.extend(self.links(info, request, &networks)?);
         let link_env = self.link_variables(info, request, &networks)?;
         let resolv_conf = Some(self.resolv_conf(request, &networks).await);

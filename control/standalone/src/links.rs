@@ -286,8 +286,7 @@ impl Shared {
         aliases: &[&str],
         entries: Vec<HostEntry>,
     ) -> Result<(), StandaloneError> {
-        let host = self.plane.endpoint(&info.id).and_then(|endpoint| endpoint.host);
-        let fixed = extra_hosts(&request.host_config, host)?;
+        let fixed = extra_hosts(&request.host_config, &self.plane.host_gateway())?;
         let now = hosts::relinked(&info.spec.hosts, &fixed, aliases, entries);
         self.replace_hosts(info, now).await
     }

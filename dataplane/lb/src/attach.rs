@@ -80,7 +80,7 @@ pub(crate) fn direction(program: &str) -> TcAttachType {
 }
 
 /// Programs that are reached by tail calls, with their indexes in `PROGRAMS`.
-const TAIL_CALLED: [(u32, &str); 8] = [
+const TAIL_CALLED: [(u32, &str); 11] = [
     (shoal_maps::NO_ENDPOINT, "no_endpoint"),
     (shoal_maps::ANSWER, "answer"),
     (shoal_maps::ICMP_CONTAINER, "icmp_container"),
@@ -89,6 +89,9 @@ const TAIL_CALLED: [(u32, &str); 8] = [
     (shoal_maps::SERVICE, "service"),
     (shoal_maps::EGRESS, "egress"),
     (shoal_maps::MESH, "mesh"),
+    (shoal_maps::SEGMENT, "segment"),
+    (shoal_maps::FLOOD, "flood"),
+    (shoal_maps::GROUP, "group"),
 ];
 
 /// Loads all programs into the kernel. From then on, tail calls of programs that are already

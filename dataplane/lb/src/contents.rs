@@ -1,12 +1,15 @@
 //! Turns the desired state into map contents. Pure.
 mod edge;
 
+pub(crate) use edge::prefix;
+
 use crate::{
     LbTable, TableError, TaskIndexes,
     ids::{Claimant, Ids},
     port_tasks,
+    segments::{Segments, add_segments},
     services::Services,
-    table::{EndpointEntry, HostPortEntry, PortEntry, Protocol, VipEntry},
+    table::{EndpointEntry, HostPortEntry, LocalVeth, PortEntry, Protocol, VipEntry},
 };
 use shoal_maps::{
     ANY_V4, ANY_V6, Address, AllowedKey, BACKEND_GROUP, Backend, BackendGroup, BackendKey, Caller,
@@ -61,6 +64,8 @@ pub struct Contents {
     pub slots: BTreeMap<SlotKey, u32>,
     /// `ALLOWED`.
     pub allowed: BTreeSet<AllowedKey>,
+    /// `SEGMENTS` and the maps that go with it.
+    pub segments: Segments,
     /// `MASQUERADE`.
     pub masquerade: Masquerade,
     /// `EGRESS_LINKS`.
@@ -121,6 +126,7 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
     }
     // Collected in one step, because a hundred thousand insertions take long.
     c.endpoints = endpoints.into_iter().collect();
+    add_segments(&mut c, &table.segments, &services)?;
     for caller in &table.callers {
         let network = ids.network(&caller.network)?;
         let service = services.of_task(&caller.task).map(|service| ids.service(&service.id));
@@ -181,15 +187,20 @@ fn endpoint<'a>(
         if local.ifindex == 0 {
             return Err(TableError::NoLink { address: entry.address });
         }
-        (value.ifindex, value.mac, value.host_mac) = (local.ifindex, local.mac, local.host_mac);
-        let flag = |set: bool, flag: u32| if set { flag } else { 0 };
-        value.flags = flag(local.outbound, OUTBOUND) | flag(local.host_route, HOST_ROUTE);
+        set_veth(&mut value, &local);
         if value.task != 0 {
             c.traffic.insert(value.task);
         }
     }
     ids.claim(entry.address, entry.task.as_deref().map_or(Claimant::Node, Claimant::Task))?;
     Ok((entry.address.into(), value))
+}
+
+/// Makes an endpoint that of a container on this node.
+pub(crate) fn set_veth(value: &mut Endpoint, local: &LocalVeth) {
+    (value.ifindex, value.mac, value.host_mac) = (local.ifindex, local.mac, local.host_mac);
+    let flag = |set: bool, flag: u32| if set { flag } else { 0 };
+    value.flags = flag(local.outbound, OUTBOUND) | flag(local.host_route, HOST_ROUTE);
 }
 
 /// Adds a VIP with its backends. The slots are in the order of the tasks' ids, so that equal states

@@ -26,6 +26,8 @@ pub(crate) fn incremental(
     let (old, new) = (contents(before, current).ok()?, contents(after, current).ok()?);
     let alone = old.config == new.config
         && old.masquerade == new.masquerade
+        // Segments are not by service: both tables have all of them.
+        && old.segments == current.segments
         && old.node_addresses == new.node_addresses
         && old.egress_interfaces == new.egress_interfaces
         && old.routes == new.routes
@@ -75,6 +77,7 @@ pub(crate) fn replace(all: &mut Contents, old: &Contents, new: Contents) {
         all.extend(new);
     }
     map(&mut all.endpoints, &old.endpoints, new.endpoints);
+    all.segments = new.segments;
     map(&mut all.callers, &old.callers, new.callers);
     map(&mut all.vips, &old.vips, new.vips);
     map(&mut all.backends, &old.backends, new.backends);

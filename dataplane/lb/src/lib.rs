@@ -39,6 +39,8 @@ mod port_shares;
 mod port_tasks;
 mod program_maps;
 mod programs;
+mod segment_maps;
+mod segments;
 mod services;
 mod shares;
 mod stats_memory;
@@ -66,6 +68,7 @@ pub use plan::{Change, plan};
 pub use port_shares::PortShares;
 pub use port_tasks::port_task;
 pub use program_maps::ProgramMaps;
+pub use segments::{SegmentChange, SegmentEntry, SegmentKind, Segments};
 pub use table::{
     BackendEntry, Caller, EgressInterfaceEntry, EndpointEntry, HostPortEntry, IngressTaskEntry,
     LbTable, LocalVeth, MasqueradeSettings, NodeSettings, PortEntry, Protocol, SourceEntry, Subnet,

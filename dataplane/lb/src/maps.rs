@@ -1,7 +1,8 @@
 //! The maps: names and shapes, reading all of them, writing one change.
 use crate::{
     Change, Contents, Counters, DirectTable, LbError, callers::Callers, clients::ClientMaps,
-    model::Memory, program_maps::ProgramMaps, stats_memory::StatsMemory, vips::Vips, xdp,
+    model::Memory, program_maps::ProgramMaps, segment_maps::SegmentMaps, stats_memory::StatsMemory,
+    vips::Vips, xdp,
 };
 use aya::{
     Ebpf,
@@ -27,10 +28,14 @@ use shoal_maps::{
     CONNECTION_STATES, EVENTS_BYTES, EventAllowance, EventSettings, FragmentPorts,
     MAX_DIRECT_NODES, MAX_FRAGMENTS, MAX_SOURCES, XDP_PORT_WORDS, source_key,
 };
+use shoal_maps::{
+    FLOATING, FloatingAddresses, MAX_MACS, MAX_SEGMENTS, MacKey, Member, MemberKey, Segment,
+    SegmentSubnet, Station,
+};
 use std::{path::Path, sync::Arc};
 
 /// `BPF_NOEXIST`: an existing counter stays.
-const NO_EXIST: u64 = 1;
+pub(crate) const NO_EXIST: u64 = 1;
 
 /// Name and sizes of a map.
 pub(crate) struct Shape {
@@ -48,11 +53,18 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 44] = [
+pub(crate) const SHAPES: [Shape; 51] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
     shape::<CallerKey, Caller>("CALLERS", MAX_CALLERS),
     shape::<u32, CachedCaller>("CALLER_CACHE", MAX_CACHED_CALLERS),
+    shape::<u64, Segment>("SEGMENTS", MAX_SEGMENTS),
+    shape::<MemberKey, Member>("MEMBERS", MAX_CALLERS),
+    shape::<u32, Station>("STATIONS", MAX_CALLERS),
+    shape::<lpm_trie::Key<[u8; 16]>, SegmentSubnet>("SEGMENT_SUBNETS", 2 * MAX_SEGMENTS),
+    shape::<MemberKey, FloatingAddresses>("FLOATING_ADDRESSES", MAX_CALLERS),
+    shape::<MacKey, u32>("MACS", MAX_MACS),
+    shape::<u64, u64>("GROUP_RATES", MAX_SEGMENTS),
     shape::<Address, Vip>("VIPS", MAX_VIPS),
     shape::<u32, u64>("VIP_FILTER", VIP_FILTER_WORDS),
     shape::<BackendKey, BackendGroup>("BACKENDS", MAX_BACKEND_GROUPS),
@@ -120,6 +132,7 @@ pub struct Maps {
     config: Array<MapData, NodeConfig>,
     pub(crate) endpoints: HashMap<MapData, Address, Endpoint>,
     callers: Callers,
+    segments: SegmentMaps,
     slots: HashMap<MapData, SlotKey, u32>,
     allowed: HashMap<MapData, AllowedKey, u8>,
     pub(crate) vips: Vips,
@@ -155,6 +168,7 @@ impl Maps {
             config: take(ebpf, "CONFIG")?,
             endpoints: take(ebpf, "ENDPOINTS")?,
             callers: Callers::take(ebpf)?,
+            segments: SegmentMaps::take(ebpf)?,
             vips: Vips::take(ebpf)?,
             backends: take(ebpf, "BACKENDS")?,
             stats: StatsMemory::take(ebpf)?,
@@ -214,9 +228,16 @@ impl Maps {
     /// When a map cannot be read.
     pub fn read(&self) -> Result<Contents, LbError> {
         let r = "read";
+        // Floating addresses are the programs' own entries.
+        let is_floating = |(_, endpoint): &(Address, Endpoint)| endpoint.flags & FLOATING != 0;
+        let assigned = self.endpoints.iter().filter(|entry| match entry {
+            Ok(entry) => !is_floating(entry),
+            Err(error) => !matches!(error, MapError::KeyNotFound),
+        });
         Ok(Contents {
             config: self.config.get(&0, 0).map_err(failed(r, "CONFIG"))?,
-            endpoints: all(self.endpoints.iter()).map_err(failed(r, "ENDPOINTS"))?,
+            endpoints: all(assigned).map_err(failed(r, "ENDPOINTS"))?,
+            segments: self.segments.read()?,
             callers: self.callers.read()?,
             vips: self.vips.read()?,
             backends: all(shared(self.backends.iter())).map_err(failed(r, "BACKENDS"))?,
@@ -267,6 +288,7 @@ impl Maps {
                 put(&mut self.port_tasks, "PORT_TASKS", key, value.as_deref().copied())
             }
             Change::Endpoint(key, value) => put(&mut self.endpoints, "ENDPOINTS", key, value),
+            Change::Segment(ref change) => self.segments.write(change, &mut self.endpoints),
             Change::Caller(key, value) => self.callers.put(key, value),
             Change::Slot(key, value) => put(&mut self.slots, "SLOTS", key, value),
             Change::Allowed(key, there) => {
@@ -352,7 +374,7 @@ pub(crate) fn missing_is_fine(result: Result<(), MapError>) -> Result<(), MapErr
     }
 }
 
-fn existing_is_fine(result: Result<(), MapError>) -> Result<(), MapError> {
+pub(crate) fn existing_is_fine(result: Result<(), MapError>) -> Result<(), MapError> {
     match result {
         Err(MapError::SyscallError(e)) if e.io_error.raw_os_error() == Some(libc::EEXIST) => Ok(()),
         other => other,

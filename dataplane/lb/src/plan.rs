@@ -4,7 +4,7 @@
 //! The programs read the maps meanwhile. So an entry is written before the entries that point at
 //! it, and removed after them. A VIP never counts empty slots: if it grows, its slots are written
 //! before its count; if it shrinks, its count comes first.
-use crate::{Contents, TaskIndexes, contents::Prefix};
+use crate::{Contents, SegmentChange, TaskIndexes, contents::Prefix};
 use shoal_maps::{
     Address, AllowedKey, BACKEND_GROUP, BackendGroup, BackendKey, Caller, CallerKey, Choice,
     EgressInterface, EgressInterfaceKey, Endpoint, IngressTask, MAX_ALLOWED_PAIRS,
@@ -29,6 +29,8 @@ pub enum Change {
     Traffic(u64, bool),
     /// `ENDPOINTS`.
     Endpoint(Address, Option<Endpoint>),
+    /// `SEGMENTS`, or a map that goes with it.
+    Segment(SegmentChange),
     /// `CALLERS`.
     Caller(CallerKey, Option<Caller>),
     /// `SLOTS`.
@@ -104,6 +106,7 @@ fn write(old: &Contents, new: &Contents, out: &mut Vec<Change>) {
     let (counted, now_counted) = (old.stats.tasks(), new.stats.tasks());
     out.extend(changed(counted, now_counted).map(|(k, v)| Change::Stats(k, Some(v))));
     out.extend(new.traffic.difference(&old.traffic).map(|k| Change::Traffic(*k, true)));
+    out.extend(old.segments.writes(&new.segments).map(Change::Segment));
     out.extend(changed(&old.endpoints, &new.endpoints).map(|(k, v)| Change::Endpoint(k, Some(v))));
     out.extend(changed(&old.callers, &new.callers).map(|(k, v)| Change::Caller(k, Some(v))));
     out.extend(
@@ -144,6 +147,7 @@ fn remove(old: &Contents, new: &Contents, out: &mut Vec<Change>) {
     out.extend(gone(&old.ingress_tasks, &new.ingress_tasks).map(|k| Change::IngressTask(k, None)));
     out.extend(gone(&old.callers, &new.callers).map(|k| Change::Caller(k, None)));
     out.extend(gone(&old.endpoints, &new.endpoints).map(|k| Change::Endpoint(k, None)));
+    out.extend(old.segments.removals(&new.segments).map(Change::Segment));
     out.extend(old.allowed.difference(&new.allowed).map(|k| Change::Allowed(*k, false)));
     out.extend(
         gone(&old.egress_interfaces, &new.egress_interfaces)
@@ -164,7 +168,7 @@ fn shrinks(old: &Contents, key: &BackendKey, group: &BackendGroup) -> bool {
 }
 
 /// Entries of `new` that are missing in `old`, or have another value there.
-fn changed<'a, K: Ord + Copy, V: PartialEq + Clone>(
+pub(crate) fn changed<'a, K: Ord + Copy, V: PartialEq + Clone>(
     old: &'a BTreeMap<K, V>,
     new: &'a BTreeMap<K, V>,
 ) -> impl Iterator<Item = (K, V)> + 'a {
@@ -172,7 +176,7 @@ fn changed<'a, K: Ord + Copy, V: PartialEq + Clone>(
 }
 
 /// Keys of `old` that are missing in `new`.
-fn gone<'a, K: Ord + Copy, V>(
+pub(crate) fn gone<'a, K: Ord + Copy, V>(
     old: &'a BTreeMap<K, V>,
     new: &'a BTreeMap<K, V>,
 ) -> impl Iterator<Item = K> + 'a {
@@ -189,6 +193,7 @@ fn fits_both(old: &Contents, new: &Contents) -> bool {
     }
     map(&old.endpoints, &new.endpoints, MAX_ENDPOINTS)
         && map(&old.callers, &new.callers, MAX_CALLERS)
+        && old.segments.fits_beside(&new.segments)
         && set(&old.allowed, &new.allowed, MAX_ALLOWED_PAIRS)
         && map(&old.vips, &new.vips, MAX_VIPS)
         && map(&old.backends, &new.backends, MAX_BACKEND_GROUPS)
@@ -231,6 +236,7 @@ fn common(old: &Contents, new: &Contents) -> Contents {
     Contents {
         config: old.config,
         endpoints,
+        segments: old.segments.common(&new.segments),
         callers: map(&old.callers, &new.callers),
         slots: map(&old.slots, &new.slots),
         allowed: old.allowed.intersection(&new.allowed).copied().collect(),

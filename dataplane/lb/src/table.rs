@@ -1,5 +1,5 @@
 //! The desired state, in the cluster's terms.
-use crate::{DirectTable, ServiceEntry};
+use crate::{DirectTable, SegmentEntry, ServiceEntry};
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
@@ -27,6 +27,8 @@ pub struct LbTable {
     pub host_ports: Vec<HostPortEntry>,
     /// Subnets of all networks. A container's packets to its own subnet never leave the cluster.
     pub subnets: Vec<Subnet>,
+    /// The networks that have containers on this node.
+    pub segments: Vec<SegmentEntry>,
     /// Services with transport `direct`.
     pub direct: DirectTable,
 }

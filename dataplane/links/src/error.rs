@@ -46,6 +46,20 @@ pub enum LinksError {
         /// The kernel's answer.
         source: rtnetlink::Error,
     },
+    /// A neighbour advertisement could not be sent.
+    #[error("cannot announce {address}")]
+    Announce {
+        /// The container's address.
+        address: std::net::Ipv6Addr,
+        /// Cause.
+        source: io::Error,
+    },
+    /// The container has a default route of its own making. The first words are Docker's.
+    #[error(
+        "failed to set gateway: file exists: the container has set a default route itself, so it \
+         cannot get one through {0}"
+    )]
+    OwnDefaultRoute(IpAddr),
     /// There is no such link.
     #[error("no link named {0}")]
     NoLink(String),

@@ -1,8 +1,8 @@
 //! The host's addresses on the networks of this node: the networks' gateways. They are on the
 //! host's end of the host veth. By their routes the host's own processes reach containers.
 use crate::{
-    Attachment, HOST_VETH_ADDRESSES, HOST_VETH_PEER, Links, LinksError, host::is_global_unicast,
-    links::errno, sysctl::has_ipv6,
+    Attachment, HOST_VETH_ADDRESSES, HOST_VETH_PEER, Links, LinksError, Reach,
+    host::is_global_unicast, links::errno, sysctl::has_ipv6,
 };
 use ipnetwork::IpNetwork;
 use std::collections::BTreeSet;
@@ -82,5 +82,6 @@ fn attachment(gateway: IpNetwork) -> Attachment {
         subnet: gateway,
         gateway: HOST_VETH_ADDRESSES[usize::from(gateway.is_ipv6())],
         default_route: false,
+        reach: Reach::Gateway,
     }
 }

@@ -11,6 +11,7 @@
 //! The programs on the veths, on the overlay device and on the uplink redirect them. A redirect
 //! uses the host's routes and neighbours only for output. The few settings that this crate changes
 //! are listed in [`sysctl`]. The only routes that it adds on the host are those of the host veth.
+mod announce;
 mod children;
 mod device;
 mod egress;
@@ -28,6 +29,7 @@ mod sockets;
 pub mod sysctl;
 mod veth;
 
+pub use announce::announce;
 pub use children::{ChildKind, ChildSpec, IpVlanMode, MacVlanMode, child_mac};
 pub use egress::{
     HOST_VETH, HOST_VETH_ADDRESSES, HOST_VETH_PEER, InterfaceAddress, TASKS_AT_HOST, local_ports,
@@ -42,4 +44,4 @@ pub use netns::{NetNs, namespaces};
 pub use routes::{HostRoutes, RouteSource, Routes, is_routed, route_to};
 pub use sockets::{Connected, Transport, destroy_sockets};
 pub use sysctl::has_ipv6;
-pub use veth::{Attachment, MAX_NETWORKS, VETH_PREFIX, Veth, VethSpec, host_ifname};
+pub use veth::{Attachment, MAX_NETWORKS, Reach, VETH_PREFIX, Veth, VethSpec, host_ifname};

@@ -79,11 +79,19 @@ impl Links {
     /// Adds an address to a link, without duplicate address detection and without a route for its
     /// prefix.
     pub(crate) async fn add_address(&self, index: u32, on: OnLink) -> Result<(), LinksError> {
+        self.add_address_with(index, on, AddressFlags::Noprefixroute).await
+    }
+
+    /// Adds an address with these flags, without duplicate address detection.
+    pub(crate) async fn add_address_with(
+        &self,
+        index: u32,
+        on: OnLink,
+        flags: AddressFlags,
+    ) -> Result<(), LinksError> {
         let mut request = self.handle.address().add(index, on.0, on.1).replace();
         let message = request.message_mut();
-        message
-            .attributes
-            .push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | flags));
         message.header.flags |= AddressHeaderFlags::Nodad;
         request.execute().await.map_err(netlink("add address", on.0))
     }

@@ -6,6 +6,7 @@
 //! - `accept_ra`, `autoconf` off: addresses and routes come from the cluster only.
 //! - duplicate address detection off: the cluster allocates addresses, and detection would delay a container's first
 //!   packets for a second.
+//! - IPv6 off on its veth while none of its networks has IPv6, as in Docker's containers.
 //! - `ip_unprivileged_port_start`, `ping_group_range`: as in Docker's containers, so that an unprivileged process may
 //!   serve port 80 and ping.
 //!
@@ -51,6 +52,11 @@ pub(crate) fn announce_addresses(ifname: &str) -> Result<(), LinksError> {
 /// Disables IPv6 on an interface.
 pub(crate) fn disable_ipv6(ifname: &str) -> Result<(), LinksError> {
     set(&format!("ipv6/conf/{ifname}/disable_ipv6"), "1")
+}
+
+/// Enables IPv6 on an interface.
+pub(crate) fn enable_ipv6(ifname: &str) -> Result<(), LinksError> {
+    set(&format!("ipv6/conf/{ifname}/disable_ipv6"), "0")
 }
 
 /// Writes the settings of the loopback device.

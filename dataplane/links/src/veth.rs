@@ -6,6 +6,7 @@ use crate::{
 };
 use ipnetwork::IpNetwork;
 use rtnetlink::packet_route::{
+    address::AddressFlags,
     link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkInfo, LinkMessage},
     neighbour::NeighbourState,
     route::{RouteAttribute, RouteMessage, RouteScope},
@@ -23,11 +24,13 @@ pub const VETH_PREFIX: &str = "shv-";
 const MAX_IFNAME: usize = 15;
 /// Maximum number of networks of one container, for each address family.
 pub const MAX_NETWORKS: usize = 64;
+/// Multicast addresses of IPv4 (RFC 5771).
+const GROUPS: (IpAddr, u8) = (IpAddr::V4(Ipv4Addr::new(224, 0, 0, 0)), 4);
 
 /// One address of a container.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Attachment {
-    /// The container's address, configured as /32 or /128.
+    /// The container's address, which has the subnet's prefix.
     pub address: IpAddr,
     /// The network.
     pub subnet: IpNetwork,
@@ -36,6 +39,20 @@ pub struct Attachment {
     pub gateway: IpAddr,
     /// Whether this family's default route uses this gateway. At most one each.
     pub default_route: bool,
+    /// How the subnet is reached.
+    pub reach: Reach,
+}
+
+/// How a container reaches the others of a network.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reach {
+    /// On the link, where it finds them by ARP.
+    Link,
+    /// Through the gateway.
+    Gateway,
+    /// The same, and its multicast of IPv4 is for this network, not for that of the default route. If
+    /// there are several, the first counts.
+    GatewayAndGroups,
 }
 
 /// Specification of a container's veth pair.
@@ -69,8 +86,8 @@ pub struct Veth {
 
 impl Links {
     /// Creates a veth pair with one end in the container. Configures addresses, routes and
-    /// permanent neighbours there, so that its packets reach the program on the host's end without
-    /// ARP. On failure only the namespace is left. `self` must be in the host's namespace.
+    /// permanent neighbours there, so that packets for a gateway reach the host's end without ARP.
+    /// On failure only the namespace is left. `self` must be in the host's namespace.
     ///
     /// # Errors
     /// When the specification contradicts itself, a link of that name exists, or the kernel refuses.
@@ -118,10 +135,12 @@ impl Links {
     }
 
     /// Replaces a container's addresses and routes, which were `before`, by those of `spec`. An
-    /// address that is in both stays, with its connections.
+    /// address that is in both stays, with its connections. So does a default route that the container
+    /// has set itself.
     ///
     /// # Errors
-    /// When the specification contradicts itself, the veth pair is gone, or the kernel refuses.
+    /// When the specification contradicts itself, the veth pair is gone, or the kernel refuses. When a
+    /// new network is to have the default route, and the container has one of its own.
     pub async fn reattach_veth(
         &self,
         spec: &VethSpec<'_>,
@@ -131,22 +150,34 @@ impl Links {
         let (host_mac, _) = macs(spec.host_ifname);
         let inside = spec.netns.links()?;
         let index = inside.index(spec.container_ifname).await?;
-        // The new default route replaces the old one, so that there is always one.
-        for attachment in spec.attachments {
-            inside.attach(index, attachment, host_mac).await?;
+        let after = spec.attachments;
+        let has = |all: &[Attachment], a: &Attachment| all.iter().any(|b| b.address == a.address);
+        let leads_out = |all: &[Attachment], a: &Attachment| {
+            all.iter().any(|b| b.default_route && b.address == a.address)
+        };
+        if has_v6(after) && !has_v6(before) {
+            spec.netns.run_in(|| sysctl::enable_ipv6(spec.container_ifname))??;
         }
-        for old in before {
-            let leads_out = |new: &Attachment| {
-                new.default_route && new.address.is_ipv4() == old.address.is_ipv4()
-            };
-            if old.default_route && !spec.attachments.iter().any(leads_out) {
-                inside.remove_route(index, old, (any(old.address), 0), true).await?;
-            }
-            if !spec.attachments.iter().any(|new| new.address == old.address) {
-                inside.detach(index, old).await?;
+        for new in after.iter().filter(|new| !has(before, new)) {
+            inside.attach(index, new, host_mac).await?;
+        }
+        for old in before.iter().filter(|old| old.default_route && !leads_out(after, old)) {
+            inside.remove_route(index, old, (any(old.address), 0), true).await?;
+        }
+        let mut outcome = Ok(());
+        for new in after.iter().filter(|new| new.default_route && !leads_out(before, new)) {
+            if !inside.add_default_route(index, new).await? && !has(before, new) {
+                outcome = Err(LinksError::OwnDefaultRoute(new.gateway));
             }
         }
-        Ok(())
+        for old in before.iter().filter(|old| !has(after, old)) {
+            inside.detach(index, old).await?;
+        }
+        inside.route_groups(index, after).await?;
+        if has_v6(before) && !has_v6(after) {
+            spec.netns.run_in(|| sysctl::disable_ipv6(spec.container_ifname))??;
+        }
+        outcome
     }
 
     /// Removes a veth pair. Succeeds if there is none.
@@ -200,17 +231,32 @@ impl Links {
         let inside = spec.netns.links()?;
         inside.up(inside.index("lo").await?, "lo").await?;
         let index = inside.index(spec.container_ifname).await?;
+        if !has_v6(spec.attachments) {
+            spec.netns.run_in(|| sysctl::disable_ipv6(spec.container_ifname))??;
+        }
         inside.up(index, spec.container_ifname).await?;
         for attachment in spec.attachments {
             inside.attach(index, attachment, veth.host_mac).await?;
+            if attachment.default_route {
+                inside.add_default_route(index, attachment).await?;
+            }
         }
-        Ok(())
+        inside.route_groups(index, spec.attachments).await
     }
 
-    /// Adds an address, its gateway's neighbour entry, and then the routes, which need both.
+    /// Adds the route for multicast, if a network is to have it. It is removed with its address.
+    async fn route_groups(&self, index: u32, all: &[Attachment]) -> Result<(), LinksError> {
+        match all.iter().find(|a| a.reach == Reach::GatewayAndGroups && a.address.is_ipv4()) {
+            Some(first) => self.add_route(index, first, GROUPS, false).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Adds an address, its gateway's neighbour entry, and the routes to its subnet.
     async fn attach(&self, index: u32, a: &Attachment, mac: [u8; 6]) -> Result<(), LinksError> {
-        let alone = if a.address.is_ipv4() { 32 } else { 128 };
-        self.add_address(index, (a.address, alone)).await?;
+        let on_link = a.reach == Reach::Link;
+        let flags = if on_link { AddressFlags::empty() } else { AddressFlags::Noprefixroute };
+        self.add_address_with(index, (a.address, a.subnet.prefix()), flags).await?;
         self.handle
             .neighbours()
             .add(index, a.gateway)
@@ -220,24 +266,37 @@ impl Links {
             .execute()
             .await
             .map_err(netlink("add neighbour", a.gateway))?;
-        self.add_route(index, a, (a.gateway, alone), false).await?;
-        self.add_route(index, a, (a.subnet.network(), a.subnet.prefix()), true).await?;
-        if a.default_route {
-            self.add_route(index, a, (any(a.address), 0), true).await?;
+        if !on_link {
+            self.add_route(index, a, (a.gateway, alone(a.gateway)), false).await?;
+            self.add_route(index, a, (a.subnet.network(), a.subnet.prefix()), true).await?;
         }
         Ok(())
     }
 
-    /// Removes an address with its routes and its gateway's neighbour entry.
+    /// Removes an address with its routes and its gateway's neighbour entry. Earlier versions gave
+    /// every address routes through the gateway, and no prefix.
     async fn detach(&self, index: u32, a: &Attachment) -> Result<(), LinksError> {
-        let alone = if a.address.is_ipv4() { 32 } else { 128 };
         self.remove_route(index, a, (a.subnet.network(), a.subnet.prefix()), true).await?;
-        self.remove_route(index, a, (a.gateway, alone), false).await?;
+        self.remove_route(index, a, (a.gateway, alone(a.gateway)), false).await?;
         let mut neighbour = self.handle.neighbours().add(index, a.gateway);
         let neighbour = neighbour.message_mut().clone();
         let removed = self.handle.neighbours().del(neighbour).execute().await;
         gone_is_fine(removed).map_err(netlink("remove neighbour", a.gateway))?;
-        self.remove_address(index, (a.address, alone)).await
+        for (_, present) in self.addresses(Some(index)).await? {
+            if present.0 == a.address {
+                self.remove_address(index, present).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a default route through the attachment's gateway. Returns false if there is another one.
+    async fn add_default_route(&self, index: u32, a: &Attachment) -> Result<bool, LinksError> {
+        let (message, object) = route(index, a, (any(a.address), 0), true)?;
+        match self.handle.route().add(message).execute().await {
+            Err(error) if errno(&error) == Some(libc::EEXIST) => Ok(false),
+            added => added.map(|()| true).map_err(netlink("add route", object)),
+        }
     }
 
     /// Adds a route with the attachment's source address, through its gateway or directly to the
@@ -294,6 +353,15 @@ fn route(
     let mut message: RouteMessage = builder.build();
     message.attributes.push(RouteAttribute::PrefSource(a.address.into()));
     Ok((message, object))
+}
+
+/// Length of the prefix that contains only this address.
+fn alone(address: IpAddr) -> u8 {
+    if address.is_ipv4() { 32 } else { 128 }
+}
+
+fn has_v6(attachments: &[Attachment]) -> bool {
+    attachments.iter().any(|a| a.address.is_ipv6())
 }
 
 /// The unspecified address of the same family, which is the destination of a default route.

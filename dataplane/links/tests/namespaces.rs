@@ -2,8 +2,8 @@
 #![expect(clippy::unwrap_used, reason = "a test's helpers fail by panicking")]
 use ipnetwork::IpNetwork;
 use shoal_links::{
-    Attachment, ChildKind, ChildSpec, Links, LinksError, MacVlanMode, NetNs, NextHop, VETH_PREFIX,
-    VethSpec, child_mac, host_ifname, namespaces,
+    Attachment, ChildKind, ChildSpec, Links, LinksError, MacVlanMode, NetNs, NextHop, Reach,
+    VETH_PREFIX, VethSpec, child_mac, host_ifname, namespaces,
 };
 use std::{
     collections::BTreeSet,
@@ -73,6 +73,7 @@ fn attachment(address: &str, subnet: &str, gateway: &str, default_route: bool) -
         subnet: subnet.parse().unwrap(),
         gateway: gateway.parse().unwrap(),
         default_route,
+        reach: Reach::Gateway,
     }
 }
 
@@ -152,7 +153,7 @@ fn an_attached_container_has_its_addresses_routes_and_neighbours() {
         assert!(ip(&host.netns, &format!("link show dev {name}")).contains(&mac));
 
         let addresses = ip(&container, "addr show dev eth0");
-        for address in ["inet 10.0.1.7/32", "inet 10.0.0.9/32", "inet6 fd00:1::7/128"] {
+        for address in ["inet 10.0.1.7/24", "inet 10.0.0.9/24", "inet6 fd00:1::7/64"] {
             assert!(addresses.contains(address), "{address} in {addresses}");
         }
         assert!(!addresses.contains("tentative"), "{addresses}");
@@ -214,7 +215,7 @@ fn a_container_changes_its_networks_and_keeps_the_address_it_has_in_both() {
         ];
         links.reattach_veth(&spec(&container, &name, &after), &before).await.unwrap();
         let addresses = ip(&container, "addr show dev eth0");
-        for there in ["inet 10.0.0.9/32", "inet 10.0.2.3/32"] {
+        for there in ["inet 10.0.0.9/24", "inet 10.0.2.3/24"] {
             assert!(addresses.contains(there), "{there} in {addresses}");
         }
         assert!(!addresses.contains("10.0.1.7") && !addresses.contains("fd00:1"), "{addresses}");
@@ -228,6 +229,41 @@ fn a_container_changes_its_networks_and_keeps_the_address_it_has_in_both() {
         assert!(!routes.contains("default") && routes.contains("10.0.0.0/24"), "{routes}");
         links.reattach_veth(&spec(&container, &name, &[]), &inside).await.unwrap();
         assert!(!ip(&container, "addr show dev eth0").contains("inet 10"));
+    });
+}
+
+#[test]
+fn a_subnet_on_the_link_has_one_route_and_a_containers_own_default_route_stays() {
+    let host = Host::new("link");
+    let container = NetNs::create(&host.path("c1")).unwrap();
+    let name = host_ifname("task-6");
+    let on_link = |a| Attachment { reach: Reach::Link, ..a };
+    let v4 = on_link(attachment("10.0.1.7", "10.0.1.0/24", "10.0.1.1", true));
+    let v6 = on_link(attachment("fd00:2::7", "fd00:2::/64", "fd00:2::1", true));
+    let other = on_link(attachment("10.0.2.7", "10.0.2.0/24", "10.0.2.1", true));
+    let (alone, both) = ([v4.clone()], [v4.clone(), v6]);
+    let moved = [Attachment { default_route: false, ..v4 }, other];
+    let is_v6_off = || read_in(&container, "/proc/sys/net/ipv6/conf/eth0/disable_ipv6") == "1";
+    host.run(|| async {
+        let links = Links::new().unwrap();
+        links.attach_veth(&spec(&container, &name, &alone)).await.unwrap();
+        let routes = ip(&container, "route show");
+        assert!(routes.contains("10.0.1.0/24 dev eth0 proto kernel scope link"), "{routes}");
+        assert!(routes.lines().count() == 2 && is_v6_off(), "{routes}");
+        ip(&container, "route replace default via 10.0.1.2");
+        links.reattach_veth(&spec(&container, &name, &both), &alone).await.unwrap();
+        assert!(ip(&container, "-6 route get 2001:db8::1").contains("via fd00:2::1"));
+        let refused = links.reattach_veth(&spec(&container, &name, &moved), &both).await;
+        assert!(refused.unwrap_err().to_string().contains("failed to set gateway: file exists"));
+        links.reattach_veth(&spec(&container, &name, &alone), &moved).await.unwrap();
+        let routes = ip(&container, "route show");
+        assert!(routes.contains("default via 10.0.1.2") && !routes.contains("10.0.2."), "{routes}");
+        assert!(is_v6_off());
+        // An earlier version has attached it.
+        ip(&container, "address flush dev eth0");
+        ip(&container, "address add 10.0.1.7/32 dev eth0");
+        links.reattach_veth(&spec(&container, &name, &[]), &alone).await.unwrap();
+        assert_eq!(ip(&container, "-o address show dev eth0"), "");
     });
 }
 

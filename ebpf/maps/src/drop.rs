@@ -42,10 +42,12 @@ pub enum DropReason {
     Banned = 16,
     /// To a published port, from a client that the list of its service or container refuses.
     ClientRefused = 17,
+    /// Multicast or broadcast above its network's rate. Only the containers of this node got it.
+    MulticastRate = 18,
 }
 
 /// Every reason with its label in metrics.
-pub const DROP_REASONS: [(DropReason, &str); 18] = [
+pub const DROP_REASONS: [(DropReason, &str); 19] = [
     (DropReason::Malformed, "malformed"),
     (DropReason::NotIp, "not_ip"),
     (DropReason::SpoofedSource, "spoofed_source"),
@@ -64,4 +66,5 @@ pub const DROP_REASONS: [(DropReason, &str); 18] = [
     (DropReason::NoPort, "no_port"),
     (DropReason::Banned, "banned"),
     (DropReason::ClientRefused, "client_refused"),
+    (DropReason::MulticastRate, "multicast_rate"),
 ];

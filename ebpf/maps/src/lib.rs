@@ -27,6 +27,7 @@ mod names;
 mod policy;
 mod port_tasks;
 mod retry;
+mod segment;
 mod service;
 mod tail_calls;
 mod tcp;
@@ -71,14 +72,19 @@ pub use port_tasks::{
     best_port_task, port_candidates,
 };
 pub use retry::{Attempt, AttemptEntry, EjectedKey, Ejection, attempt_index};
+pub use segment::{
+    FLOATING, FloatingAddresses, GROUP_BURST, GROUP_VNI, MAX_FLOATING, MAX_MACS, MAX_SEGMENT_LINKS,
+    MAX_SEGMENT_NODES, MAX_SEGMENTS, MAX_STATION_NETWORKS, MacKey, Member, MemberKey, STATION,
+    Segment, SegmentSubnet, Station,
+};
 pub use service::{
     ANY_V4, ANY_V6, BACKEND_GROUP, Backend, BackendGroup, BackendKey, BackendStats, CachedSocket,
     CountedTask, IngressTask, PortKey, PublishedPort, SocketVip, Traffic, Vip, backend_seal,
     port_address,
 };
 pub use tail_calls::{
-    ANSWER, AnswerKind, EGRESS, ICMP_CONTAINER, ICMP_OVERLAY, ICMP_UPLINK, MAX_PROGRAMS, MESH,
-    NO_ENDPOINT, SERVICE,
+    ANSWER, AnswerKind, EGRESS, FLOOD, GROUP, ICMP_CONTAINER, ICMP_OVERLAY, ICMP_UPLINK,
+    MAX_PROGRAMS, MESH, NO_ENDPOINT, SEGMENT, SERVICE,
 };
 pub use tcp::{HANDSHAKE_BUCKETS, HANDSHAKE_FIRST, MAX_TCP_STATS, TcpKey, TcpSide, TcpStats};
 pub use workers::{
@@ -335,6 +341,12 @@ mod pod {
         SlotKey,
         AllowedKey,
         BanEnd,
+        Segment,
+        MemberKey,
+        Member,
+        SegmentSubnet,
+        MacKey,
+        FloatingAddresses,
         ExpectedReplyKey,
         Vip,
         BackendKey,

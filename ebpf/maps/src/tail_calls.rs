@@ -1,7 +1,7 @@
 //! Programs that are reached by a tail call.
 
 /// Entries of map `PROGRAMS` (program array). A tail call to an empty entry returns to the caller.
-pub const MAX_PROGRAMS: u32 = 8;
+pub const MAX_PROGRAMS: u32 = 16;
 /// Index of `no_endpoint`: packets from containers whose destination is not an endpoint.
 pub const NO_ENDPOINT: u32 = 0;
 /// Index of `answer`: packets that are answered instead of forwarded. An [`AnswerKind`] selects the
@@ -19,6 +19,12 @@ pub const SERVICE: u32 = 5;
 pub const EGRESS: u32 = 6;
 /// Index of `mesh`: TCP and UDP of the routing mesh, from the tunnel.
 pub const MESH: u32 = 7;
+/// Index of `segment`: frames from containers that are not forwarded by their destination address.
+pub const SEGMENT: u32 = 12;
+/// Index of `flood`: frames for all containers of a network.
+pub const FLOOD: u32 = 13;
+/// Index of `group`: multicast and broadcast from the tunnel.
+pub const GROUP: u32 = 14;
 
 /// How program `answer` answers a packet. The first word of the packet's control block (`cb`) is
 /// this kind, the second its argument.

@@ -38,7 +38,7 @@ fn index(task: u64) -> u32 {
 
 /// Programs that others reach by tail calls, with their indexes in `PROGRAMS`, and the calling
 /// program; empty: all.
-const TAIL_CALLED: [(u32, &str, &str); 8] = [
+const TAIL_CALLED: [(u32, &str, &str); 11] = [
     (shoal_maps::EGRESS, "egress", "from_container"),
     (shoal_maps::NO_ENDPOINT, "no_endpoint", "from_container"),
     (shoal_maps::ANSWER, "answer", ""),
@@ -47,6 +47,9 @@ const TAIL_CALLED: [(u32, &str, &str); 8] = [
     (shoal_maps::ICMP_UPLINK, "icmp_uplink", "from_uplink"),
     (shoal_maps::SERVICE, "service", "from_container"),
     (shoal_maps::MESH, "mesh", "from_overlay"),
+    (shoal_maps::SEGMENT, "segment", "from_container"),
+    (shoal_maps::FLOOD, "flood", "from_container"),
+    (shoal_maps::GROUP, "group", "from_overlay"),
 ];
 
 /// The maps of a loaded object.

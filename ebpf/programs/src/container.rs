@@ -2,7 +2,7 @@
 //! routing mesh. VIPs are translated here only for traffic that bypasses the socket hooks.
 //!
 //! ```text
-//! source is not this container's ─> drop
+//! not IP, source is not this container's, to a group or through a neighbour ─> `segment`
 //! known flow ─ MeshReply ─> source := published address, out by the uplink or to its node
 //!            ─ VipForward, VipReply, Retried ─> translate, then as below
 //! destination is a VIP ─ ping ─> answered here
@@ -29,18 +29,14 @@ use crate::{
     packet::{Packet, Syn, TCP},
     ping, policy, retry,
     rewrite::{self, End},
-    tail_calls, too_big,
+    segment, tail_calls, too_big,
 };
 
 /// Handles one packet.
 #[inline(always)]
 pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     let mut packet = Packet::unread(ctx);
-    packet.read_ethernet()?;
-    let sender = match found!(ENDPOINTS, &packet.source) {
-        Some(endpoint) if endpoint.ifindex == packet.ifindex() => endpoint,
-        _ => return Err(DropReason::SpoofedSource.into()),
-    };
+    let sender = segment::sender_of(&mut packet)?;
     if geneve::is_geneve(&packet) && is_node(&packet.destination) {
         return Err(DropReason::BadEncapsulation.into());
     }

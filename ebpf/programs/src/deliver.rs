@@ -108,6 +108,16 @@ pub(crate) fn put_blank_ethernet(packet: &mut Packet<'_>) -> Result<(), Refusal>
     put_ethernet(packet, header)
 }
 
+/// Gives the packet an Ethernet header with these addresses.
+#[inline(always)]
+pub(crate) fn address_frame(
+    packet: &mut Packet<'_>,
+    destination: [u8; 6],
+    source: [u8; 6],
+) -> Result<(), Refusal> {
+    put_ethernet(packet, Ethernet { destination, source, ethertype: packet.ethertype() })
+}
+
 /// Writes the Ethernet header, and makes room for it if the packet has none. Without the header a
 /// redirect to a device with link headers would silently drop the packet.
 #[inline(always)]

@@ -12,6 +12,7 @@
 //! | tcx egress, loopback device | `from_host` | [`host`] |
 //! | tcx ingress, uplinks, for transport `direct` | `from_node` | [`direct`] |
 //! | tail calls | `service`, `no_endpoint`, `answer`, `icmp_*` | [`container`], [`no_endpoint`], [`tail_calls`], [`errors`] |
+//! | tail calls for frames that are switched or flooded | `segment`, `flood`, `group` | [`mod@segment`], [`mod@flood`] |
 //! | tail call from `from_overlay` | `mesh` | [`overlay`] |
 //! | tail call from `no_endpoint` | `egress` | [`egress`] |
 //!
@@ -34,6 +35,8 @@ mod egress;
 mod errors;
 mod events;
 mod firewall;
+mod floating;
+mod flood;
 mod flows;
 mod fragments;
 mod geneve;
@@ -56,6 +59,7 @@ mod reset;
 mod retry;
 mod rewrite;
 mod route;
+mod segment;
 mod sockets;
 mod source;
 mod tail_calls;
@@ -116,6 +120,24 @@ pub fn from_container(ctx: TcContext) -> i32 {
 #[classifier]
 pub fn no_endpoint(ctx: TcContext) -> i32 {
     verdict(&ctx, EventHook::Container, no_endpoint::handle(&ctx))
+}
+
+/// Frames from containers that are not forwarded by their destination address.
+#[classifier]
+pub fn segment(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Container, segment::handle(&ctx))
+}
+
+/// Frames for all containers of a network.
+#[classifier]
+pub fn flood(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Container, flood::handle(&ctx))
+}
+
+/// Multicast and broadcast from the tunnel.
+#[classifier]
+pub fn group(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Overlay, flood::from_node(&ctx))
 }
 
 /// Packets from containers to a VIP.

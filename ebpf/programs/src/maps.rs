@@ -21,7 +21,7 @@ use shoal_maps::{
 
 /// The kernel allocates memory for each entry when it is added, since most clusters' tables are far
 /// below their bounds.
-const SPARSE: u32 = BPF_F_NO_PREALLOC;
+pub(crate) const SPARSE: u32 = BPF_F_NO_PREALLOC;
 
 #[map]
 pub(crate) static CONFIG: Array<NodeConfig> = Array::with_max_entries(1, 0);

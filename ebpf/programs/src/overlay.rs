@@ -4,7 +4,7 @@
 //! packet. This program checks whether the sender may reach the destination.
 use aya_ebpf::programs::TcContext;
 use shoal_maps::{
-    Address, DropReason, Endpoint, FROM_TASK, Flow, FlowAction, ICMP_OVERLAY, MESH, PortKey,
+    Address, DropReason, Endpoint, FROM_TASK, Flow, FlowAction, GROUP, ICMP_OVERLAY, MESH, PortKey,
     PublishedPort, masked_port,
 };
 
@@ -54,7 +54,8 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     deliver::into_container(&mut packet, receiver)
 }
 
-/// Packets for this node itself: those of the routing mesh, and the overlay engine's echoes.
+/// Packets for this node itself: those of the routing mesh, multicast of containers, and the
+/// overlay engine's echoes.
 #[inline(always)]
 fn from_node(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
     if packet.fragment {
@@ -65,7 +66,10 @@ fn from_node(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal>
         return Err(DropReason::NoEndpoint.into());
     }
     if sender.task != 0 {
-        return Err(DropReason::BadEncapsulation.into());
+        return Err(match echo {
+            true => DropReason::BadEncapsulation.into(),
+            false => tail_calls::tail_call(packet, GROUP),
+        });
     }
     if echo {
         return ping::from_node(packet);

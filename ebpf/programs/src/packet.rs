@@ -404,7 +404,7 @@ impl<'a> Packet<'a> {
 
 /// Whether another header follows this kind of IPv6 header.
 #[inline(always)]
-fn is_extension(kind: u8) -> bool {
+pub(crate) fn is_extension(kind: u8) -> bool {
     matches!(kind, HOP_BY_HOP | ROUTING | FRAGMENT | DESTINATION)
 }
 

@@ -61,7 +61,7 @@ fn a_services_life_by_the_docker_client() {
         let inspect = ["inspect", "-f", format, &task.container];
         let address = cluster.node(task.node).docker(&inspect).unwrap().ok().unwrap();
         let own = cluster.exec(task, "ip -o addr").unwrap().ok().unwrap();
-        assert!(own.contains(&format!(" {address}/32 ")), "{address:?} is not among {own}");
+        assert!(own.contains(&format!(" {address}/24 ")), "{address:?} is not among {own}");
     }
     let task = &tasks[0];
     let listing = scene.docker(&[

@@ -37,7 +37,7 @@ fn a_process_has_the_limits_parameters_and_groups_of_its_service() {
     assert_eq!(output("hostname -i").trim(), own);
     assert_eq!(output("grep db-1 /etc/hosts").split_whitespace().nth(2), Some("db-1"));
     let host = output("grep host.docker.internal /etc/hosts");
-    assert!(host.starts_with("192.0.2."), "{host}");
+    assert!(host.starts_with("172.17.0.1\t"), "{host}");
 }
 
 /// Reads a limit from the container's control group. The arguments are the file names for both

@@ -14,6 +14,7 @@ mod options;
 mod ports;
 mod restarts;
 mod run;
+mod segments;
 mod sharing;
 
 use shoal_tests::{Node, Outcome, Page, WEB_IMAGE};

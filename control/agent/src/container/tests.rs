@@ -94,7 +94,7 @@ fn container_of(spec: &serde_json::Value, host_resolv_conf: &str) -> ContainerSp
         description: &NodeDescription::default(),
         payloads: &Payloads::default(),
         addresses: &[],
-        host: None,
+        host: &[],
         host_resolv_conf,
         defaults: &ContainerDefaults::default(),
     };

@@ -9,7 +9,7 @@ use shoal_lb::{
     Contents,
     model::{
         Arrival, Call, Memory, Names as ModelNames, Operation, Packet, Probe, Program, Route,
-        RunContext, Socket, Trace, Verdict, call, handle,
+        RunContext, Socket, Trace, Verdict, call, handle, is_group_address,
     },
 };
 use shoal_model::{
@@ -205,7 +205,13 @@ impl Tracer<'_> {
             _ => probe.ethernet(),
         };
         // `same_family` and `ends` choose ends of one family.
-        let Some(bytes) = bytes else { return self.end("no packet can have these ends") };
+        let Some(mut bytes) = bytes else { return self.end("no packet can have these ends") };
+        if let Origin::Container(endpoint) = origin {
+            let mut segments = self.input.contents.segments.receivers.values();
+            let is_group = segments.any(|segment| is_group_address(target.ip().into(), segment));
+            let to = if is_group { [0xff; 6] } else { endpoint.host_mac };
+            bytes[..to.len()].copy_from_slice(&to);
+        }
         self.packet(Arrival { program, ifindex, bytes, vlan: None, socket });
     }
 
@@ -258,6 +264,11 @@ impl Tracer<'_> {
         match verdict {
             Verdict::Pass | Verdict::Host => "the host's own stack has it".to_owned(),
             Verdict::Drop(_) => "dropped; the sender gets no answer".to_owned(),
+            Verdict::Copies { containers, nodes } => {
+                format!(
+                    "copies go to {containers} of this node's containers, and {nodes} other nodes"
+                )
+            }
             Verdict::Back(_) => "answered at once".to_owned(),
             Verdict::In(_) => "a process of this node has it".to_owned(),
             Verdict::Uplink => format!("it leaves the node: {}", described(bytes, false)),
@@ -473,6 +484,7 @@ mod tests {
             subnet: subnet.parse().unwrap(),
             subnet6: None,
             overlays: vec![],
+            multicast_rate: 0,
         };
         let service = |name: &str, vip: NetAddresses, tasks| TableService {
             id: format!("{name}id"),

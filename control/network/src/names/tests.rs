@@ -34,6 +34,7 @@ fn node_table() -> NodeTable {
         subnet: "10.0.1.0/24".parse().unwrap(),
         subnet6: None,
         overlays: vec![],
+        multicast_rate: 0,
     };
     let web = TableService {
         id: "s".into(),

@@ -2,6 +2,7 @@ use super::*;
 use crate::networks::{EndpointRequest, NetworkRequest};
 use crate::testing::MemoryNetworks;
 use serde_json::{Value, json};
+use std::net::Ipv4Addr;
 
 async fn open(home: &Path, plane: &Arc<MemoryNetworks>) -> OwnNetworks {
     open_with(home, &AddressSettings::default(), plane).await

@@ -2,7 +2,7 @@
 use super::{
     DesiredState, Plane,
     children::usable,
-    veths::{NewEndpoint, outside},
+    veths::{NewEndpoint, announce_addresses, outside},
 };
 use crate::tables::{
     LocalEndpoint, SingleContainer, assign, closed_networks, describe, gateways, is_bridge,
@@ -78,13 +78,18 @@ impl Plane {
     pub(crate) fn set_networks(&self, networks: &[NetworkDefinition]) {
         let gateways = gateways(networks);
         let mut desired = self.desired.lock();
-        if let Some(bridge) = networks.iter().find(|network| is_bridge(network)) {
+        let bridge = networks.iter().find(|network| is_bridge(network));
+        if let Some(bridge) = bridge {
             desired.bridge = bridge.subnet;
         }
         let closed = closed_networks(networks);
-        if desired.gateways != gateways || desired.node.closed != closed {
+        if desired.gateways != gateways
+            || desired.node.closed != closed
+            || desired.node.bridge.as_ref() != bridge
+        {
             desired.node.closed = closed;
             desired.gateways = gateways;
+            desired.node.bridge = bridge.cloned();
             drop(desired);
             self.request_update();
         }
@@ -188,6 +193,7 @@ impl Plane {
             return Err(error);
         }
         self.desired.lock().release(id, &addresses);
+        announce_addresses(&attempted, &new).await;
         self.endpoint(id).context("the container was detached meanwhile")
     }
 
@@ -285,8 +291,7 @@ impl Plane {
 
     /// The attachment of a single container.
     pub(crate) fn endpoint(&self, id: &str) -> Option<Endpoint> {
-        let host = self.host_address();
-        describe(self.desired.lock().local.get(id)?, host)
+        describe(self.desired.lock().local.get(id)?)
     }
 
     /// MTU of the overlay device, as soon as the data plane works. Fails with the reason if it does

@@ -4,15 +4,15 @@ pub(super) mod tests;
 
 use super::{DesiredState, Plane};
 use crate::tables::{
-    BRIDGE, ChildInterface, LocalEndpoint, SingleContainer, attachments, bridge_attachment,
-    on_bridge, task_children, task_veth_ifname, usable_mtu, veth_mtu,
+    BRIDGE, ChildInterface, LocalEndpoint, NodeLinks, SingleContainer, attachments,
+    bridge_attachment, on_bridge, task_children, task_veth_ifname, usable_mtu, veth_mtu,
 };
-use crate::{NetworkRequest, PortBinding};
+use crate::{NetworkDefinition, NetworkRequest, PortBinding, host_gateway::host_gateway};
 use anyhow::{Context, Result};
 use shoal_common::{Durability, replace_file};
 use shoal_dns::NAME_SERVER;
 use shoal_links::{
-    Attachment, HOST_VETH_ADDRESSES, NetNs, VETH_PREFIX, VethSpec, has_ipv6, host_ifname,
+    Attachment, HOST_VETH_ADDRESSES, NetNs, VETH_PREFIX, VethSpec, announce, has_ipv6, host_ifname,
     namespaces,
 };
 use shoal_model::docker;
@@ -209,8 +209,9 @@ impl Plane {
             children,
         };
         self.record(id, &endpoint)?;
-        self.desired.lock().local.insert(id.to_owned(), endpoint);
+        self.desired.lock().local.insert(id.to_owned(), endpoint.clone());
         self.wait_until_applied().await?;
+        announce_addresses(&endpoint, &attachments).await;
         Ok(path)
     }
 
@@ -300,9 +301,23 @@ impl Plane {
         self.desired.lock().local.get(task).map(LocalEndpoint::all_addresses).unwrap_or_default()
     }
 
-    /// An address at which containers reach this host.
-    pub fn host_address(&self) -> Option<IpAddr> {
-        self.desired.lock().host_address()
+    /// Sets what `host-gateway` stands for in place of the default bridge's gateways.
+    pub(crate) fn set_host_gateway(&self, addresses: &[IpAddr]) {
+        self.desired.lock().host_gateway = addresses.to_vec();
+    }
+
+    /// The addresses that `host-gateway` stands for.
+    pub fn host_gateway(&self) -> Vec<IpAddr> {
+        let desired = self.desired.lock();
+        if !desired.host_gateway.is_empty() {
+            return desired.host_gateway.clone();
+        }
+        let NodeLinks { bridge, gateways, .. } = &desired.node;
+        let has = |address: &IpAddr| {
+            gateways.iter().any(|own| own.ip() == *address) && (address.is_ipv4() || has_ipv6())
+        };
+        let of_bridge = bridge.as_ref().map(NetworkDefinition::gateways).unwrap_or_default();
+        host_gateway(of_bridge, has, desired.host_address())
     }
 
     /// Ports published on this node alone that lead to the task.
@@ -363,6 +378,18 @@ impl Plane {
     /// Whether any container is attached.
     pub(crate) fn has_endpoints(&self) -> bool {
         !self.desired.lock().local.is_empty()
+    }
+}
+
+/// Tells a container's neighbours its addresses, once its frames are forwarded. Without that they
+/// find it some seconds later.
+pub(super) async fn announce_addresses(endpoint: &LocalEndpoint, attachments: &[Attachment]) {
+    let interface = (endpoint.veth_ifname(), endpoint.mac);
+    let announced =
+        async { announce(&NetNs::open(&endpoint.netns)?, interface, attachments).await };
+    if let Err(error) = announced.await {
+        let error = anyhow::Error::from(error);
+        tracing::info!(link = endpoint.host_ifname, "a container is not announced: {error:#}");
     }
 }
 

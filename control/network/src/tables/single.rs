@@ -139,14 +139,15 @@ fn single_attachments(
             let of_family = |a: &&Attachment| a.address.is_ipv4() == address.is_ipv4();
             let has_default = attachments.iter().filter(of_family).any(|a| a.default_route);
             let default_route = !network.internal && !has_default;
-            attachments.push(Attachment { address, subnet, gateway, default_route });
+            let reach = super::segments::reach(network);
+            attachments.push(Attachment { address, subnet, gateway, default_route, reach });
         }
     }
     attachments
 }
 
 /// The attachment of a single container as its creator sees it; `None` for a task's.
-pub(crate) fn describe(endpoint: &LocalEndpoint, host: Option<IpAddr>) -> Option<Endpoint> {
+pub(crate) fn describe(endpoint: &LocalEndpoint) -> Option<Endpoint> {
     let container = endpoint.container.as_ref()?;
     let of_veth = container.networks.iter().zip(&endpoint.networks);
     let of_veth = of_veth.map(|(network, at)| (network, at, None));
@@ -170,7 +171,6 @@ pub(crate) fn describe(endpoint: &LocalEndpoint, host: Option<IpAddr>) -> Option
         mac: endpoint.mac,
         networks: networks.collect(),
         ports: endpoint.ports.clone(),
-        host,
     })
 }
 
@@ -222,6 +222,7 @@ pub(crate) fn with_own_networks(table: &Arc<NodeTable>, local: &Endpoints) -> Ar
         subnet: network.subnet,
         subnet6: network.subnet6,
         overlays: Vec::new(),
+        multicast_rate: 0,
     }));
     Arc::new(table)
 }
@@ -278,6 +279,7 @@ pub(crate) fn with_containers(
         subnet: child.at.v4.into(),
         subnet6: child.at.v6.map(Into::into),
         overlays: Vec::new(),
+        multicast_rate: 0,
     }));
     Arc::new(table)
 }
@@ -441,6 +443,22 @@ mod tests {
     }
 
     #[test]
+    fn a_bridge_is_a_segment_unless_its_containers_must_not_reach_each_other() {
+        let mut apart = network("apart", "172.19.0.0/16");
+        apart.options.insert("com.docker.network.bridge.enable_icc".into(), "false".into());
+        let networks = vec![apart, network("app", "172.18.0.0/16")];
+        let local = Endpoints::from([("a".to_owned(), container("a", networks.clone(), 2))]);
+        let attached = single_attachments(&networks, &local["a"].networks);
+        assert_eq!(
+            attached.iter().map(|a| a.reach).collect::<Vec<_>>(),
+            [shoal_links::Reach::Gateway, shoal_links::Reach::Link]
+        );
+        let lb = lb_table(&with_own_networks(&Arc::default(), &local), &tests::node(), &local);
+        let kinds: Vec<_> = lb.segments.into_iter().map(|segment| segment.kind).collect();
+        assert_eq!(kinds, [shoal_lb::SegmentKind::Closed, shoal_lb::SegmentKind::Bridge]);
+    }
+
+    #[test]
     fn the_host_has_a_route_to_single_containers_on_networks_of_the_node() {
         let (bridge, mut app) = (network(BRIDGE, "172.17.0.0/16"), network("app", "172.18.0.0/16"));
         app.subnet6 = Some("fd00::/64".parse().unwrap());
@@ -577,7 +595,7 @@ mod tests {
         assert!(networks[..] == ["id-of-lan".to_owned()] && net.endpoints[0].outbound);
         let (addresses, _) = net.names.find(networks, "db").unwrap();
         assert_eq!(addresses, [IpAddr::from([192, 168, 1, 3])]);
-        let seen = describe(&local["a"], None).unwrap();
+        let seen = describe(&local["a"]).unwrap();
         assert_eq!((seen.networks[0].v4, seen.networks[0].prefix), ([192, 168, 1, 2].into(), 24));
         assert!(seen.networks[0].mac.is_some_and(|mac| mac != seen.mac));
     }
@@ -628,11 +646,11 @@ mod tests {
         let mut endpoint = container("web", vec![bridge], 2);
         let port = PortBinding { protocol: 6, target: 80, host_ip: None, published: 8080 };
         endpoint.ports = vec![port.clone()];
-        let seen = describe(&endpoint, Some([192, 0, 2, 1].into())).unwrap();
+        let seen = describe(&endpoint).unwrap();
         let at = &seen.networks[0];
         assert_eq!((at.network_id.as_str(), at.prefix), ("id-of-bridge", 16));
         assert_eq!((at.v4, at.gateway), ([172, 17, 0, 2].into(), [172, 17, 0, 1].into()));
         assert_eq!((at.v6, seen.ports), (None, vec![port]));
-        assert_eq!(describe(&tests::attached_endpoint(), None), None, "a task's");
+        assert_eq!(describe(&tests::attached_endpoint()), None, "a task's");
     }
 }

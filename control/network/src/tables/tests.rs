@@ -29,6 +29,7 @@ pub(super) fn table(tasks: Vec<TableTask>) -> NodeTable {
         subnet: subnet.parse().unwrap(),
         subnet6: None,
         overlays: vec![],
+        multicast_rate: 0,
     };
     NodeTable {
         overlay: Some([10, 0, 0, 2].into()),
@@ -85,7 +86,8 @@ fn a_network_may_ask_for_less_than_the_overlay_carries_and_gets_no_more() {
     assert_eq!(veth_mtu(1_420, Some(9_000)), 1_420);
     let at = |address: IpAddr, subnet: &str| {
         let subnet: IpNetwork = subnet.parse().unwrap();
-        Attachment { address, subnet, gateway: gateway(subnet), default_route: false }
+        let reach = Reach::Gateway;
+        Attachment { address, subnet, gateway: gateway(subnet), default_route: false, reach }
     };
     let v4 = at([10, 0, 1, 5].into(), "10.0.1.0/24");
     let v6 = at("fd00::5".parse().unwrap(), "fd00::/64");

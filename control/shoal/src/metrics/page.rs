@@ -120,7 +120,7 @@ const ADVICE: [(&str, &str); 16] = [
 ];
 
 /// Why the load balancer's programs drop packets.
-const LB_REASONS: [(&str, &str); 18] = [
+const LB_REASONS: [(&str, &str); 19] = [
     (
         "bad_encapsulation",
         "A container sent a packet of the routing mesh, or one arrived for a task that has left.",
@@ -139,6 +139,10 @@ const LB_REASONS: [(&str, &str); 18] = [
         "To an address outside the cluster, from a container that is only on internal networks.",
     ),
     ("malformed", "Too short, or with lengths that contradict each other."),
+    (
+        "multicast_rate",
+        "Multicast or broadcast above the network's `shoal.multicast.rate`. Other nodes did not get it.",
+    ),
     ("no_backend", "To a service without a running task."),
     (
         "no_endpoint",
@@ -150,7 +154,7 @@ const LB_REASONS: [(&str, &str); 18] = [
          long.",
     ),
     ("no_port", "All ports for new connections out of the cluster are in use."),
-    ("not_ip", "Neither IPv4 nor IPv6."),
+    ("not_ip", "Neither IPv4 nor IPv6, and not for a neighbour on a bridge network."),
     ("other_network", "Sender and receiver share no network. Attach both services to one."),
     ("spoofed_source", "The source address is not the sender's own."),
     ("syn_retried", "No error: a task refused a connection, which is tried at another."),

@@ -197,7 +197,6 @@ fn attachments_are_shown_by_the_names_of_their_networks() {
         mac: [6, 0, 0, 0, 0, 1],
         networks: vec![at("n1")],
         ports: Vec::new(),
-        host: None,
     };
     let asked = ("own".to_owned(), vec!["www".to_owned()]);
     let all = attached(&endpoint, &BTreeMap::from([("n1".to_owned(), asked)]));

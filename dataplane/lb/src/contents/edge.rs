@@ -24,7 +24,7 @@ pub(super) fn add(c: &mut Contents, table: &LbTable) {
     name_publishers(c, table);
 }
 
-fn prefix((address, length): &Subnet) -> Prefix {
+pub(crate) fn prefix((address, length): &Subnet) -> Prefix {
     let before = if address.is_ipv4() { 96 } else { 0 };
     (u32::from(*length) + before, Address::from(*address))
 }

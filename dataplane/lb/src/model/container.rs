@@ -30,6 +30,9 @@ impl<'a> Run<'a> {
         };
         let (task, network) = (self.context.names.of_task(sender.task), self.network(sender));
         self.step(format!("source {source} belongs to {task}, on {network}"));
+        if !self.is_routed(packet, sender)? {
+            return self.switch(packet, sender);
+        }
         if geneve::is_geneve(packet) && self.is_node(packet.destination) {
             let why = "containers do not take part in the routing mesh";
             return dropped(DropReason::BadEncapsulation, why);

@@ -59,6 +59,11 @@ pub(crate) fn decapsulate(packet: &mut Packet) {
 
 /// VNI and inner packet of one that [`is_geneve`].
 pub(crate) fn inner(packet: &Packet) -> Result<(u32, Packet), Refusal> {
+    Ok((vni(packet)?, Packet::ip(&packet.bytes, packet.base + OVERHEAD)?))
+}
+
+/// Checks the outer headers, and returns their VNI.
+pub(crate) fn vni(packet: &Packet) -> Result<u32, Refusal> {
     if packet.v6 || packet.transport != packet.base + IPV4_HEADER {
         return dropped(DropReason::BadEncapsulation, "its outer header is not a node's");
     }
@@ -67,8 +72,7 @@ pub(crate) fn inner(packet: &Packet) -> Result<(u32, Packet), Refusal> {
     if geneve[0] != 0 || (inner != ETHERTYPE_V4 && inner != ETHERTYPE_V6) {
         return dropped(DropReason::BadEncapsulation, "its Geneve header is not a node's");
     }
-    let vni = u32::from_be_bytes([0, geneve[4], geneve[5], geneve[6]]);
-    Ok((vni, Packet::ip(&packet.bytes, packet.base + OVERHEAD)?))
+    Ok(u32::from_be_bytes([0, geneve[4], geneve[5], geneve[6]]))
 }
 
 /// A source port of the dynamic range that differs between flows (RFC 8926, 3.3), but not between a

@@ -39,6 +39,7 @@ mod probe;
 mod retry;
 mod route;
 mod run;
+mod segment;
 mod socket;
 mod uplink;
 
@@ -48,6 +49,7 @@ pub use packet::{Packet, Refusal, Syn};
 pub use probe::Probe;
 pub use route::Route;
 pub use run::{RunContext, handle};
+pub use segment::is_group_address;
 pub use socket::{Answer, Call, Operation, Socket, call};
 
 use shoal_maps::{DropReason, SocketVip};
@@ -102,6 +104,13 @@ pub enum Verdict {
     Drop(DropReason),
     /// Into the container whose host-side veth has this index.
     Container(u32),
+    /// Multicast or broadcast: copied for so many containers of this node, and other nodes.
+    Copies {
+        /// Containers of this node.
+        containers: usize,
+        /// Other nodes.
+        nodes: usize,
+    },
     /// Into the tunnel, to the node of its destination address.
     Tunnel,
     /// Out of the uplink or another interface, by the host's routes.

@@ -66,6 +66,9 @@ impl Run<'_> {
             let why = "a node's overlay address accepts only ping and packets of the routing mesh";
             return dropped(DropReason::NoEndpoint, why);
         }
+        if sender.task != 0 && !echo {
+            return self.group_from_node(packet, sender);
+        }
         if sender.task != 0 {
             let why = "a node's overlay address accepts no packets of containers";
             return dropped(DropReason::BadEncapsulation, why);

@@ -86,6 +86,9 @@ impl<'a> Run<'a> {
             Ok(verdict) => {
                 self.step(match verdict {
                     Verdict::Container(link) => format!("into the container on interface {link}"),
+                    Verdict::Copies { containers, nodes } => {
+                        format!("copies: {containers} for containers here, {nodes} for other nodes")
+                    }
                     Verdict::Tunnel => "into the tunnel".into(),
                     Verdict::Uplink => "out of the node, by the host's routing table".into(),
                     Verdict::Back(link) => format!("back over interface {link}"),

@@ -26,6 +26,7 @@ impl Container {
         let address = Ipv4Addr::new(10, 0, net, host);
         let name = host_ifname(task);
         let attachment = Attachment {
+            reach: shoal_links::Reach::Gateway,
             address: address.into(),
             subnet: format!("10.0.{net}.0/24").parse().unwrap(),
             gateway: Ipv4Addr::new(10, 0, net, 1).into(),

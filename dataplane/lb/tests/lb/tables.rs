@@ -451,6 +451,7 @@ fn kinds(changes: &[Change]) -> Vec<&'static str> {
             Change::Traffic(_, false) => "no traffic",
             Change::Endpoint(_, Some(_)) => "endpoint",
             Change::Endpoint(_, None) => "no endpoint",
+            Change::Segment(_) => "segment",
             Change::Caller(_, Some(_)) => "caller",
             Change::Caller(_, None) => "no caller",
             Change::Slot(_, Some(_)) => "slot",
@@ -601,6 +602,7 @@ fn replay(old: &Contents, new: &Contents) -> Contents {
             Change::EgressInterface(k, v) => put(&mut now.egress_interfaces, k, v),
             Change::Route(k, v) => put(&mut now.routes, k, v),
             Change::Source(k, v) => put(&mut now.sources, k, v),
+            Change::Segment(_) => unreachable!("these tables have no segments"),
         }
         assert!(now.endpoints.is_empty() || !now.routes.is_empty(), "after {change:?}");
         assert!(now.node_addresses.len() <= MAX_NODE_ADDRESSES as usize);

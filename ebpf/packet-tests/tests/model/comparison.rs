@@ -179,6 +179,7 @@ impl Comparison<'_> {
                 Some(Port::ContainerA)
             }
             Verdict::Container(_) | Verdict::Back(_) => Some(Port::ContainerB),
+            Verdict::Copies { .. } => None,
             Verdict::Tunnel => Some(Port::Tunnel),
             Verdict::Uplink => Some(Port::Outside),
             Verdict::Pass | Verdict::Drop(_) | Verdict::Host | Verdict::In(_) => None,

@@ -7,6 +7,7 @@ mod comparison;
 mod events;
 mod kernel;
 mod random_sequences;
+mod segments;
 mod table;
 
 use std::{

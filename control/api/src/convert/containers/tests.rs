@@ -68,7 +68,6 @@ fn single() -> ContainerView {
         mac: [2, 0, 0, 0, 0, 255],
         networks: vec![network(NETWORK, 2), network("bbbb", 3)],
         ports: Vec::new(),
-        host: None,
     });
     let names = [(NETWORK, "app"), ("bbbb", "bridge")];
     view.network_names = Arc::new(names.map(|(k, v)| (k.to_owned(), v.to_owned())).into());

@@ -1,7 +1,7 @@
 //! Checks requests for overlay networks. Pure.
 use crate::error::ApiError;
 use shoal_cores::check_ipam;
-use shoal_model::{MTU_OPTION, config_from, docker};
+use shoal_model::{MTU_OPTION, config_from, docker, multicast_rate};
 use std::collections::BTreeSet;
 
 /// Smallest MTU of IPv4 (RFC 791).
@@ -28,6 +28,7 @@ pub(super) fn check(request: &docker::NetworkCreateRequest) -> Result<BTreeSet<S
     if request.enable_ipv4 == Some(false) {
         return Err(ApiError::bad("IPv4 cannot be disabled in a Swarm scoped network"));
     }
+    multicast_rate(request).map_err(|reason| ApiError::bad(format!("network {name}: {reason}")))?;
     let mut warnings = BTreeSet::new();
     for (key, value) in request.options.iter().flatten() {
         match key.as_str() {
@@ -111,6 +112,7 @@ mod tests {
         for (field, value, words) in [
             ("ConfigFrom", json!({ "Network": "lan" }), "ConfigFrom"),
             ("Scope", json!("local"), "scope"),
+            ("Labels", json!({ "shoal.multicast": "all" }), "shoal.multicast must be"),
             ("Options", json!({ "com.docker.network.driver.mtu": "60" }), "from 68"),
             ("Options", json!({ "com.docker.network.driver.mtu": "big" }), "not \"big\""),
             ("IPAM", json!({ "Driver": "x" }), "IPAM driver"),

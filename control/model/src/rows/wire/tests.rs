@@ -77,6 +77,7 @@ fn network() -> impl Strategy<Value = Row> {
             subnet: "10.0.1.0/24".parse().unwrap(),
             subnet6: None,
             overlays: vec![],
+            multicast_rate: 0,
         })
     })
 }

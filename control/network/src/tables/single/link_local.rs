@@ -3,7 +3,7 @@
 use super::Endpoints;
 use ipnetwork::{IpNetwork, Ipv4Network};
 use shoal_lb::{EndpointEntry, LocalVeth};
-use shoal_links::Attachment;
+use shoal_links::{Attachment, Reach};
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
 /// RFC 3927.
@@ -23,6 +23,7 @@ pub(super) fn attachment(address: Ipv4Addr) -> Attachment {
         subnet: IpNetwork::V4(SUBNET),
         gateway: gateway.into(),
         default_route: false,
+        reach: Reach::Gateway,
     }
 }
 
