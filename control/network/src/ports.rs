@@ -12,6 +12,7 @@ mod relay;
 mod servers;
 
 pub(crate) use own::OwnPorts;
+pub(crate) use relay::stand_in;
 
 use crate::PortBinding;
 use anyhow::{Error, Result, bail};
@@ -40,8 +41,8 @@ const MAX_FEW: usize = 256;
 /// daemon's files. The host has 28,232 ports for its own connections by default.
 const MAX_RESERVED: usize = 16_384;
 
-/// A reserved port: its socket, and the relay for IPv6 if it is published on all addresses.
-type Reserved = (Socket, Option<JoinSet<()>>);
+/// A reserved port: its socket for IPv4, and the relay for IPv6.
+type Reserved = (Option<Socket>, Option<JoinSet<()>>);
 
 /// The reserved ports by task or single container. Their number is bounded by the ports of this
 /// node's containers.
@@ -188,6 +189,12 @@ fn reserve(
     };
     let address = port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
     let bind = || -> std::io::Result<(Reserved, u16)> {
+        let relayed = |on, number| {
+            Ok(((None, Some(relay::start(kind, protocol, Some(on), number)?)), number))
+        };
+        if let (IpAddr::V6(on), 1..) = (address, port.published) {
+            return relayed(on, port.published);
+        }
         let address = SocketAddr::new(address, port.published);
         let socket = Socket::new(Domain::for_address(address), kind, Some(protocol))?;
         if address.is_ipv6() {
@@ -199,10 +206,15 @@ fn reserve(
             return Err(ErrorKind::AddrInUse.into());
         }
         let relay = match port.host_ip {
-            None if with_v6 => Some(relay::start(kind, protocol, number)?),
+            None if with_v6 => Some(relay::start(kind, protocol, None, number)?),
+            Some(IpAddr::V6(on)) => {
+                // The socket has only found a free port.
+                drop(socket);
+                return relayed(on, number);
+            }
             _ => None,
         };
-        Ok(((socket, relay), number))
+        Ok(((Some(socket), relay), number))
     };
     let mut bound = bind();
     // The number that the kernel chooses for IPv4 may be in use for IPv6.

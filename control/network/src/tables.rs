@@ -281,7 +281,10 @@ fn host_ports(table: &NodeTable, local: &Endpoints) -> Vec<HostPortEntry> {
             Some(HostPortEntry {
                 protocol: protocol(port.protocol)?,
                 published: port.published,
-                address: port.host_ip,
+                address: match port.host_ip {
+                    Some(IpAddr::V6(on)) if v6.is_none() => Some(crate::ports::stand_in(on).into()),
+                    address => address,
+                },
                 target: port.target,
                 task: task.clone(),
                 v4,

@@ -6,14 +6,14 @@ use crate::{
 };
 use anyhow::ensure;
 use shoal_tests::{
-    Host, Node, Page, RunningTask, Segment, address, in_network_of, patiently, start_logging,
-    wait_for,
+    Host, Node, Page, RunningTask, Segment, WEB_IMAGE, address, in_network_of, patiently,
+    start_logging, wait_for,
 };
 use std::{
     collections::BTreeSet,
     fs,
     io::{Read as _, Write as _},
-    net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     time::{Duration, Instant},
 };
 
@@ -234,4 +234,23 @@ fn a_task_finds_its_host_at_its_gateway_and_comes_from_dockers_range() {
                   timeout 20 wget -q -O - http://$gateway:8466/ | wc -c";
     assert_eq!(cluster.exec(&task, script).unwrap().ok().unwrap(), BYTES.to_string());
     assert_eq!(site.callers(), BTreeSet::from([[172, 17, 83, 104].into()]));
+}
+
+#[test]
+fn a_port_on_one_ipv6_address_answers_there_alone_for_a_container_without_ipv6() {
+    let cluster = cluster();
+    let (client, node) = (cluster.client(0), cluster.node(crate::fixture::SPARE));
+    let outer = format!("[{}]:8467:80", node.addr6());
+    let run =
+        |port: &str| node.docker(&["run", "-d", "-p", port, WEB_IMAGE]).unwrap().ok().unwrap();
+    let ids = [run(&outer), run("[::1]:8467:80")];
+    let task = |from: &Host, at: IpAddr| {
+        let page = || Page::parse(&from.http_get(&format!("http://[{at}]:8467/"))?.body);
+        wait_for("the page", patiently(), page).map(|page| page.task)
+    };
+    let tasks = [task(client, node.addr6()), task(node, Ipv6Addr::LOCALHOST.into())];
+    let over_ipv4 = connect(client, (node.addr(), 8467).into());
+    node.docker(&["rm", "-f", &ids[0], &ids[1]]).unwrap().ok().unwrap();
+    assert_eq!(tasks.map(Result::unwrap), ids.map(|id| id[..12].to_owned()));
+    assert!(over_ipv4.is_err());
 }

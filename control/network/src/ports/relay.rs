@@ -2,7 +2,7 @@
 //!
 //! The load balancer's programs do not translate between the address families. For a container
 //! without IPv6 they pass IPv6 packets to the host's own stack. There a relay accepts them, and
-//! connects to the same port at 127.0.0.1, as Docker's `docker-proxy` does. So the container sees
+//! connects to the same port at a loopback address, as Docker's `docker-proxy` does. So the container sees
 //! an address of the node as the client's. If the container has IPv6, the relay receives nothing.
 //!
 //! One tokio task per port waits for clients, and has one for each of them. All end with the set
@@ -35,36 +35,48 @@ const IDLE: Duration = Duration::from_secs(90);
 /// Pause after an error, usually that too many files are open.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Takes a port on all IPv6 addresses of the host, and relays its clients. The caller has the same
-/// port for IPv4.
-pub(super) fn start(kind: Type, protocol: Protocol, port: u16) -> io::Result<JoinSet<()>> {
+/// The loopback address at which the programs publish a port that its owner has published on an IPv6
+/// address alone. Each address has its own, since each may lead to another container.
+pub(crate) fn stand_in(address: Ipv6Addr) -> Ipv4Addr {
+    let [a, b, c, ..] = shoal_lb::id(&address.to_string()).to_be_bytes();
+    Ipv4Addr::new(127, a | 0x80, b, c & 0x7f)
+}
+
+/// Takes a port on one IPv6 address of the host or on all, and relays its clients. The caller keeps
+/// other containers from that port.
+pub(super) fn start(
+    kind: Type,
+    protocol: Protocol,
+    on: Option<Ipv6Addr>,
+    port: u16,
+) -> io::Result<JoinSet<()>> {
+    let to = SocketAddr::from((on.map_or(Ipv4Addr::LOCALHOST, stand_in), port));
     let socket = Socket::new(Domain::IPV6, kind, Some(protocol))?;
     socket.set_only_v6(true)?;
-    // The port's last relay may still be ending. Two containers cannot have the port, since its
-    // socket for IPv4 is not shared.
+    // The port's last relay may still be ending.
     set_socket_reuseport(&socket, true)?;
-    socket.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)).into())?;
+    socket.bind(&SocketAddr::from((on.unwrap_or(Ipv6Addr::UNSPECIFIED), port)).into())?;
     socket.set_nonblocking(true)?;
     let mut tasks = JoinSet::new();
     if kind == Type::STREAM {
         socket.listen(BACKLOG)?;
-        tasks.spawn(relay_connections(TcpListener::from_std(socket.into())?, port));
+        tasks.spawn(relay_connections(TcpListener::from_std(socket.into())?, to));
     } else {
-        tasks.spawn(relay_datagrams(UdpSocket::from_std(socket.into())?, port));
+        tasks.spawn(relay_datagrams(UdpSocket::from_std(socket.into())?, to));
     }
     Ok(tasks)
 }
 
-async fn relay_connections(listener: TcpListener, port: u16) {
+async fn relay_connections(listener: TcpListener, to: SocketAddr) {
     let mut clients = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if clients.len() < MAX_CLIENTS => match accepted {
                 Ok((client, _)) => {
-                    clients.spawn(relay_connection(client, port));
+                    clients.spawn(relay_connection(client, to));
                 }
                 Err(error) => {
-                    tracing::debug!(port, %error, "cannot accept a connection over IPv6");
+                    tracing::debug!(%to, %error, "cannot accept a connection over IPv6");
                     sleep(PAUSE).await;
                 }
             },
@@ -73,14 +85,14 @@ async fn relay_connections(listener: TcpListener, port: u16) {
     }
 }
 
-async fn relay_connection(mut client: TcpStream, port: u16) {
-    if let Ok(mut container) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await {
+async fn relay_connection(mut client: TcpStream, to: SocketAddr) {
+    if let Ok(mut container) = TcpStream::connect(to).await {
         // An error on one side ends the connection on both.
         let _ = copy_bidirectional(&mut client, &mut container).await;
     }
 }
 
-async fn relay_datagrams(socket: UdpSocket, port: u16) {
+async fn relay_datagrams(socket: UdpSocket, to: SocketAddr) {
     // Most ports of a large range never get a datagram over IPv6, and need no buffer. An error
     // shows again below.
     let _ = socket.readable().await;
@@ -99,7 +111,7 @@ async fn relay_datagrams(socket: UdpSocket, port: u16) {
             received = socket.recv_from(&mut datagram) => match received {
                 Ok(received) => received,
                 Err(error) => {
-                    tracing::debug!(port, %error, "cannot receive datagrams over IPv6");
+                    tracing::debug!(%to, %error, "cannot receive datagrams over IPv6");
                     sleep(PAUSE).await;
                     continue;
                 }
@@ -109,7 +121,7 @@ async fn relay_datagrams(socket: UdpSocket, port: u16) {
             Some(container) => Arc::clone(container),
             None if containers.len() >= MAX_CLIENTS => continue,
             None => {
-                let Ok(container) = connect(port).await else { continue };
+                let Ok(container) = connect(to).await else { continue };
                 let container = Arc::new(container);
                 containers.insert(client, Arc::clone(&container));
                 answers.spawn(relay_answers(Arc::clone(&container), Arc::clone(&socket), client));
@@ -122,9 +134,9 @@ async fn relay_datagrams(socket: UdpSocket, port: u16) {
 }
 
 /// A socket of its own for each client, by which its answers are known.
-async fn connect(port: u16) -> io::Result<UdpSocket> {
+async fn connect(to: SocketAddr) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-    socket.connect((Ipv4Addr::LOCALHOST, port)).await?;
+    socket.connect(to).await?;
     Ok(socket)
 }
 

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 async fn connections_and_datagrams_reach_the_same_port_over_ipv4_and_are_answered() {
     let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let port = server.local_addr().unwrap().port();
-    let _relay = start(Type::STREAM, Protocol::TCP, port).unwrap();
+    let _relay = start(Type::STREAM, Protocol::TCP, None, port).unwrap();
     let mut client = TcpStream::connect((Ipv6Addr::LOCALHOST, port)).await.unwrap();
     client.write_all(b"question").await.unwrap();
     client.shutdown().await.unwrap();
@@ -20,7 +20,7 @@ async fn connections_and_datagrams_reach_the_same_port_over_ipv4_and_are_answere
 
     let server = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let port = server.local_addr().unwrap().port();
-    let _relay = start(Type::DGRAM, Protocol::UDP, port).unwrap();
+    let _relay = start(Type::DGRAM, Protocol::UDP, None, port).unwrap();
     let client = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).await.unwrap();
     client.connect((Ipv6Addr::LOCALHOST, port)).await.unwrap();
     let mut datagram = [0; 16];
@@ -37,7 +37,7 @@ async fn connections_and_datagrams_reach_the_same_port_over_ipv4_and_are_answere
 async fn a_port_can_be_taken_again_at_once() {
     let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let port = server.local_addr().unwrap().port();
-    let first = start(Type::STREAM, Protocol::TCP, port).unwrap();
+    let first = start(Type::STREAM, Protocol::TCP, None, port).unwrap();
     drop(first);
-    start(Type::STREAM, Protocol::TCP, port).unwrap();
+    start(Type::STREAM, Protocol::TCP, None, port).unwrap();
 }
