@@ -65,9 +65,9 @@ pub(crate) fn allocate(packet: &Packet<'_>, address: &Address, task: u64, wanted
         return 0;
     }
     let mut port = wanted;
-    for _ in 0..PORT_TRIES {
+    for attempt in 0..PORT_TRIES {
         entry.key.destination_port = (port as u16).to_be_bytes();
-        if shoal_may_use_port(port) != 0
+        if shoal_may_use_port(port, attempt) != 0
             && !has_host_socket(packet, &entry.key)
             && shoal_claim_port(port) != 0
         {
@@ -107,14 +107,14 @@ fn preferred_port(packet: &Packet<'_>) -> u32 {
     shoal_maps::mix(shoal_maps::mix(shoal_maps::mix(high) ^ low) ^ end) as u32
 }
 
-/// Whether a port is neither zero nor published. Global like the next one, so that the verifier checks
-/// it once and not for each try.
+/// Whether a port may be tried. A published one is the last resort, for nodes that publish nearly all.
+/// Global like the next one, so that the verifier checks it once and not for each try.
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn shoal_may_use_port(port: u32) -> u64 {
+extern "C" fn shoal_may_use_port(port: u32, attempt: u32) -> u64 {
     let Some(entry) = flows::scratch() else { return 0 };
     let key = PortKey::new((port as u16).to_be_bytes(), entry.key.protocol);
-    (port != 0 && found!(PORTS, &key).is_none()).into()
+    (port != 0 && (attempt >= PORT_TRIES / 2 || found!(PORTS, &key).is_none())).into()
 }
 
 /// Adds the current entry with this port. Returns 0 instead if another flow has it.

@@ -57,7 +57,8 @@ impl Run<'_> {
         for attempt in 0..PORT_TRIES {
             let is_published =
                 self.contents.ports.contains_key(&PortKey::new(wanted, packet.protocol));
-            if wanted != [0; 2] && !is_published && self.claim_port(packet, address, task, wanted) {
+            let is_spared = is_published && attempt < PORT_TRIES / 2;
+            if wanted != [0; 2] && !is_spared && self.claim_port(packet, address, task, wanted) {
                 return Some(wanted);
             }
             let offset = match attempt {

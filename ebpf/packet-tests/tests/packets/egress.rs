@@ -295,11 +295,15 @@ in_both_families! {
         age_all(&mut bench);
         assert_eq!(bench.run(&other).redirected().source.port(), FIRST);
     }
-    fn a_published_port_is_not_taken(f) {
-        let mut bench = bench(f, 1);
+    fn a_published_port_is_taken_only_if_there_is_no_other(f) {
+        let mut bench = bench(f, 100);
         bench.tables.port(FIRST, 17, 53, 100, &[]);
-        bench.expect_refusal(&Frame::udp((f.app(2), FIRST), (far(f), 53)), DropReason::NoPort);
-        bench.run(&Frame::syn((f.app(2), FIRST), (far(f), 53), 1_380)).redirected();
+        let port = |bench: &mut Bench, sent| bench.run(&sent).redirected().source.port();
+        assert_ne!(port(&mut bench, Frame::udp((f.app(2), FIRST), (far(f), 53))), FIRST);
+        assert_eq!(port(&mut bench, Frame::syn((f.app(2), FIRST), (far(f), 53), 1_380)), FIRST);
+        bench.tables.masquerade(0, FIRST, 1);
+        assert_eq!(port(&mut bench, Frame::udp((f.app(2), 5_000), (far(f), 54))), 5_000);
+        assert_eq!(port(&mut bench, Frame::udp((f.app(3), 5_000), (far(f), 54))), FIRST);
     }
     fn a_port_of_the_hosts_own_sockets_is_not_taken(f) {
         let mut bench = bench(f, 1);
