@@ -180,16 +180,19 @@ impl Standalone {
     ) -> Result<(), StandaloneError> {
         let (shared, info) = self.find(reference)?;
         to_completion(async move {
-            let single = !is_of_task(&info);
-            if single && force {
-                shared.slot(&info.id).stop();
+            let slot = (!is_of_task(&info)).then(|| shared.slot(&info.id));
+            if let Some(slot) = slot.as_ref().filter(|_| force) {
+                slot.stop();
             }
             let runtime = &shared.runtime;
             match volumes {
                 true => runtime.remove_with_volumes(&info.id, force).await?,
                 false => runtime.remove(&info.id, force).await?,
             }
-            if single {
+            if let Some(slot) = slot {
+                // The task that follows the run may be halfway through leaving the networks. The
+                // client may ask for the same address or port as soon as it has its answer.
+                let _busy = slot.busy.lock().await;
                 shared.leave(&info.id).await;
                 shared.forget(&info.id);
             }
