@@ -5,12 +5,14 @@
 //! table ip shoal {
 //!     chain input { type filter hook input priority 2147483646; TAGGED dup to 127.0.0.1 device lo drop }
 //!     chain reassembly { meta l4proto udp tproxy to :1 }
+//!     chain precedence { type nat hook prerouting priority -110; TAGGED dnat to ip daddr }
 //! }
 //! ```
 //!
-//! No packet reaches the second chain, which only IPv4 has. Its rule makes netfilter reassemble
+//! Only IPv4 has the last two chains. No packet reaches the second one. Its rule makes netfilter reassemble
 //! datagrams, as connection tracking does at a higher cost. The kernel sets "don't fragment" in a copy,
-//! and then drops the copy of a datagram that was reassembled in any other way.
+//! and then drops the copy of a datagram that was reassembled in any other way. The third chain is there on request. It
+//! translates the destination to itself, after which no other rule can.
 //!
 //! The messages are those of `include/uapi/linux/netfilter/nf_tables.h`. The crates for them need a
 //! library in C or are under the GPL.
@@ -25,6 +27,9 @@ use std::{
 const TABLE: &[u8] = b"shoal\0";
 const INPUT: &[u8] = b"input\0";
 const REASSEMBLY: &[u8] = b"reassembly\0";
+const PRECEDENCE: &[u8] = b"precedence\0";
+/// Before the usual rules that translate destinations.
+const BEFORE_NAT: i32 = -110;
 /// After all rules of the operator, and before connection tracking would record the packet.
 const LAST: i32 = i32::MAX - 1;
 
@@ -40,9 +45,11 @@ const SUBSYSTEM: u16 = 10;
 const NEW_TABLE: u16 = SUBSYSTEM << 8;
 const DELETE_TABLE: u16 = SUBSYSTEM << 8 | 2;
 const NEW_CHAIN: u16 = SUBSYSTEM << 8 | 3;
+const DELETE_CHAIN: u16 = SUBSYSTEM << 8 | 5;
 const NEW_RULE: u16 = SUBSYSTEM << 8 | 6;
 const GET_RULE: u16 = SUBSYSTEM << 8 | 7;
-/// `NF_INET_LOCAL_IN`.
+/// `NF_INET_PRE_ROUTING`, `NF_INET_LOCAL_IN`.
+const PREROUTING_HOOK: u32 = 0;
 const INPUT_HOOK: u32 = 1;
 /// Bytes of a netlink header, and the most that the kernel answers at once.
 const HEADER: usize = 16;
@@ -67,47 +74,74 @@ pub fn set_firewall_rules(tag: Option<PriorityTag>) -> Result<(), LinksError> {
     families.try_for_each(|family| set(family, tag)).map_err(LinksError::Firewall)
 }
 
-fn set(family: u8, tag: Option<PriorityTag>) -> io::Result<()> {
-    let mut socket = Socket::new(NETLINK_NETFILTER)?;
-    socket.bind_auto()?;
-    socket.connect(&SocketAddr::new(0, 0))?;
-    let table = attribute(1, TABLE);
-    let rule = |chain, expressions: &[Vec<u8>]| {
-        (NEW_RULE, [table.clone(), attribute(2, chain), nested(4, expressions)].concat())
+/// Keeps the host's NAT from packets with a tag, or with `None` no longer, after
+/// [`set_firewall_rules`]. That turns connection tracking on, so it is for hosts that have NAT anyway.
+///
+/// # Errors
+/// When the kernel refuses.
+pub fn set_precedence_over_nat(tag: Option<PriorityTag>) -> Result<(), LinksError> {
+    let set = || {
+        let socket = connect()?;
+        if count_rules(&socket, IPV4, PRECEDENCE)? == usize::from(tag.is_some()) {
+            return Ok(());
+        }
+        let named = [attribute(1, TABLE), attribute(3, PRECEDENCE)].concat();
+        let new = base_chain(PRECEDENCE, b"nat\0", PREROUTING_HOOK, BEFORE_NAT);
+        let mut steps = vec![new.clone(), (DELETE_CHAIN, named)];
+        steps
+            .extend(tag.into_iter().flat_map(|tag| [new.clone(), rule(PRECEDENCE, &keeping(tag))]));
+        transact(&socket, IPV4, &steps)
     };
-    let of_input = [table.clone(), attribute(2, INPUT)].concat();
-    socket.send(&message(GET_RULE, NLM_F_DUMP, family, &of_input), 0)?;
-    if count_answers(&socket)? == usize::from(tag.is_some()) {
+    set().map_err(LinksError::Firewall)
+}
+
+fn set(family: u8, tag: Option<PriorityTag>) -> io::Result<()> {
+    let socket = connect()?;
+    if count_rules(&socket, family, INPUT)? == usize::from(tag.is_some()) {
         return Ok(());
     }
+    let table = attribute(1, TABLE);
     // Only a table that exists can be deleted.
     let mut steps = vec![(NEW_TABLE, table.clone()), (DELETE_TABLE, table.clone())];
     let Some(tag) = tag else { return transact(&socket, family, &steps) };
-    let hook = nested(4, &[number(1, INPUT_HOOK), attribute(2, &LAST.to_be_bytes())]);
-    let input = [table.clone(), attribute(3, INPUT), hook, attribute(7, b"filter\0")].concat();
-    steps.extend([
-        (NEW_TABLE, table.clone()),
-        (NEW_CHAIN, input),
-        rule(INPUT, &returning(family, tag)),
-    ]);
+    let input = base_chain(INPUT, b"filter\0", INPUT_HOOK, LAST);
+    steps.extend([(NEW_TABLE, table.clone()), input, rule(INPUT, &returning(family, tag))]);
     transact(&socket, family, &steps)?;
     if family == IPV4 {
-        let chain = [table.clone(), attribute(3, REASSEMBLY)].concat();
+        let chain = [table, attribute(3, REASSEMBLY)].concat();
         // Without the module nft_tproxy, only a flow's first datagram must not be fragmented.
         let _ = transact(&socket, family, &[(NEW_CHAIN, chain), rule(REASSEMBLY, &reassembling())]);
     }
     Ok(())
 }
 
-/// The expressions of the rule that returns a packet. Their attributes begin with the registers.
-fn returning(family: u8, PriorityTag { mask, value }: PriorityTag) -> Vec<Vec<u8>> {
+fn connect() -> io::Result<Socket> {
+    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+    socket.bind_auto()?;
+    socket.connect(&SocketAddr::new(0, 0))?;
+    Ok(socket)
+}
+
+fn count_rules(socket: &Socket, family: u8, chain: &[u8]) -> io::Result<usize> {
+    let of_chain = [attribute(1, TABLE), attribute(2, chain)].concat();
+    socket.send(&message(GET_RULE, NLM_F_DUMP, family, &of_chain), 0)?;
+    count_answers(socket)
+}
+
+fn base_chain(name: &[u8], kind: &[u8], hook: u32, priority: i32) -> (u16, Vec<u8>) {
+    let hook = nested(4, &[number(1, hook), attribute(2, &priority.to_be_bytes())]);
+    (NEW_CHAIN, [attribute(1, TABLE), attribute(3, name), hook, attribute(7, kind)].concat())
+}
+
+fn rule(chain: &[u8], expressions: &[Vec<u8>]) -> (u16, Vec<u8>) {
+    (NEW_RULE, [attribute(1, TABLE), attribute(2, chain), nested(4, expressions)].concat())
+}
+
+/// Expressions that end a rule unless the packet has the tag. The attributes of an expression begin
+/// with its registers.
+fn has_tag(PriorityTag { mask, value }: PriorityTag) -> Vec<Vec<u8>> {
     const PRIORITY: u32 = 2;
-    let loopback = match family {
-        IPV4 => Ipv4Addr::LOCALHOST.octets().to_vec(),
-        _ => Ipv6Addr::LOCALHOST.octets().to_vec(),
-    };
     let data = |kind, value: u32| nested(kind, &[attribute(1, &value.to_ne_bytes())]);
-    let drop = nested(2, &[nested(2, &[number(1, 0)])]);
     vec![
         expression("meta", &[number(1, 1), number(2, PRIORITY)]),
         expression(
@@ -115,11 +149,32 @@ fn returning(family: u8, PriorityTag { mask, value }: PriorityTag) -> Vec<Vec<u8
             &[number(1, 1), number(2, 1), number(3, 4), data(4, mask), data(5, 0)],
         ),
         equals(&value.to_ne_bytes()),
+    ]
+}
+
+fn returning(family: u8, tag: PriorityTag) -> Vec<Vec<u8>> {
+    let loopback = match family {
+        IPV4 => Ipv4Addr::LOCALHOST.octets().to_vec(),
+        _ => Ipv6Addr::LOCALHOST.octets().to_vec(),
+    };
+    let drop = nested(2, &[nested(2, &[number(1, 0)])]);
+    let actions = vec![
         load(1, &loopback),
         load(2, &1_u32.to_ne_bytes()),
         expression("dup", &[number(1, 1), number(2, 2)]),
         expression("immediate", &[number(1, 0), drop]),
-    ]
+    ];
+    [has_tag(tag), actions].concat()
+}
+
+/// Loads the destination, the 4 bytes at 16 of the network header, and translates to it.
+fn keeping(tag: PriorityTag) -> Vec<Vec<u8>> {
+    const DESTINATION_NAT: u32 = 1;
+    let actions = vec![
+        expression("payload", &[number(1, 1), number(2, 1), number(3, 16), number(4, 4)]),
+        expression("nat", &[number(1, DESTINATION_NAT), number(2, IPV4.into()), number(3, 1)]),
+    ];
+    [has_tag(tag), actions].concat()
 }
 
 /// `nft` reads a saved rule with `tproxy` only if it names a protocol.
@@ -176,7 +231,11 @@ fn transact(socket: &Socket, family: u8, steps: &[(u16, Vec<u8>)]) -> io::Result
     let mut batch = message(BATCH_BEGIN, 0, 0, &[]);
     for (index, (kind, attributes)) in steps.iter().enumerate() {
         let answered = if index + 1 == steps.len() { NLM_F_ACK } else { 0 };
-        let creates = if *kind == DELETE_TABLE { 0 } else { NLM_F_CREATE | NLM_F_APPEND };
+        let creates = if [DELETE_TABLE, DELETE_CHAIN].contains(kind) {
+            0
+        } else {
+            NLM_F_CREATE | NLM_F_APPEND
+        };
         batch.extend(message(*kind, answered | creates, family, attributes));
     }
     batch.extend(message(BATCH_END, 0, 0, &[]));

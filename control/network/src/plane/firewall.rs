@@ -6,7 +6,7 @@ use shoal_lb::{
     model::Probe,
     probe_firewall,
 };
-use shoal_links::{PriorityTag, set_firewall_rules};
+use shoal_links::{PriorityTag, set_firewall_rules, set_precedence_over_nat};
 use shoal_model::{FirewallBypass, FirewallHealth, FirewallProgram, NodeHealth, PortRange};
 use std::{
     collections::BTreeSet,
@@ -17,6 +17,8 @@ use std::{
 };
 
 const TAG: PriorityTag = PriorityTag { mask: TAGGED, value: ASKED };
+/// The interface that a host has while it is in a swarm of Docker's.
+const DOCKER_SWARM_BRIDGE: &str = "docker_gwbridge";
 /// A client that no rule admits by its address (RFC 5737, RFC 3849).
 const UNKNOWN_V4: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 83);
 const UNKNOWN_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0x5368, 0, 0, 0, 0, 1);
@@ -44,7 +46,7 @@ struct Probed {
 impl Plane {
     /// Adds Shoal's rules where they are missing, as after `nft flush ruleset`. Returns whether the
     /// programs can ask the firewall.
-    pub(super) fn update_firewall(&self) -> bool {
+    pub(super) async fn update_firewall(&self) -> bool {
         let is_on = self.edge.firewall == HostFirewall::On;
         let error = set_firewall_rules(is_on.then_some(TAG)).err().filter(|_| is_on);
         let error = error.map(|error| format!("{:#}", anyhow::Error::from(error)));
@@ -57,6 +59,11 @@ impl Plane {
         }
         let asks = is_on && error.is_none();
         self.firewall.lock().error = error;
+        // While a swarm of Docker's moves here, both publish the same ports, and Shoal's must win.
+        let is_beside_swarm = self.links.index(DOCKER_SWARM_BRIDGE).await.is_ok();
+        if asks && let Err(error) = set_precedence_over_nat(is_beside_swarm.then_some(TAG)) {
+            tracing::debug!(%error, "Docker keeps the ports that both publish");
+        }
         asks
     }
 

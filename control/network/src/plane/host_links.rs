@@ -237,7 +237,7 @@ impl Plane {
             local: routes.local.into_iter().collect(),
             behind_gateways,
             forbids_link_local: self.edge.forbids_link_local,
-            asks_firewall: self.update_firewall(),
+            asks_firewall: self.update_firewall().await,
         };
         let links = AttachedLinks::new(&sources, uplink);
         Ok(Egress { masquerade, links, own_ifindex, gateways })
