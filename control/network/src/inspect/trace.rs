@@ -540,7 +540,7 @@ mod tests {
             host_ifname: "v".into(),
             ifindex: 9,
             mac: [2; 6],
-            host_mac: [3; 6],
+            host_mac: [6; 6],
             networks: vec![at("app", 1, 11)],
             ports: vec![],
             resolvers: vec![],

@@ -102,11 +102,13 @@ in_both_families! {
 
 #[test]
 fn a_client_is_checked_before_the_host_relays_it_to_a_container_without_ipv6() {
-    let (mut bench, f) = (uplink(Family::V6), Family::V6);
-    bench.tables.host_port_on([0_u8; 4].into(), 9_000, TCP, 80, (Family::V4.app(2), 2));
-    ban(&mut bench.tables, f.outside(9), 0, u64::MAX);
-    rule(&mut bench.tables, 2, f.outside(10), 0, REFUSED);
-    bench.expect_drop(&syn(f, 9, 9_000), DropReason::Banned);
-    bench.expect_drop(&syn(f, 10, 9_000), DropReason::ClientRefused);
-    bench.expect_pass(&syn(f, 11, 9_000).ethernet());
+    shoal_packet_tests::isolated(|| {
+        let (mut bench, f) = (uplink(Family::V6), Family::V6);
+        bench.tables.host_port_on([0_u8; 4].into(), 9_000, TCP, 80, (Family::V4.app(2), 2));
+        ban(&mut bench.tables, f.outside(9), 0, u64::MAX);
+        rule(&mut bench.tables, 2, f.outside(10), 0, REFUSED);
+        bench.expect_drop(&syn(f, 9, 9_000), DropReason::Banned);
+        bench.expect_drop(&syn(f, 10, 9_000), DropReason::ClientRefused);
+        bench.expect_pass(&syn(f, 11, 9_000).ethernet());
+    });
 }
