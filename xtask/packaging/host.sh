@@ -76,6 +76,10 @@ both_tasks_run() {
     [ "$(node shoal service ls --format '{{.Replicas}}')" = 2/2 ] && [ "$(node shoal ps --quiet | wc -l)" = 2 ]
 }
 
+status_names_rule() {
+    node shoal status | grep 'ufw allow 8080/tcp'
+}
+
 check_containers() {
     wait_for both_tasks_run
     task=$(node shoal ps --quiet | head -n 1)
@@ -97,9 +101,13 @@ first_boot() {
     step "installed: $(node shoal --version)"
     make_layer
     deploy_stack
+    wait_for both_tasks_run
+    wait_for status_names_rule
+    ! answers || fail "the published port is open though ufw denies it"
+    step "the stack runs; ufw closes its port, and the status says so"
     node ufw allow 8080/tcp >/dev/null
     wait_for answers
-    step "the stack answers"
+    step "the port is allowed, and the stack answers"
     check_containers
     touch /rebooted
 }
