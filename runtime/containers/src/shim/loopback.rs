@@ -30,7 +30,7 @@ fn raise(name: &str) -> io::Result<()> {
         ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_flags: 0 },
     };
     for (to, from) in request.ifr_name.iter_mut().zip(name.bytes()) {
-        *to = from.cast_signed();
+        *to = from as libc::c_char;
     }
     // SAFETY: both calls read and write one `ifreq`, which lives until they return. The first one
     // sets the flags that the second one reads.
