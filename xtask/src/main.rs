@@ -118,7 +118,7 @@ enum Task {
         /// images and containers, `dns` the name server of a container
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
-        /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic` or `mesh`, of `overlay`
+        /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
         /// `throughput`, `links`, `latency` or `peers`, of `runtime` `pull`, `spread`, `start`,
         /// `bundle`, `run` or `memory`
         part: Option<String>,

@@ -64,6 +64,8 @@ pub enum Fault {
     PortClosed,
     /// Connections to published ports do not meet the host's firewall.
     FirewallBypassed,
+    /// A host reaches subnets by policies of IPsec, which its containers cannot use.
+    BehindIpsec,
     /// A link between nodes does not pass long packets.
     SmallMtu,
     /// Packets between nodes get lost.

@@ -1,4 +1,5 @@
 //! What a node reports of its host's firewall.
+use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -12,6 +13,9 @@ pub struct FirewallHealth {
     pub closed: Vec<PortRange>,
     /// Why it is not asked, unless the operator has chosen that.
     pub bypassed: Option<FirewallBypass>,
+    /// Subnets to which the host encrypts by policies of IPsec. Containers are cut off from them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub behind_ipsec: Vec<IpNetwork>,
 }
 
 /// Why connections to published ports do not meet the host's firewall.

@@ -28,12 +28,7 @@ pub(crate) fn invalid<T>(reason: impl Into<String>) -> Result<T, NetworkError> {
     Err(NetworkError::Invalid(reason.into()))
 }
 
-/// A feature that this version lacks, by the name of its field, as a result.
-pub(crate) fn unsupported<T>(field: &str) -> Result<T, NetworkError> {
-    Err(NetworkError::Unsupported(format!("{field} is not supported in this version")))
-}
-
-/// The same, with the reason or the remedy.
+/// A feature that Shoal lacks, by the name of its field and with the reason or the remedy, as a result.
 pub(crate) fn refused<T>(field: &str, why: &str) -> Result<T, NetworkError> {
     Err(NetworkError::Unsupported(format!("{field} is not supported: {why}")))
 }

@@ -71,6 +71,8 @@ pub struct MasqueradeSettings {
     pub sources: Vec<SourceEntry>,
     /// The host's routes of type `local`. Published ports answer at their addresses, too.
     pub local: Vec<Subnet>,
+    /// Destinations of the host's IPsec policies, and whether it encrypts packets to them.
+    pub ipsec: Vec<(Subnet, bool)>,
     /// The host's addresses that packets for a gateway are sent to; one for each family.
     pub behind_gateways: Vec<IpAddr>,
     /// Whether containers are kept from link-local addresses.

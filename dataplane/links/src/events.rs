@@ -1,9 +1,9 @@
 //! The kernel's notices that the host's network or firewall has changed. They tell only that something
 //! has: the caller reads the state anew, so a lost notice does no harm.
-use crate::{LinksError, VETH_PREFIX, firewall::messages};
+use crate::{LinksError, VETH_PREFIX, messages::messages};
 use netlink_sys::{
     AsyncSocket as _, AsyncSocketExt as _, TokioSocket,
-    protocols::{NETLINK_NETFILTER, NETLINK_ROUTE},
+    protocols::{NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_XFRM},
 };
 use std::{fmt, io};
 
@@ -11,6 +11,8 @@ use std::{fmt, io};
 const NETWORK_GROUPS: [u32; 7] = [1, 5, 7, 9, 11, 24, 25];
 /// `NFNLGRP_NFTABLES`.
 const FIREWALL_GROUPS: [u32; 1] = [7];
+/// `XFRMNLGRP_POLICY`.
+const IPSEC_GROUPS: [u32; 1] = [4];
 /// `RTM_NEWNETCONF`, `RTM_DELNETCONF`.
 const SETTINGS: [u16; 2] = [80, 81];
 /// Bytes that are read of a notice. Those of links are the longest.
@@ -43,6 +45,14 @@ impl Events {
     /// As [`Events::of_network`].
     pub fn of_firewall() -> Result<Events, LinksError> {
         Events::open(NETLINK_NETFILTER, &FIREWALL_GROUPS, |_, _| true).map_err(LinksError::Socket)
+    }
+
+    /// Changes of IPsec's policies.
+    ///
+    /// # Errors
+    /// As [`Events::of_network`].
+    pub fn of_ipsec() -> Result<Events, LinksError> {
+        Events::open(NETLINK_XFRM, &IPSEC_GROUPS, |_, _| true).map_err(LinksError::Socket)
     }
 
     fn open(

@@ -16,7 +16,10 @@
 //!
 //! The messages are those of `include/uapi/linux/netfilter/nf_tables.h`. The crates for them need a
 //! library in C or are under the GPL.
-use crate::{LinksError, has_ipv6};
+use crate::{
+    LinksError, has_ipv6,
+    messages::{HEADER, read_answers},
+};
 use netlink_packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REQUEST};
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 use std::{
@@ -37,8 +40,6 @@ const LAST: i32 = i32::MAX - 1;
 const IPV4: u8 = 2;
 const IPV6: u8 = 10;
 /// Types of messages.
-const ERROR: u16 = 2;
-const DONE: u16 = 3;
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 const SUBSYSTEM: u16 = 10;
@@ -51,9 +52,6 @@ const GET_RULE: u16 = SUBSYSTEM << 8 | 7;
 /// `NF_INET_PRE_ROUTING`, `NF_INET_LOCAL_IN`.
 const PREROUTING_HOOK: u32 = 0;
 const INPUT_HOOK: u32 = 1;
-/// Bytes of a netlink header, and the most that the kernel answers at once.
-const HEADER: usize = 16;
-const MAX_ANSWER: usize = 32 * 1024;
 
 /// A packet's priority has `value` in the bits of `mask`.
 #[derive(Clone, Copy, Debug)]
@@ -125,7 +123,9 @@ fn connect() -> io::Result<Socket> {
 fn count_rules(socket: &Socket, family: u8, chain: &[u8]) -> io::Result<usize> {
     let of_chain = [attribute(1, TABLE), attribute(2, chain)].concat();
     socket.send(&message(GET_RULE, NLM_F_DUMP, family, &of_chain), 0)?;
-    count_answers(socket)
+    let mut count = 0;
+    read_answers(socket, |_| count += 1)?;
+    Ok(count)
 }
 
 fn base_chain(name: &[u8], kind: &[u8], hook: u32, priority: i32) -> (u16, Vec<u8>) {
@@ -240,32 +240,5 @@ fn transact(socket: &Socket, family: u8, steps: &[(u16, Vec<u8>)]) -> io::Result
     }
     batch.extend(message(BATCH_END, 0, 0, &[]));
     socket.send(&batch, 0)?;
-    count_answers(socket).map(drop)
-}
-
-/// Reads until the end of a list or an acknowledgement, and returns the number of messages before it.
-fn count_answers(socket: &Socket) -> io::Result<usize> {
-    let (mut count, mut answer) = (0, Vec::with_capacity(MAX_ANSWER));
-    loop {
-        answer.clear();
-        socket.recv(&mut answer, 0)?;
-        for (kind, body) in messages(&answer) {
-            match (kind, body.first_chunk().map(|code| i32::from_ne_bytes(*code))) {
-                (ERROR, Some(code @ ..0)) => return Err(io::Error::from_raw_os_error(-code)),
-                (ERROR | DONE, _) => return Ok(count),
-                _ => count += 1,
-            }
-        }
-    }
-}
-
-/// Type and body of each netlink message in a datagram.
-pub(crate) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
-    std::iter::from_fn(move || {
-        let [a, b, c, d, low, high] = *bytes.first_chunk()?;
-        let length = u32::from_ne_bytes([a, b, c, d]) as usize;
-        let body = bytes.get(HEADER..length)?;
-        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some((u16::from_ne_bytes([low, high]), body))
-    })
+    read_answers(socket, |_| ())
 }

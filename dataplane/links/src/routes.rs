@@ -98,24 +98,47 @@ impl Links {
     }
 }
 
-/// The interface and the source address by which the host itself would reach an address. `None` if it
-/// has no route there, or is that address. Asks in the calling thread's network namespace.
-pub fn route_to(address: IpAddr) -> Option<(u32, IpAddr)> {
-    let alone = if address.is_ipv4() { 32 } else { 128 };
-    let route = RouteMessageBuilder::<IpAddr>::new().destination_prefix(address, alone).ok()?;
-    let mut request = NetlinkMessage::from(RouteNetlinkMessage::GetRoute(route.build()));
+/// The interface and the source address by which the host would reach `to` for a container with the
+/// address `from`. `None` if it has no route there, or is that address. Asks in the calling thread's
+/// network namespace.
+pub fn route_to(from: IpAddr, to: IpAddr) -> Option<(u32, IpAddr)> {
+    let alone = if to.is_ipv4() { 32 } else { 128 };
+    let question = || RouteMessageBuilder::<IpAddr>::new().destination_prefix(to, alone).ok();
+    let of_host = ask(question()?.build(), to).ok();
+    // Only a packet that comes in may have a foreign source, and its route tells no source address.
+    let by_sender = question()?.source_prefix(from, alone).ok()?.input_interface(LOOPBACK);
+    let hop = match ask(by_sender.build(), to) {
+        Err(Some(libc::EACCES)) => return None,
+        Ok(Hop { link: Some(link), .. }) if of_host.is_none_or(|hop| hop.link != Some(link)) => {
+            ask(question()?.output_interface(link).build(), to).ok()?
+        }
+        _ => of_host?,
+    };
+    Some((hop.link?, hop.source?))
+}
+
+/// Asks for the route of one packet. The error is the kernel's, if it has one.
+fn ask(question: RouteMessage, to: IpAddr) -> Result<Hop, Option<i32>> {
+    let mut request = NetlinkMessage::from(RouteNetlinkMessage::GetRoute(question));
     request.header.flags = NLM_F_REQUEST;
     request.finalize();
     let mut bytes = vec![0; request.buffer_len()];
     request.serialize(&mut bytes);
-    let socket = Socket::new(NETLINK_ROUTE).ok()?;
-    socket.send_to(&bytes, &SocketAddr::new(0, 0), 0).ok()?;
-    let answer = NetlinkMessage::deserialize(&socket.recv_from_full().ok()?.0).ok()?;
-    let NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route)) = answer.payload else {
-        return None;
+    let exchange = || {
+        let socket = Socket::new(NETLINK_ROUTE).ok()?;
+        socket.send_to(&bytes, &SocketAddr::new(0, 0), 0).ok()?;
+        NetlinkMessage::deserialize(&socket.recv_from_full().ok()?.0).ok()
     };
-    let hop = hops(&route, address.is_ipv4()).pop().filter(|hop| hop.kind == RouteType::Unicast)?;
-    Some((hop.link?, hop.source?))
+    match exchange().ok_or(None)?.payload {
+        NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route)) => {
+            hops(&route, to.is_ipv4())
+                .pop()
+                .filter(|hop| hop.kind == RouteType::Unicast)
+                .ok_or(None)
+        }
+        NetlinkPayload::Error(error) => Err(Some(-error.raw_code())),
+        _ => Err(None),
+    }
 }
 
 /// Whether the host reaches a part of a subnet by one of these routes. Default routes do not count,

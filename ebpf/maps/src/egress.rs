@@ -11,12 +11,17 @@ pub const GATEWAY: u32 = 1;
 /// Entries of map `SOURCES` (LPM trie, key a [`source_key`], value [`Address`]): routes whose source
 /// address is not that of their [`EgressInterface`]. From Linux 6.7 on the kernel is asked instead.
 pub const MAX_SOURCES: u32 = 16_384;
+/// In place of an interface in a [`source_key`]: destinations of the host's IPsec policies. The value is
+/// no address for those that it encrypts, and any address for exceptions within them.
+pub const IPSEC: u32 = 0;
 /// The network in map `CALLERS` to which containers are attached whose packets may leave the cluster.
 pub const OUTSIDE: &str = "outside";
 /// Flag in [`Masquerade::flags`]: containers do not reach link-local addresses.
 pub const NO_LINK_LOCAL: u32 = 1;
 /// Flag in [`Masquerade::flags`]: the host's firewall decides about connections to published ports.
 pub const ASK_FIREWALL: u32 = 2;
+/// Flag in [`Masquerade::flags`]: map `SOURCES` has entries for [`IPSEC`].
+pub const HAS_IPSEC: u32 = 4;
 /// Interfaces by which containers' packets may leave, counted once for each address family.
 pub const MAX_EGRESS_INTERFACES: u32 = 128;
 /// Flag in [`crate::Endpoint::flags`]: packets from this address may leave the cluster.
@@ -68,7 +73,7 @@ pub struct Masquerade {
     pub first_port: u16,
     /// Number of ports; 0: no packets leave the cluster.
     pub ports: u16,
-    /// [`NO_LINK_LOCAL`] and [`ASK_FIREWALL`], or zero.
+    /// [`NO_LINK_LOCAL`], [`ASK_FIREWALL`] and [`HAS_IPSEC`], or zero.
     pub flags: u32,
     /// Zero.
     pub pad: u32,

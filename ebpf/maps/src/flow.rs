@@ -70,7 +70,8 @@ pub struct Flow {
     /// Port to rewrite to, network order bytes.
     pub port: [u8; 2],
     /// For [`FlowAction::Retried`]: 1 once the SYN was retransmitted. For
-    /// [`FlowAction::MeshReply`]: the mask of the client's port ([`masked_port`]), or zero.
+    /// [`FlowAction::MeshReply`]: the mask of the client's port ([`masked_port`]), or zero. For
+    /// [`FlowAction::Masquerade`]: 1 if a rule selects its route by the container's address.
     pub established: u8,
     /// What both sides have sent so far: bits of [`crate::state_flags`].
     pub state_flags: u8,

@@ -48,9 +48,9 @@ pub use connection::{
 };
 pub use drop::{DROP_REASONS, DropReason};
 pub use egress::{
-    ASK_FIREWALL, EgressInterface, EgressInterfaceKey, GATEWAY, HOST_ROUTE, HOST_TASK,
-    HOST_VETH_MACS, LOCAL_ROUTE, LOOPBACK_IFINDEX, MAX_EGRESS_INTERFACES, MAX_ROUTES, MAX_SOURCES,
-    Masquerade, NO_LINK_LOCAL, OUTBOUND, OUTSIDE, source_key, subnet_id,
+    ASK_FIREWALL, EgressInterface, EgressInterfaceKey, GATEWAY, HAS_IPSEC, HOST_ROUTE, HOST_TASK,
+    HOST_VETH_MACS, IPSEC, LOCAL_ROUTE, LOOPBACK_IFINDEX, MAX_EGRESS_INTERFACES, MAX_ROUTES,
+    MAX_SOURCES, Masquerade, NO_LINK_LOCAL, OUTBOUND, OUTSIDE, source_key, subnet_id,
 };
 pub use event::{
     EVENT_BURST, EVENT_COST, EVENT_HEADERS, EVENTS_BYTES, EventAllowance, EventHeader, EventHook,

@@ -136,6 +136,7 @@ fn masquerade_new(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<Option<i
     }
     let known = Entry::of(packet)?.find().filter(|flow| is_masqueraded(flow, sender));
     let (called, route) = (packet.destination, Route::current()?);
+    route.by_sender = known.map_or(0, |flow| flow.established.into());
     let ifindex = if is_local || place == Place::Gateway {
         exit_to_host(packet, route, place == Place::Gateway)?
     } else {
@@ -148,11 +149,12 @@ fn masquerade_new(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<Option<i
     let known = known.filter(|flow| flow.address == route.source);
     let port = match known {
         Some(flow) if !packet.opens() => {
-            if flow.ingress_task != ifindex {
+            if flow.ingress_task != ifindex || flow.established != route.by_sender as u8 {
                 let entry = Entry::of(packet)?;
                 entry.key.destination = called;
                 entry.flow = *flow;
                 entry.flow.ingress_task = ifindex;
+                entry.flow.established = route.by_sender as u8;
                 entry.put();
             }
             flow.port
@@ -161,7 +163,7 @@ fn masquerade_new(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<Option<i
             let known = known.map_or(0, |flow| u16::from_be_bytes(flow.port)).into();
             match masquerade_ports::for_container(packet, &route.source, sender, known) {
                 0 => return Err(DropReason::NoPort.into()),
-                port => add_flow(packet, &called, ifindex, port),
+                port => add_flow(packet, &called, route, ifindex, port),
             }
         }
     };
@@ -171,7 +173,13 @@ fn masquerade_new(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<Option<i
 /// Adds the flow of the container's packets. The current entry is that of the answers. `called` is
 /// the destination that the packet came with.
 #[inline(always)]
-fn add_flow(packet: &Packet<'_>, called: &Address, ifindex: u32, port: u32) -> [u8; 2] {
+fn add_flow(
+    packet: &Packet<'_>,
+    called: &Address,
+    route: &Route,
+    ifindex: u32,
+    port: u32,
+) -> [u8; 2] {
     let port = (port as u16).to_be_bytes();
     let Some(entry) = flows::scratch() else { return port };
     let is_translated = *called != packet.destination;
@@ -184,6 +192,7 @@ fn add_flow(packet: &Packet<'_>, called: &Address, ifindex: u32, port: u32) -> [
     entry.flow.action = FlowAction::Masquerade as u32;
     entry.flow.ingress_task = ifindex;
     entry.flow.port = port;
+    entry.flow.established = route.by_sender as u8;
     entry.flow.state_flags = state_flags::FIRST;
     (entry.key.source, entry.key.destination) = (packet.source, *called);
     (entry.key.source_port, entry.key.destination_port) =
@@ -226,7 +235,7 @@ fn exit_by_route(
     route: &mut Route,
     known: Option<&Flow>,
 ) -> Result<u32, Refusal> {
-    if !is_forwarded(&packet.destination) {
+    if !is_forwarded(&packet.destination) || route::needs_ipsec(&packet.destination) {
         return Err(DropReason::Unroutable.into());
     }
     if is_link_local(&packet.destination) && masquerade()?.flags & NO_LINK_LOCAL != 0 {
@@ -264,7 +273,7 @@ pub(crate) fn is_masqueraded(flow: &Flow, sender: &Endpoint) -> bool {
 #[inline(always)]
 pub(crate) fn forward_known(packet: &mut Packet<'_>, flow: &Flow) -> Result<i32, Refusal> {
     let (route, port, ifindex) = (Route::current()?, flow.port, flow.ingress_task);
-    route.source = flow.address;
+    (route.source, route.by_sender) = (flow.address, flow.established.into());
     if flow.node != Address::NONE {
         rewrite::address(packet, End::Destination, &flow.node)?;
     } else if !is_unchanged(packet, route, ifindex) {
@@ -281,6 +290,7 @@ fn is_unchanged(packet: &Packet<'_>, route: &mut Route, ifindex: u32) -> bool {
         || masquerade().is_ok_and(|masquerade| masquerade.host_veth_ifindex == ifindex);
     is_for_host
         || found!(NODE_ADDRESSES, &route.source).is_some()
+            && !route::needs_ipsec(&packet.destination)
             && rewrite::time_to_live(packet).is_ok_and(|time| time > 1)
             && route
                 .follow(packet, too_big::size(packet))

@@ -7,13 +7,13 @@ use aya_ebpf::{
     programs::TcContext,
 };
 use shoal_maps::{
-    Address, DropReason, EgressInterface, EgressInterfaceKey, GATEWAY, LOCAL_ROUTE,
-    LOOPBACK_IFINDEX, source_key,
+    Address, DropReason, EgressInterface, EgressInterfaceKey, GATEWAY, HAS_IPSEC, IPSEC,
+    LOCAL_ROUTE, LOOPBACK_IFINDEX, source_key,
 };
 
 use crate::{
     Refusal, deliver,
-    maps::{ROUTES, SOURCES, found},
+    maps::{MASQUERADE, ROUTES, SOURCES, found},
     packet::{ETHERNET, ETHERTYPE_V6, Packet},
 };
 
@@ -63,6 +63,8 @@ struct NextHop {
 pub(crate) struct Route {
     /// The source address with which the packet leaves.
     pub(crate) source: Address,
+    /// 1 if a rule selects the route by the container's own address.
+    pub(crate) by_sender: u64,
     query: Query,
     next_hop: NextHop,
 }
@@ -87,14 +89,19 @@ impl Route {
         route.ok_or(Refusal::Drop(DropReason::Helper))
     }
 
-    /// Sets the source address that the host would choose for the packet's destination.
+    /// Sets the source address that the host would choose for the packet's destination, unless a rule
+    /// for the container's address leads elsewhere.
     #[inline(always)]
     pub(crate) fn choose_source(&mut self, packet: &Packet<'_>) -> Result<(), Refusal> {
-        self.source = Address::NONE;
+        (self.source, self.by_sender) = (Address::NONE, 0);
+        ask(self, packet, ANY_SIZE, 0);
+        let of_host = self.way();
+        self.by_sender = 1;
         let result = ask(self, packet, ANY_SIZE, WITH_SOURCE);
         if result == INVALID {
             let result = ask(self, packet, ANY_SIZE, 0);
             let ifindex = self.interface(result)?;
+            self.by_sender = (self.way() != of_host).into();
             let Some(interface) = egress_interface(ifindex, packet.v6) else {
                 return Err(DropReason::Unroutable.into());
             };
@@ -103,6 +110,7 @@ impl Route {
             return Ok(());
         }
         self.interface(result)?;
+        self.by_sender = (self.way() != of_host).into();
         let [a, b, c, d] = self.query.source.map(u64::from);
         self.source = match packet.v6 {
             true => Address::of_halves([b << 32 | a, d << 32 | c]),
@@ -111,7 +119,15 @@ impl Route {
         Ok(())
     }
 
-    /// Looks up the route from [`Route::source`], by which a rule may select another table.
+    /// The interface and the end of the next hop's address, which tell two routes apart.
+    #[inline(always)]
+    fn way(&self) -> u64 {
+        let [first, .., last] = self.query.destination;
+        u64::from(self.query.ifindex) << 32 | u64::from(first.rotate_left(8) ^ last)
+    }
+
+    /// Looks up the route from [`Route::source`] or from the container's address, by which a rule may
+    /// select another table.
     #[inline(always)]
     pub(crate) fn follow(&mut self, packet: &Packet<'_>, size: u32) -> Result<Found, Refusal> {
         match ask(self, packet, size, 0) {
@@ -155,6 +171,9 @@ fn ask(route: &mut Route, packet: &Packet<'_>, size: u32, flags: u32) -> i64 {
     query.ifindex = LOOPBACK_IFINDEX;
     query.service = 0;
     query.source = words(&route.source, packet.v6);
+    if route.by_sender != 0 {
+        query.source = words(&packet.source, packet.v6);
+    }
     query.destination = words(&packet.destination, packet.v6);
     query.rest = [0; 4];
     let length = size_of::<Query>() as i32;
@@ -178,6 +197,16 @@ fn prefer_source(route: &mut Route, destination: &Address) {
     if let Some(source) = SOURCES.get(&key) {
         route.source = *source;
     }
+}
+
+/// Whether the host encrypts its own packets to this address by a policy of IPsec. Redirected packets
+/// would go past that policy.
+#[inline(never)]
+pub(crate) fn needs_ipsec(address: &Address) -> bool {
+    MASQUERADE.get(0).is_some_and(|masquerade| masquerade.flags & HAS_IPSEC != 0)
+        && SOURCES
+            .get(&lpm_trie::Key::new(32 + 128, source_key(IPSEC, address)))
+            .is_some_and(|source| source.halves()[1] == 0)
 }
 
 /// An interface that has programs for the answers.

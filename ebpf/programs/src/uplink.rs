@@ -145,6 +145,9 @@ fn assign(
     {
         return Err(DropReason::SpoofedSource.into());
     }
+    if packet.source != packet.destination && route::needs_ipsec(&packet.source) {
+        return Err(DropReason::Unroutable.into());
+    }
     // The node's own containers and processes are no concern of the rules for its interfaces.
     if !is_admitted
         && egress::masquerade()?.flags & ASK_FIREWALL != 0

@@ -198,6 +198,44 @@ fn a_vpn_of_the_host_carries_published_ports_and_what_its_table_routes() {
 }
 
 #[test]
+fn nothing_goes_past_a_policy_of_ipsec_or_a_rule_for_containers() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    let task = on_node_2(&mut scene, "edge-ipsec", &["-p", "8468:80"]);
+    let (client, node) = (cluster.client(0), cluster.node(task.node));
+    let (port, far) = (SocketAddr::new(node.addr(), 8468), client.addr());
+    seen_as(client, port);
+    let server = client.in_network(|| UdpSocket::bind((far, 8468))).unwrap().unwrap();
+    server.set_read_timeout(Some(DROPPED)).unwrap();
+    let sender = || in_network_of(task.pid, || UdpSocket::bind("0.0.0.0:0")).unwrap().unwrap();
+    let arrives = |socket: &UdpSocket| {
+        socket.send_to(b"secret", (far, 8468)).is_ok() && server.recv(&mut [0; 8]).is_ok()
+    };
+    let open = sender();
+    assert!(arrives(&open));
+    let _undo = Undo(node, "ip xfrm policy flush; ip rule del priority 77");
+    let policy = |to: &str, rest: &str| {
+        shell(node, &format!("ip xfrm policy add dir out src {} dst {to} {rest}", node.addr()));
+    };
+    policy(
+        &format!("{far}/31"),
+        "priority 9 tmpl src 192.0.2.1 dst 192.0.2.2 proto esp mode tunnel",
+    );
+    wait_for_status(cluster.node(0), "past the host's IPsec policy", true);
+    assert!(!arrives(&open) && !arrives(&sender()) && connect(client, port).is_err());
+    policy(&far.to_string(), "priority 8");
+    seen_as(client, port);
+    assert!(arrives(&open));
+    shell(node, "ip xfrm policy flush");
+    wait_for_status(cluster.node(0), "IPsec", false);
+
+    shell(node, &format!("ip rule add priority 77 from 10.0.0.0/8 iif lo to {far} prohibit"));
+    assert!(!arrives(&sender()));
+    let trace = node.shoal(&["lb", "trace", "edge-ipsec", &format!("{far}:80")]).unwrap();
+    assert!(trace.stdout.contains("no route"), "{trace:?}");
+}
+
+#[test]
 fn published_ports_answer_at_once_at_floating_addresses_and_local_routes() {
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);

@@ -34,5 +34,15 @@ pub(super) fn findings(node: &str, health: &FirewallHealth) -> Vec<Finding> {
         let what = format!("published ports are open whatever its firewall says: {why}");
         finding(severity, Fault::FirewallBypassed, &object, what, remedy)
     });
-    closed.chain(bypassed).collect()
+    let behind_ipsec = (!health.behind_ipsec.is_empty()).then(|| {
+        let subnets =
+            Vec::from_iter(health.behind_ipsec.iter().map(ToString::to_string)).join(", ");
+        let what = format!(
+            "its containers and published ports are cut off from {subnets}: their packets would go \
+             past the host's IPsec policy, unencrypted"
+        );
+        let remedy = "give the tunnel an interface (xfrm or vti) and routes";
+        finding(Severity::Notice, Fault::BehindIpsec, &object, what, remedy)
+    });
+    closed.chain(bypassed).chain(behind_ipsec).collect()
 }

@@ -420,6 +420,14 @@ const CASES: &[Case] = &[
         "earlier version",
     ),
     (
+        "a host with a policy of IPsec",
+        |s| s.report("c", |h| h.firewall.behind_ipsec = vec!["10.9.0.0/16".parse().unwrap()]),
+        Severity::Notice,
+        Fault::BehindIpsec,
+        "node host-c",
+        "10.9.0.0/16",
+    ),
+    (
         "a node that cannot apply its table",
         |s| s.report("c", |h| h.data_plane_error = "load balancer: full".to_owned()),
         Severity::Critical,

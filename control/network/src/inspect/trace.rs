@@ -38,7 +38,7 @@ pub(crate) struct TraceInput<'a> {
     /// Returns a random number below its argument, which is not zero.
     pub(crate) random: &'a mut dyn FnMut(u32) -> u32,
     /// Returns the host's route to an address.
-    pub(crate) route: &'a dyn Fn(IpAddr) -> Option<Route>,
+    pub(crate) route: &'a dyn Fn(IpAddr, IpAddr) -> Option<Route>,
     /// Takes whether a flow is UDP, and its ends. If the host's firewall refuses it, returns the command
     /// that opens the port.
     pub(crate) firewall: &'a dyn Fn(bool, [SocketAddr; 2]) -> Option<String>,
@@ -560,7 +560,7 @@ mod tests {
             memory: Memory::default(),
             now: 1,
             random: &mut |_| 0,
-            route: &|_| None,
+            route: &|_, _| None,
             firewall: &|_, _| None,
         };
         trace(input, &TraceRequest { from: from.into(), to: to.into(), ..Default::default() })

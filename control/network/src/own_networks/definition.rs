@@ -4,7 +4,7 @@ use chrono::{DateTime, Utc};
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use shoal_model::{MTU_OPTION, config_from, docker};
 
-use crate::error::{NetworkError, invalid, refused, unsupported};
+use crate::error::{NetworkError, invalid, refused};
 use crate::networks::{IPVLAN_MODE, MACVLAN_MODE, NetworkDefinition, NetworkDriver, PARENT};
 use crate::own_networks::addresses::AddressPool;
 use crate::own_networks::ipam::{Addresses, addresses};
@@ -143,7 +143,8 @@ fn check_parent(driver: NetworkDriver, key: &str, value: &str) -> Result<(), Net
         (NetworkDriver::Macvlan, MACVLAN_MODE) => &["bridge", "private", "vepa", PASSTHRU],
         (NetworkDriver::Ipvlan, IPVLAN_MODE) => &["l2", "l3", "l3s"],
         (NetworkDriver::Ipvlan, IPVLAN_FLAG) if !["", "bridge"].contains(&value) => {
-            return unsupported(&format!("the driver option {key}={value}"));
+            let why = "the interfaces of a parent always reach each other";
+            return refused(&format!("the driver option {key}={value}"), why);
         }
         _ => return Ok(()),
     };
@@ -200,7 +201,10 @@ fn check(request: &docker::NetworkCreateRequest) -> Result<NetworkDriver, Networ
             let reason = format!("only one instance of \"{driver}\" network is allowed");
             return Err(NetworkError::Forbidden(reason));
         }
-        driver => return unsupported(&format!("the network driver {driver:?}")),
+        driver => {
+            let why = "Shoal loads no network plugins; it has bridge, macvlan, ipvlan and overlay";
+            return refused(&format!("the network driver {driver:?}"), why);
+        }
     };
     let scope = request.scope.as_deref().unwrap_or_default();
     for (given, field) in [
@@ -208,7 +212,7 @@ fn check(request: &docker::NetworkCreateRequest) -> Result<NetworkDriver, Networ
         (request.ingress == Some(true), "Ingress for a bridge network"),
     ] {
         if given {
-            return unsupported(field);
+            return refused(field, "a bridge is a network of one node; services use an overlay");
         }
     }
     check_ipv4(request)?;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
 use shoal_model::docker;
 
-use crate::error::{NetworkError, invalid, refused, unsupported};
+use crate::error::{NetworkError, invalid, refused};
 use crate::networks::IpamChoices;
 use crate::own_networks::subnets::MAX_PREFIX;
 
@@ -18,14 +18,16 @@ pub(crate) struct Addresses {
     pub(crate) ipam: IpamChoices,
 }
 
+const WHY_OWN: &str = "Shoal assigns the addresses itself, by --subnet and --ip-range";
+
 /// Reads and checks them.
 pub(crate) fn addresses(ipam: docker::Ipam) -> Result<Addresses, NetworkError> {
     let driver = ipam.driver.unwrap_or_default();
     if !["", "default"].contains(&driver.as_str()) {
-        return unsupported(&format!("the IPAM driver {driver:?}"));
+        return refused(&format!("the IPAM driver {driver:?}"), WHY_OWN);
     }
     if ipam.options.as_ref().is_some_and(|options| !options.is_empty()) {
-        return unsupported("IPAM.Options (--ipam-opt)");
+        return refused("IPAM.Options (--ipam-opt)", WHY_OWN);
     }
     let mut all = Addresses::default();
     all.ipam.without_options = ipam.options.is_none();

@@ -1,6 +1,7 @@
 //! The host's firewall: keeps Shoal's rules in it, and finds the published ports that it closes.
 use super::{HostFirewall, Plane};
 use crate::{direct::direct, tables::NodeLinks};
+use ipnetwork::IpNetwork;
 use shoal_lb::{
     firewall_tags::{ASKED, TAGGED},
     model::Probe,
@@ -74,6 +75,14 @@ impl Plane {
 
     /// Blocks for 200 ms when it finds a port closed.
     pub fn firewall_health(&self) -> FirewallHealth {
+        let edge = self.desired.lock().node.masquerade.clone().unwrap_or_default();
+        let encrypted = edge.ipsec.into_iter().filter(|(_, is_encrypted)| *is_encrypted);
+        let subnets = encrypted.filter_map(|((to, length), _)| IpNetwork::new(to, length).ok());
+        let behind_ipsec = subnets.take(NodeHealth::MAX_ENTRIES).collect();
+        FirewallHealth { behind_ipsec, ..self.health_of_ports() }
+    }
+
+    fn health_of_ports(&self) -> FirewallHealth {
         if let Some(error) = self.firewall.lock().error.clone() {
             return FirewallHealth {
                 bypassed: Some(FirewallBypass::Failed(error)),
@@ -86,7 +95,8 @@ impl Plane {
         let is_direct = self.edge.xdp && !direct(&self.desired.lock().table).ports.is_empty();
         let closed = self.closed_ports();
         let program = if closed.is_empty() { FirewallProgram::Other } else { program() };
-        FirewallHealth { program, closed, bypassed: is_direct.then_some(FirewallBypass::Direct) }
+        let bypassed = is_direct.then_some(FirewallBypass::Direct);
+        FirewallHealth { program, closed, bypassed, ..FirewallHealth::default() }
     }
 
     fn closed_ports(&self) -> Vec<PortRange> {

@@ -21,6 +21,7 @@ pub(super) enum Change {
 pub(super) struct HostEvents {
     network: Option<Events>,
     firewall: Option<Events>,
+    ipsec: Option<Events>,
     next: Instant,
 }
 
@@ -29,10 +30,11 @@ impl HostEvents {
         let network = Events::of_network().inspect_err(
             |error| tracing::warn!(%error, "changes of the host's network are noticed late"),
         );
-        // A kernel without netfilter has no firewall.
+        // A kernel may have neither netfilter nor IPsec.
         HostEvents {
             network: network.ok(),
             firewall: Events::of_firewall().ok(),
+            ipsec: Events::of_ipsec().ok(),
             next: Instant::now(),
         }
     }
@@ -46,6 +48,7 @@ impl HostEvents {
         sleep_until(self.next).await;
         tokio::select! {
             () = changed(&self.network) => Change::Network,
+            () = changed(&self.ipsec) => Change::Network,
             () = changed(&self.firewall) => Change::Firewall,
         }
     }

@@ -12,7 +12,8 @@ use shoal_lb::{
 };
 use shoal_links::{
     HOST_VETH, HOST_VETH_ADDRESSES, HOST_VETH_PEER, InterfaceAddress, LinksError, NextHop,
-    RouteSource, Routes, TASKS_AT_HOST, Uplink, is_routed, local_ports,
+    RouteSource, Routes, TASKS_AT_HOST, Uplink, ipsec_destinations, is_routed, local_ports,
+    turn_off_lro,
 };
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -132,6 +133,15 @@ impl Plane {
         let interfaces = known.masquerade.as_ref().map(|known| &known.egress_interfaces);
         if moved || interfaces != Some(&masquerade.egress_interfaces) {
             let uplinks: Vec<&str> = links.uplinks.iter().map(String::as_str).collect();
+            for ifname in &uplinks {
+                match turn_off_lro(ifname) {
+                    Ok(false) => {}
+                    Ok(true) => tracing::info!(ifname, "turned large receive offload off"),
+                    Err(error) => {
+                        tracing::warn!(ifname, %error, "cannot turn large receive offload off");
+                    }
+                }
+            }
             let (outer, others) = (links.outer(), Vec::from_iter(links.others));
             self.with_lb(|lb| {
                 lb.attach_outgoing(&outer)?;
@@ -228,7 +238,9 @@ impl Plane {
             destination,
             address,
         };
+        let ipsec = ipsec_destinations(&addresses).into_iter();
         let masquerade = MasqueradeSettings {
+            ipsec: ipsec.map(|(to, is_encrypted)| ((to.ip(), to.prefix()), is_encrypted)).collect(),
             host_veth_ifindex,
             first_port,
             ports,

@@ -118,8 +118,12 @@ impl Plane {
             now: now(),
             random: &mut |bound| rand::random_range(0..bound.max(1)),
             // The packets of a trace fit every route.
-            route: &|to| {
-                route_to(to).map(|(ifindex, source)| Route { ifindex, source, mtu: usize::MAX })
+            route: &|from, to| {
+                route_to(from, to).map(|(ifindex, source)| Route {
+                    ifindex,
+                    source,
+                    mtu: usize::MAX,
+                })
             },
             firewall: &|udp, ends| firewall::refusal(&desired.node, udp, ends),
         };

@@ -2,8 +2,8 @@
 use super::{Contents, Prefix};
 use crate::{LbTable, MasqueradeSettings, Subnet};
 use shoal_maps::{
-    ASK_FIREWALL, Address, EgressInterface, EgressInterfaceKey, GATEWAY, LOCAL_ROUTE,
-    MAX_EGRESS_INTERFACES, MAX_SOURCES, Masquerade, NO_LINK_LOCAL, id, subnet_id,
+    ASK_FIREWALL, Address, EgressInterface, EgressInterfaceKey, GATEWAY, HAS_IPSEC, IPSEC,
+    LOCAL_ROUTE, MAX_EGRESS_INTERFACES, MAX_SOURCES, Masquerade, NO_LINK_LOCAL, id, subnet_id,
 };
 use std::collections::BTreeSet;
 
@@ -45,9 +45,14 @@ fn name_publishers(c: &mut Contents, table: &LbTable) {
 
 fn add_masquerade(c: &mut Contents, settings: &MasqueradeSettings) {
     c.routes.extend(settings.local.iter().map(|subnet| (prefix(subnet), LOCAL_ROUTE)));
+    let exempt = Address([0xff; 16]);
+    let ipsec = settings.ipsec.iter().map(|(to, is_encrypted)| {
+        ((IPSEC, prefix(to)), if *is_encrypted { Address::NONE } else { exempt })
+    });
+    let sources = settings.sources.iter();
+    let sources = sources.map(|s| ((s.ifindex, prefix(&s.destination)), s.address.into()));
     // Half of the map, so that old and new entries fit at once.
-    let sources = settings.sources.iter().take(MAX_SOURCES as usize / 2);
-    c.sources = sources.map(|s| ((s.ifindex, prefix(&s.destination)), s.address.into())).collect();
+    c.sources = ipsec.chain(sources).take(MAX_SOURCES as usize / 2).collect();
     let host = |v4| {
         let found = settings.behind_gateways.iter().find(|address| address.is_ipv4() == v4);
         found.map_or(Address::NONE, |address| (*address).into())
@@ -60,7 +65,8 @@ fn add_masquerade(c: &mut Contents, settings: &MasqueradeSettings) {
         first_port: settings.first_port,
         ports: settings.ports,
         flags: flag(settings.forbids_link_local, NO_LINK_LOCAL)
-            | flag(settings.asks_firewall, ASK_FIREWALL),
+            | flag(settings.asks_firewall, ASK_FIREWALL)
+            | flag(!settings.ipsec.is_empty(), HAS_IPSEC),
         pad: 0,
     };
     for interface in &settings.egress_interfaces {

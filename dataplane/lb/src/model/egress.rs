@@ -177,6 +177,7 @@ impl Run<'_> {
         if !is_forwarded(packet.destination) {
             return no_route();
         }
+        self.check_ipsec(packet.destination)?;
         let is_link_local = matches!(destination, IpAddr::V4(v4) if v4.is_link_local());
         if is_link_local && self.contents.masquerade.flags & NO_LINK_LOCAL != 0 {
             return dropped(DropReason::Internal, "the daemon has --allow-link-local=false");
@@ -186,7 +187,9 @@ impl Run<'_> {
             let why = "the node has lost the connection's address";
             return self.reset(packet, DropReason::NoFlow, why).map(Exit::Answered);
         }
-        let Some(route) = (self.context.route)(destination) else { return no_route() };
+        let Some(route) = (self.context.route)(ip(packet.source), destination) else {
+            return no_route();
+        };
         if let Some(mtu) = self.exceeds(packet, route.mtu) {
             return self.too_big(packet, mtu).map(Exit::Answered);
         }
@@ -209,8 +212,9 @@ impl Run<'_> {
         } else if flow.address != packet.destination
             && interface != self.contents.masquerade.host_veth_ifindex
         {
-            let route = (self.context.route)(ip(packet.destination));
+            let route = (self.context.route)(ip(packet.source), ip(packet.destination));
             let is_unchanged = self.contents.node_addresses.contains(&flow.address)
+                && self.check_ipsec(packet.destination).is_ok()
                 && time_to_live(packet) > 1
                 && route
                     .is_some_and(|route| route.ifindex == interface && packet.length <= route.mtu);

@@ -1,6 +1,9 @@
 //! The host's routes, which the caller looks up, and the subnets of Shoal's networks.
-use super::{Packet, run::Run};
-use shoal_maps::{Address, EgressInterface, EgressInterfaceKey, GATEWAY, LOCAL_ROUTE};
+use super::{Packet, Refusal, names::ip, packet::dropped, run::Run};
+use crate::contents::Prefix;
+use shoal_maps::{
+    Address, DropReason, EgressInterface, EgressInterfaceKey, GATEWAY, IPSEC, LOCAL_ROUTE,
+};
 use std::net::IpAddr;
 
 /// How the host reaches an address.
@@ -48,14 +51,31 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The entry of `ROUTES` with the longest prefix.
-    fn entry(&self, address: Address) -> Option<u32> {
-        let bits = u128::from_be_bytes(address.0);
-        let covers = |(length, prefix): &(u32, Address)| {
-            let differs = bits ^ u128::from_be_bytes(prefix.0);
-            *length == 0 || differs >> (128 - *length) == 0
-        };
-        let all = self.contents.routes.iter().filter(|(prefix, _)| covers(prefix));
-        all.max_by_key(|((length, _), _)| length).map(|(_, value)| *value)
+    /// Refuses an address to which the host encrypts its own packets by a policy of IPsec.
+    pub(crate) fn check_ipsec(&self, address: Address) -> Result<(), Refusal> {
+        let all = self.contents.sources.iter().take_while(|((ifindex, _), _)| *ifindex == IPSEC);
+        if longest(all.map(|((_, prefix), source)| (prefix, source)), address)
+            == Some(Address::NONE)
+        {
+            let why = format!("packets to {} would go past a policy of IPsec", ip(address));
+            return dropped(DropReason::Unroutable, why);
+        }
+        Ok(())
     }
+
+    fn entry(&self, address: Address) -> Option<u32> {
+        longest(self.contents.routes.iter(), address)
+    }
+}
+
+/// The value with the longest prefix of an address.
+fn longest<'a, T: Copy + 'a>(
+    all: impl Iterator<Item = (&'a Prefix, &'a T)>,
+    address: Address,
+) -> Option<T> {
+    let bits = u128::from_be_bytes(address.0);
+    let covering = all.filter(|((length, prefix), _)| {
+        *length == 0 || (bits ^ u128::from_be_bytes(prefix.0)) >> (128 - *length) == 0
+    });
+    covering.max_by_key(|((length, _), _)| length).map(|(_, value)| *value)
 }

@@ -14,8 +14,8 @@ pub struct RunContext<'a> {
     pub now: u64,
     /// Returns a random number below its argument, which is not zero.
     pub random: &'a mut dyn FnMut(u32) -> u32,
-    /// Returns the host's route to an address, as the kernel would.
-    pub route: &'a dyn Fn(IpAddr) -> Option<Route>,
+    /// Returns the host's route from a container's address to another one, as the kernel would.
+    pub route: &'a dyn Fn(IpAddr, IpAddr) -> Option<Route>,
     /// Names for the steps.
     pub names: &'a Names,
 }

@@ -104,6 +104,9 @@ impl<'a> Run<'a> {
         {
             return dropped(DropReason::SpoofedSource, "its source is this node's own address");
         }
+        if !itself {
+            self.check_ipsec(packet.source)?;
+        }
         if self.contents.masquerade.flags & ASK_FIREWALL != 0 && !itself {
             // The model goes on like the packet that has come back.
             self.step("the first packet of a connection: the host's firewall must admit it");

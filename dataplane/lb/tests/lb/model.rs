@@ -94,7 +94,7 @@ fn at(text: &str) -> SocketAddr {
 
 fn ask(memory: &mut Memory, program: Program, ifindex: u32, probe: Probe) -> Trace {
     let (contents, names) = node();
-    let context = RunContext { now: 0, random: &mut |_| 0, route: &|_| None, names: &names };
+    let context = RunContext { now: 0, random: &mut |_| 0, route: &|_, _| None, names: &names };
     let bytes = probe.ethernet().unwrap();
     let arrival = Arrival { program, ifindex, bytes, vlan: None, socket: None };
     handle(&contents, memory, context, arrival)
@@ -149,7 +149,7 @@ fn the_least_loaded_backend_replaces_two_ejected_candidates() {
     memory
         .stats
         .insert(id("w4"), BackendStats { connections: 9, active: 2, ..BackendStats::default() });
-    let context = RunContext { now: 0, random: &mut |_| 0, route: &|_| None, names: &names };
+    let context = RunContext { now: 0, random: &mut |_| 0, route: &|_, _| None, names: &names };
     let bytes = Probe::TcpSyn(at("10.0.1.4:4000"), at("10.0.1.2:80")).ethernet().unwrap();
     let arrival =
         Arrival { program: Program::FromContainer, ifindex: 7, bytes, vlan: None, socket: None };
@@ -176,7 +176,7 @@ fn the_host_gets_packets_of_a_container_to_which_it_has_a_route_but_for_publishe
     let container = Address::from(at("10.0.1.4:0").ip());
     contents.endpoints.get_mut(&container).unwrap().flags = HOST_ROUTE;
     let ask = |probe: Probe| {
-        let context = RunContext { now: 0, random: &mut |_| 0, route: &|_| None, names: &names };
+        let context = RunContext { now: 0, random: &mut |_| 0, route: &|_, _| None, names: &names };
         let bytes = probe.ethernet().unwrap();
         let (program, ifindex) = (Program::FromContainer, 7);
         let arrival = Arrival { program, ifindex, bytes, vlan: None, socket: None };
@@ -216,7 +216,7 @@ fn a_call_to_a_vip_is_explained_and_a_refused_one_names_its_error() {
     let (contents, names) = node();
     let connect = |netns_cookie| -> Answer {
         let mut memory = Memory::default();
-        let context = RunContext { now: 0, random: &mut |_| 0, route: &|_| None, names: &names };
+        let context = RunContext { now: 0, random: &mut |_| 0, route: &|_, _| None, names: &names };
         let mut socket = Socket { netns_cookie, protocol: 6, ..Socket::default() };
         let address = IpAddr::from([10, 0, 1, 2]).into();
         let port = 80_u16.to_be_bytes();

@@ -276,8 +276,8 @@ impl Comparison<'_> {
 }
 
 /// The kernel's route. The uplink is the only interface that has any.
-fn route(to: IpAddr) -> Option<Route> {
-    shoal_links::route_to(to).map(|(ifindex, source)| Route { ifindex, source, mtu: 1_500 })
+fn route(from: IpAddr, to: IpAddr) -> Option<Route> {
+    shoal_links::route_to(from, to).map(|(ifindex, source)| Route { ifindex, source, mtu: 1_500 })
 }
 
 fn pick<'a, T>(from: &'a [T], which: &Index) -> Option<&'a T> {

@@ -102,7 +102,7 @@ impl Scene {
         };
         let (mut memory, names) = (self.kernel.memory(), Names::default());
         let seen = self.send(from, &bytes);
-        let context = RunContext { now: 0, random: &mut |_| 0, route: &|_| None, names: &names };
+        let context = RunContext { now: 0, random: &mut |_| 0, route: &|_, _| None, names: &names };
         let arrival = Arrival { program, ifindex, bytes, vlan: None, socket: None };
         let trace = handle(&self.kernel.contents, &mut memory, context, arrival);
         let nodes = seen.iter().filter(|(port, _)| *port == Port::Tunnel).count();

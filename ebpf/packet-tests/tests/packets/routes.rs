@@ -59,6 +59,23 @@ in_both_families! {
         bench.expect_refusal(&Frame::tcp((f.app(2), 4_000), to), DropReason::Unroutable);
         bench.run(&Frame::udp((f.app(2), 4_000), to)).redirected();
     }
+    fn a_rule_for_a_containers_address_leads_its_packets_alone_into_a_vpn(f) {
+        let mut bench = bench(f, 100);
+        add_vpn(&mut bench, f);
+        ip_of(f, "rule del lookup 52");
+        ip_of(f, &format!("rule add from {} lookup 52", f.app(3)));
+        let (from, to) = ((f.app(2), 4_000), (far(f), 443));
+        assert_eq!(bench.run(&Frame::syn(from, to, 1_380)).redirected().source.ip(), f.outside(1));
+        ip_of(f, &format!("rule add from {} lookup 52", f.app(2)));
+        let from = (f.app(2), 4_001);
+        assert_eq!(bench.run(&Frame::syn(from, to, 1_380)).redirected().source.ip(), second(f));
+        // Only the VPN has so small an MTU.
+        let large = bench.run(&Frame { payload: vec![0; 1_300], ..Frame::tcp(from, to) });
+        assert!(matches!(large.redirected().kind, Kind::Icmp { .. }));
+        ip_of(f, &format!("rule add from {} prohibit", f.app(2)));
+        bench.expect_refusal(&Frame::tcp(from, to), DropReason::Unroutable);
+        bench.expect_refusal(&Frame::udp(from, to), DropReason::Unroutable);
+    }
     fn a_packet_has_the_source_address_of_its_route(f) {
         let mut bench = bench(f, 100);
         add_address(second(f), f.bits(), "two");

@@ -15,15 +15,20 @@ const MAX_MTU: u32 = 65_535;
 /// effect, in order. Docker's overlay driver ignores options that it does not know.
 pub(super) fn check(request: &docker::NetworkCreateRequest) -> Result<BTreeSet<String>, ApiError> {
     let name = &request.name;
-    let unsupported = |what: &str| {
-        let text = format!("network {name}: {what} is not supported in this version");
-        Err(ApiError::bad(text))
+    let unsupported = |what: &str, why: &str| {
+        Err(ApiError::bad(format!("network {name}: {what} is not supported: {why}")))
     };
     if let Some(scope) = request.scope.as_deref().filter(|s| !["", "swarm"].contains(s)) {
-        return unsupported(&format!("the scope {scope:?} for an overlay network"));
+        return unsupported(
+            &format!("the scope {scope:?} for an overlay network"),
+            "it spans the cluster",
+        );
     }
     if config_from(request).is_some() {
-        return unsupported("copying a configuration (ConfigFrom)");
+        return unsupported(
+            "copying a configuration (ConfigFrom)",
+            "all nodes share an overlay's settings",
+        );
     }
     if request.enable_ipv4 == Some(false) {
         return Err(ApiError::bad("IPv4 cannot be disabled in a Swarm scoped network"));
@@ -46,7 +51,10 @@ pub(super) fn check(request: &docker::NetworkCreateRequest) -> Result<BTreeSet<S
     let Some(ipam) = &request.ipam else { return Ok(warnings) };
     let driver = ipam.driver.as_deref().unwrap_or_default();
     if !["", "default"].contains(&driver) {
-        return unsupported(&format!("the IPAM driver {driver:?}"));
+        return unsupported(
+            &format!("the IPAM driver {driver:?}"),
+            "the managers assign the addresses",
+        );
     }
     for key in ipam.options.iter().flatten().map(|(key, _)| key) {
         warnings.insert(format!("the IPAM option {key} has no effect"));
