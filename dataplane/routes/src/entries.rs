@@ -1,0 +1,69 @@
+//! What a node's proxy is given.
+use crate::{RouteTable, Settings};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, fmt, net::IpAddr, sync::Arc};
+use zeroize::Zeroizing;
+
+/// All that the leader gives to the proxies, by keys that mean nothing to them.
+pub type Entries = BTreeMap<String, Arc<Entry>>;
+
+/// One part of that, which changes by itself.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Entry {
+    /// The settings, and the routes that were made with them.
+    Routes(Box<(Settings, RouteTable)>),
+    /// A certificate. Of several for one name, that with the highest rank is served.
+    Certificate {
+        /// Its names in lower case, with `*.` before wildcards.
+        names: Vec<String>,
+        /// Its rank.
+        rank: i64,
+        /// Chain and key.
+        pem: KeyedChain,
+    },
+    /// The answer at `/.well-known/acme-challenge/TOKEN`.
+    HttpChallenge {
+        /// The token.
+        token: String,
+        /// The body.
+        answer: String,
+    },
+    /// The certificate for handshakes with the protocol `acme-tls/1`.
+    AlpnChallenge {
+        /// The name that is proved.
+        name: String,
+        /// Certificate and key.
+        pem: KeyedChain,
+    },
+}
+
+/// A chain of certificates and its private key, in PEM.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyedChain {
+    /// The chain, the server's certificate first.
+    pub chain: String,
+    /// The key.
+    pub key: Zeroizing<String>,
+}
+
+impl fmt::Debug for KeyedChain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyedChain").finish_non_exhaustive()
+    }
+}
+
+/// The tasks of the services that the proxy connects to, by the services' ids.
+pub type Backends = BTreeMap<String, ServiceTasks>;
+
+/// The tasks of one service.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceTasks {
+    /// Name of the service.
+    pub name: String,
+    /// The addresses of those that serve, by their ids.
+    pub serving: BTreeMap<String, IpAddr>,
+    /// Whether it has others, which start or stop. Then a request is worth holding while none serves.
+    pub is_changing: bool,
+}

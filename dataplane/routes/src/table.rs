@@ -1,0 +1,297 @@
+//! The routes of the cluster, with all names resolved. What is in here has been checked.
+use ipnetwork::IpNetwork;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// All routes.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouteTable {
+    /// Routers for HTTP, the highest priority first.
+    pub routers: Vec<Router>,
+    /// Routers for TCP, the highest priority first.
+    pub tcp_routers: Vec<TcpRouter>,
+    /// Where requests go, by name. Traefik calls them services.
+    pub pools: BTreeMap<String, Pool>,
+    /// For each service whose tasks the proxy connects to: the id of the network, by the service's id.
+    pub networks: BTreeMap<String, String>,
+    /// The certificates that resolvers are to get.
+    pub certificates: Vec<WantedCertificate>,
+    /// Labels that were not understood, and conflicts.
+    pub problems: Vec<Problem>,
+}
+
+/// A router for HTTP. A router of the labels may become several, which differ in entry points and TLS.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Router {
+    /// Its name.
+    pub name: String,
+    /// Name of the service that defines it, or `file`.
+    pub origin: String,
+    /// Its rule.
+    pub rule: String,
+    /// Its priority.
+    pub priority: i64,
+    /// Names of its entry points; never empty.
+    pub entry_points: Vec<String>,
+    /// Whether it takes requests over TLS, or else plain ones.
+    pub tls: bool,
+    /// Its middlewares by name, in their order, with chains unfolded.
+    pub middlewares: Vec<(String, Middleware)>,
+    /// Key in [`RouteTable::pools`]. `None`: what the middlewares do not answer gets 418, as at `noop@internal`.
+    pub pool: Option<String>,
+    /// Why it is closed. Its requests get 404, and go to no other router.
+    pub closed: Option<String>,
+}
+
+/// A router for TCP.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TcpRouter {
+    /// Its name.
+    pub name: String,
+    /// Name of the service that defines it, or `file`.
+    pub origin: String,
+    /// Its rule.
+    pub rule: String,
+    /// Its priority.
+    pub priority: i64,
+    /// Names of its entry points; never empty.
+    pub entry_points: Vec<String>,
+    /// What it does with TLS.
+    pub tls: TcpTls,
+    /// A client must be in each of these lists.
+    pub allowed: Vec<Vec<IpNetwork>>,
+    /// Key in [`RouteTable::pools`]. `None`: it is closed, and so are its connections.
+    pub pool: Option<String>,
+}
+
+/// What a router for TCP does with TLS.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TcpTls {
+    /// It takes connections without TLS.
+    #[default]
+    None,
+    /// The proxy ends it.
+    Terminate,
+    /// The task ends it.
+    Passthrough,
+}
+
+/// The servers that share a route's requests.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Pool {
+    /// Its servers.
+    pub servers: Vec<Server>,
+    /// What they speak.
+    pub scheme: Scheme,
+    /// Whether they get their own address as `Host`, and not the client's header.
+    pub replaces_host: bool,
+    /// The cookie that keeps a client at its task.
+    pub sticky: Option<Cookie>,
+    /// The proxy's own check of each server.
+    pub health_check: Option<HealthCheck>,
+}
+
+/// One server, or the tasks of a service.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Server {
+    /// The tasks of a service.
+    Tasks {
+        /// Id of the service.
+        service: String,
+        /// Their port.
+        port: u16,
+    },
+    /// A server outside the cluster.
+    Outside {
+        /// Its name or address.
+        host: String,
+        /// Its port.
+        port: u16,
+    },
+}
+
+/// A protocol of servers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Scheme {
+    /// HTTP/1.1.
+    #[default]
+    Http,
+    /// HTTP/1.1 or HTTP/2, over TLS.
+    Https,
+    /// HTTP/2 without TLS.
+    H2c,
+}
+
+/// A cookie that names a task.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Cookie {
+    /// Its name.
+    pub name: String,
+    /// What follows its value in `Set-Cookie`, such as `; Path=/; Secure`.
+    pub attributes: String,
+}
+
+/// Requests by which the proxy checks a server.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealthCheck {
+    /// Path and query.
+    pub path: String,
+    /// The port, if it is another one.
+    pub port: Option<u16>,
+    /// The header `Host`, if it is not the server's address.
+    pub host: Option<String>,
+    /// The status that counts as healthy. `None`: 200 to 399.
+    pub status: Option<u16>,
+    /// Time between two requests.
+    pub interval_ms: u64,
+    /// Time for an answer.
+    pub timeout_ms: u64,
+}
+
+/// A step between a router and its pool. Each does what Traefik's of that name does.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Middleware {
+    /// Sets headers. An empty value removes one.
+    Headers {
+        /// Those of the request.
+        request: Vec<(String, String)>,
+        /// Those of the response.
+        response: Vec<(String, String)>,
+        /// Further ones of responses over TLS.
+        secure_response: Vec<(String, String)>,
+    },
+    /// Asks for a password.
+    BasicAuth {
+        /// Names, with hashes as `htpasswd` writes them: bcrypt, apr1 or SHA-1.
+        users: Vec<(String, String)>,
+        /// The realm.
+        realm: String,
+        /// Whether the task does not get the password.
+        removes_header: bool,
+        /// A header in which it gets the user's name.
+        user_header: Option<String>,
+    },
+    /// Asks another server whether a request may pass.
+    ForwardAuth {
+        /// Key of that server in [`RouteTable::pools`].
+        pool: String,
+        /// The header `Host` for it.
+        host: String,
+        /// Path and query there.
+        path: String,
+        /// Whether it gets the request's forwarding headers, and not new ones.
+        trusts_forwarded: bool,
+        /// Headers of the request that it gets. Empty: all.
+        request_headers: Vec<String>,
+        /// Headers of its answer that replace the request's.
+        response_headers: Vec<String>,
+        /// An expression for the names of further ones.
+        response_headers_regex: Option<String>,
+    },
+    /// Admits only these clients.
+    IpAllowList {
+        /// Their subnets.
+        ranges: Vec<IpNetwork>,
+        /// If not 0, the client is the entry of `X-Forwarded-For` at this place from the right.
+        depth: usize,
+    },
+    /// Redirects to another scheme.
+    RedirectScheme {
+        /// The scheme.
+        scheme: String,
+        /// The port there, if it is not the usual one.
+        port: Option<u16>,
+        /// Whether the redirection is permanent.
+        permanent: bool,
+    },
+    /// Redirects URLs that match.
+    RedirectRegex {
+        /// The expression.
+        regex: String,
+        /// The new URL, with `${1}` for groups.
+        replacement: String,
+        /// Whether the redirection is permanent.
+        permanent: bool,
+    },
+    /// Removes the first of these prefixes that the path has.
+    StripPrefix(Vec<String>),
+    /// The same, by expressions.
+    StripPrefixRegex(Vec<String>),
+    /// Puts this before the path.
+    AddPrefix(String),
+    /// Replaces paths that match.
+    ReplacePathRegex {
+        /// The expression.
+        regex: String,
+        /// The new path, with `${1}` for groups.
+        replacement: String,
+    },
+    /// Compresses responses.
+    Compress {
+        /// Shorter ones stay as they are.
+        min_bytes: u64,
+        /// Content types that stay as they are.
+        excluded: Vec<String>,
+    },
+    /// Refuses larger bodies. 0 is no limit.
+    Buffering {
+        /// Bytes of a request.
+        max_request: u64,
+        /// Bytes of a response.
+        max_response: u64,
+    },
+    /// Replaces the bodies of errors by pages of another server.
+    Errors {
+        /// First and last status of each range.
+        statuses: Vec<(u16, u16)>,
+        /// Key of that server in [`RouteTable::pools`].
+        pool: String,
+        /// Path and query there, with `{status}` and `{url}`.
+        query: String,
+    },
+    /// Limits each client's requests, on each node.
+    RateLimit {
+        /// Requests in a period. 0 is no limit.
+        average: u64,
+        /// The period.
+        period_ms: u64,
+        /// Requests at once.
+        burst: u64,
+    },
+    /// Tries other tasks while none has answered.
+    Retry {
+        /// Attempts in all.
+        attempts: u32,
+        /// The first pause, which doubles.
+        interval_ms: u64,
+    },
+}
+
+/// A certificate that a resolver is to get.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct WantedCertificate {
+    /// Name of the resolver.
+    pub resolver: String,
+    /// Its names in lower case, the main one first.
+    pub names: Vec<String>,
+}
+
+/// Something that keeps a route from working as it was meant.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Problem {
+    /// Name of the service or config.
+    pub origin: String,
+    /// What is wrong, with the label, and what follows from it.
+    pub what: String,
+}
