@@ -1,1 +1,76 @@
-//! Certificates of the HTTP proxy.
+//! Certificates of the HTTP proxy: ordered by ACME, signed by a CA of the cluster's, or taken from
+//! secrets. `docs/design/certificates.md` has the rules.
+//!
+//! All state is in [`Records`], which the cluster stores. The leader calls [`run`], which keeps a
+//! tokio task for each open order and one for look-ups; they end when it is dropped. The other
+//! functions are pure, and so are the modules `needs`, `covers`, `plan`, `retry` and `status`.
+#![forbid(unsafe_code)]
+
+mod account;
+mod authority;
+mod covers;
+mod dns;
+mod names;
+mod needs;
+mod order;
+mod pem;
+mod plan;
+mod proofs;
+mod records;
+mod retry;
+mod status;
+mod store;
+mod survey;
+mod task;
+mod web;
+
+pub use records::{entries, imported, own_root};
+pub use status::statuses;
+pub use task::run;
+
+use shoal_routes::{Settings, WantedCertificate};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use zeroize::Zeroizing;
+
+/// A stored piece of JSON, of less than 400 KB. Also the content of a secret.
+pub type Record = Zeroizing<Vec<u8>>;
+
+/// All records, by keys of at most 200 printable ASCII characters.
+pub type Records = BTreeMap<String, Arc<Record>>;
+
+/// The label of secrets that hold a chain and its key in PEM.
+pub const OWN_LABEL: &str = "shoal.http.certificate";
+
+/// What the cluster asks for.
+#[derive(Clone, PartialEq, Default)]
+pub struct Inputs {
+    /// The proxy's settings.
+    pub settings: Settings,
+    /// What the routes want.
+    pub wanted: Vec<WantedCertificate>,
+    /// The contents of the secrets with [`OWN_LABEL`], by their names.
+    pub own: BTreeMap<String, Arc<Record>>,
+    /// The addresses of the nodes with the proxy.
+    pub node_addresses: Vec<IpAddr>,
+}
+
+/// The cluster, as its leader sees it.
+#[async_trait::async_trait]
+pub trait Cluster: Send + Sync + 'static {
+    /// The records, with the effect of every `put` that has returned.
+    fn records(&self) -> Records;
+
+    /// Writes or removes a record, durably. An error means that the leadership may be lost.
+    async fn put(&self, key: &str, record: Option<Record>) -> Result<(), String>;
+
+    /// Returns when all proxies that are up serve what the records say now, or after a bound.
+    async fn published(&self);
+
+    /// The content of a secret.
+    fn secret(&self, name: &str) -> Option<Record>;
+}
+
+// All times in this crate are seconds since 1970, and spans are seconds.
+const MINUTE: i64 = 60;
+const HOUR: i64 = 60 * MINUTE;
+const DAY: i64 = 24 * HOUR;

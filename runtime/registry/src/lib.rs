@@ -44,3 +44,4 @@ pub use pull::{PullRequest, Pulled, Puller};
 pub use push::{PushRequest, Pushed, Pusher};
 pub use registries::Registries;
 pub use search::SearchResult;
+pub use tls::tls_trusting;

@@ -25,6 +25,12 @@ pub(crate) fn config(certificates: Certificates, check: bool) -> Result<ClientCo
     }
 }
 
+/// TLS to any server, as to a registry with these CA certificates. They are trusted besides the
+/// host's, and one of them may be the server's own.
+pub fn tls_trusting(authorities: Vec<CertificateDer<'static>>) -> Result<ClientConfig, Error> {
+    config(Certificates { authorities, own: None }, true)
+}
+
 /// The host's trusted CA certificates, read once: this takes some milliseconds.
 fn system_roots() -> &'static RootCertStore {
     static ROOTS: OnceLock<RootCertStore> = OnceLock::new();

@@ -1,0 +1,114 @@
+//! The tasks' way to the cluster: records, secrets and the clock.
+use crate::{
+    Cluster,
+    needs::Need,
+    records::{Managed, Stored},
+};
+use std::{sync::Arc, time::Duration};
+use tokio::sync::{Mutex, MutexGuard};
+use zeroize::Zeroizing;
+
+/// The pause before a write is tried again.
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) fn now() -> i64 {
+    time::OffsetDateTime::now_utc().unix_timestamp()
+}
+
+pub(crate) struct Store {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    /// Held from reading a record to writing it.
+    writing: Mutex<()>,
+    /// Held while an account is looked for and made, so that orders share one.
+    pub(crate) registering: Mutex<()>,
+}
+
+impl Store {
+    pub(crate) fn new(cluster: Arc<dyn Cluster>) -> Self {
+        Self { cluster, writing: Mutex::default(), registering: Mutex::default() }
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<Stored> {
+        Stored::read(self.cluster.records().get(key)?)
+    }
+
+    pub(crate) fn managed(&self, key: &str) -> Option<Managed> {
+        match self.get(key)? {
+            Stored::Managed(managed) => Some(*managed),
+            _ => None,
+        }
+    }
+
+    /// Returns when no write is under way, and lets none begin.
+    pub(crate) async fn still(&self) -> MutexGuard<'_, ()> {
+        self.writing.lock().await
+    }
+
+    pub(crate) async fn put(&self, key: &str, stored: Option<&Stored>) {
+        let _writing = self.still().await;
+        self.write(key, stored).await;
+    }
+
+    /// Changes a record if it exists, and writes it if it differs then.
+    pub(crate) async fn change(&self, key: &str, change: impl FnOnce(&mut Managed)) {
+        self.update(key, None, change).await;
+    }
+
+    /// Changes the record of a need, which it makes if there is none.
+    pub(crate) async fn change_for(&self, need: &Need, change: impl FnOnce(&mut Managed)) {
+        let (resolver, names) = (need.resolver.clone(), need.names.clone());
+        let new = Managed { resolver, names, ..Managed::default() };
+        self.update(&need.key, Some(new), change).await;
+    }
+
+    async fn update(&self, key: &str, new: Option<Managed>, change: impl FnOnce(&mut Managed)) {
+        let _writing = self.still().await;
+        let before = self.managed(key);
+        let Some(mut record) = before.clone().or(new) else { return };
+        change(&mut record);
+        if before.as_ref() != Some(&record) {
+            self.write(key, Some(&Stored::Managed(Box::new(record)))).await;
+        }
+    }
+
+    /// Tries until it works, since giving up would lose an order. If the leadership is lost, the
+    /// caller is dropped.
+    async fn write(&self, key: &str, stored: Option<&Stored>) {
+        let mut has_warned = false;
+        while let Err(error) = self.cluster.put(key, stored.map(Stored::write)).await {
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(key, %error, "cannot store a record of the certificates");
+            }
+            tokio::time::sleep(WRITE_PAUSE).await;
+        }
+    }
+
+    /// The text of a secret, without what editors and `echo` put around it.
+    pub(crate) fn secret(&self, name: &str) -> Result<Zeroizing<String>, String> {
+        let bytes =
+            self.cluster.secret(name).ok_or_else(|| format!("there is no secret {name}"))?;
+        let text = str::from_utf8(&bytes).map_err(|_| format!("secret {name} is not UTF-8"))?;
+        Ok(Zeroizing::new(text.trim_start_matches('\u{feff}').trim().to_owned()))
+    }
+
+    /// The key that a secret has in base64, of either alphabet.
+    pub(crate) fn secret_key(&self, name: &str) -> Result<Zeroizing<Vec<u8>>, String> {
+        use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
+        let text = self.secret(name)?;
+        let mut plain = Zeroizing::new(Vec::with_capacity(text.len()));
+        plain.extend(unquoted(&text).bytes().filter_map(|byte| match byte {
+            b'-' => Some(b'+'),
+            b'_' => Some(b'/'),
+            b'=' | b' ' | b'\r' | b'\n' => None,
+            other => Some(other),
+        }));
+        let key = BASE64_STANDARD_NO_PAD.decode(&*plain).ok().filter(|key| !key.is_empty());
+        key.map(Zeroizing::new).ok_or_else(|| format!("secret {name} is not a key in base64"))
+    }
+}
+
+/// The text without a pair of quotes around it.
+pub(crate) fn unquoted(text: &str) -> &str {
+    let within = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
+    within('"').or_else(|| within('\'')).unwrap_or(text)
+}

@@ -1,0 +1,59 @@
+//! HTTP to CAs and DNS providers.
+use crate::store::now;
+use bytes::Bytes;
+use http::{HeaderMap, header::RETRY_AFTER};
+use reqwest::{Client, RequestBuilder, Url, redirect::Policy};
+use rustls::pki_types::{CertificateDer, pem::PemObject};
+use std::{net::IpAddr, time::Duration};
+use time::{OffsetDateTime, format_description::well_known::Rfc2822};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a request with its answer.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Most bytes of an answer. A longer one is an error.
+const MAX_ANSWER: usize = 1 << 20;
+
+/// A client for the server of `url`, which trusts the host's roots and these. It uses the proxies of
+/// the environment, except for a server on this host.
+pub(crate) fn client(url: &str, roots: Option<&str>) -> Result<Client, String> {
+    let parsed = Url::parse(url).ok().filter(|_| url.parse::<http::Uri>().is_ok());
+    let parsed = parsed.ok_or_else(|| format!("{url} is not a URL"))?;
+    let roots = roots.unwrap_or_default().replace('\u{feff}', "");
+    let roots = CertificateDer::pem_slice_iter(roots.as_bytes()).collect::<Result<_, _>>();
+    let roots = roots.map_err(|error| format!("the resolver's roots are not PEM: {error}"))?;
+    let mut builder = Client::builder()
+        .tls_backend_preconfigured(shoal_registry::tls_trusting(roots).map_err(|e| e.to_string())?)
+        .user_agent("shoal")
+        .redirect(Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(TIMEOUT);
+    let host = crate::names::clean(parsed.host_str().unwrap_or_default());
+    if host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback()) {
+        builder = builder.no_proxy();
+    }
+    builder.build().map_err(|error| shoal_common::chain(&error))
+}
+
+/// Sends a request and reads the whole answer, whatever its status is.
+pub(crate) async fn send(request: RequestBuilder) -> Result<http::Response<Bytes>, String> {
+    let failed = |error: reqwest::Error| shoal_common::chain(&error);
+    let mut response = request.send().await.map_err(failed)?;
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        if body.len() + chunk.len() > MAX_ANSWER {
+            return Err(format!("{} answers with more than {MAX_ANSWER} bytes", response.url()));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    let mut whole = http::Response::new(Bytes::from(body));
+    *whole.status_mut() = response.status();
+    *whole.headers_mut() = std::mem::take(response.headers_mut());
+    Ok(whole)
+}
+
+/// The seconds that `Retry-After` asks for, as a number or by a date.
+pub(crate) fn retry_after(headers: &HeaderMap) -> Option<i64> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    let by_date = || Some(OffsetDateTime::parse(text, &Rfc2822).ok()?.unix_timestamp() - now());
+    text.parse().ok().or_else(by_date).map(|seconds: i64| seconds.max(0))
+}
