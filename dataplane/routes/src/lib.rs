@@ -1,11 +1,23 @@
 //! What the HTTP proxy routes by: the cluster's settings, the routes that services' labels ask for, and
 //! the rules that select one. Pure.
+mod compile;
+mod constraints;
 mod entries;
+mod explanation;
+mod matcher;
 mod overview;
+mod patterns;
+mod request;
+mod rule;
 mod settings;
 mod table;
+mod values;
 
+pub use compile::{ServiceLabels, ServiceNetwork, check_own_labels, compile};
 pub use entries::*;
+pub use explanation::*;
+pub use matcher::Matcher;
 pub use overview::*;
+pub use request::{BadPath, Request, clean_host, clean_path};
 pub use settings::*;
 pub use table::*;

@@ -1,4 +1,5 @@
 //! The settings of the proxy, which hold for the whole cluster. They are stored, so a field is never renamed.
+use crate::{constraints::Constraints, values};
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,6 +32,123 @@ pub struct Settings {
 
 /// Name of the resolver for `shoal.http.host`.
 pub const DEFAULT_RESOLVER: &str = "default";
+
+/// The ACME directory of Let's Encrypt.
+pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+/// Entry points of a cluster. More are refused.
+const MAX_ENTRY_POINTS: usize = 64;
+
+impl Settings {
+    /// `web` at port 80, `websecure` at 443, and certificates from Let's Encrypt by HTTP-01.
+    pub fn usual() -> Self {
+        let at = |name: &str, port| (name.to_owned(), EntryPoint { port, ..EntryPoint::default() });
+        let resolver = Resolver { directory: Some(LETS_ENCRYPT.to_owned()), ..Resolver::default() };
+        Self {
+            entry_points: [at("web", 80), at("websecure", 443)].into(),
+            resolvers: [(DEFAULT_RESOLVER.to_owned(), resolver)].into(),
+            ..Self::default()
+        }
+    }
+
+    /// Checks that the settings can work, as far as they alone tell.
+    ///
+    /// # Errors
+    ///
+    /// With a sentence that names the first setting that is wrong.
+    pub fn check(&self) -> Result<(), String> {
+        if !(1..=MAX_ENTRY_POINTS).contains(&self.entry_points.len()) {
+            return Err(format!("the proxy needs 1 to {MAX_ENTRY_POINTS} entry points"));
+        }
+        for (name, point) in &self.entry_points {
+            let checked = check_name(name).and_then(|()| self.check_entry_point(name, point));
+            checked.map_err(|cause| format!("entry point {name:?}: {cause}"))?;
+        }
+        for (name, resolver) in &self.resolvers {
+            let checked = check_name(name).and_then(|()| resolver.check());
+            checked.map_err(|cause| format!("resolver {name:?}: {cause}"))?;
+        }
+        if self.node_label.as_ref().is_some_and(|label| label.split('=').next() == Some("")) {
+            return Err("the label of the nodes has no key".to_owned());
+        }
+        let constraints = Constraints::parse(self.constraints.as_deref().unwrap_or_default());
+        constraints.map(drop).map_err(|cause| format!("constraints: {cause}"))
+    }
+
+    fn check_entry_point(&self, name: &str, point: &EntryPoint) -> Result<(), String> {
+        if point.port == 0 {
+            return Err("it has no port".to_owned());
+        }
+        let mut others = self.entry_points.iter().filter(|(other, _)| *other != name);
+        if let Some((other, _)) = others.find(|(_, other)| other.port == point.port) {
+            return Err(format!("{other:?} has port {} too", point.port));
+        }
+        if let Some(resolver) = point.resolver.as_ref().filter(|r| !self.resolvers.contains_key(*r))
+        {
+            return Err(format!("there is no resolver {resolver:?}"));
+        }
+        let mut last = point;
+        for _ in 0..self.entry_points.len() {
+            let Some(to) = &last.redirect_to else { return Ok(()) };
+            last = (self.entry_points.get(to))
+                .ok_or_else(|| format!("there is no entry point {to:?} to redirect to"))?;
+        }
+        Err("its redirections go in a circle".to_owned())
+    }
+}
+
+impl Resolver {
+    fn check(&self) -> Result<(), String> {
+        let url = |text: &String| match text.parse::<http::Uri>() {
+            Ok(url) if matches!(url.scheme_str(), Some("https" | "http")) => Ok(()),
+            _ => Err(format!("{text:?} is no URL with https://")),
+        };
+        let server = |text: &String| match text.rsplit_once(':') {
+            Some((host, port)) if !host.is_empty() && values::port(port).is_ok() => Ok(()),
+            _ => Err(format!("the name server {text:?} is not ADDRESS:PORT")),
+        };
+        let given = |text: &str, what: &str| {
+            if text.is_empty() { Err(format!("it lacks {what}")) } else { Ok(()) }
+        };
+        self.directory.iter().try_for_each(url)?;
+        self.name_servers.iter().try_for_each(server)?;
+        if let Some(email) = self.email.as_ref().filter(|email| !email.contains('@')) {
+            return Err(format!("{email:?} is no e-mail address"));
+        }
+        if self.roots.as_ref().is_some_and(|pem| !pem.contains("-----BEGIN CERTIFICATE-----")) {
+            return Err("its roots are no certificates in PEM".to_owned());
+        }
+        if let Some((id, secret)) = &self.external_account {
+            given(id, "the key id of its external account")?;
+            given(secret, "the secret of its external account")?;
+        }
+        match &self.challenge {
+            Challenge::Http | Challenge::TlsAlpn => Ok(()),
+            Challenge::Rfc2136 { server: primary, key, algorithm, secret } => {
+                server(primary)?;
+                given(key, "the name of its TSIG key")?;
+                given(algorithm, "the algorithm of its TSIG key")?;
+                given(secret, "the secret with its TSIG key")
+            }
+            Challenge::Cloudflare { secret, api } => {
+                api.iter().try_for_each(url)?;
+                given(secret, "the secret with its token")
+            }
+            Challenge::Command { program, .. } if program.starts_with('/') => Ok(()),
+            Challenge::Command { program, .. } => Err(format!("{program:?} is no absolute path")),
+        }
+    }
+}
+
+/// Labels list these names with commas between them, and logs and metrics show them.
+fn check_name(name: &str) -> Result<(), String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if (1..=64).contains(&name.len()) && name.bytes().all(is_allowed) {
+        Ok(())
+    } else {
+        Err("a name has 1 to 64 letters, digits, dashes, dots and underscores".to_owned())
+    }
+}
 
 /// A TCP port of the proxy.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

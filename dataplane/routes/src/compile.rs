@@ -1,0 +1,58 @@
+//! From labels, configs and settings to the table of routes.
+//!
+//! `source` and `files` sort keys by what they define. `middlewares`, `pools` and `routers` read
+//! them, `definitions` joins the names of the whole cluster, and `builder` looks them up.
+mod builder;
+mod certificates;
+mod claims;
+mod definitions;
+mod fields;
+mod files;
+mod headers;
+mod middlewares;
+mod own;
+mod pools;
+mod routers;
+mod services;
+mod source;
+
+pub use own::check_own_labels;
+pub use services::{ServiceLabels, ServiceNetwork};
+
+use crate::{RouteTable, Settings, constraints::Constraints};
+use builder::Builder;
+use definitions::Definitions;
+use services::Directory;
+use source::Source;
+
+/// The routes of a cluster. `configs` has the content of each of [`Settings::configs`], or `None`
+/// if there is no such config.
+///
+/// It never fails: what is wrong closes the routers that it concerns, and is one of the table's
+/// problems. The order of `services` does not matter.
+pub fn compile(
+    settings: &Settings,
+    services: &[ServiceLabels<'_>],
+    configs: &[(&str, Option<&[u8]>)],
+) -> RouteTable {
+    let mut by_age: Vec<&ServiceLabels<'_>> = services.iter().collect();
+    by_age.sort_by_key(|service| (service.created, service.id));
+    let constraints = Constraints::parse(settings.constraints.as_deref().unwrap_or_default());
+    let mut sources: Vec<Source<'_>> =
+        configs.iter().map(|(name, content)| files::read(name, *content)).collect();
+    sources.extend(by_age.iter().map(|service| {
+        let is_admitted = constraints.as_ref().is_ok_and(|all| all.admit(&service.labels));
+        Source::of_service(service, is_admitted.then_some(settings.exposed_by_default))
+    }));
+    let directory = Directory::new(settings, services);
+    let definitions = Definitions::new(settings, &sources, &directory);
+    let mut builder = Builder::new(settings, &definitions, &directory);
+    if let Err(cause) = &constraints {
+        builder.note(builder::SETTINGS, format!("constraints: {cause}; no service counts"));
+    }
+    builder.add_redirections();
+    for source in &sources {
+        builder.add_source(source);
+    }
+    builder.finish(&by_age)
+}

@@ -1,0 +1,238 @@
+//! What routers name: the middlewares, pools and options of all services and configs.
+use super::{
+    fields::Fields,
+    middlewares::{self, Definition},
+    pools,
+    services::Directory,
+    source::{Kind, Source},
+};
+use crate::{Middleware, Pool, Problem, Scheme, Settings};
+use ipnetwork::IpNetwork;
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, btree_map::Entry},
+};
+
+/// Middlewares of one router, with chains and their members. A router with more is closed.
+const MAX_MIDDLEWARES: usize = 64;
+
+/// All definitions, by their names in the whole cluster.
+pub(super) struct Definitions<'a> {
+    pub middlewares: Named<'a, Definition>,
+    pub tcp_middlewares: Named<'a, Vec<IpNetwork>>,
+    pub pools: Named<'a, Pool>,
+    pub tcp_pools: Named<'a, Pool>,
+    pub tls_options: Named<'a, ()>,
+}
+
+/// The definitions of one kind.
+pub(super) struct Named<'a, T> {
+    /// What users call the kind.
+    noun: &'static str,
+    winners: BTreeMap<String, Winner<'a, T>>,
+    /// By origin and name: why a younger service's own definition does not count.
+    losers: BTreeMap<(&'a str, String), String>,
+}
+
+struct Winner<'a, T> {
+    origin: &'a str,
+    value: Result<T, String>,
+    is_used: Cell<bool>,
+}
+
+/// The middlewares of a router, and the pools that they need.
+#[derive(Default)]
+pub(super) struct Steps<'a> {
+    pub steps: Vec<(String, Middleware)>,
+    pub pools: Vec<(&'a str, &'a Pool)>,
+    names: usize,
+}
+
+impl<'a> Definitions<'a> {
+    /// Reads the sources, of which the first is the oldest.
+    pub(super) fn new(settings: &Settings, sources: &[Source<'a>], all: &Directory<'_>) -> Self {
+        let skips_verify = settings.insecure_skip_verify;
+        let mut transports = Named::new("transport");
+        transports.read(sources, Kind::Transport, is_equal, |fields, _| {
+            let skips = fields.flag("insecureskipverify");
+            fields.finish().map(|()| skips)
+        });
+        let mut own = Self {
+            middlewares: Named::new("middleware"),
+            tcp_middlewares: Named::new("TCP middleware"),
+            pools: Named::new("service"),
+            tcp_pools: Named::new("TCP service"),
+            tls_options: Named::new("TLS option"),
+        };
+        own.middlewares.read(sources, Kind::Middleware, is_equal, |fields, source| {
+            middlewares::http(fields, source, all, skips_verify)
+        });
+        own.tcp_middlewares
+            .read(sources, Kind::TcpMiddleware, is_equal, |f, _| middlewares::tcp(f));
+        own.pools.read(sources, Kind::Pool, merge, |fields, source| {
+            pools::http(fields, source, all, |name, scheme| {
+                let (_, skips) = transports.get(source.origin, &source.qualified(name))?;
+                let is_obeyed = scheme != Scheme::Https || *skips == skips_verify;
+                is_obeyed.then_some(()).ok_or_else(|| {
+                    "certificates go unchecked for all servers or none, by the proxy's settings"
+                        .into()
+                })
+            })
+        });
+        own.tcp_pools.read(sources, Kind::TcpPool, merge, |f, source| pools::tcp(f, source, all));
+        own.tls_options.read(sources, Kind::TlsOptions, is_equal, |fields, _| tls_options(fields));
+        own
+    }
+
+    /// Appends the middlewares of these names, as a router of `origin` sees them.
+    pub(super) fn unfold<'s>(
+        &'s self,
+        origin: &str,
+        names: &[String],
+        into: &mut Steps<'s>,
+    ) -> Result<(), String> {
+        for name in names {
+            into.names += 1;
+            if into.names > MAX_MIDDLEWARES {
+                return Err(format!(
+                    "with {name} it has more than {MAX_MIDDLEWARES} middlewares, or a chain contains itself"
+                ));
+            }
+            let steps = match self.middlewares.get(origin, name)?.1 {
+                Definition::Chain(members) => {
+                    self.unfold(origin, members, into)?;
+                    continue;
+                }
+                Definition::Steps(steps) => steps,
+                Definition::Asking(step, own) => {
+                    if let Middleware::ForwardAuth { pool, .. } = step {
+                        into.pools.push((pool, own));
+                    }
+                    std::slice::from_ref(step)
+                }
+            };
+            for step in steps {
+                if let Middleware::Errors { pool, .. } = step {
+                    into.pools.push(self.pools.get(origin, pool)?);
+                }
+                into.steps.push((name.clone(), step.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the TLS options of a router. Those called `default` hold for all that name none.
+    pub(super) fn check_tls(&self, origin: &str, options: Option<&str>) -> Result<(), String> {
+        match options.filter(|name| !["default", "default@file"].contains(name)) {
+            Some(name) => self.tls_options.get(origin, name).map(drop),
+            None if !self.tls_options.winners.contains_key("default@file") => Ok(()),
+            None => self.tls_options.get(origin, "default@file").map(drop),
+        }
+    }
+
+    /// Conflicts, and the faults of definitions that no router has asked for.
+    pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
+        (self.middlewares.problems().chain(self.tcp_middlewares.problems()))
+            .chain(self.pools.problems().chain(self.tcp_pools.problems()))
+            .chain(self.tls_options.problems())
+    }
+}
+
+/// Allows the options that the proxy's own meet: TLS 1.2 or 1.3, with safe ciphers and curves.
+fn tls_options(fields: &Fields) -> Result<(), String> {
+    let versions = ["versiontls10", "versiontls11", "versiontls12"];
+    fields.allow("minversion", |version| versions.contains(&version));
+    fields.allow("maxversion", |version| version == "versiontls13");
+    fields.allow("clientauth.clientauthtype", |kind| kind == "noclientcert");
+    for key in ["ciphersuites", "curvepreferences", "preferserverciphersuites", "snistrict"] {
+        fields.pass(key);
+    }
+    fields.finish()
+}
+
+fn is_equal<T: PartialEq>(older: &mut T, younger: T) -> bool {
+    *older == younger
+}
+
+/// Pools that differ only in their servers become one.
+fn merge(older: &mut Pool, younger: Pool) -> bool {
+    let Pool { servers, scheme, replaces_host, sticky, health_check } = younger;
+    let is_alike = (scheme, replaces_host) == (older.scheme, older.replaces_host)
+        && (&sticky, &health_check) == (&older.sticky, &older.health_check);
+    if is_alike {
+        older.servers.extend(servers);
+    }
+    is_alike
+}
+
+impl<'a, T> Named<'a, T> {
+    fn new(noun: &'static str) -> Self {
+        Self { noun, winners: BTreeMap::new(), losers: BTreeMap::new() }
+    }
+
+    fn read(
+        &mut self,
+        sources: &[Source<'a>],
+        kind: Kind,
+        merge: fn(&mut T, T) -> bool,
+        read: impl Fn(&Fields, &Source<'a>) -> Result<T, String>,
+    ) {
+        for source in sources {
+            for fields in source.all(kind) {
+                let (origin, value) = (source.origin, read(fields, source));
+                let mut older = match self.winners.entry(source.qualified(&fields.name)) {
+                    Entry::Occupied(older) => older,
+                    Entry::Vacant(place) => {
+                        place.insert(Winner { origin, value, is_used: Cell::new(false) });
+                        continue;
+                    }
+                };
+                let winner = older.get_mut();
+                let cause = match value.map(|v| winner.value.as_mut().is_ok_and(|w| merge(w, v))) {
+                    Ok(true) => continue,
+                    Ok(false) => {
+                        format!(
+                            "{} differs from that of {}, which is older",
+                            fields.prefix, winner.origin
+                        )
+                    }
+                    Err(cause) => cause,
+                };
+                self.losers.insert((origin, older.key().clone()), cause);
+            }
+        }
+    }
+
+    /// A definition with its name. A service whose own has lost does not get the other's instead,
+    /// which may admit other users, or lead to other tasks.
+    pub(super) fn get(&self, origin: &str, name: &str) -> Result<(&str, &T), String> {
+        if let Some(cause) = self.losers.get(&(origin, name.to_owned())) {
+            return Err(cause.clone());
+        }
+        let Some((key, winner)) = self.winners.get_key_value(name) else {
+            let place = match name.split_once('@') {
+                None => "no enabled service",
+                Some((_, "file")) => "no config of the proxy",
+                Some(_) => "Shoal has only @swarm, @docker and @file, so nothing",
+            };
+            return Err(format!("{place} defines the {} {name}", self.noun));
+        };
+        winner.is_used.set(true);
+        match &winner.value {
+            Ok(value) => Ok((key, value)),
+            Err(cause) if winner.origin == origin => Err(cause.clone()),
+            Err(cause) => Err(format!("in {}, {cause}", winner.origin)),
+        }
+    }
+
+    fn problems(&self) -> impl Iterator<Item = Problem> {
+        let unused = self.winners.values().filter(|winner| !winner.is_used.get());
+        let faults =
+            unused.filter_map(|winner| Some((winner.origin, winner.value.as_ref().err()?)));
+        let conflicts = self.losers.iter().map(|((origin, _), cause)| (*origin, cause));
+        faults.chain(conflicts).map(|(origin, cause)| Problem {
+            origin: origin.to_owned(),
+            what: format!("{cause}; this {} is left out", self.noun),
+        })
+    }
+}

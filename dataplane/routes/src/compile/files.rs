@@ -1,0 +1,105 @@
+//! Configs in the format of Traefik's file provider, in YAML or TOML.
+use super::{
+    fields::{Fields, Value},
+    source::{Kind, Source},
+};
+use serde_json::{Map, Value as Json};
+
+/// The definitions of a config. One that cannot be read has none, and a note.
+pub(super) fn read<'a>(name: &'a str, content: Option<&[u8]>) -> Source<'a> {
+    let mut source = Source::of_config(name);
+    let content = content.ok_or_else(|| "there is no such config".to_owned());
+    match content.and_then(|content| parse(name, content)) {
+        Ok(document) => add_document(&mut source, &document),
+        Err(cause) => source.notes.push(format!("{cause}; what it would define is missing")),
+    }
+    source
+}
+
+fn parse(name: &str, content: &[u8]) -> Result<Map<String, Json>, String> {
+    let text = str::from_utf8(content).map_err(|_| "the config is not in UTF-8")?;
+    let text = text.trim_start_matches('\u{feff}');
+    let mut lines = text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#'));
+    let Some(first) = lines.clone().next() else { return Ok(Map::new()) };
+    if lines.any(|line| line.split(" #").next().is_some_and(|line| line.contains("{{"))) {
+        return Err("the config has a template in {{ }}, which Shoal does not fill in".to_owned());
+    }
+    // The names of configs seldom end as those of their files did.
+    let is_assignment = first.split(':').next().is_some_and(|start| start.contains('='));
+    let document: Json = if name.ends_with(".toml") || first.starts_with('[') || is_assignment {
+        toml::from_str(text).map_err(|error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            format!("line {} is not TOML: {}", before.split('\n').count(), error.message())
+        })?
+    } else {
+        // Else a header's value `off` would become `false`. An excerpt could show a hash.
+        let options = serde_saphyr::options! { strict_booleans: true, with_snippet: false };
+        serde_saphyr::from_str_with_options(text, options)
+            .map_err(|error| format!("the config is not YAML: {error}"))?
+    };
+    match document {
+        Json::Object(document) => Ok(document),
+        Json::Null => Ok(Map::new()),
+        _ => Err("the config has no keys such as http".to_owned()),
+    }
+}
+
+fn add_document(source: &mut Source<'_>, document: &Map<String, Json>) {
+    // Traefik passes over other keys, under which users keep YAML's anchors.
+    let is_read = |key: &str| ["http", "tcp", "udp", "tls"].contains(&&*key.to_ascii_lowercase());
+    if !document.is_empty() && !document.keys().any(|key| is_read(key)) {
+        source.notes.push("the config has none of the keys http, tcp and tls".to_owned());
+    }
+    for (protocol, groups) in document.iter().filter(|(key, _)| is_read(key)) {
+        for (group, members) in entries(source, protocol, groups) {
+            let path = format!("{protocol}.{group}");
+            let Some(kind) = Kind::of(protocol, group) else {
+                let is_certificates = protocol.eq_ignore_ascii_case("tls");
+                let advice =
+                    if is_certificates { "; own certificates come from secrets" } else { "" };
+                source.notes.push(format!("{path} is not understood, and has no effect{advice}"));
+                continue;
+            };
+            for (name, value) in entries(source, &path, members) {
+                let fields = source.section(kind, name, &format!("{path}.{name}"));
+                match value {
+                    Json::Object(keys) => keys.iter().for_each(|(k, v)| flatten(fields, k, v)),
+                    Json::Null => {}
+                    _ => fields.refuse("", "it takes keys, not a value"),
+                }
+            }
+        }
+    }
+}
+
+fn entries<'j>(
+    source: &mut Source<'_>,
+    path: &str,
+    value: &'j Json,
+) -> impl Iterator<Item = (&'j String, &'j Json)> + use<'j> {
+    if !value.is_object() && !value.is_null() {
+        source.notes.push(format!("{path} takes names with keys below them, and has no effect"));
+    }
+    value.as_object().into_iter().flatten()
+}
+
+/// Gives a value the keys that it would have as labels. The parsers bound the depth.
+fn flatten(fields: &mut Fields, key: &str, value: &Json) {
+    let scalar = |value: &Json| match value {
+        Json::String(text) => text.clone(),
+        Json::Bool(_) | Json::Number(_) => value.to_string(),
+        _ => String::new(),
+    };
+    match value {
+        Json::Object(keys) if !keys.is_empty() => {
+            keys.iter().for_each(|(name, value)| flatten(fields, &format!("{key}.{name}"), value));
+        }
+        Json::Array(items) if items.iter().any(|item| item.is_object() || item.is_array()) => {
+            for (place, item) in items.iter().enumerate() {
+                flatten(fields, &format!("{key}[{place}]"), item);
+            }
+        }
+        Json::Array(items) => fields.insert(key, Value::List(items.iter().map(scalar).collect())),
+        _ => fields.insert(key, Value::Text(scalar(value))),
+    }
+}

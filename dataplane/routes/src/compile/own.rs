@@ -1,0 +1,125 @@
+//! Shoal's own labels, `shoal.http.`.
+use crate::{Middleware, Scheme, clean_path, request::routing_path, values};
+use std::collections::BTreeSet;
+
+const PREFIX: &str = "shoal.http.";
+const KEYS: &str = "host, port, path, scheme, users, allow, resolver and drain";
+/// Hosts of one service. More are refused.
+const MAX_HOSTS: usize = 100;
+
+/// What the labels of one service say.
+#[derive(Debug, Default)]
+pub(super) struct OwnLabels {
+    pub hosts: Vec<String>,
+    pub port: Option<u16>,
+    /// Without a last slash, so empty for all paths.
+    pub path: String,
+    pub scheme: Scheme,
+    pub resolver: Option<String>,
+    users: Vec<(String, String)>,
+    allowed: Vec<ipnetwork::IpNetwork>,
+    /// The first label that is wrong.
+    pub error: Option<String>,
+}
+
+/// Checks the labels `shoal.http.` among those of a service.
+///
+/// # Errors
+///
+/// With a sentence that names the first label that is unknown or wrong.
+pub fn check_own_labels<'a>(
+    labels: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Result<(), String> {
+    OwnLabels::read(labels).error.map_or(Ok(()), Err)
+}
+
+impl OwnLabels {
+    pub(super) fn read<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
+        let (mut own, mut needs_host) = (Self::default(), None);
+        for (label, value) in labels {
+            if !label.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX)) {
+                continue;
+            }
+            if let Err(cause) = own.set(label.strip_prefix(PREFIX).unwrap_or_default(), value) {
+                own.error.get_or_insert(format!("label {label}: {cause}"));
+            }
+            if label != "shoal.http.drain" {
+                needs_host.get_or_insert(label);
+            }
+        }
+        if let Some(label) = needs_host.filter(|_| own.hosts.is_empty()) {
+            own.error.get_or_insert(format!("label {label}: it needs the label {PREFIX}host"));
+        }
+        own
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+        match key {
+            "host" => {
+                let (mut hosts, mut seen) = (list(value, values::host)?, BTreeSet::new());
+                hosts.retain(|host| seen.insert(host.clone()));
+                if hosts.len() > MAX_HOSTS {
+                    return Err(format!("it has more than {MAX_HOSTS} hosts"));
+                }
+                self.hosts = hosts;
+            }
+            "port" => self.port = Some(values::port(value)?),
+            "path" => self.path = path(value.trim())?,
+            "scheme" => self.scheme = values::scheme(value)?,
+            "users" => self.users = list(value, values::user)?,
+            "allow" => self.allowed = list(value, values::subnet)?,
+            "resolver" if value.trim().is_empty() => return Err("it is empty".to_owned()),
+            "resolver" => self.resolver = Some(value.trim().to_owned()),
+            "drain" => drop(values::go_duration(value)?),
+            _ => return Err(format!("it is unknown; after {PREFIX} there are {KEYS}")),
+        }
+        Ok(())
+    }
+
+    /// The rule for one host, and its priority. That is the length of the rule that one would write
+    /// for Traefik, so that the longer path wins among both kinds of labels.
+    pub(super) fn rule(&self, host: &str) -> (String, i64) {
+        let (for_host, path) = (format!("Host(`{host}`)"), &self.path);
+        let length = for_host.len() - usize::from(host.starts_with('*'));
+        if path.is_empty() {
+            return (for_host, length as i64);
+        }
+        let length = length + format!(" && PathPrefix(`{path}`)").len();
+        (format!("{for_host} && (Path(`{path}`) || PathPrefix(`{path}/`))"), length as i64)
+    }
+
+    /// Addresses come first, so that strangers cannot try passwords.
+    pub(super) fn middlewares(&self, realm: &str) -> Vec<(String, Middleware)> {
+        let allow = Middleware::IpAllowList { ranges: self.allowed.clone(), depth: 0 };
+        let users = Middleware::BasicAuth {
+            users: self.users.clone(),
+            realm: realm.to_owned(),
+            removes_header: true,
+            user_header: None,
+        };
+        let steps = [("allow", allow, self.allowed.len()), ("users", users, self.users.len())];
+        let given = steps.into_iter().filter(|(.., entries)| *entries > 0);
+        given.map(|(key, step, _)| (format!("{PREFIX}{key}"), step)).collect()
+    }
+}
+
+/// An empty list is refused: it is what an unset variable leaves, and would admit everyone.
+fn list<T>(text: &str, read: fn(&str) -> Result<T, String>) -> Result<Vec<T>, String> {
+    let list = values::entries(text).map(read).collect::<Result<Vec<_>, _>>()?;
+    if list.is_empty() { Err("it is empty".to_owned()) } else { Ok(list) }
+}
+
+fn path(text: &str) -> Result<String, String> {
+    /// Bytes of the path, which is twice in a rule.
+    const MAX_BYTES: usize = 1024;
+    let clean = clean_path(text).map_err(|cause| cause.to_string())?;
+    let path = routing_path(&clean);
+    let is_special = |c: char| c.is_control() || "`{}*?#".contains(c);
+    if text.is_empty() || text.contains(['?', '#']) || path.contains(is_special) {
+        return Err(format!("{text:?} is no plain prefix such as /api"));
+    }
+    if path.len() > MAX_BYTES {
+        return Err(format!("it is longer than {MAX_BYTES} bytes"));
+    }
+    Ok(path.trim_end_matches('/').to_owned())
+}

@@ -1,0 +1,188 @@
+//! Traefik's services, which are called pools here.
+use super::{fields::Fields, services::Directory, source::Source};
+use crate::{Cookie, HealthCheck, Pool, Scheme, Server, values};
+use http::{Uri, uri::Authority};
+
+/// Traefik's time between two health checks.
+const CHECK_INTERVAL_MS: u64 = 30_000;
+/// Traefik's time for the answer to one.
+const CHECK_TIMEOUT_MS: u64 = 5_000;
+/// Health checks are at least this far apart, since every node makes them.
+const MIN_CHECK_INTERVAL_MS: u64 = 100;
+
+/// A URL whose host has been looked up.
+pub(super) struct Url {
+    pub scheme: Scheme,
+    pub server: Server,
+    /// Host and port as they are written.
+    pub authority: String,
+    /// Path and query.
+    pub target: String,
+}
+
+impl Url {
+    pub(super) fn read(
+        text: &str,
+        source: &Source<'_>,
+        all: &Directory<'_>,
+    ) -> Result<Self, String> {
+        if text.split('/').nth(2).is_some_and(|authority| authority.contains('@')) {
+            return Err("a URL with a user's name is not supported".to_owned());
+        }
+        let bad = || format!("{text:?} is no URL such as http://name:8080");
+        let url: Uri = text.parse().map_err(|_| bad())?;
+        let (scheme, authority) = url.scheme_str().zip(url.authority()).ok_or_else(bad)?;
+        let scheme = values::scheme(scheme)?;
+        let usual = if scheme == Scheme::Https { 443 } else { 80 };
+        Ok(Self {
+            scheme,
+            server: server(authority, Some(usual), source, all)?,
+            authority: authority.to_string(),
+            target: values::target(url.path_and_query().map_or("/", |target| target.as_str()))?,
+        })
+    }
+}
+
+fn server(
+    authority: &Authority,
+    usual_port: Option<u16>,
+    source: &Source<'_>,
+    all: &Directory<'_>,
+) -> Result<Server, String> {
+    let port = match authority.as_str().strip_prefix(authority.host()) {
+        Some("") => usual_port.ok_or_else(|| format!("{authority} has no port"))?,
+        rest => values::port(rest.unwrap_or_default().trim_start_matches(':'))?,
+    };
+    all.server(&values::host(authority.host().trim_matches(['[', ']']))?, port, source.service)
+}
+
+/// The tasks of the service that has the labels.
+fn own_tasks(fields: &Fields, source: &Source<'_>, all: &Directory<'_>) -> Option<Server> {
+    let (service, key) = (source.service?, "loadbalancer.server.port");
+    let port = fields.need(key, values::port);
+    all.tasks(service, port).inspect_err(|cause| fields.refuse("", cause)).ok()
+}
+
+/// A pool for HTTP. `check_transport` tells whether a named transport asks for nothing else than
+/// the proxy does with servers of a scheme.
+pub(super) fn http(
+    fields: &Fields,
+    source: &Source<'_>,
+    all: &Directory<'_>,
+    check_transport: impl Fn(&str, Scheme) -> Result<(), String>,
+) -> Result<Pool, String> {
+    let mut pool = Pool::default();
+    let mut items = fields.items("loadbalancer.servers");
+    if source.service.is_some() {
+        items = vec!["loadbalancer.server".to_owned()];
+    }
+    for item in &items {
+        let key = format!("{item}.url");
+        if source.service.is_some() && fields.text(&key).is_none() {
+            pool.scheme = fields.get(&format!("{item}.scheme"), values::scheme).unwrap_or_default();
+            pool.servers.extend(own_tasks(fields, source, all));
+        } else if let Some(url) = fields.need(&key, |text| Url::read(text, source, all).map(Some)) {
+            if !pool.servers.is_empty() && url.scheme != pool.scheme {
+                fields.refuse(&key, "the servers of one service must have the same scheme");
+            }
+            pool.scheme = url.scheme;
+            pool.servers.push(url.server);
+        }
+        fields.allow(&format!("{item}.weight"), |weight| weight == "1");
+        fields.allow_off(&[&format!("{item}.preservepath")]);
+    }
+    if items.is_empty() {
+        fields.lack("loadbalancer.servers");
+    }
+    pool.replaces_host = fields.get("loadbalancer.passhostheader", values::boolean) == Some(false);
+    pool.sticky = cookie(fields);
+    pool.health_check = health_check(fields, pool.scheme);
+    fields.get("loadbalancer.serverstransport", |name| check_transport(name, pool.scheme));
+    // The proxy passes on at once what it has, and always chooses by latency and load.
+    fields.pass("loadbalancer.responseforwarding.flushinterval");
+    fields.allow("loadbalancer.strategy", |name| ["wrr", "p2c", "leasttime"].contains(&name));
+    fields.finish().map(|()| pool)
+}
+
+/// A pool for TCP.
+pub(super) fn tcp(
+    fields: &Fields,
+    source: &Source<'_>,
+    all: &Directory<'_>,
+) -> Result<Pool, String> {
+    let mut servers = Vec::from_iter(own_tasks(fields, source, all));
+    if source.service.is_none() {
+        let address = |text: &str| {
+            let authority = text.parse().map_err(|_| format!("{text:?} is not HOST:PORT"))?;
+            server(&authority, None, source, all).map(Some)
+        };
+        let items = fields.items("loadbalancer.servers");
+        servers.extend(
+            items.iter().filter_map(|item| fields.need(&format!("{item}.address"), address)),
+        );
+    }
+    if servers.is_empty() {
+        fields.lack("loadbalancer.servers");
+    }
+    fields.pass("loadbalancer.terminationdelay");
+    fields.allow_off(&["loadbalancer.server.tls"]);
+    fields.finish().map(|()| Pool { servers, ..Pool::default() })
+}
+
+fn cookie(fields: &Fields) -> Option<Cookie> {
+    let key = |name: &str| format!("loadbalancer.sticky.cookie.{name}");
+    if !fields.is_on("loadbalancer.sticky") || !fields.is_on("loadbalancer.sticky.cookie") {
+        return None;
+    }
+    let attribute = |text: &str| {
+        let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b';');
+        if is_plain { Ok(text.to_owned()) } else { Err(format!("{text:?} cannot be in a cookie")) }
+    };
+    let name = fields.get(&key("name"), |text| {
+        let token = values::header_name(text).map(|_| text.to_owned());
+        token.map_err(|_| format!("{text:?} is no name of a cookie"))
+    });
+    let same_site = fields.get(&key("samesite"), |text| match &*text.to_ascii_lowercase() {
+        "none" => Ok("None"),
+        "lax" => Ok("Lax"),
+        "strict" => Ok("Strict"),
+        _ => Err(format!("{text:?} is not none, lax or strict")),
+    });
+    let max_age = fields.get(&key("maxage"), values::number::<i64>).filter(|age| *age != 0);
+    let attributes = [
+        Some(format!("; Path={}", fields.get(&key("path"), attribute).as_deref().unwrap_or("/"))),
+        fields.get(&key("domain"), attribute).map(|domain| format!("; Domain={domain}")),
+        max_age.map(|seconds| format!("; Max-Age={}", seconds.max(0))),
+        fields.flag(&key("httponly")).then(|| "; HttpOnly".to_owned()),
+        fields.flag(&key("secure")).then(|| "; Secure".to_owned()),
+        same_site.map(|value| format!("; SameSite={value}")),
+    ];
+    // Pools of one host need different names, which tell clients nothing. This is FNV-1a.
+    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    let usual = || format!("_{:05x}", fields.name.bytes().fold(0x811c_9dc5, step) >> 12);
+    let attributes = attributes.into_iter().flatten().collect();
+    Some(Cookie { name: name.unwrap_or_else(usual), attributes })
+}
+
+fn health_check(fields: &Fields, scheme: Scheme) -> Option<HealthCheck> {
+    let key = |name: &str| format!("loadbalancer.healthcheck.{name}");
+    if !fields.is_on("loadbalancer.healthcheck") {
+        return None;
+    }
+    let time = |name| fields.get(&key(name), values::duration).filter(|time| *time > 0);
+    fields.allow(&key("scheme"), |text| values::scheme(text) == Ok(scheme));
+    fields.allow(&key("mode"), |mode| mode == "http");
+    fields.allow(&key("method"), |method| method == "get");
+    fields.flag(&key("followredirects"));
+    Some(HealthCheck {
+        path: fields.get(&key("path"), values::target).unwrap_or_else(|| "/".to_owned()),
+        port: fields.get(&key("port"), values::port),
+        host: fields.get(&key("hostname"), |text| match text.parse::<Authority>() {
+            Ok(_) => Ok(text.to_owned()),
+            Err(_) => Err(format!("{text:?} is no host name")),
+        }),
+        status: fields.get(&key("status"), values::status),
+        interval_ms: time("interval").unwrap_or(CHECK_INTERVAL_MS).max(MIN_CHECK_INTERVAL_MS),
+        timeout_ms: time("timeout").unwrap_or(CHECK_TIMEOUT_MS),
+    })
+}

@@ -1,0 +1,142 @@
+//! The cluster's services: the network on which each is reached, and the names that lead to it.
+use crate::{Server, Settings};
+use std::collections::HashMap;
+
+/// A service of the cluster, as far as routes depend on it.
+#[derive(Clone, Debug, Default)]
+pub struct ServiceLabels<'a> {
+    /// Its id.
+    pub id: &'a str,
+    /// Its name.
+    pub name: &'a str,
+    /// When it was created, in any unit. In a conflict the older service wins.
+    pub created: i64,
+    /// All its labels.
+    pub labels: Vec<(&'a str, &'a str)>,
+    /// The target ports of its published ports.
+    pub target_ports: Vec<u16>,
+    /// Its networks in the order of its specification, `ingress` last if it is on it.
+    pub networks: Vec<ServiceNetwork<'a>>,
+}
+
+/// A network of a service.
+#[derive(Clone, Debug, Default)]
+pub struct ServiceNetwork<'a> {
+    /// Its id.
+    pub id: &'a str,
+    /// Its name.
+    pub name: &'a str,
+    /// Whether it is internal.
+    pub internal: bool,
+    /// The service's aliases on it.
+    pub aliases: Vec<&'a str>,
+}
+
+impl<'a> ServiceLabels<'a> {
+    /// The value of a label, whatever the case of its key.
+    pub(super) fn label(&self, key: &str) -> Option<&'a str> {
+        self.labels.iter().find(|(own, _)| own.eq_ignore_ascii_case(key)).map(|(_, value)| *value)
+    }
+
+    fn stack(&self) -> &'a str {
+        self.label("com.docker.stack.namespace").unwrap_or_default()
+    }
+
+    /// The label that names its network, and that name.
+    pub(super) fn network_label(&self) -> Option<(&'static str, &'a str)> {
+        let given = |key| Some((key, self.label(key)?.trim())).filter(|(_, name)| !name.is_empty());
+        given("traefik.swarm.network").or_else(|| given("traefik.docker.network"))
+    }
+
+    /// Its network of this name or id. In a stack, the name may lack the stack's.
+    pub(super) fn network_called(&self, name: &str) -> Option<&ServiceNetwork<'a>> {
+        let is_of_stack = |own: &str| {
+            own.strip_prefix(self.stack()).and_then(|rest| rest.strip_prefix('_')) == Some(name)
+        };
+        (self.networks.iter().find(|network| network.name == name || network.id == name))
+            .or_else(|| self.networks.iter().find(|network| is_of_stack(network.name)))
+    }
+
+    /// The network on which the proxy reaches its tasks.
+    pub(super) fn network(&self, settings: &Settings) -> Option<&ServiceNetwork<'a>> {
+        (self.network_label().and_then(|(_, name)| self.network_called(name)))
+            .or_else(|| self.network_called(settings.network.as_deref()?))
+            .or_else(|| self.networks.iter().find(|network| !network.internal))
+            .or_else(|| self.networks.first())
+    }
+}
+
+/// Finds the services that URLs name.
+pub(super) struct Directory<'a> {
+    settings: &'a Settings,
+    by_name: HashMap<String, &'a ServiceLabels<'a>>,
+    /// By network, stack and alias, of which the first two may be empty. `None`: several have it.
+    by_alias: HashMap<(&'a str, &'a str, String), Option<&'a ServiceLabels<'a>>>,
+}
+
+impl<'a> Directory<'a> {
+    pub(super) fn new(settings: &'a Settings, services: &'a [ServiceLabels<'a>]) -> Self {
+        let mut directory = Self { settings, by_name: HashMap::new(), by_alias: HashMap::new() };
+        for service in services {
+            directory.by_name.insert(service.name.to_ascii_lowercase(), service);
+            let stack = service.stack();
+            for network in &service.networks {
+                for alias in &network.aliases {
+                    for (network, stack) in [(network.name, stack), (network.name, ""), ("", "")] {
+                        let key = (network, stack, alias.to_ascii_lowercase());
+                        let known = directory.by_alias.entry(key).or_insert(Some(service));
+                        *known = known.filter(|known| known.id == service.id);
+                    }
+                }
+            }
+        }
+        directory
+    }
+
+    /// The tasks of a service.
+    pub(super) fn tasks(&self, service: &ServiceLabels<'_>, port: u16) -> Result<Server, String> {
+        match service.network(self.settings) {
+            Some(_) => Ok(Server::Tasks { service: service.id.to_owned(), port }),
+            None => Err(format!(
+                "the service {} is on no network on which the proxy could reach it",
+                service.name
+            )),
+        }
+    }
+
+    /// The server of a host in lower case. Many stacks have the same aliases, so those count first
+    /// that Traefik would have seen: on the network of the service that asks, or of the settings.
+    pub(super) fn server(
+        &self,
+        host: &str,
+        port: u16,
+        asker: Option<&ServiceLabels<'a>>,
+    ) -> Result<Server, String> {
+        let name = host.strip_prefix("tasks.").unwrap_or(host);
+        let near =
+            asker.and_then(|asker| Some((asker.network(self.settings)?.name, asker.stack())));
+        let scopes = [
+            near,
+            near.map(|(network, _)| (network, "")),
+            self.settings.network.as_deref().map(|network| (network, "")),
+            // An alias on some other network must not take the place of a public name.
+            Some(("", "")).filter(|_| !name.contains('.')),
+        ];
+        let by_alias = || {
+            let mut keys =
+                scopes.iter().flatten().map(|(net, stack)| (*net, *stack, name.to_owned()));
+            keys.find_map(|key| self.by_alias.get(&key).copied())
+        };
+        let on_network = || {
+            let (name, network) = name.split_once('.')?;
+            let service = self.by_name.get(name).filter(|s| s.network_called(network).is_some());
+            let alias = || self.by_alias.get(&(network, "", name.to_owned())).copied();
+            service.map(|service| Some(*service)).or_else(alias)
+        };
+        match self.by_name.get(name).map(|s| Some(*s)).or_else(by_alias).or_else(on_network) {
+            Some(Some(service)) => self.tasks(service, port),
+            Some(None) => Err(format!("several services have the alias {name}; give one's name")),
+            None => Ok(Server::Outside { host: host.to_owned(), port }),
+        }
+    }
+}

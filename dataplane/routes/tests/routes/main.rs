@@ -1,0 +1,12 @@
+//! What labels, configs and requests lead to, by the crate's public functions.
+#![cfg(test)]
+mod cluster;
+mod conflicts;
+mod files;
+mod fuzz;
+mod labels;
+mod middlewares;
+mod own;
+mod paths;
+mod rules;
+mod settings;

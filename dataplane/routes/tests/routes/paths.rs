@@ -1,0 +1,83 @@
+use crate::cluster::*;
+use shoal_routes::*;
+use std::borrow::Cow;
+
+#[test]
+fn a_path_gets_one_spelling() {
+    for (raw, clean) in [
+        ("", "/"),
+        ("/x/../api//owls", "/api/owls"),
+        ("/a/%2e%2E/b/./", "/b/"),
+        ("/../..", "/"),
+        ("//a", "/a"),
+        ("/%61%2D%7e", "/a-~"),
+        ("/api/projects/a%2fb", "/api/projects/a%2Fb"),
+        ("/a\\b c\"é", "/a%5Cb%20c%22%C3%A9"),
+        ("/%252e%252e/a", "/%252e%252e/a"),
+        ("/.well-known/a..b/...;v=1", "/.well-known/a..b/...;v=1"),
+    ] {
+        assert_eq!(clean_path(raw).as_deref(), Ok(clean), "{raw}");
+    }
+    assert!(matches!(clean_path("/a/b.c/d:e@f"), Ok(Cow::Borrowed(_))));
+}
+
+#[test]
+fn a_path_that_servers_read_differently_is_refused() {
+    for raw in
+        ["/p/..%2fa", "/p/%2e%2e%5ca", "/p/..\\a", "/p/..;/a", "/p/.;x/a", "/p/x%2f..", "/..%3b/a"]
+    {
+        assert_eq!(clean_path(raw), Err(BadPath::HiddenDots), "{raw}");
+    }
+    assert_eq!(clean_path("/a%00"), Err(BadPath::Null));
+    assert_eq!(clean_path("/a%2"), Err(BadPath::Encoding));
+    assert_eq!(clean_path("/%%32%65"), Err(BadPath::Encoding));
+    assert_eq!(clean_path("a"), Err(BadPath::Relative));
+}
+
+#[test]
+fn no_spelling_of_a_guarded_path_gets_past_its_guard() {
+    let table = table(&format!(
+        "[app]
+        .routers.open.rule=Host(`a`)
+        .routers.admin.rule=Host(`a`) && (PathPrefix(`/api/admin/`) || PathPrefix(`/@me`))
+        .routers.admin.middlewares=door
+        .routers.locked.rule=Host(`b`)
+        .routers.locked.middlewares=near
+        .routers.public.rule=Host(`b`) && PathPrefix(`/public/`)
+        .routers.more.rule=Host(`b`) && PathPrefix(`/api/admin/`)
+        .routers.more.middlewares=door
+        .routers.most.rule=Host(`c`) && !PathPrefix(`/api/admin/`)
+        .middlewares.door.basicauth.users={USER}
+        .middlewares.near.ipallowlist.sourcerange=10.0.0.0/8
+        .services.app.loadbalancer.server.port=80"
+    ));
+    for path in [
+        "/api%2fadmin/x",
+        "/api/admin%2Fx",
+        "/api%5cadmin/x",
+        "/api\\admin/x",
+        "/%2fapi/admin/x",
+        "/api;v=1/admin/x",
+        "/;/api/admin;/x",
+        "/api;a%2fb/admin/x",
+        "/api%3bx/admin/x",
+        "/api;x%2fadmin/",
+    ] {
+        assert_eq!(outcome(&table, &format!("http://a{path}")), "door > app:80", "{path}");
+        assert_eq!(outcome(&table, &format!("http://b{path}")), "404", "{path}");
+        assert_eq!(outcome(&table, &format!("http://c{path}")), "404", "{path}");
+    }
+    assert_outcomes(
+        &table,
+        &[
+            ("http://a/%40me", "door > app:80"),
+            ("http://a/x/%2e%2e/api/%61dmin/", "door > app:80"),
+            ("http://a/api/projects/a%2Fb;v=1", "app:80"),
+            ("http://a/api/admin/a%2Fb", "door > app:80"),
+            ("http://b/public%2Fx", "near > app:80"),
+            ("http://b/public/a%2Fb", "app:80"),
+            ("http://b/public/..%2fx", "400"),
+            ("http://c/api/projects/a%2Fb", "app:80"),
+        ],
+    );
+}
