@@ -203,7 +203,7 @@ fn nothing_goes_past_a_policy_of_ipsec_or_a_rule_for_containers() {
     let mut scene = Scene::on(&cluster);
     let task = on_node_2(&mut scene, "edge-ipsec", &["-p", "8468:80"]);
     let (client, node) = (cluster.client(0), cluster.node(task.node));
-    let (port, far) = (SocketAddr::new(node.addr(), 8468), client.addr());
+    let (port, far) = (SocketAddr::new(node.addr(), 8468), address(Segment::Clients, 0).0);
     seen_as(client, port);
     let server = client.in_network(|| UdpSocket::bind((far, 8468))).unwrap().unwrap();
     server.set_read_timeout(Some(DROPPED)).unwrap();
