@@ -9,6 +9,7 @@ mod container;
 mod container_flags;
 mod context;
 mod dependency;
+mod http;
 mod image;
 mod migrate;
 mod network;
@@ -38,6 +39,7 @@ pub(crate) use container::*;
 pub(crate) use container_flags::*;
 pub(crate) use context::*;
 pub(crate) use dependency::*;
+pub(crate) use http::*;
 pub(crate) use image::*;
 pub(crate) use migrate::*;
 pub(crate) use network::*;
@@ -122,6 +124,9 @@ pub enum Command {
     /// Inspect the load balancer of the daemon's node
     #[command(subcommand)]
     Lb(LbCommand),
+    /// Manage the proxy that routes HTTP and HTTPS to services by their labels
+    #[command(subcommand)]
+    Http(Box<HttpCommand>),
     /// Keep clients from all published ports, on all nodes
     Ban(Ban),
     /// Lift bans

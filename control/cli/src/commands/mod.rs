@@ -23,6 +23,7 @@ mod file_ids;
 mod first_use;
 mod flows;
 mod history;
+mod http;
 mod image;
 mod inspect;
 mod life;
@@ -129,6 +130,7 @@ pub(crate) async fn run(
         Command::Logout(logout) => registry::logout(client, &logout)?,
         Command::Flows(flows) => flows::run(client, flows).await?,
         Command::Lb(command) => balancer::run(client, command).await?,
+        Command::Http(command) => http::run(client, *command).await?,
         Command::Ban(args) => ban::ban(client, args).await?,
         Command::Unban(args) => ban::unban(client, args).await?,
         Command::Overlay(command) => overlay::run(client, command).await?,

@@ -15,8 +15,8 @@ flags are below [shoal daemon](#shoal-daemon), with their keys in `/etc/shoal/da
 
 Shoal's own commands: [init](#shoal-init), [join](#shoal-join), [status](#shoal-status),
 [service explain](#shoal-service-explain), [flows](#shoal-flows), [top](#shoal-top), [lb](#shoal-lb),
-[overlay](#shoal-overlay), [bundle](#shoal-bundle), [deploy](#shoal-deploy), [migrate](#shoal-migrate),
-[swarm backup](#shoal-swarm-backup), [swarm restore](#shoal-swarm-restore).
+[http](#shoal-http), [overlay](#shoal-overlay), [bundle](#shoal-bundle), [deploy](#shoal-deploy),
+[migrate](#shoal-migrate), [swarm backup](#shoal-swarm-backup), [swarm restore](#shoal-swarm-restore).
 ";
 
 /// Shorter tables are repeated for each command that has them.

@@ -1,0 +1,135 @@
+//! Traefik's entry points, at the ports that its service publishes for them. Pure.
+use super::plan::Reading;
+use crate::{
+    commands::{Parsed, http::changes::subnets},
+    text::{at, list, number},
+};
+use serde_json::Value;
+use shoal_routes::EntryPoint;
+use std::collections::BTreeMap;
+
+/// The entry point of Traefik's own pages, which no router uses unless it says so.
+const INTERNAL: &str = "traefik";
+
+impl Reading<'_> {
+    pub(super) fn entry_points(&mut self) -> Parsed<()> {
+        let mut names = self.options.names("entrypoints");
+        let mut points = BTreeMap::new();
+        if names.is_empty() {
+            names.push("http".to_owned());
+        }
+        let mut defaults = Vec::new();
+        for name in names {
+            let key = format!("entrypoints.{name}");
+            let address = self.options.text(&format!("{key}.address"));
+            let address = address.unwrap_or_else(|| ":80".to_owned());
+            if self.options.switch(&format!("{key}.asdefault")) == Some(true) {
+                defaults.push(name.clone());
+            }
+            match self.port(&name, &address)? {
+                Some(port) => drop(points.insert(name.clone(), self.entry_point(&name, port)?)),
+                None => drop(self.options.discard(&key)),
+            }
+        }
+        if points.is_empty() {
+            return Err("it publishes the port of none of its entry points".to_owned());
+        }
+        self.resolve_redirections(&mut points);
+        let is_wider = |(name, point): (&String, &EntryPoint)| {
+            !defaults.contains(name) && point.redirect_to.is_none()
+        };
+        if !defaults.is_empty() && points.iter().any(is_wider) {
+            self.stop(format!(
+                "asDefault: a router that names no entry point would open on all, not only on {}",
+                defaults.join(", ")
+            ));
+        }
+        self.plan.settings.entry_points = points;
+        Ok(())
+    }
+
+    /// The port of the nodes that leads to an entry point's address.
+    fn port(&mut self, name: &str, address: &str) -> Parsed<Option<u16>> {
+        let (place, protocol) = address.split_once('/').unwrap_or((address, "tcp"));
+        let target = place.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+        let target =
+            target.ok_or_else(|| format!("entry point {name}: {address:?} has no port"))?;
+        let leads_there = |port: &&Value| {
+            let published = Some(at(port, "/Protocol")).filter(|protocol| !protocol.is_empty());
+            number(port, "/TargetPort") == i64::from(target)
+                && published.unwrap_or("tcp").eq_ignore_ascii_case(protocol)
+        };
+        let ports =
+            ["/Endpoint/Ports", "/Spec/EndpointSpec/Ports"].map(|at| list(self.service, at));
+        let ports = ports.into_iter().flatten().filter(leads_there);
+        let mut ports: Vec<u16> =
+            ports.filter_map(|port| number(port, "/PublishedPort").try_into().ok()).collect();
+        ports.retain(|port| *port != 0);
+        ports.sort_by_key(|port| (*port != target, *port));
+        ports.dedup();
+        match ports[..] {
+            _ if name == INTERNAL => return Ok(None),
+            [] => self.note(format!("entry point {name} is left out: {target} is not published")),
+            _ if !protocol.eq_ignore_ascii_case("tcp") => {
+                self.stop(format!(
+                    "entry point {name}: UDP is not routed; publish its service's port"
+                ));
+                return Ok(None);
+            }
+            [_] => {}
+            [first, second, ..] => {
+                self.stop(format!("entry point {name} gets only port {first}, and not {second}"));
+            }
+        }
+        Ok(ports.first().copied())
+    }
+
+    fn entry_point(&mut self, name: &str, port: u16) -> Parsed<EntryPoint> {
+        let key = |rest: &str| format!("entrypoints.{name}.{rest}");
+        let mut trusted = self.options.list(&key("forwardedheaders.trustedips"));
+        if self.options.switch(&key("forwardedheaders.insecure")) == Some(true) {
+            trusted = vec!["0.0.0.0/0".to_owned(), "::/0".to_owned()];
+            self.note(format!("entry point {name} believes the forwarding headers of all clients"));
+        }
+        if self.options.discard(&key("proxyprotocol")) {
+            self.stop(format!("entry point {name} takes the PROXY protocol, which is not spoken"));
+        }
+        let tls = self.options.section(&key("http.tls"));
+        if self.options.discard(&key("http.tls.domains")) {
+            self.note(format!(
+                "entry point {name} has tls.domains: to renew a wildcard, name it at a router"
+            ));
+        }
+        if self.options.discard(&key("http3")) {
+            self.note(format!("entry point {name} speaks no HTTP/3; clients use HTTP/2"));
+        }
+        let redirection = |rest: &str| key(&format!("http.redirections.entrypoint.{rest}"));
+        if self.options.text(&redirection("scheme")).is_some_and(|scheme| scheme != "https") {
+            self.stop(format!("entry point {name} redirects to another scheme than https"));
+        }
+        if self.options.switch(&redirection("permanent")) == Some(false) {
+            self.note(format!("the redirection of entry point {name} becomes permanent"));
+        }
+        Ok(EntryPoint {
+            port,
+            redirect_to: self.options.text(&redirection("to")),
+            tls,
+            resolver: self.options.text(&key("http.tls.certresolver")),
+            middlewares: self.options.list(&key("http.middlewares")),
+            trusted: subnets(&trusted).map_err(|why| format!("entry point {name}: {why}"))?,
+        })
+    }
+
+    /// Traefik also takes a port such as `:443` for the target, which is one as clients see it.
+    fn resolve_redirections(&mut self, points: &mut BTreeMap<String, EntryPoint>) {
+        let ports: Vec<(String, u16)> = points.iter().map(|(n, at)| (n.clone(), at.port)).collect();
+        for (name, point) in points {
+            let Some(to) = point.redirect_to.take() else { continue };
+            let target = ports.iter().find(|(name, port)| *name == to || format!(":{port}") == to);
+            point.redirect_to = target.map(|(name, _)| name.clone());
+            if target.is_none() {
+                self.stop(format!("entry point {name} redirects to {to}, which is not published"));
+            }
+        }
+    }
+}
