@@ -29,7 +29,7 @@ pub struct Router {
     pub name: String,
     /// Name of the service that defines it, or `file`.
     pub origin: String,
-    /// Its rule.
+    /// Its rule, without what an older service claims.
     pub rule: String,
     /// Its priority.
     pub priority: i64,

@@ -139,7 +139,7 @@ pub(crate) fn user(text: &str) -> Result<(String, String), String> {
             }
             is_made_of(rest, 53, b"./")
         }
-        ["", "apr1", salt, rest] => salt.len() <= 8 && is_made_of(rest, 22, b"./"),
+        ["", "apr1" | "1", salt, rest] => salt.len() <= 8 && is_made_of(rest, 22, b"./"),
         _ => (hash.strip_prefix("{SHA}").and_then(|rest| rest.strip_suffix('=')))
             .is_some_and(|rest| is_made_of(rest, 27, b"+/")),
     };

@@ -1,4 +1,6 @@
 //! Looks up what routers name, and puts them into the table.
+mod tcp;
+
 use super::{
     certificates,
     claims::{Claimant, Claims},
@@ -9,8 +11,8 @@ use super::{
     source::{Kind, Source, without_provider},
 };
 use crate::{
-    DEFAULT_RESOLVER, Middleware, Pool, Problem, RouteTable, Router, Server, Settings, TcpRouter,
-    TcpTls, WantedCertificate,
+    DEFAULT_RESOLVER, Middleware, Pool, Problem, RouteTable, Router, Server, Settings,
+    WantedCertificate,
     rule::{Host, Protocol, Rule},
     values,
 };
@@ -269,52 +271,6 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn add_tcp(&mut self, source: &Source<'a>, wish: &Wish, hosts: &[String]) {
-        let mut router = TcpRouter {
-            name: wish.name.clone(),
-            origin: source.service.map_or("file", |service| service.name).to_owned(),
-            priority: wish.priority,
-            entry_points: wish.entry_points.clone(),
-            ..TcpRouter::default()
-        };
-        match &wish.tls {
-            Some(tls) if tls.passes_through => router.tls = TcpTls::Passthrough,
-            Some(tls) => {
-                router.tls = TcpTls::Terminate;
-                self.want_certificates(source.origin, wish, tls, hosts);
-            }
-            None => {}
-        }
-        if let Err(cause) = self.open_tcp(source.origin, wish, &mut router) {
-            self.note(source.origin, format!("{cause}; the TCP router {} is closed", wish.name));
-        }
-        let own = claimant(source, wish, self.table.tcp_routers.len());
-        let lost = self.claims[1].add(&wish.rule, &wish.entry_points, wish.tls.is_some(), own);
-        router.rule = self.yield_to(source.origin, wish, Protocol::Tcp, &lost);
-        self.table.tcp_routers.push(router);
-    }
-
-    fn open_tcp(
-        &mut self,
-        origin: &str,
-        wish: &Wish,
-        router: &mut TcpRouter,
-    ) -> Result<(), String> {
-        wish.closed.clone().map_or(Ok(()), Err)?;
-        let all = self.definitions;
-        let at = |key: &'static str| move |cause: String| wish.at(key, &cause);
-        if let Some(tls) = wish.tls.as_ref().filter(|tls| !tls.passes_through) {
-            all.check_tls(origin, tls.options.as_deref()).map_err(at("tls.options"))?;
-        }
-        for name in &wish.middlewares {
-            let (_, ranges) = all.tcp_middlewares.get(origin, name).map_err(at("middlewares"))?;
-            router.allowed.push(ranges.clone());
-        }
-        let (name, pool) = all.tcp_pools.get(origin, &wish.pool).map_err(at("service"))?;
-        self.keep(router.pool.insert(format!("{name}@tcp")), pool);
-        Ok(())
-    }
-
     fn keep(&mut self, name: &str, pool: &Pool) {
         if !self.table.pools.contains_key(name) {
             let mut pool = pool.clone();
@@ -379,6 +335,7 @@ impl<'a> Builder<'a> {
                 self.note(service.name, format!("{label}: {what}"));
             }
         }
+        self.confine_closed_tcp();
         let mut table = self.table;
         table.routers.sort_by_key(|router| Reverse(router.priority));
         table.tcp_routers.sort_by_key(|router| Reverse(router.priority));
@@ -398,12 +355,8 @@ impl<'a> Builder<'a> {
 
 /// Whether it does not matter which of two routers gets a request.
 fn does_the_same(one: &Router, other: &Router) -> bool {
-    (&one.pool, one.closed.is_some()) == (&other.pool, other.closed.is_some())
-        && one
-            .middlewares
-            .iter()
-            .map(|(_, step)| step)
-            .eq(other.middlewares.iter().map(|(_, step)| step))
+    let [ours, theirs] = [one, other].map(|router| router.middlewares.iter().map(|(_, step)| step));
+    (&one.pool, one.closed.is_some()) == (&other.pool, other.closed.is_some()) && ours.eq(theirs)
 }
 
 fn claimant<'a>(source: &Source<'a>, wish: &Wish, place: usize) -> Claimant<'a> {

@@ -206,8 +206,6 @@ fn forward_auth(
     for name in ["maxbodysize", "maxresponsebodysize"] {
         fields.get(&key(name), values::number::<i64>);
     }
-    // Go tries the expression on names like `X-User`, and the proxy on names in lower case.
-    let names = fields.get(&key("authresponseheadersregex"), |text| regex(&format!("(?i){text}")));
     let step = Middleware::ForwardAuth {
         pool: format!("{}@auth", source.qualified(&fields.name)),
         host,
@@ -215,7 +213,7 @@ fn forward_auth(
         trusts_forwarded: fields.flag(&key("trustforwardheader")),
         request_headers: fields.list(&key("authrequestheaders"), header_name),
         response_headers: fields.list(&key("authresponseheaders"), header_name),
-        response_headers_regex: names,
+        response_headers_regex: fields.get(&key("authresponseheadersregex"), regex),
     };
     Definition::Asking(step, Box::new(Pool { servers, scheme, ..Pool::default() }))
 }

@@ -70,7 +70,7 @@ impl OwnLabels {
             "allow" => self.allowed = list(value, values::subnet)?,
             "resolver" if value.trim().is_empty() => return Err("it is empty".to_owned()),
             "resolver" => self.resolver = Some(value.trim().to_owned()),
-            "drain" => drop(values::go_duration(value)?),
+            "drain" => drop(values::go_duration(value.trim())?),
             _ => return Err(format!("it is unknown; after {PREFIX} there are {KEYS}")),
         }
         Ok(())

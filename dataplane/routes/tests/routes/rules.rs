@@ -26,7 +26,7 @@ fn rules_of_both_versions_match_what_they_match_in_traefik() {
         ("PathPrefix(`/api`)", "http://h/apiary", "http://h/API"),
         ("PathPrefix(`/{x:(a|b)}/`)", "http://h/b/c", "http://h/c/b/"),
         ("PathPrefix(`/café x`)", "http://h/caf%c3%a9%20x", "http://h/cafe"),
-        ("Path(`/a%2fb`)", "http://h/a%2Fb", "http://h/a/b"),
+        ("Path(`/a%2Fb`)", "http://h/a%2fb", "http://h/a/b"),
         (r"PathRegexp(`\.(png|jpg)$`)", "http://h/a.png", "http://h/apng"),
         (r"PathRegexp(`^/\Qa.b\E/x{$`)", "http://h/a.b/x%7B", "http://h/axb/x%7B"),
         (r"PathRegexp(`^/[]a[&&]+$`)", "http://h/]a[&", "http://h/b"),
@@ -184,7 +184,7 @@ fn a_tcp_router_is_closed_by_a_name_without_tls_and_by_an_unknown_middleware() {
         traefik.tcp.services.db.loadbalancer.server.port=5432",
     );
     assert_problems(&table, &[("db", "has no name"), ("db", "few.inflightconn.amount is not")]);
-    assert!(table.tcp_routers.iter().all(|router| router.pool.is_none()));
+    assert!(!Matcher::new(&table).has_tcp("web"));
     assert!(table.networks.is_empty());
 }
 
@@ -217,4 +217,35 @@ fn an_explanation_tells_of_each_router_of_the_host_why_it_gets_the_request_or_no
         ]
     );
     assert_eq!((told.router, told.for_other_hosts), (Some(2), 1));
+}
+
+#[test]
+fn a_closed_tcp_router_keeps_its_connections_from_an_open_one_and_leaves_http_alone() {
+    let table = table(
+        "[db]
+        traefik.tcp.routers.near.rule=ClientIP(`10.0.0.0/8`)
+        traefik.tcp.routers.near.entrypoint=websecure
+        traefik.tcp.routers.all.rule=HostSNI(`*`)
+        traefik.tcp.routers.all.entrypoints=websecure
+        traefik.tcp.services.db.loadbalancer.server.port=5432",
+    );
+    let found = |point| Matcher::new(&table).tcp(point, None, "10.0.0.1".parse().unwrap());
+    assert_eq!(found("websecure").map(|place| &table.tcp_routers[place].pool), Some(&None));
+    assert_eq!(found("web"), None);
+}
+
+#[test]
+fn a_wrong_rule_of_a_router_with_middlewares_closes_its_hosts() {
+    for rule in ["(Host(`a`) || Host(`b`)) && PathPrefx(`/x`)", "Host(`a`) && !Host(`c`) && (/x"] {
+        let table = table(&format!(
+            "[app]
+            .routers.front.rule=Host(`a`, `c`)
+            .routers.admin.rule={rule}
+            .routers.admin.middlewares=door
+            .middlewares.door.basicauth.users={USER}
+            .services.app.loadbalancer.server.port=80"
+        ));
+        assert_outcomes(&table, &[("http://a/x", "closed"), ("http://c/x", "app:80")]);
+        assert_problems(&table, &[("app", "it stands for Host(`a`)")]);
+    }
 }
