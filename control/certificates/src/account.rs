@@ -57,7 +57,13 @@ impl HttpClient for Transport {
                     Some(problem) => return Err(Error::Api(problem)),
                     None => {
                         let text = format!("{} answers {}", head.uri, parts.status);
-                        return Err(Error::Other(text.into()));
+                        if !is_post || parts.status != http::StatusCode::NOT_FOUND {
+                            return Err(Error::Other(text.into()));
+                        }
+                        // An order that is gone must not be asked for again and again.
+                        let (detail, subproblems) = (Some(text), Vec::new());
+                        let problem = Problem { r#type: None, detail, status: None, subproblems };
+                        return Err(Error::Api(problem));
                     }
                 }
             }

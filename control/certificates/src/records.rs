@@ -228,7 +228,8 @@ pub(crate) fn secret_key(name: &str) -> String {
 enum Class {
     InvalidSecret,
     Unwanted,
-    Wanted,
+    OfOwnCa,
+    Ordered,
     Secret,
 }
 
@@ -245,8 +246,12 @@ pub fn entries(record: &[u8]) -> Vec<Entry> {
             vec![served(certificate, class)]
         }
         Some(Stored::Managed(managed)) => {
-            let Managed { certificate, unwanted_since, order, .. } = *managed;
-            let class = if unwanted_since.is_some() { Class::Unwanted } else { Class::Wanted };
+            let Managed { certificate, issuer, unwanted_since, order, .. } = *managed;
+            let class = match (unwanted_since, issuer) {
+                (Some(_), _) => Class::Unwanted,
+                (None, Some(Issuer::Own)) => Class::OfOwnCa,
+                (None, _) => Class::Ordered,
+            };
             let proofs = order.into_iter().flat_map(|order| order.proofs);
             let challenges = proofs.filter_map(|proof| match proof.answer {
                 Answer::Http { token, body } => Some(Entry::HttpChallenge { token, answer: body }),
