@@ -162,6 +162,21 @@ pub(crate) fn python_sdk() -> Option<PathBuf> {
     module.is_file().then_some(directory)
 }
 
+/// The directory with Debian's BIND unpacked in it, below `target/`. It is not installed, as that
+/// would start a server. Its own libraries must be of its version; the others come with `dig`.
+pub(crate) fn bind() -> Option<PathBuf> {
+    let directory = workspace::root().join("target/bind");
+    let program = directory.join("usr/sbin/named");
+    if !program.is_file() {
+        println!("Unpacking Debian's bind9 under target/, for tests: not installed.");
+        let unpack = |package: &str| packages::unpack(package, &directory);
+        if let Err(error) = ["bind9-libs", "bind9"].into_iter().try_for_each(unpack) {
+            eprintln!("bind9 is not available: {error:#}");
+        }
+    }
+    program.is_file().then_some(directory)
+}
+
 /// The directory of systemd-resolved, which a test runs in a container's network. It is not
 /// installed, as it would become this machine's resolver.
 pub(crate) fn resolved() -> Option<PathBuf> {

@@ -15,6 +15,7 @@ type Users = &'static [&'static str];
 const CLUSTERS: &str = "tests:";
 const RESOLVERS: Users = &["tests: resolvers::"];
 const OVERLAY: &str = "dataplane/overlay";
+const CERTIFICATES: &str = "control/certificates";
 const PLUGINS: Users = &["runtime/volumes", "tests: plugins::"];
 /// Crates whose tests run containers or busybox.
 const CONTAINERS: Users = &[
@@ -34,6 +35,7 @@ const LINKS: Users = &[
     "ebpf/packet-tests",
     "dataplane/",
     "runtime/volumes",
+    CERTIFICATES,
     "control/agent",
     "control/cli",
     "control/network",
@@ -41,7 +43,7 @@ const LINKS: Users = &[
 ];
 
 /// Debian packages, with their purposes.
-const PACKAGES: [(&str, &str, Users); 21] = [
+const PACKAGES: &[(&str, &str, Users)] = &[
     ("busybox-static", "the images of tests are made of it", CONTAINERS),
     ("procps", "lists the processes of a container", CONTAINERS),
     ("bzip2", "decompresses archives for containers", CONTAINERS),
@@ -55,7 +57,10 @@ const PACKAGES: [(&str, &str, Users); 21] = [
     ("libfaketime", "sets the clock of one daemon", &[CLUSTERS]),
     ("rclone", "a third-party volume plugin", PLUGINS),
     ("fuse3", "mounts volumes for rclone", PLUGINS),
-    ("bind9-dnsutils", "queries name servers", &[CLUSTERS]),
+    ("bind9-dnsutils", "queries name servers", &[CLUSTERS, CERTIFICATES]),
+    ("pebble", "a CA that speaks ACME", &[CLUSTERS, CERTIFICATES]),
+    ("openssl", "makes and checks certificates", &[CLUSTERS, CERTIFICATES]),
+    ("curl", "an HTTP client", &[CLUSTERS, CERTIFICATES]),
     ("unbound-host", "a resolver library, for name servers to answer", RESOLVERS),
     ("python3-pycares", "another one", RESOLVERS),
     ("musl-tools", "another one, of Alpine's images", RESOLVERS),
@@ -69,7 +74,8 @@ const PACKAGES: [(&str, &str, Users); 21] = [
 type Get = fn() -> Option<PathBuf>;
 
 /// Programs, by the environment variables that name them.
-const PROGRAMS: [(&str, Get, Users); 11] = [
+const PROGRAMS: &[(&str, Get, Users)] = &[
+    ("SHOAL_BIND", docker::bind, &[CERTIFICATES]),
     ("SHOAL_CADVISOR", docker::cadvisor, &["tests: cadvisor::"]),
     ("SHOAL_CFSSL", docker::cfssl, &["tests: rotation::"]),
     ("SHOAL_CHROMIUM", docker::chromium, &["tests: ui::"]),

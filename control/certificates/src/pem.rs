@@ -157,3 +157,6 @@ fn names(leaf: &X509Certificate<'_>) -> Result<Vec<String>, Unusable> {
     let names: Vec<_> = names.filter(|name| name.bytes().all(|b| b.is_ascii_graphic())).collect();
     if names.is_empty() { Err(Unusable::NoNames) } else { Ok(names) }
 }
+
+#[cfg(test)]
+mod tests;

@@ -299,3 +299,6 @@ fn wanted(needs: &Needs) -> BTreeSet<String> {
     let all = needs.values().flat_map(|need| &need.names);
     all.flat_map(|name| names::wildcard_over(name).into_iter().chain([name.clone()])).collect()
 }
+
+#[cfg(test)]
+mod tests;
