@@ -1,1 +1,21 @@
-//! The HTTP proxy.
+//! The HTTP proxy: its process ([`serve`]), and the daemon's handle on it ([`Proxy`]).
+//!
+//! The main thread of the process accepts connections, obeys the daemon and checks servers' health.
+//! It gives each connection to one of the workers. These are threads with a runtime, connections to
+//! tasks and counters of their own. One more thread writes the access log. See
+//! `docs/design/proxy.md`.
+mod body;
+mod cores;
+mod handle;
+mod meters;
+mod process;
+mod protocol;
+mod serving;
+mod steps;
+mod tuning;
+mod upstream;
+mod worker;
+
+pub use handle::{Launch, Proxy, Status};
+pub use process::{serve, serve_with};
+pub use tuning::Tuning;

@@ -1,0 +1,91 @@
+//! The bodies of requests and responses.
+use crate::upstream::Lease;
+use bytes::Bytes;
+use http::{HeaderValue, Response, StatusCode, header};
+use hyper::{
+    body::{Body as HttpBody, Frame, Incoming, SizeHint},
+    upgrade::OnUpgrade,
+};
+use std::{
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+pub(crate) type Polled = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BodyError {
+    #[error("the body broke off")]
+    Broken(#[from] hyper::Error),
+    #[error("the body is larger than its route allows")]
+    TooLarge,
+    #[error("the body has gone to another task")]
+    Moved,
+    #[error("cannot compress the body")]
+    Compression(#[from] std::io::Error),
+}
+
+pub(crate) enum Body {
+    Whole(Bytes),
+    /// A task's. Its connection serves other requests when this is dropped.
+    Task(Incoming, Lease),
+    /// None, but a task's connection that has switched to another protocol.
+    Switched(OnUpgrade, Lease),
+    Other(Box<dyn HttpBody<Data = Bytes, Error = BodyError> + Unpin>),
+}
+
+impl Body {
+    pub(crate) const EMPTY: Body = Body::Whole(Bytes::new());
+
+    pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Polled {
+        match self {
+            Body::Whole(bytes) if !bytes.is_empty() => {
+                Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes)))))
+            }
+            Body::Whole(_) | Body::Switched(..) => Poll::Ready(None),
+            Body::Task(body, _) => Pin::new(body).poll_frame(context).map_err(BodyError::from),
+            Body::Other(body) => Pin::new(&mut **body).poll_frame(context),
+        }
+    }
+}
+
+impl HttpBody for Body {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
+        self.get_mut().poll(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Body::Whole(bytes) => bytes.is_empty(),
+            Body::Task(body, _) => body.is_end_stream(),
+            Body::Switched(..) => true,
+            Body::Other(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Body::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Body::Task(body, _) => body.size_hint(),
+            Body::Switched(..) => SizeHint::with_exact(0),
+            Body::Other(body) => body.size_hint(),
+        }
+    }
+}
+
+/// A response of the proxy's own. It repeats nothing of the request.
+pub(crate) fn plain(status: StatusCode) -> Response<Body> {
+    let text = match status {
+        StatusCode::NOT_FOUND => "404 page not found\n",
+        _ => status.canonical_reason().unwrap_or_default(),
+    };
+    let mut response = Response::new(Body::Whole(text.into()));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}

@@ -1,0 +1,269 @@
+//! The daemon's handle on the process. [`Proxy::run`] alone starts processes and changes their state.
+mod link;
+
+use crate::protocol::{Config, Reply, Request, first_socket};
+use link::Link;
+use parking_lot::Mutex;
+use shoal_routes::{Backends, Entries};
+use std::{ffi::OsString, fs, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+
+/// Time between two questions whether the process works.
+const PING: Duration = Duration::from_secs(1);
+/// Longest wait for a change to be in force.
+const IN_FORCE: Duration = Duration::from_secs(5);
+/// First and longest pause before another attempt to start a process.
+const RESTART: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// Pause before another attempt to replace a process that works.
+const REPLACE_AGAIN: Duration = Duration::from_secs(30);
+
+/// How the process is started.
+#[derive(Clone, Debug)]
+pub struct Launch {
+    /// The program.
+    pub program: PathBuf,
+    /// Its arguments, after which come `--config` and the text for [`crate::serve`].
+    pub arguments: Vec<OsString>,
+    /// The network namespace that it enters. `None`: it stays in the daemon's.
+    pub netns: Option<PathBuf>,
+    /// Its control socket. A new process first has the one with the extension `new`.
+    pub socket: PathBuf,
+    /// The file for its messages.
+    pub log: PathBuf,
+    /// The access log. When it is full, its content is copied to the file with `.1` added.
+    pub access_log: PathBuf,
+    /// Resolves the names of servers outside the cluster.
+    pub name_server: SocketAddr,
+}
+
+/// How the process is.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Status {
+    /// `None` while none runs.
+    pub pid: Option<u32>,
+    /// It listens at these, and has routes.
+    pub ports: Vec<u16>,
+    /// What does not work.
+    pub error: Option<String>,
+}
+
+/// What the process is to have. `None` has not been given yet.
+#[derive(Clone, Default)]
+struct State {
+    version: u64,
+    entries: Option<Arc<Entries>>,
+    backends: Option<Arc<Backends>>,
+}
+
+/// The daemon's handle on the process of the proxy.
+pub struct Proxy {
+    launch: Launch,
+    wanted: watch::Sender<State>,
+    /// The version that is in force. `None` while there is no process to wait for.
+    applied: watch::Sender<Option<u64>>,
+    status: watch::Sender<Status>,
+    /// Replaced processes that finish their connections. They are still told of tasks.
+    former: Mutex<Vec<Link>>,
+}
+
+impl Launch {
+    fn all_arguments(&self) -> io::Result<Vec<OsString>> {
+        let config = serde_json::to_string(&Config {
+            netns: self.netns.clone(),
+            socket: self.socket.clone(),
+            access_log: self.access_log.clone(),
+            name_server: self.name_server,
+        })?;
+        Ok([&self.arguments[..], &["--config".into(), config.into()]].concat())
+    }
+}
+
+/// Says that nobody is left to wait for, when [`Proxy::run`] is cancelled.
+struct Running<'a>(&'a Proxy);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.applied.send_replace(None);
+    }
+}
+
+impl Proxy {
+    /// Starts nothing yet.
+    pub fn new(launch: Launch) -> Arc<Proxy> {
+        Arc::new(Proxy {
+            launch,
+            wanted: watch::Sender::default(),
+            applied: watch::Sender::default(),
+            status: watch::Sender::default(),
+            former: Mutex::default(),
+        })
+    }
+
+    /// Keeps a process of the launch's program running, with the present state. Never returns.
+    /// Cancelling it leaves the process running.
+    ///
+    /// A process of an earlier daemon keeps its entries and its backends until new ones are set. If
+    /// it is of another program file, it is replaced as soon as both have been set.
+    pub async fn run(self: Arc<Self>) {
+        let _running = Running(&self);
+        let mut pause = RESTART.0;
+        loop {
+            self.applied.send_replace(Some(0));
+            let started = Instant::now();
+            let Err(error) = self.keep().await;
+            tracing::warn!(%error, "the HTTP proxy does not run");
+            self.applied.send_replace(None);
+            self.status
+                .send_replace(Status { error: Some(error.to_string()), ..Status::default() });
+            pause =
+                if started.elapsed() > RESTART.1 { RESTART.0 } else { RESTART.1.min(pause * 2) };
+            sleep(pause).await;
+        }
+    }
+
+    /// Replaces the routes, certificates and challenges. Returns when they are in force, when no
+    /// process runs, or after 5 s.
+    pub async fn set_entries(&self, entries: Entries) {
+        self.set(|state| state.entries = Some(Arc::new(entries))).await;
+    }
+
+    /// Replaces the tasks, and returns like [`Proxy::set_entries`]. In force means that no new
+    /// request goes to a removed task, idle connections to it are closed, and busy ones close after
+    /// their responses.
+    pub async fn set_backends(&self, backends: Backends) {
+        self.set(|state| state.backends = Some(Arc::new(backends))).await;
+    }
+
+    /// Follows the process.
+    pub fn status(&self) -> watch::Receiver<Status> {
+        self.status.subscribe()
+    }
+
+    /// The process's metrics in Prometheus's text format, if it answers.
+    pub async fn metrics(&self) -> Option<String> {
+        let mut link = Link::connect(&self.launch.socket).await?;
+        match timeout(IN_FORCE, link.ask(&Request::Metrics)).await {
+            Ok(Ok(Reply::Metrics(text))) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// Ends the process, also one that an earlier daemon has started. Cancel [`Proxy::run`] first,
+    /// or it starts another.
+    pub async fn stop(&self) {
+        let mut all = std::mem::take(&mut *self.former.lock());
+        for socket in [&self.launch.socket, &first_socket(&self.launch.socket)] {
+            all.extend(Link::connect(socket).await);
+            let _ = fs::remove_file(socket);
+        }
+        futures_util::future::join_all(all.iter().map(Link::terminate)).await;
+        self.status.send_replace(Status::default());
+    }
+
+    async fn set(&self, change: impl FnOnce(&mut State)) {
+        let mut version = 0;
+        self.wanted.send_modify(|state| {
+            change(state);
+            state.version += 1;
+            version = state.version;
+        });
+        let mut applied = self.applied.subscribe();
+        let _ = timeout(IN_FORCE, applied.wait_for(|at| at.is_none_or(|at| at >= version))).await;
+    }
+
+    /// Finds or starts a process, and keeps it up to date until it fails.
+    async fn keep(&self) -> io::Result<std::convert::Infallible> {
+        let mut wanted = self.wanted.subscribe();
+        let mut link = match self.find().await {
+            Some(link) => link,
+            None => {
+                let link = Link::start(&self.launch).await?;
+                fs::rename(first_socket(&self.launch.socket), &self.launch.socket)?;
+                link
+            }
+        };
+        let (mut not_before, mut outdated) = (Instant::now(), None);
+        loop {
+            if !link.is_in(self.launch.netns.as_deref()) {
+                link.terminate().await;
+                return Err(io::Error::other("its network namespace has been replaced"));
+            }
+            let state = wanted.borrow_and_update().clone();
+            let is_whole = state.entries.is_some() && state.backends.is_some();
+            if is_whole && Instant::now() >= not_before && !link.is_of(&self.launch) {
+                outdated = self.replace(&mut link, &state).await.err().map(|error| {
+                    tracing::error!(%error, "cannot replace the HTTP proxy; the old one goes on");
+                    format!("the process of another version goes on: {error}")
+                });
+                not_before = Instant::now() + REPLACE_AGAIN;
+            }
+            let (status, ()) = tokio::join!(link.apply(&state), self.tell_former(&state));
+            let mut status = match status {
+                Ok(status) => status,
+                Err(error) => {
+                    link.kill().await;
+                    return Err(io::Error::other(format!("its process was lost: {error}")));
+                }
+            };
+            status.error = status.error.or(outdated.clone());
+            self.status.send_if_modified(|old| std::mem::replace(old, status.clone()) != status);
+            self.applied.send_replace(Some(state.version));
+            tokio::select! {
+                _ = timeout(PING, wanted.changed()) => {}
+                () = link.ended() => {}
+            }
+        }
+    }
+
+    /// The process that is in charge. An earlier daemon may have ended in the middle of a start.
+    async fn find(&self) -> Option<Link> {
+        let (socket, first) = (&self.launch.socket, &first_socket(&self.launch.socket));
+        match (Link::connect(socket).await, Link::connect(first).await) {
+            (Some(old), Some(mut new)) => {
+                new.finish().await;
+                Some(old)
+            }
+            (None, Some(new)) => fs::rename(first, socket).ok().map(|()| new),
+            (found, None) => found,
+        }
+    }
+
+    /// Both processes accept at the same sockets until the new one is known to work.
+    async fn replace(&self, link: &mut Link, state: &State) -> io::Result<()> {
+        let mut new = Link::start(&self.launch).await?;
+        if let Err(error) = new.apply(state).await.and_then(|_| new.understands()) {
+            new.kill().await;
+            return Err(error);
+        }
+        let mut old = std::mem::replace(link, new);
+        old.finish().await;
+        tracing::info!(old = old.pid, new = link.pid, "the HTTP proxy is replaced");
+        self.former.lock().push(old);
+        fs::rename(first_socket(&self.launch.socket), &self.launch.socket)
+    }
+
+    async fn tell_former(&self, state: &State) {
+        let former = std::mem::take(&mut *self.former.lock());
+        let mut told = Former(self, former);
+        let mut index = 0;
+        while let Some(link) = told.1.get_mut(index) {
+            if link.apply(state).await.is_ok() {
+                index += 1;
+            } else {
+                told.1.remove(index).kill().await;
+            }
+        }
+    }
+}
+
+/// Gives the links back also when [`Proxy::run`] is cancelled, so that [`Proxy::stop`] finds them.
+struct Former<'a>(&'a Proxy, Vec<Link>);
+
+impl Drop for Former<'_> {
+    fn drop(&mut self) {
+        self.0.former.lock().append(&mut self.1);
+    }
+}

@@ -1,0 +1,197 @@
+//! The daemon's connection to one process, and what that process has been sent.
+use super::{Launch, State, Status};
+use crate::protocol::{self, Change, Reply, Request, first_socket};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::{ffi::OsStrExt, fs::MetadataExt, process::CommandExt},
+    path::Path,
+    process::{Command, Stdio},
+    time::Duration,
+};
+use tokio::{
+    net::{UnixStream, unix::pipe},
+    time::{Instant, sleep, timeout},
+};
+
+/// A process hangs if it gives no answer for so many seconds. They are counted one by one, so that a
+/// pause of the whole machine is only one of them.
+const HANG_SECONDS: u32 = 10;
+/// The same for a change, which may have thousands of keys.
+const CHANGE_SECONDS: u32 = 30;
+/// For a new process to listen at its control socket, and the time between two looks.
+const START: (Duration, Duration) = (Duration::from_secs(20), Duration::from_millis(5));
+/// For a process to end after a signal.
+const END: Duration = Duration::from_secs(3);
+
+pub(super) struct Link {
+    pub(super) pid: u32,
+    /// Signals by it reach no later process with the same number. Like a pipe, it becomes
+    /// readable at the end.
+    process: pipe::Receiver,
+    stream: UnixStream,
+    /// Whether a question was cancelled, so that the stream is in the middle of a message.
+    is_broken: bool,
+    sent: State,
+    /// The version that it has not understood, and why.
+    refusal: Option<(u64, String)>,
+}
+
+impl Link {
+    pub(super) async fn connect(socket: &Path) -> Option<Link> {
+        let stream = UnixStream::connect(socket).await.ok()?;
+        // The kernel says which process it is. What the process says of itself is not believed.
+        let pid = stream.peer_cred().ok()?.pid()?;
+        let process = pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()?;
+        let process = pipe::Receiver::from_owned_fd_unchecked(process).ok()?;
+        let sent = State::default();
+        Some(Link { pid: pid as u32, process, stream, is_broken: false, sent, refusal: None })
+    }
+
+    pub(super) async fn start(launch: &Launch) -> io::Result<Link> {
+        let log = File::options().create(true).append(true).open(&launch.log)?;
+        let mut command = Command::new(&launch.program);
+        command.args(launch.all_arguments()?);
+        // The daemon's environment may have credentials.
+        let is_needed = |name: &[u8]| {
+            name.starts_with(b"SSL_CERT_") || name.starts_with(b"RUST_") || name.ends_with(b"_LOG")
+        };
+        command
+            .env_clear()
+            .envs(std::env::vars_os().filter(|(name, _)| is_needed(name.as_bytes())));
+        // With a group of its own, Ctrl-C at the daemon's terminal does not end it.
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).process_group(0);
+        let cannot =
+            |error| io::Error::other(format!("cannot run {}: {error}", launch.program.display()));
+        let mut child = command.spawn().map_err(cannot)?;
+        let pid = child.id();
+        let process = pidfd_open(Pid::from_child(&child), PidfdFlags::empty());
+        // Otherwise the process would stay a zombie.
+        let waiter = std::thread::Builder::new().spawn(move || child.wait())?;
+        let deadline = Instant::now() + START.0;
+        while Instant::now() < deadline {
+            let link = Link::connect(&first_socket(&launch.socket)).await;
+            if let Some(mut link) = link.filter(|link| link.pid == pid)
+                && link.apply(&State::default()).await.is_ok()
+            {
+                return Ok(link);
+            }
+            if waiter.is_finished() {
+                let log = fs::read(&launch.log).unwrap_or_default();
+                let log = String::from_utf8_lossy(&log);
+                let last = log.lines().last().unwrap_or_default();
+                return Err(io::Error::other(format!("its process ended at the start: {last}")));
+            }
+            sleep(START.1).await;
+        }
+        pidfd_send_signal(process?, Signal::KILL)?;
+        Err(io::Error::other("its process hangs at the start"))
+    }
+
+    /// Sends what differs from the state that it has.
+    pub(super) async fn apply(&mut self, state: &State) -> io::Result<Status> {
+        let is_refused =
+            self.refusal.as_ref().is_some_and(|(version, _)| *version == state.version);
+        if state.version != self.sent.version && !is_refused {
+            let entries = state.entries.as_ref();
+            let entries =
+                entries.and_then(|new| Change::between(self.sent.entries.as_deref(), new));
+            let backends = state.backends.as_ref();
+            let backends =
+                backends.and_then(|new| Change::between(self.sent.backends.as_deref(), new));
+            match self.ask(&Request::Apply { entries, backends }).await? {
+                Reply::Applied { ports, error } => {
+                    (self.sent, self.refusal) = (state.clone(), None);
+                    return Ok(Status { pid: Some(self.pid), ports, error });
+                }
+                Reply::Refused(why) => self.refusal = Some((state.version, why)),
+                _ => return Err(io::ErrorKind::InvalidData.into()),
+            }
+        }
+        // A process that does not understand newer entries still has to follow the tasks.
+        let backends = state.backends.as_ref().filter(|_| self.refusal.is_some());
+        let backends = backends.and_then(|new| Change::between(self.sent.backends.as_deref(), new));
+        let Reply::Applied { ports, error } =
+            self.ask(&Request::Apply { entries: None, backends }).await?
+        else {
+            return Err(io::ErrorKind::InvalidData.into());
+        };
+        self.sent.backends.clone_from(&state.backends);
+        let error = error.or(self.understands().err().map(|error| error.to_string()));
+        Ok(Status { pid: Some(self.pid), ports, error })
+    }
+
+    pub(super) fn understands(&self) -> io::Result<()> {
+        let refused =
+            |(_, why): &(_, String)| io::Error::other(format!("it refuses its routes: {why}"));
+        self.refusal.as_ref().map(refused).map_or(Ok(()), Err)
+    }
+
+    pub(super) async fn ask(&mut self, request: &Request) -> io::Result<Reply> {
+        if std::mem::replace(&mut self.is_broken, true) {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        let is_change = matches!(request, Request::Apply { entries: Some(_), .. });
+        let stream = &mut self.stream;
+        let mut reply = std::pin::pin!(async {
+            protocol::write(stream, request).await?;
+            io::Result::Ok(protocol::read(stream).await??)
+        });
+        for _ in 0..if is_change { CHANGE_SECONDS } else { HANG_SECONDS } {
+            if let Ok(reply) = timeout(Duration::from_secs(1), &mut reply).await {
+                self.is_broken = reply.is_err();
+                return reply;
+            }
+        }
+        Err(io::Error::new(io::ErrorKind::TimedOut, "it hangs"))
+    }
+
+    /// The process accepts no more connections after this.
+    pub(super) async fn finish(&mut self) {
+        if self.ask(&Request::Finish).await.is_err() {
+            self.kill().await;
+        }
+    }
+
+    pub(super) async fn terminate(&self) {
+        self.signal(Signal::TERM).await;
+        self.kill().await;
+    }
+
+    pub(super) async fn kill(&self) {
+        self.signal(Signal::KILL).await;
+    }
+
+    async fn signal(&self, signal: Signal) {
+        if pidfd_send_signal(&self.process, signal).is_ok() {
+            let _ = timeout(END, self.ended()).await;
+        }
+    }
+
+    pub(super) async fn ended(&self) {
+        let _ = self.process.readable().await;
+    }
+
+    /// Whether it is what `launch` starts. `true` if that cannot be told.
+    pub(super) fn is_of(&self, launch: &Launch) -> bool {
+        let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok().filter(|l| !l.is_empty());
+        let has_arguments = line.zip(launch.all_arguments().ok()).is_none_or(|(line, ours)| {
+            let ours: Vec<u8> =
+                ours.iter().flat_map(|one| [one.as_bytes(), &[0]].concat()).collect();
+            line.ends_with(&ours)
+        });
+        has_arguments && self.has("exe", &launch.program)
+    }
+
+    /// Whether it is in this network namespace. `true` if that cannot be told.
+    pub(super) fn is_in(&self, netns: Option<&Path>) -> bool {
+        netns.is_none_or(|netns| self.has("ns/net", netns))
+    }
+
+    fn has(&self, own: &str, path: &Path) -> bool {
+        let file = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+        let own = file(Path::new(&format!("/proc/{}/{own}", self.pid)));
+        own.zip(file(path)).is_none_or(|(own, other)| own == other)
+    }
+}

@@ -1,0 +1,127 @@
+//! The proxy's own checks of servers. Each is a task of the main thread.
+use super::snapshot::Snapshot;
+use crate::{
+    body::Body,
+    cores::urls,
+    upstream::{Dialer, Sender, Target},
+    worker::Shared,
+};
+use http::{Request, header};
+use shoal_routes::HealthCheck;
+use std::{
+    collections::HashMap,
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::{
+    task::{AbortHandle, spawn_local},
+    time::{Instant, sleep, timeout},
+};
+
+/// For so long a new server that has never passed is checked often. With its usual interval all
+/// tasks of an update might count as failing.
+const START: Duration = Duration::from_secs(60);
+/// That interval, and the shortest of all.
+const OFTEN: Duration = Duration::from_millis(250);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Health {
+    /// It is new and has not answered yet. Requests wait for it.
+    Unknown,
+    Good,
+    Failing,
+}
+
+pub(crate) struct Check {
+    pub(super) wanted: HealthCheck,
+    target: Target,
+    health: AtomicU8,
+}
+
+impl Check {
+    pub(super) fn new(wanted: HealthCheck, server: &Target) -> Check {
+        let target = Target {
+            host: server.host.clone(),
+            port: wanted.port.unwrap_or(server.port),
+            ..*server
+        };
+        Check { wanted, target, health: AtomicU8::new(Health::Unknown as u8) }
+    }
+
+    pub(crate) fn health(&self) -> Health {
+        [Health::Unknown, Health::Good, Health::Failing][usize::from(self.health.load(Relaxed))]
+    }
+
+    async fn run(self: Arc<Self>, dialer: Rc<Dialer>, hold: Duration) {
+        let (started, mut has_passed) = (Instant::now(), false);
+        loop {
+            let status =
+                timeout(Duration::from_millis(self.wanted.timeout_ms), self.ask(&dialer)).await;
+            let is_right =
+                |status| self.wanted.status.map_or((200..400).contains(&status), |s| s == status);
+            let health = match status.ok().flatten() {
+                Some(status) if is_right(status) => Health::Good,
+                None if self.health() == Health::Unknown && started.elapsed() < hold => {
+                    Health::Unknown
+                }
+                _ => Health::Failing,
+            };
+            if health != self.health() && (has_passed || health == Health::Failing) {
+                tracing::info!(server = %self.target, ?health, "a health check has a new result");
+            }
+            self.health.store(health as u8, Relaxed);
+            has_passed |= health == Health::Good;
+            let is_starting = !has_passed && started.elapsed() < START;
+            let interval = Duration::from_millis(self.wanted.interval_ms);
+            sleep(if is_starting { OFTEN } else { interval.max(OFTEN) }).await;
+        }
+    }
+
+    async fn ask(&self, dialer: &Dialer) -> Option<u16> {
+        let host = self.wanted.host.clone().unwrap_or_else(|| self.target.to_string());
+        let path = urls::as_url(&format!("/{}", self.wanted.path.trim_start_matches('/')));
+        let request = Request::builder().header(header::USER_AGENT, "shoal-health-check");
+        let response = match dialer.http(&self.target, false).await.ok()? {
+            Sender::Http1(mut sender) => {
+                let request = request.uri(path).header(header::HOST, host);
+                sender.send_request(request.body(Body::EMPTY).ok()?).await
+            }
+            Sender::Http2(mut sender) => {
+                let scheme = if self.target.is_tls() { "https" } else { "http" };
+                let request = request.uri(format!("{scheme}://{host}{path}"));
+                sender.send_request(request.body(Body::EMPTY).ok()?).await
+            }
+        };
+        Some(response.ok()?.status().as_u16())
+    }
+}
+
+/// The running checks.
+pub(super) struct Checks {
+    shared: &'static Shared,
+    dialer: Rc<Dialer>,
+    /// Each task holds its check, so no other one gets that address meanwhile.
+    running: HashMap<*const Check, AbortHandle>,
+}
+
+impl Checks {
+    pub(super) fn new(shared: &'static Shared) -> Checks {
+        Checks { shared, dialer: Rc::new(Dialer::new(shared)), running: HashMap::new() }
+    }
+
+    pub(super) fn follow(&mut self, snapshot: &Snapshot) {
+        let mut earlier = std::mem::take(&mut self.running);
+        for check in snapshot.pools.iter().flat_map(|pool| &pool.members).flat_map(|m| &m.check) {
+            let task = earlier.remove(&Arc::as_ptr(check)).unwrap_or_else(|| {
+                spawn_local(check.clone().run(self.dialer.clone(), self.shared.tuning.hold))
+                    .abort_handle()
+            });
+            self.running.insert(Arc::as_ptr(check), task);
+        }
+        earlier.values().for_each(AbortHandle::abort);
+    }
+}

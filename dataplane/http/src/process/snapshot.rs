@@ -1,0 +1,258 @@
+//! The daemon's entries and backends in the form in which workers use them. A snapshot never
+//! changes, and shares with the one before it all that has state and is the same.
+use super::{
+    certificates::{Certificates, Keyring, Unusable},
+    health::{Check, Health},
+};
+use crate::{
+    protocol::Change,
+    steps::Step,
+    upstream::{Host, Target},
+};
+use http::HeaderValue;
+use ipnetwork::IpNetwork;
+use ring::digest::{SHA256, digest};
+use shoal_routes::{
+    Backends, Cookie, Entries, Entry, Matcher, Middleware, Pool, RouteTable, Router, Scheme,
+    Server, ServiceTasks, Settings, TcpRouter, TcpTls,
+};
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::Arc,
+};
+
+pub(crate) struct Snapshot {
+    pub(crate) routes: Arc<Routes>,
+    pub(crate) certificates: Arc<Certificates>,
+    pub(crate) pools: Vec<Arc<PoolPlan>>,
+    /// Those of all pools.
+    pub(crate) targets: HashSet<Arc<Target>>,
+}
+
+pub(crate) struct Routes {
+    pub(crate) entry_points: BTreeMap<u16, Arc<EntryPoint>>,
+    pub(crate) matcher: Matcher,
+    pub(crate) routers: Vec<Route>,
+    pub(crate) tcp_routers: Vec<TcpRouter>,
+    /// Indices into [`Snapshot::pools`].
+    pub(crate) pools: HashMap<String, usize>,
+    /// Those of all routers.
+    pub(crate) names: HashSet<(String, String)>,
+    pub(crate) has_access_log: bool,
+}
+
+pub(crate) struct EntryPoint {
+    pub(crate) name: String,
+    pub(crate) trusted: Vec<IpNetwork>,
+    pub(crate) is_tcp_only: bool,
+    pub(crate) has_tcp_with_tls: bool,
+}
+
+pub(crate) struct Route {
+    /// Of router and pool.
+    pub(crate) names: (String, String),
+    /// `None` if it has none.
+    pub(crate) steps: Option<Arc<[Arc<Step>]>>,
+    pub(crate) pool: Option<usize>,
+    pub(crate) is_closed: bool,
+}
+
+pub(crate) struct PoolPlan {
+    pub(crate) name: String,
+    pub(crate) members: Vec<Member>,
+    pub(crate) is_changing: bool,
+    pub(crate) scheme: Scheme,
+    pub(crate) replaces_host: bool,
+    pub(crate) sticky: Option<Cookie>,
+}
+
+pub(crate) struct Member {
+    pub(crate) target: Arc<Target>,
+    /// The value of the cookie that names it, which is the same on all nodes and tells no address.
+    pub(crate) cookie: String,
+    pub(crate) check: Option<Arc<Check>>,
+}
+
+impl Member {
+    pub(crate) fn health(&self) -> Health {
+        self.check.as_ref().map_or(Health::Good, |check| check.health())
+    }
+}
+
+impl PoolPlan {
+    /// `Set-Cookie` for a client that this member has served, unless it has that cookie.
+    pub(crate) fn cookie_for(&self, member: usize, sent: Option<&[u8]>) -> Option<HeaderValue> {
+        let (Cookie { name, attributes }, value) =
+            (self.sticky.as_ref()?, &self.members[member].cookie);
+        (sent != Some(value.as_bytes()))
+            .then(|| format!("{name}={value}{attributes}").parse().ok())?
+    }
+}
+
+/// The steps by their middlewares as text. That of a rate limit also names its router.
+type Steps = HashMap<String, Option<Arc<Step>>>;
+
+pub(super) struct Builder {
+    entries: Entries,
+    /// Until they are known, requests wait.
+    backends: Option<Backends>,
+    keyring: Keyring,
+    steps: Steps,
+    snapshot: Arc<Snapshot>,
+}
+
+impl Builder {
+    pub(super) fn new() -> Result<Builder, Unusable> {
+        let (mut keyring, entries, mut steps) = (Keyring::new()?, Entries::new(), Steps::new());
+        let snapshot = Arc::new(Snapshot {
+            routes: Arc::new(routes(&Settings::default(), &RouteTable::default(), &mut steps)),
+            certificates: Arc::new(keyring.certificates(&entries)),
+            pools: Vec::new(),
+            targets: HashSet::new(),
+        });
+        Ok(Builder { entries, backends: None, keyring, steps, snapshot })
+    }
+
+    pub(super) fn snapshot(&self) -> Arc<Snapshot> {
+        self.snapshot.clone()
+    }
+
+    pub(super) fn has_settings(&self) -> bool {
+        routes_entry(&self.entries).is_some()
+    }
+
+    pub(super) fn apply(
+        &mut self,
+        entries: Option<Change<Arc<Entry>>>,
+        backends: Option<Change<ServiceTasks>>,
+    ) {
+        let (old, before) = (self.snapshot(), self.entries.clone());
+        if let Some(change) = entries {
+            change.apply(&mut self.entries);
+        }
+        if let Some(change) = backends {
+            change.apply(self.backends.get_or_insert_default());
+        }
+        let is_other = |(_, entry): &(&String, &Arc<Entry>)| !matches!(***entry, Entry::Routes(_));
+        let certificates =
+            if before.iter().filter(is_other).eq(self.entries.iter().filter(is_other)) {
+                old.certificates.clone()
+            } else {
+                Arc::new(self.keyring.certificates(&self.entries))
+            };
+        let (present, none) = (routes_entry(&self.entries), Default::default());
+        let (settings, table) = present.unwrap_or(&none);
+        let routes =
+            if routes_entry(&before).map(std::ptr::from_ref) == present.map(std::ptr::from_ref) {
+                old.routes.clone()
+            } else {
+                Arc::new(routes(settings, table, &mut self.steps))
+            };
+        let pools =
+            table.pools.iter().map(|(name, pool)| Arc::new(self.plan(name, pool, settings)));
+        let pools: Vec<_> = pools.collect();
+        let targets =
+            pools.iter().flat_map(|pool| &pool.members).map(|m| m.target.clone()).collect();
+        self.snapshot = Arc::new(Snapshot { routes, certificates, pools, targets });
+    }
+
+    fn plan(&self, name: &str, pool: &Pool, settings: &Settings) -> PoolPlan {
+        let (mut hosts, mut is_changing) = (Vec::new(), false);
+        for server in &pool.servers {
+            match server {
+                Server::Outside { host, port } => hosts.push((Host::Outside(host.clone()), *port)),
+                Server::Tasks { service, port } => {
+                    let tasks = self.backends.as_ref().map(|backends| backends.get(service));
+                    is_changing |= tasks.is_none_or(|t| t.is_some_and(|tasks| tasks.is_changing));
+                    let serving = tasks.flatten().into_iter().flat_map(|tasks| &tasks.serving);
+                    hosts.extend(serving.map(|(id, at)| (Host::Task(id.clone(), *at), *port)));
+                }
+            }
+        }
+        let old = &self.snapshot;
+        let earlier = old.routes.pools.get(name).into_iter().flat_map(|at| &old.pools[*at].members);
+        let checks: HashMap<_, _> =
+            earlier.filter_map(|m| Some((&m.target, m.check.as_ref()?))).collect();
+        let members = hosts.into_iter().map(|(host, port)| {
+            let cookie = pool.sticky.as_ref().map(|_| cookie(&host, port)).unwrap_or_default();
+            let skips_verification = settings.insecure_skip_verify && pool.scheme == Scheme::Https;
+            let target = Target { host, port, scheme: pool.scheme, skips_verification };
+            let target = old.targets.get(&target).cloned().unwrap_or_else(|| Arc::new(target));
+            let check = pool.health_check.as_ref().map(|wanted| match checks.get(&target) {
+                Some(check) if check.wanted == *wanted => Arc::clone(check),
+                _ => Arc::new(Check::new(wanted.clone(), &target)),
+            });
+            Member { target, cookie, check }
+        });
+        PoolPlan {
+            name: name.to_owned(),
+            members: members.collect(),
+            is_changing,
+            scheme: pool.scheme,
+            replaces_host: pool.replaces_host,
+            sticky: pool.sticky.clone(),
+        }
+    }
+}
+
+fn routes_entry(entries: &Entries) -> Option<&(Settings, RouteTable)> {
+    entries
+        .values()
+        .find_map(|entry| if let Entry::Routes(both) = &**entry { Some(&**both) } else { None })
+}
+
+fn cookie(host: &Host, port: u16) -> String {
+    let (Host::Task(name, _) | Host::Outside(name)) = host;
+    let hash = digest(&SHA256, format!("{name}:{port}").as_bytes());
+    hash.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn routes(settings: &Settings, table: &RouteTable, steps: &mut Steps) -> Routes {
+    let matcher = Matcher::new(table);
+    let pools: HashMap<_, _> = table.pools.keys().cloned().zip(0..).collect();
+    let mut earlier = std::mem::take(steps);
+    let mut step = |router: &Router, (name, middleware): &(String, Middleware)| {
+        let owner =
+            matches!(middleware, Middleware::RateLimit { .. }).then_some((&router.name, name));
+        let make = |key: &String| {
+            earlier.remove(key).unwrap_or_else(|| {
+                let warn = |error: &Unusable| tracing::warn!(?name, %error, "a middleware closes its routers");
+                Step::new(middleware).inspect_err(warn).ok().map(Arc::new)
+            })
+        };
+        steps.entry(format!("{owner:?} {middleware:?}")).or_insert_with_key(make).clone()
+    };
+    let routers = table.routers.iter().map(|router| {
+        let own: Option<Arc<[_]>> = router.middlewares.iter().map(|m| step(router, m)).collect();
+        let pool = router.pool.as_ref().and_then(|name| pools.get(name).copied());
+        Route {
+            names: (router.name.clone(), router.pool.clone().unwrap_or_default()),
+            is_closed: router.closed.is_some()
+                || own.is_none()
+                || pool.is_some() != router.pool.is_some(),
+            steps: own.filter(|own| !own.is_empty()),
+            pool,
+        }
+    });
+    let routers: Vec<_> = routers.collect();
+    let entry_points = settings.entry_points.iter().map(|(name, own)| {
+        let has_tls =
+            |router: &TcpRouter| router.tls != TcpTls::None && router.entry_points.contains(name);
+        let entry_point = EntryPoint {
+            name: name.clone(),
+            trusted: own.trusted.clone(),
+            is_tcp_only: matcher.is_tcp_only(name),
+            has_tcp_with_tls: table.tcp_routers.iter().any(has_tls),
+        };
+        (own.port, Arc::new(entry_point))
+    });
+    Routes {
+        entry_points: entry_points.collect(),
+        matcher,
+        names: routers.iter().map(|router| router.names.clone()).collect(),
+        routers,
+        tcp_routers: table.tcp_routers.clone(),
+        pools,
+        has_access_log: settings.access_log,
+    }
+}

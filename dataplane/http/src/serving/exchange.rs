@@ -1,0 +1,270 @@
+//! One request and its response: checks, the router, and what is counted and logged at the end.
+use super::{Client, progress::Progress};
+use crate::{
+    body::{Body, BodyError, Polled, plain},
+    cores::headers::{self, Origin},
+    meters::Refusal,
+    process::access_log::Line,
+    steps::{self, Step},
+    upstream::{self, Pool, Sending},
+    worker::{Meter, Worker},
+};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header, request::Parts};
+use hyper::body::{Body as HttpBody, Incoming, SizeHint};
+use shoal_routes::{clean_host, clean_path};
+use std::{
+    convert::Infallible,
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+/// RFC 8555, 8.3.
+const CHALLENGES: &str = "/.well-known/acme-challenge/";
+/// The status of a request whose client has left before the response, as in nginx and Traefik.
+const CLIENT_LEFT: u16 = 499;
+
+type Responding = Pin<Box<dyn Future<Output = Result<Response<Outgoing>, Infallible>>>>;
+
+/// Where a router leads.
+struct Way {
+    steps: Option<Arc<[Arc<Step>]>>,
+    pool: Option<Rc<Pool>>,
+    upgrade: Option<HeaderValue>,
+}
+
+pub(super) fn begin(
+    client: &Rc<Client>,
+    progress: &Rc<Progress>,
+    request: Request<Incoming>,
+) -> Responding {
+    let (client, worker) = (client.clone(), client.worker);
+    let (mut head, body) = request.into_parts();
+    let is_http1 = head.version < Version::HTTP_2;
+    progress.begin();
+    progress.has_request.set(true);
+    let mut record = Record {
+        worker,
+        progress: progress.clone(),
+        meter: worker.no_router.clone(),
+        started: worker.now(),
+        status: CLIENT_LEFT,
+        bytes: 0,
+        line: None,
+    };
+    let body = if body.is_end_stream() {
+        Body::EMPTY
+    } else {
+        progress.begin();
+        // A stream of gRPC may be silent for long.
+        let may_pause = !is_http1 && body.size_hint().exact().is_none();
+        Body::Other(Box::new(FromClient {
+            body,
+            progress: progress.clone(),
+            may_pause,
+            has_ended: false,
+        }))
+    };
+    let way = route(&client, &mut head, &mut record);
+    Box::pin(async move {
+        let mut response = match way {
+            Err(response) => *response,
+            Ok(Way { steps, pool, upgrade }) => {
+                let upgrade = upgrade.filter(|_| body.is_end_stream());
+                let sending = Sending { upgrade, meter: Some(&record.meter), ..Sending::default() };
+                match (steps, pool) {
+                    (Some(steps), pool) => {
+                        Box::pin(steps::run(&client, &steps, pool, head, body, sending)).await
+                    }
+                    (None, Some(pool)) => {
+                        headers::add_client(&mut head.headers, &client.address_text);
+                        upstream::forward(worker, pool, &head, body, &sending).await
+                    }
+                    (None, None) => plain(StatusCode::IM_A_TEAPOT),
+                }
+            }
+        };
+        record.status = response.status().as_u16();
+        record.progress.has_response.set(true);
+        record.progress.awaits_reading.set(true);
+        if is_http1 && worker.is_finishing.get() && !matches!(response.body(), Body::Switched(..)) {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(response.map(|body| {
+            if let (Some(line), Body::Task(_, lease) | Body::Switched(_, lease)) =
+                (&mut record.line, &body)
+            {
+                line.server = Some(lease.peer.target.to_string());
+            }
+            let Body::Switched(server, lease) = body else { return Outgoing { body, record } };
+            client.switched.set(Some((server, lease)));
+            Outgoing { body: Body::EMPTY, record }
+        }))
+    })
+}
+
+/// Finds the request's way, or the response that takes its place.
+fn route(
+    client: &Client,
+    head: &mut Parts,
+    record: &mut Record,
+) -> Result<Way, Box<Response<Body>>> {
+    let (worker, view) = (client.worker, client.worker.view());
+    let routes = &view.snapshot.routes;
+    let not_found = || Box::new(plain(StatusCode::NOT_FOUND));
+    let malformed = |status| {
+        worker.refuse(Refusal::Malformed);
+        Box::new(plain(status))
+    };
+    let entry_point = routes.entry_points.get(&client.port).ok_or_else(not_found)?;
+    if routes.has_access_log {
+        record.line =
+            Some(Box::new(Line::new(client.address, &entry_point.name, client.is_tls, head)));
+    }
+    if head.method == Method::CONNECT {
+        return Err(malformed(StatusCode::METHOD_NOT_ALLOWED));
+    }
+    let origin = Origin {
+        address: &client.address_text,
+        node: &worker.node,
+        is_tls: client.is_tls,
+        is_trusted: entry_point.trusted.iter().any(|subnet| subnet.contains(client.address)),
+    };
+    let upgrade = headers::admit(head, &origin).map_err(malformed)?;
+    if head.uri.path() == "*" && head.method == Method::OPTIONS {
+        return Err(Box::new(Response::new(Body::EMPTY)));
+    }
+    let path = clean_path(head.uri.path()).map_err(|_| malformed(StatusCode::BAD_REQUEST))?;
+    if path != head.uri.path() {
+        let path = path.into_owned();
+        steps::set_path(head, &path).map_err(malformed)?;
+    }
+    // A token that is not the cluster's may be that of a task with a client of its own.
+    if let Some(token) = head.uri.path().strip_prefix(CHALLENGES)
+        && let Some(answer) = view.snapshot.certificates.answer(token)
+    {
+        return Err(Box::new(plain(StatusCode::OK).map(|_| Body::Whole(answer))));
+    }
+    let request = shoal_routes::Request {
+        method: head.method.as_str(),
+        host: &clean_host(headers::text(&head.headers, header::HOST)),
+        path: head.uri.path(),
+        query: head.uri.query().unwrap_or_default(),
+        headers: &head.headers,
+        client: client.address,
+    };
+    let index =
+        routes.matcher.http(&entry_point.name, client.is_tls, &request).ok_or_else(not_found)?;
+    let router = &routes.routers[index];
+    record.meter = worker.meter(index);
+    if router.is_closed {
+        return Err(not_found());
+    }
+    Ok(Way {
+        steps: router.steps.clone(),
+        pool: router.pool.map(|pool| worker.pool(pool)),
+        upgrade,
+    })
+}
+
+/// Counts and logs a request when it is dropped.
+struct Record {
+    worker: &'static Worker,
+    progress: Rc<Progress>,
+    meter: Rc<Meter>,
+    started: Duration,
+    status: u16,
+    bytes: u64,
+    line: Option<Box<Line>>,
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        let took = self.worker.now().saturating_sub(self.started);
+        self.progress.awaits_reading.set(false);
+        self.progress.end();
+        self.meter.requests.borrow_mut().count(self.status, took);
+        if let Some(line) = &self.line {
+            self.worker.lines.add(line, &self.meter.names, self.status, self.bytes, took);
+        }
+    }
+}
+
+/// The body of a response.
+pub(super) struct Outgoing {
+    body: Body,
+    record: Record,
+}
+
+impl HttpBody for Outgoing {
+    type Data = bytes::Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
+        let polled = self.body.poll(context);
+        self.record.progress.awaits_reading.set(polled.is_ready());
+        if let Poll::Ready(Some(Ok(frame))) = &polled {
+            self.record.progress.has_moved.set(true);
+            self.record.bytes += frame.data_ref().map_or(0, |data| data.len() as u64);
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// The body of a request.
+struct FromClient {
+    body: Incoming,
+    progress: Rc<Progress>,
+    may_pause: bool,
+    has_ended: bool,
+}
+
+impl HttpBody for FromClient {
+    type Data = bytes::Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
+        let mut polled = Pin::new(&mut self.body).poll_frame(context);
+        self.progress.awaits_body.set(polled.is_pending() && !self.may_pause);
+        match &mut polled {
+            Poll::Ready(Some(Ok(frame))) => {
+                self.progress.has_moved.set(true);
+                if let Some(trailers) = frame.trailers_mut() {
+                    headers::remove_where(trailers, headers::is_forwarding);
+                    self.has_ended = true;
+                }
+            }
+            Poll::Ready(None) => self.has_ended = true,
+            _ => {}
+        }
+        polled.map_err(BodyError::from)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for FromClient {
+    fn drop(&mut self) {
+        if !self.has_ended && !self.body.is_end_stream() {
+            self.progress.has_unread.set(true);
+        }
+        self.progress.awaits_body.set(false);
+        self.progress.end();
+    }
+}

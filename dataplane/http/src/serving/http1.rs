@@ -1,0 +1,105 @@
+//! A connection of HTTP/1. hyper has it only while requests come: its buffers are larger than all
+//! else that an idle connection needs.
+use super::{
+    Client, exchange, tunnel,
+    wire::{Wire, read_some},
+};
+use crate::meters::Refusal;
+use hyper::{server::conn::http1::Builder, service::service_fn};
+use hyper_util::rt::TokioIo;
+use std::{pin::pin, rc::Rc, time::Duration};
+use tokio::{
+    io::AsyncWriteExt,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+/// Bytes of the head of a request. hyper allows 100 headers in it.
+pub(super) const MAX_HEAD: usize = 64 << 10;
+/// For so long the rest of a refused request is read. A close before that would be a reset, by which
+/// the client might lose the response.
+const LINGER: Duration = Duration::from_secs(2);
+
+pub(super) async fn serve(client: Rc<Client>, mut wire: Wire) {
+    let (worker, shared) = (client.worker, client.worker.shared);
+    // When the request that has begun must have its head.
+    let mut deadline = Some(Instant::now() + shared.tuning.head);
+    loop {
+        let Some(idle) = Box::pin(converse(&client, wire)).await else { return };
+        wire = idle;
+        if wire.progress.has_request.take() {
+            deadline = None;
+        }
+        if !wire.has_unread() {
+            let end = deadline.unwrap_or_else(|| Instant::now() + shared.tuning.keep_alive);
+            let farewell = async {
+                shared.finishing.cancelled().await;
+                sleep(shared.tuning.farewell).await;
+            };
+            tokio::select! {
+                biased;
+                read = timeout_at(end, read_some(&mut wire)) => match read {
+                    Ok(Ok(bytes)) => wire.put_back(&bytes),
+                    Ok(Err(_)) => return,
+                    Err(_) => break,
+                },
+                () = farewell => break,
+            }
+        }
+        if Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + shared.tuning.head) {
+            return worker.refuse(Refusal::Slow);
+        }
+    }
+    let _ = timeout(LINGER, wire.shutdown()).await;
+}
+
+/// Serves requests. Gives the connection back when it is between two of them.
+async fn converse(client: &Rc<Client>, wire: Wire) -> Option<Wire> {
+    let (worker, progress) = (client.worker, wire.progress.clone());
+    let service = service_fn(|request| exchange::begin(client, &progress, request));
+    let mut builder = Builder::new();
+    builder.title_case_headers(true).max_buf_size(MAX_HEAD).header_read_timeout(None);
+    let mut connection = builder.serve_connection(TokioIo::new(wire), service);
+    progress.has_moved.set(true);
+    progress.look(Duration::ZERO);
+    let mut pause = progress.pause();
+    let mut timer = pin!(sleep(pause));
+    let end = loop {
+        tokio::select! {
+            biased;
+            end = &mut connection => break Some(end),
+            () = &mut timer => {}
+        }
+        let is_quiet = !progress.look(pause).is_zero();
+        let is_busy = progress.open.get() > 0 || progress.has_unsent.get();
+        if is_quiet && !is_busy && !progress.has_unread.get() {
+            break None;
+        }
+        let tuning = &worker.shared.tuning;
+        if progress.is_stuck(tuning) || (!is_busy && progress.look(Duration::ZERO) >= tuning.head) {
+            worker.refuse(Refusal::Slow);
+            return None;
+        }
+        pause = progress.pause();
+        timer.as_mut().reset(Instant::now() + pause);
+    };
+    let parts = connection.into_parts();
+    let mut wire = parts.io.into_inner();
+    wire.put_back(&parts.read_buf);
+    drop(parts.read_buf);
+    let Some(end) = end else { return Some(wire) };
+    let is_malformed = end.as_ref().is_err_and(hyper::Error::is_parse);
+    if let (Ok(()), Some((server, _lease))) = (end, client.switched.take()) {
+        let server = timeout(LINGER, server).await.ok()?.ok()?;
+        Box::pin(tunnel::join(worker, wire, Box::new(TokioIo::new(server)))).await;
+    } else if is_malformed || progress.has_unread.get() {
+        if is_malformed {
+            worker.refuse(Refusal::Malformed);
+        }
+        let discard = async {
+            let _ = wire.shutdown().await;
+            while read_some(&mut wire).await.is_ok() {}
+        };
+        let _ = timeout(LINGER, discard).await;
+    }
+    None
+}

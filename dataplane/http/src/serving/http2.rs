@@ -1,0 +1,207 @@
+//! A connection of HTTP/2.
+use super::{
+    Client, exchange,
+    http1::MAX_HEAD,
+    progress::{LOOK, Progress},
+    wire::Wire,
+};
+use crate::meters::Refusal;
+use hyper::{server::conn::http2::Builder, service::service_fn};
+use hyper_util::rt::TokioIo;
+use std::{
+    cell::{Cell, RefCell},
+    future::poll_fn,
+    io::{self, IoSlice},
+    pin::{Pin, pin},
+    rc::Rc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    task::spawn_local,
+    time::{Instant, sleep},
+};
+
+const MAX_STREAMS: u32 = 128;
+/// Bytes that a client may send ahead, in one stream and in all.
+const WINDOWS: (u32, u32) = (512 << 10, 1 << 20);
+/// Bytes of one response that wait for the client, besides the frame that was fetched last.
+const SEND_BUFFER: usize = 32 << 10;
+/// Streams that a client may reset before their responses. It regains them in [`RESETS_REGAINED`].
+const MAX_RESETS: u32 = 4 * MAX_STREAMS;
+const RESETS_REGAINED: Duration = Duration::from_secs(10);
+/// Bytes that are gathered for one write.
+const BATCH: usize = 32 << 10;
+
+pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
+    let (worker, tuning) = (client.worker, &client.worker.shared.tuning);
+    let writes = wire.progress.clone();
+    let batch = Batched(Rc::new(RefCell::new(Batch { wire, bytes: Vec::new(), sent: 0 })));
+    let streams = Streams(Rc::new(StreamsState {
+        client,
+        all: Progress::default(),
+        latest: Cell::new(None),
+        resets: Cell::new(0),
+    }));
+    let state = &streams.0;
+    let service = service_fn(|request| {
+        let progress = Rc::default();
+        let response = exchange::begin(&state.client, &progress, request);
+        state.latest.set(Some(progress));
+        response
+    });
+    let mut builder = Builder::new(streams.clone());
+    builder.max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD as u32);
+    builder.initial_stream_window_size(WINDOWS.0).initial_connection_window_size(WINDOWS.1);
+    builder.max_send_buf_size(SEND_BUFFER).max_pending_accept_reset_streams(MAX_STREAMS as usize);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(batch.clone()), service));
+    let mut pause = LOOK.0;
+    let mut timer = pin!(sleep(pause));
+    let mut is_closing = false;
+    loop {
+        let has_ended = poll_fn(|context| {
+            let has_ended = connection.as_mut().poll(context).is_ready();
+            let has_failed = matches!(batch.0.borrow_mut().poll_send(context), Poll::Ready(Err(_)));
+            if state.resets.get() > MAX_RESETS {
+                worker.refuse(Refusal::Resets);
+            } else if !has_ended && !has_failed {
+                return timer.as_mut().poll(context).map(|()| false);
+            }
+            Poll::Ready(true)
+        });
+        if has_ended.await {
+            return;
+        }
+        let regained = f64::from(MAX_RESETS) * pause.div_duration_f64(RESETS_REGAINED);
+        state.resets.set(state.resets.get().saturating_sub(regained as u32));
+        // Pings move bytes, but do not keep a connection without requests.
+        let quiet = state.all.look(pause);
+        let idle = if state.all.open.get() == 0 { quiet } else { Duration::ZERO };
+        let allowed = if state.all.has_request.get() { tuning.keep_alive } else { tuning.head };
+        let silent = writes.look(pause);
+        if (writes.has_unsent.get() && silent >= tuning.stall) || idle >= allowed + tuning.stall {
+            return worker.refuse(Refusal::Slow);
+        }
+        if !silent.is_zero() {
+            batch.0.borrow_mut().bytes.shrink_to_fit();
+        }
+        if !is_closing && (idle >= allowed || worker.is_finishing.get()) {
+            is_closing = true;
+            connection.as_mut().graceful_shutdown();
+        }
+        pause = state.all.pause();
+        timer.as_mut().reset(Instant::now() + pause);
+    }
+}
+
+/// Runs the streams of one connection, each until it ends or is stuck.
+#[derive(Clone)]
+struct Streams(Rc<StreamsState>);
+
+struct StreamsState {
+    client: Rc<Client>,
+    all: Progress,
+    /// That of the request that hyper has just passed to the service, and is about to run.
+    latest: Cell<Option<Rc<Progress>>>,
+    resets: Cell<u32>,
+}
+
+impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Streams {
+    fn execute(&self, stream: F) {
+        let (state, progress) = (self.0.clone(), self.0.latest.take().unwrap_or_default());
+        state.all.begin();
+        state.all.has_request.set(true);
+        let stream = Box::pin(stream);
+        spawn_local(async move {
+            let worker = state.client.worker;
+            let stuck = async {
+                let pause = LOOK.1.min(worker.shared.tuning.stall / 2);
+                while !progress.is_stuck(&worker.shared.tuning) {
+                    sleep(pause).await;
+                    progress.look(pause);
+                }
+            };
+            tokio::select! {
+                biased;
+                () = stream => if !progress.has_response.get() {
+                    state.resets.set(state.resets.get() + 1);
+                },
+                () = stuck => worker.refuse(Refusal::Slow),
+            }
+            state.all.end();
+        });
+    }
+}
+
+/// h2 flushes after each frame of data. This gathers all that it writes in one turn, so that many
+/// responses share a record of TLS and a system call.
+#[derive(Clone)]
+struct Batched(Rc<RefCell<Batch>>);
+
+struct Batch {
+    wire: Wire,
+    bytes: Vec<u8>,
+    sent: usize,
+}
+
+impl Batch {
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.sent < self.bytes.len() {
+            match ready!(Pin::new(&mut self.wire).poll_write(context, &self.bytes[self.sent..]))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                count => self.sent += count,
+            }
+        }
+        self.bytes.clear();
+        self.sent = 0;
+        Pin::new(&mut self.wire).poll_flush(context)
+    }
+}
+
+impl AsyncRead for Batched {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0.borrow_mut().wire).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Batched {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut batch = self.0.borrow_mut();
+        if batch.bytes.len() >= BATCH {
+            ready!(batch.poll_send(context))?;
+        }
+        slices.iter().for_each(|slice| batch.bytes.extend_from_slice(slice));
+        Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut batch = self.0.borrow_mut();
+        ready!(batch.poll_send(context))?;
+        Pin::new(&mut batch.wire).poll_shutdown(context)
+    }
+}

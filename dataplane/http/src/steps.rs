@@ -1,0 +1,323 @@
+//! The middlewares. A request passes them in order until one answers; the response passes those
+//! before that one in the other direction.
+mod basic_auth;
+mod buffering;
+mod compress;
+mod forward_auth;
+mod rewrite;
+
+pub(crate) use rewrite::set_path;
+
+use crate::{
+    body::{Body, plain},
+    cores::{
+        headers::{self, is_alike},
+        rate::{RateLimit, Verdict},
+        urls,
+    },
+    meters::Refusal,
+    serving::Client,
+    upstream::{self, Pool, Retry, Sending},
+};
+use basic_auth::BasicAuth;
+use compress::{Coding, Compress};
+use forward_auth::ForwardAuth;
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header, request::Parts,
+};
+use ipnetwork::IpNetwork;
+use parking_lot::Mutex;
+use regex::Regex;
+use rewrite::Rewrite;
+use shoal_routes::Middleware;
+use std::{error::Error, net::IpAddr, rc::Rc, sync::Arc, time::Duration};
+
+type Unusable = Box<dyn Error + Send + Sync>;
+/// Headers to set. An empty value removes one.
+type Edits = Vec<(HeaderName, HeaderValue)>;
+
+/// A middleware, ready for use by all workers.
+pub(crate) enum Step {
+    Headers {
+        request: Edits,
+        response: Edits,
+        secure_response: Edits,
+    },
+    BasicAuth(BasicAuth),
+    ForwardAuth(ForwardAuth),
+    AllowList {
+        ranges: Vec<IpNetwork>,
+        depth: usize,
+    },
+    Rewrite(Rewrite),
+    Compress(Compress),
+    Buffering {
+        max_request: u64,
+        max_response: u64,
+    },
+    Errors {
+        statuses: Vec<(u16, u16)>,
+        pool: String,
+        query: String,
+    },
+    /// `None` has no limit.
+    RateLimit(Option<Mutex<RateLimit>>),
+    Retry(Retry),
+}
+
+impl Step {
+    pub(crate) fn new(middleware: &Middleware) -> Result<Step, Unusable> {
+        let edits = |pairs: Vec<(String, String)>| -> Result<Edits, Unusable> {
+            pairs.iter().map(|(name, value)| Ok((name.parse()?, value.parse()?))).collect()
+        };
+        let names = |names: Vec<String>| names.iter().map(|n| n.parse()).collect::<Result<_, _>>();
+        Ok(match middleware.clone() {
+            Middleware::Headers { request, response, secure_response } => Step::Headers {
+                request: edits(request)?,
+                response: edits(response)?,
+                secure_response: edits(secure_response)?,
+            },
+            Middleware::BasicAuth { users, realm, removes_header, user_header } => {
+                Step::BasicAuth(BasicAuth::new(users, &realm, removes_header, user_header)?)
+            }
+            Middleware::ForwardAuth {
+                pool,
+                host,
+                path,
+                trusts_forwarded,
+                request_headers,
+                response_headers,
+                response_headers_regex,
+            } => Step::ForwardAuth(ForwardAuth {
+                pool,
+                host: host.parse()?,
+                path: urls::as_url(&path).parse()?,
+                trusts_forwarded,
+                request_headers: names(request_headers)?,
+                response_headers: names(response_headers)?,
+                // Traefik's expressions are written for names with capitals.
+                response_pattern: response_headers_regex
+                    .map(|r| Regex::new(&format!("(?i){r}")))
+                    .transpose()?,
+            }),
+            Middleware::IpAllowList { ranges, depth } => Step::AllowList { ranges, depth },
+            Middleware::RedirectScheme { scheme, port, permanent } => {
+                Step::Rewrite(Rewrite::Scheme { scheme, port, permanent })
+            }
+            Middleware::RedirectRegex { regex, replacement, permanent } => {
+                Step::Rewrite(Rewrite::Url { regex: Regex::new(&regex)?, replacement, permanent })
+            }
+            Middleware::StripPrefix(prefixes) => Step::Rewrite(Rewrite::Strip(prefixes)),
+            Middleware::StripPrefixRegex(all) => {
+                let all = all.iter().map(|regex| Regex::new(regex));
+                Step::Rewrite(Rewrite::StripMatching(all.collect::<Result<_, _>>()?))
+            }
+            Middleware::AddPrefix(prefix) => Step::Rewrite(Rewrite::Add(prefix)),
+            Middleware::ReplacePathRegex { regex, replacement } => {
+                Step::Rewrite(Rewrite::Path { regex: Regex::new(&regex)?, replacement })
+            }
+            Middleware::Compress { min_bytes, excluded } => {
+                Step::Compress(Compress { min_bytes, excluded })
+            }
+            Middleware::Buffering { max_request, max_response } => {
+                Step::Buffering { max_request, max_response }
+            }
+            Middleware::Errors { statuses, pool, query } => Step::Errors { statuses, pool, query },
+            Middleware::RateLimit { average, period_ms, burst } => {
+                let limit = RateLimit::new(average, Duration::from_millis(period_ms), burst);
+                Step::RateLimit((average > 0).then(|| Mutex::new(limit)))
+            }
+            Middleware::Retry { attempts, interval_ms } => {
+                Step::Retry(Retry { attempts, pause: Duration::from_millis(interval_ms) })
+            }
+        })
+    }
+}
+
+/// What a step does to the response.
+enum Later<'a> {
+    Edit(&'a Edits),
+    Compress(&'a Compress, Coding),
+    Limit(u64),
+    /// With the request's URL and headers.
+    ErrorPage {
+        statuses: &'a [(u16, u16)],
+        pool: &'a str,
+        query: &'a str,
+        request: Box<(String, HeaderMap)>,
+    },
+}
+
+/// A request on its way through the steps.
+struct Passage<'a> {
+    client: &'a Client,
+    head: Parts,
+    body: Body,
+    sending: Sending<'a>,
+    hides_client: bool,
+    later: Vec<Later<'a>>,
+}
+
+pub(crate) async fn run<'a>(
+    client: &'a Client,
+    steps: &'a [Arc<Step>],
+    pool: Option<Rc<Pool>>,
+    head: Parts,
+    body: Body,
+    sending: Sending<'a>,
+) -> Response<Body> {
+    let mut passage =
+        Passage { client, head, body, sending, hides_client: false, later: Vec::new() };
+    let mut answer = None;
+    for step in steps {
+        answer = passage.pass(step).await;
+        if answer.is_some() {
+            break;
+        }
+    }
+    let Passage { mut head, body, sending, hides_client, later, .. } = passage;
+    let mut response = match (answer, pool) {
+        (Some(answer), _) => answer,
+        (None, None) => plain(StatusCode::IM_A_TEAPOT),
+        (None, Some(pool)) => {
+            if !hides_client {
+                headers::add_client(&mut head.headers, &client.address_text);
+            }
+            upstream::forward(client.worker, pool, &head, body, &sending).await
+        }
+    };
+    for step in later.into_iter().rev() {
+        match step {
+            Later::Edit(edits) => edit(response.headers_mut(), edits),
+            _ if matches!(response.body(), Body::Switched(..)) => {}
+            Later::Compress(compress, coding) => {
+                compress.apply(client.worker, coding, &mut response).await
+            }
+            Later::Limit(max) => {
+                if buffering::limit(response.body_mut(), max).await.is_err() {
+                    response = plain(StatusCode::INTERNAL_SERVER_ERROR);
+                }
+            }
+            Later::ErrorPage { statuses, pool, query, request } => {
+                let status = response.status();
+                if statuses.iter().any(|(first, last)| (*first..=*last).contains(&status.as_u16()))
+                {
+                    drop(response);
+                    let page = Box::pin(error_page(client, status, pool, query, *request)).await;
+                    response = page.unwrap_or_else(|| plain(status));
+                    *response.status_mut() = status;
+                }
+            }
+        }
+    }
+    response
+}
+
+impl<'a> Passage<'a> {
+    /// Returns the response, if the step answers by itself.
+    async fn pass(&mut self, step: &'a Step) -> Option<Response<Body>> {
+        let Passage { client, head, later, .. } = self;
+        let refused = |refusal, status| {
+            client.worker.refuse(refusal);
+            Some(plain(status))
+        };
+        match step {
+            Step::Headers { request, response, secure_response } => {
+                let is_edited =
+                    |name: &str| request.iter().any(|(n, _)| is_alike(n.as_str(), name));
+                headers::remove_where(&mut head.headers, is_edited);
+                edit(&mut head.headers, request);
+                self.hides_client |= request.iter().any(|(n, v)| n == headers::FOR && v.is_empty());
+                later.extend(client.is_tls.then_some(Later::Edit(secure_response)));
+                later.push(Later::Edit(response));
+            }
+            Step::BasicAuth(auth) => return auth.check(client.worker, &mut head.headers).await,
+            Step::ForwardAuth(auth) => return Box::pin(auth.check(client, head)).await,
+            Step::AllowList { ranges, depth } => {
+                let address = match depth.checked_sub(1) {
+                    None => Some(client.address),
+                    Some(place) => {
+                        let all: Vec<_> = headers::list(&head.headers, headers::FOR).collect();
+                        all.iter().rev().nth(place).and_then(|text| text.parse::<IpAddr>().ok())
+                    }
+                };
+                if !address.is_some_and(|a| ranges.iter().any(|r| r.contains(a.to_canonical()))) {
+                    return refused(Refusal::Address, StatusCode::FORBIDDEN);
+                }
+            }
+            Step::Rewrite(rewrite) => match rewrite.apply(head, client.is_tls) {
+                Ok(redirection) => return redirection,
+                Err(status) => return refused(Refusal::Malformed, status),
+            },
+            Step::Compress(compress) => {
+                later.extend(compress.coding(head).map(|coding| Later::Compress(compress, coding)));
+            }
+            Step::Buffering { max_request, max_response } => {
+                match buffering::limit(&mut self.body, *max_request).await {
+                    Ok(()) => later.push(Later::Limit(*max_response)),
+                    Err(status @ StatusCode::PAYLOAD_TOO_LARGE) => {
+                        return refused(Refusal::Size, status);
+                    }
+                    Err(status) => return refused(Refusal::Malformed, status),
+                }
+            }
+            Step::Errors { statuses, pool, query } => {
+                let request = Box::new((rewrite::url(head, client.is_tls), head.headers.clone()));
+                later.push(Later::ErrorPage { statuses, pool, query, request });
+            }
+            Step::RateLimit(limit) => {
+                let verdict =
+                    limit.as_ref()?.lock().handle_request(client.address, client.worker.now());
+                match verdict {
+                    Verdict::PassAfter(Duration::ZERO) => {}
+                    Verdict::PassAfter(delay) => tokio::time::sleep(delay).await,
+                    Verdict::Refuse(wait) => {
+                        let mut response = refused(Refusal::Rate, StatusCode::TOO_MANY_REQUESTS)?;
+                        let seconds = wait.as_secs_f64().ceil() as u64;
+                        response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
+                        if let Ok(exact) = format!("{wait:?}").parse() {
+                            response.headers_mut().insert("x-retry-in", exact);
+                        }
+                        return Some(response);
+                    }
+                }
+            }
+            Step::Retry(retry) => self.sending.retry = *retry,
+        }
+        None
+    }
+}
+
+fn edit(headers: &mut HeaderMap, edits: &Edits) {
+    // A length that is not the body's would let the receiver take the rest for another message.
+    let is_framing = |name| name == header::CONTENT_LENGTH || name == header::TRANSFER_ENCODING;
+    for (name, value) in edits.iter().filter(|(name, _)| !is_framing(name)) {
+        if value.is_empty() {
+            headers.remove(name);
+        } else {
+            headers.insert(name, value.clone());
+        }
+    }
+}
+
+async fn error_page(
+    client: &Client,
+    status: StatusCode,
+    pool: &str,
+    query: &str,
+    (url, mut headers): (String, HeaderMap),
+) -> Option<Response<Body>> {
+    let query =
+        query.replace("{status}", status.as_str()).replace("{originalStatus}", status.as_str());
+    let query = query.replace("{url}", &urls::as_query_value(&url));
+    let target = urls::as_url(&format!("/{}", query.trim_start_matches('/')));
+    let (mut head, ()) = Request::get(target).body(()).ok()?.into_parts();
+    // These are about another resource, and might leave the page empty.
+    let is_foreign =
+        |name: &str| name.starts_with("if-") || ["range", "content-length"].contains(&name);
+    headers::remove_where(&mut headers, is_foreign);
+    headers::add_client(&mut headers, &client.address_text);
+    head.headers = headers;
+    let pool = client.worker.pool_named(pool)?;
+    Some(upstream::forward(client.worker, pool, &head, Body::EMPTY, &Sending::default()).await)
+}

@@ -1,0 +1,234 @@
+//! A thread that serves connections. What it needs for a request is its own or never changes, so
+//! it takes no lock. It runs until the process ends.
+use crate::{
+    Tuning,
+    cores::admission::{Admission, Place},
+    meters::{Counts, Refusal, Refused, Requests},
+    process::{access_log::Lines, snapshot::Snapshot},
+    serving,
+    upstream::{Dialer, Peer, Pool, Target},
+};
+use http::HeaderValue;
+use parking_lot::Mutex;
+use std::{
+    cell::{Cell, OnceCell, RefCell},
+    collections::HashMap,
+    io,
+    net::{IpAddr, SocketAddr, TcpStream},
+    rc::Rc,
+    sync::{Arc, mpsc::SyncSender},
+    time::{Duration, Instant},
+};
+use tokio::{
+    runtime::{Builder, LocalOptions},
+    sync::{Semaphore, mpsc, oneshot},
+    task::{spawn_local, yield_now},
+};
+use tokio_util::sync::CancellationToken;
+
+/// Time between two searches for connections to tasks that have been idle too long.
+const SWEEP: Duration = Duration::from_secs(10);
+
+/// What all threads of the process have in common.
+pub(crate) struct Shared {
+    pub(crate) tuning: Tuning,
+    pub(crate) started: Instant,
+    pub(crate) hostname: String,
+    pub(crate) name_server: SocketAddr,
+    pub(crate) roots: Arc<rustls::RootCertStore>,
+    pub(crate) admission: Mutex<Admission>,
+    pub(crate) access_log: SyncSender<Vec<u8>>,
+    /// A permit for each password that is being hashed.
+    pub(crate) hashing: Semaphore,
+    /// Cancelled when the process accepts no more connections.
+    pub(crate) finishing: CancellationToken,
+}
+
+/// A connection's place among those that are admitted, until it is dropped.
+pub(crate) struct Seat(pub(crate) &'static Shared, pub(crate) Place);
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.0.admission.lock().handle_end(self.1);
+    }
+}
+
+/// The queue of these is bounded by the admission of connections.
+pub(crate) enum Order {
+    Serve(TcpStream, IpAddr, Seat),
+    /// Answered when it is in force.
+    Use(Arc<Snapshot>, oneshot::Sender<()>),
+    Count(oneshot::Sender<Counts>),
+    Finish,
+}
+
+pub(crate) struct Worker {
+    pub(crate) shared: &'static Shared,
+    pub(crate) node: HeaderValue,
+    pub(crate) dialer: Dialer,
+    pub(crate) lines: Lines,
+    pub(crate) is_finishing: Cell<bool>,
+    /// Each has a reference for every request that waits for a task, or is being compressed.
+    pub(crate) held: Rc<()>,
+    pub(crate) compressing: Rc<()>,
+    /// For requests without a router.
+    pub(crate) no_router: Rc<Meter>,
+    view: RefCell<Rc<View>>,
+    generation: Cell<u64>,
+    peers: RefCell<HashMap<Arc<Target>, Rc<Peer>>>,
+    meters: RefCell<HashMap<(String, String), Rc<Meter>>>,
+    refused: RefCell<Refused>,
+}
+
+/// The counters of one router.
+#[derive(Default)]
+pub(crate) struct Meter {
+    /// Of router and service.
+    pub(crate) names: (String, String),
+    pub(crate) requests: RefCell<Requests>,
+}
+
+/// A snapshot, with this worker's objects for those of its parts that have been used.
+pub(crate) struct View {
+    pub(crate) snapshot: Arc<Snapshot>,
+    pools: Vec<OnceCell<Rc<Pool>>>,
+    meters: Vec<OnceCell<Rc<Meter>>>,
+}
+
+impl View {
+    fn new(snapshot: Arc<Snapshot>) -> Rc<View> {
+        let pools = vec![OnceCell::new(); snapshot.pools.len()];
+        let meters = vec![OnceCell::new(); snapshot.routes.routers.len()];
+        Rc::new(View { snapshot, pools, meters })
+    }
+}
+
+impl Worker {
+    pub(crate) fn start(
+        shared: &'static Shared,
+        snapshot: Arc<Snapshot>,
+    ) -> io::Result<mpsc::UnboundedSender<Order>> {
+        let (sender, orders) = mpsc::unbounded_channel();
+        std::thread::Builder::new().name("http-worker".into()).spawn(move || {
+            let runtime =
+                Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
+            let worker = Box::leak(Box::new(Worker {
+                shared,
+                node: shared.hostname.parse().unwrap_or(HeaderValue::from_static("localhost")),
+                dialer: Dialer::new(shared),
+                lines: Lines::new(shared.access_log.clone()),
+                is_finishing: Cell::new(false),
+                held: Rc::default(),
+                compressing: Rc::default(),
+                no_router: Rc::default(),
+                view: RefCell::new(View::new(snapshot)),
+                generation: Cell::new(0),
+                peers: RefCell::default(),
+                meters: RefCell::default(),
+                refused: RefCell::default(),
+            }));
+            match runtime {
+                Ok(runtime) => runtime.block_on(worker.obey(orders)),
+                Err(error) => tracing::error!(%error, "cannot start a worker"),
+            }
+        })?;
+        Ok(sender)
+    }
+
+    async fn obey(&'static self, mut orders: mpsc::UnboundedReceiver<Order>) {
+        spawn_local(async {
+            loop {
+                tokio::time::sleep(SWEEP).await;
+                self.peers.borrow().values().for_each(|peer| peer.close_idle(self.now()));
+            }
+        });
+        while let Some(order) = orders.recv().await {
+            match order {
+                Order::Serve(stream, client, seat) => {
+                    spawn_local(serving::serve(self, stream, client, seat));
+                }
+                Order::Use(snapshot, done) => {
+                    self.replace(snapshot);
+                    // The tasks of idle connections that have been dropped close them now.
+                    yield_now().await;
+                    let _ = done.send(());
+                }
+                Order::Count(answer) => drop(answer.send(self.counts())),
+                Order::Finish => self.is_finishing.set(true),
+            }
+        }
+    }
+
+    fn replace(&self, snapshot: Arc<Snapshot>) {
+        let old = self.view();
+        if Arc::ptr_eq(&old.snapshot, &snapshot) {
+            return;
+        }
+        let mut peers = self.peers.borrow_mut();
+        peers.extract_if(|target, _| !snapshot.targets.contains(target)).for_each(|p| p.1.retire());
+        if !Arc::ptr_eq(&old.snapshot.routes, &snapshot.routes) {
+            self.meters.borrow_mut().retain(|names, _| snapshot.routes.names.contains(names));
+        }
+        self.generation.set(self.generation.get() + 1);
+        self.view.replace(View::new(snapshot));
+    }
+
+    fn counts(&self) -> Counts {
+        let meters = self.meters.borrow();
+        let all = meters.values().chain([&self.no_router]);
+        Counts {
+            requests: all.map(|m| (m.names.clone(), m.requests.borrow().clone())).collect(),
+            refused: *self.refused.borrow(),
+            lost_lines: self.lines.lost(),
+        }
+    }
+
+    /// It is not to be held while waiting, or long requests would keep many old tables alive.
+    pub(crate) fn view(&self) -> Rc<View> {
+        self.view.borrow().clone()
+    }
+
+    /// Grows with every new view.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.get()
+    }
+
+    /// The pool with this index in the present view.
+    pub(crate) fn pool(&self, index: usize) -> Rc<Pool> {
+        let view = self.view.borrow();
+        let make = || {
+            let (plan, mut peers) = (view.snapshot.pools[index].clone(), self.peers.borrow_mut());
+            let own = plan.members.iter().map(|member| {
+                let new = || Rc::new(Peer::new(member.target.clone()));
+                peers.entry(member.target.clone()).or_insert_with(new).clone()
+            });
+            let own = own.collect();
+            Rc::new(Pool::new(plan, own, self.generation()))
+        };
+        view.pools[index].get_or_init(make).clone()
+    }
+
+    pub(crate) fn pool_named(&self, name: &str) -> Option<Rc<Pool>> {
+        self.view().snapshot.routes.pools.get(name).map(|index| self.pool(*index))
+    }
+
+    /// The counters of the router with this index in the present view.
+    pub(crate) fn meter(&self, router: usize) -> Rc<Meter> {
+        let view = self.view.borrow();
+        let find = || {
+            let names = &view.snapshot.routes.routers[router].names;
+            let new = || Rc::new(Meter { names: names.clone(), ..Meter::default() });
+            self.meters.borrow_mut().entry(names.clone()).or_insert_with(new).clone()
+        };
+        view.meters[router].get_or_init(find).clone()
+    }
+
+    pub(crate) fn refuse(&self, refusal: Refusal) {
+        self.refused.borrow_mut().count(refusal);
+    }
+
+    /// The time that cores are given.
+    pub(crate) fn now(&self) -> Duration {
+        self.shared.started.elapsed()
+    }
+}

@@ -1,0 +1,9 @@
+//! The real process on loopback, between clients and tasks that the tests play.
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+mod bad_input;
+mod clients;
+mod fixture;
+mod life;
+mod middlewares;
+mod protocols;
+mod tasks;

@@ -1,0 +1,209 @@
+//! Tasks that come, go and fail.
+use crate::{clients::*, fixture::*};
+use hyper::body::Frame;
+use shoal_routes::*;
+use std::sync::atomic::Ordering::SeqCst;
+use tokio::{io::AsyncWriteExt, time::sleep};
+
+#[tokio::test]
+async fn a_request_with_a_body_goes_to_another_task_when_one_refuses_the_connection() {
+    let (task, deaf) = (Task::new().await, Task::deaf());
+    let f = Fixture::new(&[&task, &deaf]).await;
+    let mut client = Client::one(f.at).await;
+    for _ in 0..20 {
+        assert_eq!(client.post("app/echo", whole("body")).await.text(), "body");
+    }
+    assert_eq!(task.requests(), 20);
+    assert!((1.0..=10.0).contains(&f.metric(r#"retries_total{service="app"}"#).await));
+}
+
+#[tokio::test]
+async fn a_request_waits_for_a_task_that_starts_but_not_for_ever() {
+    let mut task = Task::deaf();
+    let mut f = Fixture::new(&[]).await;
+    let mut client = Client::one(f.at).await;
+    assert_eq!(client.ask("GET app/", &[]).await.status, 503);
+    f.backends.get_mut("app").unwrap().is_changing = true;
+    f.serve("app", &[]).await;
+    let started = std::time::Instant::now();
+    assert_eq!(client.ask("GET app/", &[]).await.status, 503);
+    assert!(started.elapsed() >= 2000 * MS);
+    let start = async {
+        sleep(100 * MS).await;
+        f.backends.get_mut("app").unwrap().is_changing = false;
+        f.serve("app", &[&task]).await;
+        sleep(300 * MS).await;
+        task.listen(None).await;
+    };
+    assert_eq!(tokio::join!(client.post("app/echo", whole("held")), start).0.text(), "held");
+    drop(task);
+    assert_eq!(client.ask("GET app/", &[]).await.status, 502);
+}
+
+#[tokio::test]
+async fn only_a_repeatable_request_is_sent_again_when_a_used_connection_closes_unanswered() {
+    let task = Task::deaf();
+    let listener = task.bind().await;
+    let f = Fixture::new(&[&task]).await;
+    let mut client = Client::one(f.at).await;
+    // Each connection answers its first request, and closes at its second.
+    let server = tokio::spawn(async move {
+        let mut seen = Vec::new();
+        for _ in 0..2 {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            seen.push(head(&mut stream).await[..6].to_owned());
+            stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+            seen.push(head(&mut stream).await[..6].to_owned());
+        }
+        (seen, listener)
+    });
+    for (line, status) in [("GET app/1", 204), ("GET app/2", 204), ("POST app/", 502)] {
+        assert_eq!(client.ask(line, &[]).await.status, status, "{line}");
+    }
+    assert_eq!(server.await.unwrap().0, ["GET /1", "GET /2", "GET /2", "POST /"]);
+}
+
+#[tokio::test]
+async fn a_refused_stream_goes_to_another_task_with_its_body() {
+    let (task, refusing) = (Task::new().await, Task::deaf());
+    let listener = refusing.bind().await;
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let mut connection = h2::server::handshake(stream).await.unwrap();
+            while let Some(Ok((request, mut response))) = connection.accept().await {
+                tokio::spawn(async move {
+                    let mut body = request.into_body();
+                    body.data().await;
+                    response.send_reset(h2::Reason::REFUSED_STREAM);
+                });
+            }
+        }
+    });
+    let mut f = Fixture::new(&[&task, &refusing]).await;
+    f.pool("app").scheme = Scheme::H2c;
+    f.send().await;
+    let mut client = Client::two(f.at).await;
+    for _ in 0..3 {
+        assert_eq!(client.post("app/echo", whole("message")).await.text(), "message");
+        assert_eq!(client.post("app/echo", chunked(9)).await.text(), "yyyyyyyyy");
+    }
+    assert!(f.metric(r#"retries_total{service="app"}"#).await >= 2.0);
+}
+
+#[tokio::test]
+async fn a_removed_task_finishes_its_responses_and_is_left_without_connections() {
+    for scheme in [Scheme::Http, Scheme::H2c] {
+        let (old, new) = (Task::new().await, Task::new().await);
+        let mut f = Fixture::new(&[&old]).await;
+        f.pool("app").scheme = scheme;
+        f.send().await;
+        let (mut busy, mut other) = (Client::one(f.at).await, Client::one(f.at).await);
+        let (sender, body) = fed();
+        sender.send(Frame::data("a".into())).unwrap();
+        let response = busy.send("POST app/echo", &[], body).await.unwrap();
+        other.ask("GET app/", &[]).await;
+        f.route("unrelated", "app", Vec::new()).await;
+        other.ask("GET app/", &[]).await;
+        assert_eq!(old.counts.accepted.load(SeqCst), 2, "one for each worker, and they are kept");
+        f.serve("app", &[&new]).await;
+        assert_eq!(other.ask("GET app/", &[]).await.header("task"), new.address.to_string());
+        until("the idle connection's end", async || old.open() == 1).await;
+        sender.send(Frame::data("b".into())).unwrap();
+        drop(sender);
+        assert_eq!(read(response).await.text(), "ab");
+        until("the busy connection's end", async || old.open() == 0).await;
+    }
+}
+
+#[tokio::test]
+async fn no_request_fails_while_tasks_are_replaced_that_end_without_grace() {
+    let mut task = Task::new().await;
+    let mut f = Fixture::new(&[&task]).await;
+    let load = crate::life::Load::start(f.at).await;
+    for _ in 0..5 {
+        let mut next = Task::deaf();
+        f.serve("app", &[&next]).await;
+        until("the old task's connections to end", async || task.open() == 0).await;
+        next.listen(None).await;
+        task = next;
+        until("requests", async || task.requests() > 50).await;
+    }
+    load.finish().await;
+}
+
+#[tokio::test]
+async fn the_connection_to_a_task_ends_when_its_client_leaves() {
+    let task = Task::new().await;
+    let f = Fixture::new(&[&task]).await;
+    for path in ["/silent", "/never"] {
+        let (mut client, before) = (tcp(f.at).await, task.requests());
+        client
+            .write_all(format!("GET {path} HTTP/1.1\r\nHost: app.test\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
+        until("the request", async || task.requests() > before).await;
+        if path == "/silent" {
+            head(&mut client).await;
+        }
+        drop(client);
+        until("the end", async || task.open() == 0).await;
+    }
+    assert_eq!(f.metric(r#"requests_total{router="app",service="app",code="499"}"#).await, 1.0);
+}
+
+#[tokio::test]
+async fn a_task_that_fails_fast_gets_few_requests() {
+    let tasks = [Task::new().await, Task::new().await];
+    tasks[1].counts.status.store(500, SeqCst);
+    let f = Fixture::new(&[&tasks[0], &tasks[1]]).await;
+    let mut client = Client::one(f.at).await;
+    for _ in 0..200 {
+        client.ask("GET app/", &[]).await;
+    }
+    assert!((1..30).contains(&tasks[1].requests()), "{}", tasks[1].requests());
+}
+
+#[tokio::test]
+async fn a_task_that_fails_the_health_check_gets_nothing_also_after_a_change_of_routes() {
+    let tasks = [Task::new().await, Task::new().await];
+    tasks[1].counts.status.store(404, SeqCst);
+    let mut f = Fixture::new(&[&tasks[0], &tasks[1]]).await;
+    let check = HealthCheck {
+        path: "/pulse".into(),
+        interval_ms: 250,
+        timeout_ms: 9000,
+        ..HealthCheck::default()
+    };
+    f.pool("app").health_check = Some(check);
+    let mut client = Client::one(f.at).await;
+    for round in 0..5 {
+        f.route(&format!("r{round}"), "app", Vec::new()).await;
+        for _ in 0..4 {
+            assert_eq!(client.ask("GET app/", &[]).await.status, 200);
+        }
+    }
+    tasks[0].counts.status.store(404, SeqCst);
+    until("both to fail", async || client.ask("GET app/", &[]).await.status == 503).await;
+    tasks[1].counts.status.store(0, SeqCst);
+    until("one to pass", async || client.ask("GET app/", &[]).await.status == 200).await;
+}
+
+#[tokio::test]
+async fn a_cookie_keeps_a_client_at_its_task_while_that_serves() {
+    let tasks = [Task::new().await, Task::new().await];
+    let mut f = Fixture::new(&[&tasks[0], &tasks[1]]).await;
+    f.pool("app").sticky = Some(Cookie { name: "at".into(), attributes: "; Path=/".into() });
+    f.send().await;
+    let first = Client::one(f.at).await.ask("GET app/", &[]).await;
+    let cookie =
+        format!("other=1; {}", first.header("set-cookie").strip_suffix("; Path=/").unwrap());
+    let mut client = Client::two(f.at).await;
+    for _ in 0..6 {
+        let next = client.ask("GET app/", &[("cookie", &cookie)]).await;
+        assert_eq!((next.header("task"), next.header("set-cookie")), (first.header("task"), ""));
+    }
+    let other = tasks.iter().find(|task| task.requests() == 0).unwrap();
+    f.serve("app", &[other]).await;
+    let moved = client.ask("GET app/", &[("cookie", &cookie)]).await;
+    assert!(moved.header("set-cookie").starts_with("at=") && other.requests() == 1, "{moved:?}");
+}
