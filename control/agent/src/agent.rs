@@ -9,6 +9,7 @@ use crate::{
     container::task_of,
     dispatch::{dispatch, load_assignment},
     health::{HealthMonitor, HealthSources},
+    http::{self, HttpCopy},
     images::Images,
     inventory,
     managers::{MANAGERS_FILE, ManagerSelector, load_managers},
@@ -181,7 +182,9 @@ impl Agent {
             runtime: context.runtime.clone(),
             directories: vec![data_root, config.state_dir.clone()],
         }));
+        let http = HttpCopy::open(Arc::clone(&plane), &config.state_dir).await;
         let handler = Arc::new(Node {
+            http: Arc::clone(&http),
             context: Arc::clone(&context),
             assignments,
             health: Arc::clone(&health),
@@ -205,6 +208,8 @@ impl Agent {
             Plane::watch_unresponsive_nodes,
         ));
         tasks.spawn(supervised("shoal net", plane.clone(), Plane::watch_net));
+        tasks.spawn(supervised("the HTTP proxy", plane.clone(), Plane::run_proxy));
+        tasks.spawn(supervised("its routes", http, HttpCopy::save));
         tasks.spawn(supervised("ended connections", plane.clone(), Plane::sweep_flows));
         tasks.spawn(supervised("health", Arc::clone(&health), HealthMonitor::run));
         let named = (plane.clone(), hostname);
@@ -359,6 +364,12 @@ impl Agent {
         self.health.present()
     }
 
+    /// The metrics of this node's HTTP proxy, in Prometheus's text format.
+    pub fn proxy_metrics(&self) -> impl Future<Output = Option<String>> + use<> {
+        let plane = Arc::clone(&self.context.plane);
+        async move { plane.proxy_metrics().await }
+    }
+
     /// State of the overlay and of DNS.
     pub fn net_status(&self) -> NetStatus {
         self.context.plane.net_status()
@@ -413,5 +424,6 @@ impl Agent {
             let _ = fs::remove_file(&*file.lock());
         }
         let _ = fs::remove_dir_all(self.state_dir.join("net"));
+        let _ = fs::remove_dir_all(self.state_dir.join(http::DIRECTORY));
     }
 }

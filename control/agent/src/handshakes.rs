@@ -47,7 +47,7 @@ pub(crate) async fn wait_until_complete(pid: i32, round_trip: Duration) {
     }
 }
 
-fn read(pid: i32, table: &str) -> String {
+pub(crate) fn read(pid: i32, table: &str) -> String {
     // A process that has ended has no connections.
     fs::read_to_string(format!("/proc/{pid}/net/{table}")).unwrap_or_default()
 }

@@ -17,6 +17,7 @@ mod failure;
 mod files;
 mod handshakes;
 mod health;
+mod http;
 mod images;
 mod inventory;
 mod join;
@@ -28,6 +29,7 @@ mod oom_kills;
 mod paths;
 mod pulse;
 mod reports;
+mod requests;
 mod runner;
 mod session;
 

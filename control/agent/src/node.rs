@@ -5,6 +5,7 @@ use crate::{
     bans,
     files::Payloads,
     health::HealthMonitor,
+    http::HttpCopy,
     logs, paths,
     reports::Reports,
     runner::RunnerContext,
@@ -24,6 +25,7 @@ pub(crate) struct Node {
     pub(crate) assignments: watch::Sender<Option<Arc<NodeAssignment>>>,
     pub(crate) health: Arc<HealthMonitor>,
     pub(crate) bans: Arc<Bans>,
+    pub(crate) http: Arc<HttpCopy>,
 }
 
 impl SessionHandler for Node {
@@ -99,6 +101,10 @@ impl SessionHandler for Node {
 
     fn follow_bans(&self, channel: Channel) -> impl Future<Output = ()> + Send {
         bans::follow(Arc::clone(&self.bans), channel)
+    }
+
+    fn follow_http(&self, channel: Channel) -> impl Future<Output = ()> + Send {
+        Arc::clone(&self.http).follow(channel)
     }
 
     fn share(

@@ -18,6 +18,7 @@ use crate::{
     images::Images,
     inventory::describe_volumes,
     reports::Reports,
+    requests,
 };
 use shoal_common::short_id;
 use shoal_containers::{
@@ -138,7 +139,7 @@ impl RunnerContext {
     }
 
     /// Waits until no node sends new connections to a task, at most [`DRAIN_TIMEOUT`], and then
-    /// until its pending TCP handshakes are complete. The first wait ends early if the container
+    /// until its pending TCP handshakes and the HTTP proxies' requests are complete. The first wait ends early if the container
     /// ends or the task is no longer assigned.
     async fn drain(&self, task: &str, orders: &mut watch::Receiver<Order>, container: &str) {
         let mut released = self.released.subscribe();
@@ -158,6 +159,11 @@ impl RunnerContext {
         }
         if let Some(pid) = self.runtime.inspect(container).ok().and_then(|c| c.pid) {
             handshakes::wait_until_complete(pid, round_trip).await;
+            let limit = match &*orders.borrow() {
+                Order::Assigned(assigned) => requests::limit(&assigned.service_labels),
+                Order::Remove => requests::DEFAULT_LIMIT,
+            };
+            requests::wait_until_answered(pid, || self.plane.proxy_addresses(), limit).await;
         }
     }
 

@@ -49,7 +49,15 @@ pub(crate) fn dependency<'a>(
     r: &str,
 ) -> Result<&'a Arc<Dependency>, ApiError> {
     let all = state.dependencies(kind);
-    find(kind.as_str(), r, all.get(r), all.values(), |d| &d.id, |d| &d.name)
+    let shown = |one: &&Arc<Dependency>| !one.is_hidden();
+    find(
+        kind.as_str(),
+        r,
+        all.get(r).filter(shown),
+        all.values().filter(shown),
+        |d| &d.id,
+        |d| &d.name,
+    )
 }
 
 pub(crate) fn task<'a>(state: &'a State, r: &str) -> Result<&'a Task, ApiError> {

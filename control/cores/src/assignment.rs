@@ -33,6 +33,7 @@ pub fn assignment(state: &State, node_id: &str) -> NodeAssignment {
         .flat_map(|t| t.addresses())
         .chain(node.attachments.iter().flat_map(|container| &container.networks))
         .map(|n| n.network_id.as_str())
+        .chain(node.attachments.iter().flat_map(|proxy| &proxy.reaches).map(String::as_str))
         .filter(|id| state.network_of_tasks(id).is_some())
         .collect();
     // Every node may send to one with a task on the routing mesh.
@@ -337,7 +338,7 @@ fn service_of(
         name: container.name.clone(),
         vips: Vec::new(),
         ports: Vec::new(),
-        options: ServiceOptions::default(),
+        options: ServiceOptions::from_accepted_labels(&container.options()),
         tasks: vec![TableTask {
             id: container.container.clone(),
             name: container.name.clone(),

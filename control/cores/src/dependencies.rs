@@ -174,7 +174,7 @@ pub fn check_existence(state: &State, spec: &docker::TaskSpec) -> Result<(), Dep
         let of_kind = file_references(spec).filter(|reference| reference.kind == kind);
         let there = |reference: &Reference<'_>| {
             let found = state.dependencies(kind).get(reference.id);
-            found.is_some_and(|found| found.name == reference.name)
+            found.is_some_and(|found| found.name == reference.name && !found.is_hidden())
         };
         let names = of_kind.filter(|reference| !there(reference)).map(|r| r.name.to_owned());
         let names: Vec<String> = names.collect();

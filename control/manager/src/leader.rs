@@ -14,7 +14,8 @@
 //! | `raft_members` | removes demoted managers from the Raft cluster |
 //! | `rotation` | rotates the root CA |
 //!
-//! The assignment publisher and the nodes' sessions are in [`crate::sessions`].
+//! The assignment publisher and the nodes' sessions are in [`crate::sessions`], and the tasks for the HTTP
+//! proxy in [`crate::http`].
 
 pub(crate) mod raft_members;
 mod reconciler;
@@ -28,6 +29,7 @@ use crate::{
     ca::{authority::AuthorityCache, certificates::CertificateIssuer},
     clock, edit,
     error::chain,
+    http::{self, Http},
     manager::Shared,
     sessions::{
         Sessions, bans::BanPublisher, broker::LogBroker, dispatcher::SessionContext,
@@ -74,6 +76,7 @@ pub(crate) struct Term {
     pub(crate) health_reports: HealthReports,
     pub(crate) image_sources: Arc<ImageSources>,
     pub(crate) bans: Arc<BanPublisher>,
+    pub(crate) http: Arc<Http>,
     /// Cancelled when the term ends.
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
@@ -202,6 +205,9 @@ async fn start(
     let reports = Arc::new(Mutex::new(reports));
     let writer = StatusWriter { store: store.clone(), sessions: sessions.clone(), reports };
     supervisor.start("task statuses", writer, StatusWriter::run);
+    let http = Http::new(store.clone());
+    supervisor.start("routes", http.clone(), http::publisher::run);
+    supervisor.start("certificates", http.clone(), http::certificates::run);
     tasks.spawn(update_limiter.clone().adapt(stop.clone()));
 
     let session_context = SessionContext {
@@ -236,6 +242,7 @@ async fn start(
         health_reports: HealthReports::default(),
         image_sources: Arc::default(),
         bans,
+        http,
         stop,
         tasks,
     }))

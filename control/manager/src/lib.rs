@@ -26,6 +26,7 @@ mod clock;
 mod cluster;
 mod edit;
 mod error;
+mod http;
 mod leader;
 mod manager;
 mod raft;

@@ -1,5 +1,5 @@
 //! The changes that users ask of the cluster.
-use crate::{DependencyKind, DependencySpec, RegistryAuth, Rotations, docker};
+use crate::{DependencyKind, DependencySpec, HttpCall, RegistryAuth, Rotations, docker};
 use serde::{Deserialize, Serialize};
 
 /// A user's change of the cluster. The API sends it, and the leader carries it out. Managers of
@@ -44,6 +44,8 @@ pub enum ControlCall {
         /// has no copy.
         node: Option<String>,
     },
+    /// Reads or changes the HTTP proxy.
+    Http(HttpCall),
     /// Creates a service.
     CreateService {
         /// Its specification.

@@ -106,6 +106,16 @@ pub enum Fault {
     UpdatePaused,
     /// An update was rolled back after a failure.
     UpdateRolledBack,
+    /// A node's HTTP proxy does not work.
+    ProxyDown,
+    /// A label for the HTTP proxy is not understood, or two services claim one host.
+    RouteFaulty,
+    /// A certificate of the HTTP proxy cannot be ordered or used.
+    OrderFails,
+    /// A certificate of the HTTP proxy ends soon.
+    SiteCertificateEnds,
+    /// A name with a certificate leads to no node with the HTTP proxy.
+    NamePointsElsewhere,
     /// The host's kernel or its settings lack something.
     HostUnsuitable,
     /// Addresses of the cluster's networks are in use outside of it.

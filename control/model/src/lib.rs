@@ -21,6 +21,7 @@ mod firewall;
 mod generic;
 pub mod gojson;
 mod host_networks;
+mod http;
 mod index;
 mod journal;
 mod key;
@@ -75,6 +76,7 @@ pub use findings::{
 pub use firewall::{FirewallBypass, FirewallHealth, FirewallProgram, PortRange};
 pub use generic::GenericResource;
 pub use host_networks::HostNetworks;
+pub use http::{HIDDEN_PREFIX, HTTP_HOST_LABEL, HttpCall, is_proxy, proxy_id};
 pub use index::WaitingTask;
 pub use key::IdKey;
 pub use load::Load;

@@ -1,6 +1,6 @@
 //! The networks and published ports that a service's specification requests.
 use crate::{
-    docker,
+    HTTP_HOST_LABEL, docker,
     options::{ServiceOptions, option_labels},
     task::PublishedPort,
 };
@@ -72,9 +72,12 @@ pub fn uses_vip(spec: &docker::ServiceSpec) -> bool {
 }
 
 /// Whether its tasks are on the routing mesh: the service publishes ports, or is the canary of a
-/// service that may.
+/// service that may, or has a route and no other network on which the HTTP proxy could reach it.
 pub fn uses_routing_mesh(spec: &docker::ServiceSpec) -> bool {
-    publishes_ports(spec) || options(spec).canary.is_some()
+    let needs_network = spec.labels.as_ref().is_some_and(|all| all.contains_key(HTTP_HOST_LABEL))
+        && cluster_attachments(spec) == 0
+        && NodeNetwork::exclusive(attachments(spec)).is_none();
+    publishes_ports(spec) || options(spec).canary.is_some() || needs_network
 }
 
 /// Whether there are [`requested_ports`], without reading all of them.

@@ -210,6 +210,9 @@ pub struct NodeDescription {
     /// Whether it enforces bans, and as a manager keeps them.
     #[serde(default)]
     pub knows_bans: bool,
+    /// Whether it can run the HTTP proxy, and lets other nodes' proxies reach its tasks.
+    #[serde(default)]
+    pub knows_http: bool,
     /// Round trip to the leader when its session began, milliseconds, rounded down to a coarse step.
     #[serde(default)]
     pub round_trip_ms: u32,
@@ -320,6 +323,9 @@ pub struct ContainerAttachment {
     /// Why the addresses could not be allocated; empty otherwise.
     #[serde(default)]
     pub err: String,
+    /// For a node's HTTP proxy: ids of the networks whose tasks it connects to, without an address there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reaches: Vec<String>,
 }
 
 /// A request for an address on a network.

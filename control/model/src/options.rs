@@ -7,7 +7,10 @@
 //! A new option needs a constant, which is also listed in [`KNOWN`], a field of [`ServiceOptions`]
 //! and an arm of [`ServiceOptions::set`]. The agent passes it on to the load balancer
 //! (`control/network/src/services.rs`).
-use crate::{ALLOW_CLIENTS, ClientPolicy, DENY_CLIENTS, docker, network_requests::protocol_number};
+use crate::{
+    ALLOW_CLIENTS, ClientPolicy, DENY_CLIENTS, docker, http::REACHES,
+    network_requests::protocol_number,
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, str::FromStr};
 
@@ -167,6 +170,9 @@ pub struct ServiceOptions {
     pub ports: Vec<PortName>,
     /// Names of its networks. Only nodes have them, and only of services with published ports.
     pub networks: Vec<String>,
+    /// For a node's HTTP proxy: ids of the networks whose tasks it connects to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reaches: Vec<String>,
     /// Its stack. The names above are looked up there first.
     pub stack: Option<String>,
 }
@@ -315,6 +321,7 @@ impl ServiceOptions {
                 self.ports = ports.ok_or_else(|| refused(PORTS, allowed))?;
             }
             NETWORKS => self.networks = value.split(',').map(str::to_owned).collect(),
+            REACHES => self.reaches = value.split(',').map(str::to_owned).collect(),
             STACK => self.stack = Some(value.to_owned()),
             _ if is_option(label) => return Err(OptionError::Unknown { label: label.to_owned() }),
             _ => {}

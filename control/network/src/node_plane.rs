@@ -14,7 +14,9 @@ use crate::{
 };
 use crate::{
     attachable::{self, ClusterNetworks, local_network, set_addresses},
-    plane::{OVERLAY, Plane, PlaneNode, PlanePaths, overlay_mtu, remove_parents, update_parents},
+    plane::{
+        OVERLAY, Plane, PlaneNode, PlanePaths, launch, overlay_mtu, remove_parents, update_parents,
+    },
     ports::{OwnPorts, TCP, UDP},
     supervisor::{NetCommand, NetSupervisor, RUNTIME},
     tables::{LocalEndpoint, SingleContainer, describe, is_bridge},
@@ -266,6 +268,7 @@ impl NodePlane {
         let own_ports = vec![(UDP, to.data_path_port), (TCP, bound), (TCP, known)];
         let node = PlaneNode::Member { node_id, data_path_addr, own_ports };
         let plane = self.open(command, node).await?;
+        plane.set_proxy_launch(launch(&self.config.exec_root, self.config.net_program.first()));
         if !served {
             // The programs are loaded now if none are attached. So a join fails at once if the host
             // lacks a requirement. If an earlier daemon's programs are attached, they stay in use

@@ -14,6 +14,7 @@ mod inspection;
 mod node_local;
 mod overlay_paths;
 mod ports;
+mod proxy;
 mod single;
 mod sweeping;
 mod unresponsive;
@@ -22,6 +23,8 @@ mod witness;
 
 pub(crate) use children::{remove_parents, update_parents};
 pub use edge::{EdgeConfig, HostFirewall};
+pub use proxy::ProxyReport;
+pub(crate) use proxy::launch;
 
 use crate::{Bans, Configuration};
 use crate::{
@@ -30,7 +33,7 @@ use crate::{
     ports::HostPorts,
     supervisor::NetSupervisor,
     tables::{
-        BRIDGE_SUBNET, Endpoints, NodeLinks, net_table, public_zone, with_containers,
+        BRIDGE_SUBNET, Endpoints, NodeLinks, Proxies, net_table, public_zone, with_containers,
         with_own_networks, without_lost, without_node_local, without_unresponsive,
     },
 };
@@ -88,6 +91,7 @@ pub struct Plane {
     opened: watch::Sender<bool>,
     bans: Arc<Bans>,
     net: NetSupervisor,
+    pub(crate) proxy: proxy::ProxyState,
     ports: Mutex<HostPorts>,
     /// Where the daemon serves, by IP protocol number.
     pub(crate) daemon_ports: Vec<(u8, std::net::SocketAddr)>,
@@ -202,6 +206,7 @@ impl Plane {
             opened: watch::channel(false).0,
             bans,
             net,
+            proxy: proxy::ProxyState::default(),
             ports: Mutex::new(ports),
             daemon_ports: Vec::new(),
             desired: Mutex::new(DesiredState {
@@ -298,6 +303,7 @@ impl Plane {
             return;
         }
         desired.table = Arc::new(table.clone());
+        desired.node.proxies = Proxies::of(table);
         drop(desired);
         self.request_update();
     }
@@ -314,6 +320,7 @@ impl Plane {
     /// stay loaded. If there are single containers, their veth pairs and the maps stay, too, so that
     /// their traffic continues.
     pub(crate) async fn remove(&self) {
+        self.remove_proxy().await;
         for task in self.attached_tasks() {
             self.detach(&task).await;
         }
@@ -483,6 +490,9 @@ impl Plane {
         if generation != 0 {
             self.with_lb(|lb| lb.retain_client_rules(&clients)).context("lists of clients")?;
         }
+        self.route_to_proxies().await;
+        // A stopping task waits for this table, so the proxy must have it, too.
+        self.give_backends().await;
         tokio::task::block_in_place(|| self.close_sockets());
         Ok(generation)
     }

@@ -3,6 +3,7 @@
 mod closed;
 mod mesh;
 mod node_local;
+mod proxies;
 mod segments;
 mod single;
 mod unresponsive;
@@ -13,6 +14,7 @@ mod tests;
 pub(crate) use closed::closed_networks;
 pub(crate) use mesh::ingress_of;
 pub(crate) use node_local::{task_children, task_veth_ifname, without_node_local};
+pub(crate) use proxies::{Proxies, backends};
 pub(crate) use segments::segments;
 pub(crate) use single::{
     CONTAINER_IFNAME, ChildInterface, SingleContainer, assign, describe, gateways, is_bridge,
@@ -130,6 +132,8 @@ pub(crate) struct NodeLinks {
     pub(crate) own_ports: Vec<PortKey>,
     /// Its own networks whose containers must not reach each other.
     pub(crate) closed: BTreeSet<String>,
+    /// The HTTP proxies of the present table.
+    pub(crate) proxies: Proxies,
 }
 
 /// Local endpoints by the id of the task or of the single container.
@@ -209,6 +213,7 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
     }
     lb.services = service_entries(table, &ingress_tasks);
     lb.host_ports = host_ports(table, local);
+    proxies::add(&mut lb, &node.proxies);
     // The managers prevent such conflicts for tasks, but do not know the ports of single
     // containers. If there is one, the cluster's port wins.
     let of_mesh: BTreeSet<_> = lb.ports.iter().map(|p| (p.protocol, p.published)).collect();

@@ -4,9 +4,10 @@
 //! or groups.
 use crate::{
     node_plane::{NAMESPACES, NET_SOCKET},
-    plane::OVERLAY,
+    plane::{OVERLAY, launch},
 };
 use anyhow::{Context, Result};
+use shoal_http::Proxy;
 use shoal_lb::Lb;
 use shoal_links::{Links, NetNs, VETH_PREFIX, namespaces};
 use shoal_net::NetClient;
@@ -25,6 +26,7 @@ pub async fn tear_down(exec_root: &Path, bpf_root: &Path) -> Result<()> {
         tracing::warn!(%error, "the shoal net process does not stop and is killed");
         process.kill().context("kill the shoal net process")?;
     }
+    Proxy::new(launch(exec_root, None)).stop().await;
     // The programs end before the links that they forward packets to.
     block_in_place(|| Lb::release(bpf_root))?;
     let links = Links::new()?;

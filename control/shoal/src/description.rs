@@ -74,6 +74,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         control_addr: None, // depends on the membership
         listen_port: None,
         knows_bans: true,
+        knows_http: true,
         round_trip_ms: 0,
         takes_all_ports: true,
         host_networks: Default::default(), // the agent reads them

@@ -86,11 +86,15 @@ fn main() -> ExitCode {
     if cfg!(target_feature = "crt-static") {
         name_services::use_only_built_in();
     }
-    // Before any thread exists: the shim must not have threads.
+    // Before any thread exists: the shim must not have threads, and the proxy gives up its privileges.
     let mut args = std::env::args_os().skip(1);
     match args.next().as_deref().and_then(OsStr::to_str) {
         Some("shim") => return shoal_containers::shim_main(args),
         Some("shim-exec") => return shoal_containers::exec_main(args),
+        Some("http") if args.next().is_some_and(|word| word == "serve") => {
+            drop(logging::to_stderr("info", false));
+            return shoal_http::serve(&args.last().unwrap_or_default().to_string_lossy());
+        }
         _ => {}
     }
     let cli: Cli = shoal_cli::parse();

@@ -17,9 +17,15 @@ use node::of_agent;
 use prometheus::{
     GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector,
 };
+use shoal_agent::Agent;
 use shoal_api::{metrics_router, serve_metrics};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
-use tokio::{net::TcpListener, task::JoinHandle, time::sleep};
+use tokio::{
+    net::TcpListener,
+    runtime::Handle,
+    task::{JoinHandle, block_in_place},
+    time::sleep,
+};
 
 /// Delay before another attempt to serve metrics, while another program uses the address.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -66,10 +72,13 @@ fn text(membership: &Membership) -> String {
             tracing::warn!("metrics are not complete: {error:#}");
         }
     }
-    TextEncoder::new().encode_to_string(&registry.gather()).unwrap_or_else(|error| {
+    let own = TextEncoder::new().encode_to_string(&registry.gather()).unwrap_or_else(|error| {
         tracing::warn!(%error, "metrics cannot be written");
         String::new()
-    })
+    });
+    let of_proxy = membership.with_agent(Agent::proxy_metrics);
+    let of_proxy = of_proxy.and_then(|text| block_in_place(|| Handle::current().block_on(text)));
+    own + &of_proxy.unwrap_or_default()
 }
 
 /// What families are registered with.

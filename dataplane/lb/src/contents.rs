@@ -1,5 +1,6 @@
 //! Turns the desired state into map contents. Pure.
 mod edge;
+mod proxies;
 
 pub(crate) use edge::prefix;
 
@@ -163,6 +164,7 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
     }
     add_ports(&mut c, &mut ids, &table.ports, &services)?;
     add_host_ports(&mut c, &mut ids, &table.host_ports)?;
+    proxies::add(&mut c, &mut ids, table)?;
     edge::add(&mut c, table);
     check_bounds(&c)?;
     Ok(c)
@@ -375,7 +377,8 @@ fn add_host_ports<'a>(
             insert_port(c, key, single, ports[0])?;
         }
         for port in ports {
-            let value = host_port(c, ids, port)?;
+            let range = port.address.map_or(0, |on| port_address(&on.into()) % ADDRESS_KEYS);
+            let value = host_port(c, ids, port, range)?;
             let addresses = match port.address {
                 _ if alone => vec![0],
                 Some(address) => vec![port_address(&address.into())],
@@ -407,17 +410,17 @@ fn insert_port(
     }
 }
 
-/// Adds the ingress task of a host port. Its key depends only on the port and its address, so that
+/// Adds the ingress task of a host port. Its key depends only on the port and the range of keys, so that
 /// connections keep their task when other ports change.
 fn host_port<'a>(
     c: &mut Contents,
     ids: &mut Ids<'a>,
     port: &'a HostPortEntry,
+    range: u32,
 ) -> Result<PublishedPort, TableError> {
     let task = ids.task(&port.task)?;
     let udp = if port.protocol == Protocol::Udp { 1 << 16 } else { 0 };
-    let address = port.address.map_or(0, |address| port_address(&address.into()) % ADDRESS_KEYS);
-    let mut key = FIRST_HOST_PORT + udp + u32::from(port.published) + address * PORT_KEYS;
+    let mut key = FIRST_HOST_PORT + udp + u32::from(port.published) + range * PORT_KEYS;
     while c.ingress_tasks.contains_key(&key) {
         key += PORT_KEYS;
     }

@@ -71,8 +71,8 @@ pub use program_maps::ProgramMaps;
 pub use segments::{SegmentChange, SegmentEntry, SegmentKind, Segments};
 pub use table::{
     BackendEntry, Caller, EgressInterfaceEntry, EndpointEntry, HostPortEntry, IngressTaskEntry,
-    LbTable, LocalVeth, MasqueradeSettings, NodeSettings, PortEntry, Protocol, SourceEntry, Subnet,
-    VipEntry,
+    LbTable, LocalVeth, MasqueradeSettings, NodeSettings, PortEntry, Protocol, ProxyTable,
+    SourceEntry, Subnet, VipEntry,
 };
 pub use task_indexes::TaskIndexes;
 pub use xdp::XdpUplink;

@@ -31,6 +31,20 @@ pub struct LbTable {
     pub segments: Vec<SegmentEntry>,
     /// Services with transport `direct`.
     pub direct: DirectTable,
+    /// The HTTP proxies.
+    pub proxies: ProxyTable,
+}
+
+/// The HTTP proxies of all nodes, and what they may reach.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ProxyTable {
+    /// The endpoints of the proxies.
+    pub addresses: Vec<IpAddr>,
+    /// The endpoints that they may connect to, unless a policy keeps clients outside from them.
+    pub routed: Vec<IpAddr>,
+    /// The ports of this node's proxy. Where something else publishes one, too, that keeps its open
+    /// connections and gets no new ones.
+    pub ports: Vec<HostPortEntry>,
 }
 
 /// A subnet: its first address and the length of its prefix.

@@ -180,6 +180,20 @@ impl Links {
         outcome
     }
 
+    /// Gives a container a route to a further subnet, through the gateway of one of its networks.
+    ///
+    /// # Errors
+    /// When the interface or the namespace is gone, or the kernel refuses.
+    pub async fn route_from(
+        netns: &NetNs,
+        ifname: &str,
+        by: &Attachment,
+        to: IpNetwork,
+    ) -> Result<(), LinksError> {
+        let inside = netns.links()?;
+        inside.add_route(inside.index(ifname).await?, by, (to.network(), to.prefix()), true).await
+    }
+
     /// Removes a veth pair. Succeeds if there is none.
     ///
     /// # Errors

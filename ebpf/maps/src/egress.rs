@@ -29,6 +29,11 @@ pub const OUTBOUND: u32 = 1;
 /// Flag in [`crate::Endpoint::flags`]: the host has a route to this address. So the container and
 /// the host reach each other without translation.
 pub const HOST_ROUTE: u32 = 2;
+/// Flag in [`crate::Endpoint::flags`]: a node's HTTP proxy has this address.
+pub const PROXY: u32 = 4;
+/// Flag in [`crate::Endpoint::flags`]: the HTTP proxies may open TCP connections to this address, although
+/// they are not on its network.
+pub const ROUTED: u32 = 8;
 
 /// [`crate::Flow::task`] of connections from the host's own processes to published ports. Task ids
 /// are hashes, which have this value with a probability of one in 2^64.

@@ -50,7 +50,8 @@ pub use drop::{DROP_REASONS, DropReason};
 pub use egress::{
     ASK_FIREWALL, EgressInterface, EgressInterfaceKey, GATEWAY, HAS_IPSEC, HOST_ROUTE, HOST_TASK,
     HOST_VETH_MACS, IPSEC, LOCAL_ROUTE, LOOPBACK_IFINDEX, MAX_EGRESS_INTERFACES, MAX_ROUTES,
-    MAX_SOURCES, Masquerade, NO_LINK_LOCAL, OUTBOUND, OUTSIDE, source_key, subnet_id,
+    MAX_SOURCES, Masquerade, NO_LINK_LOCAL, OUTBOUND, OUTSIDE, PROXY, ROUTED, source_key,
+    subnet_id,
 };
 pub use event::{
     EVENT_BURST, EVENT_COST, EVENT_HEADERS, EVENTS_BYTES, EventAllowance, EventHeader, EventHook,
@@ -262,7 +263,7 @@ pub struct Endpoint {
     pub service: u64,
     /// 1 when the task's service has a policy ([`AllowedKey`]).
     pub has_policy: u64,
-    /// [`OUTBOUND`] and [`HOST_ROUTE`], or zero.
+    /// [`OUTBOUND`], [`HOST_ROUTE`], [`PROXY`] and [`ROUTED`], or zero.
     pub flags: u32,
     /// Index of the task in `BACKEND_STATS`.
     pub stats: u32,

@@ -160,7 +160,8 @@ impl Tables {
         self.flag(address, HOST_ROUTE);
     }
 
-    fn flag(&mut self, address: IpAddr, flag: u32) {
+    /// Sets a flag of an endpoint.
+    pub fn flag(&mut self, address: IpAddr, flag: u32) {
         let mut endpoints = self.hash::<Address, Endpoint>("ENDPOINTS");
         let endpoint = endpoints.get(&address.into(), 0).expect("an endpoint");
         let value = Endpoint { flags: endpoint.flags | flag, ..endpoint };

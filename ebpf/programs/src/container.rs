@@ -132,14 +132,15 @@ fn forward(packet: &mut Packet<'_>, sender: &Endpoint, is_answer: bool) -> Resul
     let Some(receiver) = found!(ENDPOINTS, &packet.destination) else {
         return Err(tail_calls::tail_call(packet, NO_ENDPOINT));
     };
-    if receiver.network != sender.network {
+    let is_foreign = receiver.network != sender.network;
+    if is_foreign && !policy::is_proxied(packet, sender, receiver) {
         return Err(egress::to_other_network(packet, sender));
     }
     if receiver.task == 0 {
         // A node's own overlay address accepts packets only from other nodes.
         return Err(DropReason::NoEndpoint.into());
     }
-    if !is_answer {
+    if !is_answer && !is_foreign {
         policy::check_policy(packet, sender, receiver)?;
     }
     match receiver.ifindex {

@@ -35,11 +35,14 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
         return from_node(&mut packet, sender);
     }
     let receiver = local_endpoint(&packet.destination)?;
-    if receiver.network != sender.network {
+    let is_foreign = receiver.network != sender.network;
+    if is_foreign && !policy::is_proxied(&packet, sender, receiver) {
         return Err(DropReason::OtherNetwork.into());
     }
     fragments::restore_ports(&mut packet)?;
-    policy::check_policy(&packet, sender, receiver)?;
+    if !is_foreign {
+        policy::check_policy(&packet, sender, receiver)?;
+    }
     if packet.has_ports() {
         if let Some(flow) = Entry::of(&packet)?.track(&packet)? {
             if flows::is(flow, FlowAction::VipReply) {

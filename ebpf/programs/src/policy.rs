@@ -4,7 +4,7 @@
 //! are always allowed. For TCP only SYNs are checked, for ICMP only echo requests. With other
 //! protocols, replies to a packet of a task with a policy are allowed for a limited time.
 use aya_ebpf::{bindings::BPF_ANY, macros::map, maps::PerCpuArray};
-use shoal_maps::{AllowedKey, DropReason, Endpoint, ExpectedReplyKey};
+use shoal_maps::{AllowedKey, DropReason, Endpoint, ExpectedReplyKey, PROXY, ROUTED};
 
 use crate::{
     Refusal, flows,
@@ -48,6 +48,16 @@ static POLICY_CHECK: PerCpuArray<PolicyCheck> = PerCpuArray::with_max_entries(1,
 #[inline(always)]
 pub(crate) fn allows(service: u64, from: u64) -> bool {
     found!(ALLOWED, &AllowedKey { service, from }).is_some()
+}
+
+/// Whether a packet belongs to a connection of an HTTP proxy to a task. Networks and policies have had their
+/// say in the flags.
+#[inline(always)]
+pub(crate) fn is_proxied(packet: &Packet<'_>, sender: &Endpoint, receiver: &Endpoint) -> bool {
+    let has = |endpoint: &Endpoint, flag: u32| endpoint.flags & flag != 0;
+    packet.protocol == TCP
+        && (has(sender, PROXY) && has(receiver, ROUTED)
+            || has(sender, ROUTED) && has(receiver, PROXY) && !packet.fragment && !packet.opens())
 }
 
 /// Checks a packet between two tasks. Its addresses must be those of the tasks, not a VIP.

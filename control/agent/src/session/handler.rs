@@ -77,6 +77,11 @@ pub trait SessionHandler: Send + Sync + 'static {
         std::future::pending()
     }
 
+    /// Follows the routes and certificates of the HTTP proxy while the session lasts.
+    fn follow_http(&self, _channel: Channel) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
     /// Exchanges images with other nodes, coordinated by the leader, while the session lasts.
     fn share(
         &self,

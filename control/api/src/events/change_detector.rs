@@ -208,7 +208,7 @@ fn record(state: &State, (kind, id): &Key, leader: Option<&str>) -> Option<Recor
         ObjectKind::Service => return state.services.shared(id).cloned().map(Recorded::Service),
         ObjectKind::Secret | ObjectKind::Config => {
             let all = if *kind == ObjectKind::Secret { &state.secrets } else { &state.configs };
-            let one = all.get(id)?;
+            let one = all.get(id).filter(|one| !one.is_hidden())?;
             (&one.meta, one.name.clone(), one.labels.clone(), BTreeMap::new())
         }
         ObjectKind::Cluster | ObjectKind::Task => return None,

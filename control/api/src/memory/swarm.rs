@@ -103,6 +103,10 @@ impl Swarm for MemorySwarm {
                 ErrorKind::FailedPrecondition,
                 format!("no node of a cluster in memory has a volume {name}"),
             )),
+            ControlCall::Http(_) => Err(ControlError::new(
+                ErrorKind::FailedPrecondition,
+                "no node of a cluster in memory has an HTTP proxy",
+            )),
             ControlCall::CreateService { spec, auth } => self.create_service(*spec, auth),
             ControlCall::UpdateService { id, version, spec, rollback, auth } => {
                 self.update_service(&id, version, *spec, rollback, auth).map(done)

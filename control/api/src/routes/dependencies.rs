@@ -46,8 +46,8 @@ fn of(path: &str, kind: DependencyKind) -> Router<ApiContext> {
 async fn list(kind: DependencyKind, State(ctx): State<ApiContext>, params: Params) -> Answer {
     let filters = Filters::parse(params.get("filters"), filters(kind))?;
     let all: Vec<Arc<Dependency>> = ctx.read(|state| {
-        let all = state.dependencies(kind).values().filter(|one| matches(&filters, one));
-        all.cloned().collect()
+        let all = state.dependencies(kind).values().filter(|one| !one.is_hidden());
+        all.filter(|one| matches(&filters, one)).cloned().collect()
     })?;
     ok_blocking(move || all.iter().map(|one| dependency(kind, one)).collect()).await
 }

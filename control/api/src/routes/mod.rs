@@ -9,6 +9,7 @@ mod dependencies;
 mod diagnosis;
 mod events;
 mod exec;
+mod http;
 mod images;
 mod networks;
 mod nodes;
@@ -59,6 +60,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(plugins::routes())
         .merge(balancer::routes())
         .merge(bans::routes())
+        .merge(http::routes())
         .merge(overlay::routes())
         .merge(diagnosis::routes())
         .merge(ui::routes())

@@ -146,7 +146,10 @@ impl Tables {
                 let on = container.into_iter().flat_map(|container| &container.networks);
                 let on: BTreeSet<String> = on.map(|at| at.network_id.clone()).collect();
                 let on: Vec<String> = on.into_iter().collect();
-                let (node, joined) = (container.map(|_| node.to_owned()), on.clone());
+                let reached = container.into_iter().flat_map(|proxy| &proxy.reaches);
+                let joined: BTreeSet<&String> = on.iter().chain(reached).collect();
+                let joined = joined.into_iter().cloned().collect();
+                let node = container.map(|_| node.to_owned());
                 TaskEntry { node, announced: on, joined, ..TaskEntry::default() }
             };
             let (old, new) = (entry(before), entry(now));
@@ -178,7 +181,7 @@ impl Tables {
                 name: container.name.clone(),
                 ports: Vec::new(),
                 vip: None,
-                options: BTreeMap::new(),
+                options: container.options(),
             })
         });
         let member = at.map(|(container, at)| {

@@ -79,7 +79,10 @@ fn connect(world: &mut World, node: &str, mask: u8) {
         if !requests.is_empty() {
             let name = format!("alone-{}", node.id);
             let err = String::new();
-            let new = ContainerAttachment { container, name, requests, err, ..before };
+            // Like an HTTP proxy, one on a single network reaches the others, also those that are removed.
+            let others = NETWORKS.iter().filter(|_| requests.len() == 1);
+            let reaches = others.map(|name| format!("net-{name}")).collect();
+            let new = ContainerAttachment { reaches, container, name, requests, err, ..before };
             node.attachments.push(new);
         }
     });

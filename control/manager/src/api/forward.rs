@@ -40,8 +40,9 @@ const DEPOSED_LEADER_TIMEOUT: Duration = Duration::from_millis(200);
 /// Pause between two attempts.
 const RETRY: Duration = Duration::from_millis(30);
 
-/// Largest call or answer between managers, bytes. Specifications are below 1.5 MiB.
-const MAX_MESSAGE: usize = 4 << 20;
+/// Largest call or answer between managers, bytes. Specifications are below 1.5 MiB, and a route has
+/// about 1 KiB.
+const MAX_MESSAGE: usize = 32 << 20;
 
 /// Where the leader is.
 enum Leader {
@@ -231,6 +232,7 @@ impl Manager {
             ControlCall::ChooseVolume { name, node } => {
                 self.choose_volume(&name, node.as_deref()).await.map(Value::from)
             }
+            ControlCall::Http(call) => self.term()?.http.call(call).await.map(Value::from),
             ControlCall::CreateService { spec, auth } => {
                 self.create_service_with(*spec, auth).await.map(Value::from)
             }

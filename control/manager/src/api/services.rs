@@ -219,6 +219,7 @@ fn check_against_others(
     check_ingress(state, spec)?;
     check_ports(state, id, spec).map_err(invalid)?;
     check_ports_unneeded(state, id, spec, clock::now()).map_err(invalid)?;
+    crate::http::check_service(state, id, spec)?;
     check_canary(state, id, spec)?;
     check_dependencies(state, spec)
 }

@@ -18,13 +18,22 @@ impl Manager {
             let reports = term.health_reports.of_members(state);
             term.image_sources.complete(state, cluster_status(state, &reports, clock::now()))
         });
-        Some(status)
+        Some(status.with_findings(term.http.findings(clock::now())))
+    }
+
+    /// The first name and the end of each certificate of the HTTP proxy, in seconds since 1970. Only the
+    /// leader has them.
+    pub fn certificate_ends(&self) -> Vec<(String, i64)> {
+        let Some(term) = self.0.term.borrow().clone() else { return Vec::new() };
+        let all = term.http.overview().certificates.into_iter();
+        all.filter_map(|one| Some((one.names.into_iter().next()?, one.valid?.1))).collect()
     }
 
     /// The cluster's status, on the leader. With `probe` the nodes first probe their paths.
     pub(crate) async fn fresh_status(&self, probe: bool) -> Result<ClusterStatus, ControlError> {
         let probed = if probe { self.probe_paths().await? } else { Default::default() };
         let (term, now) = (self.term()?, clock::now());
+        let of_proxy = term.http.findings(now);
         Ok(self.store().read(|state| {
             let mut reports = term.health_reports.of_members(state);
             let probed = probed.into_iter().filter(|(_, overlay)| overlay.error.is_empty());
@@ -32,7 +41,8 @@ impl Manager {
                 let report = reports.entry(node).or_default();
                 Arc::make_mut(report).paths = overlay.faulty_paths(now);
             }
-            term.image_sources.complete(state, cluster_status(state, &reports, now))
+            term.image_sources
+                .complete(state, cluster_status(state, &reports, now).with_findings(of_proxy))
         }))
     }
 

@@ -60,6 +60,8 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     mode(spec)?;
     endpoint(spec)?;
     ServiceOptions::parse(spec.labels.iter().flatten()).map_err(invalid)?;
+    let labels = spec.labels.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
+    shoal_routes::check_own_labels(labels).map_err(invalid)?;
     client_lists(spec)?;
     shoal_cores::check_failover(spec).map_err(invalid)?;
     if let Some(update) = &spec.update_config {

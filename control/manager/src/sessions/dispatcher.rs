@@ -31,11 +31,11 @@ use shoal_identity::{Peer, unknown_node};
 use shoal_model::{NodeDescription, NodeState, NodeTls, TaskStatus, Timestamp};
 use shoal_rpc::{
     AgentMessage, Announcement, AnnouncementAck, Assignment, AttachReply, AttachRequest, BanPart,
-    ChangeBansReply, ChangeBansRequest, FindNetworkReply, FindNetworkRequest, HealthReport,
-    HealthReportAck, HeartbeatAck, Hello, LeaveReply, LeaveRequest, LogAck, LogBatch,
-    ManagerMessage, ManagersInfo, PathReport, PathReportAck, SessionSettings, TaskStatuses, Tls,
-    TrustedRoots, WatchBansRequest, agent_message::Kind as FromAgent, announcement::News,
-    dispatcher_server::Dispatcher, manager_message::Kind,
+    ChangeBansReply, ChangeBansRequest, FindNetworkReply, FindNetworkRequest, FollowHttpRequest,
+    HealthReport, HealthReportAck, HeartbeatAck, Hello, HttpEntries, LeaveReply, LeaveRequest,
+    LogAck, LogBatch, ManagerMessage, ManagersInfo, PathReport, PathReportAck, SessionSettings,
+    TaskStatuses, Tls, TrustedRoots, WatchBansRequest, agent_message::Kind as FromAgent,
+    announcement::News, dispatcher_server::Dispatcher, manager_message::Kind,
 };
 use shoal_store::Store;
 use std::{
@@ -182,6 +182,17 @@ impl Dispatcher for DispatcherService {
     ) -> Result<Response<ChangeBansReply>, Status> {
         let (node, term) = (Peer::of(&request)?.node()?.node_id.clone(), self.0.term()?);
         bans::change(&term, node, &request.get_ref().request).await.map(Response::new)
+    }
+
+    async fn follow_http(
+        &self,
+        request: Request<FollowHttpRequest>,
+    ) -> Result<Response<HttpEntries>, Status> {
+        let (node, term) = (Peer::of(&request)?.node()?.node_id.clone(), self.0.term()?);
+        let followed = term.stop.run_until_cancelled(term.http.follow(&node, request.into_inner()));
+        let answer =
+            followed.await.ok_or_else(|| Status::unavailable("this manager leads no more"))?;
+        answer.map(Response::new)
     }
 
     async fn watch_bans(

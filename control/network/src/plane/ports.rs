@@ -3,7 +3,7 @@ use super::{DesiredState, Plane};
 use crate::PortBinding;
 use crate::ports::{InUse, OwnPorts, UDP};
 use anyhow::Result;
-use shoal_model::PortKey;
+use shoal_model::{PortKey, is_proxy};
 use std::collections::BTreeSet;
 
 impl Plane {
@@ -85,6 +85,7 @@ impl DesiredState {
         let (id, endpoint) = serving.find(|(_, endpoint)| endpoint.ports.iter().any(is_meant))?;
         Some(match &endpoint.container {
             Some(container) => format!("container {}", container.name),
+            None if is_proxy(id) => "the HTTP proxy".to_owned(),
             None => format!("task {id}"),
         })
     }

@@ -216,7 +216,7 @@ impl Plane {
     }
 
     /// Replaces the record of a container that is still attached.
-    fn replace(&self, id: &str, endpoint: LocalEndpoint) -> Result<()> {
+    pub(super) fn replace(&self, id: &str, endpoint: LocalEndpoint) -> Result<()> {
         let mut desired = self.desired.lock();
         let present = desired.local.get_mut(id).context("the container was detached meanwhile")?;
         self.record(id, &endpoint)?;
@@ -269,7 +269,11 @@ impl Plane {
     /// Single containers that are in the manager's table as this node's, but are not attached.
     pub(crate) fn detached_containers(&self) -> Vec<String> {
         let desired = self.desired.lock();
-        let containers = desired.table.services.iter().filter(|service| service.is_container());
+        let containers = desired
+            .table
+            .services
+            .iter()
+            .filter(|service| service.is_container() && !service.is_proxy());
         let tasks = containers.flat_map(|service| &service.tasks);
         let here = tasks.filter(|task| task.node_id == desired.node.node_id);
         here.filter(|t| !desired.local.contains_key(&t.id)).map(|task| task.id.clone()).collect()

@@ -16,7 +16,7 @@ use shoal_links::{
     namespaces,
 };
 use shoal_model::docker;
-use shoal_model::{AssignedTask, NetAddresses, Network, NodeNetwork, PublishedPort};
+use shoal_model::{AssignedTask, NetAddresses, Network, NodeNetwork, PublishedPort, is_proxy};
 use std::{collections::BTreeSet, fs, net::IpAddr, path::PathBuf};
 
 /// A container to attach.
@@ -372,7 +372,7 @@ impl Plane {
     pub fn attached_tasks(&self) -> Vec<String> {
         let desired = self.desired.lock();
         let tasks = desired.local.iter().filter(|(_, endpoint)| endpoint.container.is_none());
-        tasks.map(|(task, _)| task.clone()).collect()
+        tasks.map(|(task, _)| task.clone()).filter(|task| !is_proxy(task)).collect()
     }
 
     /// Whether any container is attached.

@@ -18,12 +18,27 @@ pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Resu
         let objects = [
             ("service", state.services.len()),
             ("network", state.networks.len()),
-            ("secret", state.secrets.len()),
+            ("secret", state.secrets.values().filter(|secret| !secret.is_hidden()).count()),
             ("config", state.configs.len()),
         ];
         (tasks, nodes, objects)
     });
+    certificates(&Families(registry), manager.certificate_ends())?;
     sizes(&Families(registry), tasks, nodes, &objects)
+}
+
+/// The ends of the HTTP proxy's certificates, each with its first name.
+pub(super) fn certificates(
+    families: &Families<'_>,
+    ends: Vec<(String, i64)>,
+) -> anyhow::Result<()> {
+    let help = "When a certificate of the HTTP proxy ends, since 1970. Only the leader has it.";
+    let by_name = families.gauge("shoal_http_certificate_end_seconds", help, &["name"])?;
+    for (name, end) in ends {
+        let gauge = by_name.with_label_values(&[name]);
+        gauge.set(end.max(gauge.get()));
+    }
+    Ok(())
 }
 
 /// The numbers of tasks and nodes by state, and of other objects by kind.

@@ -3,7 +3,7 @@ use super::{
     Families, Register,
     balancer::{connection_table, load_balancer, service_status},
     build::of_build,
-    cluster::sizes,
+    cluster::{certificates, sizes},
     findings::of_status,
     node::{of_net, tasks},
 };
@@ -240,6 +240,7 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     service_status(families, &Default::default())?;
     of_net(families, &Default::default())?;
     sizes(families, BTreeMap::new(), BTreeMap::new(), &[])?;
+    certificates(families, Vec::new())?;
     of_build(families)?;
     of_status(families, &Default::default())
 }

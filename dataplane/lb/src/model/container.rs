@@ -135,12 +135,14 @@ impl<'a> Run<'a> {
         let Some(receiver) = self.endpoint(packet.destination) else {
             return self.no_endpoint(packet);
         };
-        if self.looks_outside(packet, sender, receiver.network) {
-            return self.no_endpoint(packet);
-        }
-        self.reachable(receiver, sender, destination)?;
-        if !is_answer {
-            self.check_policy(packet, sender, receiver)?;
+        if !self.is_proxied(packet, sender, receiver) {
+            if self.looks_outside(packet, sender, receiver.network) {
+                return self.no_endpoint(packet);
+            }
+            self.reachable(receiver, sender, destination)?;
+            if !is_answer {
+                self.check_policy(packet, sender, receiver)?;
+            }
         }
         if receiver.ifindex == 0 {
             let mtu = self.contents.config.overlay_mtu as usize;

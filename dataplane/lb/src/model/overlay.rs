@@ -32,14 +32,17 @@ impl Run<'_> {
         let (task, network) = (self.context.names.of_task(sender.task), self.network(sender));
         self.step(format!("source {source} is {task} on another node, on {network}"));
         let receiver = self.local_endpoint(packet.destination)?;
-        if receiver.network != sender.network {
+        let is_proxied = self.is_proxied(packet, sender, receiver);
+        if receiver.network != sender.network && !is_proxied {
             let why = format!("{destination} is on {}", self.network(receiver));
             return dropped(DropReason::OtherNetwork, why);
         }
         let task = self.context.names.of_task(receiver.task);
         self.step(format!("destination {destination} is {task}, on this node"));
         self.restore_ports(packet);
-        self.check_policy(packet, sender, receiver)?;
+        if !is_proxied {
+            self.check_policy(packet, sender, receiver)?;
+        }
         if packet.ports {
             if let Some(flow) = self.track(packet)
                 && is(&flow, FlowAction::VipReply)

@@ -5,7 +5,9 @@ use super::{
     packet::{TCP, dropped},
     run::Run,
 };
-use shoal_maps::{Address, AllowedKey, DropReason, Endpoint, ExpectedReplyKey, PublishedPort};
+use shoal_maps::{
+    Address, AllowedKey, DropReason, Endpoint, ExpectedReplyKey, PROXY, PublishedPort, ROUTED,
+};
 
 /// How long a task with a policy may get replies to a packet that it has sent, ns.
 const REPLY_TIMEOUT: u64 = 120_000_000_000;
@@ -90,6 +92,25 @@ impl Run<'_> {
             return dropped(DropReason::Denied, why);
         }
         Ok(())
+    }
+
+    /// Whether a packet belongs to a connection of an HTTP proxy to a task on another network.
+    pub(crate) fn is_proxied(
+        &mut self,
+        packet: &Packet,
+        sender: &Endpoint,
+        receiver: &Endpoint,
+    ) -> bool {
+        let has = |endpoint: &Endpoint, flag: u32| endpoint.flags & flag != 0;
+        let is_answer =
+            has(sender, ROUTED) && has(receiver, PROXY) && !packet.fragment && !packet.opens();
+        let is_proxied = packet.protocol == TCP
+            && sender.network != receiver.network
+            && (has(sender, PROXY) && has(receiver, ROUTED) || is_answer);
+        if is_proxied {
+            self.step("a connection of the HTTP proxy to a network with routes");
+        }
+        is_proxied
     }
 
     /// Refuses a client address that is invalid or belongs to the cluster.

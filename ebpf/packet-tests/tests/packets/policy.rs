@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use shoal_maps::DropReason;
+use shoal_maps::{DropReason, PROXY, ROUTED};
 use shoal_packet_tests::{
     ACK, Bench, Cgroup, Family, Frame, Kind, Node, Port, SYN, in_both_families, isolated,
 };
@@ -109,6 +109,21 @@ in_both_families! {
         for source in [f.app(4), f.app(99), f.ingress(7), f.outside(1)] {
             let sent = opening((source, 4_000), (f.outside(1), 8_080));
             bench.expect_drop(&sent, DropReason::SpoofedSource);
+        }
+    }
+    fn an_http_proxy_connects_to_routed_tasks_of_other_networks_and_they_only_answer(f) {
+        for (port, is_here) in [(Port::ContainerA, true), (Port::Tunnel, false)] {
+            let mut node = node(f, WEB);
+            let (proxy, task) = ((f.ingress(9), 4_000), (f.app(3), 80));
+            let ifindex = if is_here { node.a } else { 0 };
+            node.tables.endpoint(proxy.0, INGRESS, 9, ifindex);
+            node.tables.flag(proxy.0, PROXY);
+            node.expect_drop(port, &opening(proxy, task), DropReason::OtherNetwork);
+            node.tables.flag(task.0, ROUTED);
+            assert_eq!(node.forward(port, &opening(proxy, task)).0, Port::ContainerB);
+            assert_eq!(node.forward(Port::ContainerB, &Frame::tcp(task, proxy)).0, port);
+            node.expect_drop(Port::ContainerB, &opening(task, proxy), DropReason::OtherNetwork);
+            node.expect_drop(port, &Frame::udp(proxy, task), DropReason::OtherNetwork);
         }
     }
     fn a_ping_is_checked_as_well(f) {

@@ -210,6 +210,7 @@ fn description(index: usize) -> NodeDescription {
         host_networks: Default::default(),
         accepts_aes: true,
         knows_bans: true,
+        knows_http: true,
     }
 }
 

@@ -102,6 +102,7 @@ impl Call {
     /// Whether repeating the call changes nothing more.
     pub(super) fn is_idempotent(&self) -> bool {
         match self {
+            Call::User(ControlCall::Http(_)) => true,
             Call::User(_) | Call::Manager(ManagerCall::Issue { .. }) => false,
             Call::Manager(_) => true,
         }

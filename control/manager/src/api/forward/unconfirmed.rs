@@ -81,6 +81,7 @@ fn outcome(state: &State, call: &Call, before: u64) -> Outcome {
         ControlCall::UpdateService { .. }
         | ControlCall::UpdateSwarm { .. }
         | ControlCall::UpdateNode { .. }
+        | ControlCall::Http(_)
         | ControlCall::ChooseVolume { .. }
         | ControlCall::UpdateDependency { .. } => Outcome::Unknown,
     }

@@ -1,0 +1,136 @@
+//! What the leader gives the HTTP proxy. The node keeps a copy on its disk, with the certificates' keys, so
+//! that it serves HTTPS after a boot without a leader.
+use anyhow::Result;
+use shoal_common::{Durability, replace_file};
+use shoal_network::{Plane, ProxyReport};
+use shoal_routes::{Entries, Entry};
+use shoal_rpc::{FollowHttpRequest, HttpEntries, dispatcher_client::DispatcherClient};
+use std::{
+    fs::{self, DirBuilder},
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use tonic::transport::Channel;
+use zeroize::Zeroizing;
+
+/// In the directory of the cluster's state.
+pub(crate) const DIRECTORY: &str = "http";
+const FILE: &str = "entries.json";
+/// Largest answer, bytes. A route with its certificate has about 5 KiB.
+const MAX_MESSAGE: usize = 256 << 20;
+/// Pause after a failed question, and between two writes of the file.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// The node's copy.
+pub(crate) struct HttpCopy {
+    plane: Arc<Plane>,
+    directory: PathBuf,
+    /// `None` while the node has none.
+    entries: watch::Sender<Option<Entries>>,
+}
+
+impl HttpCopy {
+    /// Gives the proxy what was saved.
+    pub(crate) async fn open(plane: Arc<Plane>, state_dir: &Path) -> Arc<HttpCopy> {
+        let directory = state_dir.join(DIRECTORY);
+        let saved = fs::read(directory.join(FILE)).map(Zeroizing::new).ok();
+        let entries: Option<Entries> = saved.and_then(|json| serde_json::from_slice(&json).ok());
+        if let Some(entries) = &entries {
+            plane.set_proxy_entries(entries.clone()).await;
+        }
+        Arc::new(HttpCopy { plane, directory, entries: watch::Sender::new(entries) })
+    }
+
+    /// Saves the entries when they change, and forgets them when the node is to run no proxy. Never returns.
+    pub(crate) async fn save(self: Arc<Self>) {
+        let (mut entries, mut report) = (self.entries.subscribe(), self.plane.proxy_report());
+        loop {
+            if report.borrow_and_update().is_wanted == Some(false)
+                && self.entries.send_if_modified(|entries| entries.take().is_some())
+            {
+                self.plane.set_proxy_entries(Entries::new()).await;
+            }
+            tokio::select! {
+                _ = report.changed() => continue,
+                _ = entries.changed() => {}
+            }
+            let (now, directory) = (entries.borrow_and_update().clone(), self.directory.clone());
+            if let Ok(Err(error)) = spawn_blocking(move || write(&directory, now.as_ref())).await {
+                tracing::warn!("cannot save the HTTP proxy's routes and certificates: {error:#}");
+                entries.mark_changed();
+                sleep(PAUSE * 40).await;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Asks the leader for changes while the session lasts. Each question confirms the last answer. Never
+    /// returns.
+    pub(crate) async fn follow(self: Arc<Self>, channel: Channel) {
+        let mut leader = DispatcherClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
+        let (mut report, mut known) = (self.plane.proxy_report(), (0, 0));
+        loop {
+            let wanted = report.wait_for(|report| report.is_wanted == Some(true)).await;
+            let Ok(now) = wanted.map(|report| report.clone()) else {
+                return std::future::pending().await;
+            };
+            let question = self.question(known, now);
+            let answer = tokio::select! {
+                answer = leader.follow_http(question) => answer,
+                _ = report.changed() => continue,
+            };
+            let taken = async { self.take(answer?.into_inner()).await };
+            known = match taken.await {
+                Ok(known) => known,
+                Err(error) => {
+                    tracing::debug!("the leader sends no routes: {error:#}");
+                    sleep(PAUSE).await;
+                    (0, 0)
+                }
+            };
+        }
+    }
+
+    fn question(&self, (epoch, version): (u64, u64), report: ProxyReport) -> FollowHttpRequest {
+        let entries = self.entries.borrow();
+        let listens = entries.iter().flatten().any(|(_, entry)| match &**entry {
+            Entry::Routes(routes) => {
+                routes.0.entry_points.values().all(|point| report.ports.contains(&point.port))
+            }
+            _ => false,
+        });
+        let epoch = if entries.is_some() { epoch } else { 0 };
+        FollowHttpRequest { epoch, version, listens, error: report.error.unwrap_or_default() }
+    }
+
+    /// Returns the epoch and the version that are in force then.
+    async fn take(&self, answer: HttpEntries) -> Result<(u64, u64)> {
+        let before = self.entries.borrow().clone().unwrap_or_default();
+        let mut entries = Entries::new();
+        for key in answer.kept {
+            let kept = before.get(&key).ok_or_else(|| anyhow::anyhow!("the node lacks {key}"))?;
+            entries.insert(key, Arc::clone(kept));
+        }
+        for (key, json) in answer.changed {
+            entries.insert(key, serde_json::from_slice(&Zeroizing::new(json))?);
+        }
+        self.plane.set_proxy_entries(entries.clone()).await;
+        if entries != before {
+            self.entries.send_replace(Some(entries));
+        }
+        Ok((answer.epoch, answer.version))
+    }
+}
+
+fn write(directory: &Path, entries: Option<&Entries>) -> Result<()> {
+    let Some(entries) = entries else {
+        let _ = fs::remove_dir_all(directory);
+        return Ok(());
+    };
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let json = Zeroizing::new(serde_json::to_vec(entries)?);
+    Ok(replace_file(&directory.join(FILE), &json, Durability::PowerCut)?)
+}

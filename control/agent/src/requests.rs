@@ -1,0 +1,91 @@
+//! Waits for the HTTP proxies' requests to a container before it is stopped, since many servers exit at their
+//! signal. A proxy closes each connection to a drained task as soon as it is idle.
+use crate::handshakes::read;
+use shoal_common::durations;
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+
+const LABEL: &str = "shoal.http.drain";
+/// WebSockets and long downloads use it up.
+pub(crate) const DEFAULT_LIMIT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// As in `/proc/net/tcp`.
+const ESTABLISHED: &str = "01";
+
+/// How long a task of a service with these labels waits.
+pub(crate) fn limit(labels: &BTreeMap<String, String>) -> Duration {
+    let nanos = labels.get(LABEL).and_then(|text| durations::parse(text.trim()).ok());
+    nanos.and_then(|nanos| nanos.try_into().ok()).map_or(DEFAULT_LIMIT, Duration::from_nanos)
+}
+
+/// Waits until the network namespace of a process has no connection from a proxy.
+pub(crate) async fn wait_until_answered(
+    pid: i32,
+    proxies: impl Fn() -> Vec<IpAddr>,
+    limit: Duration,
+) {
+    let end = Instant::now() + limit;
+    while Instant::now() < end {
+        let written: Vec<String> = proxies().into_iter().filter_map(written).collect();
+        if written.is_empty() {
+            return;
+        }
+        let any = move || {
+            let has = |table: &&str| read(pid, table).lines().any(|line| is_from(line, &written));
+            ["tcp", "tcp6"].iter().any(has)
+        };
+        if !spawn_blocking(any).await.unwrap_or(false) {
+            return;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// An IPv4 address as the kernel lists it. The proxies connect by no other.
+fn written(address: IpAddr) -> Option<String> {
+    match address {
+        IpAddr::V4(v4) => Some(format!("{:08X}", u32::from_ne_bytes(v4.octets()))),
+        IpAddr::V6(_) => None,
+    }
+}
+
+/// A socket of IPv6 has the address as the end of its own.
+fn is_from(line: &str, proxies: &[String]) -> bool {
+    let mut fields = line.split_ascii_whitespace().skip(2);
+    let (Some((peer, _)), state) = (fields.next().and_then(|at| at.split_once(':')), fields.next())
+    else {
+        return false;
+    };
+    state == Some(ESTABLISHED) && proxies.iter().any(|proxy| peer.ends_with(proxy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use socket2::{Domain, Socket, Type};
+    use std::net::{SocketAddr, TcpListener};
+
+    #[tokio::test]
+    async fn a_proxys_connection_is_waited_for_until_it_is_closed_or_the_time_is_over() {
+        let (proxy, pid) = (IpAddr::from([127, 83, 0, 7]), std::process::id().try_into().unwrap());
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        client.bind(&SocketAddr::new(proxy, 0).into()).unwrap();
+        client.connect(&server.local_addr().unwrap().into()).unwrap();
+        let (_accepted, began) = (server.accept().unwrap(), Instant::now());
+        wait_until_answered(pid, || vec![proxy], POLL_INTERVAL * 4).await;
+        assert!(began.elapsed() >= POLL_INTERVAL * 4);
+        drop(client);
+        wait_until_answered(pid, || vec![proxy], DEFAULT_LIMIT).await;
+        assert!(began.elapsed() < DEFAULT_LIMIT);
+    }
+
+    #[test]
+    fn the_label_sets_the_limit() {
+        let of = |text: &str| limit(&[(LABEL.to_owned(), text.to_owned())].into()).as_secs();
+        assert_eq!([of("2m"), of(" 0s"), limit(&BTreeMap::new()).as_secs()], [120, 0, 30]);
+    }
+}

@@ -1,0 +1,164 @@
+//! What users ask about the proxy, and what it forbids their services.
+use super::{Http, placement, services::Sources, stored};
+use crate::{
+    edit,
+    error::{from_store, invalid, refuse},
+};
+use serde::Deserialize;
+use serde_json::Value;
+use shoal_model::{
+    Change, Content, ControlError, DependencyKind, ErrorKind, HttpCall, MAX_SECRET_SIZE, NodeState,
+    ObjectKind, State, docker, host_mode_ports, requested_ports, some_of,
+};
+use shoal_routes::{KeyedChain, Overview, Settings};
+use std::collections::BTreeMap;
+use zeroize::Zeroizing;
+
+const TCP: u8 = 6;
+
+/// A certificate that another proxy has ordered.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Imported {
+    resolver: String,
+    chain: String,
+    key: Zeroizing<String>,
+}
+
+impl Http {
+    /// Carries out a call. Returns the JSON of the overview.
+    pub(crate) async fn call(&self, call: HttpCall) -> Result<String, ControlError> {
+        let written = |overview: &Overview| {
+            serde_json::to_string(overview).map_err(|error| refuse(ErrorKind::Unknown, error))
+        };
+        match call {
+            HttpCall::Inspect => {}
+            HttpCall::Set { settings, dry_run } => {
+                let settings = read(&settings)?;
+                self.store.read(|state| check(state, &settings))?;
+                if dry_run {
+                    let sources = self.store.read(|state| Sources::of(state, settings));
+                    let (table, settings) = (sources.routes(), Some(sources.settings));
+                    return written(&Overview { settings, table, ..Overview::default() });
+                }
+                let json = serde_json::to_vec(&settings).map_err(invalid)?;
+                if json.len() >= MAX_SECRET_SIZE {
+                    return Err(invalid(format!(
+                        "the settings must be under {MAX_SECRET_SIZE} bytes"
+                    )));
+                }
+                self.put(stored::SETTINGS, Some(&json)).await?;
+            }
+            HttpCall::Disable { certificates } => {
+                self.put(stored::SETTINGS, None).await?;
+                if certificates {
+                    edit::all(&self.store, forget_records).await.map_err(from_store)?;
+                }
+            }
+            HttpCall::Import(json) => self.import(&json).await?,
+        }
+        self.catch_up().await;
+        written(&self.overview())
+    }
+
+    async fn put(&self, name: &str, content: Option<&[u8]>) -> Result<(), ControlError> {
+        let change = |state: &State| Some(vec![stored::put(state, name, content)?]);
+        edit::change(&self.store, change).await.map_err(from_store)
+    }
+
+    async fn import(&self, json: &Content) -> Result<(), ControlError> {
+        // The parser's own message might contain a key.
+        let all: Vec<Imported> = serde_json::from_slice(json.bytes())
+            .map_err(|_| invalid("give a list of objects with resolver, chain and key"))?;
+        let records = all.into_iter().map(|Imported { resolver, chain, key }| {
+            shoal_certificates::imported(&resolver, &KeyedChain { chain, key }).map_err(invalid)
+        });
+        let records: BTreeMap<_, _> = records.collect::<Result<_, _>>()?;
+        let changes = |state: &State| {
+            let all =
+                records.iter().map(|(key, record)| (format!("{}{key}", stored::RECORDS), record));
+            all.filter_map(|(name, record)| stored::put(state, &name, Some(record))).collect()
+        };
+        edit::in_batches(&self.store, self.store.read(changes)).await.map_err(from_store)
+    }
+}
+
+/// Refuses unknown keys, since a misspelt one may be meant to protect something.
+fn read(given: &Value) -> Result<Settings, ControlError> {
+    let settings = Settings::deserialize(given)
+        .map_err(|error| invalid(format!("cannot read the settings: {error}")))?;
+    match unknown_key(given, &serde_json::to_value(&settings).map_err(invalid)?) {
+        Some(key) => Err(invalid(format!("the settings have no key {key}"))),
+        None => settings.check().map(|()| settings).map_err(invalid),
+    }
+}
+
+/// A key of `given` that what was read of it lacks.
+fn unknown_key(given: &Value, read: &Value) -> Option<String> {
+    given.as_object()?.iter().find_map(|(key, value)| match read.get(key) {
+        Some(known) => Some(format!("{key}.{}", unknown_key(value, known)?)),
+        None => (!value.is_null()).then(|| key.clone()),
+    })
+}
+
+fn forget_records(state: &State) -> Vec<Change> {
+    let records = state.secrets.values().filter(|secret| secret.name.starts_with(stored::RECORDS));
+    records.map(|secret| Change::Delete(ObjectKind::Secret, secret.id.clone())).collect()
+}
+
+/// Checks settings against the cluster.
+fn check(state: &State, settings: &Settings) -> Result<(), ControlError> {
+    let unmet = |text: String| Err(refuse(ErrorKind::FailedPrecondition, text));
+    let up = state.nodes.values().filter(|node| node.status.state != NodeState::Down);
+    let earlier = up.filter(|node| placement::is_of_earlier_version(node));
+    if let Some(nodes) = some_of(earlier.map(|node| node.hostname())) {
+        return unmet(format!(
+            "node {nodes} has an earlier version, without the proxy: upgrade it first"
+        ));
+    }
+    if state.ingress().is_none() {
+        return unmet("the proxy needs an ingress network, but there is none".to_owned());
+    }
+    let is_missing =
+        |name: &&String| state.dependency_named(DependencyKind::Config, name).is_none();
+    if let Some(name) = settings.configs.iter().find(is_missing) {
+        return unmet(format!("config {name} not found"));
+    }
+    for service in state.services.values() {
+        if let Some(port) = shared_port(settings, Some(&service.id), &service.spec) {
+            let name = service.name();
+            return unmet(format!(
+                "port {port}/tcp is published by service {name}: remove that, or if it is Traefik \
+                 take over by `shoal http import {name}`"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a service that publishes a port of the proxy. `id` is its own, if it exists.
+pub(crate) fn check_service(
+    state: &State,
+    id: Option<&str>,
+    spec: &docker::ServiceSpec,
+) -> Result<(), ControlError> {
+    match stored::settings(state).and_then(|settings| shared_port(&settings, id, spec)) {
+        Some(port) => Err(invalid(format!(
+            "port {port}/tcp is already in use by the cluster's HTTP proxy: give the service a route \
+             by the label shoal.http.host, or publish another port"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn shared_port(settings: &Settings, id: Option<&str>, spec: &docker::ServiceSpec) -> Option<u16> {
+    if id.is_some() && settings.replaces.as_deref() == id {
+        return None;
+    }
+    let of_mesh = requested_ports(spec).into_iter().map(|port| (port.protocol, port.published));
+    // With a label for nodes, such ports may be on other nodes. The node refuses them if not.
+    let of_hosts = host_mode_ports(spec).into_iter().filter(|_| settings.node_label.is_none());
+    let all = of_mesh.chain(of_hosts.map(|port| (port.protocol, port.published)));
+    let mut tcp = all.filter(|(protocol, _)| *protocol == TCP).map(|(_, port)| port);
+    tcp.find(|port| settings.entry_points.values().any(|point| point.port == *port))
+}

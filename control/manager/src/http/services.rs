@@ -1,0 +1,108 @@
+//! What routes are made from, copied from the state so that it need not be locked meanwhile. Pure.
+use shoal_cores::network_of;
+use shoal_model::{
+    ALLOW_CLIENTS, DENY_CLIENTS, DependencyKind, Network, OUTSIDE, Service, ServiceOptions, State,
+    attachments, docker, option_labels, uses_routing_mesh,
+};
+use shoal_routes::{Problem, RouteTable, ServiceLabels, ServiceNetwork, Settings, compile};
+use std::collections::BTreeMap;
+
+/// All that routes depend on.
+#[derive(Clone, PartialEq)]
+pub(super) struct Sources {
+    pub(super) settings: Settings,
+    services: BTreeMap<String, Labelled>,
+    configs: Vec<(String, Option<Vec<u8>>)>,
+}
+
+/// What counts of a service.
+#[derive(Clone, PartialEq)]
+struct Labelled {
+    name: String,
+    created: i64,
+    labels: BTreeMap<String, String>,
+    target_ports: Vec<u16>,
+    /// Id, name, whether it is internal, and the service's aliases there.
+    networks: Vec<(String, String, bool, Vec<String>)>,
+}
+
+impl Sources {
+    pub(super) fn of(state: &State, settings: Settings) -> Sources {
+        let config = |name: &String| {
+            let found = state.dependency_named(DependencyKind::Config, name);
+            (name.clone(), found.map(|config| config.content.bytes().to_vec()))
+        };
+        Sources {
+            services: state.services.values().map(|s| (s.id.clone(), labelled(state, s))).collect(),
+            configs: settings.configs.iter().map(config).collect(),
+            settings,
+        }
+    }
+
+    /// Whether a service is as it was.
+    pub(super) fn knows(&self, state: &State, id: &str) -> bool {
+        self.services.get(id) == state.services.get(id).map(|s| labelled(state, s)).as_ref()
+    }
+
+    pub(super) fn routes(&self) -> RouteTable {
+        let services = self.services.iter().map(|(id, service)| ServiceLabels {
+            id,
+            name: &service.name,
+            created: service.created,
+            labels: service.labels.iter().map(|(key, value)| (&**key, &**value)).collect(),
+            target_ports: service.target_ports.clone(),
+            networks: Vec::from_iter(service.networks.iter().map(
+                |(id, name, internal, aliases)| {
+                    let aliases = aliases.iter().map(String::as_str).collect();
+                    ServiceNetwork { id, name, internal: *internal, aliases }
+                },
+            )),
+        });
+        let configs = self.configs.iter().map(|(name, content)| (&**name, content.as_deref()));
+        let mut table =
+            compile(&self.settings, &Vec::from_iter(services), &Vec::from_iter(configs));
+        let routed = table.networks.keys().filter_map(|id| self.services.get(id));
+        let problems: Vec<Problem> = routed.filter_map(policy_problem).collect();
+        table.problems.extend(problems);
+        table
+    }
+}
+
+/// Policies know the proxy as `outside`, and do not know its clients.
+fn policy_problem(service: &Labelled) -> Option<Problem> {
+    let options = ServiceOptions::from_accepted_labels(&option_labels(&service.labels));
+    let what = if options.allow_from.is_some_and(|from| !from.iter().any(|name| name == OUTSIDE)) {
+        format!("its policy keeps the proxy out: add {OUTSIDE} to shoal.policy.allow-from")
+    } else if !options.clients.is_open() {
+        format!(
+            "{ALLOW_CLIENTS} and {DENY_CLIENTS} hold for its published ports, not for its routes: \
+             use shoal.http.allow there"
+        )
+    } else {
+        return None;
+    };
+    Some(Problem { origin: service.name.clone(), what })
+}
+
+fn labelled(state: &State, service: &Service) -> Labelled {
+    let spec = &service.spec;
+    let on = |network: &Network, aliases: Option<Vec<String>>| {
+        let internal = network.spec.internal == Some(true);
+        (network.id.clone(), network.name().to_owned(), internal, aliases.unwrap_or_default())
+    };
+    let own = attachments(spec).iter().filter_map(|attachment| {
+        let network = network_of(state, attachment).filter(|network| !network.is_node_local())?;
+        Some(on(network, attachment.aliases.clone()))
+    });
+    let ingress = state.ingress().filter(|_| uses_routing_mesh(spec));
+    let ports = spec.endpoint_spec.iter().flat_map(|endpoint| endpoint.ports.iter().flatten());
+    let tcp =
+        ports.filter(|port| port.protocol != Some(docker::EndpointPortConfigProtocolEnum::UDP));
+    Labelled {
+        name: service.name().to_owned(),
+        created: service.meta.created.0,
+        labels: spec.labels.clone().into_iter().flatten().collect(),
+        target_ports: tcp.filter_map(|port| port.target_port?.try_into().ok()).collect(),
+        networks: own.chain(ingress.map(|ingress| on(ingress, None))).collect(),
+    }
+}

@@ -1,0 +1,364 @@
+//! This node's HTTP proxy. It runs while the node's table has an address for it, in a network namespace like
+//! a container's. Its entry points are published there as host ports once it listens.
+use super::{Plane, veths::NewEndpoint};
+use crate::{
+    PortBinding,
+    ports::{InUse, TCP},
+    tables::{LocalEndpoint, backends, gateway},
+};
+use anyhow::{Context as _, Result};
+use ipnetwork::{IpNetwork, Ipv6Network};
+use parking_lot::Mutex;
+use shoal_dns::NAME_SERVER;
+use shoal_http::{Launch, Proxy};
+use shoal_links::{Attachment, Links, NetNs, Reach};
+use shoal_model::{NetAddresses, TableNetwork, proxy_id};
+use shoal_routes::{Entries, Entry};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
+    net::{IpAddr, Ipv6Addr},
+    path::Path,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tokio::{sync::watch, task::JoinSet, time::sleep};
+
+/// Pause after an error.
+const RETRY: Duration = Duration::from_secs(1);
+/// The proxy's address on an ingress network without IPv6, so that it sees clients of IPv6 all the same.
+/// No other node knows it.
+const OWN_V6: Ipv6Addr = Ipv6Addr::new(0xfd73, 0x686f, 0x616c, 0x80, 0, 0, 0, 2);
+
+/// How this node's proxy is.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ProxyReport {
+    /// Whether the node is to run it. `None` until the node has a table.
+    pub is_wanted: Option<bool>,
+    /// The ports at which clients reach it.
+    pub ports: BTreeSet<u16>,
+    /// Why it does not work.
+    pub error: Option<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct ProxyState {
+    launch: OnceLock<Launch>,
+    handle: Mutex<Option<Arc<Proxy>>>,
+    /// What the leader has given it. The lock is held while the proxy is told, so that it is told in order.
+    entries: tokio::sync::Mutex<Option<Entries>>,
+    report: watch::Sender<ProxyReport>,
+    /// Network namespaces that have got a route to the proxies, by their cookies.
+    with_route: Mutex<BTreeSet<u64>>,
+}
+
+/// The proxy's process with its files in a run-time directory, still without its namespace.
+pub(crate) fn launch(exec_root: &Path, program: Option<&OsString>) -> Launch {
+    Launch {
+        program: program.cloned().unwrap_or_default().into(),
+        arguments: vec!["http".into(), "serve".into()],
+        netns: None,
+        socket: exec_root.join("http.sock"),
+        log: exec_root.join("http.log"),
+        access_log: exec_root.join("http-access.log"),
+        name_server: NAME_SERVER,
+    }
+}
+
+/// What the entries say of the node.
+#[derive(Default)]
+struct Routed {
+    networks: BTreeMap<String, String>,
+    replaces: Option<String>,
+}
+
+fn routed(entries: &Entries) -> Routed {
+    let found = entries.values().find_map(|entry| match &**entry {
+        Entry::Routes(routes) => Some(Routed {
+            networks: routes.1.networks.clone(),
+            replaces: routes.0.replaces.clone(),
+        }),
+        _ => None,
+    });
+    found.unwrap_or_default()
+}
+
+impl Plane {
+    pub(crate) fn set_proxy_launch(&self, launch: Launch) {
+        self.proxy.launch.get_or_init(|| launch);
+    }
+
+    /// How this node's proxy is.
+    pub fn proxy_report(&self) -> watch::Receiver<ProxyReport> {
+        self.proxy.report.subscribe()
+    }
+
+    /// The metrics of this node's proxy, in Prometheus's text format.
+    pub async fn proxy_metrics(&self) -> Option<String> {
+        let proxy = self.proxy.handle.lock().clone()?;
+        proxy.metrics().await
+    }
+
+    /// Addresses of the proxies that may have connections to this node's tasks.
+    pub fn proxy_addresses(&self) -> Vec<IpAddr> {
+        let desired = self.desired.lock();
+        let all = desired.table.services.iter().filter(|service| service.is_proxy());
+        let serving = all.flat_map(|proxy| &proxy.tasks).flat_map(|task| &task.networks);
+        serving.map(|at| at.v4.into()).filter(|at| !desired.lost_addresses.contains(at)).collect()
+    }
+
+    /// Gives the proxy its routes and certificates, and returns when they are in force.
+    pub async fn set_proxy_entries(&self, entries: Entries) {
+        let mut known = self.proxy.entries.lock().await;
+        let entries = known.insert(entries);
+        let proxy = self.proxy.handle.lock().clone();
+        if let Some(proxy) = proxy {
+            self.tell_tasks(&proxy, entries).await;
+            proxy.set_entries(entries.clone()).await;
+        }
+    }
+
+    /// Gives the proxy the tasks of the applied table.
+    pub(super) async fn give_backends(&self) {
+        let Some(proxy) = self.proxy.handle.lock().clone() else { return };
+        if let Some(entries) = &*self.proxy.entries.lock().await {
+            self.tell_tasks(&proxy, entries).await;
+        }
+    }
+
+    async fn tell_tasks(&self, proxy: &Proxy, entries: &Entries) {
+        let networks = routed(entries).networks;
+        let tasks = self
+            .applied_input
+            .lock()
+            .as_ref()
+            .map(|applied| backends(&networks, &applied.table, &applied.node, &applied.local));
+        if let Some(tasks) = tasks {
+            proxy.set_backends(tasks).await;
+        }
+    }
+
+    /// Tasks on internal networks have no default route, by which others answer the proxies.
+    pub(super) async fn route_to_proxies(&self) {
+        let lacking: Vec<(LocalEndpoint, Attachment, IpNetwork)> = {
+            let desired = self.desired.lock();
+            let Some(ingress) = desired.table.networks.iter().find(|n| n.ingress) else { return };
+            let mut done = self.proxy.with_route.lock();
+            done.retain(|cookie| desired.local.values().any(|e| e.netns_cookie == *cookie));
+            let closed = desired.local.values().filter(|endpoint| {
+                endpoint.outside.iter().all(IpAddr::is_ipv6)
+                    && !done.contains(&endpoint.netns_cookie)
+                    && endpoint.networks.iter().all(|at| at.network_id != ingress.id)
+            });
+            let routes = closed.filter_map(|endpoint| {
+                let reached = &desired.node.proxies.networks;
+                let at = endpoint.networks.iter().find(|at| reached.contains(&at.network_id))?;
+                let network = desired.table.networks.iter().find(|n| n.id == at.network_id)?;
+                let by = attachment(at.v4.into(), network.subnet.into());
+                Some((endpoint.clone(), by, ingress.subnet.into()))
+            });
+            routes.collect()
+        };
+        for (endpoint, by, to) in lacking {
+            let added = async {
+                Links::route_from(&NetNs::open(&endpoint.netns)?, endpoint.veth_ifname(), &by, to)
+                    .await
+            };
+            match added.await {
+                Ok(()) => drop(self.proxy.with_route.lock().insert(endpoint.netns_cookie)),
+                Err(error) => tracing::warn!(%error, "a task cannot answer the HTTP proxy"),
+            }
+        }
+    }
+
+    /// Runs the proxy whenever the table has an address for it. Never returns. If it is cancelled, the
+    /// proxy goes on.
+    pub async fn run_proxy(self: Arc<Self>) {
+        let (mut applied, mut process) = (self.applied(), JoinSet::new());
+        let mut reserved = Vec::new();
+        loop {
+            let has_table = *applied.borrow_and_update() > 0;
+            let wanted = self.proxy_address();
+            let outcome = match &wanted {
+                _ if !has_table => Ok(()),
+                Some((ingress, at)) => {
+                    self.keep_proxy(ingress, at, &mut process, &mut reserved).await
+                }
+                None => {
+                    process.shutdown().await;
+                    reserved.clear();
+                    self.remove_proxy().await;
+                    Ok(())
+                }
+            };
+            let mut status = self.proxy.handle.lock().as_ref().map(|proxy| proxy.status());
+            let of_process = status.as_ref().and_then(|status| status.borrow().error.clone());
+            let error = outcome.err().map(|error| format!("{error:#}")).or(of_process);
+            match &error {
+                Some(error) if self.errors.is_new("proxy", error) => {
+                    tracing::error!("the HTTP proxy does not work; trying again: {error}");
+                }
+                Some(_) => {}
+                None => self.errors.clear("proxy"),
+            }
+            let ports = self.ports_of(&self.proxy_id()).iter().map(|port| port.published).collect();
+            let is_listening = status.as_ref().is_some_and(|status| status.borrow().pid.is_some());
+            let report = ProxyReport {
+                is_wanted: has_table.then_some(wanted.is_some()),
+                ports: if is_listening { ports } else { BTreeSet::new() },
+                error,
+            };
+            self.proxy.report.send_if_modified(|known| std::mem::replace(known, report) != *known);
+            let process_changed = async { status.as_mut()?.changed().await.ok() };
+            tokio::select! {
+                _ = applied.changed() => {}
+                Some(()) = process_changed => {}
+                () = sleep(RETRY), if wanted.is_some() => {}
+            }
+        }
+    }
+
+    fn proxy_id(&self) -> String {
+        proxy_id(&self.desired.lock().node.node_id)
+    }
+
+    fn proxy_address(&self) -> Option<(TableNetwork, NetAddresses)> {
+        let (id, table) = (self.proxy_id(), Arc::clone(&self.desired.lock().table));
+        let proxy = table.services.iter().find(|service| service.id == id)?;
+        let at = proxy.tasks.first()?.networks.first()?;
+        let ingress = table.networks.iter().find(|network| network.id == at.network_id)?;
+        Some((ingress.clone(), NetAddresses { v6: at.v6.or(Some(OWN_V6)), ..at.clone() }))
+    }
+
+    /// Makes what is missing of namespace, process and published ports.
+    async fn keep_proxy(
+        &self,
+        ingress: &TableNetwork,
+        at: &NetAddresses,
+        process: &mut JoinSet<()>,
+        reserved: &mut Vec<PortBinding>,
+    ) -> Result<()> {
+        let id = self.proxy_id();
+        if self.addresses_of(&id) != std::slice::from_ref(at) {
+            process.shutdown().await;
+            reserved.clear();
+            self.remove_proxy().await;
+            self.remove_former(&id).await;
+            let created = self.create_endpoint(&id, endpoint(ingress, at), self.mtu().await).await;
+            if created.is_err() {
+                self.detach(&id).await;
+            }
+            created?;
+        }
+        if process.is_empty() {
+            let launch = self.proxy.launch.get().context("this data plane is not a cluster's")?;
+            let proxy = Proxy::new(Launch { netns: self.netns_of(&id), ..launch.clone() });
+            let entries = self.proxy.entries.lock().await;
+            *self.proxy.handle.lock() = Some(Arc::clone(&proxy));
+            if let Some(entries) = &*entries {
+                self.tell_tasks(&proxy, entries).await;
+                proxy.set_entries(entries.clone()).await;
+            }
+            process.spawn(proxy.run());
+        }
+        let listening =
+            self.proxy.handle.lock().as_ref().map(|proxy| proxy.status().borrow().ports.clone());
+        // While a process is replaced, its ports stay.
+        let Some(listening) = listening.filter(|ports| !ports.is_empty()) else { return Ok(()) };
+        let binding =
+            |port| PortBinding { protocol: TCP, target: port, host_ip: None, published: port };
+        let ports: Vec<PortBinding> = listening.into_iter().map(binding).collect();
+        if ports != *reserved {
+            self.publish_proxy(&id, ports, reserved).await?;
+        }
+        Ok(())
+    }
+
+    /// Publishes the proxy's ports. Those of the service that it replaces are reserved when that is gone.
+    async fn publish_proxy(
+        &self,
+        id: &str,
+        ports: Vec<PortBinding>,
+        reserved: &mut Vec<PortBinding>,
+    ) -> Result<()> {
+        reserved.clear();
+        let replaces =
+            self.proxy.entries.lock().await.as_ref().and_then(|all| routed(all).replaces);
+        match self.reserve_ports(id, &ports, true) {
+            Ok(_) => reserved.clone_from(&ports),
+            Err(error)
+                if error
+                    .downcast_ref()
+                    .is_some_and(|used| self.is_of(replaces.as_deref(), used)) => {}
+            Err(error) => return Err(error),
+        }
+        let present = self.desired.lock().local.get(id).cloned().context("it was removed")?;
+        if present.ports != ports {
+            self.replace(id, LocalEndpoint { ports, ..present })?;
+            self.wait_until_applied().await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a task of this service has the port.
+    fn is_of(&self, service: Option<&str>, used: &InUse) -> bool {
+        let desired = self.desired.lock();
+        let has_it = |task: &str| {
+            let ports = desired.local.get(task).into_iter().flat_map(|endpoint| &endpoint.ports);
+            ports.map(|port| (port.protocol, port.published)).any(|key| key == used.key)
+        };
+        let replaced = desired.table.services.iter().find(|s| Some(s.id.as_str()) == service);
+        match replaced {
+            Some(replaced) => replaced.tasks.iter().any(|task| has_it(&task.id)),
+            // It is removed, and its task is still stopping.
+            None => {
+                service.is_some()
+                    && desired.local.iter().any(|(task, endpoint)| {
+                        endpoint.container.is_none() && !shoal_model::is_proxy(task) && has_it(task)
+                    })
+            }
+        }
+    }
+
+    /// Ends the proxy, also one of an earlier daemon, and removes its namespace.
+    pub(super) async fn remove_proxy(&self) {
+        let (id, handle) = (self.proxy_id(), self.proxy.handle.lock().take());
+        if self.netns_of(&id).is_none() {
+            return;
+        }
+        if let Some(proxy) = handle.or_else(|| self.proxy.launch.get().cloned().map(Proxy::new)) {
+            proxy.stop().await;
+        }
+        self.detach(&id).await;
+    }
+}
+
+fn attachment(address: IpAddr, subnet: IpNetwork) -> Attachment {
+    Attachment {
+        address,
+        subnet,
+        gateway: gateway(subnet),
+        default_route: true,
+        reach: Reach::Gateway,
+    }
+}
+
+fn endpoint(ingress: &TableNetwork, at: &NetAddresses) -> NewEndpoint {
+    let own = Ipv6Network::new(OWN_V6, 64).and_then(|own| Ipv6Network::new(own.network(), 64)).ok();
+    let v6 =
+        at.v6.zip(ingress.subnet6.or(own)).map(|(v6, subnet)| attachment(v6.into(), subnet.into()));
+    NewEndpoint {
+        mac: None,
+        networks: vec![at.clone()],
+        attachments: [attachment(at.v4.into(), ingress.subnet.into())]
+            .into_iter()
+            .chain(v6)
+            .collect(),
+        ports: Vec::new(),
+        max_mtu: None,
+        resolvers: Vec::new(),
+        container: None,
+        children: Vec::new(),
+        kept_netns: None,
+    }
+}

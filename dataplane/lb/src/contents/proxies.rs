@@ -1,0 +1,28 @@
+//! Contents of the maps for the HTTP proxies.
+use super::{ADDRESS_KEYS, Contents, host_port};
+use crate::{LbTable, TableError, ids::Ids};
+use shoal_maps::{PROXY, PortKey, ROUTED, id};
+use std::collections::BTreeSet;
+
+pub(super) fn add<'a>(
+    c: &mut Contents,
+    ids: &mut Ids<'a>,
+    table: &'a LbTable,
+) -> Result<(), TableError> {
+    let closed = table.services.iter().filter(|s| s.policy.as_ref().is_some_and(|p| !p.outside));
+    let closed: BTreeSet<u64> = closed.map(|service| id(&service.id)).collect();
+    for (addresses, flag) in [(&table.proxies.addresses, PROXY), (&table.proxies.routed, ROUTED)] {
+        for address in addresses {
+            match c.endpoints.get_mut(&(*address).into()) {
+                Some(endpoint) if !closed.contains(&endpoint.service) => endpoint.flags |= flag,
+                _ => {}
+            }
+        }
+    }
+    for port in &table.proxies.ports {
+        // No other port has a key in this range, so connections to an earlier holder keep their task.
+        let value = host_port(c, ids, port, ADDRESS_KEYS)?;
+        c.ports.insert(PortKey::new(port.published.to_be_bytes(), port.protocol.number()), value);
+    }
+    Ok(())
+}
