@@ -17,8 +17,10 @@ mod placement;
 pub(crate) mod publisher;
 mod services;
 mod stored;
+#[cfg(test)]
+mod tests;
 
-pub(crate) use calls::check_service;
+pub(crate) use calls::{check_service, check_unused};
 
 use parking_lot::Mutex;
 use shoal_certificates::{Inputs, Record, Records};

@@ -17,5 +17,6 @@ mod upstream;
 mod worker;
 
 pub use handle::{Launch, Proxy, Status};
+pub use meters::METRICS;
 pub use process::{serve, serve_with};
 pub use tuning::Tuning;

@@ -22,6 +22,21 @@ pub(crate) enum Refusal {
     NoTask,
 }
 
+/// The metrics: name after `shoal_http_`, type, labels and meaning.
+pub const METRICS: [[&str; 4]; 6] = [
+    ["requests_total", "counter", "router, service, code", "Requests that have ended."],
+    [
+        "request_duration_seconds",
+        "histogram",
+        "router, service",
+        "Time to the end of the response.",
+    ],
+    ["retries_total", "counter", "service", "Further attempts to reach a task."],
+    ["connections", "gauge", "entry_point", "Open connections of clients."],
+    ["refused_total", "counter", "reason", "Requests and connections that the proxy refused."],
+    ["access_log_lost_total", "counter", "", "Lines that the access log lacks."],
+];
+
 const REASONS: [&str; 11] = [
     "connections",
     "handshake",
@@ -96,18 +111,19 @@ impl Counts {
 
     /// `connections`: the open ones, by entry point.
     pub(crate) fn text(&self, connections: &[(&str, usize)]) -> String {
+        let [answered, duration, retried, open, refused, lost] = &METRICS;
         let mut page = Page::default();
         let labelled = self.requests.iter().map(|((router, service), requests)| {
             (format!("router={},service={}", quoted(router), quoted(service)), requests)
         });
         let labelled: Vec<_> = labelled.collect();
-        page.begin("requests_total", "counter", "Requests that have ended.");
+        page.begin(answered);
         for (labels, requests) in &labelled {
             for (code, count) in &requests.codes {
                 page.row(format_args!("{{{labels},code=\"{code}\"}} {count}"));
             }
         }
-        page.begin("request_duration_seconds", "histogram", "Time to the end of the response.");
+        page.begin(duration);
         for (labels, requests) in labelled.iter().filter(|(_, r)| !r.codes.is_empty()) {
             let mut below = 0;
             for (ms, count) in BUCKETS.iter().zip(requests.buckets) {
@@ -119,7 +135,7 @@ impl Counts {
             page.row(format_args!("_sum{{{labels}}} {}", requests.time.as_secs_f64()));
             page.row(format_args!("_count{{{labels}}} {all}"));
         }
-        page.begin("retries_total", "counter", "Further attempts to reach a task.");
+        page.begin(retried);
         let mut retries = BTreeMap::<&str, u64>::new();
         for ((_, service), requests) in self.requests.iter().filter(|(n, _)| !n.1.is_empty()) {
             *retries.entry(service).or_default() += requests.retries;
@@ -127,15 +143,15 @@ impl Counts {
         for (service, count) in retries {
             page.row(format_args!("{{service={}}} {count}", quoted(service)));
         }
-        page.begin("connections", "gauge", "Open connections of clients.");
+        page.begin(open);
         for (name, count) in connections {
             page.row(format_args!("{{entry_point={}}} {count}", quoted(name)));
         }
-        page.begin("refused_total", "counter", "Requests and connections that the proxy refused.");
+        page.begin(refused);
         for (reason, count) in REASONS.iter().zip(self.refused.0) {
             page.row(format_args!("{{reason=\"{reason}\"}} {count}"));
         }
-        page.begin("access_log_lost_total", "counter", "Lines that the access log lacks.");
+        page.begin(lost);
         page.row(format_args!(" {}", self.lost_lines));
         page.text
     }
@@ -148,7 +164,7 @@ struct Page {
 }
 
 impl Page {
-    fn begin(&mut self, name: &'static str, kind: &str, help: &str) {
+    fn begin(&mut self, [name, kind, _, help]: &[&'static str; 4]) {
         self.name = name;
         self.text += &format!("# HELP shoal_http_{name} {help}\n# TYPE shoal_http_{name} {kind}\n");
     }

@@ -61,7 +61,8 @@ impl Manager {
     ) -> Result<(), ControlError> {
         let kind_of = ObjectKind::from(kind);
         self.store().read(|state| {
-            state.dependencies(kind).get(id).ok_or_else(|| not_found(kind_of, id))?;
+            let present = state.dependencies(kind).get(id).ok_or_else(|| not_found(kind_of, id))?;
+            crate::http::check_unused(state, present, kind)?;
             // The store checks this again. But an update that comes in between would make a
             // reference one of the previous specification, which the store does not know.
             state.check_unused(kind, id).map_err(invalid)?;

@@ -7,10 +7,11 @@ use crate::{
 use serde::Deserialize;
 use serde_json::Value;
 use shoal_model::{
-    Change, Content, ControlError, DependencyKind, ErrorKind, HttpCall, MAX_SECRET_SIZE, NodeState,
-    ObjectKind, State, docker, host_mode_ports, requested_ports, some_of,
+    Change, Content, ControlError, Dependency, DependencyKind, ErrorKind, HttpCall,
+    MAX_SECRET_SIZE, NodeState, ObjectKind, State, docker, host_mode_ports, requested_ports,
+    some_of,
 };
-use shoal_routes::{KeyedChain, Overview, Settings};
+use shoal_routes::{Challenge, KeyedChain, Overview, Resolver, Settings};
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
@@ -149,6 +150,36 @@ pub(crate) fn check_service(
         ))),
         None => Ok(()),
     }
+}
+
+/// Refuses to remove a config or a secret that the settings name. Routes would close, or renewals fail.
+pub(crate) fn check_unused(
+    state: &State,
+    one: &Dependency,
+    kind: DependencyKind,
+) -> Result<(), ControlError> {
+    let Some(settings) = stored::settings(state) else { return Ok(()) };
+    let is_used = match kind {
+        DependencyKind::Config => settings.configs.contains(&one.name),
+        DependencyKind::Secret => {
+            settings.resolvers.values().flat_map(secrets).any(|s| *s == one.name)
+        }
+    };
+    match is_used {
+        true => {
+            Err(invalid(format!("{kind} '{}' is in use by the cluster's HTTP proxy", one.name)))
+        }
+        false => Ok(()),
+    }
+}
+
+fn secrets(resolver: &Resolver) -> impl Iterator<Item = &String> {
+    let of_challenge = match &resolver.challenge {
+        Challenge::Http | Challenge::TlsAlpn => None,
+        Challenge::Rfc2136 { secret, .. } | Challenge::Cloudflare { secret, .. } => Some(secret),
+        Challenge::Command { secret, .. } => secret.as_ref(),
+    };
+    resolver.external_account.iter().map(|(_, secret)| secret).chain(of_challenge)
 }
 
 fn shared_port(settings: &Settings, id: Option<&str>, spec: &docker::ServiceSpec) -> Option<u16> {

@@ -70,3 +70,75 @@ pub(crate) fn backends(
     };
     networks.iter().map(|(id, network)| (id.clone(), tasks(id, network))).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        PortBinding,
+        tables::{
+            lb_table,
+            tests::{attached_endpoint, node, table, task},
+        },
+    };
+    use shoal_lb::{Contents, contents};
+    use shoal_model::{ServiceOptions, proxy_id};
+
+    /// The service `web` publishes 8080, and so does this node's proxy, which reaches the network `app`.
+    fn with_proxy() -> (NodeTable, NodeLinks, Endpoints) {
+        let mut table = table(vec![task("b", "n2", true, 12), task("c", "n2", false, 13)]);
+        let id = proxy_id(&"n".repeat(25));
+        let mut own = task(&id, "n1", true, 9);
+        own.networks.remove(0);
+        let mut endpoint = attached_endpoint();
+        endpoint.networks.clone_from(&own.networks);
+        endpoint.ports =
+            vec![PortBinding { protocol: 6, published: 8080, target: 8080, host_ip: None }];
+        let options = ServiceOptions { reaches: vec!["app".into()], ..ServiceOptions::default() };
+        let (name, tasks) = ("proxy".into(), vec![own]);
+        table.services.push(TableService {
+            id: id.clone(),
+            name,
+            vips: vec![],
+            ports: vec![],
+            options,
+            tasks,
+        });
+        let node = NodeLinks { proxies: Proxies::of(&table), ..node() };
+        (table, node, [(id, endpoint)].into())
+    }
+
+    #[test]
+    fn it_reaches_the_networks_with_routes_unless_a_policy_keeps_the_outside_out() {
+        let (mut table, node, local) = with_proxy();
+        let flags = |table: &NodeTable, address: [u8; 4]| {
+            let maps = contents(&lb_table(table, &node, &local), &Contents::default()).unwrap();
+            maps.endpoints[&IpAddr::from(address).into()].flags
+        };
+        let routed = flags(&table, [10, 0, 1, 12]);
+        assert!(routed != 0 && flags(&table, [10, 0, 0, 12]) == 0);
+        for (allowed, expected) in [("outside", routed), ("db", 0)] {
+            table.services[0].options.allow_from = Some(vec![allowed.into()]);
+            assert_eq!(flags(&table, [10, 0, 1, 12]), expected, "{allowed}");
+        }
+    }
+
+    #[test]
+    fn it_gets_a_services_port_and_that_services_tasks_keep_their_keys() {
+        let (table, node, local) = with_proxy();
+        let maps = contents(&lb_table(&table, &node, &local), &Contents::default()).unwrap();
+        let ports = Vec::from_iter(maps.ports.values().map(|port| port.host_task));
+        assert_eq!(ports.len(), 1);
+        assert_eq!(maps.ingress_tasks[&ports[0]].v4, IpAddr::from([10, 0, 0, 9]).into());
+        assert!(maps.ingress_tasks.contains_key(&12));
+    }
+
+    #[test]
+    fn its_backends_are_the_serving_tasks_and_an_unknown_service_is_waited_for() {
+        let (table, node, local) = with_proxy();
+        let networks = ["s", "new"].map(|service| (service.to_owned(), "app".to_owned())).into();
+        let all = backends(&networks, &table, &node, &local);
+        assert_eq!(all["s"].serving, [("b".to_owned(), IpAddr::from([10, 0, 1, 12]))].into());
+        assert!(all["new"].serving.is_empty() && all["new"].is_changing);
+    }
+}

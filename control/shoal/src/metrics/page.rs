@@ -19,9 +19,9 @@ const BEGINNING: &str = "\
 Made from the code's own descriptions, and compared with them in each test run.
 
 Every node's daemon serves them at `http://127.0.0.1:9323/metrics`; `--metrics-addr` opens them to other hosts. They
-include those of the `shoal net` process, which carries the overlay and answers DNS. Each node counts what passes
-through itself, so add up the nodes: `sum by (service) (rate(shoal_lb_connections_total[5m]))`. A metric without any
-value yet is left out.
+include those of the `shoal net` process, which carries the overlay and answers DNS, and of the HTTP proxy. Each
+node counts what passes through itself, so add up the nodes: `sum by (service) (rate(shoal_lb_connections_total[5m]))`.
+A metric without any value yet is left out.
 
 | label | value |
 |---|---|
@@ -37,9 +37,10 @@ Alerts for Prometheus (`alerts.yml`) and a dashboard for Grafana (`dashboard.jso
 ";
 
 /// Sections by the beginning of the names. The first that fits counts.
-const SECTIONS: [(&str, &str); 4] = [
+const SECTIONS: [(&str, &str); 5] = [
     ("shoal_lb_", "Load balancer"),
     ("shoal_overlay_", "Overlay"),
+    ("shoal_http_", "HTTP proxy"),
     ("shoal_manager_", "Cluster, on managers"),
     ("", "Node"),
 ];
@@ -50,7 +51,16 @@ const COLUMNS: &str = "| metric | type | meaning | what to do |\n|---|---|---|--
 const OLD_NAME: &str = "The same as ";
 
 /// What to do about a metric.
-const ADVICE: [(&str, &str); 16] = [
+const ADVICE: [(&str, &str); 19] = [
+    (
+        "shoal_http_certificate_end_seconds",
+        "Near: `shoal http certificates` says why it is not renewed.",
+    ),
+    (
+        "shoal_http_refused_total",
+        "See [the limits](design/proxy.md#bounds). `no_task`: no task of a service answers.",
+    ),
+    ("shoal_http_retries_total", "Rises outside of updates: a task refuses or closes connections."),
     (
         "shoal_dns_questions_total",
         "`none` rises: containers that are only on internal networks look up names outside the \
@@ -212,8 +222,13 @@ impl Register for Catalogue {
 fn docs_metrics_has_every_metric() {
     let catalogue = Catalogue::default();
     register_all(&Families(&catalogue)).unwrap();
-    let rows: BTreeMap<String, String> =
+    let mut rows: BTreeMap<String, String> =
         catalogue.0.borrow().iter().map(|family| row(family.as_ref())).collect();
+    rows.extend(
+        shoal_http::METRICS.map(|[name, kind, labels, help]| {
+            line(&format!("shoal_http_{name}"), kind, labels, help)
+        }),
+    );
     for (name, _) in ADVICE {
         assert!(rows.contains_key(name), "there is advice for {name}, which does not exist");
     }
@@ -254,12 +269,15 @@ fn row(family: &dyn Collector) -> (String, String) {
         MetricType::HISTOGRAM => "histogram",
         other => panic!("{other:?} has no name yet"),
     };
-    let (name, labels) = (&description.fq_name, description.variable_labels.join(", "));
-    let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
-    let old = if description.help.starts_with(OLD_NAME) { ", old name" } else { "" };
-    let advice = ADVICE.iter().find(|(of, _)| of == name).map_or("", |(_, advice)| advice);
-    let help = cell(&description.help);
-    (name.clone(), format!("| `{name}{labels}` | {kind}{old} | {help} | {advice} |\n"))
+    line(&description.fq_name, kind, &description.variable_labels.join(", "), &description.help)
+}
+
+fn line(name: &str, kind: &str, labels: &str, help: &str) -> (String, String) {
+    let labels = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
+    let old = if help.starts_with(OLD_NAME) { ", old name" } else { "" };
+    let advice = ADVICE.iter().find(|(of, _)| *of == name).map_or("", |(_, advice)| advice);
+    let help = cell(help);
+    (name.to_owned(), format!("| `{name}{labels}` | {kind}{old} | {help} | {advice} |\n"))
 }
 
 /// A table of all values of the label `reason`.

@@ -1,0 +1,168 @@
+//! The leader's part with a real store, and nodes that only ask.
+use super::*;
+use crate::testing::{new_store, node};
+use serde_json::{Value, json};
+use shoal_model::{
+    Change, Dependency, DependencyKind, HttpCall, Meta, Network, NodeDescription, Object,
+    ObjectKind, Service, Timestamp, docker,
+};
+use tempfile::TempDir;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+struct Leader {
+    http: Arc<Http>,
+    _ends: (TempDir, DropGuard),
+}
+
+fn spec(value: Value) -> docker::ServiceSpec {
+    serde_json::from_value(value).unwrap()
+}
+
+impl Leader {
+    /// Has the nodes `edge`, with the label `web`, and `inner`, and the networks `ingress` and `app`.
+    async fn start() -> Leader {
+        let ((directory, store), stop) = (new_store().await, CancellationToken::new());
+        let nodes = [("edge", "web"), ("inner", "other")].map(|(id, label)| {
+            let description =
+                NodeDescription { knows_http: true, hostname: id.into(), ..Default::default() };
+            let labels = [(label.to_owned(), String::new())].into();
+            Object::Node(Box::new(shoal_model::Node {
+                description: Some(description),
+                labels,
+                ..node(id)
+            }))
+        });
+        let networks = [("ingress", "10.0.0.0/24"), ("app", "10.0.1.0/24")].map(|(id, subnet)| {
+            Object::Network(Box::new(Network {
+                id: id.into(),
+                meta: Meta::default(),
+                spec: docker::NetworkCreateRequest { name: id.into(), ..Default::default() },
+                ingress: id == "ingress",
+                subnet: subnet.parse().unwrap(),
+                subnet6: None,
+            }))
+        });
+        store.propose(nodes.into_iter().chain(networks).map(Change::Put).collect()).await.unwrap();
+        let http = Http::new(store);
+        tokio::spawn(publisher::run(http.clone(), stop.clone()));
+        Leader { http, _ends: (directory, stop.drop_guard()) }
+    }
+
+    async fn change(&self, change: Change) {
+        self.http.store.propose(vec![change]).await.unwrap();
+        self.http.catch_up().await;
+    }
+
+    async fn service(&self, spec: docker::ServiceSpec) {
+        let service = Service::new(spec.name.clone().unwrap(), spec, Timestamp(0));
+        self.change(Change::Put(Object::Service(Arc::new(service)))).await;
+    }
+
+    async fn set(&self, changes: Value) -> Result<(), String> {
+        let mut settings = serde_json::to_value(Settings::usual()).unwrap();
+        settings.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        let set = self.http.call(HttpCall::Set { settings, dry_run: false }).await;
+        set.map(drop).map_err(|refusal| refusal.message)
+    }
+
+    /// Waits until a node's proxy reaches these networks, or with `None` until it has no proxy.
+    async fn wait_for(&self, node: &str, reaches: Option<&[&str]>) {
+        let is_so = |state: &State| match (state.nodes[node].attachments.first(), reaches) {
+            (Some(proxy), Some(reaches)) => proxy.reaches == reaches,
+            (present, wanted) => present.is_none() && wanted.is_none(),
+        };
+        let mut versions = self.http.store.watch();
+        let reached = async {
+            while !self.http.store.read(is_so) {
+                versions.changed().await.unwrap();
+            }
+        };
+        timeout(Duration::from_secs(30), reached).await.unwrap();
+    }
+}
+
+fn shop() -> docker::ServiceSpec {
+    spec(json!({
+        "Name": "shop", "Labels": { "shoal.http.host": "shop.test" },
+        "TaskTemplate": { "Networks": [{ "Target": "app" }] },
+    }))
+}
+
+#[tokio::test]
+async fn only_nodes_with_the_label_get_the_proxy_and_its_entries() {
+    let leader = Leader::start().await;
+    leader.set(json!({ "node-label": "web" })).await.unwrap();
+    leader.wait_for("edge", Some(&[])).await;
+    leader.wait_for("inner", None).await;
+    assert!(leader.http.follow("inner", FollowHttpRequest::default()).await.is_err());
+    let first = leader.http.follow("edge", FollowHttpRequest::default()).await.unwrap();
+    assert_eq!(Vec::from_iter(first.changed.keys()), ["routes"]);
+    assert!(!leader.http.overview().nodes[0].is_current);
+
+    let (epoch, version) = (first.epoch, first.version);
+    let asked = leader
+        .http
+        .follow("edge", FollowHttpRequest { epoch, version, listens: true, error: String::new() });
+    let meanwhile = async {
+        assert!(leader.http.overview().nodes[0].is_current);
+        leader.service(shop()).await;
+    };
+    let (next, ()) = tokio::join!(biased; asked, meanwhile);
+    assert!(String::from_utf8_lossy(&next.unwrap().changed["routes"]).contains("shop.test"));
+    leader.wait_for("edge", Some(&["app"])).await;
+
+    leader.http.call(HttpCall::Disable { certificates: false }).await.unwrap();
+    leader.wait_for("edge", None).await;
+    assert!(leader.http.follow("edge", FollowHttpRequest::default()).await.is_err());
+}
+
+#[tokio::test]
+async fn a_network_without_routes_is_reached_for_a_while() {
+    let leader = Leader::start().await;
+    leader.set(json!({})).await.unwrap();
+    leader.service(shop()).await;
+    leader.wait_for("inner", Some(&["app"])).await;
+    leader.change(Change::Delete(ObjectKind::Service, "shop".into())).await;
+    let (settings, now) = (Settings::usual(), std::time::Instant::now());
+    leader.http.store.read(|state| {
+        let mut reached = placement::Reached::of(state);
+        let changes = [now, now + placement::LINGER].map(|now| {
+            reached.update(state, &Default::default(), now);
+            reached.changes(state, Some(&settings)).len()
+        });
+        assert_eq!(changes, [0, 2]);
+    });
+}
+
+#[tokio::test]
+async fn a_port_is_the_proxys_or_a_services_unless_it_replaces_that_one() {
+    let leader = Leader::start().await;
+    let ports = json!({ "Ports": [{ "TargetPort": 80, "PublishedPort": 443 }] });
+    let traefik = spec(json!({ "Name": "traefik", "EndpointSpec": ports }));
+    leader.service(traefik.clone()).await;
+    assert!(leader.set(json!({})).await.unwrap_err().contains("shoal http import traefik"));
+    leader.set(json!({ "replaces": "traefik" })).await.unwrap();
+    let allowed = |id| leader.http.store.read(|state| check_service(state, id, &traefik)).is_ok();
+    assert_eq!([Some("traefik"), Some("other"), None].map(allowed), [true, false, false]);
+}
+
+#[tokio::test]
+async fn settings_name_only_what_exists_and_keep_it() {
+    let leader = Leader::start().await;
+    let misspelt = json!({ "entry-points": { "web": { "port": 80, "midlewares": ["lock"] } } });
+    assert!(leader.set(misspelt).await.unwrap_err().contains("entry-points.web.midlewares"));
+    let with_config = || leader.set(json!({ "configs": ["locks"] }));
+    assert_eq!(with_config().await.unwrap_err(), "config locks not found");
+    let config = Arc::new(Dependency {
+        id: "id".into(),
+        meta: Meta::default(),
+        name: "locks".into(),
+        labels: BTreeMap::new(),
+        content: b"http: {}".to_vec().into(),
+        templating: None,
+    });
+    leader.change(Change::Put(Object::Config(config.clone()))).await;
+    with_config().await.unwrap();
+    let may_go = |kind| leader.http.store.read(|state| check_unused(state, &config, kind)).is_ok();
+    assert_eq!([DependencyKind::Config, DependencyKind::Secret].map(may_go), [false, true]);
+}
