@@ -65,16 +65,16 @@ fn is_from(line: &str, proxies: &[String]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use socket2::{Domain, Socket, Type};
     use std::net::{SocketAddr, TcpListener};
+    use tokio::net::TcpSocket;
 
     #[tokio::test]
     async fn a_proxys_connection_is_waited_for_until_it_is_closed_or_the_time_is_over() {
         let (proxy, pid) = (IpAddr::from([127, 83, 0, 7]), std::process::id().try_into().unwrap());
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
-        let client = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-        client.bind(&SocketAddr::new(proxy, 0).into()).unwrap();
-        client.connect(&server.local_addr().unwrap().into()).unwrap();
+        let client = TcpSocket::new_v4().unwrap();
+        client.bind(&SocketAddr::new(proxy, 0)).unwrap();
+        let client = client.connect(server.local_addr().unwrap()).await.unwrap();
         let (_accepted, began) = (server.accept().unwrap(), Instant::now());
         wait_until_answered(pid, || vec![proxy], POLL_INTERVAL * 4).await;
         assert!(began.elapsed() >= POLL_INTERVAL * 4);

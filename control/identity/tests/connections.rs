@@ -124,6 +124,13 @@ impl Dispatcher for Manager {
         Err(Status::unimplemented("no test calls it"))
     }
 
+    async fn follow_http(
+        &self,
+        _: Request<shoal_rpc::FollowHttpRequest>,
+    ) -> Result<Response<shoal_rpc::HttpEntries>, Status> {
+        Err(Status::unimplemented("no test calls it"))
+    }
+
     async fn watch_bans(
         &self,
         _: Request<shoal_rpc::WatchBansRequest>,
