@@ -73,7 +73,7 @@ mod tests {
         let (proxy, pid) = (IpAddr::from([127, 83, 0, 7]), std::process::id().try_into().unwrap());
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = TcpSocket::new_v4().unwrap();
-        client.bind(&SocketAddr::new(proxy, 0)).unwrap();
+        client.bind(SocketAddr::new(proxy, 0)).unwrap();
         let client = client.connect(server.local_addr().unwrap()).await.unwrap();
         let (_accepted, began) = (server.accept().unwrap(), Instant::now());
         wait_until_answered(pid, || vec![proxy], POLL_INTERVAL * 4).await;

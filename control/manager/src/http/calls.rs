@@ -12,7 +12,7 @@ use shoal_model::{
     some_of,
 };
 use shoal_routes::{Challenge, KeyedChain, Overview, Resolver, Settings};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt::Display};
 use zeroize::Zeroizing;
 
 const TCP: u8 = 6;
@@ -42,9 +42,9 @@ impl Http {
                     let (table, settings) = (sources.routes(), Some(sources.settings));
                     return written(&Overview { settings, table, ..Overview::default() });
                 }
-                let json = serde_json::to_vec(&settings).map_err(invalid)?;
+                let json = serde_json::to_vec(&settings).map_err(wrong)?;
                 if json.len() >= MAX_SECRET_SIZE {
-                    return Err(invalid(format!(
+                    return Err(wrong(format!(
                         "the settings must be under {MAX_SECRET_SIZE} bytes"
                     )));
                 }
@@ -70,9 +70,9 @@ impl Http {
     async fn import(&self, json: &Content) -> Result<(), ControlError> {
         // The parser's own message might contain a key.
         let all: Vec<Imported> = serde_json::from_slice(json.bytes())
-            .map_err(|_| invalid("give a list of objects with resolver, chain and key"))?;
+            .map_err(|_| wrong("give a list of objects with resolver, chain and key"))?;
         let records = all.into_iter().map(|Imported { resolver, chain, key }| {
-            shoal_certificates::imported(&resolver, &KeyedChain { chain, key }).map_err(invalid)
+            shoal_certificates::imported(&resolver, &KeyedChain { chain, key }).map_err(wrong)
         });
         let records: BTreeMap<_, _> = records.collect::<Result<_, _>>()?;
         let changes = |state: &State| {
@@ -84,13 +84,18 @@ impl Http {
     }
 }
 
+/// Unlike those that Docker's clients get, it has no prefix of gRPC.
+fn wrong(text: impl Display) -> ControlError {
+    ControlError::new(ErrorKind::InvalidArgument, text.to_string())
+}
+
 /// Refuses unknown keys, since a misspelt one may be meant to protect something.
 fn read(given: &Value) -> Result<Settings, ControlError> {
     let settings = Settings::deserialize(given)
-        .map_err(|error| invalid(format!("cannot read the settings: {error}")))?;
-    match unknown_key(given, &serde_json::to_value(&settings).map_err(invalid)?) {
-        Some(key) => Err(invalid(format!("the settings have no key {key}"))),
-        None => settings.check().map(|()| settings).map_err(invalid),
+        .map_err(|error| wrong(format!("cannot read the settings: {error}")))?;
+    match unknown_key(given, &serde_json::to_value(&settings).map_err(wrong)?) {
+        Some(key) => Err(wrong(format!("the settings have no key {key}"))),
+        None => settings.check().map(|()| settings).map_err(wrong),
     }
 }
 
@@ -109,7 +114,7 @@ fn forget_records(state: &State) -> Vec<Change> {
 
 /// Checks settings against the cluster.
 fn check(state: &State, settings: &Settings) -> Result<(), ControlError> {
-    let unmet = |text: String| Err(refuse(ErrorKind::FailedPrecondition, text));
+    let unmet = |text: String| Err(ControlError::new(ErrorKind::FailedPrecondition, text));
     let up = state.nodes.values().filter(|node| node.status.state != NodeState::Down);
     let earlier = up.filter(|node| placement::is_of_earlier_version(node));
     if let Some(nodes) = some_of(earlier.map(|node| node.hostname())) {
