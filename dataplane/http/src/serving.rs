@@ -155,15 +155,16 @@ impl Arrival {
             handshake(accepted, &received[taken..], stream, config).await?.shutdown().await?;
             return Ok(None);
         }
+        let needs_tls13 = self.worker.view().snapshot.routes.needs_tls13(name);
         let (config, pool) = match self.tcp(entry_point, Some(name)) {
             Some(TcpVerdict { pool: None, .. }) => return Ok(None),
             Some(TcpVerdict { tls: TcpTls::Passthrough, pool: Some(pool) }) => {
                 let wire = Wire::new(Box::new(stream), received.into());
                 return Ok(Some((Kind::Tcp(pool, is_postgres), wire)));
             }
-            Some(verdict) => (certificates.for_tcp(hello.alpn()), verdict.pool),
+            Some(verdict) => (certificates.for_tcp(needs_tls13, hello.alpn()), verdict.pool),
             None if is_postgres => return Ok(None),
-            None => (certificates.for_http(), None),
+            None => (certificates.for_http(needs_tls13), None),
         };
         drop(certificates);
         let stream = handshake(accepted, &received[taken..], stream, config).await?;

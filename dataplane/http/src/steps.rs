@@ -3,13 +3,15 @@
 mod basic_auth;
 mod buffering;
 mod compress;
+mod cors;
 mod forward_auth;
 mod rewrite;
+mod weighted;
 
 pub(crate) use rewrite::set_path;
 
 use crate::{
-    body::{Body, plain},
+    body::{Body, empty, plain},
     cores::{
         headers::{self, is_alike},
         rate::{RateLimit, Verdict},
@@ -21,6 +23,7 @@ use crate::{
 };
 use basic_auth::BasicAuth;
 use compress::{Coding, Compress};
+use cors::Cors;
 use forward_auth::ForwardAuth;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header, request::Parts,
@@ -29,8 +32,9 @@ use ipnetwork::IpNetwork;
 use parking_lot::Mutex;
 use regex::Regex;
 use rewrite::Rewrite;
-use shoal_routes::Middleware;
-use std::{error::Error, net::IpAddr, rc::Rc, sync::Arc, time::Duration};
+use shoal_routes::{ClientAddress, Middleware, RateKey};
+use std::{error::Error, rc::Rc, sync::Arc, time::Duration};
+use weighted::Weighted;
 
 type Unusable = Box<dyn Error + Send + Sync>;
 /// Headers to set. An empty value removes one.
@@ -42,12 +46,19 @@ pub(crate) enum Step {
         request: Edits,
         response: Edits,
         secure_response: Edits,
+        secure_signs: Edits,
+    },
+    Cors(Cors),
+    AllowedHosts {
+        hosts: Vec<String>,
+        headers: Vec<HeaderName>,
     },
     BasicAuth(BasicAuth),
     ForwardAuth(ForwardAuth),
     AllowList {
         ranges: Vec<IpNetwork>,
-        depth: usize,
+        client: ClientAddress,
+        status: StatusCode,
     },
     Rewrite(Rewrite),
     Compress(Compress),
@@ -61,8 +72,9 @@ pub(crate) enum Step {
         query: String,
     },
     /// `None` has no limit.
-    RateLimit(Option<Mutex<RateLimit>>),
+    RateLimit(Option<Mutex<RateLimit>>, RateKey),
     Retry(Retry),
+    Weighted(Weighted),
 }
 
 impl Step {
@@ -72,11 +84,28 @@ impl Step {
         };
         let names = |names: Vec<String>| names.iter().map(|n| n.parse()).collect::<Result<_, _>>();
         Ok(match middleware.clone() {
-            Middleware::Headers { request, response, secure_response } => Step::Headers {
-                request: edits(request)?,
-                response: edits(response)?,
-                secure_response: edits(secure_response)?,
-            },
+            Middleware::Headers { request, response, secure_response, secure_signs } => {
+                Step::Headers {
+                    request: edits(request)?,
+                    response: edits(response)?,
+                    secure_response: edits(secure_response)?,
+                    secure_signs: edits(secure_signs)?,
+                }
+            }
+            Middleware::Cors { origins, origin_regexes, preflight, response, varies } => {
+                let patterns = origin_regexes.iter().map(|regex| Regex::new(regex));
+                Step::Cors(Cors {
+                    origins,
+                    patterns: patterns.collect::<Result<_, _>>()?,
+                    preflight: edits(preflight)?,
+                    response: edits(response)?,
+                    varies,
+                })
+            }
+            Middleware::AllowedHosts { hosts, headers } => {
+                Step::AllowedHosts { hosts, headers: names(headers)? }
+            }
+            Middleware::Weighted { pools, sticky } => Step::Weighted(Weighted::new(pools, sticky)),
             Middleware::BasicAuth { users, realm, removes_header, user_header } => {
                 Step::BasicAuth(BasicAuth::new(users, &realm, removes_header, user_header)?)
             }
@@ -88,11 +117,17 @@ impl Step {
                 request_headers,
                 response_headers,
                 response_headers_regex,
+                cookies,
+                keeps_method,
+                keeps_location,
             } => Step::ForwardAuth(ForwardAuth {
                 pool,
                 host: host.parse()?,
                 path: urls::as_url(&path).parse()?,
                 trusts_forwarded,
+                cookies,
+                keeps_method,
+                keeps_location,
                 request_headers: names(request_headers)?,
                 response_headers: names(response_headers)?,
                 // Traefik's expressions are written for names with capitals.
@@ -100,14 +135,19 @@ impl Step {
                     .map(|r| Regex::new(&format!("(?i){r}")))
                     .transpose()?,
             }),
-            Middleware::IpAllowList { ranges, depth } => Step::AllowList { ranges, depth },
+            Middleware::IpAllowList { ranges, client, status } => {
+                Step::AllowList { ranges, client, status: status.try_into()? }
+            }
             Middleware::RedirectScheme { scheme, port, permanent } => {
                 Step::Rewrite(Rewrite::Scheme { scheme, port, permanent })
             }
             Middleware::RedirectRegex { regex, replacement, permanent } => {
                 Step::Rewrite(Rewrite::Url { regex: Regex::new(&regex)?, replacement, permanent })
             }
-            Middleware::StripPrefix(prefixes) => Step::Rewrite(Rewrite::Strip(prefixes)),
+            Middleware::StripPrefix(prefixes) => {
+                let decoded = prefixes.iter().map(|prefix| urls::decoded(prefix).into_owned());
+                Step::Rewrite(Rewrite::Strip(decoded.collect()))
+            }
             Middleware::StripPrefixRegex(all) => {
                 let all = all.iter().map(|regex| Regex::new(regex));
                 Step::Rewrite(Rewrite::StripMatching(all.collect::<Result<_, _>>()?))
@@ -116,16 +156,16 @@ impl Step {
             Middleware::ReplacePathRegex { regex, replacement } => {
                 Step::Rewrite(Rewrite::Path { regex: Regex::new(&regex)?, replacement })
             }
-            Middleware::Compress { min_bytes, excluded } => {
-                Step::Compress(Compress { min_bytes, excluded })
+            Middleware::Compress { min_bytes, excluded, included, codings } => {
+                Step::Compress(Compress { min_bytes, excluded, included, codings })
             }
             Middleware::Buffering { max_request, max_response } => {
                 Step::Buffering { max_request, max_response }
             }
             Middleware::Errors { statuses, pool, query } => Step::Errors { statuses, pool, query },
-            Middleware::RateLimit { average, period_ms, burst } => {
+            Middleware::RateLimit { average, period_ms, burst, by } => {
                 let limit = RateLimit::new(average, Duration::from_millis(period_ms), burst);
-                Step::RateLimit((average > 0).then(|| Mutex::new(limit)))
+                Step::RateLimit((average > 0).then(|| Mutex::new(limit)), by)
             }
             Middleware::Retry { attempts, interval_ms } => {
                 Step::Retry(Retry { attempts, pause: Duration::from_millis(interval_ms) })
@@ -137,6 +177,10 @@ impl Step {
 /// What a step does to the response.
 enum Later<'a> {
     Edit(&'a Edits),
+    /// With the origin that may read it.
+    Cors(&'a Cors, Option<HeaderValue>),
+    /// Values of `Set-Cookie`.
+    Cookies(Vec<HeaderValue>),
     Compress(&'a Compress, Coding),
     Limit(u64),
     /// With the request's URL and headers.
@@ -155,6 +199,7 @@ struct Passage<'a> {
     body: Body,
     sending: Sending<'a>,
     hides_client: bool,
+    pool: Option<Rc<Pool>>,
     later: Vec<Later<'a>>,
 }
 
@@ -167,7 +212,7 @@ pub(crate) async fn run<'a>(
     sending: Sending<'a>,
 ) -> Response<Body> {
     let mut passage =
-        Passage { client, head, body, sending, hides_client: false, later: Vec::new() };
+        Passage { client, head, body, sending, hides_client: false, pool, later: Vec::new() };
     let mut answer = None;
     for step in steps {
         answer = passage.pass(step).await;
@@ -175,10 +220,10 @@ pub(crate) async fn run<'a>(
             break;
         }
     }
-    let Passage { mut head, body, sending, hides_client, later, .. } = passage;
+    let Passage { mut head, body, sending, hides_client, pool, later, .. } = passage;
     let mut response = match (answer, pool) {
         (Some(answer), _) => answer,
-        (None, None) => plain(StatusCode::IM_A_TEAPOT),
+        (None, None) => empty(StatusCode::IM_A_TEAPOT),
         (None, Some(pool)) => {
             if !hides_client {
                 headers::add_client(&mut head.headers, &client.address_text);
@@ -189,6 +234,8 @@ pub(crate) async fn run<'a>(
     for step in later.into_iter().rev() {
         match step {
             Later::Edit(edits) => edit(response.headers_mut(), edits),
+            Later::Cors(cors, origin) => cors.mark(origin, response.headers_mut()),
+            Later::Cookies(cookies) => headers::set_cookies(response.headers_mut(), cookies),
             _ if matches!(response.body(), Body::Switched(..)) => {}
             Later::Compress(compress, coding) => {
                 compress.apply(client.worker, coding, &mut response).await
@@ -222,27 +269,43 @@ impl<'a> Passage<'a> {
             Some(plain(status))
         };
         match step {
-            Step::Headers { request, response, secure_response } => {
+            Step::Headers { request, response, secure_response, secure_signs } => {
                 let is_edited =
                     |name: &str| request.iter().any(|(n, _)| is_alike(n.as_str(), name));
                 headers::remove_where(&mut head.headers, is_edited);
                 edit(&mut head.headers, request);
                 self.hides_client |= request.iter().any(|(n, v)| n == headers::FOR && v.is_empty());
-                later.extend(client.is_tls.then_some(Later::Edit(secure_response)));
+                let is_secure = client.is_tls
+                    || secure_signs.iter().any(|(name, sign)| head.headers.get(name) == Some(sign));
+                later.extend(is_secure.then_some(Later::Edit(secure_response)));
                 later.push(Later::Edit(response));
             }
-            Step::BasicAuth(auth) => return auth.check(client.worker, &mut head.headers).await,
-            Step::ForwardAuth(auth) => return Box::pin(auth.check(client, head)).await,
-            Step::AllowList { ranges, depth } => {
-                let address = match depth.checked_sub(1) {
-                    None => Some(client.address),
-                    Some(place) => {
-                        let all: Vec<_> = headers::list(&head.headers, headers::FOR).collect();
-                        all.iter().rev().nth(place).and_then(|text| text.parse::<IpAddr>().ok())
-                    }
+            Step::Cors(cors) if cors::is_preflight(head) => return Some(cors.answer(head)),
+            Step::Cors(cors) => later.push(Later::Cors(cors, cors.allowed_origin(head))),
+            Step::AllowedHosts { hosts, headers: names } => {
+                let names = names.iter().cloned().chain([header::HOST]);
+                let host = names.map(|n| headers::text(&head.headers, n)).find(|h| !h.is_empty());
+                if !hosts.iter().any(|own| own.eq_ignore_ascii_case(host.unwrap_or_default())) {
+                    let refusal = plain(StatusCode::INTERNAL_SERVER_ERROR);
+                    return Some(refusal.map(|_| Body::Whole("Bad Host\n".into())));
+                }
+            }
+            Step::Weighted(weighted) => {
+                let Some((pool, cookie)) = weighted.choose(client.worker, &head.headers) else {
+                    return refused(Refusal::NoTask, StatusCode::SERVICE_UNAVAILABLE);
                 };
-                if !address.is_some_and(|a| ranges.iter().any(|r| r.contains(a.to_canonical()))) {
-                    return refused(Refusal::Address, StatusCode::FORBIDDEN);
+                self.pool = Some(pool);
+                later.extend(cookie.map(|cookie| Later::Cookies(vec![cookie])));
+            }
+            Step::BasicAuth(auth) => return auth.check(client.worker, &mut head.headers).await,
+            Step::ForwardAuth(auth) => match Box::pin(auth.check(client, head)).await {
+                Ok(cookies) => later.push(Later::Cookies(cookies)),
+                Err(refusal) => return Some(*refusal),
+            },
+            Step::AllowList { ranges, client: who, status } => {
+                let address = headers::client(&head.headers, who, client.address);
+                if !address.is_some_and(|address| ranges.iter().any(|r| r.contains(address))) {
+                    return refused(Refusal::Address, *status);
                 }
             }
             Step::Rewrite(rewrite) => match rewrite.apply(head, client.is_tls) {
@@ -265,9 +328,14 @@ impl<'a> Passage<'a> {
                 let request = Box::new((rewrite::url(head, client.is_tls), head.headers.clone()));
                 later.push(Later::ErrorPage { statuses, pool, query, request });
             }
-            Step::RateLimit(limit) => {
-                let verdict =
-                    limit.as_ref()?.lock().handle_request(client.address, client.worker.now());
+            Step::RateLimit(limit, by) => {
+                let key = match by {
+                    RateKey::Client(who) => {
+                        (headers::client(&head.headers, who, client.address), None)
+                    }
+                    RateKey::Header(name) => (None, head.headers.get(name)),
+                };
+                let verdict = limit.as_ref()?.lock().handle_request(key, client.worker.now());
                 match verdict {
                     Verdict::PassAfter(Duration::ZERO) => {}
                     Verdict::PassAfter(delay) => tokio::time::sleep(delay).await,

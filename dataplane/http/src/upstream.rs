@@ -61,8 +61,10 @@ pub(crate) async fn forward(
         if lease.peer.is_retired() {
             continue;
         }
-        let replaces_host = search.pool.plan.replaces_host && !sending.keeps_host;
-        let Some(request) = request(head, &body, &lease, replaces_host, &sending.upgrade) else {
+        let plan = &search.pool.plan;
+        let new_host =
+            (plan.replaces_host && !sending.keeps_host).then_some(plan.own_host.as_ref());
+        let Some(request) = request(head, &body, &lease, new_host, &sending.upgrade) else {
             return plain(StatusCode::BAD_REQUEST);
         };
         let (error, is_unsent) = match lease.send(request).await {
@@ -107,12 +109,13 @@ fn is_refused(error: &hyper::Error) -> bool {
     })
 }
 
-/// The request in the form of the lease's protocol.
+/// The request in the form of the lease's protocol. `new_host`: the client's `Host` is replaced, by
+/// this one or else by the server's address.
 fn request(
     head: &Parts,
     body: &Replay,
     lease: &Lease,
-    replaces_host: bool,
+    new_host: Option<Option<&HeaderValue>>,
     upgrade: &Option<HeaderValue>,
 ) -> Option<Request<Body>> {
     let (target, is_http2) = (&lease.peer.target, lease.is_http2());
@@ -121,7 +124,9 @@ fn request(
     *request.method_mut() = head.method.clone();
     *request.headers_mut() = head.headers.clone();
     let headers = request.headers_mut();
-    if replaces_host || headers.get(HOST).is_none_or(HeaderValue::is_empty) {
+    if let Some(Some(host)) = new_host {
+        headers.insert(HOST, host.clone());
+    } else if new_host.is_some() || headers.get(HOST).is_none_or(HeaderValue::is_empty) {
         headers.insert(HOST, target.to_string().try_into().ok()?);
     }
     let path = head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));

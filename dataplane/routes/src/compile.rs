@@ -45,7 +45,7 @@ pub fn compile(
         Source::of_service(service, is_admitted.then_some(settings.exposed_by_default))
     }));
     let directory = Directory::new(settings, services);
-    let definitions = Definitions::new(settings, &sources, &directory);
+    let definitions = Definitions::new(&sources, &directory);
     let mut builder = Builder::new(settings, &definitions, &directory);
     if let Err(cause) = &constraints {
         builder.note(builder::SETTINGS, format!("constraints: {cause}; no service counts"));

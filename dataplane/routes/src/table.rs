@@ -17,6 +17,8 @@ pub struct RouteTable {
     pub networks: BTreeMap<String, String>,
     /// The certificates that resolvers are to get.
     pub certificates: Vec<WantedCertificate>,
+    /// Whether a handshake for a name must be of TLS 1.3. Keys may be wildcards; `*` is all others.
+    pub needs_tls13: BTreeMap<String, bool>,
     /// Labels that were not understood, and conflicts.
     pub problems: Vec<Problem>,
 }
@@ -90,10 +92,14 @@ pub struct Pool {
     pub scheme: Scheme,
     /// Whether they get their own address as `Host`, and not the client's header.
     pub replaces_host: bool,
+    /// What they get then, if all are named by one URL. A task's address is not its service's name.
+    pub own_host: Option<String>,
     /// The cookie that keeps a client at its task.
     pub sticky: Option<Cookie>,
     /// The proxy's own check of each server.
     pub health_check: Option<HealthCheck>,
+    /// Whether their certificates go unchecked. `None`: as the settings say.
+    pub skips_verify: Option<bool>,
 }
 
 /// One server, or the tasks of a service.
@@ -153,6 +159,12 @@ pub struct HealthCheck {
     pub status: Option<u16>,
     /// Time between two requests.
     pub interval_ms: u64,
+    /// That time while the server fails, if it is another one.
+    pub failing_interval_ms: Option<u64>,
+    /// The method, if it is not GET.
+    pub method: Option<String>,
+    /// Further headers.
+    pub headers: Vec<(String, String)>,
     /// Time for an answer.
     pub timeout_ms: u64,
 }
@@ -169,6 +181,28 @@ pub enum Middleware {
         response: Vec<(String, String)>,
         /// Further ones of responses over TLS.
         secure_response: Vec<(String, String)>,
+        /// A request with one of these headers counts as one over TLS.
+        secure_signs: Vec<(String, String)>,
+    },
+    /// Answers preflight requests, and tells browsers which origins may read responses.
+    Cors {
+        /// The allowed origins, or `*`.
+        origins: Vec<String>,
+        /// Expressions for further ones.
+        origin_regexes: Vec<String>,
+        /// Headers of the answer to a preflight request.
+        preflight: Vec<(String, String)>,
+        /// Headers of all other responses.
+        response: Vec<(String, String)>,
+        /// Whether those name `Origin` in `Vary`.
+        varies: bool,
+    },
+    /// Refuses other hosts.
+    AllowedHosts {
+        /// The hosts, with their ports if requests name them.
+        hosts: Vec<String>,
+        /// The first of these headers that a request has takes the place of `Host`.
+        headers: Vec<String>,
     },
     /// Asks for a password.
     BasicAuth {
@@ -197,13 +231,21 @@ pub enum Middleware {
         response_headers: Vec<String>,
         /// An expression for the names of further ones.
         response_headers_regex: Option<String>,
+        /// Cookies of its approval that the client gets.
+        cookies: Vec<String>,
+        /// Whether it is asked with the request's method, and not with GET.
+        keeps_method: bool,
+        /// Whether a relative `Location` of its refusal stays so.
+        keeps_location: bool,
     },
     /// Admits only these clients.
     IpAllowList {
         /// Their subnets.
         ranges: Vec<IpNetwork>,
-        /// If not 0, the client is the entry of `X-Forwarded-For` at this place from the right.
-        depth: usize,
+        /// Who counts as the client.
+        client: ClientAddress,
+        /// The status for all others.
+        status: u16,
     },
     /// Redirects to another scheme.
     RedirectScheme {
@@ -242,6 +284,10 @@ pub enum Middleware {
         min_bytes: u64,
         /// Content types that stay as they are.
         excluded: Vec<String>,
+        /// If there are any, all other content types stay as they are.
+        included: Vec<String>,
+        /// `gzip` and `zstd`, or one or none of them. Of two that a client likes, the first is taken.
+        codings: Vec<String>,
     },
     /// Refuses larger bodies. 0 is no limit.
     Buffering {
@@ -267,6 +313,8 @@ pub enum Middleware {
         period_ms: u64,
         /// Requests at once.
         burst: u64,
+        /// Whose requests are counted together.
+        by: RateKey,
     },
     /// Tries other tasks while none has answered.
     Retry {
@@ -275,6 +323,36 @@ pub enum Middleware {
         /// The first pause, which doubles.
         interval_ms: u64,
     },
+    /// Shares requests among pools. The router's own has the servers of all, and gets no requests.
+    Weighted {
+        /// Keys in [`RouteTable::pools`], with weights above 0.
+        pools: Vec<(String, u32)>,
+        /// The cookie that keeps a client at its pool.
+        sticky: Option<Cookie>,
+    },
+}
+
+/// Which address counts as that of a request's client.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClientAddress {
+    /// The other end of its connection.
+    #[default]
+    Peer,
+    /// The entry of `X-Forwarded-For` that has so many others to its right.
+    Forwarded(usize),
+    /// The last entry of `X-Forwarded-For` that is in none of these subnets.
+    ForwardedExcept(Vec<IpNetwork>),
+}
+
+/// What the requests have in common that a rate limit counts together.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RateKey {
+    /// Their client.
+    Client(ClientAddress),
+    /// The value of this header.
+    Header(String),
 }
 
 /// A certificate that a resolver is to get.

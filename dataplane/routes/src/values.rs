@@ -122,6 +122,7 @@ const MAX_BCRYPT_COST: u8 = 17;
 
 /// A line of `htpasswd`. Errors quote no hash, nor what may be a password.
 pub(crate) fn user(text: &str) -> Result<(String, String), String> {
+    let text = text.trim_start_matches('\u{feff}');
     let (name, hash) = text.split_once(':').ok_or("an entry is not NAME:HASH")?;
     if name.is_empty() || name.contains(char::is_control) {
         return Err("an entry has no name, or a control character in it".to_owned());
@@ -156,5 +157,5 @@ pub(crate) fn user(text: &str) -> Result<(String, String), String> {
 
 /// The entries of a list with commas or line breaks between them, without empty ones.
 pub(crate) fn entries(text: &str) -> impl Iterator<Item = &str> {
-    text.split([',', '\n']).map(str::trim).filter(|entry| !entry.is_empty())
+    text.split([',', '\n', '\r']).map(str::trim).filter(|entry| !entry.is_empty())
 }

@@ -1,5 +1,7 @@
 //! The headers that a proxy removes and adds.
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Version, header::*, request::Parts};
+use shoal_routes::ClientAddress;
+use std::net::IpAddr;
 
 pub(crate) const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -207,6 +209,38 @@ pub(crate) fn add_client(headers: &mut HeaderMap, address: &HeaderValue) {
             let joined = all.join(&b", "[..]).try_into();
             entry.insert(joined.unwrap_or_else(|_| address.clone()));
         }
+    }
+}
+
+/// The address that counts as the client's. `None`: `X-Forwarded-For` has no such entry.
+pub(crate) fn client(headers: &HeaderMap, who: &ClientAddress, peer: IpAddr) -> Option<IpAddr> {
+    let from_right = || {
+        let all = list(headers, FOR).map(|text| Some(text.parse::<IpAddr>().ok()?.to_canonical()));
+        all.collect::<Vec<_>>().into_iter().rev()
+    };
+    match who {
+        ClientAddress::Peer => Some(peer.to_canonical()),
+        ClientAddress::Forwarded(others) => from_right().nth(*others)?,
+        ClientAddress::ForwardedExcept(proxies) => from_right()
+            .find(|entry| !entry.is_some_and(|a| proxies.iter().any(|own| own.contains(a))))?,
+    }
+}
+
+/// The name in a value of `Set-Cookie`.
+pub(crate) fn cookie_name(value: &HeaderValue) -> &[u8] {
+    value.as_bytes().split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii()
+}
+
+/// Adds values of `Set-Cookie` to a response, in place of its own for the same names.
+pub(crate) fn set_cookies(headers: &mut HeaderMap, cookies: Vec<HeaderValue>) {
+    if cookies.is_empty() {
+        return;
+    }
+    let stays = |own: &&HeaderValue| cookies.iter().all(|new| cookie_name(new) != cookie_name(own));
+    let kept: Vec<_> = headers.get_all(SET_COOKIE).iter().filter(stays).cloned().collect();
+    headers.remove(SET_COOKIE);
+    for cookie in kept.into_iter().chain(cookies) {
+        headers.append(SET_COOKIE, cookie);
     }
 }
 

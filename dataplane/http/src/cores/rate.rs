@@ -1,5 +1,10 @@
 //! A token bucket for each client, kept as the time at which it is full again.
-use std::{collections::HashMap, mem, net::IpAddr, time::Duration};
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher, Hash, RandomState},
+    mem,
+    time::Duration,
+};
 
 /// Clients that one limit remembers. Beyond it the half that was seen longest ago is forgotten.
 const MAX_CLIENTS: usize = 65_536;
@@ -17,8 +22,10 @@ pub(crate) struct RateLimit {
     distance: Duration,
     /// The time in which all tokens but one come back.
     credit: Duration,
-    recent: HashMap<IpAddr, Duration>,
-    earlier: HashMap<IpAddr, Duration>,
+    /// Clients are kept as hashes, since a header that names one may be long.
+    hasher: RandomState,
+    recent: HashMap<u64, Duration>,
+    earlier: HashMap<u64, Duration>,
 }
 
 impl RateLimit {
@@ -26,10 +33,17 @@ impl RateLimit {
         let distance = period.div_f64(average.max(1) as f64);
         let credit =
             distance.saturating_mul(burst.saturating_sub(1).try_into().unwrap_or(u32::MAX));
-        RateLimit { distance, credit, recent: HashMap::new(), earlier: HashMap::new() }
+        RateLimit {
+            distance,
+            credit,
+            hasher: RandomState::new(),
+            recent: HashMap::new(),
+            earlier: HashMap::new(),
+        }
     }
 
-    pub(crate) fn handle_request(&mut self, client: IpAddr, now: Duration) -> Verdict {
+    pub(crate) fn handle_request(&mut self, client: impl Hash, now: Duration) -> Verdict {
+        let client = self.hasher.hash_one(client);
         if self.recent.len() >= MAX_CLIENTS / 2 {
             self.earlier = mem::take(&mut self.recent);
         }
@@ -50,7 +64,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn client(number: u32) -> IpAddr {
+    fn client(number: u32) -> std::net::IpAddr {
         number.to_be_bytes().into()
     }
 

@@ -11,6 +11,7 @@ use shoal_routes::{Entries, Entry, KeyedChain};
 use std::{
     collections::{BTreeMap, HashMap},
     error::Error,
+    net::IpAddr,
     sync::Arc,
 };
 
@@ -20,31 +21,33 @@ pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 pub(super) type Unusable = Box<dyn Error + Send + Sync>;
 
 pub(crate) struct Certificates {
-    http: Arc<ServerConfig>,
+    /// The second one has only TLS 1.3.
+    http: [Arc<ServerConfig>; 2],
     challenges: HashMap<String, Arc<CertifiedKey>>,
     answers: HashMap<String, Bytes>,
 }
 
 impl Certificates {
-    pub(crate) fn for_http(&self) -> Arc<ServerConfig> {
-        self.http.clone()
+    pub(crate) fn for_http(&self, needs_tls13: bool) -> Arc<ServerConfig> {
+        self.http[usize::from(needs_tls13)].clone()
     }
 
     /// The proxy cannot know what the task speaks, so it agrees to the client's first protocol. But
     /// a task that serves the web without TLS seldom speaks HTTP/2.
     pub(crate) fn for_tcp<'a>(
         &self,
+        needs_tls13: bool,
         offered: Option<impl Iterator<Item = &'a [u8]>>,
     ) -> Arc<ServerConfig> {
         let offered = offered.into_iter().flatten().filter(|protocol| *protocol != ACME_PROTOCOL);
-        let mut config = ServerConfig::clone(&self.http);
+        let mut config = ServerConfig::clone(&self.http[usize::from(needs_tls13)]);
         config.alpn_protocols =
             offered.min_by_key(|p| *p == b"h2").map(Vec::from).into_iter().collect();
         Arc::new(config)
     }
 
     pub(crate) fn challenge(&self, name: &str) -> Option<Arc<ServerConfig>> {
-        let mut config = ServerConfig::clone(&self.http);
+        let mut config = ServerConfig::clone(&self.http[0]);
         config.cert_resolver = Arc::new(SingleCertAndKey::from(self.challenges.get(name)?.clone()));
         config.alpn_protocols = vec![ACME_PROTOCOL.into()];
         config.send_tls13_tickets = 0;
@@ -58,7 +61,8 @@ impl Certificates {
 
 #[derive(Debug)]
 struct ByName {
-    /// With their ranks. A wildcard's key begins with its dot.
+    /// With their ranks. A wildcard's key begins with its dot. That of all addresses is empty,
+    /// since a client that asks for an address sends no name.
     ranked: HashMap<String, (i64, Arc<CertifiedKey>)>,
     default: Arc<CertifiedKey>,
 }
@@ -111,6 +115,7 @@ impl Keyring {
                 Entry::Certificate { names, rank, pem } => {
                     let Some(key) = key(pem) else { continue };
                     for name in names.iter().map(|name| name.trim_start_matches('*')) {
+                        let name = if name.parse::<IpAddr>().is_ok() { "" } else { name };
                         if ranked.get(name).is_none_or(|(other, _)| other < rank) {
                             ranked.insert(name.to_owned(), (*rank, key.clone()));
                         }
@@ -125,17 +130,21 @@ impl Keyring {
                 Entry::Routes(_) => {}
             }
         }
-        let mut http = ServerConfig::builder_with_provider(self.provider.clone())
-            .with_safe_default_protocol_versions()
-            .expect("ring has ciphers for them")
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::new(ByName { ranked, default: self.default.clone() }));
-        http.alpn_protocols = vec![b"h2".into(), b"http/1.1".into(), b"http/1.0".into()];
-        // Clients keep their own sessions, so that the proxy needs neither memory nor a lock for them.
-        http.session_storage = Arc::new(NoServerSessionStorage {});
-        http.ticketer = self.tickets.clone();
-        http.send_tls13_tickets = 1;
-        Certificates { http: Arc::new(http), challenges, answers }
+        let by_name = Arc::new(ByName { ranked, default: self.default.clone() });
+        let http = [rustls::DEFAULT_VERSIONS, &[&rustls::version::TLS13]].map(|versions| {
+            let mut http = ServerConfig::builder_with_provider(self.provider.clone())
+                .with_protocol_versions(versions)
+                .expect("ring has ciphers for them")
+                .with_no_client_auth()
+                .with_cert_resolver(by_name.clone());
+            http.alpn_protocols = vec![b"h2".into(), b"http/1.1".into(), b"http/1.0".into()];
+            // Clients keep their own sessions, so that the proxy needs neither memory nor a lock for them.
+            http.session_storage = Arc::new(NoServerSessionStorage {});
+            http.ticketer = self.tickets.clone();
+            http.send_tls13_tickets = 1;
+            Arc::new(http)
+        });
+        Certificates { http, challenges, answers }
     }
 }
 

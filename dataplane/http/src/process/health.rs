@@ -6,7 +6,7 @@ use crate::{
     upstream::{Dialer, Sender, Target},
     worker::Shared,
 };
-use http::{Request, header};
+use http::{HeaderName, HeaderValue, Request, header};
 use shoal_routes::HealthCheck;
 use std::{
     collections::HashMap,
@@ -76,7 +76,8 @@ impl Check {
             self.health.store(health as u8, Relaxed);
             has_passed |= health == Health::Good;
             let is_starting = !has_passed && started.elapsed() < START;
-            let interval = Duration::from_millis(self.wanted.interval_ms);
+            let special = self.wanted.failing_interval_ms.filter(|_| health == Health::Failing);
+            let interval = Duration::from_millis(special.unwrap_or(self.wanted.interval_ms));
             sleep(if is_starting { OFTEN } else { interval.max(OFTEN) }).await;
         }
     }
@@ -84,7 +85,14 @@ impl Check {
     async fn ask(&self, dialer: &Dialer) -> Option<u16> {
         let host = self.wanted.host.clone().unwrap_or_else(|| self.target.to_string());
         let path = urls::as_url(&format!("/{}", self.wanted.path.trim_start_matches('/')));
-        let request = Request::builder().header(header::USER_AGENT, "shoal-health-check");
+        let mut request = Request::builder().method(self.wanted.method.as_deref().unwrap_or("GET"));
+        let headers = request.headers_mut()?;
+        headers.insert(header::USER_AGENT, HeaderValue::from_static("shoal-health-check"));
+        for (name, value) in &self.wanted.headers {
+            headers.insert(name.parse::<HeaderName>().ok()?, value.parse().ok()?);
+        }
+        // Traefik too takes it only from `hostname`.
+        headers.remove(header::HOST);
         let response = match dialer.http(&self.target, false).await.ok()? {
             Sender::Http1(mut sender) => {
                 let request = request.uri(path).header(header::HOST, host);

@@ -39,6 +39,16 @@ pub(crate) struct Routes {
     /// Those of all routers.
     pub(crate) names: HashSet<(String, String)>,
     pub(crate) has_access_log: bool,
+    needs_tls13: BTreeMap<String, bool>,
+}
+
+impl Routes {
+    /// Whether a handshake for this name must be of TLS 1.3.
+    pub(crate) fn needs_tls13(&self, name: &str) -> bool {
+        let all = &self.needs_tls13;
+        let wildcard = || all.get(&format!("*{}", &name[name.find('.')?..]));
+        !all.is_empty() && all.get(name).or_else(wildcard).or_else(|| all.get("*")) == Some(&true)
+    }
 }
 
 pub(crate) struct EntryPoint {
@@ -63,6 +73,7 @@ pub(crate) struct PoolPlan {
     pub(crate) is_changing: bool,
     pub(crate) scheme: Scheme,
     pub(crate) replaces_host: bool,
+    pub(crate) own_host: Option<HeaderValue>,
     pub(crate) sticky: Option<Cookie>,
 }
 
@@ -175,7 +186,8 @@ impl Builder {
             earlier.filter_map(|m| Some((&m.target, m.check.as_ref()?))).collect();
         let members = hosts.into_iter().map(|(host, port)| {
             let cookie = pool.sticky.as_ref().map(|_| cookie(&host, port)).unwrap_or_default();
-            let skips_verification = settings.insecure_skip_verify && pool.scheme == Scheme::Https;
+            let skips_verification = pool.skips_verify.unwrap_or(settings.insecure_skip_verify)
+                && pool.scheme == Scheme::Https;
             let target = Target { host, port, scheme: pool.scheme, skips_verification };
             let target = old.targets.get(&target).cloned().unwrap_or_else(|| Arc::new(target));
             let check = pool.health_check.as_ref().map(|wanted| match checks.get(&target) {
@@ -190,6 +202,7 @@ impl Builder {
             is_changing,
             scheme: pool.scheme,
             replaces_host: pool.replaces_host,
+            own_host: pool.own_host.as_ref().and_then(|host| host.parse().ok()),
             sticky: pool.sticky.clone(),
         }
     }
@@ -254,5 +267,6 @@ fn routes(settings: &Settings, table: &RouteTable, steps: &mut Steps) -> Routes 
         tcp_routers: table.tcp_routers.clone(),
         pools,
         has_access_log: settings.access_log,
+        needs_tls13: table.needs_tls13.clone(),
     }
 }

@@ -1,7 +1,7 @@
 //! One request and its response: checks, the router, and what is counted and logged at the end.
 use super::{Client, progress::Progress};
 use crate::{
-    body::{Body, BodyError, Polled, plain},
+    body::{Body, BodyError, Polled, empty, plain},
     cores::headers::{self, Origin},
     meters::Refusal,
     process::access_log::Line,
@@ -82,7 +82,7 @@ pub(super) fn begin(
                         headers::add_client(&mut head.headers, &client.address_text);
                         upstream::forward(worker, pool, &head, body, &sending).await
                     }
-                    (None, None) => plain(StatusCode::IM_A_TEAPOT),
+                    (None, None) => empty(StatusCode::IM_A_TEAPOT),
                 }
             }
         };

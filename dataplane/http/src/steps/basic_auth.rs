@@ -65,6 +65,9 @@ impl BasicAuth {
                 worker.refuse(Refusal::Password);
                 let mut response = plain(StatusCode::UNAUTHORIZED)
                     .map(|_| Body::Whole("401 Unauthorized\n".into()));
+                response
+                    .headers_mut()
+                    .insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
                 response.headers_mut().insert(header::WWW_AUTHENTICATE, self.challenge.clone());
                 return Some(response);
             }

@@ -31,6 +31,8 @@ const ZSTD_WINDOW_LOG: u32 = 17;
 pub(crate) struct Compress {
     pub(super) min_bytes: u64,
     pub(super) excluded: Vec<String>,
+    pub(super) included: Vec<String>,
+    pub(super) codings: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -40,7 +42,7 @@ pub(super) enum Coding {
 }
 
 impl Compress {
-    /// The coding that the client likes best. Among equals it is gzip, as in Traefik.
+    /// The coding that the client likes best. Among equals it is the first of `codings`.
     pub(super) fn coding(&self, head: &Parts) -> Option<Coding> {
         if head.method == Method::HEAD || self.excludes(&head.headers) {
             return None;
@@ -48,12 +50,17 @@ impl Compress {
         let offers = headers::list(&head.headers, ACCEPT_ENCODING).filter_map(|entry| {
             let (name, weight) = entry.split_once(';').unwrap_or((entry, "q=1"));
             let weight = (weight.trim().strip_prefix("q=")?.parse::<f32>().ok()? * 1000.0) as u32;
+            let own = |place: usize| {
+                let is_zstd = self.codings.get(place)? == "zstd";
+                Some(if is_zstd { Coding::Zstd } else { Coding::Gzip })
+            };
             let (rank, coding) = match &*name.trim().to_ascii_lowercase() {
-                "gzip" => (3, Some(Coding::Gzip)),
-                "zstd" => (2, Some(Coding::Zstd)),
-                "*" => (1, Some(Coding::Gzip)),
                 "identity" => (0, None),
-                _ => return None,
+                "*" => (1, own(0)),
+                name => {
+                    let place = self.codings.iter().position(|coding| coding == name)?;
+                    (usize::MAX - place, own(place))
+                }
             };
             (weight > 0).then_some(((weight, rank), coding))
         });
@@ -61,8 +68,7 @@ impl Compress {
     }
 
     fn excludes(&self, headers: &HeaderMap) -> bool {
-        let kind =
-            headers::text(headers, CONTENT_TYPE).split(';').next().unwrap_or_default().trim();
+        let kind = media_type(headers);
         kind.starts_with("application/grpc")
             || kind == "text/event-stream"
             || self.excluded.iter().any(|excluded| excluded.eq_ignore_ascii_case(kind))
@@ -78,7 +84,9 @@ impl Compress {
         if !headers::list(all, VARY).any(|name| name.eq_ignore_ascii_case("accept-encoding")) {
             all.append(VARY, HeaderValue::from_static("Accept-Encoding"));
         }
+        let is_included = |kind: &String| kind.eq_ignore_ascii_case(media_type(all));
         if all.contains_key(CONTENT_ENCODING)
+            || !(self.included.is_empty() || self.included.iter().any(is_included))
             || all.contains_key(CONTENT_RANGE)
             || self.excludes(all)
         {
@@ -111,6 +119,10 @@ impl Compress {
             _place: worker.compressing.clone(),
         }));
     }
+}
+
+fn media_type(headers: &HeaderMap) -> &str {
+    headers::text(headers, CONTENT_TYPE).split(';').next().unwrap_or_default().trim()
 }
 
 enum Encoder {

@@ -8,7 +8,7 @@ use crate::{
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri,
-    header::{CONTENT_LENGTH, HOST, LOCATION},
+    header::{CONTENT_LENGTH, HOST, LOCATION, SET_COOKIE},
     request::Parts,
 };
 use http_body_util::{BodyExt, Limited};
@@ -30,15 +30,22 @@ pub(crate) struct ForwardAuth {
     pub(super) request_headers: Vec<HeaderName>,
     pub(super) response_headers: Vec<HeaderName>,
     pub(super) response_pattern: Option<Regex>,
+    pub(super) cookies: Vec<String>,
+    pub(super) keeps_method: bool,
+    pub(super) keeps_location: bool,
 }
 
 impl ForwardAuth {
-    /// Returns the refusal, if there is one.
-    pub(super) async fn check(&self, client: &Client, head: &mut Parts) -> Option<Response<Body>> {
+    /// Returns the cookies for the client, or the refusal.
+    pub(super) async fn check(
+        &self,
+        client: &Client,
+        head: &mut Parts,
+    ) -> Result<Vec<HeaderValue>, Box<Response<Body>>> {
         let answer = timeout(ANSWER, self.ask(client, head)).await.ok().flatten();
-        let Some(answer) = answer else { return Some(plain(StatusCode::INTERNAL_SERVER_ERROR)) };
+        let answer = answer.unwrap_or_else(|| plain(StatusCode::INTERNAL_SERVER_ERROR));
         if !answer.status().is_success() {
-            return Some(answer);
+            return Err(Box::new(answer));
         }
         let is_taken = |name: &str| {
             let matches = |pattern: &Regex| {
@@ -52,7 +59,10 @@ impl ForwardAuth {
         for (name, value) in answer.headers().iter().filter(|(name, _)| is_taken(name.as_str())) {
             head.headers.append(name, value.clone());
         }
-        None
+        let is_wanted = |cookie: &&HeaderValue| {
+            self.cookies.iter().any(|name| name.as_bytes() == headers::cookie_name(cookie))
+        };
+        Ok(answer.headers().get_all(SET_COOKIE).iter().filter(is_wanted).cloned().collect())
     }
 
     /// `None`: the server gave no answer.
@@ -61,6 +71,9 @@ impl ForwardAuth {
         let scheme = own_scheme(pool.plan.scheme == Scheme::Https);
         let (mut question, ()) = Request::get(self.path.clone()).body(()).ok()?.into_parts();
         question.headers = self.headers(client, head)?;
+        if self.keeps_method {
+            question.method = head.method.clone();
+        }
         let sending = Sending { keeps_host: true, ..Sending::default() };
         let mut answer =
             upstream::forward(client.worker, pool, &question, Body::EMPTY, &sending).await;
@@ -77,7 +90,7 @@ impl ForwardAuth {
         let directory = self.path.path().rsplit_once('/').map_or("", |(directory, _)| directory);
         let absolute = match location.find([':', '/', '?', '#']).map(|at| (at, &location[at..=at]))
         {
-            _ if location.is_empty() => return Some(answer),
+            _ if location.is_empty() || self.keeps_location => return Some(answer),
             Some((_, ":")) => return Some(answer),
             _ if location.starts_with("//") => format!("{scheme}:{location}"),
             Some((0, "/")) => format!("{scheme}://{host}{location}"),

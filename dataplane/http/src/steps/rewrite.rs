@@ -28,7 +28,7 @@ impl Rewrite {
         let path = head.uri.path();
         let stripped = |prefix: &str| {
             let rest = urls::without_prefix(path, prefix)?;
-            Some((rest.to_owned(), Some((headers::PREFIX, prefix.to_owned()))))
+            Some((rest.to_owned(), Some((headers::PREFIX, urls::as_url(prefix)))))
         };
         let change = match self {
             Rewrite::Scheme { scheme, port, permanent } => {

@@ -5,5 +5,6 @@ mod clients;
 mod fixture;
 mod life;
 mod middlewares;
+mod options;
 mod protocols;
 mod tasks;

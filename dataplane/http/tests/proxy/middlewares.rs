@@ -4,15 +4,15 @@ use hyper::body::Frame;
 use shoal_routes::{Middleware::*, *};
 use std::{io::Read, sync::atomic::Ordering::SeqCst};
 
-fn texts(all: &[&str]) -> Vec<String> {
+pub(crate) fn texts(all: &[&str]) -> Vec<String> {
     all.iter().map(|text| (*text).to_owned()).collect()
 }
 
-fn pairs(all: &[(&str, &str)]) -> Vec<(String, String)> {
+pub(crate) fn pairs(all: &[(&str, &str)]) -> Vec<(String, String)> {
     all.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-async fn with(middlewares: Vec<Middleware>) -> (Task, Fixture, Client) {
+pub(crate) async fn with(middlewares: Vec<Middleware>) -> (Task, Fixture, Client) {
     let task = Task::new().await;
     let mut f = Fixture::new(&[&task]).await;
     f.route("app", "app", middlewares).await;
@@ -26,6 +26,7 @@ async fn headers_are_edited_also_in_the_answers_of_later_middlewares() {
         request: pairs(&[("X-Debug", ""), ("X-Forwarded-Proto", "https"), ("X-Forwarded-For", "")]),
         response: pairs(&[("Task", ""), ("X-Shade", "blue")]),
         secure_response: pairs(&[("Strict-Transport-Security", "max-age=9")]),
+        secure_signs: pairs(&[("X-Secure", "yes")]),
     };
     let away = RedirectRegex {
         regex: "^http://([^/]+)/old/(.*)".into(),
@@ -42,6 +43,8 @@ async fn headers_are_edited_also_in_the_answers_of_later_middlewares() {
     );
     let secure = Client::two(f.at).await.ask("GET app/", &[]).await;
     assert_eq!(secure.header("strict-transport-security"), "max-age=9");
+    let signed = client.ask("GET app/", &[("x-secure", "yes")]).await;
+    assert_eq!(signed.header("strict-transport-security"), "max-age=9");
     let moved = client.ask("POST app/old/a?b", &[]).await;
     assert_eq!((moved.status, moved.header("x-shade")), (308, "blue"));
     assert_eq!(moved.header("location"), "https://app.test/new/a?b");
@@ -50,7 +53,11 @@ async fn headers_are_edited_also_in_the_answers_of_later_middlewares() {
 #[tokio::test]
 async fn only_a_trusted_client_says_which_scheme_and_address_it_serves() {
     let upward = RedirectScheme { scheme: "https".into(), port: None, permanent: false };
-    let near = IpAllowList { ranges: vec!["192.0.2.0/24".parse().unwrap()], depth: 1 };
+    let near = IpAllowList {
+        ranges: vec!["192.0.2.0/24".parse().unwrap()],
+        client: ClientAddress::Forwarded(0),
+        status: 403,
+    };
     let (_task, mut f, mut client) = with(vec![upward, near]).await;
     let said = [("x-forwarded-proto", "https"), ("x-forwarded-for", "10.0.0.1, 192.0.2.7")];
     let answer = client.ask("GET app/a", &said).await;
@@ -70,7 +77,7 @@ async fn only_a_trusted_client_says_which_scheme_and_address_it_serves() {
 #[tokio::test]
 async fn paths_are_changed_in_order_and_never_climb() {
     let (_task, _f, mut client) = with(vec![
-        StripPrefix(texts(&["/library", "/lib"])),
+        StripPrefix(texts(&["/library", "/lib", "/%C3%A9"])),
         StripPrefixRegex(texts(&["/v[0-9]+"])),
         ReplacePathRegex { regex: "^/old/(.*)".into(), replacement: "/new/${1}".into() },
         AddPrefix("/in".into()),
@@ -79,6 +86,7 @@ async fn paths_are_changed_in_order_and_never_climb() {
     for (path, seen, note) in [
         ("/library/a%20b?c", "/in/a%20b?c", "x-forwarded-prefix: /library"),
         ("/lib", "/in/", "x-forwarded-prefix: /lib"),
+        ("/%c3%a9/a", "/in/a", "x-forwarded-prefix: /%C3%A9"),
         ("/v12/a/v3", "/in/a/v3", "x-forwarded-prefix: /v12"),
         ("/a/v3", "/in/a/v3", "host: app.test"),
         ("/old/x", "/in/new/x", "x-replaced-path: /old/x"),
@@ -124,6 +132,9 @@ async fn another_server_decides_and_its_headers_replace_the_client_s() {
         request_headers: Vec::new(),
         response_headers: texts(&["X-Member", "X-Role"]),
         response_headers_regex: Some("^X-Club-".into()),
+        cookies: Vec::new(),
+        keeps_method: false,
+        keeps_location: false,
     };
     let (task, mut f, mut client) = with(vec![auth]).await;
     assert_eq!(client.ask("GET app/", &[]).await.status, 500, "no such server");
@@ -158,8 +169,13 @@ async fn another_server_decides_and_its_headers_replace_the_client_s() {
 
 #[tokio::test]
 async fn long_responses_are_compressed_and_a_stream_is_not_held_back() {
-    let (_task, _f, mut client) =
-        with(vec![Compress { min_bytes: 1024, excluded: texts(&["image/png"]) }]).await;
+    let (_task, _f, mut client) = with(vec![Compress {
+        min_bytes: 1024,
+        excluded: texts(&["image/png"]),
+        included: Vec::new(),
+        codings: texts(&["gzip", "zstd"]),
+    }])
+    .await;
     let zipped = client.ask("GET app/long", &[("accept-encoding", "br, zstd, gzip")]).await;
     assert_eq!(
         (zipped.header("content-encoding"), zipped.header("vary")),
@@ -229,7 +245,12 @@ async fn errors_get_the_page_of_another_service_and_keep_their_status() {
 
 #[tokio::test]
 async fn a_rate_limit_holds_over_all_workers_and_changes_of_other_routes() {
-    let limit = RateLimit { average: 1, period_ms: 600_000, burst: 2 };
+    let limit = RateLimit {
+        average: 1,
+        period_ms: 600_000,
+        burst: 2,
+        by: RateKey::Client(ClientAddress::Peer),
+    };
     let (_task, mut f, mut client) = with(vec![limit.clone()]).await;
     let mut other = Client::two(f.at).await;
     assert_eq!(client.ask("GET app/", &[]).await.status, 200);

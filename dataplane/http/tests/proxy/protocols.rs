@@ -134,7 +134,16 @@ async fn the_certificate_is_that_of_the_highest_rank_and_challenges_come_before_
         .zip(0..)
         .map(|(e, n)| (format!("{n}"), Arc::new(e)))
         .collect();
-    f.route("app", "app", vec![Middleware::IpAllowList { ranges: Vec::new(), depth: 0 }]).await;
+    f.route(
+        "app",
+        "app",
+        vec![Middleware::IpAllowList {
+            ranges: Vec::new(),
+            client: ClientAddress::Peer,
+            status: 403,
+        }],
+    )
+    .await;
     for (name, pem) in [("APP.test", &exact), ("b.test", &wild), ("low.test", &wild)] {
         assert!(shows(&tls(tcp(f.at).await, name, "h2").await, pem), "{name}");
     }

@@ -1,5 +1,6 @@
 //! Looks up what routers name, and puts them into the table.
 mod tcp;
+mod weighted;
 
 use super::{
     certificates,
@@ -222,7 +223,8 @@ impl<'a> Builder<'a> {
                 tls,
                 ..Router::default()
             };
-            router.closed = self.open_http(source.origin, wish, first, extras, &mut router).err();
+            router.closed =
+                self.open_http(source.origin, wish, hosts, first, extras, &mut router).err();
             if let Some(cause) = &router.closed {
                 self.note(source.origin, format!("{cause}; the router {} is closed", wish.name));
             }
@@ -239,6 +241,7 @@ impl<'a> Builder<'a> {
         &mut self,
         origin: &str,
         wish: &Wish,
+        hosts: &[String],
         first: &[String],
         extras: &Extras<'_>,
         router: &mut Router,
@@ -247,13 +250,13 @@ impl<'a> Builder<'a> {
         let (all, mut steps) = (self.definitions, Steps::default());
         let at = |key: &'static str| move |cause: String| wish.at(key, &cause);
         if router.tls {
-            let options = wish.tls.as_ref().and_then(|tls| tls.options.as_deref());
-            all.check_tls(origin, options).map_err(at("tls.options"))?;
+            self.obey_tls_options(origin, wish, hosts)?;
         }
         let first: Vec<String> = first.iter().map(|name| without_provider(name).into()).collect();
         (all.unfold(SETTINGS, &first, &mut steps))
             .map_err(|cause| format!("the middlewares of its entry point: {cause}"))?;
         all.unfold(origin, &wish.middlewares, &mut steps).map_err(at("middlewares"))?;
+        let joined;
         let pool = match (extras.pool, wish.pool.as_str()) {
             (Some(pool), name) => Some((name, pool)),
             (None, NO_POOL) => None,
@@ -263,11 +266,35 @@ impl<'a> Builder<'a> {
                 );
                 return Err(wish.at("service", &cause));
             }
+            (None, name) if all.weighted.has(name) && !all.pools.has(name) => {
+                joined = weighted::unfold(all, origin, name, &mut steps).map_err(at("service"))?;
+                Some((name, &joined))
+            }
             (None, name) => Some(all.pools.get(origin, name).map_err(at("service"))?),
         };
         router.pool = pool.map(|(name, _)| name.to_owned());
         router.middlewares = [steps.steps, extras.steps.clone()].concat();
         steps.pools.into_iter().chain(pool).for_each(|(name, pool)| self.keep(name, pool));
+        Ok(())
+    }
+
+    /// Of two routers for one name, that with the higher demand decides.
+    fn obey_tls_options(
+        &mut self,
+        origin: &str,
+        wish: &Wish,
+        hosts: &[String],
+    ) -> Result<(), String> {
+        let options = wish.tls.as_ref().and_then(|tls| tls.options.as_deref());
+        let needs = self.definitions.needs_tls13(origin, options);
+        let needs = needs.map_err(|cause| wish.at("tls.options", &cause))?;
+        if needs && hosts.is_empty() && self.definitions.needs_tls13(origin, None) != Ok(true) {
+            let what = "its rule names no host, so the default options hold, as in Traefik";
+            self.note(origin, wish.at("tls.options", what));
+        }
+        for host in hosts {
+            *self.table.needs_tls13.entry(host.clone()).or_default() |= needs;
+        }
         Ok(())
     }
 
@@ -337,6 +364,12 @@ impl<'a> Builder<'a> {
         }
         self.confine_closed_tcp();
         let mut table = self.table;
+        if self.definitions.tls_options.is_strict_by_default() {
+            table.needs_tls13.insert("*".to_owned(), true);
+        }
+        if !table.needs_tls13.values().any(|needs| *needs) {
+            table.needs_tls13.clear();
+        }
         table.routers.sort_by_key(|router| Reverse(router.priority));
         table.tcp_routers.sort_by_key(|router| Reverse(router.priority));
         table.certificates = certificates::needed(self.settings, &table.certificates);

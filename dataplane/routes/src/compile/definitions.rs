@@ -1,12 +1,12 @@
 //! What routers name: the middlewares, pools and options of all services and configs.
 use super::{
-    fields::Fields,
+    fields::{Fields, any},
     middlewares::{self, Definition},
-    pools,
+    pools::{self, Weighted},
     services::Directory,
     source::{Kind, Source},
 };
-use crate::{Middleware, Pool, Problem, Scheme, Settings};
+use crate::{Middleware, Pool, Problem};
 use ipnetwork::IpNetwork;
 use std::{
     cell::Cell,
@@ -22,13 +22,17 @@ pub(super) struct Definitions<'a> {
     pub tcp_middlewares: Named<'a, Vec<IpNetwork>>,
     pub pools: Named<'a, Pool>,
     pub tcp_pools: Named<'a, Pool>,
-    pub tls_options: Named<'a, ()>,
+    pub weighted: Named<'a, Weighted>,
+    /// Whether they ask for TLS 1.3.
+    pub tls_options: Named<'a, bool>,
 }
 
 /// The definitions of one kind.
 pub(super) struct Named<'a, T> {
     /// What users call the kind.
     noun: &'static str,
+    /// Which sections of its kind are its own.
+    takes: fn(&Fields) -> bool,
     winners: BTreeMap<String, Winner<'a, T>>,
     /// By origin and name: why a younger service's own definition does not count.
     losers: BTreeMap<(&'a str, String), String>,
@@ -50,35 +54,32 @@ pub(super) struct Steps<'a> {
 
 impl<'a> Definitions<'a> {
     /// Reads the sources, of which the first is the oldest.
-    pub(super) fn new(settings: &Settings, sources: &[Source<'a>], all: &Directory<'_>) -> Self {
-        let skips_verify = settings.insecure_skip_verify;
+    pub(super) fn new(sources: &[Source<'a>], all: &Directory<'_>) -> Self {
         let mut transports = Named::new("transport");
         transports.read(sources, Kind::Transport, is_equal, |fields, _| {
             let skips = fields.flag("insecureskipverify");
+            fields.pass("maxidleconnsperhost");
             fields.finish().map(|()| skips)
         });
         let mut own = Self {
             middlewares: Named::new("middleware"),
             tcp_middlewares: Named::new("TCP middleware"),
-            pools: Named::new("service"),
+            pools: Named { takes: |fields| !Weighted::is_meant(fields), ..Named::new("service") },
+            weighted: Named { takes: Weighted::is_meant, ..Named::new("service") },
             tcp_pools: Named::new("TCP service"),
             tls_options: Named::new("TLS option"),
         };
         own.middlewares.read(sources, Kind::Middleware, is_equal, |fields, source| {
-            middlewares::http(fields, source, all, skips_verify)
+            middlewares::http(fields, source, all)
         });
         own.tcp_middlewares
             .read(sources, Kind::TcpMiddleware, is_equal, |f, _| middlewares::tcp(f));
         own.pools.read(sources, Kind::Pool, merge, |fields, source| {
-            pools::http(fields, source, all, |name, scheme| {
-                let (_, skips) = transports.get(source.origin, &source.qualified(name))?;
-                let is_obeyed = scheme != Scheme::Https || *skips == skips_verify;
-                is_obeyed.then_some(()).ok_or_else(|| {
-                    "certificates go unchecked for all servers or none, by the proxy's settings"
-                        .into()
-                })
+            pools::http(fields, source, all, |name| {
+                Ok(*transports.get(source.origin, &source.qualified(name))?.1)
             })
         });
+        own.weighted.read(sources, Kind::Pool, is_equal, Weighted::read);
         own.tcp_pools.read(sources, Kind::TcpPool, merge, |f, source| pools::tcp(f, source, all));
         own.tls_options.read(sources, Kind::TlsOptions, is_equal, |fields, _| tls_options(fields));
         own
@@ -113,7 +114,7 @@ impl<'a> Definitions<'a> {
             };
             for step in steps {
                 if let Middleware::Errors { pool, .. } = step {
-                    into.pools.push(self.pools.get(origin, pool)?);
+                    into.pools.push(self.plain_pool(origin, pool)?);
                 }
                 into.steps.push((name.clone(), step.clone()));
             }
@@ -121,12 +122,20 @@ impl<'a> Definitions<'a> {
         Ok(())
     }
 
-    /// Checks the TLS options of a router. Those called `default` hold for all that name none.
-    pub(super) fn check_tls(&self, origin: &str, options: Option<&str>) -> Result<(), String> {
+    /// A pool that is not a weighted one.
+    pub(super) fn plain_pool(&self, origin: &str, name: &str) -> Result<(&str, &Pool), String> {
+        if self.weighted.has(name) && !self.pools.has(name) {
+            return Err(format!("only a router can name the weighted service {name}"));
+        }
+        self.pools.get(origin, name)
+    }
+
+    /// Whether a router's options ask for TLS 1.3. Those called `default` hold if it names none.
+    pub(super) fn needs_tls13(&self, origin: &str, options: Option<&str>) -> Result<bool, String> {
         match options.filter(|name| !["default", "default@file"].contains(name)) {
-            Some(name) => self.tls_options.get(origin, name).map(drop),
-            None if !self.tls_options.winners.contains_key("default@file") => Ok(()),
-            None => self.tls_options.get(origin, "default@file").map(drop),
+            Some(name) => self.tls_options.get(origin, name).map(|(_, needs)| *needs),
+            None if !self.tls_options.has("default@file") => Ok(false),
+            None => self.tls_options.get(origin, "default@file").map(|(_, needs)| *needs),
         }
     }
 
@@ -134,20 +143,28 @@ impl<'a> Definitions<'a> {
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
         (self.middlewares.problems().chain(self.tcp_middlewares.problems()))
             .chain(self.pools.problems().chain(self.tcp_pools.problems()))
-            .chain(self.tls_options.problems())
+            .chain(self.weighted.problems().chain(self.tls_options.problems()))
     }
 }
 
-/// Allows the options that the proxy's own meet: TLS 1.2 or 1.3, with safe ciphers and curves.
-fn tls_options(fields: &Fields) -> Result<(), String> {
-    let versions = ["versiontls10", "versiontls11", "versiontls12"];
+/// Allows the options that the proxy can meet with its safe ciphers and curves. Returns whether
+/// they ask for TLS 1.3.
+fn tls_options(fields: &Fields) -> Result<bool, String> {
+    let versions = ["versiontls10", "versiontls11", "versiontls12", "versiontls13"];
     fields.allow("minversion", |version| versions.contains(&version));
     fields.allow("maxversion", |version| version == "versiontls13");
     fields.allow("clientauth.clientauthtype", |kind| kind == "noclientcert");
     for key in ["ciphersuites", "curvepreferences", "preferserverciphersuites", "snistrict"] {
         fields.pass(key);
     }
-    fields.finish()
+    fields.allow_off(&["disablesessiontickets"]);
+    let protocols = fields.list("alpnprotocols", any);
+    let has = |wanted: &str| protocols.is_empty() || protocols.iter().any(|own| own == wanted);
+    if !has("h2") || !has("http/1.1") {
+        fields.refuse("alpnprotocols", "the proxy always offers h2 and http/1.1");
+    }
+    let needs_tls13 = fields.text("minversion").is_some_and(|version| version.ends_with("13"));
+    fields.finish().map(|()| needs_tls13)
 }
 
 fn is_equal<T: PartialEq>(older: &mut T, younger: T) -> bool {
@@ -156,18 +173,32 @@ fn is_equal<T: PartialEq>(older: &mut T, younger: T) -> bool {
 
 /// Pools that differ only in their servers become one.
 fn merge(older: &mut Pool, younger: Pool) -> bool {
-    let Pool { servers, scheme, replaces_host, sticky, health_check } = younger;
+    let Pool { servers, scheme, replaces_host, own_host, sticky, health_check, skips_verify } =
+        younger;
     let is_alike = (scheme, replaces_host) == (older.scheme, older.replaces_host)
+        && skips_verify == older.skips_verify
         && (&sticky, &health_check) == (&older.sticky, &older.health_check);
     if is_alike {
         older.servers.extend(servers);
+        older.own_host.take_if(|host| Some(&*host) != own_host.as_ref());
     }
     is_alike
 }
 
+impl Named<'_, bool> {
+    /// Whether the TLS options called `default` ask for TLS 1.3.
+    pub(super) fn is_strict_by_default(&self) -> bool {
+        self.winners.get("default@file").is_some_and(|winner| winner.value == Ok(true))
+    }
+}
+
 impl<'a, T> Named<'a, T> {
     fn new(noun: &'static str) -> Self {
-        Self { noun, winners: BTreeMap::new(), losers: BTreeMap::new() }
+        Self { noun, takes: |_| true, winners: BTreeMap::new(), losers: BTreeMap::new() }
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.winners.contains_key(name)
     }
 
     fn read(
@@ -177,8 +208,9 @@ impl<'a, T> Named<'a, T> {
         merge: fn(&mut T, T) -> bool,
         read: impl Fn(&Fields, &Source<'a>) -> Result<T, String>,
     ) {
+        let takes = self.takes;
         for source in sources {
-            for fields in source.all(kind) {
+            for fields in source.all(kind).filter(|fields| takes(fields)) {
                 let (origin, value) = (source.origin, read(fields, source));
                 let mut older = match self.winners.entry(source.qualified(&fields.name)) {
                     Entry::Occupied(older) => older,

@@ -1,5 +1,8 @@
 //! The middleware `headers`, whose keys for security become plain headers.
-use super::fields::Fields;
+use super::{
+    fields::{Fields, any},
+    middlewares::{header_name, regex},
+};
 use crate::{Middleware, values};
 
 /// Keys whose value is that of a header of the response.
@@ -51,24 +54,57 @@ pub(super) fn read(fields: &Fields) -> Vec<Middleware> {
         let value = format!("max-age={seconds}{subdomains}{preload}");
         add("Strict-Transport-Security", value, !is_forced);
     }
-    // Traefik 3 passes over the first two, and the third only serves `allowedhosts`.
-    for name in ["sslhost", "sslforcehost", "hostsproxyheaders"] {
+    // Traefik 3 passes over these two.
+    for name in ["sslhost", "sslforcehost"] {
         fields.pass(&key(name));
     }
-    fields.allow(&key("sslproxyheaders.x-forwarded-proto"), |scheme| scheme == "https");
+    let secure_signs = custom(fields, "headers.sslproxyheaders");
+    let hosts = fields.list(&key("allowedhosts"), any);
+    let headers = fields.list(&key("hostsproxyheaders"), header_name);
+    let hosts = (!hosts.is_empty() && !is_development)
+        .then_some(Middleware::AllowedHosts { hosts, headers });
     let (is_temporary, redirects) = (flag("ssltemporaryredirect"), flag("sslredirect"));
     let redirection = (redirects && !is_development).then(|| Middleware::RedirectScheme {
         scheme: "https".to_owned(),
         port: None,
         permanent: !is_temporary,
     });
-    redirection
-        .into_iter()
-        .chain([Middleware::Headers { request, response, secure_response }])
-        .collect()
+    let edits = Middleware::Headers { request, response, secure_response, secure_signs };
+    [cors(fields), redirection, Some(edits), hosts].into_iter().flatten().collect()
 }
 
-fn custom(fields: &Fields, key: &str) -> Vec<(String, String)> {
+fn cors(fields: &Fields) -> Option<Middleware> {
+    let key = |name: &str| format!("headers.accesscontrol{name}");
+    let list = |name: &str| fields.list(&key(name), values::header_value);
+    // The second key is that of Traefik 2.0 and 2.1.
+    let origins = [list("alloworiginlist"), list("alloworigin")].concat();
+    let origin_regexes = fields.list(&key("alloworiginlistregex"), regex);
+    let header = |name: &str, value: String| {
+        (!value.is_empty()).then(|| (format!("Access-Control-{name}"), value))
+    };
+    let credentials = if fields.flag(&key("allowcredentials")) { "true" } else { "" };
+    let credentials = header("Allow-Credentials", credentials.to_owned());
+    let methods = header("Allow-Methods", list("allowmethods").join(","));
+    let headers = header("Allow-Headers", list("allowheaders").join(","));
+    let exposed = header("Expose-Headers", list("exposeheaders").join(","));
+    let seconds = fields.get(&key("maxage"), values::number::<i64>).unwrap_or(0);
+    let varies = fields.flag("headers.addvaryheader");
+    let is_on = [&credentials, &methods, &headers, &exposed].iter().any(|one| one.is_some())
+        || origins.len() + origin_regexes.len() > 0
+        || seconds != 0
+        || varies;
+    let preflight = [credentials.clone(), methods, headers, header("Max-Age", seconds.to_string())];
+    is_on.then(|| Middleware::Cors {
+        origins,
+        origin_regexes,
+        preflight: preflight.into_iter().flatten().collect(),
+        response: credentials.into_iter().chain(exposed).collect(),
+        varies,
+    })
+}
+
+/// The headers below a key.
+pub(super) fn custom(fields: &Fields, key: &str) -> Vec<(String, String)> {
     let header = |(name, key): (&str, String)| {
         let value = fields.get(&key, values::header_value).unwrap_or_default();
         match values::header_name(name) {

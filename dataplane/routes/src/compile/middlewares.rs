@@ -6,7 +6,7 @@ use super::{
     services::Directory,
     source::Source,
 };
-use crate::{Middleware, Pool, Scheme, patterns, values};
+use crate::{ClientAddress, Middleware, Pool, RateKey, patterns, values};
 use ipnetwork::IpNetwork;
 
 /// Traefik compresses no shorter responses, unless it is told to.
@@ -25,19 +25,18 @@ pub(super) enum Definition {
     Chain(Vec<String>),
 }
 
-/// A middleware for HTTP. `skips_verify` is the setting of that name.
+/// A middleware for HTTP.
 pub(super) fn http(
     fields: &Fields,
     source: &Source<'_>,
     all: &Directory<'_>,
-    skips_verify: bool,
 ) -> Result<Definition, String> {
     let definition = match kind(fields)? {
         "chain" => {
             Definition::Chain(fields.some("chain.middlewares", |name| Ok(source.qualified(name))))
         }
         "headers" => Definition::Steps(headers::read(fields)),
-        "forwardauth" => forward_auth(fields, source, all, skips_verify),
+        "forwardauth" => forward_auth(fields, source, all),
         kind => Definition::Steps(Vec::from_iter(step(kind, fields, source))),
     };
     fields.finish().map(|()| definition)
@@ -62,11 +61,11 @@ fn kind(fields: &Fields) -> Result<&str, String> {
     }
 }
 
-fn regex(text: &str) -> Result<String, String> {
+pub(super) fn regex(text: &str) -> Result<String, String> {
     patterns::compile(text).map(|regex| regex.as_str().to_owned())
 }
 
-fn header_name(text: &str) -> Result<String, String> {
+pub(super) fn header_name(text: &str) -> Result<String, String> {
     values::header_name(text).map(|_| text.to_owned())
 }
 
@@ -79,6 +78,62 @@ fn path(text: &str) -> Result<String, String> {
 fn statuses(text: &str) -> Result<(u16, u16), String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     Ok((values::status(first)?, values::status(last)?))
+}
+
+/// Reads the keys below an `ipstrategy`.
+fn client_address(fields: &Fields, key: &str) -> ClientAddress {
+    if !fields.is_on(key) {
+        return ClientAddress::Peer;
+    }
+    let depth = fields.get(&format!("{key}.depth"), values::number::<usize>);
+    let excluded = fields.list(&format!("{key}.excludedips"), values::subnet);
+    match depth.and_then(|depth| depth.checked_sub(1)) {
+        Some(others) => ClientAddress::Forwarded(others),
+        None if excluded.is_empty() => ClientAddress::Peer,
+        None => ClientAddress::ForwardedExcept(excluded),
+    }
+}
+
+fn rate_key(fields: &Fields) -> RateKey {
+    let key = |name: &str| format!("ratelimit.sourcecriterion.{name}");
+    let client = client_address(fields, &key("ipstrategy"));
+    let host = fields.flag(&key("requesthost")).then(|| "Host".to_owned());
+    match (fields.get(&key("requestheadername"), header_name), host, client) {
+        (None, None, client) => RateKey::Client(client),
+        (Some(name), None, ClientAddress::Peer) | (None, Some(name), ClientAddress::Peer) => {
+            RateKey::Header(name)
+        }
+        _ => {
+            fields.refuse("ratelimit.sourcecriterion", "it takes only one criterion");
+            RateKey::Client(ClientAddress::Peer)
+        }
+    }
+}
+
+fn compress(fields: &Fields) -> Middleware {
+    let key = |name: &str| format!("compress.{name}");
+    if !fields.is_on("compress") {
+        fields.refuse("compress", "any value but true leaves the middleware empty");
+    }
+    let min_bytes = fields.get(&key("minresponsebodybytes"), values::number).filter(|n| *n > 0);
+    let media_type =
+        |text: &str| any(&text.split(';').next().unwrap_or(text).trim().to_lowercase());
+    let mut codings = fields.list(&key("encodings"), |text| match text {
+        "gzip" | "zstd" | "br" => any(text),
+        _ => Err(format!("{text:?} is not gzip, zstd or br")),
+    });
+    if codings.is_empty() {
+        codings = vec!["gzip".to_owned(), "zstd".to_owned()];
+    }
+    codings.retain(|coding| coding != "br");
+    // A client that names no coding gets none, which it can always read.
+    fields.pass(&key("defaultencoding"));
+    Middleware::Compress {
+        min_bytes: min_bytes.unwrap_or(MIN_COMPRESSED_BYTES),
+        excluded: fields.list(&key("excludedcontenttypes"), media_type),
+        included: fields.list(&key("includedcontenttypes"), media_type),
+        codings,
+    }
 }
 
 /// `None` for a kind that is not known, whose keys are then not understood.
@@ -99,15 +154,15 @@ fn step(kind: &str, fields: &Fields, source: &Source<'_>) -> Option<Middleware> 
                 user_header: fields.get(&key("headerfield"), header_name),
             }
         }
-        "ipallowlist" | "ipwhitelist" => {
-            fields.allow(&key("rejectstatuscode"), |status| status == "403");
-            let has_strategy = fields.is_on(&key("ipstrategy"));
-            let depth = fields.get(&key("ipstrategy.depth"), values::number);
-            Middleware::IpAllowList {
-                ranges: fields.some(&key("sourcerange"), values::subnet),
-                depth: depth.filter(|_| has_strategy).unwrap_or(0),
-            }
-        }
+        "ipallowlist" | "ipwhitelist" => Middleware::IpAllowList {
+            ranges: fields.some(&key("sourcerange"), values::subnet),
+            client: client_address(fields, &key("ipstrategy")),
+            status: (fields.get(&key("rejectstatuscode"), |text| match values::status(text)? {
+                status @ 200.. => Ok(status),
+                _ => Err(format!("{text:?} is no final status")),
+            }))
+            .unwrap_or(403),
+        },
         "redirectscheme" => Middleware::RedirectScheme {
             scheme: fields.need(&key("scheme"), |text| {
                 let is_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric());
@@ -136,18 +191,7 @@ fn step(kind: &str, fields: &Fields, source: &Source<'_>) -> Option<Middleware> 
             regex: fields.need(&key("regex"), regex),
             replacement: replacement(),
         },
-        "compress" => {
-            if !fields.is_on(kind) {
-                fields.refuse(kind, "any value but true leaves the middleware empty");
-            }
-            let min_bytes = count("minresponsebodybytes").filter(|bytes| *bytes > 0);
-            let media_type = |text: &str| any(text.split(';').next().unwrap_or(text).trim());
-            let excluded = fields.list(&key("excludedcontenttypes"), media_type);
-            Middleware::Compress {
-                min_bytes: min_bytes.unwrap_or(MIN_COMPRESSED_BYTES),
-                excluded: excluded.iter().map(|text| text.to_ascii_lowercase()).collect(),
-            }
-        }
+        "compress" => compress(fields),
         "buffering" => {
             // The proxy keeps no body on a disk, and always tries again what it could not send.
             count("memrequestbodybytes");
@@ -164,13 +208,12 @@ fn step(kind: &str, fields: &Fields, source: &Source<'_>) -> Option<Middleware> 
             query: fields.get(&key("query"), values::target).unwrap_or_else(|| "/".to_owned()),
         },
         "ratelimit" => {
-            fields.allow(&key("sourcecriterion.ipstrategy.depth"), |depth| depth == "0");
-            fields.allow_off(&[&key("sourcecriterion.requesthost")]);
             let period = fields.get(&key("period"), values::duration).filter(|time| *time > 0);
             Middleware::RateLimit {
                 average: count("average").unwrap_or(0),
                 period_ms: period.unwrap_or(1000),
                 burst: count("burst").unwrap_or(1).max(1),
+                by: rate_key(fields),
             }
         }
         "retry" => Middleware::Retry {
@@ -184,24 +227,16 @@ fn step(kind: &str, fields: &Fields, source: &Source<'_>) -> Option<Middleware> 
     })
 }
 
-fn forward_auth(
-    fields: &Fields,
-    source: &Source<'_>,
-    all: &Directory<'_>,
-    skips_verify: bool,
-) -> Definition {
+fn forward_auth(fields: &Fields, source: &Source<'_>, all: &Directory<'_>) -> Definition {
     let key = |name: &str| format!("forwardauth.{name}");
     let url = fields.need(&key("address"), |text| Url::read(text, source, all).map(Some));
     let (scheme, servers, host, path) = url
         .map(|url| (url.scheme, vec![url.server], url.authority, url.target))
         .unwrap_or_default();
-    if fields.flag(&key("tls.insecureskipverify")) && scheme == Scheme::Https && !skips_verify {
-        let cause = "certificates go unchecked only for all servers, by the proxy's settings";
-        fields.refuse(&key("tls.insecureskipverify"), cause);
-    }
-    for name in ["forwardbody", "preserverequestmethod", "preservelocationheader"] {
-        fields.allow_off(&[&key(name)]);
-    }
+    let skips_verify = fields.get(&key("tls.insecureskipverify"), values::boolean);
+    fields.allow_off(&[&key("forwardbody")]);
+    // It only names the user in Traefik's access log.
+    fields.get(&key("headerfield"), header_name);
     // No body is forwarded, and the proxy has a bound of its own for the answer's.
     for name in ["maxbodysize", "maxresponsebodysize"] {
         fields.get(&key(name), values::number::<i64>);
@@ -214,6 +249,9 @@ fn forward_auth(
         request_headers: fields.list(&key("authrequestheaders"), header_name),
         response_headers: fields.list(&key("authresponseheaders"), header_name),
         response_headers_regex: fields.get(&key("authresponseheadersregex"), regex),
+        cookies: fields.list(&key("addauthcookiestoresponse"), any),
+        keeps_method: fields.flag(&key("preserverequestmethod")),
+        keeps_location: fields.flag(&key("preservelocationheader")),
     };
-    Definition::Asking(step, Box::new(Pool { servers, scheme, ..Pool::default() }))
+    Definition::Asking(step, Box::new(Pool { servers, scheme, skips_verify, ..Pool::default() }))
 }

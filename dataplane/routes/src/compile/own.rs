@@ -90,7 +90,11 @@ impl OwnLabels {
 
     /// Addresses come first, so that strangers cannot try passwords.
     pub(super) fn middlewares(&self, realm: &str) -> Vec<(String, Middleware)> {
-        let allow = Middleware::IpAllowList { ranges: self.allowed.clone(), depth: 0 };
+        let allow = Middleware::IpAllowList {
+            ranges: self.allowed.clone(),
+            client: Default::default(),
+            status: 403,
+        };
         let users = Middleware::BasicAuth {
             users: self.users.clone(),
             realm: realm.to_owned(),

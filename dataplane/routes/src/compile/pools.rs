@@ -1,7 +1,7 @@
 //! Traefik's services, which are called pools here.
-use super::{fields::Fields, services::Directory, source::Source};
+use super::{fields::Fields, headers, services::Directory, source::Source};
 use crate::{Cookie, HealthCheck, Pool, Scheme, Server, values};
-use http::{Uri, uri::Authority};
+use http::{Method, Uri, uri::Authority};
 
 /// Traefik's time between two health checks.
 const CHECK_INTERVAL_MS: u64 = 30_000;
@@ -63,13 +63,12 @@ fn own_tasks(fields: &Fields, source: &Source<'_>, all: &Directory<'_>) -> Optio
     all.tasks(service, port).inspect_err(|cause| fields.refuse("", cause)).ok()
 }
 
-/// A pool for HTTP. `check_transport` tells whether a named transport asks for nothing else than
-/// the proxy does with servers of a scheme.
+/// A pool for HTTP. `skips_verify` tells whether a named transport leaves certificates unchecked.
 pub(super) fn http(
     fields: &Fields,
     source: &Source<'_>,
     all: &Directory<'_>,
-    check_transport: impl Fn(&str, Scheme) -> Result<(), String>,
+    skips_verify: impl Fn(&str) -> Result<bool, String>,
 ) -> Result<Pool, String> {
     let mut pool = Pool::default();
     let mut items = fields.items("loadbalancer.servers");
@@ -87,6 +86,7 @@ pub(super) fn http(
             }
             pool.scheme = url.scheme;
             pool.servers.push(url.server);
+            pool.own_host = (items.len() == 1).then_some(url.authority);
         }
         fields.allow(&format!("{item}.weight"), |weight| weight == "1");
         fields.allow_off(&[&format!("{item}.preservepath")]);
@@ -95,9 +95,9 @@ pub(super) fn http(
         fields.lack("loadbalancer.servers");
     }
     pool.replaces_host = fields.get("loadbalancer.passhostheader", values::boolean) == Some(false);
-    pool.sticky = cookie(fields);
+    pool.sticky = cookie(fields, "loadbalancer");
     pool.health_check = health_check(fields, pool.scheme);
-    fields.get("loadbalancer.serverstransport", |name| check_transport(name, pool.scheme));
+    pool.skips_verify = fields.get("loadbalancer.serverstransport", skips_verify);
     // The proxy passes on at once what it has, and always chooses by latency and load.
     fields.pass("loadbalancer.responseforwarding.flushinterval");
     fields.allow("loadbalancer.strategy", |name| ["wrr", "p2c", "leasttime"].contains(&name));
@@ -129,9 +129,39 @@ pub(super) fn tcp(
     fields.finish().map(|()| Pool { servers, ..Pool::default() })
 }
 
-fn cookie(fields: &Fields) -> Option<Cookie> {
-    let key = |name: &str| format!("loadbalancer.sticky.cookie.{name}");
-    if !fields.is_on("loadbalancer.sticky") || !fields.is_on("loadbalancer.sticky.cookie") {
+/// A service that shares its requests among others.
+#[derive(PartialEq)]
+pub(super) struct Weighted {
+    /// Their names, which have not been looked up, and their weights.
+    pub members: Vec<(String, u32)>,
+    pub sticky: Option<Cookie>,
+}
+
+impl Weighted {
+    pub(super) fn is_meant(fields: &Fields) -> bool {
+        fields.groups().contains("weighted")
+    }
+
+    pub(super) fn read(fields: &Fields, source: &Source<'_>) -> Result<Self, String> {
+        let member = |item: &String| {
+            let name = fields.need(&format!("{item}.name"), |name| Ok(source.qualified(name)));
+            (name, fields.get(&format!("{item}.weight"), values::number).unwrap_or(1))
+        };
+        let members: Vec<_> = fields.items("weighted.services").iter().map(member).collect();
+        let members = Vec::from_iter(members.into_iter().filter(|(_, weight)| *weight > 0));
+        if members.is_empty() {
+            fields.refuse("weighted.services", "it needs a service with a weight above 0");
+        }
+        // A service without healthy servers is always passed over.
+        fields.is_on("weighted.healthcheck");
+        let sticky = cookie(fields, "weighted");
+        fields.finish().map(|()| Self { members, sticky })
+    }
+}
+
+fn cookie(fields: &Fields, kind: &str) -> Option<Cookie> {
+    let key = |name: &str| format!("{kind}.sticky.cookie.{name}");
+    if !fields.is_on(&format!("{kind}.sticky")) || !fields.is_on(&format!("{kind}.sticky.cookie")) {
         return None;
     }
     let attribute = |text: &str| {
@@ -172,7 +202,6 @@ fn health_check(fields: &Fields, scheme: Scheme) -> Option<HealthCheck> {
     let time = |name| fields.get(&key(name), values::duration).filter(|time| *time > 0);
     fields.allow(&key("scheme"), |text| values::scheme(text) == Ok(scheme));
     fields.allow(&key("mode"), |mode| mode == "http");
-    fields.allow(&key("method"), |method| method == "get");
     fields.flag(&key("followredirects"));
     Some(HealthCheck {
         path: fields.get(&key("path"), values::target).unwrap_or_else(|| "/".to_owned()),
@@ -183,6 +212,12 @@ fn health_check(fields: &Fields, scheme: Scheme) -> Option<HealthCheck> {
         }),
         status: fields.get(&key("status"), values::status),
         interval_ms: time("interval").unwrap_or(CHECK_INTERVAL_MS).max(MIN_CHECK_INTERVAL_MS),
+        failing_interval_ms: time("unhealthyinterval").map(|time| time.max(MIN_CHECK_INTERVAL_MS)),
+        method: fields.get(&key("method"), |text| match text.to_ascii_uppercase().parse() {
+            Ok(Method::CONNECT) | Err(_) => Err(format!("{text:?} is no method for a check")),
+            Ok(method) => Ok(method.to_string()),
+        }),
+        headers: headers::custom(fields, &key("headers")),
         timeout_ms: time("timeout").unwrap_or(CHECK_TIMEOUT_MS),
     })
 }

@@ -115,3 +115,54 @@ fn tls_options_that_ask_for_clients_certificates_close_their_routers() {
     );
     assert_problems(&table, &[("app", "in shared, tls.options.default.clientAuth.clientAuthType")]);
 }
+
+#[test]
+fn tls_1_3_is_needed_by_the_names_of_the_routers_that_ask_for_it() {
+    let labels = ".routers.a.rule=Host(`a`)
+        .routers.a.tls=true
+        .routers.b.rule=Host(`b`)
+        .routers.b.tls.options=other@file";
+    let needs = |default: u8, other: u8| {
+        let config = format!(
+            "tls.options.default.minVersion = 'VersionTLS{default}'
+            tls.options.other.minVersion = 'VersionTLS{other}'"
+        );
+        format!("{:?}", with(labels, Some(&config)).needs_tls13)
+    };
+    assert_eq!(needs(12, 12), "{}");
+    assert_eq!(needs(12, 13), r#"{"a": false, "b": true}"#);
+    assert_eq!(needs(13, 12), r#"{"*": true, "a": true, "b": false}"#);
+}
+
+#[test]
+fn a_weighted_service_leads_to_pools_that_keep_their_own_transports() {
+    let config = "http:
+      serversTransports: {blind: {insecureSkipVerify: true}}
+      services:
+        far: {loadBalancer: {servers: [{url: 'https://far.example'}], serversTransport: blind}}
+        mix: {weighted: {services: [{name: a@swarm, weight: 3}, {name: far}, {name: x, weight: 0}]}}
+        nest: {weighted: {services: [{name: mix}]}}";
+    let table = with(".routers.r.service=mix@file", Some(config));
+    assert_problems(&table, &[]);
+    assert_outcomes(&table, &[("http://app/", "mix@file > app:80 + outside far.example:443")]);
+    let pools = vec![("a".into(), 3), ("far@file".into(), 1)];
+    assert_eq!(table.routers[0].middlewares[0].1, Middleware::Weighted { pools, sticky: None });
+    assert_eq!(["a", "far@file"].map(|name| table.pools[name].skips_verify), [None, Some(true)]);
+    let nested = with(".routers.r.service=nest@file", Some(config));
+    assert_problems(&nested, &[("app", "only a router can name the weighted service mix@file")]);
+}
+
+#[test]
+fn a_url_gives_its_host_and_a_health_check_its_method_and_headers() {
+    let config = "http:
+      services:
+        far:
+          loadBalancer:
+            servers: [{url: 'http://app:81'}]
+            healthCheck: {method: head, headers: {X-Key: 7}, unhealthyInterval: 2s}";
+    let pool = &with(".routers.r.service=far@file", Some(config)).pools["far@file"];
+    let check = pool.health_check.clone().unwrap();
+    assert_eq!((pool.own_host.as_deref(), check.method.as_deref()), (Some("app:81"), Some("HEAD")));
+    assert_eq!(check.headers, [("X-Key".into(), "7".into())]);
+    assert_eq!(check.failing_interval_ms, Some(2000));
+}

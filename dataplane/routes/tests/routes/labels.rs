@@ -267,6 +267,8 @@ fn a_pool_has_its_scheme_cookie_and_health_check() {
                 attributes: "; Path=/; HttpOnly; SameSite=Lax".into()
             }),
             health_check: Some(check),
+            skips_verify: None,
+            own_host: None,
         }
     );
     let name = &table.pools["other"].sticky.as_ref().unwrap().name;

@@ -20,8 +20,10 @@ fn each_middleware_is_read_with_traefiks_defaults() {
         ("ruth", "{SHA}y9d312Fly0QUIX09fVAQgBZRSeQ="),
         USER.split_once(':').unwrap(),
     ];
-    let users =
-        format!("basicauth.users={}", hashes.map(|(n, hash)| format!("{n}:{hash}")).join(", "));
+    let users = format!(
+        "basicauth.users={}",
+        hashes.map(|(n, hash)| format!("{n}:{hash}")).join(", \r").replacen(",", "", 1)
+    );
     let ranges = vec!["10.0.0.0/8".parse().unwrap(), "::1/128".parse().unwrap()];
     for (keys, expected) in [
         (
@@ -35,7 +37,20 @@ fn each_middleware_is_read_with_traefiks_defaults() {
         ),
         (
             "ipWhiteList.sourceRange=10.0.0.0/8, ::1 | ipWhiteList.ipStrategy.depth=2",
-            IpAllowList { ranges, depth: 2 },
+            IpAllowList {
+                ranges: ranges.clone(),
+                client: ClientAddress::Forwarded(1),
+                status: 403,
+            },
+        ),
+        (
+            "ratelimit.sourceCriterion.ipStrategy.excludedIPs=10.0.0.0/8,::1",
+            RateLimit {
+                average: 0,
+                period_ms: 1000,
+                burst: 1,
+                by: RateKey::Client(ClientAddress::ForwardedExcept(ranges)),
+            },
         ),
         (
             "redirectscheme.scheme=https | redirectscheme.port=8443",
@@ -56,10 +71,23 @@ fn each_middleware_is_read_with_traefiks_defaults() {
             "replacepath.path=/$1",
             ReplacePathRegex { regex: "(?s)^.*$".into(), replacement: "/$$1".into() },
         ),
-        ("compress=true", Compress { min_bytes: 1024, excluded: vec![] }),
         (
-            "compress.excludedcontenttypes=Text/CSV",
-            Compress { min_bytes: 1024, excluded: vec!["text/csv".into()] },
+            "compress=true",
+            Compress {
+                min_bytes: 1024,
+                excluded: vec![],
+                included: vec![],
+                codings: vec!["gzip".into(), "zstd".into()],
+            },
+        ),
+        (
+            "compress.excludedcontenttypes=Text/CSV | compress.encodings=br,zstd",
+            Compress {
+                min_bytes: 1024,
+                excluded: vec!["text/csv".into()],
+                included: vec![],
+                codings: vec!["zstd".into()],
+            },
         ),
         (
             "buffering.maxRequestBodyBytes=5 | buffering.memRequestBodyBytes=2",
@@ -74,8 +102,13 @@ fn each_middleware_is_read_with_traefiks_defaults() {
             },
         ),
         (
-            "ratelimit.average=6 | ratelimit.period=1m",
-            RateLimit { average: 6, period_ms: 60_000, burst: 1 },
+            "ratelimit.average=6 | ratelimit.period=1m | ratelimit.sourcecriterion.requesthost=true",
+            RateLimit {
+                average: 6,
+                period_ms: 60_000,
+                burst: 1,
+                by: RateKey::Header("Host".into()),
+            },
         ),
         ("retry.attempts=4 | retry.initialinterval=100ms", Retry { attempts: 4, interval_ms: 100 }),
     ] {
@@ -99,11 +132,28 @@ fn the_keys_for_security_become_headers_below_the_custom_ones() {
         "stsPreload=true",
         "stsIncludeSubdomains=true",
         "SSLRedirect=true",
+        "sslProxyHeaders.X-Forwarded-Proto=https",
+        "accessControlAllowOriginList=https://a, https://b",
+        "accessControlAllowMethods=GET, PUT",
+        "accessControlAllowCredentials=true",
+        "allowedHosts=a",
+        "hostsProxyHeaders=X-Forwarded-Host",
     ];
     let table = with(&keys.map(|key| format!("headers.{key}")).join(" | "));
     assert_eq!(
         Vec::from_iter(table.routers[0].middlewares.iter().map(|(_, step)| step.clone())),
         [
+            Cors {
+                origins: vec!["https://a".into(), "https://b".into()],
+                origin_regexes: vec![],
+                preflight: pairs(&[
+                    ("Access-Control-Allow-Credentials", "true"),
+                    ("Access-Control-Allow-Methods", "GET,PUT"),
+                    ("Access-Control-Max-Age", "0")
+                ]),
+                response: pairs(&[("Access-Control-Allow-Credentials", "true")]),
+                varies: false,
+            },
             RedirectScheme { scheme: "https".into(), port: None, permanent: true },
             Headers {
                 request: pairs(&[("X-Debug", "")]),
@@ -116,7 +166,9 @@ fn the_keys_for_security_become_headers_below_the_custom_ones() {
                     "Strict-Transport-Security",
                     "max-age=60; includeSubDomains; preload"
                 )]),
+                secure_signs: pairs(&[("X-Forwarded-Proto", "https")]),
             },
+            AllowedHosts { hosts: vec!["a".into()], headers: vec!["X-Forwarded-Host".into()] },
         ]
     );
 }
@@ -131,14 +183,11 @@ fn a_middleware_that_cannot_be_obeyed_closes_its_router() {
         ("basicauth.user=plum", "basicauth.user is not understood"),
         ("basicauth.usersfile=/users", "reads no files"),
         ("ipallowlist.sourcerange=10.0.0.0/33", "no address or subnet"),
-        (
-            "ipallowlist.sourcerange=::1 | ipallowlist.ipstrategy.excludedips=::2",
-            "excludedips is not",
-        ),
+        ("ipallowlist.sourcerange=::1 | ipallowlist.ipstrategy.ipv6subnet=64", "ipv6subnet is not"),
         ("headers.customrequestheaders.A B=1", "no name of a header"),
         ("headers.customrequestheaders.A=\u{1}plum", "control character"),
         ("headers.customresponseheaders.Content-Length=1", "how long a body is"),
-        ("headers.allowedhosts=a", "allowedhosts is not understood"),
+        ("headers.accesscontrolalloworiginlistregex=(", "no regular expression"),
         ("forwardauth.address=auth:80", "no URL"),
         ("forwardauth.address=http://a:plum@auth/", "user's name"),
         ("forwardauth.address=http://auth:99999/", "no port"),

@@ -154,9 +154,27 @@ fn whole(text: &str) -> Parsed<Settings> {
     if !given.is_object() {
         return Err("it has no settings: begin with those of `shoal http inspect`".to_owned());
     }
-    let settings: Settings = serde_json::from_value(given.clone()).map_err(|e| e.to_string())?;
+    let settings: Settings = serde_json::from_value(given.clone()).map_err(|error| {
+        let cause = error.to_string();
+        match wrong_key(&given, &cause, &|whole| whole) {
+            Some(key) if !cause.starts_with("missing") => format!("{key}: {cause}"),
+            _ => cause,
+        }
+    })?;
     known_keys(&given, &json!(settings), "")?;
     Ok(settings)
+}
+
+/// The deepest key that gives an error all by itself. `wrap` puts a part back into its place.
+fn wrong_key(part: &Value, cause: &str, wrap: &dyn Fn(Value) -> Value) -> Option<String> {
+    part.as_object()?.iter().find_map(|(key, value)| {
+        let wrap = |value: Value| wrap(json!({ key: value }));
+        let error = serde_json::from_value::<Settings>(wrap(value.clone())).err()?;
+        (error.to_string() == cause).then(|| match wrong_key(value, cause, &wrap) {
+            Some(below) => format!("{key}.{below}"),
+            None => key.clone(),
+        })
+    })
 }
 
 fn known_keys(given: &Value, understood: &Value, path: &str) -> Parsed<()> {
@@ -244,6 +262,8 @@ mod tests {
         assert_eq!(whole(yaml).unwrap().entry_points["web"].port, 80);
         let error = whole(&yaml.replace("trusted", "trustd")).unwrap_err();
         assert!(error.starts_with("unknown key entry-points.web.trustd: "), "{error}");
+        let error = whole(&yaml.replace("80", "'80'")).unwrap_err();
+        assert!(error.starts_with("entry-points.web.port: invalid type"), "{error}");
         let nested = "resolvers: {a: {challenge: {cloudflare: {secret: s, url: u}}}}";
         assert!(whole(nested).unwrap_err().contains("resolvers.a.challenge.cloudflare.url"));
         assert!(whole("").is_err());

@@ -14,7 +14,8 @@ use hyper::{
 use serde::Serialize;
 use serde_json::{Value, json};
 use shoal_routes::{
-    Matcher, Middleware, Request, RouteTable, Server, Settings, clean_host, clean_path, explain,
+    ClientAddress, Matcher, Middleware, Request, RouteTable, Server, Settings, clean_host,
+    clean_path, explain,
 };
 use std::net::IpAddr;
 
@@ -121,8 +122,11 @@ fn route(settings: &Settings, table: &RouteTable, flags: &HttpTrace) -> Parsed<T
     for (name, middleware) in &router.middlewares {
         trace.middlewares.push(format!("{name} ({})", kind(middleware)));
         match middleware {
-            Middleware::IpAllowList { ranges, depth: 0 } if !admits(ranges, flags.client) => {
-                trace.refusal = Some(format!("403, since {name} does not list {}", flags.client));
+            Middleware::IpAllowList { ranges, client: ClientAddress::Peer, status }
+                if !admits(ranges, flags.client) =>
+            {
+                trace.refusal =
+                    Some(format!("{status}, since {name} does not list {}", flags.client));
                 return Ok(trace);
             }
             Middleware::RedirectScheme { scheme, .. } if scheme == "https" && !tls => {
@@ -222,8 +226,11 @@ mod tests {
             pool: Some("shop".into()),
             ..Router::default()
         };
-        let near =
-            Middleware::IpAllowList { ranges: vec!["10.0.0.0/8".parse().unwrap()], depth: 0 };
+        let near = Middleware::IpAllowList {
+            ranges: vec!["10.0.0.0/8".parse().unwrap()],
+            client: ClientAddress::Peer,
+            status: 403,
+        };
         let routers = vec![
             Router { closed: Some("no lock".into()), ..router("beta", "Header(`X-B`, `1`)", 2) },
             Router { middlewares: vec![("near".into(), near)], ..router("api", "Path(`/api`)", 1) },

@@ -24,7 +24,7 @@ impl<'a> Builder<'a> {
             }
             None => {}
         }
-        if let Err(cause) = self.open_tcp(source.origin, wish, &mut router) {
+        if let Err(cause) = self.open_tcp(source.origin, wish, hosts, &mut router) {
             self.note(source.origin, format!("{cause}; the TCP router {} is closed", wish.name));
         }
         let own = claimant(source, wish, self.table.tcp_routers.len());
@@ -37,13 +37,14 @@ impl<'a> Builder<'a> {
         &mut self,
         origin: &str,
         wish: &Wish,
+        hosts: &[String],
         router: &mut TcpRouter,
     ) -> Result<(), String> {
         wish.closed.clone().map_or(Ok(()), Err)?;
         let all = self.definitions;
         let at = |key: &'static str| move |cause: String| wish.at(key, &cause);
-        if let Some(tls) = wish.tls.as_ref().filter(|tls| !tls.passes_through) {
-            all.check_tls(origin, tls.options.as_deref()).map_err(at("tls.options"))?;
+        if router.tls == TcpTls::Terminate {
+            self.obey_tls_options(origin, wish, hosts)?;
         }
         for name in &wish.middlewares {
             let (_, ranges) = all.tcp_middlewares.get(origin, name).map_err(at("middlewares"))?;

@@ -181,6 +181,9 @@ impl Reading<'_> {
         };
         // Traefik creates an empty file at its start.
         let text = Some(text.trim_start_matches('\u{feff}').trim()).filter(|text| !text.is_empty());
+        if text.is_none() && acme.is_some() {
+            return Err("the given file is empty".to_owned());
+        }
         let mut stores: BTreeMap<String, Option<Store>> =
             serde_json::from_str(text.unwrap_or("{}")).map_err(|e| {
                 format!("{storage} is not as Traefik 2 and 3 write it (line {})", e.line())

@@ -37,6 +37,13 @@ fn planned(service: &Value, given: &[(&str, &str)]) -> Result<Plan, String> {
 }
 
 #[test]
+fn an_empty_file_of_certificates_that_the_user_gives_stops_the_import() {
+    let service = service(&format!("{BASE} --certificatesresolvers.le.acme.tlschallenge"), &[]);
+    let stops = plan(&service, &mut Files::default(), Some(b"\n")).unwrap().stops;
+    assert!(stops.iter().any(|stop| stop.contains("the given file is empty")), "{stops:?}");
+}
+
+#[test]
 fn flags_variables_yaml_and_toml_give_the_same_settings() {
     let flags = "--providers.docker.swarmMode=true --providers.docker.exposedByDefault=false \
         --providers.docker.network public --entryPoints.web.address=:80 --log.level DEBUG \

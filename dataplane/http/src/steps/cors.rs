@@ -1,0 +1,57 @@
+//! Which other sites' pages may read responses (the Fetch standard, 3.3).
+use super::{Edits, edit};
+use crate::{
+    body::{Body, empty},
+    cores::headers,
+};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header::*, request::Parts};
+use regex::Regex;
+
+pub(crate) struct Cors {
+    pub(super) origins: Vec<String>,
+    pub(super) patterns: Vec<Regex>,
+    pub(super) preflight: Edits,
+    pub(super) response: Edits,
+    pub(super) varies: bool,
+}
+
+pub(super) fn is_preflight(head: &Parts) -> bool {
+    let has = |name| !headers::text(&head.headers, name).is_empty();
+    head.method == Method::OPTIONS && has(ORIGIN) && has(ACCESS_CONTROL_REQUEST_METHOD)
+}
+
+impl Cors {
+    /// The value of `Access-Control-Allow-Origin` for a request.
+    pub(super) fn allowed_origin(&self, head: &Parts) -> Option<HeaderValue> {
+        let origin = headers::text(&head.headers, ORIGIN);
+        match self.origins.iter().find(|own| *own == "*" || *own == origin) {
+            Some(own) => own.parse().ok(),
+            None if !self.patterns.iter().any(|pattern| pattern.is_match(origin)) => None,
+            None => head.headers.get(ORIGIN).cloned(),
+        }
+    }
+
+    /// Answers a preflight request.
+    pub(super) fn answer(&self, head: &Parts) -> Response<Body> {
+        let mut answer = empty(StatusCode::OK);
+        edit(answer.headers_mut(), &self.preflight);
+        let origin = self.allowed_origin(head);
+        answer.headers_mut().extend(origin.map(|origin| (ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
+        answer
+    }
+
+    /// Adds to the headers of any other response.
+    pub(super) fn mark(&self, origin: Option<HeaderValue>, all: &mut HeaderMap) {
+        edit(all, &self.response);
+        if let Some(origin) = origin {
+            all.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        }
+        if self.varies && !headers::list(all, VARY).any(|name| name.eq_ignore_ascii_case("origin"))
+        {
+            let names = all.get_all(VARY).iter().map(HeaderValue::as_bytes).chain([&b"Origin"[..]]);
+            if let Ok(joined) = HeaderValue::try_from(names.collect::<Vec<_>>().join(&b',')) {
+                all.insert(VARY, joined);
+            }
+        }
+    }
+}
