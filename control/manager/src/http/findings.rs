@@ -30,7 +30,8 @@ fn findings(overview: &Overview, now: i64) -> Vec<Finding> {
     let mut all = Vec::from_iter(overview.nodes.iter().filter_map(|node| {
         let what = format!("its HTTP proxy does not work: {}", node.error.as_ref()?);
         let object = format!("node {}", node.hostname);
-        let remedy = "the proxy's log is http.log in the node's run-time directory";
+        let remedy = "remove the cause, or keep the proxy off this node by `shoal http enable --node-label`; \
+                      its log is /run/shoal/http.log";
         Some(finding(Severity::Critical, Fault::ProxyDown, object, what, remedy))
     }));
     let label = overview.settings.as_ref().and_then(|settings| settings.node_label.as_ref());

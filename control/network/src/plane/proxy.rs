@@ -6,7 +6,7 @@ use crate::{
     ports::{InUse, TCP},
     tables::{LocalEndpoint, backends, gateway},
 };
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use ipnetwork::{IpNetwork, Ipv6Network};
 use parking_lot::Mutex;
 use shoal_dns::NAME_SERVER;
@@ -290,7 +290,15 @@ impl Plane {
                 if error
                     .downcast_ref()
                     .is_some_and(|used| self.is_of(replaces.as_deref(), used)) => {}
-            Err(error) => return Err(error),
+            Err(error) => {
+                let Some(InUse { key: (_, port), holder, .. }) = error.downcast_ref() else {
+                    return Err(error);
+                };
+                bail!(
+                    "port {port}/tcp is in use by {}",
+                    holder.as_deref().unwrap_or("a server of the host")
+                );
+            }
         }
         let present = self.desired.lock().local.get(id).cloned().context("it was removed")?;
         if present.ports != ports {

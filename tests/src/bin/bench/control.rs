@@ -4,12 +4,14 @@ mod failover;
 mod fleet;
 mod loss;
 mod peers;
+mod routes;
 mod services;
 mod writes;
 
 use crate::report::Row;
 pub(crate) use fleet::until;
 pub(crate) use peers::{directory, docker, swarm};
+pub(crate) use routes::route_change;
 
 /// A part that can run alone.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
