@@ -49,6 +49,8 @@ struct Published {
     /// `None` while the proxy is off.
     routes: Option<Arc<(Settings, RouteTable)>>,
     records: Arc<Records>,
+    /// For the certificates' task. `None` while the proxy is off.
+    inputs: Option<Arc<Inputs>>,
 }
 
 /// The proxy's part of a term.
@@ -59,7 +61,7 @@ pub(crate) struct Http {
     published: watch::Sender<Published>,
     /// The version of `published`, for nodes, which the state's other changes must not wake.
     version: watch::Sender<u64>,
-    /// For the certificates' task. `None` while the proxy is off.
+    /// The same of its inputs, for the certificates' task.
     inputs: watch::Sender<Option<Arc<Inputs>>>,
     /// The last question of each node with the proxy.
     reports: Mutex<BTreeMap<String, FollowHttpRequest>>,
@@ -137,9 +139,9 @@ impl Http {
 
     /// What there is to tell of the proxy.
     pub(crate) fn overview(&self) -> Overview {
-        let Published { version, routes, records, .. } = self.published.borrow().clone();
+        let Published { version, routes, records, inputs, .. } = self.published.borrow().clone();
         let own_root = shoal_certificates::own_root(&records);
-        let (Some(routes), Some(inputs)) = (routes, self.inputs.borrow().clone()) else {
+        let (Some(routes), Some(inputs)) = (routes, inputs) else {
             return Overview { own_root, ..Overview::default() };
         };
         let (settings, table) = Arc::unwrap_or_clone(routes);

@@ -76,12 +76,12 @@ impl Publisher {
                 let _ = edit::in_batches(&store, store.read(placement::retries)).await;
             }
             if stale.routes || stale.secrets || stale.nodes {
-                self.http.inputs.send_if_modified(|inputs| {
-                    let now = store.read(|state| self.inputs(state)).map(Arc::new);
-                    std::mem::replace(inputs, now) != *inputs
-                });
+                self.next.inputs = store.read(|state| self.inputs(state)).map(Arc::new);
             }
+            // The records come first. Without them the certificates' task would order all anew.
             self.http.published.send_replace(self.next.clone());
+            let inputs = self.next.inputs.clone();
+            self.http.inputs.send_if_modified(|known| std::mem::replace(known, inputs) != *known);
             let version = self.next.version;
             self.http
                 .version

@@ -26,6 +26,8 @@ use tokio::{sync::watch, task::JoinSet, time::sleep};
 
 /// Pause after an error.
 const RETRY: Duration = Duration::from_secs(1);
+/// Time for the sockets of freed ports to close. Those of IPv6 belong to tokio tasks.
+const RELEASE: Duration = Duration::from_millis(50);
 /// The proxy's address on an ingress network without IPv6, so that it sees clients of IPv6 all the same.
 /// No other node knows it.
 const OWN_V6: Ipv6Addr = Ipv6Addr::new(0xfd73, 0x686f, 0x616c, 0x80, 0, 0, 0, 2);
@@ -282,6 +284,10 @@ impl Plane {
         reserved: &mut Vec<PortBinding>,
     ) -> Result<()> {
         reserved.clear();
+        if !self.ports_of(id).is_empty() {
+            self.ports.lock().release(id);
+            sleep(RELEASE).await;
+        }
         let replaces =
             self.proxy.entries.lock().await.as_ref().and_then(|all| routed(all).replaces);
         match self.reserve_ports(id, &ports, true) {
