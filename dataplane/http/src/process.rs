@@ -1,6 +1,7 @@
 //! The process: its start, and what its main thread does for the daemon.
 pub(crate) mod access_log;
 pub(crate) mod certificates;
+mod ciphers;
 mod confinement;
 pub(crate) mod health;
 mod listeners;
@@ -38,6 +39,8 @@ use tokio_util::sync::CancellationToken;
 
 /// For requests to end after SIGTERM.
 const TERMINATION: Duration = Duration::from_secs(1);
+/// A process ends if no daemon has connected to it after this time.
+const UNWANTED: Duration = Duration::from_secs(60);
 /// Time between two looks whether connections are left, and between attempts to accept.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Open files that are not connections.
@@ -137,6 +140,9 @@ impl Process {
         let control = UnixListener::from_std(control)?;
         let mut terminated = signal(SignalKind::terminate())?;
         let obey = async {
+            // Its daemon may have ended, or given it up, before it had a socket.
+            let Ok(Ok((first, _))) = timeout(UNWANTED, control.accept()).await else { return };
+            spawn_local(self.clone().obey(first));
             loop {
                 match control.accept().await {
                     Ok((stream, _)) => drop(spawn_local(self.clone().obey(stream))),

@@ -14,8 +14,8 @@ use crate::{
     worker::{Meter, Worker},
 };
 use http::{
-    HeaderValue, Request, Response, StatusCode, Uri, Version,
-    header::{CONNECTION, HOST, SET_COOKIE, TRANSFER_ENCODING, UPGRADE},
+    HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
+    header::{CONNECTION, CONTENT_LENGTH, Entry, HOST, SET_COOKIE, TRANSFER_ENCODING, UPGRADE},
     request::Parts,
     uri::{PathAndQuery, Scheme},
 };
@@ -120,10 +120,18 @@ fn request(
 ) -> Option<Request<Body>> {
     let (target, is_http2) = (&lease.peer.target, lease.is_http2());
     let mut request = Request::new(body.reader(is_http2));
-    let is_chunked = hyper::body::Body::size_hint(request.body()).exact().is_none();
+    let length = hyper::body::Body::size_hint(request.body()).exact();
     *request.method_mut() = head.method.clone();
     *request.headers_mut() = head.headers.clone();
     let headers = request.headers_mut();
+    // The task is told the length by which the body is read here, whatever the client has said.
+    let has_content = matches!(head.method, Method::POST | Method::PUT | Method::PATCH);
+    match (length, headers.entry(CONTENT_LENGTH)) {
+        (None, Entry::Occupied(said)) => drop(said.remove()),
+        (Some(length), Entry::Occupied(mut said)) => drop(said.insert(length.into())),
+        (Some(length), Entry::Vacant(none)) if has_content => drop(none.insert(length.into())),
+        _ => {}
+    }
     if let Some(Some(host)) = new_host {
         headers.insert(HOST, host.clone());
     } else if new_host.is_some() || headers.get(HOST).is_none_or(HeaderValue::is_empty) {
@@ -137,7 +145,7 @@ fn request(
         *request.version_mut() = Version::HTTP_2;
         return Some(request);
     }
-    if is_chunked {
+    if length.is_none() {
         // Without it hyper would drop the body of a GET.
         headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }

@@ -71,6 +71,8 @@ pub(crate) struct Worker {
     /// Each has a reference for every request that waits for a task, or is being compressed.
     pub(crate) held: Rc<()>,
     pub(crate) compressing: Rc<()>,
+    /// Streams of HTTP/2 that clients have open.
+    pub(crate) streams: Cell<usize>,
     /// For requests without a router.
     pub(crate) no_router: Rc<Meter>,
     view: RefCell<Rc<View>>,
@@ -120,6 +122,7 @@ impl Worker {
                 is_finishing: Cell::new(false),
                 held: Rc::default(),
                 compressing: Rc::default(),
+                streams: Cell::new(0),
                 no_router: Rc::default(),
                 view: RefCell::new(View::new(snapshot)),
                 generation: Cell::new(0),
@@ -157,6 +160,8 @@ impl Worker {
                 Order::Finish => self.is_finishing.set(true),
             }
         }
+        // The process is ending. Connections that are dropped without a runtime would panic.
+        std::future::pending().await
     }
 
     fn replace(&self, snapshot: Arc<Snapshot>) {

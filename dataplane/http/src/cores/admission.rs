@@ -4,7 +4,7 @@ use std::{
     net::{IpAddr, Ipv6Addr},
 };
 
-/// While more than half of all places are taken, a client gets no more than one of this many.
+/// While three quarters of all places are taken, a client gets no more than one of this many.
 const SHARES: usize = 16;
 
 /// The place of a connection.
@@ -35,7 +35,7 @@ impl Admission {
             IpAddr::V4(_) => client,
         };
         let (all, own) = (self.all(), self.by_client.get(&client).copied().unwrap_or(0));
-        if all >= self.limit || (all >= self.limit / 2 && own > self.limit / SHARES) {
+        if all >= self.limit || (all >= self.limit / 4 * 3 && own > self.limit / SHARES) {
             return None;
         }
         let worker = (0..self.by_worker.len()).min_by_key(|worker| self.by_worker[*worker])?;
@@ -72,7 +72,7 @@ mod tests {
         let mut ask = |text: String| admission.handle_connection(text.parse().unwrap(), 80);
         let greedy: Vec<_> = (0..99).filter_map(|n| ask(format!("2001:db8::{n}"))).collect();
         let others: Vec<_> = (0..99).filter_map(|n| ask(format!("192.0.2.{n}"))).collect();
-        assert_eq!((greedy.len(), others.len()), (32, 32));
+        assert_eq!((greedy.len(), others.len()), (48, 16));
         assert_eq!((&admission.by_worker[..], admission.at(80)), (&[32, 32][..], 64));
         greedy.into_iter().chain(others).for_each(|place| admission.handle_end(place));
         assert_eq!((admission.all(), admission.at(80), admission.by_client.len()), (0, 0, 0));

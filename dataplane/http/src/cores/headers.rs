@@ -82,8 +82,14 @@ pub(crate) fn text(headers: &HeaderMap, name: HeaderName) -> &str {
 /// Removes what concerns only one connection. `false`: the message has a transfer coding that the
 /// next receiver might read in another way.
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) -> bool {
-    if !headers.keys().any(|name| is_hop_by_hop(name.as_str())) {
-        return true;
+    let mut special = headers.iter().filter(|(name, _)| is_hop_by_hop(name.as_str()));
+    match (special.next(), special.next()) {
+        (None, _) => return true,
+        // Most messages have no more than this.
+        (Some((name, value)), None) if name == CONNECTION && value == "keep-alive" => {
+            return headers.remove(CONNECTION).is_some();
+        }
+        _ => {}
     }
     let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
     match (codings.next(), codings.next()) {

@@ -88,7 +88,7 @@ pub(super) struct Keyring {
 
 impl Keyring {
     pub(super) fn new() -> Result<Keyring, Unusable> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(super::ciphers::provider());
         let key = rcgen::KeyPair::generate()?;
         let mut parameters = rcgen::CertificateParams::new(["default.invalid".to_owned()])?;
         parameters.distinguished_name.push(rcgen::DnType::CommonName, "Shoal default certificate");
@@ -141,6 +141,7 @@ impl Keyring {
             // Clients keep their own sessions, so that the proxy needs neither memory nor a lock for them.
             http.session_storage = Arc::new(NoServerSessionStorage {});
             http.ticketer = self.tickets.clone();
+            http.ignore_client_order = true;
             http.send_tls13_tickets = 1;
             Arc::new(http)
         });

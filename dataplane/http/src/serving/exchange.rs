@@ -39,12 +39,14 @@ pub(super) fn begin(
     client: &Rc<Client>,
     progress: &Rc<Progress>,
     request: Request<Incoming>,
+    has_room: bool,
 ) -> Responding {
     let (client, worker) = (client.clone(), client.worker);
     let (mut head, body) = request.into_parts();
     let is_http1 = head.version < Version::HTTP_2;
     progress.begin();
     progress.has_request.set(true);
+    progress.has_unread.set(false);
     let mut record = Record {
         worker,
         progress: progress.clone(),
@@ -67,7 +69,12 @@ pub(super) fn begin(
             has_ended: false,
         }))
     };
-    let way = route(&client, &mut head, &mut record);
+    let way = route(&client, &mut head, &mut record).and_then(|way| {
+        has_room.then_some(way).ok_or_else(|| {
+            worker.refuse(Refusal::Busy);
+            Box::new(plain(StatusCode::SERVICE_UNAVAILABLE))
+        })
+    });
     Box::pin(async move {
         let mut response = match way {
             Err(response) => *response,

@@ -55,7 +55,7 @@ pub(super) async fn serve(client: Rc<Client>, mut wire: Wire) {
 /// Serves requests. Gives the connection back when it is between two of them.
 async fn converse(client: &Rc<Client>, wire: Wire) -> Option<Wire> {
     let (worker, progress) = (client.worker, wire.progress.clone());
-    let service = service_fn(|request| exchange::begin(client, &progress, request));
+    let service = service_fn(|request| exchange::begin(client, &progress, request, true));
     let mut builder = Builder::new();
     builder.title_case_headers(true).max_buf_size(MAX_HEAD).header_read_timeout(None);
     let mut connection = builder.serve_connection(TokioIo::new(wire), service);
@@ -75,7 +75,11 @@ async fn converse(client: &Rc<Client>, wire: Wire) -> Option<Wire> {
             break None;
         }
         let tuning = &worker.shared.tuning;
-        if progress.is_stuck(tuning) || (!is_busy && progress.look(Duration::ZERO) >= tuning.head) {
+        if !is_busy && progress.look(Duration::ZERO) >= tuning.head {
+            // Only hyper knows whether the last body has ended.
+            return None;
+        }
+        if progress.is_stuck(tuning) {
             worker.refuse(Refusal::Slow);
             return None;
         }

@@ -24,6 +24,9 @@ use tokio::{
 };
 
 const MAX_STREAMS: u32 = 128;
+/// While a worker has so many streams, a connection gets only so many. Each may have a connection to
+/// a task and its buffers.
+const CROWDED: (usize, u32) = (8192, 8);
 /// Bytes that a client may send ahead, in one stream and in all.
 const WINDOWS: (u32, u32) = (512 << 10, 1 << 20);
 /// Bytes of one response that wait for the client, besides the frame that was fetched last.
@@ -47,7 +50,8 @@ pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
     let state = &streams.0;
     let service = service_fn(|request| {
         let progress = Rc::default();
-        let response = exchange::begin(&state.client, &progress, request);
+        let has_room = worker.streams.get() < CROWDED.0 || state.all.open.get() < CROWDED.1;
+        let response = exchange::begin(&state.client, &progress, request, has_room);
         state.latest.set(Some(progress));
         response
     });
@@ -110,11 +114,12 @@ struct StreamsState {
 impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Streams {
     fn execute(&self, stream: F) {
         let (state, progress) = (self.0.clone(), self.0.latest.take().unwrap_or_default());
+        let worker = state.client.worker;
+        worker.streams.update(|count| count + 1);
         state.all.begin();
         state.all.has_request.set(true);
         let stream = Box::pin(stream);
         spawn_local(async move {
-            let worker = state.client.worker;
             let stuck = async {
                 let pause = LOOK.1.min(worker.shared.tuning.stall / 2);
                 while !progress.is_stuck(&worker.shared.tuning) {
@@ -130,6 +135,7 @@ impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Streams {
                 () = stuck => worker.refuse(Refusal::Slow),
             }
             state.all.end();
+            worker.streams.update(|count| count - 1);
         });
     }
 }

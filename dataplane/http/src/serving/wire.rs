@@ -3,6 +3,7 @@ use super::progress::Progress;
 use crate::upstream::Io;
 use bytes::Bytes;
 use std::{
+    cell::RefCell,
     future::poll_fn,
     io::{self, IoSlice},
     mem::MaybeUninit,
@@ -11,6 +12,13 @@ use std::{
     task::{Context, Poll, ready},
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Up to so many bytes, a copy and send(2) cost less than writev(2), which passes the file layer.
+const SMALL: usize = 4096;
+
+thread_local! {
+    static JOINED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 pub(super) struct Wire {
     stream: Box<dyn Io>,
@@ -88,7 +96,17 @@ impl AsyncWrite for Wire {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        let total: usize = slices.iter().map(|slice| slice.len()).sum();
+        let stream = Pin::new(&mut self.stream);
+        let written = if total > SMALL {
+            stream.poll_write_vectored(context, slices)
+        } else {
+            JOINED.with_borrow_mut(|joined| {
+                joined.clear();
+                slices.iter().for_each(|slice| joined.extend_from_slice(slice));
+                stream.poll_write(context, joined)
+            })
+        };
         self.noted(written)
     }
 

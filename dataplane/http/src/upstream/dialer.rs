@@ -36,8 +36,6 @@ const NAME_LIFE: Duration = Duration::from_secs(5);
 const PROBE_AFTER: Duration = Duration::from_secs(30);
 /// Bytes of the head of a response, and of what is read ahead of a client.
 const BUFFER: usize = 64 << 10;
-/// Headers of a response.
-const MAX_HEADERS: usize = 200;
 /// Bytes that a server may send ahead in one stream of HTTP/2.
 const STREAM_WINDOW: u32 = 128 << 10;
 /// The largest there is, so that a client that does not read delays no other one.
@@ -170,7 +168,8 @@ impl Dialer {
             return Ok(Sender::Http2(sender));
         }
         let mut builder = http1::Builder::new();
-        builder.title_case_headers(true).max_buf_size(BUFFER).max_headers(MAX_HEADERS);
+        // Most requests are only a head, which send(2) takes more cheaply than writev(2).
+        builder.title_case_headers(true).max_buf_size(BUFFER).writev(false);
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         spawn_local(connection.with_upgrades());
         Ok(Sender::Http1(sender))

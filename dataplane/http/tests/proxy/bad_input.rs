@@ -202,6 +202,33 @@ async fn clients_that_never_read_take_bounded_memory_and_are_cut_off() {
 }
 
 #[tokio::test]
+async fn two_lengths_in_http2_reach_the_task_as_one() {
+    let task = Task::deaf();
+    let listener = task.bind().await;
+    let f = Fixture::new(&[&task]).await;
+    let mut sender = http2(&f).await;
+    let mut seen = Vec::new();
+    for (first, body) in [("0", ""), ("2", "ab")] {
+        let mut request = get("/");
+        for length in [first, "40"] {
+            request.headers_mut().append("content-length", length.parse().unwrap());
+        }
+        let (response, mut stream) = sender.send_request(request, body.is_empty()).unwrap();
+        if !body.is_empty() {
+            stream.send_data(body.into(), true).unwrap();
+        }
+        tokio::select! {
+            refusal = response => assert!(refusal.is_err(), "{refusal:?}"),
+            accepted = listener.accept() => seen.push(head(&mut accepted.unwrap().0).await),
+        }
+    }
+    for head in seen {
+        let framing = head.matches("Content-Length").chain(head.matches("Transfer-Encoding"));
+        assert!(framing.count() == 1 && !head.contains(": 40"), "{head}");
+    }
+}
+
+#[tokio::test]
 async fn a_flood_of_resets_ends_its_connection() {
     let task = Task::new().await;
     let f = Fixture::new(&[&task]).await;
@@ -228,7 +255,7 @@ async fn one_client_with_many_connections_leaves_room_for_others() {
     let task = Task::new().await;
     let f = Fixture::new(&[&task]).await;
     let mut held = Vec::new();
-    for _ in 0..200 {
+    for _ in 0..300 {
         held.push(Client::one(f.at).await);
         assert_eq!(held.last_mut().unwrap().ask("GET none/", &[]).await.status, 404);
     }
