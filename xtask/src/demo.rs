@@ -8,7 +8,7 @@ pub(crate) fn demo(keep: bool, stop: bool) -> anyhow::Result<()> {
     setup::build(setup::Purpose::Demo, false)?;
     let flags = [(keep, "--keep"), (stop, "--stop")];
     let args = flags.into_iter().filter(|(given, _)| *given).map(|(_, flag)| flag.to_owned());
-    become_program("debug/shoal-demo", args.collect())
+    become_program("debug/shoal-demo", args.collect(), Vec::new())
 }
 
 pub(crate) fn bench(
@@ -19,6 +19,7 @@ pub(crate) fn bench(
 ) -> anyhow::Result<()> {
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.
     let alone = name == "placement";
+    let mut environment = Vec::new();
     match name {
         "placement" => setup::build_program("shoal-tests", "shoal-bench")?,
         // The overlay engine is part of the benchmark's program. The daemon is not built, as
@@ -27,6 +28,14 @@ pub(crate) fn bench(
             setup::run(setup::Purpose::Bench)?;
             object::provide()?;
             setup::other_wireguards()?;
+            setup::build_program("shoal-tests", "shoal-bench")?;
+        }
+        // The benchmark's program plays the proxy, too.
+        "http" => {
+            setup::run(setup::Purpose::Bench)?;
+            object::provide()?;
+            let traefik = docker::http_peers()?;
+            environment.push(("SHOAL_TRAEFIK", traefik.display().to_string()));
             setup::build_program("shoal-tests", "shoal-bench")?;
         }
         _ => setup::build(setup::Purpose::Bench, true)?,
@@ -54,17 +63,21 @@ pub(crate) fn bench(
         let error = Command::new(&program).args(args).exec();
         return Err(error).with_context(|| format!("cannot start {}", program.display()));
     }
-    become_program(program, args)
+    become_program(program, args, environment)
 }
 
 /// Replaces this process, so that Ctrl-C reaches the program itself. The program then cleans up.
-fn become_program(name: &str, args: Vec<String>) -> anyhow::Result<()> {
+fn become_program(
+    name: &str,
+    args: Vec<String>,
+    mut environment: Vec<(&str, String)>,
+) -> anyhow::Result<()> {
     let program = workspace::target().join(name);
-    let environment = [
+    environment.extend([
         ("PATH", workspace::path_with_tools()?),
         ("SHOAL_DOCKER", docker::client()?.display().to_string()),
         ("SHOAL_PEERS", docker::peers_directory().display().to_string()),
-    ];
+    ]);
     let error = process::as_root(&program, &environment)?.args(args).exec();
     Err(error).with_context(|| format!("cannot start {}", program.display()))
 }

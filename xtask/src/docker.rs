@@ -104,6 +104,20 @@ pub(crate) fn traefik() -> Option<PathBuf> {
     process::find("traefik").or_else(|| from_conda_forge("traefik"))
 }
 
+/// Gets the clients and peers of `bench http`, and returns Traefik. nginx and HAProxy are only
+/// unpacked, as their packages would start servers.
+pub(crate) fn http_peers() -> anyhow::Result<PathBuf> {
+    let installed = ["wrk", "nghttp2-client", "liblua5.3-0", "libopentracing-c-wrapper0"];
+    packages::install(&installed.map(|name| Package::new(name, "for the HTTP proxy's benchmark")))?;
+    for package in ["nginx", "haproxy"] {
+        if !peers_directory().join("usr/sbin").join(package).is_file() {
+            println!("Unpacking Debian's {package} under target/, to compare with: not installed.");
+            packages::unpack(package, &peers_directory())?;
+        }
+    }
+    traefik().context("there is no Traefik to compare with")
+}
+
 /// Chromium, in which a test opens the web page: the program in `PATH`, else Debian's, which is
 /// installed, as it needs many libraries.
 pub(crate) fn chromium() -> Option<PathBuf> {

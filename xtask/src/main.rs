@@ -115,7 +115,7 @@ enum Task {
         /// compares the load balancer with others, `overlay` compares the tunnel with other
         /// WireGuards, `control` measures the control plane on real clusters, `scale` the load of
         /// many simulated nodes on real managers, `placement` the scheduler in memory, `runtime`
-        /// images and containers, `dns` the name server of a container
+        /// images and containers, `dns` the name server of a container, `http` the HTTP proxy
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`

@@ -4,6 +4,7 @@
 mod congestion;
 mod control;
 mod dns;
+mod http;
 mod lb;
 mod overlay;
 mod placement;
@@ -55,6 +56,15 @@ enum Bench {
     /// The name server of a container, compared with Docker's and with unbound (directory:
     /// SHOAL_PEERS)
     Dns,
+    /// The HTTP proxy, compared with nginx and HAProxy (directory: SHOAL_PEERS) and with Traefik
+    /// (program: SHOAL_TRAEFIK)
+    Http,
+    /// Be the HTTP proxy, with one worker
+    #[command(hide = true)]
+    HttpProxy {
+        #[arg(long)]
+        config: String,
+    },
     /// The load balancer per packet, connection and update, compared with peers in the same run
     Lb {
         /// Run only this part
@@ -149,6 +159,9 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::Vip => vip::run(options.quick)?,
         Bench::Control { part } => control::run(part, options.quick)?,
         Bench::Dns => dns::run(options.quick)?,
+        Bench::Http => http::run(options.quick)?,
+        Bench::HttpProxy { config } if http::serve(&config) == ExitCode::SUCCESS => return Ok(()),
+        Bench::HttpProxy { .. } => bail!("the proxy has failed"),
         Bench::Lb { part } => lb::run(part, options.quick)?,
         Bench::Overlay { part } => overlay::run(part, options.quick)?,
         Bench::Runtime { part } => runtime::run(part, options.quick)?,
