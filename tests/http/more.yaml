@@ -103,7 +103,8 @@ cases:
                    Access-Control-Allow-Headers: "X-One,X-Two", Access-Control-Max-Age: "100", X-Own: null,
                    Access-Control-Allow-Credentials: "true", Access-Control-Expose-Headers: null, Vary: null,
                    X-Frame-Options: null}
-      - {url: "http://quay.test/", method: OPTIONS, headers: {Origin: "https://z.test", Access-Control-Request-Method: PUT},
+      - {url: "http://quay.test/", method: OPTIONS,
+         headers: {Origin: "https://z.test", Access-Control-Request-Method: PUT},
          response: {Access-Control-Allow-Origin: null, Access-Control-Allow-Methods: "GET,PUT"}}
       - {url: "http://quay.test/", method: OPTIONS, headers: {Origin: "https://b.test"}, to: "quay_api:80"}
       - url: "http://quay.test/varied"
@@ -113,7 +114,8 @@ cases:
                    Access-Control-Allow-Credentials: "true", Access-Control-Allow-Methods: null, Vary: "Cookie,Origin"}
       - {url: "http://quay.test/", to: "quay_api:80", response: {Access-Control-Allow-Origin: null, Vary: Origin}}
       - {url: "http://all.test/", to: "quay_api:80", response: {Access-Control-Allow-Origin: "*", Vary: null}}
-      - {url: "http://all.test/", method: OPTIONS, headers: {Origin: "https://z.test", Access-Control-Request-Method: PUT},
+      - {url: "http://all.test/", method: OPTIONS,
+         headers: {Origin: "https://z.test", Access-Control-Request-Method: PUT},
          response: {Access-Control-Allow-Origin: "*", Access-Control-Max-Age: "0"}}
       - {url: "http://good.test/", to: "quay_api:80"}
       - {url: "http://bad.test/", status: 500, body: "Bad Host\n"}
@@ -154,9 +156,11 @@ cases:
          response: {Set-Cookie: {matches: "^seat=[0-9a-f]{16}; Path=/; Max-Age=60; HttpOnly; Secure; SameSite=Lax$"}}}
       - {url: "http://named.test/", repeat: 10, keep_cookies: true, to: "cart_app:80", distinct_tasks: 1}
       - {url: "http://named.test/", repeat: 20, headers: {Cookie: seat=gone}, to: "cart_app:80", distinct_tasks: 2}
-      - {url: "http://bare.test/", to: "cart_app:80", response: {Set-Cookie: {matches: "^_[0-9a-f]{5}=[0-9a-f]+; Path=/$"}}}
+      - {url: "http://bare.test/", to: "cart_app:80",
+         response: {Set-Cookie: {matches: "^_[0-9a-f]{5}=[0-9a-f]+; Path=/$"}}}
       - {url: "http://half.test/", to: "cart_app:80", response: {Set-Cookie: null}}
-      - {url: "http://own.test/", to: "cart_app:80", seen: {Host: {matches: '^[0-9.]+:80$'}, X-Forwarded-Host: own.test}}
+      - {url: "http://own.test/", to: "cart_app:80",
+         seen: {Host: {matches: '^[0-9.]+:80$'}, X-Forwarded-Host: own.test}}
 
   - name: paths that are rewritten
     confirmed: "3.7.1"
@@ -189,7 +193,8 @@ cases:
           traefik.http.routers.add.middlewares: add
           traefik.http.services.maze.loadbalancer.server.port: "80"
     requests:
-      - {url: "http://strip.test/api/v12/a?b", to: &maze "maze_app:80", path: "/a?b", seen: {X-Forwarded-Prefix: /api/v12/}}
+      - {url: "http://strip.test/api/v12/a?b", to: &maze "maze_app:80", path: "/a?b",
+         seen: {X-Forwarded-Prefix: /api/v12/}}
       - {url: "http://strip.test/de-x", to: *maze, path: /}
       - {url: "http://strip.test/x/api/v1/a", to: *maze, path: /x/api/v1/a, seen: {X-Forwarded-Prefix: null}}
       - {url: "http://strip.test/api/v1/a%2Fb%20c", to: *maze, path: /a%2Fb%20c}
@@ -290,8 +295,10 @@ cases:
       - {url: "http://up.test/", from: 192.0.2.10, headers: *said, status: 302, location: "https://up.test/"}
       - {url: "http://deep.test/", from: 198.51.100.7, headers: *said, to: "gate_app:80"}
       - {url: "http://deep.test/", from: 192.0.2.10, headers: *said, status: 403, body: Forbidden}
-      - {url: "http://skip.test/", from: 198.51.100.7, headers: {X-Forwarded-For: "203.0.113.5, 10.0.0.1"}, to: "gate_app:80"}
-      - {url: "http://skip.test/", from: 198.51.100.7, headers: {X-Forwarded-For: "203.0.113.5, 192.0.2.5"}, status: 404}
+      - {url: "http://skip.test/", from: 198.51.100.7, headers: {X-Forwarded-For: "203.0.113.5, 10.0.0.1"},
+         to: "gate_app:80"}
+      - {url: "http://skip.test/", from: 198.51.100.7, headers: {X-Forwarded-For: "203.0.113.5, 192.0.2.5"},
+         status: 404}
 
   - name: constraints, and labels of version 1
     confirmed: "3.7.1"
@@ -552,7 +559,8 @@ cases:
         seen: {Cookie: c=3, X-Auth-User: null}
       - {url: "http://few.test/", headers: {X-Key: away}, status: 302, location: "http://vault_porter:4000/login",
          also_asked: {to: "vault_porter:4000"}}
-      - {url: "http://more.test/", headers: {X-Key: away}, status: 302, location: /login, also_asked: {to: "vault_porter:4000"}}
+      - {url: "http://more.test/", headers: {X-Key: away}, status: 302, location: /login,
+         also_asked: {to: "vault_porter:4000"}}
       - {url: "http://more.test/", method: PUT, body_bytes: 9, headers: {X-Key: good}, to: *vault,
          response: {Set-Cookie: a=1}, also_asked: {to: "vault_porter:4000", method: PUT}}
       - {url: "http://deaf.test/", status: 500}
@@ -608,7 +616,8 @@ cases:
       - {url: "http://slow.test/", from: 192.0.2.9, to: *dam}
       - {url: "http://keyed.test/", headers: {X-Key: a}, to: *dam}
       - {url: "http://keyed.test/", headers: {X-Key: b}, to: *dam}
-      - {url: "http://keyed.test/", headers: {X-Key: a}, status: 429, body: Too Many Requests, response: {Retry-After: "60"}}
+      - {url: "http://keyed.test/", headers: {X-Key: a}, status: 429, body: Too Many Requests,
+         response: {Retry-After: "60"}}
       - {url: "http://dam.test/busy", to: *dam, status: 503}
       - {url: "http://dam.test/gone", method: POST, to: *dam, status: 404, body: not here, response: {X-Page: "1"},
          also_asked: {to: "dam_app:81", method: GET, seen: {Host: dam.test}}}
