@@ -30,14 +30,6 @@ pub(crate) fn bench(
             setup::other_wireguards()?;
             setup::build_program("shoal-tests", "shoal-bench")?;
         }
-        // The benchmark's program plays the proxy, too.
-        "http" => {
-            setup::run(setup::Purpose::Bench)?;
-            object::provide()?;
-            let traefik = docker::http_peers()?;
-            environment.push(("SHOAL_TRAEFIK", traefik.display().to_string()));
-            setup::build_program("shoal-tests", "shoal-bench")?;
-        }
         _ => setup::build(setup::Purpose::Bench, true)?,
     }
     if name == "lb" {
@@ -46,6 +38,9 @@ pub(crate) fn bench(
     }
     if ["control", "dns", "runtime"].contains(&name) {
         docker::peers()?;
+    }
+    if name == "http" {
+        environment.push(("SHOAL_TRAEFIK", docker::http_peers()?.display().to_string()));
     }
     if name == "dns" {
         docker::unbound()?;

@@ -84,6 +84,7 @@ pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
         peer,
         most: 1.0,
     })?);
+    rows.push(crate::control::route_change(runs)?);
     Ok(rows)
 }
 
