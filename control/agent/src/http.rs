@@ -10,7 +10,7 @@ use std::{
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use tonic::transport::Channel;
@@ -72,12 +72,15 @@ impl HttpCopy {
     pub(crate) async fn follow(self: Arc<Self>, channel: Channel) {
         let mut leader = DispatcherClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
         let (mut report, mut known) = (self.plane.proxy_report(), (0, 0));
+        let session = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
+        let mut number = 0;
         loop {
             let wanted = report.wait_for(|report| report.is_wanted == Some(true)).await;
             let Ok(now) = wanted.map(|report| report.clone()) else {
                 return std::future::pending().await;
             };
-            let question = self.question(known, now);
+            number += 1;
+            let question = FollowHttpRequest { session, number, ..self.question(known, now) };
             let answer = tokio::select! {
                 answer = leader.follow_http(question) => answer,
                 _ = report.changed() => continue,
@@ -103,7 +106,8 @@ impl HttpCopy {
             _ => false,
         });
         let epoch = if entries.is_some() { epoch } else { 0 };
-        FollowHttpRequest { epoch, version, listens, error: report.error.unwrap_or_default() }
+        let error = report.error.unwrap_or_default();
+        FollowHttpRequest { epoch, version, listens, error, ..FollowHttpRequest::default() }
     }
 
     /// Returns the epoch and the version that are in force then.

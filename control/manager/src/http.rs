@@ -96,7 +96,14 @@ impl Http {
         check()?;
         let known = if report.epoch == self.epoch { report.version } else { 0 };
         report.error = report.error.chars().take(MAX_ERROR).collect();
-        self.reports.lock().insert(node.to_owned(), report);
+        {
+            let mut reports = self.reports.lock();
+            let last = reports.entry(node.to_owned()).or_default();
+            if last.session == report.session && last.number > report.number {
+                return Err(Status::cancelled("the node has asked again"));
+            }
+            *last = report;
+        }
         self.reported.send_replace(());
         let _ = timeout(HOLD, self.version.subscribe().wait_for(|now| *now > known)).await;
         check()?;

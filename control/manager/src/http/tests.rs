@@ -100,10 +100,13 @@ async fn only_nodes_with_the_label_get_the_proxy_and_its_entries() {
     assert!(!leader.http.overview().nodes[0].is_current);
 
     let (epoch, version) = (first.epoch, first.version);
-    let asked = leader
-        .http
-        .follow("edge", FollowHttpRequest { epoch, version, listens: true, error: String::new() });
+    let asked = leader.http.follow(
+        "edge",
+        FollowHttpRequest { epoch, version, listens: true, number: 2, ..Default::default() },
+    );
     let meanwhile = async {
+        let overtaken = FollowHttpRequest { epoch, version, number: 1, ..Default::default() };
+        assert!(leader.http.follow("edge", overtaken).await.is_err());
         assert!(leader.http.overview().nodes[0].is_current);
         leader.service(shop()).await;
     };
