@@ -195,7 +195,12 @@ impl Reading<'_> {
                 .is_some_and(|name| name.ends_with("@internal") && name != "noop@internal")
         };
         let internal = labels.iter().filter(|(_, value)| is_internal(value));
-        let internal: Vec<String> = internal.filter_map(|(key, _)| router(key)).collect();
+        let mut internal: Vec<String> = internal.filter_map(|(key, _)| router(key)).collect();
+        // The dashboard's router often orders the wildcard that all others use.
+        let ordering =
+            labels.keys().filter(|key| key.to_ascii_lowercase().contains(".tls.domains"));
+        let ordering: Vec<String> = ordering.filter_map(|key| router(key)).collect();
+        internal.retain(|name| !ordering.contains(name));
         labels.retain(|key, _| {
             !key.starts_with("com.docker.stack.")
                 && router(key).is_none_or(|r| !internal.contains(&r))

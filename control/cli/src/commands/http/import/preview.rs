@@ -9,14 +9,27 @@ use crate::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use chrono::DateTime;
 use serde_json::Value;
-use shoal_routes::{RouteTable, ServiceLabels, ServiceNetwork, compile};
+use shoal_routes::{Challenge, RouteTable, ServiceLabels, ServiceNetwork, compile};
 
 /// Asks the leader, which also refuses settings that it would not take. It does not have the configs
-/// that are yet to be stored, so with those the routes are made here.
+/// and secrets that are yet to be stored, so it is asked without them, and with such configs the
+/// routes are made here.
 pub(super) async fn routes(client: &Client, plan: &Plan) -> CliResult<RouteTable> {
-    let answer = client.post_json(&format!("{PATH}?dry-run=true"), &plan.settings).await?;
     let planned = |name: &str| plan.stored.iter().find(|stored| stored.name == name);
-    if plan.settings.configs.iter().all(|name| planned(name).is_none()) {
+    let mut asked = plan.settings.clone();
+    asked.configs.retain(|name| planned(name).is_none());
+    for resolver in asked.resolvers.values_mut() {
+        resolver.external_account.take_if(|(_, secret)| planned(secret).is_some());
+        if let Challenge::Rfc2136 { secret, .. } | Challenge::Cloudflare { secret, .. } =
+            &resolver.challenge
+            && planned(secret).is_some()
+        {
+            // For the routes, one proof by DNS is like another.
+            resolver.challenge = Challenge::Command { program: "/".to_owned(), secret: None };
+        }
+    }
+    let answer = client.post_json(&format!("{PATH}?dry-run=true"), &asked).await?;
+    if asked.configs == plan.settings.configs {
         return Ok(typed(answer)?.table);
     }
     let mut contents = Vec::new();

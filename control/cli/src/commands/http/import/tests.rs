@@ -8,9 +8,9 @@ use shoal_routes::Challenge;
 
 const BASE: &str = "--providers.swarm --entrypoints.web.address=:80";
 
-/// A service that publishes 80, and 443 for its port 8443.
+/// A service that publishes 80 and 81, and 443 for its port 8443.
 fn service(flags: &str, variables: &[&str]) -> Value {
-    let ports = [(80, 80), (443, 8443)].map(|(published, target)| {
+    let ports = [(80, 80), (81, 81), (443, 8443)].map(|(published, target)| {
         json!({ "Protocol": "tcp", "PublishedPort": published, "TargetPort": target })
     });
     let container = json!({ "Args": shell_words::split(flags).unwrap(), "Env": variables });
@@ -107,7 +107,7 @@ certificatesResolvers: {le: {acme: {email: a@b.test, tlsChallenge: {}}}}\r
     ] {
         let other = other.unwrap();
         assert_eq!((&other.settings, &other.notes), (settings, &first.notes), "{}", other.source);
-        assert_eq!(other.stops, [""; 0]);
+        assert!(matches!(&other.stops[..], [only] if only.contains("port 443 are reset once")));
     }
 }
 
@@ -128,7 +128,7 @@ fn what_protects_and_cannot_be_taken_over_stops_the_import() {
         ("--experimental.plugins.bouncer.version=v1", "plugin bouncer"),
         ("--providers.file.directory=/d/", "clients' certificates"),
         ("--providers.redis.endpoints=r:6379", "providers.redis"),
-        ("--entrypoints.web.asDefault --entrypoints.inner.address=:8443", "asDefault"),
+        ("--entrypoints.web.asDefault --entrypoints.inner.address=:81", "asDefault"),
         ("--entrypoints.web.http.redirections.entrypoint.to=gone", "not published"),
         ("--certificatesresolvers.le.acme.storage=/gone.json", "--acme-file"),
         ("--certificatesresolvers.le.acme.dnschallenge.provider=gandi", "gandi"),
@@ -194,6 +194,9 @@ fn middlewares_of_traefiks_own_service_are_kept_without_its_dashboard() {
     service["Spec"]["Labels"][middleware] = "https".into();
     let keeper = planned(&service, &[]).unwrap().keeper.unwrap();
     assert_eq!(keeper["Labels"], json!({ "traefik.enable": "true", middleware: "https" }));
+    service["Spec"]["Labels"]["traefik.http.routers.board.tls.domains[0].main"] = "*.test".into();
+    let keeper = planned(&service, &[]).unwrap().keeper.unwrap();
+    assert_eq!(keeper["Labels"]["traefik.http.routers.board.rule"], "Host(`board.test`)");
 }
 
 #[test]
