@@ -205,8 +205,9 @@ impl Demo<'_> {
         ensure!(found == expected, "tasks.web is {found:?}, the tasks have {expected:?}");
         stage.tick("tasks.web lists three addresses");
 
-        self.outsider_gets_nothing(&mut stage, &tasks, vip.into(), &expected)?;
+        // For the outsider these addresses are outside the cluster, so its packets go to the gateway.
         let recording = capture.finish()?;
+        self.outsider_gets_nothing(&mut stage, &tasks, vip.into(), &expected)?;
         stage.done();
         Ok(recording)
     }
