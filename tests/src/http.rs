@@ -2,11 +2,17 @@
 
 use crate::patiently;
 use anyhow::{Context as _, bail};
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    crypto::ring::default_provider,
+    pki_types::{CertificateDer, pem::PemObject as _},
+};
 use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
     os::unix::net::UnixStream,
     path::Path,
+    sync::Arc,
     time::Duration,
 };
 
@@ -27,17 +33,53 @@ pub struct Response {
 /// Sends a `GET` for `http://ADDRESS[:PORT]/PATH` from this thread's network namespace. Host names
 /// are not supported.
 pub fn get(url: &str) -> anyhow::Result<Response> {
-    let rest = url.strip_prefix("http://").with_context(|| format!("{url} is no http URL"))?;
+    let (stream, authority, path) = connect(url, "http", 80)?;
+    exchange(stream, "GET", authority, path, "").with_context(|| format!("no answer from {url}"))
+}
+
+/// A site that is asked over TLS, at any address.
+#[derive(Debug)]
+pub struct Site {
+    name: String,
+    tls: Arc<ClientConfig>,
+}
+
+impl Site {
+    /// Its certificate must be for `name`, and descend from the one in the file `root`.
+    pub fn new(name: &str, root: &Path) -> anyhow::Result<Site> {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(root)?)?;
+        let tls = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+        let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots);
+        Ok(Site { name: name.to_owned(), tls: Arc::new(tls.with_no_client_auth()) })
+    }
+
+    /// Like [`get`], for `https://ADDRESS[:PORT]/PATH`.
+    pub fn get(&self, url: &str) -> anyhow::Result<Response> {
+        let (stream, _, path) = connect(url, "https", 443)?;
+        let tls = ClientConnection::new(Arc::clone(&self.tls), self.name.clone().try_into()?)?;
+        exchange(StreamOwned::new(tls, stream), "GET", &self.name, path, "")
+            .with_context(|| format!("no answer from {url}"))
+    }
+}
+
+/// Returns a connection to the address of a URL, and its authority and path.
+fn connect<'a>(
+    url: &'a str,
+    scheme: &str,
+    port: u16,
+) -> anyhow::Result<(TcpStream, &'a str, &'a str)> {
+    let rest = url.strip_prefix(&format!("{scheme}://"));
+    let rest = rest.with_context(|| format!("{url} is no {scheme} URL"))?;
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let address: SocketAddr = authority
         .parse()
-        .or_else(|_| format!("{authority}:80").parse())
+        .or_else(|_| format!("{authority}:{port}").parse())
         .with_context(|| format!("{url} needs an address, not a name"))?;
-    let path = if path.is_empty() { "/" } else { path };
     let stream = TcpStream::connect_timeout(&address, TIMEOUT)
         .with_context(|| format!("cannot connect to {address}"))?;
     stream.set_read_timeout(Some(TIMEOUT))?;
-    exchange(stream, "GET", authority, path, "").with_context(|| format!("no answer from {url}"))
+    Ok((stream, authority, if path.is_empty() { "/" } else { path }))
 }
 
 /// Sends a request to a daemon's API at a unix socket.

@@ -38,7 +38,7 @@ pub use delay::Delay;
 pub use firewall::Firewalls;
 pub use guardian::Guardian;
 pub use host::{Host, in_network_of};
-pub use http::{Response, api as engine_api, get as http_get};
+pub use http::{Response, Site, api as engine_api, get as http_get};
 pub use image::{Page, WEB_IMAGE, web_image};
 pub use load::{Load, Requests};
 pub use node::Node;

@@ -4,6 +4,7 @@ use crate::{Host, RunningTask, program};
 use anyhow::{Context as _, bail};
 use std::{
     fs,
+    path::Path,
     process::{Child, Command, Stdio},
 };
 
@@ -33,6 +34,19 @@ impl Load {
         urls: &[String],
     ) -> anyhow::Result<Load> {
         Load::start(host.command(program::ours("shoal-load")?), at_once, least, urls)
+    }
+
+    /// Starts the load on a host, for a [`Site`](crate::Site) with this name and root certificate.
+    pub fn over_tls(
+        host: &Host,
+        (name, root): (&str, &Path),
+        at_once: usize,
+        least: u64,
+        urls: &[String],
+    ) -> anyhow::Result<Load> {
+        let mut command = host.command(program::ours("shoal-load")?);
+        command.args(["--site", name, "--root"]).arg(root);
+        Load::start(command, at_once, least, urls)
     }
 
     /// Starts the load in the network namespace and control group of a container. The program does

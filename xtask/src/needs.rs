@@ -61,6 +61,8 @@ const PACKAGES: &[(&str, &str, Users)] = &[
     ("pebble", "a CA that speaks ACME", &[CLUSTERS, CERTIFICATES]),
     ("openssl", "makes and checks certificates", &[CLUSTERS, CERTIFICATES]),
     ("curl", "an HTTP client", &[CLUSTERS, CERTIFICATES]),
+    ("nghttp2-client", "load over HTTP/2", &["tests: http::clients::"]),
+    ("python3-yaml", "reads the cases of Traefik's labels", &["tests: http::cases::"]),
     ("unbound-host", "a resolver library, for name servers to answer", RESOLVERS),
     ("python3-pycares", "another one", RESOLVERS),
     ("musl-tools", "another one, of Alpine's images", RESOLVERS),
@@ -78,7 +80,7 @@ const PROGRAMS: &[(&str, Get, Users)] = &[
     ("SHOAL_BIND", docker::bind, &[CERTIFICATES]),
     ("SHOAL_CADVISOR", docker::cadvisor, &["tests: cadvisor::"]),
     ("SHOAL_CFSSL", docker::cfssl, &["tests: rotation::"]),
-    ("SHOAL_CHROMIUM", docker::chromium, &["tests: ui::"]),
+    ("SHOAL_CHROMIUM", docker::chromium, &["tests: ui::", "tests: http::clients::"]),
     ("SHOAL_COMPOSE", docker::compose, &["tests: compose::"]),
     ("SHOAL_DOCKERD", docker::newest_daemon, &["tests: migrate::", "tests: transcripts::"]),
     ("SHOAL_DOCKER_PY", docker::python_sdk, &["tests: docker_py::"]),
@@ -86,7 +88,7 @@ const PROGRAMS: &[(&str, Get, Users)] = &[
     ("SHOAL_POSTGRES", docker::postgres, &["tests: databases::"]),
     ("SHOAL_PROMETHEUS", docker::prometheus, &["tests: monitoring::", "tests: docker_sd::"]),
     ("SHOAL_RESOLVED", docker::resolved, RESOLVERS),
-    ("SHOAL_TRAEFIK", docker::traefik, &["tests: traefik::"]),
+    ("SHOAL_TRAEFIK", docker::traefik, &["tests: traefik::", "tests: http::import::"]),
 ];
 const DOCKER_CLIENT: Users = &[CLUSTERS, "control/api", "control/cli"];
 const REGISTRY: Users =

@@ -5,7 +5,9 @@ use std::{cmp::Reverse, collections::BTreeMap, thread};
 
 /// Multi-node tests that take much longer than others, by the beginning of their names, and about
 /// how many others take as long. `cargo xtask test` lists the slowest tests at its end.
-const LONG_TESTS: [(&str, usize); 19] = [
+const LONG_TESTS: [(&str, usize); 21] = [
+    ("http::cases::", 20),
+    ("http::", 3),
     ("databases::", 10),
     ("silence::", 5),
     ("upheaval::none_of_a_hundred_thousand_requests", 15),
@@ -111,6 +113,7 @@ fn module(test: &str) -> &str {
     match test.rsplit_once("::").map_or("", |(module, _)| module) {
         // Their tests use the cluster of `managers`, so that it is made once.
         "events" | "faults" | "lock" | "rotation" => "managers",
+        "http::certificates" | "http::clients" | "http::import" => "http",
         module => module,
     }
 }

@@ -87,3 +87,22 @@ groups:
         annotations:
           summary: "table {{ $labels.table }} of {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
           description: "What happens at each table's bound is in docs/design/loadbalancer.md."
+
+      - alert: ShoalRequestsFail
+        expr: >-
+          sum by (router, service) (rate(shoal_http_requests_total{code=~"5.."}[5m]))
+          / sum by (router, service) (rate(shoal_http_requests_total[5m])) > 0.05
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests of router {{ $labels.router }} fail"
+          description: "`shoal http trace URL` names its tasks. Look at their logs."
+
+      # Less than a week. Orders begin when a third of a certificate's time is left, so they have failed for long.
+      - alert: ShoalCertificateEnds
+        expr: max by (name) (shoal_http_certificate_end_seconds) - time() < 604800
+        for: 1h
+        labels: { severity: critical }
+        annotations:
+          summary: "the certificate of {{ $labels.name }} ends in {{ $value | humanizeDuration }}"
+          description: "`shoal http certificates` says why it is not renewed."

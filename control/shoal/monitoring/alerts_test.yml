@@ -129,3 +129,33 @@ tests:
             exp_annotations:
               summary: "one of a hundred connections to web takes 497.5ms to open"
               description: "The network between the nodes, or the backends' hosts, are overloaded."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_http_requests_total{router="shop", service="shop_web", code="200"}'
+        values: "0+90x20"
+      - series: 'shoal_http_requests_total{router="shop", service="shop_web", code="502"}'
+        values: "0+10x20"
+      - series: 'shoal_http_requests_total{router="blog", service="blog_web", code="404"}'
+        values: "0+50x20"
+      - series: 'shoal_http_certificate_end_seconds{name="shop.example"}'
+        values: "90000x70"
+      - series: 'shoal_http_certificate_end_seconds{name="blog.example"}'
+        values: "2592000x70"
+    alert_rule_test:
+      - { alertname: ShoalRequestsFail, eval_time: 4m, exp_alerts: [] }
+      - alertname: ShoalRequestsFail
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, router: shop, service: shop_web }
+            exp_annotations:
+              summary: "10% of the requests of router shop fail"
+              description: "`shoal http trace URL` names its tasks. Look at their logs."
+      - { alertname: ShoalCertificateEnds, eval_time: 59m, exp_alerts: [] }
+      - alertname: ShoalCertificateEnds
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { severity: critical, name: shop.example }
+            exp_annotations:
+              summary: "the certificate of shop.example ends in 1d 0h 0m 0s"
+              description: "`shoal http certificates` says why it is not renewed."

@@ -3,10 +3,10 @@
 
 use clap::Parser;
 use parking_lot::Mutex;
-use shoal_tests::http_get;
+use shoal_tests::{Site, http_get};
 use std::{
     io::Read as _,
-    process::ExitCode,
+    path::PathBuf,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
     thread,
     time::{Duration, Instant},
@@ -26,13 +26,21 @@ struct Options {
     /// Continue until this many requests were answered, even if standard input is closed
     #[arg(long, default_value_t = 0)]
     least: u64,
-    /// http://ADDRESS[:PORT]/PATH
+    /// Ask for this name over TLS
+    #[arg(long, requires = "root")]
+    site: Option<String>,
+    /// File with the root certificate of that site
+    #[arg(long)]
+    root: Option<PathBuf>,
+    /// http://ADDRESS[:PORT]/PATH, or https://… for a site
     #[arg(required = true)]
     urls: Vec<String>,
 }
 
-fn main() -> ExitCode {
+fn main() -> anyhow::Result<()> {
     let options = Options::parse();
+    let site = options.site.as_ref().zip(options.root.as_ref());
+    let site = site.map(|(name, root)| Site::new(name, root)).transpose()?;
     let (answered, lost, ended) = (AtomicU64::new(0), AtomicU64::new(0), AtomicBool::new(false));
     let errors = Mutex::new(Vec::new());
     let start = Instant::now();
@@ -44,7 +52,7 @@ fn main() -> ExitCode {
     };
     let ask = |first: usize| {
         for url in options.urls.iter().cycle().skip(first).take_while(|_| wanted()) {
-            let why = match http_get(url) {
+            let why = match site.as_ref().map_or_else(|| http_get(url), |site| site.get(url)) {
                 Ok(response) if response.status == 200 => {
                     answered.fetch_add(1, Ordering::Relaxed);
                     continue;
@@ -74,5 +82,5 @@ fn main() -> ExitCode {
     for line in errors.into_inner() {
         println!("{line}");
     }
-    ExitCode::SUCCESS
+    Ok(())
 }

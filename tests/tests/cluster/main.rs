@@ -29,6 +29,7 @@ mod fixture;
 mod given;
 mod host_access;
 mod host_ports;
+mod http;
 mod images;
 mod ingress;
 mod killed;

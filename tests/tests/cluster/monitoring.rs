@@ -78,6 +78,23 @@ impl<'a> Prometheus<'a> {
     }
 }
 
+/// The HTTP proxy, with the cluster's own CA. Dropping the value turns it off.
+struct Proxy<'a>(&'a Node);
+
+impl Proxy<'_> {
+    fn on(node: &Node) -> Proxy<'_> {
+        let proxy = Proxy(node);
+        node.shoal(&["http", "enable", "--ca", "own"]).unwrap().ok().unwrap();
+        proxy
+    }
+}
+
+impl Drop for Proxy<'_> {
+    fn drop(&mut self) {
+        self.0.shoal(&["http", "disable", "--certificates"]).ok();
+    }
+}
+
 /// Scrapes the node, and evaluates the alerts.
 fn configuration() -> String {
     let rules = directory().join("alerts.yml").canonicalize().unwrap();
@@ -141,10 +158,18 @@ fn every_query_of_dashboard_and_alerts_is_answered_by_a_node_with_traffic() {
     scene.begin("mon-web", 3, &["--network", "mon-app"], &[]);
     scene.begin("mon-here", 1, &options, &[]);
     let probe = scene.service("mon-probe", 1, &options, &[]).remove(0);
+    let _proxy = Proxy::on(node);
+    scene.begin("mon-site", 1, &["--label", "shoal.http.host=mon.internal"], &[]);
+    scene.begin("mon-none", 0, &["--label", "shoal.http.host=none.internal"], &[]);
     let ask = "for s in web here; do timeout 5 wget -q -O /dev/null http://mon-$s/; done";
     let mut queries = Vec::new();
     wait_for("a series for every query", patiently() * 2, || {
         cluster.exec(&probe, ask)?.ok()?;
+        for name in ["mon", "none"] {
+            let (to, url) = (format!("::{}:", node.addr()), format!("https://{name}.internal"));
+            let curl = ["curl", "-qsSk", "--noproxy", "*", "-m", "5", "--connect-to", &to, &url];
+            cluster.client(0).run(&curl)?.ok()?;
+        }
         if queries.is_empty() {
             ensure!(prometheus.series("up == 1")? == 1, "the node is not scraped yet");
             queries = of_dashboard();

@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const IMAGE: &str = "traefik:3";
+pub(crate) const IMAGE: &str = "traefik:3";
 const PORT: u16 = 8131;
 const STACK: &str = "edge";
 
@@ -61,7 +61,7 @@ networks:
 
 /// Returns an image like Traefik's own: the program is the entry point, and the arguments are the
 /// command.
-fn image(program: &Path) -> Vec<u8> {
+pub(crate) fn image(program: &Path) -> Vec<u8> {
     let mut files = vec![("usr/bin/traefik".to_owned(), fs::read(program).unwrap(), 0o755)];
     for loader in LOADERS.iter().filter(|path| Path::new(path).exists()) {
         files.push((loader[1..].to_owned(), fs::read(loader).unwrap(), 0o755));

@@ -29,7 +29,7 @@ const FLAGS: [&str; 9] = [
 ];
 
 /// A page in Chromium on a node. Dropping the value ends the browser.
-struct Browser {
+pub(crate) struct Browser {
     child: Child,
     input: ChildStdin,
     output: BufReader<ChildStdout>,
@@ -47,7 +47,12 @@ impl Drop for Browser {
 }
 
 impl Browser {
-    fn open(program: &Path, node: &Node, files: &Path, url: &str) -> anyhow::Result<Browser> {
+    pub(crate) fn open(
+        program: &Path,
+        node: &Node,
+        files: &Path,
+        url: &str,
+    ) -> anyhow::Result<Browser> {
         let mut command = node.command("/bin/sh");
         command.args(["-c", START, "sh"]).arg(program).args(FLAGS);
         command.arg(format!("--user-data-dir={}", files.display())).arg("about:blank");
@@ -64,7 +69,7 @@ impl Browser {
     }
 
     /// Calls a method of the protocol. Messages end with a zero byte.
-    fn call(&mut self, method: &str, params: Value) -> anyhow::Result<Value> {
+    pub(crate) fn call(&mut self, method: &str, params: Value) -> anyhow::Result<Value> {
         self.calls += 1;
         let mut message = json!({ "id": self.calls, "method": method, "params": params });
         if let Some(session) = &self.session {
@@ -84,7 +89,7 @@ impl Browser {
     }
 
     /// The page's title and visible text.
-    fn text(&mut self) -> anyhow::Result<String> {
+    pub(crate) fn text(&mut self) -> anyhow::Result<String> {
         let expression = "document.title + '\\n' + document.body.innerText";
         let question = json!({ "expression": expression, "returnByValue": true });
         let answer = self.call("Runtime.evaluate", question)?;

@@ -1,6 +1,7 @@
-//! The demo: three nodes and an outside host on this machine, and a service that answers, in eight
+//! The demo: three nodes and an outside host on this machine, and a service that answers, in nine
 //! steps.
 
+mod https;
 mod kept;
 mod load;
 mod stack;

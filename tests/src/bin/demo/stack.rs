@@ -120,7 +120,7 @@ pub(crate) fn stack(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// Runs the docker client in the stack file's directory, like a user.
-fn docker(
+pub(crate) fn docker(
     stage: &Stage,
     node: &shoal_tests::Node,
     directory: &Path,

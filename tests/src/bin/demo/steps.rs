@@ -1,6 +1,7 @@
 //! The steps of the demo. Each step fails at the first unexpected result.
 
 use crate::{
+    https::https,
     load::{self, AT_ONCE, Load},
     stack::stack,
     stage::{Stage, seconds},
@@ -51,7 +52,8 @@ pub(crate) fn all(cluster: &Cluster) -> anyhow::Result<()> {
     on_the_wire(&recording).context("step 5")?;
     demo.replace().context("step 6")?;
     demo.metrics().context("step 7")?;
-    stack(cluster).context("step 8")
+    stack(cluster).context("step 8")?;
+    https(cluster).context("step 9")
 }
 
 fn form(cluster: &Cluster) -> anyhow::Result<()> {
