@@ -143,8 +143,6 @@ impl Keyring {
             http.ticketer = self.tickets.clone();
             http.ignore_client_order = true;
             http.send_tls13_tickets = 1;
-            // All ciphers are strong, but scanners report a server that has no order of its own.
-            http.ignore_client_order = true;
             Arc::new(http)
         });
         Certificates { http, challenges, answers }
