@@ -54,6 +54,8 @@ pub(super) fn build(
     cargo.args(["--", "-L"]).arg(libraries(directory, architecture, linking)?);
     if linking == Linking::Static {
         cargo.args(["-Ctarget-feature=+crt-static", "-Crelocation-model=static"]);
+        // GNU's linker, which arm64 has, reads an archive only once, and glibc comes before libseccomp.
+        cargo.arg("-Clink-arg=-Wl,-Bstatic,--start-group,-lc,-lgcc,-lgcc_eh,--end-group");
     }
     process::run(&mut cargo)?;
     let program = target.join("release/shoal");
