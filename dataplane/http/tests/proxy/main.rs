@@ -3,6 +3,7 @@
 mod bad_input;
 mod clients;
 mod fixture;
+mod grpc;
 mod life;
 mod middlewares;
 mod options;

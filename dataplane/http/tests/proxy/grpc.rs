@@ -1,0 +1,61 @@
+//! A real client and real servers of gRPC.
+use crate::fixture::{Fixture, PATIENCE, Task};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hyper::{server::conn::http2, service::service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use shoal_routes::Scheme;
+use std::{collections::BTreeSet, convert::Infallible};
+use tokio::task::JoinSet;
+use tonic::{Code, Request, Response, Status, Streaming, client, server, transport::Endpoint};
+use tonic_prost::ProstCodec;
+
+type Texts = ProstCodec<String, String>;
+
+/// Answers each message with itself and the task's address, and the message `fail` with an error.
+async fn serve(task: &Task, servers: &mut JoinSet<()>) {
+    let (listener, address) = (task.bind().await, task.address);
+    let answer = move |text: String| match text.as_str() {
+        "fail" => Err(Status::resource_exhausted("no more")),
+        _ => Ok(format!("{text} {address}")),
+    };
+    let method = tower::service_fn(move |call: Request<Streaming<String>>| async move {
+        Ok(Response::new(call.into_inner().map(move |text| answer(text?))))
+    });
+    let service = service_fn(move |request| async move {
+        Ok::<_, Infallible>(server::Grpc::new(Texts::default()).streaming(method, request).await)
+    });
+    servers.spawn(async move {
+        let (stream, _) = listener.accept().await.unwrap();
+        let connection = http2::Builder::new(TokioExecutor::new());
+        connection.serve_connection(TokioIo::new(stream), service).await.unwrap();
+    });
+}
+
+#[tokio::test]
+async fn the_calls_of_one_channel_reach_all_tasks_and_keep_their_status() {
+    let (tasks, mut servers) = ([Task::deaf(), Task::deaf()], JoinSet::new());
+    for task in &tasks {
+        serve(task, &mut servers).await;
+    }
+    let mut f = Fixture::new(&[&tasks[0], &tasks[1]]).await;
+    f.pool("app").scheme = Scheme::H2c;
+    f.send().await;
+    let endpoint = Endpoint::from_shared(format!("http://{}", f.at)).unwrap().timeout(PATIENCE);
+    let channel = endpoint.origin("http://app.test".parse().unwrap()).connect().await.unwrap();
+    let mut client = client::Grpc::new(channel);
+    let mut call = async |texts: [&str; 2]| {
+        client.ready().await.unwrap();
+        let request = Request::new(stream::iter(texts.map(str::to_owned)));
+        let answers =
+            client.streaming(request, "/test.Echo/Talk".parse().unwrap(), Texts::default());
+        answers.await?.into_inner().try_collect::<Vec<String>>().await
+    };
+    let mut answers = BTreeSet::new();
+    for _ in 0..20 {
+        answers.insert(call(["one", "two"]).await.unwrap());
+    }
+    let of = |task: &Task| ["one", "two"].map(|text| format!("{text} {}", task.address)).to_vec();
+    assert_eq!(answers, tasks.iter().map(of).collect());
+    let failure = call(["one", "fail"]).await.unwrap_err();
+    assert_eq!((failure.code(), failure.message()), (Code::ResourceExhausted, "no more"));
+}
