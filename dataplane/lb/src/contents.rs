@@ -156,7 +156,7 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
             v6: task.v6.map_or(Address::NONE, |a| IpAddr::from(a).into()),
             task: of_task,
             stats: c.index(of_task),
-            pad: 0,
+            ..IngressTask::default()
         };
         if c.ingress_tasks.insert(task.key, value).is_some() {
             return Err(refused);
@@ -433,7 +433,7 @@ fn host_port<'a>(
         v6: v6.map_or(Address::NONE, |a| IpAddr::from(a).into()),
         task,
         stats: c.index(task),
-        pad: 0,
+        ..IngressTask::default()
     };
     c.ingress_tasks.insert(key, value);
     Ok(PublishedPort {

@@ -194,8 +194,19 @@ pub struct IngressTask {
     pub task: u64,
     /// Index of the task in `BACKEND_STATS`.
     pub stats: u32,
+    /// Its port in place of [`PublishedPort::target_port`], or zero. The HTTP proxy has one, so that the
+    /// port's entry can stay that of an earlier holder's open connections.
+    pub port: [u8; 2],
     /// Zero.
-    pub pad: u32,
+    pub pad: u16,
+}
+
+impl IngressTask {
+    /// The port at which it gets the connections of a published one.
+    #[inline(always)]
+    pub fn target(&self, published: &PublishedPort) -> [u8; 2] {
+        if self.port == [0; 2] { published.target_port } else { self.port }
+    }
 }
 
 /// Value of map `SOCKET_CACHE` (array, index: the socket's cookie modulo

@@ -465,7 +465,8 @@ impl Tables {
             IpAddr::V4(_) => (address.into(), Address::NONE),
             IpAddr::V6(_) => (Address::NONE, address.into()),
         };
-        let value = IngressTask { node, v4, v6, task, stats: index(task), pad: 0 };
+        let value =
+            IngressTask { node, v4, v6, task, stats: index(task), ..IngressTask::default() };
         self.insert("INGRESS_TASKS", key, value);
         self.insert_stats(task);
     }

@@ -159,11 +159,11 @@ fn to_task(packet: &mut Packet<'_>, quoted: &mut Packet<'_>, vni: u32) -> Result
     // The client's port as the task sees it.
     let answer = Entry::of(quoted)?;
     answer.key.source = address;
-    answer.key.source_port = port.target_port;
+    answer.key.source_port = task.target(port);
     (answer.flow.address, answer.flow.port) = (quoted.source, quoted.source_port);
     let client = masked_port(quoted.destination_port, answer.find_port_mask().unwrap_or(0));
     icmp::quoted_port(packet, quoted, End::Destination, client)?;
-    icmp::translate(packet, quoted, End::Destination, &address, port.target_port)?;
+    icmp::translate(packet, quoted, End::Destination, &address, task.target(port))?;
     deliver::into_container(packet, receiver)
 }
 

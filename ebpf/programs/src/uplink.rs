@@ -74,7 +74,7 @@ pub(crate) fn handle(ctx: &TcContext, link_header: u32) -> Result<i32, Refusal> 
     if task.node == Address::NONE {
         let receiver = overlay::local_endpoint(&address)?;
         let of = (task.task, vni);
-        overlay::translate_to_task(&mut packet, &Address::NONE, of, &address, port.target_port)?;
+        overlay::translate_to_task(&mut packet, &Address::NONE, of, &address, task.target(port))?;
         return deliver::into_container(&mut packet, receiver);
     }
     to_node(&mut packet, task, vni)

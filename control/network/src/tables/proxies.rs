@@ -130,7 +130,9 @@ mod tests {
         let ports = Vec::from_iter(maps.ports.values().map(|port| port.host_task));
         assert_eq!(ports.len(), 1);
         assert_eq!(maps.ingress_tasks[&ports[0]].v4, IpAddr::from([10, 0, 0, 9]).into());
-        assert!(maps.ingress_tasks.contains_key(&12));
+        let port = maps.ports.values().next().unwrap();
+        let target = |key| u16::from_be_bytes(maps.ingress_tasks[&key].target(port));
+        assert_eq!([target(ports[0]), target(12)], [8080, 80]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Contents of the maps for the HTTP proxies.
 use super::{ADDRESS_KEYS, Contents, host_port};
 use crate::{LbTable, TableError, ids::Ids};
-use shoal_maps::{PROXY, PortKey, ROUTED, id};
+use shoal_maps::{ANY_V4, PROXY, PortKey, ROUTED, id};
 use std::collections::BTreeSet;
 
 pub(super) fn add<'a>(
@@ -21,8 +21,15 @@ pub(super) fn add<'a>(
     }
     for port in &table.proxies.ports {
         // No other port has a key in this range, so connections to an earlier holder keep their task.
-        let value = host_port(c, ids, port, ADDRESS_KEYS)?;
-        c.ports.insert(PortKey::new(port.published.to_be_bytes(), port.protocol.number()), value);
+        let mut value = host_port(c, ids, port, ADDRESS_KEYS)?;
+        c.ingress_tasks.entry(value.host_task).and_modify(|proxy| proxy.port = value.target_port);
+        let key = PortKey::new(port.published.to_be_bytes(), port.protocol.number());
+        let of_earlier =
+            |address| c.ports.get(&PortKey { address, ..key }).filter(|p| p.by_address == 0);
+        if let Some(earlier) = of_earlier(0).or_else(|| of_earlier(ANY_V4)) {
+            value.target_port = earlier.target_port;
+        }
+        c.ports.insert(key, value);
     }
     Ok(())
 }

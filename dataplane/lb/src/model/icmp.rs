@@ -146,13 +146,13 @@ impl Run<'_> {
         let address = if packet.v6 { task.v6 } else { task.v4 };
         let receiver = self.local_endpoint(address)?;
         let answers =
-            FlowKey { source: address, source_port: published.target_port, ..quoted.key() };
+            FlowKey { source: address, source_port: task.target(published), ..quoted.key() };
         let client_flow =
             Flow { address: quoted.source, port: quoted.source_port, ..Flow::default() };
         let mask = self.client_mask(&answers, &client_flow, false).unwrap_or(0);
         let client = masked_port(quoted.destination_port, mask);
         quoted_port(packet, quoted, End::Destination, client)?;
-        translate(packet, quoted, End::Destination, address, published.target_port)?;
+        translate(packet, quoted, End::Destination, address, task.target(published))?;
         Ok(self.into_container(packet, receiver))
     }
 

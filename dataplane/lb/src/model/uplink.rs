@@ -62,7 +62,7 @@ impl<'a> Run<'a> {
         if task.node == Address::NONE {
             let receiver = self.local_endpoint(address)?;
             let of = (task.task, vni);
-            self.translate_to_task(packet, Address::NONE, of, address, published.target_port)?;
+            self.translate_to_task(packet, Address::NONE, of, address, task.target(published))?;
             return Ok(self.into_container(packet, receiver));
         }
         self.step(format!("the task runs on node {}", ip(task.node)));

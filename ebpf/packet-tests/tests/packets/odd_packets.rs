@@ -94,6 +94,7 @@ static UPLINK: LazyLock<SharedBench> = LazyLock::new(|| {
             v6: Family::V6.ingress(7).into(),
             task: 7,
             stats: 7,
+            port: [0; 2],
             pad: 0,
         };
         tables.hash("INGRESS_TASKS").insert(7_u32, both, 0).expect("INGRESS_TASKS");

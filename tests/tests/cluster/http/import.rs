@@ -40,7 +40,7 @@ fn traefiks_ports_certificates_and_middlewares_are_taken_over_without_a_failed_r
     scene.remove_at_end("edge");
     scene.remove_at_end("edge-labels");
     let create = format!(
-        "service create -d --name edge --no-resolve-image --network public -p 80:80 -p 443:443 \
+        "service create -d --name edge --no-resolve-image --network public -p 80:80 -p 443:8443 \
          --constraint node.hostname==node1 --env LEGO_CA_CERTIFICATES=/ca.pem \
          --mount type=bind,src=/var/run/docker.sock,dst=/var/run/docker.sock \
          --mount type=bind,src={},dst=/ca.pem --mount type=bind,src={},dst=/rules \
@@ -50,7 +50,7 @@ fn traefiks_ports_certificates_and_middlewares_are_taken_over_without_a_failed_r
          --label traefik.http.routers.board.service=api@internal \
          {} --api --global.checkNewVersion=false --providers.file.directory=/rules \
          --providers.swarm.exposedByDefault=false --providers.swarm.refreshSeconds=1 \
-         --entryPoints.http.address=:80 --entryPoints.https.address=:443 \
+         --entryPoints.http.address=:80 --entryPoints.https.address=:8443 \
          --certificatesResolvers.le.acme.caServer={DIRECTORY} \
          --certificatesResolvers.le.acme.storage=/tmp/acme.json \
          --certificatesResolvers.le.acme.keyType=EC256 \

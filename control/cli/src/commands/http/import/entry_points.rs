@@ -76,11 +76,6 @@ impl Reading<'_> {
                 ));
                 return Ok(None);
             }
-            // A node has one target for each published port, also for connections that are open.
-            [only] if only != target => self.stop(format!(
-                "the connections that are open at port {only} are reset once, since Traefik has \
-                 them at another number, {target}"
-            )),
             [_] => {}
             [first, second, ..] => {
                 self.stop(format!("entry point {name} gets only port {first}, and not {second}"));

@@ -107,7 +107,7 @@ certificatesResolvers: {le: {acme: {email: a@b.test, tlsChallenge: {}}}}\r
     ] {
         let other = other.unwrap();
         assert_eq!((&other.settings, &other.notes), (settings, &first.notes), "{}", other.source);
-        assert!(matches!(&other.stops[..], [only] if only.contains("port 443 are reset once")));
+        assert_eq!(other.stops, [""; 0]);
     }
 }
 
