@@ -47,6 +47,13 @@ const KNOWN: [&str; 11] = [
     PORTS,
 ];
 
+/// The ports whose requests are balanced one by one.
+pub const HTTP_PORTS_LABEL: &str = "shoal.http.ports";
+/// Labels that nodes need too. The crate `shoal-routes` checks them.
+const FOR_REQUESTS: [&str; 4] =
+    [HTTP_PORTS_LABEL, "shoal.http.retries", "shoal.http.retry-on", "shoal.http.timeout"];
+const SCALE_MIN: &str = "shoal.scale.min";
+
 /// Label that `docker stack deploy` gives to the services of a stack. Their names begin with the
 /// stack's.
 const STACK: &str = "com.docker.stack.namespace";
@@ -173,6 +180,12 @@ pub struct ServiceOptions {
     /// For a node's HTTP proxy: ids of the networks whose tasks it connects to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reaches: Vec<String>,
+    /// Its labels for requests between services, which the proxy reads.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub requests: BTreeMap<String, String>,
+    /// Whether it may have no task, and gets one when a request comes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub wakes: bool,
     /// Its stack. The names above are looked up there first.
     pub stack: Option<String>,
 }
@@ -322,6 +335,10 @@ impl ServiceOptions {
             }
             NETWORKS => self.networks = value.split(',').map(str::to_owned).collect(),
             REACHES => self.reaches = value.split(',').map(str::to_owned).collect(),
+            SCALE_MIN => self.wakes = value.trim().parse() == Ok(0_u64),
+            _ if FOR_REQUESTS.contains(&label) => {
+                self.requests.insert(label.to_owned(), value.to_owned());
+            }
             STACK => self.stack = Some(value.to_owned()),
             _ if is_option(label) => return Err(OptionError::Unknown { label: label.to_owned() }),
             _ => {}
@@ -351,6 +368,8 @@ impl ServiceOptions {
 /// Whether a label is an option.
 fn is_option(label: &str) -> bool {
     [BALANCING_PREFIX, POLICY_PREFIX, DNS_PREFIX].iter().any(|prefix| label.starts_with(prefix))
+        || FOR_REQUESTS.contains(&label)
+        || label == SCALE_MIN
 }
 
 /// The labels of a service that its nodes get: its options, and the stack if there are any.

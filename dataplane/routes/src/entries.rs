@@ -66,4 +66,6 @@ pub struct ServiceTasks {
     pub serving: BTreeMap<String, IpAddr>,
     /// Whether it has others, which start or stop. Then a request is worth holding while none serves.
     pub is_changing: bool,
+    /// Whether a request makes the leader start a task if there is none: `shoal.scale.min=0`.
+    pub wakes: bool,
 }

@@ -13,21 +13,30 @@ use shoal_dns::NAME_SERVER;
 use shoal_http::{Launch, Proxy};
 use shoal_links::{Attachment, Links, NetNs, Reach};
 use shoal_model::{NetAddresses, TableNetwork, proxy_id};
-use shoal_routes::{Entries, Entry};
+use shoal_routes::{Entries, Entry, Traffic};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ffi::OsString,
     net::{IpAddr, Ipv6Addr},
     path::Path,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
-use tokio::{sync::watch, task::JoinSet, time::sleep};
+use tokio::{
+    sync::{broadcast, watch},
+    task::JoinSet,
+    time::sleep,
+};
 
 /// Pause after an error.
 const RETRY: Duration = Duration::from_secs(1);
 /// Time for the sockets of freed ports to close. Those of IPv6 belong to tokio tasks.
 const RELEASE: Duration = Duration::from_millis(50);
+/// Reports that wait for a slow reader. It loses older ones.
+const MAX_REPORTS: usize = 64;
 /// The proxy's address on an ingress network without IPv6, so that it sees clients of IPv6 all the same.
 /// No other node knows it.
 const OWN_V6: Ipv6Addr = Ipv6Addr::new(0xfd73, 0x686f, 0x616c, 0x80, 0, 0, 0, 2);
@@ -50,8 +59,20 @@ pub(crate) struct ProxyState {
     /// What the leader has given it. The lock is held while the proxy is told, so that it is told in order.
     entries: tokio::sync::Mutex<Option<Entries>>,
     report: watch::Sender<ProxyReport>,
+    traffic: Reports,
+    /// Whether the proxies are to make spans.
+    wants_spans: AtomicBool,
     /// Network namespaces that have got a route to the proxies, by their cookies.
     with_route: Mutex<BTreeSet<u64>>,
+}
+
+/// What this node's proxies count.
+struct Reports(broadcast::Sender<Arc<Traffic>>);
+
+impl Default for Reports {
+    fn default() -> Reports {
+        Reports(broadcast::Sender::new(MAX_REPORTS))
+    }
 }
 
 /// The proxy's process with its files in a run-time directory, still without its namespace.
@@ -93,6 +114,17 @@ impl Plane {
     /// How this node's proxy is.
     pub fn proxy_report(&self) -> watch::Receiver<ProxyReport> {
         self.proxy.report.subscribe()
+    }
+
+    /// What this node's proxies count from now on. Each reports every second while it has traffic, and at
+    /// once when a request begins to wait for a service without tasks.
+    pub fn traffic(&self) -> broadcast::Receiver<Arc<Traffic>> {
+        self.proxy.traffic.0.subscribe()
+    }
+
+    /// Makes the reports have spans. Call it before the proxies run.
+    pub fn ask_for_spans(&self) {
+        self.proxy.wants_spans.store(true, Ordering::Relaxed);
     }
 
     /// The metrics of this node's proxy, in Prometheus's text format.

@@ -66,7 +66,8 @@ pub(crate) fn backends(
         });
         let serving: BTreeMap<String, IpAddr> = serving.collect();
         let is_changing = serving.len() < service.tasks.len();
-        ServiceTasks { name: service.name.clone(), serving, is_changing }
+        let wakes = service.options.wakes;
+        ServiceTasks { name: service.name.clone(), serving, is_changing, wakes }
     };
     networks.iter().map(|(id, network)| (id.clone(), tasks(id, network))).collect()
 }
