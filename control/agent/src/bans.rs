@@ -90,6 +90,6 @@ pub(crate) async fn change(
 }
 
 /// Whether a manager has refused a call that all nodes may make, since it does not know it.
-fn is_of_earlier_version(status: &Status) -> bool {
+pub(crate) fn is_of_earlier_version(status: &Status) -> bool {
     matches!(status.code(), Code::PermissionDenied | Code::Unimplemented)
 }

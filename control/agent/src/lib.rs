@@ -32,6 +32,7 @@ mod reports;
 mod requests;
 mod runner;
 mod session;
+mod traffic;
 
 pub use agent::{Agent, AgentConfig};
 pub use assembler::{AssignmentAssembler, AssignmentUpdate};

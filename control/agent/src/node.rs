@@ -10,6 +10,7 @@ use crate::{
     reports::Reports,
     runner::RunnerContext,
     session::SessionHandler,
+    traffic,
 };
 use anyhow::Result;
 use shoal_identity::NodeCertificate;
@@ -105,6 +106,10 @@ impl SessionHandler for Node {
 
     fn follow_http(&self, channel: Channel) -> impl Future<Output = ()> + Send {
         Arc::clone(&self.http).follow(channel)
+    }
+
+    fn report_traffic(&self, channel: Channel) -> impl Future<Output = ()> + Send {
+        traffic::report(Arc::clone(&self.context), self.assignments.subscribe(), channel)
     }
 
     fn share(

@@ -184,6 +184,7 @@ impl<B: SessionHandler> Session<B> {
         let report_health = self.handler.report_health(channel.clone());
         let follow_bans = self.handler.follow_bans(channel.clone());
         let follow_http = self.handler.follow_http(channel.clone());
+        let report_traffic = self.handler.report_traffic(channel.clone());
         let share = self.handler.share(channel, self.config.certificate.clone());
         tokio::select! {
             result = receive => result,
@@ -193,6 +194,7 @@ impl<B: SessionHandler> Session<B> {
             () = report_health => bail!("the daemon ends"),
             () = follow_bans => bail!("the daemon ends"),
             () = follow_http => bail!("the daemon ends"),
+            () = report_traffic => bail!("the daemon ends"),
             waited = no_answer(last_received.subscribe(), || timing.borrow().response_timeout() + far) => {
                 bail!("the manager sent nothing for {waited:?}")
             }

@@ -124,6 +124,13 @@ impl Dispatcher for Manager {
         Err(Status::unimplemented("no test calls it"))
     }
 
+    async fn report_traffic(
+        &self,
+        _: Request<Streaming<shoal_rpc::TrafficReport>>,
+    ) -> Result<Response<shoal_rpc::TrafficAck>, Status> {
+        Err(Status::unimplemented("no test calls it"))
+    }
+
     async fn follow_http(
         &self,
         _: Request<shoal_rpc::FollowHttpRequest>,

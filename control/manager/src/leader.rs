@@ -38,6 +38,7 @@ use crate::{
         update_limiter::UpdateLimiter,
     },
     supervise::Supervisor,
+    traffic,
 };
 use raft_members::RaftMembers;
 use rotation::RootRotator;
@@ -77,6 +78,7 @@ pub(crate) struct Term {
     pub(crate) image_sources: Arc<ImageSources>,
     pub(crate) bans: Arc<BanPublisher>,
     pub(crate) http: Arc<Http>,
+    pub(crate) traffic: Arc<traffic::Reports>,
     /// Cancelled when the term ends.
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
@@ -186,6 +188,7 @@ async fn start(
     // read the whole state.
     store.read(|state| publisher.update_common(state));
     let (statuses, reports) = statuses::channel();
+    let traffic = Arc::<traffic::Reports>::default();
 
     let supervisor = Supervisor { tasks: &tasks, stop: &stop };
     supervisor.start("orchestration", store.clone(), reconciler::run);
@@ -243,6 +246,7 @@ async fn start(
         image_sources: Arc::default(),
         bans,
         http,
+        traffic,
         stop,
         tasks,
     }))

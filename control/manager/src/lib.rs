@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `leader` | the leader's tasks: reconciler, watchdog, Raft membership, root CA rotation, task statuses |
 //! | `sessions` | what the leader exchanges with nodes: assignments, logs, image sources |
+//! | `traffic` | what the nodes report of requests and of CPU use |
 //! | `raft` | the replicated log between managers: connections, threads, joining and leaving |
 //! | `api` | the control API: checks, forwarding to the leader, proposals |
 //! | `ca` | the certificate authority, and which callers are members |
@@ -35,6 +36,7 @@ mod sessions;
 mod supervise;
 #[cfg(test)]
 mod testing;
+pub mod traffic;
 
 pub use api::forward::Control;
 pub use cluster::InitRequest;

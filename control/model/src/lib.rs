@@ -37,6 +37,7 @@ mod port_ranges;
 mod progress;
 mod reconnect;
 mod rows;
+mod scaling;
 mod shared;
 mod state;
 mod task;
@@ -105,6 +106,7 @@ pub use rows::{
     ALL_NODES, Difference, MemberRow, PeerRow, Row, RowKey, Rows, ServiceRow, UnreadableRow,
     WrongBase, row_digest,
 };
+pub use scaling::SCALE_CPU_LABEL;
 pub use shared::{Services, SharedMap, Tasks};
 pub use state::{ApplyError, Change, MAX_NAMED_SERVICES, Object, ObjectKind, State, StateSnapshot};
 pub use task::{

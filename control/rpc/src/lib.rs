@@ -9,3 +9,6 @@
 )]
 
 tonic::include_proto!("shoal.v1");
+
+/// Longest [`TrafficReport`], bytes. It has room for the figures of some 10,000 tasks.
+pub const MAX_TRAFFIC_REPORT: usize = 2 << 20;

@@ -82,6 +82,11 @@ pub trait SessionHandler: Send + Sync + 'static {
         std::future::pending()
     }
 
+    /// Reports requests and the use of CPU while the session lasts.
+    fn report_traffic(&self, _channel: Channel) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
     /// Exchanges images with other nodes, coordinated by the leader, while the session lasts.
     fn share(
         &self,

@@ -34,8 +34,9 @@ use shoal_rpc::{
     ChangeBansReply, ChangeBansRequest, FindNetworkReply, FindNetworkRequest, FollowHttpRequest,
     HealthReport, HealthReportAck, HeartbeatAck, Hello, HttpEntries, LeaveReply, LeaveRequest,
     LogAck, LogBatch, ManagerMessage, ManagersInfo, PathReport, PathReportAck, SessionSettings,
-    TaskStatuses, Tls, TrustedRoots, WatchBansRequest, agent_message::Kind as FromAgent,
-    announcement::News, dispatcher_server::Dispatcher, manager_message::Kind,
+    TaskStatuses, Tls, TrafficAck, TrafficReport, TrustedRoots, WatchBansRequest,
+    agent_message::Kind as FromAgent, announcement::News, dispatcher_server::Dispatcher,
+    manager_message::Kind,
 };
 use shoal_store::Store;
 use std::{
@@ -193,6 +194,16 @@ impl Dispatcher for DispatcherService {
         let answer =
             followed.await.ok_or_else(|| Status::unavailable("this manager leads no more"))?;
         answer.map(Response::new)
+    }
+
+    async fn report_traffic(
+        &self,
+        request: Request<Streaming<TrafficReport>>,
+    ) -> Result<Response<TrafficAck>, Status> {
+        let (node, term) = (Peer::of(&request)?.node()?.node_id.clone(), self.0.term()?);
+        let received = term.traffic.receive(&self.0.store, &node, request.into_inner());
+        term.stop.run_until_cancelled(received).await.ok_or_else(stopping)??;
+        Ok(Response::new(TrafficAck {}))
     }
 
     async fn watch_bans(

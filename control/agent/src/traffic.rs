@@ -1,0 +1,155 @@
+//! Sends the leader what this node's proxies count, and the CPU use of tasks that are scaled by it. All of
+//! it runs within the session's tokio task. What happens without a session is not reported.
+use crate::{bans::is_of_earlier_version, container::task_of, runner::RunnerContext};
+use prost::Message as _;
+use shoal_model::{NodeAssignment, SCALE_CPU_LABEL};
+use shoal_routes::Traffic;
+use shoal_rpc::{MAX_TRAFFIC_REPORT, TrafficReport, dispatcher_client::DispatcherClient};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::pending,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    sync::{broadcast::error::RecvError, mpsc, watch},
+    time::{Instant, sleep},
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+
+/// Time between two readings of the tasks' CPU time.
+const CPU_PERIOD: Duration = Duration::from_secs(2);
+/// Pause after the stream has ended while the session lasts.
+const RETRY: Duration = Duration::from_secs(1);
+
+type Assignments = watch::Receiver<Option<Arc<NodeAssignment>>>;
+
+/// Reports while the session lasts. Never returns.
+pub(crate) async fn report(
+    context: Arc<RunnerContext>,
+    mut assignments: Assignments,
+    channel: Channel,
+) {
+    let mut leader = DispatcherClient::new(channel);
+    loop {
+        let (reports, queued) = mpsc::channel(1);
+        let ended = tokio::select! {
+            ended = leader.report_traffic(ReceiverStream::new(queued)) => ended.map(drop),
+            _ = pass_requests(&context, &reports) => Ok(()),
+            _ = measure_cpu(&context, &mut assignments, &reports) => Ok(()),
+        };
+        match ended {
+            Err(status) if is_of_earlier_version(&status) => pending().await,
+            Err(status) => tracing::debug!(%status, "the leader takes no reports of traffic"),
+            Ok(()) => {}
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// Returns when the stream has ended.
+async fn pass_requests(
+    context: &RunnerContext,
+    reports: &mpsc::Sender<TrafficReport>,
+) -> Option<()> {
+    let mut counted = context.plane.traffic();
+    loop {
+        match counted.recv().await {
+            Ok(traffic) if traffic.services.is_empty() => {}
+            Ok(traffic) => reports.send(encoded(&traffic)?).await.ok()?,
+            Err(RecvError::Lagged(lost)) => tracing::debug!(lost, "reports of traffic are lost"),
+            Err(RecvError::Closed) => return None,
+        }
+    }
+}
+
+/// The report without its spans. One that is too long keeps only the services' load.
+fn encoded(traffic: &Traffic) -> Option<TrafficReport> {
+    let (micros, services) = (traffic.micros, traffic.services.clone());
+    let mut traffic = Traffic { micros, services, spans: Vec::new() };
+    let encode = |traffic: &Traffic| {
+        Some(TrafficReport { traffic: serde_json::to_vec(traffic).ok()?, ..Default::default() })
+    };
+    encode(&traffic).filter(|report| report.encoded_len() <= MAX_TRAFFIC_REPORT).or_else(|| {
+        for service in traffic.services.values_mut() {
+            service.tasks.clear();
+            service.callers.clear();
+        }
+        encode(&traffic)
+    })
+}
+
+/// Returns when the stream has ended.
+async fn measure_cpu(
+    context: &RunnerContext,
+    assignments: &mut Assignments,
+    reports: &mpsc::Sender<TrafficReport>,
+) -> Option<()> {
+    let mut before = BTreeMap::new();
+    loop {
+        let measured = measured_tasks(assignments.borrow_and_update().as_deref());
+        if measured.is_empty() {
+            before.clear();
+            assignments.changed().await.ok()?;
+            continue;
+        }
+        let (mut now, mut report) = (BTreeMap::new(), TrafficReport::default());
+        for container in context.runtime.list() {
+            let Some(task) = task_of(&container).filter(|task| measured.contains(*task)) else {
+                continue;
+            };
+            let Ok(stats) = context.runtime.stats(&container.id).await else { continue };
+            let reading = (Instant::now(), stats.cpu.total);
+            let used = before.get(task).and_then(|earlier| millicores(*earlier, reading));
+            report.cpu.extend(used.map(|used| (task.to_owned(), used)));
+            now.insert(task.to_owned(), reading);
+        }
+        before = now;
+        if !report.cpu.is_empty() {
+            reports.send(report).await.ok()?;
+        }
+        sleep(CPU_PERIOD).await;
+    }
+}
+
+fn measured_tasks(assignment: Option<&NodeAssignment>) -> BTreeSet<String> {
+    let tasks = assignment.into_iter().flat_map(|assignment| &assignment.tasks);
+    let tasks = tasks.filter(|one| one.service_labels.contains_key(SCALE_CPU_LABEL));
+    tasks.filter(|one| one.task.is_wanted()).map(|one| one.task.id.clone()).collect()
+}
+
+/// Thousandths of a CPU between two readings of a counter of nanoseconds.
+fn millicores(earlier: (Instant, u64), later: (Instant, u64)) -> Option<u64> {
+    let micros = u64::try_from((later.0 - earlier.0).as_micros()).ok()?;
+    later.1.checked_sub(earlier.1)?.checked_div(micros)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_routes::{ServiceTraffic, Span, Tally};
+
+    fn sent(tasks: usize) -> Traffic {
+        let tasks = (0..tasks).map(|task| (format!("{task:025}"), Tally::default())).collect();
+        let service = ServiceTraffic { tasks, busy_micros: 7, waiting: 1, ..Default::default() };
+        let services = [("s".to_owned(), service)].into();
+        let report = encoded(&Traffic { micros: 9, services, spans: vec![Span::default()] });
+        serde_json::from_slice(&report.unwrap().traffic).unwrap()
+    }
+
+    #[test]
+    fn spans_stay_on_the_node_and_a_long_report_keeps_the_load() {
+        let short = sent(3);
+        assert_eq!((short.spans.len(), short.services["s"].tasks.len()), (0, 3));
+        let long = &sent(40_000).services["s"];
+        assert_eq!((long.tasks.len(), long.busy_micros, long.waiting), (0, 7, 1));
+    }
+
+    #[test]
+    fn a_second_of_cpu_time_in_two_is_half_a_cpu() {
+        let (start, second) = (Instant::now(), 1_000_000_000);
+        assert_eq!(millicores((start, second), (start + CPU_PERIOD, 2 * second)), Some(500));
+        assert_eq!(millicores((start, second), (start + CPU_PERIOD, 0)), None);
+    }
+}
