@@ -4,10 +4,14 @@ mod link;
 use crate::protocol::{Config, Reply, Request, first_socket};
 use link::Link;
 use parking_lot::Mutex;
-use shoal_routes::{Backends, Entries};
-use std::{ffi::OsString, fs, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use shoal_routes::{Backends, Caller, Entries, Mesh, Traffic};
+use std::{
+    collections::BTreeSet, ffi::OsString, fs, io, net::SocketAddr, os::fd::OwnedFd, path::PathBuf,
+    sync::Arc, time::Duration,
+};
 use tokio::{
-    sync::watch,
+    sync::{broadcast, watch},
+    task::JoinSet,
     time::{Instant, sleep, timeout},
 };
 
@@ -37,6 +41,13 @@ pub struct Launch {
     pub access_log: PathBuf,
     /// Resolves the names of servers outside the cluster.
     pub name_server: SocketAddr,
+    /// Whether it serves the requests between services, and no routes. It then makes an empty network
+    /// namespace for itself, and writes no access log.
+    pub is_mesh: bool,
+    /// Whether its reports have spans.
+    pub wants_spans: bool,
+    /// Gets what it counts, while [`Proxy::run`] runs.
+    pub traffic: Option<broadcast::Sender<Arc<Traffic>>>,
 }
 
 /// How the process is.
@@ -56,6 +67,8 @@ struct State {
     version: u64,
     entries: Option<Arc<Entries>>,
     backends: Option<Arc<Backends>>,
+    mesh: Option<Arc<Mesh>>,
+    callers: Option<Arc<BTreeSet<String>>>,
 }
 
 /// The daemon's handle on the process of the proxy.
@@ -76,6 +89,8 @@ impl Launch {
             socket: self.socket.clone(),
             access_log: self.access_log.clone(),
             name_server: self.name_server,
+            is_mesh: self.is_mesh,
+            wants_spans: self.wants_spans,
         })?;
         Ok([&self.arguments[..], &["--config".into(), config.into()]].concat())
     }
@@ -106,14 +121,14 @@ impl Proxy {
     /// Cancelling it leaves the process running.
     ///
     /// A process of an earlier daemon keeps its entries and its backends until new ones are set. If
-    /// it is of another program file, it is replaced as soon as both have been set.
+    /// it is of another program file, it is replaced as soon as both have been set, or the mesh.
     pub async fn run(self: Arc<Self>) {
         let _running = Running(&self);
-        let mut pause = RESTART.0;
+        let (mut pause, mut collectors) = (RESTART.0, JoinSet::new());
         loop {
             self.applied.send_replace(Some(0));
             let started = Instant::now();
-            let Err(error) = self.keep().await;
+            let Err(error) = self.keep(&mut collectors).await;
             tracing::warn!(%error, "the HTTP proxy does not run");
             self.applied.send_replace(None);
             self.status
@@ -135,6 +150,64 @@ impl Proxy {
     /// their responses.
     pub async fn set_backends(&self, backends: Backends) {
         self.set(|state| state.backends = Some(Arc::new(backends))).await;
+    }
+
+    /// Replaces the services with HTTP ports, and returns like [`Proxy::set_backends`].
+    pub async fn set_mesh(&self, mesh: Mesh) {
+        self.set(|state| state.mesh = Some(Arc::new(mesh))).await;
+    }
+
+    /// Gives the present process a caller's listener and network namespace. No copy stays here, so
+    /// call it again whenever [`Status::pid`] changes.
+    ///
+    /// An earlier listener of the same caller is closed after a second. Its connections stay.
+    ///
+    /// # Errors
+    ///
+    /// If no process runs, or it cannot take the caller.
+    pub async fn add_caller(
+        &self,
+        caller: Caller,
+        listener: OwnedFd,
+        netns: OwnedFd,
+    ) -> io::Result<()> {
+        // Otherwise the last list, which a new process is sent too, would drop it again.
+        if self.wanted.borrow().callers.as_ref().is_some_and(|ids| !ids.contains(&caller.id)) {
+            self.set(|state| {
+                if let Some(ids) = &mut state.callers {
+                    Arc::make_mut(ids).insert(caller.id.clone());
+                }
+            })
+            .await;
+        }
+        let link = Link::connect(&self.launch.socket).await;
+        let mut link = link.ok_or_else(|| io::Error::other("the proxy does not run"))?;
+        match link.ask_with(&Request::AddCaller(caller), &[listener, netns]).await? {
+            Reply::Added => Ok(()),
+            Reply::Refused(why) => Err(io::Error::other(why)),
+            _ => Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+
+    /// Drops all other callers with their listeners, connections and namespaces, also in replaced
+    /// processes. Returns like [`Proxy::set_entries`].
+    pub async fn keep_callers(&self, ids: BTreeSet<String>) {
+        if self.wanted.borrow().callers.as_deref() != Some(&ids) {
+            self.set(|state| state.callers = Some(Arc::new(ids))).await;
+        }
+    }
+
+    /// Lets the process end with its last connection, also one that an earlier daemon has started.
+    /// Cancel [`Proxy::run`] first, or it starts another. A later run tells this one of changes, too.
+    pub async fn finish(&self) {
+        for socket in [&self.launch.socket, &first_socket(&self.launch.socket)] {
+            if let Some(mut link) = Link::connect(socket).await {
+                link.finish().await;
+                self.former.lock().push(link);
+            }
+            let _ = fs::remove_file(socket);
+        }
+        self.status.send_replace(Status::default());
     }
 
     /// Follows the process.
@@ -175,7 +248,7 @@ impl Proxy {
     }
 
     /// Finds or starts a process, and keeps it up to date until it fails.
-    async fn keep(&self) -> io::Result<std::convert::Infallible> {
+    async fn keep(&self, collectors: &mut JoinSet<()>) -> io::Result<std::convert::Infallible> {
         let mut wanted = self.wanted.subscribe();
         let mut link = match self.find().await {
             Some(link) => link,
@@ -186,19 +259,24 @@ impl Proxy {
             }
         };
         let (mut not_before, mut outdated) = (Instant::now(), None);
+        let mut collected = None;
         loop {
             if !link.is_in(self.launch.netns.as_deref()) {
                 link.terminate().await;
                 return Err(io::Error::other("its network namespace has been replaced"));
             }
             let state = wanted.borrow_and_update().clone();
-            let is_whole = state.entries.is_some() && state.backends.is_some();
+            let is_whole =
+                state.mesh.is_some() || (state.entries.is_some() && state.backends.is_some());
             if is_whole && Instant::now() >= not_before && !link.is_of(&self.launch) {
                 outdated = self.replace(&mut link, &state).await.err().map(|error| {
                     tracing::error!(%error, "cannot replace the HTTP proxy; the old one goes on");
                     format!("the process of another version goes on: {error}")
                 });
                 not_before = Instant::now() + REPLACE_AGAIN;
+            }
+            if collected.replace(link.pid) != Some(link.pid) {
+                self.collect(collectors).await;
             }
             let (status, ()) = tokio::join!(link.apply(&state), self.tell_former(&state));
             let mut status = match status {
@@ -216,6 +294,20 @@ impl Proxy {
                 () = link.ended() => {}
             }
         }
+    }
+
+    /// Passes the reports of the present process on until it ends, also after it has been replaced.
+    async fn collect(&self, collectors: &mut JoinSet<()>) {
+        while collectors.try_join_next().is_some() {}
+        let Some(reports) = self.launch.traffic.clone() else { return };
+        let Some(mut link) = Link::connect(&self.launch.socket).await else { return };
+        collectors.spawn(async move {
+            while let Ok(Reply::Traffic(traffic)) = link.ask(&Request::Traffic).await {
+                if !traffic.services.is_empty() || !traffic.spans.is_empty() {
+                    let _ = reports.send(Arc::new(traffic));
+                }
+            }
+        });
     }
 
     /// The process that is in charge. An earlier daemon may have ended in the middle of a start.

@@ -187,10 +187,13 @@ impl Process {
         loop {
             let mut sockets = Vec::new();
             let reply = match protocol::read(&mut stream).await? {
-                Ok(Request::Apply { entries, backends }) => {
+                Ok(Request::Apply { entries, backends, .. }) => {
                     let is_empty = entries.is_none() && backends.is_none();
                     self.apply((!is_empty).then_some(|b: &mut Builder| b.apply(entries, backends)))
                         .await
+                }
+                Ok(Request::AddCaller(_) | Request::Traffic) => {
+                    return Err(io::ErrorKind::Unsupported.into());
                 }
                 Ok(Request::Metrics) => Reply::Metrics(self.metrics().await),
                 Ok(Request::Listeners) => {

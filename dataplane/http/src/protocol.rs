@@ -5,9 +5,9 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use shoal_routes::{Entry, ServiceTasks};
+use shoal_routes::{Caller, Entry, MeshService, ServiceTasks, Traffic};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, IoSlice, IoSliceMut},
     mem::MaybeUninit,
     net::SocketAddr,
@@ -31,6 +31,10 @@ pub(crate) struct Config {
     pub(crate) socket: PathBuf,
     pub(crate) access_log: PathBuf,
     pub(crate) name_server: SocketAddr,
+    #[serde(default)]
+    pub(crate) is_mesh: bool,
+    #[serde(default)]
+    pub(crate) wants_spans: bool,
 }
 
 /// Where a new process listens. The daemon renames the socket when that process is in charge.
@@ -44,8 +48,15 @@ pub(crate) enum Request {
     Apply {
         entries: Option<Change<Arc<Entry>>>,
         backends: Option<Change<ServiceTasks>>,
+        mesh: Option<Change<MeshService>>,
+        /// The ids of the callers that stay.
+        callers: Option<Arc<BTreeSet<String>>>,
     },
+    /// Two descriptors follow it: the caller's listener and its network namespace.
+    AddCaller(Caller),
     Metrics,
+    /// Answered when the next report is due.
+    Traffic,
     /// From a successor. A descriptor for each port follows the reply.
     Listeners,
     /// Accept no more, and end with the last connection.
@@ -55,7 +66,9 @@ pub(crate) enum Request {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Reply {
     Applied { ports: Vec<u16>, error: Option<String> },
+    Added,
     Metrics(String),
+    Traffic(Traffic),
     Listeners(Vec<u16>),
     Finishing,
     Refused(String),

@@ -1,11 +1,13 @@
 //! What the HTTP proxy routes by: the cluster's settings, the routes that services' labels ask for, and
 //! the rules that select one. Pure.
+mod access;
 mod compile;
 mod constraints;
 mod entries;
 mod explanation;
 mod matcher;
 mod mesh;
+mod options;
 mod overview;
 mod patterns;
 mod request;
@@ -20,6 +22,7 @@ pub use entries::*;
 pub use explanation::*;
 pub use matcher::Matcher;
 pub use mesh::*;
+pub use options::*;
 pub use overview::*;
 pub use request::{BadPath, Request, clean_host, clean_path};
 pub use settings::*;

@@ -1,4 +1,5 @@
 //! The routes of the cluster, with all names resolved. What is in here has been checked.
+use crate::RequestOptions;
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -15,6 +16,9 @@ pub struct RouteTable {
     pub pools: BTreeMap<String, Pool>,
     /// For each service whose tasks the proxy connects to: the id of the network, by the service's id.
     pub networks: BTreeMap<String, String>,
+    /// Retries and time limits of those of these services that have any, by their ids.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, RequestOptions>,
     /// The certificates that resolvers are to get.
     pub certificates: Vec<WantedCertificate>,
     /// Whether a handshake for a name must be of TLS 1.3. Keys may be wildcards; `*` is all others.

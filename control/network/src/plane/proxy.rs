@@ -85,6 +85,9 @@ pub(crate) fn launch(exec_root: &Path, program: Option<&OsString>) -> Launch {
         log: exec_root.join("http.log"),
         access_log: exec_root.join("http-access.log"),
         name_server: NAME_SERVER,
+        is_mesh: false,
+        wants_spans: false,
+        traffic: None,
     }
 }
 

@@ -5,7 +5,10 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::{
     fs::{self, File},
     io,
-    os::unix::{ffi::OsStrExt, fs::MetadataExt, process::CommandExt},
+    os::{
+        fd::{AsFd, OwnedFd},
+        unix::{ffi::OsStrExt, fs::MetadataExt, process::CommandExt},
+    },
     path::Path,
     process::{Command, Stdio},
     time::Duration,
@@ -100,7 +103,10 @@ impl Link {
             let backends = state.backends.as_ref();
             let backends =
                 backends.and_then(|new| Change::between(self.sent.backends.as_deref(), new));
-            match self.ask(&Request::Apply { entries, backends }).await? {
+            let mesh = state.mesh.as_ref();
+            let mesh = mesh.and_then(|new| Change::between(self.sent.mesh.as_deref(), new));
+            let callers = state.callers.clone().filter(|_| state.callers != self.sent.callers);
+            match self.ask(&Request::Apply { entries, backends, mesh, callers }).await? {
                 Reply::Applied { ports, error } => {
                     (self.sent, self.refusal) = (state.clone(), None);
                     return Ok(Status { pid: Some(self.pid), ports, error });
@@ -112,8 +118,9 @@ impl Link {
         // A process that does not understand newer entries still has to follow the tasks.
         let backends = state.backends.as_ref().filter(|_| self.refusal.is_some());
         let backends = backends.and_then(|new| Change::between(self.sent.backends.as_deref(), new));
-        let Reply::Applied { ports, error } =
-            self.ask(&Request::Apply { entries: None, backends }).await?
+        let Reply::Applied { ports, error } = self
+            .ask(&Request::Apply { entries: None, backends, mesh: None, callers: None })
+            .await?
         else {
             return Err(io::ErrorKind::InvalidData.into());
         };
@@ -129,6 +136,15 @@ impl Link {
     }
 
     pub(super) async fn ask(&mut self, request: &Request) -> io::Result<Reply> {
+        self.ask_with(request, &[]).await
+    }
+
+    /// The process gets copies of `files`.
+    pub(super) async fn ask_with(
+        &mut self,
+        request: &Request,
+        files: &[OwnedFd],
+    ) -> io::Result<Reply> {
         if std::mem::replace(&mut self.is_broken, true) {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
@@ -136,6 +152,9 @@ impl Link {
         let stream = &mut self.stream;
         let mut reply = std::pin::pin!(async {
             protocol::write(stream, request).await?;
+            for file in files {
+                protocol::send_descriptor(stream, file.as_fd()).await?;
+            }
             io::Result::Ok(protocol::read(stream).await??)
         });
         for _ in 0..if is_change { CHANGE_SECONDS } else { HANG_SECONDS } {

@@ -83,6 +83,9 @@ impl Fixture {
             log: directory.path().join("http.log"),
             access_log: directory.path().join("access.log"),
             name_server: SocketAddr::new(at.ip(), 18053),
+            is_mesh: false,
+            wants_spans: false,
+            traffic: None,
         };
         change(&mut launch);
         let proxy = Proxy::new(launch.clone());

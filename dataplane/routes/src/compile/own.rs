@@ -1,9 +1,10 @@
 //! Shoal's own labels, `shoal.http.`.
-use crate::{Middleware, Scheme, clean_path, request::routing_path, values};
+use crate::{Middleware, RequestOptions, Scheme, clean_path, request::routing_path, values};
 use std::collections::BTreeSet;
 
 const PREFIX: &str = "shoal.http.";
-const KEYS: &str = "host, port, path, scheme, users, allow, resolver and drain";
+const KEYS: &str =
+    "host, port, path, scheme, users, allow, resolver, drain, ports, retries, retry-on and timeout";
 /// Hosts of one service. More are refused.
 const MAX_HOSTS: usize = 100;
 
@@ -30,14 +31,30 @@ pub(super) struct OwnLabels {
 pub fn check_own_labels<'a>(
     labels: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(), String> {
-    OwnLabels::read(labels).error.map_or(Ok(()), Err)
+    let labels: Vec<_> = labels.collect();
+    let own = OwnLabels::read(labels.iter().copied());
+    own.error.map_or(Ok(()), Err)?;
+    let options = RequestOptions::read(labels.iter().copied())?;
+    let mut names = labels.iter().map(|(label, _)| *label);
+    let is_traefiks = |label: &str| label.to_ascii_lowercase().starts_with("traefik.");
+    if !options.ports.is_empty() || !own.hosts.is_empty() || names.clone().any(is_traefiks) {
+        return Ok(());
+    }
+    names.find(|label| is_for_requests(label)).map_or(Ok(()), |label| {
+        Err(format!("label {label}: it needs the label {PREFIX}ports or a route"))
+    })
+}
+
+fn is_for_requests(label: &str) -> bool {
+    label.strip_prefix(PREFIX).is_some_and(|key| RequestOptions::KEYS.contains(&key))
 }
 
 impl OwnLabels {
     pub(super) fn read<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
         let (mut own, mut needs_host) = (Self::default(), None);
         for (label, value) in labels {
-            if !label.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX)) {
+            let start = label.get(..PREFIX.len()).unwrap_or_default();
+            if !start.eq_ignore_ascii_case(PREFIX) || is_for_requests(label) {
                 continue;
             }
             if let Err(cause) = own.set(label.strip_prefix(PREFIX).unwrap_or_default(), value) {

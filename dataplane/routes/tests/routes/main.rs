@@ -8,5 +8,6 @@ mod labels;
 mod middlewares;
 mod own;
 mod paths;
+mod requests;
 mod rules;
 mod settings;

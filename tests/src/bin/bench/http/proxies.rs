@@ -174,6 +174,9 @@ impl Ground {
             log: here.join("http.log"),
             access_log: here.join("access.log"),
             name_server: (Ipv4Addr::LOCALHOST, 53).into(),
+            is_mesh: false,
+            wants_spans: false,
+            traffic: None,
         });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let status = runtime.block_on(async {

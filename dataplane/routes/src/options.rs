@@ -1,0 +1,158 @@
+//! The labels that say how a service's requests are sent: ports, further attempts, and a time limit.
+use crate::values;
+use serde::{Deserialize, Serialize};
+
+/// Ports of one service. More are refused.
+pub const MAX_HTTP_PORTS: usize = 32;
+/// Further attempts of one request. More are refused.
+const MAX_RETRIES: u32 = 5;
+const DEFAULT_CAUSES: &str = "502,503,504,reset,unavailable";
+/// The statuses of gRPC in the order of their numbers, from 1.
+const GRPC_STATUSES: [&str; 16] = [
+    "cancelled",
+    "unknown",
+    "invalid-argument",
+    "deadline-exceeded",
+    "not-found",
+    "already-exists",
+    "permission-denied",
+    "resource-exhausted",
+    "failed-precondition",
+    "aborted",
+    "out-of-range",
+    "unimplemented",
+    "internal",
+    "unavailable",
+    "data-loss",
+    "unauthenticated",
+];
+
+/// What `shoal.http.ports`, `retries`, `retry-on` and `timeout` say.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RequestOptions {
+    /// The ports of the VIP whose requests are balanced, in ascending order.
+    pub ports: Vec<u16>,
+    /// How often a request is sent again after one of [`RequestOptions::retry_on`].
+    pub retries: u32,
+    /// The failures after which it is.
+    pub retry_on: RetryOn,
+    /// For a task to begin its response once it has the whole request, milliseconds.
+    pub timeout_ms: Option<u64>,
+}
+
+/// Failures of requests that a task may have processed.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RetryOn {
+    /// Ranges of statuses of HTTP, with both ends.
+    pub statuses: Vec<(u16, u16)>,
+    /// Statuses of gRPC that come in place of a response.
+    pub grpc: Vec<u8>,
+    /// The connection or the stream ended before the response.
+    pub reset: bool,
+    /// [`RequestOptions::timeout_ms`] has passed.
+    pub timeout: bool,
+    /// Whether methods such as POST are sent again, too. The statuses of gRPC count without it.
+    pub non_idempotent: bool,
+}
+
+impl RequestOptions {
+    /// The labels' names after `shoal.http.`.
+    pub(crate) const KEYS: [&str; 4] = ["ports", "retries", "retry-on", "timeout"];
+
+    /// Reads the four labels among those of a service.
+    ///
+    /// # Errors
+    ///
+    /// With a sentence that names the first of them that is wrong.
+    pub fn read<'a>(
+        labels: impl Iterator<Item = (&'a str, &'a str)>,
+    ) -> Result<RequestOptions, String> {
+        let (mut options, mut retries, mut causes) = (RequestOptions::default(), None, None);
+        for (label, value) in labels {
+            let value = unquoted(value);
+            let read = match label.strip_prefix("shoal.http.") {
+                Some("ports") => ports(value).map(|ports| options.ports = ports),
+                Some("retries") => count(value).map(|count| retries = Some(count)),
+                Some("retry-on") => RetryOn::read(value).map(|read| causes = Some(read)),
+                Some("timeout") => {
+                    values::duration(value).map(|ms| options.timeout_ms = (ms > 0).then_some(ms))
+                }
+                _ => Ok(()),
+            };
+            read.map_err(|cause| format!("label {label}: {cause}"))?;
+        }
+        options.retries = retries.unwrap_or(causes.is_some().into());
+        if options.retries > 0 {
+            options.retry_on = causes.map_or_else(|| RetryOn::read(DEFAULT_CAUSES), Ok)?;
+        }
+        if options.retry_on.timeout && options.timeout_ms.is_none() {
+            let cause = "timeout needs the label shoal.http.timeout";
+            return Err(format!("label shoal.http.retry-on: {cause}"));
+        }
+        Ok(options)
+    }
+}
+
+impl RetryOn {
+    fn read(text: &str) -> Result<RetryOn, String> {
+        let mut causes = RetryOn::default();
+        for entry in entries(text) {
+            let word = entry.to_ascii_lowercase().replace('_', "-");
+            let grpc = GRPC_STATUSES.iter().zip(1..).find(|(name, _)| **name == word);
+            match (word.as_str(), word.parse(), grpc) {
+                ("5xx", ..) => causes.statuses.push((500, 599)),
+                ("reset", ..) => causes.reset = true,
+                ("timeout", ..) => causes.timeout = true,
+                ("non-idempotent", ..) => causes.non_idempotent = true,
+                (_, Ok(status @ 400..600), _) => causes.statuses.push((status, status)),
+                (.., Some((_, number))) => causes.grpc.push(number),
+                _ => {
+                    return Err(format!(
+                        "{entry:?} is not 5xx, a status from 400 to 599, a status of gRPC such as \
+                         unavailable, reset, timeout or non-idempotent"
+                    ));
+                }
+            }
+        }
+        if causes == (RetryOn { non_idempotent: causes.non_idempotent, ..RetryOn::default() }) {
+            return Err(format!("it names no failure, as in {DEFAULT_CAUSES}"));
+        }
+        causes.statuses.sort_unstable();
+        causes.statuses.dedup();
+        causes.grpc.sort_unstable();
+        causes.grpc.dedup();
+        Ok(causes)
+    }
+}
+
+fn unquoted(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '"' | '\'' | '\u{feff}'))
+}
+
+fn entries(text: &str) -> impl Iterator<Item = &str> {
+    let all = text.split(|c: char| c == ',' || c.is_whitespace());
+    all.map(unquoted).filter(|entry| !entry.is_empty())
+}
+
+fn ports(text: &str) -> Result<Vec<u16>, String> {
+    let port = |entry: &str| match entry.to_ascii_lowercase().split_once('/') {
+        None => values::port(entry),
+        Some((port, "tcp" | "http" | "grpc")) => values::port(port),
+        Some(_) => Err(format!("{entry:?} does not end with /tcp, /http or /grpc")),
+    };
+    let mut ports = entries(text).map(port).collect::<Result<Vec<_>, _>>()?;
+    ports.sort_unstable();
+    ports.dedup();
+    match ports.len() {
+        0 => Err("it is empty".to_owned()),
+        1..=MAX_HTTP_PORTS => Ok(ports),
+        _ => Err(format!("it has more than {MAX_HTTP_PORTS} ports")),
+    }
+}
+
+fn count(text: &str) -> Result<u32, String> {
+    let count = text.parse().ok().filter(|count| *count <= MAX_RETRIES);
+    count.ok_or_else(|| format!("{text:?} is no number from 0 to {MAX_RETRIES}"))
+}
