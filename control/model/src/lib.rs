@@ -95,8 +95,8 @@ pub use objects::{
 };
 pub use oom_kills::OomKilledContainer;
 pub use options::{
-    Algorithm, Canary, HTTP_PORTS_LABEL, MAX_ALLOWED_SERVICES, OUTSIDE, OptionError, PortName,
-    ServiceOptions, Transport, node_options, option_labels,
+    Algorithm, Canary, HTTP_PORTS_LABEL, Limited, MAX_ALLOWED_SERVICES, OUTSIDE, OptionError,
+    PortName, ServiceOptions, Transport, node_options, option_labels,
 };
 pub use overlay::{Overlay, OverlayPeer};
 pub use port_ranges::{MAX_LISTED_PORTS, is_in_range, packed_spec, sort_ports};

@@ -7,10 +7,15 @@
 //! A new option needs a constant, which is also listed in [`KNOWN`], a field of [`ServiceOptions`]
 //! and an arm of [`ServiceOptions::set`]. The agent passes it on to the load balancer
 //! (`control/network/src/services.rs`).
+mod limited;
+
+pub use limited::Limited;
+
 use crate::{
     ALLOW_CLIENTS, ClientPolicy, DENY_CLIENTS, docker, http::REACHES,
     network_requests::protocol_number,
 };
+use limited::is_limited;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, str::FromStr};
 
@@ -27,19 +32,26 @@ const AFFINITY_TIMEOUT: &str = "shoal.lb.affinity-timeout";
 const PREFER_LOCAL: &str = "shoal.lb.prefer-local";
 const CANARY_OF: &str = "shoal.lb.canary-of";
 const CANARY_WEIGHT: &str = "shoal.lb.canary-weight";
+const CANARY_HEADER: &str = "shoal.lb.canary-header";
 const TRANSPORT: &str = "shoal.lb.transport";
 const ALLOW_FROM: &str = "shoal.policy.allow-from";
+/// The entries of a policy that are more than names. No label: the managers move them here for nodes.
+/// So a node of an earlier version, which cannot read them, refuses those callers and not none.
+const LIMITED: &str = "shoal.policy.limited";
+const POLICY_ENTRIES: &str = "at most 64 names of services with commas between, and outside for \
+    clients of published ports; a name may be followed by :PORT, methods and paths";
 const PORTS: &str = "shoal.dns.ports";
 /// The names of a service's networks. No label: the managers add it for nodes ([`node_options`]).
 const NETWORKS: &str = "shoal.dns.networks";
 /// All options, listed when a label is unknown.
-const KNOWN: [&str; 11] = [
+const KNOWN: [&str; 12] = [
     ALGORITHM,
     AFFINITY,
     AFFINITY_TIMEOUT,
     PREFER_LOCAL,
     CANARY_OF,
     CANARY_WEIGHT,
+    CANARY_HEADER,
     TRANSPORT,
     ALLOW_FROM,
     ALLOW_CLIENTS,
@@ -119,6 +131,9 @@ pub struct Canary {
     pub of: String,
     /// Share of its new connections, per cent.
     pub weight: u8,
+    /// It also gets all requests with a header of this name, in lower case, and this value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub header: Option<(String, String)>,
 }
 
 /// The name of a service's port, by which clients find its number (RFC 2782).
@@ -170,6 +185,9 @@ pub struct ServiceOptions {
     /// Names of services whose tasks may open connections to it, and [`OUTSIDE`]. `None`: every
     /// client that can reach it.
     pub allow_from: Option<Vec<String>>,
+    /// Further services that may, at some ports or for some requests.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub limited: Vec<Limited>,
     /// Which clients its published ports admit.
     #[serde(skip_serializing_if = "ClientPolicy::is_open")]
     pub clients: ClientPolicy,
@@ -240,14 +258,16 @@ impl ServiceOptions {
         let labels: BTreeMap<&str, &str> =
             labels.into_iter().map(|(label, value)| (label.as_str(), value.as_str())).collect();
         for (label, value) in &labels {
-            if *label == NETWORKS {
-                return Err(OptionError::Unknown { label: NETWORKS.to_owned() });
+            if [NETWORKS, LIMITED].contains(label) {
+                return Err(OptionError::Unknown { label: (*label).to_owned() });
             }
             options.set(label, value)?;
         }
+        let is_no_canary = options.canary.as_ref().is_none_or(|canary| canary.of.is_empty());
         let alone = [
             (AFFINITY_TIMEOUT, "shoal.lb.affinity=client-ip", options.affinity.is_none()),
-            (CANARY_WEIGHT, CANARY_OF, options.canary.as_ref().is_none_or(|c| c.of.is_empty())),
+            (CANARY_WEIGHT, CANARY_OF, is_no_canary),
+            (CANARY_HEADER, CANARY_OF, is_no_canary),
         ];
         for (label, missing, is_missing) in alone {
             if is_missing && labels.contains_key(label) {
@@ -315,14 +335,25 @@ impl ServiceOptions {
                 let allowed = "a whole number of per cent from 0 to 100";
                 self.canary_mut().weight = weight.ok_or_else(|| refused(CANARY_WEIGHT, allowed))?;
             }
-            ALLOW_FROM => {
-                let names = value.split(',').map(str::trim).filter(|name| !name.is_empty());
-                let names: Option<Vec<String>> =
-                    names.map(|name| service_name(name).map(str::to_owned)).collect();
-                let allowed = "at most 64 names of services with commas between, and outside for \
-                               clients of published ports";
-                let names = names.filter(|names| names.len() <= MAX_ALLOWED_SERVICES);
-                self.allow_from = Some(names.ok_or_else(|| refused(ALLOW_FROM, allowed))?);
+            ALLOW_FROM | LIMITED => {
+                let refused = |allowed| refused(ALLOW_FROM, allowed);
+                // A policy that cannot be read allows less, not more.
+                let names = self.allow_from.get_or_insert_default();
+                for entry in value.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+                    if names.len() + self.limited.len() == MAX_ALLOWED_SERVICES {
+                        return Err(refused(POLICY_ENTRIES));
+                    } else if is_limited(entry) {
+                        self.limited.push(Limited::parse(entry).map_err(refused)?);
+                    } else {
+                        let name = service_name(entry).ok_or_else(|| refused(POLICY_ENTRIES))?;
+                        names.push(name.to_owned());
+                    }
+                }
+            }
+            CANARY_HEADER => {
+                let allowed = "a header's name and value, such as X-Canary=yes";
+                self.canary_mut().header =
+                    Some(header(value).ok_or_else(|| refused(CANARY_HEADER, allowed))?);
             }
             ALLOW_CLIENTS | DENY_CLIENTS => self.clients.set(label, value)?,
             PORTS => {
@@ -347,14 +378,21 @@ impl ServiceOptions {
     }
 
     fn canary_mut(&mut self) -> &mut Canary {
-        self.canary.get_or_insert(Canary { of: String::new(), weight: 0 })
+        self.canary.get_or_insert(Canary { of: String::new(), weight: 0, header: None })
     }
 
     /// The services named in options, each with the option's label.
     pub fn named(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let allowed = self.allow_from.iter().flatten().filter(|name| *name != OUTSIDE);
+        let allowed = allowed.chain(self.limited.iter().map(|entry| &entry.from));
         let of = self.canary.iter().map(|canary| (CANARY_OF, canary.of.as_str()));
         of.chain(allowed.map(|name| (ALLOW_FROM, name.as_str())))
+    }
+
+    /// The entries of its policy, as in the label.
+    pub fn policy(&self) -> Option<Vec<String>> {
+        let limited = self.limited.iter().map(Limited::to_string);
+        Some(self.allow_from.as_ref()?.iter().cloned().chain(limited).collect())
     }
 
     /// Full names for a service named in an option, in order of preference: first within the stack,
@@ -390,6 +428,12 @@ pub fn node_options(spec: &docker::ServiceSpec, networks: &[&str]) -> BTreeMap<S
     {
         MAGLEV.clone_into(algorithm);
     }
+    if let Some(policy) = options.get_mut(ALLOW_FROM).filter(|all| all.split(',').any(is_limited)) {
+        let (limited, names): (Vec<&str>, _) = policy.split(',').partition(|e| is_limited(e));
+        let limited = limited.join(",");
+        *policy = names.join(",");
+        options.insert(LIMITED.to_owned(), limited);
+    }
     let ports = spec.endpoint_spec.as_ref().and_then(|endpoint| endpoint.ports.as_deref());
     let named = ports.unwrap_or_default().iter().filter_map(|port| {
         let protocol = match protocol_number(port.protocol) {
@@ -416,6 +460,15 @@ pub fn node_options(spec: &docker::ServiceSpec, networks: &[&str]) -> BTreeMap<S
 fn service_name(text: &str) -> Option<&str> {
     let known = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     (!text.is_empty() && text.len() <= 63 && text.chars().all(known)).then_some(text)
+}
+
+/// Reads `NAME=VALUE` or `NAME: VALUE`.
+fn header(text: &str) -> Option<(String, String)> {
+    let (name, value) = text.split_once([':', '='])?;
+    let (name, value) = (name.trim(), value.trim());
+    let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    let is_value = !value.is_empty() && value.chars().all(|c| c.is_ascii_graphic() || c == ' ');
+    (is_name && is_value).then(|| (name.to_ascii_lowercase(), value.to_owned()))
 }
 
 /// A duration in Docker's form (`1h30m`, `90s`) as whole seconds.

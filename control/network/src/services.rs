@@ -1,6 +1,7 @@
 //! Load balancer options of services, from their labels. Pure.
-use shoal_lb::{Algorithm, CanaryEntry, PolicyEntry, ServiceEntry};
-use shoal_model::{NodeTable, OUTSIDE, TableService};
+use shoal_lb::{Algorithm, AllowedPort, CanaryEntry, PolicyEntry, ServiceEntry};
+use shoal_model::{HTTP_PORTS_LABEL, NodeTable, OUTSIDE, TableService};
+use shoal_routes::RequestOptions;
 use std::collections::BTreeMap;
 
 /// Returns the services with options. If any service has a policy, it returns all services, since
@@ -48,26 +49,50 @@ pub(crate) fn service_entries(
                     .map(|from| from.id.clone())
                     .collect(),
                 outside: names_of.iter().any(|name| name == OUTSIDE),
+                ports: allowed_ports(service, &names),
             }),
         }
     });
     entries.filter(|entry| any_policy || entry.has_options()).collect()
 }
 
+/// The ports that a service's policy opens to single services.
+fn allowed_ports(service: &TableService, names: &Names<'_>) -> Vec<AllowedPort> {
+    let mut allowed = Vec::new();
+    for entry in &service.options.limited {
+        let Some(from) = names.find(service, &entry.from) else { continue };
+        let ports = entry.port.map_or_else(|| http_ports(service), |port| vec![port]);
+        let by_proxy = entry.is_by_request();
+        allowed.extend(ports.into_iter().map(|port| AllowedPort {
+            from: from.id.clone(),
+            port,
+            by_proxy,
+        }));
+    }
+    allowed
+}
+
+/// The ports whose requests are balanced one by one.
+pub(crate) fn http_ports(service: &TableService) -> Vec<u16> {
+    let ports = service.options.requests.get_key_value(HTTP_PORTS_LABEL);
+    let label = ports.into_iter().map(|(label, value)| (label.as_str(), value.as_str()));
+    RequestOptions::read(label).map(|options| options.ports).unwrap_or_default()
+}
+
 /// Services by name. It does not contain services that have no network in common with this node.
 /// Tasks of this node cannot be their clients. Single containers have no services' rights, whatever
 /// their names are.
-struct Names<'a>(BTreeMap<&'a str, &'a TableService>);
+pub(crate) struct Names<'a>(BTreeMap<&'a str, &'a TableService>);
 
 impl<'a> Names<'a> {
-    fn new(table: &'a NodeTable) -> Names<'a> {
+    pub(crate) fn new(table: &'a NodeTable) -> Names<'a> {
         let services = table.services.iter().filter(|service| !service.is_container());
         Names(services.map(|service| (service.name.as_str(), service)).collect())
     }
 
     /// Finds the service that a label of the service `of` names: first in the same stack, then in
     /// the whole cluster.
-    fn find(&self, of: &TableService, name: &str) -> Option<&'a TableService> {
+    pub(crate) fn find(&self, of: &TableService, name: &str) -> Option<&'a TableService> {
         of.options.candidates(name).find_map(|name| self.0.get(name.as_str()).copied())
     }
 }
@@ -112,6 +137,17 @@ mod tests {
     }
 
     #[test]
+    fn methods_and_paths_are_allowed_to_the_proxy_alone_at_each_http_port() {
+        let policy = ("shoal.policy.allow-from", "web GET,web:9090,later:1");
+        let api = service("api", &[policy, ("shoal.http.ports", "80,81")]);
+        let services = service_entries(&table(vec![api, service("web", &[])]), &BTreeMap::new());
+        let policy = services[0].policy.as_ref().unwrap();
+        let ports = Vec::from_iter(policy.ports.iter().map(|p| (&*p.from, p.port, p.by_proxy)));
+        assert_eq!(ports, [("id-web", 80, true), ("id-web", 81, true), ("id-web", 9090, false)]);
+        assert!(policy.services.is_empty());
+    }
+
+    #[test]
     fn a_name_is_looked_for_in_the_stack_first() {
         let stack = ("com.docker.stack.namespace", "shop");
         let table = table(vec![
@@ -120,7 +156,8 @@ mod tests {
             service("shop_db", &[stack, ("shoal.policy.allow-from", "api,outside,later")]),
         ]);
         let services = service_entries(&table, &BTreeMap::new());
-        let policy = PolicyEntry { services: vec!["id-shop_api".into()], outside: true };
+        let policy =
+            PolicyEntry { services: vec!["id-shop_api".into()], outside: true, ports: vec![] };
         assert_eq!(services[2].policy, Some(policy));
     }
 }

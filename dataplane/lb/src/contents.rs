@@ -140,6 +140,11 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
         for from in service.policy.iter().flat_map(|policy| &policy.services) {
             c.allowed.insert(AllowedKey { service: of_service, from: ids.service(from)? });
         }
+        for allowed in service.policy.iter().flat_map(|policy| &policy.ports) {
+            let pair = AllowedKey { service: of_service, from: ids.service(&allowed.from)? };
+            let port = allowed.port.to_be_bytes();
+            c.allowed.insert(if allowed.by_proxy { pair.by_proxy_at(port) } else { pair.at(port) });
+        }
     }
     for vip in &table.vips {
         add_vip(&mut c, &mut ids, vip, &services)?;

@@ -157,6 +157,11 @@ impl Lb {
         })
     }
 
+    /// The maps that send connections to the proxy.
+    pub fn requests(&mut self) -> &mut crate::RequestMaps {
+        &mut self.maps.requests
+    }
+
     /// Attaches to the overlay device.
     ///
     /// # Errors

@@ -39,6 +39,7 @@ mod port_shares;
 mod port_tasks;
 mod program_maps;
 mod programs;
+mod requests;
 mod segment_maps;
 mod segments;
 mod services;
@@ -63,11 +64,12 @@ pub use host::{Hook, HostProbe, Problem, cgroup_root, check_host, probe_host, pr
 pub use lb::{Lb, LbConfig};
 pub use loopback::attach_to_loopback;
 pub use maps::Maps;
-pub use options::{Algorithm, CanaryEntry, PolicyEntry, ServiceEntry};
+pub use options::{Algorithm, AllowedPort, CanaryEntry, PolicyEntry, ServiceEntry};
 pub use plan::{Change, plan};
 pub use port_shares::PortShares;
 pub use port_tasks::port_task;
 pub use program_maps::ProgramMaps;
+pub use requests::{HttpPorts, RequestMaps};
 pub use segments::{SegmentChange, SegmentEntry, SegmentKind, Segments};
 pub use table::{
     BackendEntry, Caller, EgressInterfaceEntry, EndpointEntry, HostPortEntry, IngressTaskEntry,
@@ -79,5 +81,6 @@ pub use xdp::XdpUplink;
 
 pub use shoal_maps::{
     BackendStats, DROP_REASONS, Ejection, EventHook, EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS,
-    MAX_HOST_PORTS, OUTSIDE, TcpSide, TcpStats, Traffic, firewall as firewall_tags, id,
+    MAX_HOST_PORTS, MAX_HTTP_PORTS, OUTSIDE, TcpSide, TcpStats, Traffic, firewall as firewall_tags,
+    id,
 };

@@ -1,8 +1,8 @@
 //! The maps: names and shapes, reading all of them, writing one change.
 use crate::{
-    Change, Contents, Counters, DirectTable, LbError, callers::Callers, clients::ClientMaps,
-    model::Memory, program_maps::ProgramMaps, segment_maps::SegmentMaps, stats_memory::StatsMemory,
-    vips::Vips, xdp,
+    Change, Contents, Counters, DirectTable, LbError, RequestMaps, callers::Callers,
+    clients::ClientMaps, model::Memory, program_maps::ProgramMaps, segment_maps::SegmentMaps,
+    stats_memory::StatsMemory, vips::Vips, xdp,
 };
 use aya::{
     Ebpf,
@@ -32,6 +32,7 @@ use shoal_maps::{
     FLOATING, FloatingAddresses, MAX_MACS, MAX_SEGMENTS, MacKey, Member, MemberKey, Segment,
     SegmentSubnet, Station,
 };
+use shoal_maps::{HTTP_FILTER_WORDS, HttpPortKey, MAX_HTTP_PORTS};
 use std::{path::Path, sync::Arc};
 
 /// `BPF_NOEXIST`: an existing counter stays.
@@ -53,7 +54,7 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 51] = [
+pub(crate) const SHAPES: [Shape; 55] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
     shape::<CallerKey, Caller>("CALLERS", MAX_CALLERS),
@@ -105,6 +106,10 @@ pub(crate) const SHAPES: [Shape; 51] = [
     shape::<u32, u32>("CLIENT_LISTS", CLIENT_LISTS),
     shape::<ClientKey, BanEnd>("BANS", MAX_BAN_ENTRIES),
     shape::<ClientKey, u32>("CLIENT_RULES", 2 * MAX_CLIENT_RULES),
+    shape::<u32, u64>("HTTP_FILTER", HTTP_FILTER_WORDS),
+    shape::<HttpPortKey, Address>("HTTP_PORTS", MAX_HTTP_PORTS),
+    shape::<u64, u32>("LISTENERS", MAX_CALLERS),
+    shape::<u32, u64>("PROXY_CGROUP", 1),
 ];
 
 /// Refuses pinned maps of another shape. They may come from a build whose sources differ although
@@ -156,6 +161,8 @@ pub struct Maps {
     direct_nodes: HashMap<MapData, Address, u8>,
     direct_ports: Array<MapData, u64>,
     pub(crate) clients: ClientMaps,
+    /// What sends connections to the proxy.
+    pub requests: RequestMaps,
 }
 
 impl Maps {
@@ -190,6 +197,7 @@ impl Maps {
             direct_nodes: take(ebpf, "DIRECT_NODES")?,
             direct_ports: take(ebpf, "XDP_PORTS")?,
             clients: ClientMaps::take(ebpf)?,
+            requests: RequestMaps::take(ebpf)?,
         })
     }
 

@@ -40,6 +40,19 @@ pub struct PolicyEntry {
     pub services: Vec<String>,
     /// Whether clients of published ports are allowed.
     pub outside: bool,
+    /// Services that are allowed at single ports.
+    pub ports: Vec<AllowedPort>,
+}
+
+/// A port that a policy opens to the tasks of one service.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AllowedPort {
+    /// Id of that service.
+    pub from: String,
+    /// The port, of TCP and UDP.
+    pub port: u16,
+    /// Whether only some requests are allowed, so that the proxy alone may connect.
+    pub by_proxy: bool,
 }
 
 impl ServiceEntry {

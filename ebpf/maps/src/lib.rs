@@ -26,6 +26,7 @@ mod label;
 mod names;
 mod policy;
 mod port_tasks;
+mod requests;
 mod retry;
 mod segment;
 mod service;
@@ -72,6 +73,7 @@ pub use port_tasks::{
     CANDIDATES, MAX_PORT_TASKS, PortCandidates, PortSubset, PortTasks, PortTasksKey,
     best_port_task, port_candidates,
 };
+pub use requests::{HTTP_FILTER_WORDS, HttpPortKey, MAX_HTTP_PORTS};
 pub use retry::{Attempt, AttemptEntry, EjectedKey, Ejection, attempt_index};
 pub use segment::{
     FLOATING, FloatingAddresses, GROUP_BURST, GROUP_VNI, MAX_FLOATING, MAX_MACS, MAX_SEGMENT_LINKS,
@@ -368,6 +370,7 @@ mod pod {
         UdpReverseKey,
         UdpReverse,
         SocketVip,
+        HttpPortKey,
         CachedSocket,
         AttemptEntry,
         EjectedKey,

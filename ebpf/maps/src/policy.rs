@@ -1,5 +1,5 @@
 //! Which services may open connections to a service with a policy.
-use crate::Address;
+use crate::{Address, mix};
 
 /// Key of map `ALLOWED` (hash, value `u8` 1): a service with a policy, and a service whose tasks
 /// may connect to it.
@@ -10,6 +10,25 @@ pub struct AllowedKey {
     pub service: u64,
     /// The service whose tasks are allowed.
     pub from: u64,
+}
+
+impl AllowedKey {
+    /// The key that allows only this port of TCP and UDP, given as network order bytes.
+    #[inline(always)]
+    pub const fn at(self, port: [u8; 2]) -> AllowedKey {
+        self.with(1 << 16 | u16::from_be_bytes(port) as u64)
+    }
+
+    /// The key that allows this port only to the proxy, which checks each request.
+    #[inline(always)]
+    pub const fn by_proxy_at(self, port: [u8; 2]) -> AllowedKey {
+        self.with(2 << 16 | u16::from_be_bytes(port) as u64)
+    }
+
+    #[inline(always)]
+    const fn with(self, limit: u64) -> AllowedKey {
+        AllowedKey { service: self.service, from: mix(self.from ^ limit) }
+    }
 }
 
 /// Key of map `EXPECTED_REPLY` (LRU hash, value `u64`: monotonic time of the last packet, ns). A

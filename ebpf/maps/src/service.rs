@@ -236,12 +236,12 @@ pub struct SocketVip {
     pub vip: Address,
     /// The backend chosen for it.
     pub backend: Address,
-    /// The backend's task; 0 when the socket is not connected through a VIP.
+    /// The backend's task; 0 when the socket is not connected to a task through a VIP.
     pub task: u64,
-    /// Destination port, the same for VIP and backend, network order bytes.
+    /// The backend's port, network order bytes.
     pub port: [u8; 2],
-    /// Zero.
-    pub pad: [u8; 2],
+    /// The VIP's port if the backend is the proxy's listener. Else zero: it is the backend's.
+    pub vip_port: [u8; 2],
     /// Index of the task in `BACKEND_STATS`.
     pub stats: u32,
 }

@@ -3,13 +3,21 @@
 //! Both the sender's and the receiver's node check, so that neither has to trust the other. Answers
 //! are always allowed. For TCP only SYNs are checked, for ICMP only echo requests. With other
 //! protocols, replies to a packet of a task with a policy are allowed for a limited time.
-use aya_ebpf::{bindings::BPF_ANY, macros::map, maps::PerCpuArray};
+//!
+//! Methods and paths are checked by the proxy of the caller's node. That node lets no other socket
+//! open such a connection, and the receiver's node relies on it.
+use aya_ebpf::{
+    bindings::BPF_ANY,
+    helpers::generated::bpf_skb_cgroup_id,
+    macros::map,
+    maps::{Array, PerCpuArray},
+};
 use shoal_maps::{AllowedKey, DropReason, Endpoint, ExpectedReplyKey, PROXY, ROUTED};
 
 use crate::{
     Refusal, flows,
     maps::{EXPECTED_REPLY, found},
-    packet::{Packet, Syn, TCP},
+    packet::{Packet, Syn, TCP, UDP},
     ping,
 };
 
@@ -39,15 +47,36 @@ struct PolicyCheck {
     /// Whether the sender's and the receiver's service have a policy.
     sender: u32,
     receiver: u32,
+    /// Whether the packet may be the proxy's.
+    by_proxy: u32,
 }
 
 #[map]
 static POLICY_CHECK: PerCpuArray<PolicyCheck> = PerCpuArray::with_max_entries(1, 0);
+#[map]
+static PROXY_CGROUP: Array<u64> = Array::with_max_entries(1, 0);
 
 /// Whether the policy of a service allows connections from another.
 #[inline(always)]
 pub(crate) fn allows(service: u64, from: u64) -> bool {
     found!(ALLOWED, &AllowedKey { service, from }).is_some()
+}
+
+/// Whether it allows them at a port. `by_proxy`: the connection's requests will be checked.
+#[inline(always)]
+pub(crate) fn allows_at(service: u64, from: u64, port: [u8; 2], by_proxy: bool) -> bool {
+    let key = AllowedKey { service, from };
+    found!(ALLOWED, &key).is_some()
+        || found!(ALLOWED, &key.at(port)).is_some()
+        || by_proxy && found!(ALLOWED, &key.by_proxy_at(port)).is_some()
+}
+
+/// Whether a packet of a local container was sent by a socket of the proxy.
+#[inline(always)]
+fn is_of_proxy(packet: &Packet<'_>) -> bool {
+    // SAFETY: the packet is valid for the run of the program.
+    let cgroup = unsafe { bpf_skb_cgroup_id(packet.skb()) };
+    cgroup != 0 && PROXY_CGROUP.get(0) == Some(&cgroup)
 }
 
 /// Whether a packet belongs to a connection of an HTTP proxy to a task. Networks and policies have had their
@@ -98,6 +127,8 @@ pub(crate) fn check_policy(
     check.opens = opens;
     check.sender = sender.has_policy as u32;
     check.receiver = receiver.has_policy as u32;
+    check.by_proxy =
+        u32::from(packet.protocol == TCP && (sender.ifindex == 0 || is_of_proxy(packet)));
     if shoal_check_policy() == 0 { Err(DropReason::Denied.into()) } else { Ok(()) }
 }
 
@@ -133,6 +164,17 @@ pub extern "C" fn shoal_check_policy() -> u64 {
     }
     if check.receiver == 0 || found!(ALLOWED, &check.allowed).is_some() {
         return 1;
+    }
+    if matches!(check.as_request.protocol, TCP | UDP) {
+        let (pair, port) = (check.allowed, check.as_request.to);
+        check.allowed = pair.at(port);
+        if found!(ALLOWED, &check.allowed).is_some() {
+            return 1;
+        }
+        check.allowed = pair.by_proxy_at(port);
+        if check.by_proxy != 0 && found!(ALLOWED, &check.allowed).is_some() {
+            return 1;
+        }
     }
     let last_request = || found!(EXPECTED_REPLY, &check.as_reply);
     let is_reply = check.opens == UNKNOWN

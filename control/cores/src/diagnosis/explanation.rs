@@ -133,7 +133,7 @@ fn access(service: &Service) -> Vec<String> {
     let labels = option_labels(service.spec.labels.iter().flatten());
     let options = ServiceOptions::from_accepted_labels(&labels);
     let mut access = Vec::new();
-    if let Some(allowed) = &options.allow_from {
+    if let Some(allowed) = options.policy() {
         access.push(format!(
             "only these may connect to it: {} (label shoal.policy.allow-from)",
             allowed.join(", ")

@@ -38,7 +38,7 @@ fn every_option_is_read() {
     assert_eq!(options.algorithm, Algorithm::RoundRobin);
     assert_eq!((options.affinity, options.prefer_local), (Some(5_400), true));
     assert_eq!(options.transport, Transport::Direct);
-    assert_eq!(options.canary, Some(Canary { of: "web".into(), weight: 10 }));
+    assert_eq!(options.canary, Some(Canary { of: "web".into(), weight: 10, header: None }));
     assert_eq!(options.allow_from.as_deref().unwrap(), ["frontend", "api", "outside"]);
     assert_eq!(options.candidates("api").collect::<Vec<_>>(), ["shop_api", "api"]);
 }
@@ -122,4 +122,52 @@ fn nodes_get_only_the_options() {
     assert!(option_labels(&labels).is_empty());
     labels.insert(PREFER_LOCAL.into(), "true".into());
     assert_eq!(option_labels(&labels).len(), 2);
+}
+
+#[test]
+fn a_policy_names_ports_methods_and_paths() {
+    let label = "web, prometheus:9090 ,admin:80  get POST /api/ /shop.Cart/Add,,cron / /x";
+    let options = parse(&[(ALLOW_FROM, label)]).unwrap();
+    let entries = ["web", "prometheus:9090", "admin:80 GET POST /api /shop.Cart/Add", "cron /"];
+    assert_eq!(options.policy().unwrap(), entries);
+    assert_eq!(
+        Vec::from_iter(options.limited.iter().map(Limited::is_by_request)),
+        [false, true, true]
+    );
+    for (wrong, hint) in [
+        ("web api", "commas between"),
+        ("web:0", "from 1 to 65535"),
+        ("web:http", "from 1 to 65535"),
+        ("outside:80", "without a port"),
+        ("web /api/*", "all that is below"),
+        ("web /a/../b", "all that is below"),
+        ("web //", "all that is below"),
+    ] {
+        let refusal = parse(&[(ALLOW_FROM, wrong)]).unwrap_err().to_string();
+        assert!(refusal.contains(hint), "{wrong}: {refusal}");
+    }
+}
+
+#[test]
+fn nodes_of_earlier_versions_get_a_policy_that_they_can_read() {
+    let labels = serde_json::json!({"Labels": {ALLOW_FROM: "web,admin:80 GET"}});
+    let sent = node_options(&serde_json::from_value(labels).unwrap(), &[]);
+    assert_eq!(sent[ALLOW_FROM], "web");
+    assert_eq!(
+        ServiceOptions::from_accepted_labels(&sent).policy().unwrap(),
+        ["web", "admin:80 GET"]
+    );
+}
+
+#[test]
+fn a_canarys_header_is_a_name_and_a_value() {
+    let header = |text| {
+        let options = parse(&[(CANARY_OF, "web"), (CANARY_HEADER, text)]);
+        options.ok().and_then(|options| options.canary?.header)
+    };
+    for text in ["X-Canary=a=b", " x-canary: a=b "] {
+        assert_eq!(header(text), Some(("x-canary".into(), "a=b".into())));
+    }
+    assert_eq!(["X-Canary", "X-Canary=", "=yes", "X y=1"].map(header), [None, None, None, None]);
+    assert!(parse(&[(CANARY_HEADER, "a=b")]).is_err());
 }

@@ -100,10 +100,14 @@ fn options(options: &ServiceOptions) -> BTreeMap<String, String> {
     if let Some(canary) = &options.canary {
         label("shoal.lb.canary-of", canary.of.clone());
         label("shoal.lb.canary-weight", canary.weight.to_string());
+        if let Some((name, value)) = &canary.header {
+            label("shoal.lb.canary-header", format!("{name}={value}"));
+        }
     }
-    if let Some(allowed) = &options.allow_from {
+    if let Some(allowed) = options.policy() {
         label("shoal.policy.allow-from", allowed.join(","));
     }
+    options.requests.iter().for_each(|(name, value)| label(name, value.clone()));
     options.clients.labels().for_each(|(name, clients)| label(name, clients));
     labels
 }

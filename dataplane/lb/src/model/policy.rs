@@ -2,7 +2,7 @@
 use super::{
     Packet, Refusal, Syn,
     names::ip,
-    packet::{TCP, dropped},
+    packet::{TCP, UDP, dropped},
     run::Run,
 };
 use shoal_maps::{
@@ -15,9 +15,10 @@ const REPLY_TIMEOUT: u64 = 120_000_000_000;
 const TOUCH_INTERVAL: u64 = 1_000_000_000;
 
 impl Run<'_> {
-    /// Whether the policy of a service allows connections from another.
-    pub(crate) fn allows(&self, service: u64, from: u64) -> bool {
-        self.contents.allowed.contains(&AllowedKey { service, from })
+    /// Whether the policy of a service allows connections from another, at this port if they have one.
+    pub(crate) fn allows(&self, service: u64, from: u64, port: Option<[u8; 2]>) -> bool {
+        let (key, allowed) = (AllowedKey { service, from }, &self.contents.allowed);
+        allowed.contains(&key) || port.is_some_and(|port| allowed.contains(&key.at(port)))
     }
 
     /// Checks a packet between two tasks. Its addresses must be those of the tasks, not a VIP.
@@ -64,7 +65,17 @@ impl Run<'_> {
                 self.memory.expected_replies.insert(as_request, now);
             }
         }
-        if receiver.has_policy == 0 || self.allows(receiver.service, sender.service) {
+        let port = matches!(packet.protocol, TCP | UDP).then_some(packet.destination_port);
+        if receiver.has_policy == 0 || self.allows(receiver.service, sender.service, port) {
+            return Ok(());
+        }
+        // The proxy's sockets on this node are not modelled.
+        let pair = AllowedKey { service: receiver.service, from: sender.service };
+        if packet.protocol == TCP
+            && sender.ifindex == 0
+            && self.contents.allowed.contains(&pair.by_proxy_at(packet.destination_port))
+        {
+            self.step("the proxy of the sender's node checks the requests against the policy");
             return Ok(());
         }
         let last_request = self.memory.expected_replies.get(&as_reply);

@@ -122,7 +122,7 @@ impl<'a> Run<'a> {
             backend: backend.address,
             task: backend.task,
             port: call.port,
-            pad: [0; 2],
+            vip_port: [0; 2],
             stats: backend.stats,
         });
         Ok(backend.address)
@@ -185,7 +185,7 @@ impl<'a> Run<'a> {
             let caller = self.contents.callers.get(&CallerKey { netns_cookie, network });
             if let Some(caller) = caller
                 && caller.task != receiver.task
-                && !self.allows(receiver.service, caller.service)
+                && !self.allows(receiver.service, caller.service, Some(call.port))
             {
                 return Err(self.deny(receiver.service));
             }
@@ -253,7 +253,7 @@ impl<'a> Run<'a> {
             self.step(format!("the caller is not attached to {network}"));
             return Err(EHOSTUNREACH);
         };
-        if vip.policy != 0 && !self.allows(vip.policy, caller.service) {
+        if vip.policy != 0 && !self.allows(vip.policy, caller.service, Some(call.port)) {
             return Err(self.deny(vip.policy));
         }
         let (client, flow) = (caller.task, socket.cookie);

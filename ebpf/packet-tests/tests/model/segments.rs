@@ -217,7 +217,10 @@ fn a_policy_holds_for_multicast() {
             let a = ServiceEntry { tasks: vec![format!("t{A}")], ..ServiceEntry::plain("a") };
             let b = ServiceEntry {
                 tasks: vec![format!("t{B}")],
-                policy: Some(PolicyEntry { services: vec![allowed.into()], outside: false }),
+                policy: Some(PolicyEntry {
+                    services: vec![allowed.into()],
+                    ..PolicyEntry::default()
+                }),
                 ..ServiceEntry::plain("b")
             };
             for kind in [overlay(0), SegmentKind::Bridge] {

@@ -1,8 +1,8 @@
 //! Random tables over few addresses, so that packets match them often.
 use shoal_lb::{
-    Algorithm, BackendEntry, EgressInterfaceEntry, EndpointEntry, IngressTaskEntry, LbTable,
-    LocalVeth, MasqueradeSettings, NodeSettings, PolicyEntry, PortEntry, Protocol, ServiceEntry,
-    VipEntry,
+    Algorithm, AllowedPort, BackendEntry, EgressInterfaceEntry, EndpointEntry, IngressTaskEntry,
+    LbTable, LocalVeth, MasqueradeSettings, NodeSettings, PolicyEntry, PortEntry, Protocol,
+    ServiceEntry, VipEntry,
 };
 use shoal_packet_tests::{Family, host_mac, local_mac};
 use std::net::IpAddr;
@@ -104,6 +104,13 @@ impl RandomTable {
             let policy = options.policy.as_ref().map(|(from, outside)| PolicyEntry {
                 services: from.iter().map(|from| SERVICES[*from].into()).collect(),
                 outside: *outside,
+                ports: [(0, false), (1, true)]
+                    .map(|(of, by_proxy)| AllowedPort {
+                        from: SERVICES[of].into(),
+                        port: 80,
+                        by_proxy,
+                    })
+                    .into(),
             });
             ServiceEntry {
                 tasks: if has_policy { own.collect() } else { vec![] },

@@ -6,7 +6,7 @@ use crate::{
     counters, events, maps,
     packet::{TCP, UDP},
     records,
-    sockets::{self, ALLOW, Family, Unreachable, refuse, release},
+    sockets::{self, ALLOW, Family, Unreachable, proxy, refuse, release},
 };
 
 /// Replaces a VIP by a backend and stores both in the socket's record.
@@ -33,6 +33,18 @@ pub(crate) fn handle(ctx: &SockAddrContext, family: Family) -> i32 {
             false => ALLOW,
         };
     };
+    if protocol == u32::from(TCP)
+        && let Some(value) = proxy::record(ctx, &address, vip)
+    {
+        events::connected(ctx, &address, TCP, 0);
+        sockets::set_address(ctx, family, &value.backend);
+        sockets::set_port(ctx, value.port);
+        if let Some(record) = known.or_else(|| records::create(ctx.as_ptr(), socket)) {
+            // SAFETY: as above.
+            unsafe { *record = value };
+        }
+        return ALLOW;
+    }
     let chosen = match sockets::backend(ctx, &address, vip, protocol as u8) {
         Ok(chosen) => chosen,
         // Clients that wait for a service try again after ECONNREFUSED, but not after EPERM. The
@@ -63,7 +75,7 @@ pub(crate) fn handle(ctx: &SockAddrContext, family: Family) -> i32 {
             backend: backend.address,
             task: backend.task,
             port: sockets::port(ctx),
-            pad: [0; 2],
+            vip_port: [0; 2],
             stats: backend.stats,
         };
         // SAFETY: as above.

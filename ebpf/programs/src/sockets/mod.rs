@@ -3,6 +3,7 @@
 pub(crate) mod connect;
 mod context;
 pub(crate) mod peer;
+mod proxy;
 pub(crate) mod release;
 pub(crate) mod udp;
 
@@ -89,7 +90,7 @@ pub(crate) fn backend(
     protocol: u8,
 ) -> Result<Chosen, Unreachable> {
     let Some(caller) = caller(ctx, vip.network) else { return Err(Unreachable::NotAttached) };
-    if vip.policy != 0 && !policy::allows(vip.policy, caller.service) {
+    if vip.policy != 0 && !policy::allows_at(vip.policy, caller.service, port(ctx), false) {
         return Err(denied());
     }
     let flow = match vip.has_options {
@@ -124,7 +125,7 @@ pub(crate) fn check_policy(ctx: &SockAddrContext, address: &Address) -> Result<(
     match caller(ctx, receiver.network) {
         Some(caller)
             if caller.task != receiver.task
-                && !policy::allows(receiver.service, caller.service) =>
+                && !policy::allows_at(receiver.service, caller.service, port(ctx), false) =>
         {
             Err(denied())
         }
@@ -192,6 +193,12 @@ pub(crate) fn port(ctx: &SockAddrContext) -> [u8; 2] {
     // The port's two bytes come first in memory, in network order.
     let [a, b, ..] = context::read::<{ offset_of!(Call, user_port) }>(ctx);
     [a, b]
+}
+
+/// Writes the port of the call.
+#[inline(always)]
+pub(crate) fn set_port(ctx: &SockAddrContext, [a, b]: [u8; 2]) {
+    context::write::<{ offset_of!(Call, user_port) }>(ctx, [a, b, 0, 0]);
 }
 
 /// Writes the address of the call. In an IPv6 call an IPv4 address stays mapped; an IPv4 call

@@ -18,6 +18,7 @@ pub(crate) fn handle(ctx: &SockContext) -> i32 {
 /// Removes the socket's connection from its backend's open ones, once.
 #[inline(always)]
 pub(crate) fn release_connection(record: &mut SocketVip) {
+    record.vip_port = [0; 2];
     if record.task != 0 {
         counters::active(record.stats, record.task, -1);
         record.task = 0;
