@@ -367,7 +367,10 @@ impl Agent {
     /// The metrics of this node's HTTP proxy, in Prometheus's text format.
     pub fn proxy_metrics(&self) -> impl Future<Output = Option<String>> + use<> {
         let plane = Arc::clone(&self.context.plane);
-        async move { plane.proxy_metrics().await }
+        async move {
+            let both = [plane.proxy_metrics().await, plane.request_metrics().await];
+            both.into_iter().flatten().reduce(|first, second| first + &second)
+        }
     }
 
     /// State of the overlay and of DNS.

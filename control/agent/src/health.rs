@@ -155,6 +155,7 @@ impl HealthMonitor {
             ejected,
             data_plane_failed_since: Some(now).filter(|_| !data_plane_error.is_empty()),
             data_plane_error,
+            requests_error: plane.requests_error().unwrap_or_default(),
         }
     }
 
@@ -235,6 +236,9 @@ fn keep_times(reading: &mut NodeHealth, before: &NodeHealth) {
 fn confirmed(reading: &NodeHealth, before: &NodeHealth) -> NodeHealth {
     let mut report = reading.clone();
     report.paths.retain(|path| before.paths.iter().any(|earlier| is_same(earlier, path)));
+    if before.requests_error.is_empty() {
+        report.requests_error.clear();
+    }
     if before.data_plane_error.is_empty() {
         report.data_plane_error.clear();
         report.data_plane_failed_since = None;

@@ -27,19 +27,21 @@ pub(crate) async fn wait_until_answered(
     proxies: impl Fn() -> Vec<IpAddr>,
     limit: Duration,
 ) {
-    let end = Instant::now() + limit;
-    while Instant::now() < end {
+    let has_any = || {
         let written: Vec<String> = proxies().into_iter().filter_map(written).collect();
-        if written.is_empty() {
-            return;
-        }
         let any = move || {
             let has = |table: &&str| read(pid, table).lines().any(|line| is_from(line, &written));
-            ["tcp", "tcp6"].iter().any(has)
+            !written.is_empty() && ["tcp", "tcp6"].iter().any(has)
         };
-        if !spawn_blocking(any).await.unwrap_or(false) {
-            return;
-        }
+        async { spawn_blocking(any).await.unwrap_or(false) }
+    };
+    wait_while(has_any, limit).await;
+}
+
+/// Waits until a proxy's connections are gone, as `has_any` tells.
+pub(crate) async fn wait_while<F: Future<Output = bool>>(has_any: impl Fn() -> F, limit: Duration) {
+    let end = Instant::now() + limit;
+    while Instant::now() < end && has_any().await {
         sleep(POLL_INTERVAL).await;
     }
 }

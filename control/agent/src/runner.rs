@@ -163,7 +163,10 @@ impl RunnerContext {
                 Order::Assigned(assigned) => requests::limit(&assigned.service_labels),
                 Order::Remove => requests::DEFAULT_LIMIT,
             };
-            requests::wait_until_answered(pid, || self.plane.proxy_addresses(), limit).await;
+            let of_routes =
+                requests::wait_until_answered(pid, || self.plane.proxy_addresses(), limit);
+            let of_services = requests::wait_while(|| self.plane.has_requests(task), limit);
+            tokio::join!(of_routes, of_services);
         }
     }
 

@@ -58,6 +58,8 @@ pub enum Fault {
     CertificateExpires,
     /// A node cannot apply its table of services and networks.
     DataPlaneFailed,
+    /// A node's proxy for requests between services does not work.
+    RequestsUnbalanced,
     /// A port between nodes is closed.
     PortBlocked,
     /// The host's firewall closes a published port.

@@ -34,6 +34,9 @@ pub struct NodeHealth {
     pub data_plane_error: String,
     /// Since when it cannot.
     pub data_plane_failed_since: Option<Timestamp>,
+    /// Why its containers' requests to HTTP ports are not balanced one by one; empty if they are.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub requests_error: String,
 }
 
 impl NodeHealth {

@@ -15,6 +15,7 @@ mod node_local;
 mod overlay_paths;
 mod ports;
 mod proxy;
+mod requests;
 mod single;
 mod sweeping;
 mod unresponsive;
@@ -92,6 +93,7 @@ pub struct Plane {
     bans: Arc<Bans>,
     net: NetSupervisor,
     pub(crate) proxy: proxy::ProxyState,
+    requests: requests::RequestState,
     ports: Mutex<HostPorts>,
     /// Where the daemon serves, by IP protocol number.
     pub(crate) daemon_ports: Vec<(u8, std::net::SocketAddr)>,
@@ -207,6 +209,7 @@ impl Plane {
             bans,
             net,
             proxy: proxy::ProxyState::default(),
+            requests: requests::RequestState::default(),
             ports: Mutex::new(ports),
             daemon_ports: Vec::new(),
             desired: Mutex::new(DesiredState {
@@ -321,6 +324,7 @@ impl Plane {
     /// their traffic continues.
     pub(crate) async fn remove(&self) {
         self.remove_proxy().await;
+        self.remove_requests().await;
         for task in self.attached_tasks() {
             self.detach(&task).await;
         }
@@ -352,6 +356,7 @@ impl Plane {
 
     /// Frees what another data plane of this node needs. The caller has ended the loops.
     pub(crate) fn end(&self) {
+        self.requests.end();
         *self.ports.lock() = HostPorts::default();
         drop(self.lb.lock().take());
     }
@@ -445,6 +450,9 @@ impl Plane {
                     ticks += 1;
                     if ticks % HOST_CHECK_EVERY == 0 {
                         host.follow(&self, host_events::Change::Network).await;
+                        if self.requests_error().is_some() {
+                            self.balance_requests().await;
+                        }
                     }
                     self.bans.remove_ended();
                     self.confirm_next_hops().await;
@@ -493,6 +501,9 @@ impl Plane {
         self.route_to_proxies().await;
         // A stopping task waits for this table, so the proxy must have it, too.
         self.give_backends().await;
+        if generation != 0 {
+            self.balance_requests().await;
+        }
         tokio::task::block_in_place(|| self.close_sockets());
         Ok(generation)
     }

@@ -4,6 +4,7 @@ mod closed;
 mod mesh;
 mod node_local;
 mod proxies;
+mod requests;
 mod segments;
 mod single;
 mod unresponsive;
@@ -15,6 +16,7 @@ pub(crate) use closed::closed_networks;
 pub(crate) use mesh::ingress_of;
 pub(crate) use node_local::{task_children, task_veth_ifname, without_node_local};
 pub(crate) use proxies::{Proxies, backends};
+pub(crate) use requests::{Requests, requests};
 pub(crate) use segments::segments;
 pub(crate) use single::{
     CONTAINER_IFNAME, ChildInterface, SingleContainer, assign, describe, gateways, is_bridge,

@@ -1,14 +1,15 @@
 //! Closes sockets from outside, through the kernel's socket diagnosis (sock_diag(7)). The next call
 //! of a process then fails at once. Otherwise the process would wait until TCP gives up, a quarter
-//! of an hour later.
+//! of an hour later. The same interface tells what connections a namespace has.
 use crate::LinksError;
 use netlink_packet_core::{
     NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload,
     NetlinkSerializable,
 };
 use netlink_packet_sock_diag::{
-    AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP, SockDiagDestroy, SockDiagMessage, TCP_FIN_WAIT2,
-    inet::{ExtensionFlags, InetRequest, SocketId, StateFlags},
+    AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP, SockDiagDestroy, SockDiagMessage, TCP_ESTABLISHED,
+    TCP_FIN_WAIT2,
+    inet::{ExtensionFlags, InetRequest, InetResponse, SocketId, StateFlags, nlas::Nla},
 };
 use netlink_sys::{Socket, SocketAddr as NetlinkAddr, protocols::NETLINK_SOCK_DIAG};
 use std::{
@@ -50,15 +51,15 @@ pub struct Connected {
 /// without CAP_NET_ADMIN.
 pub fn destroy_sockets(mut unwanted: impl FnMut(&Connected) -> bool) -> Result<usize, LinksError> {
     let failed = |source| LinksError::Sockets { source };
-    let mut socket = Socket::new(NETLINK_SOCK_DIAG).map_err(failed)?;
-    socket.bind_auto().and_then(|_| socket.connect(&NetlinkAddr::new(0, 0))).map_err(failed)?;
+    let socket = open().map_err(failed)?;
     let mut destroyed = 0;
     for transport in [Transport::Tcp, Transport::Udp] {
         for family in [AF_INET, AF_INET6] {
             // The list is read completely before the first socket is destroyed, because it arrives
             // in several answers.
             let mut found = Vec::new();
-            list(&socket, family, transport, |id| {
+            list(&socket, family, transport, ExtensionFlags::empty(), |listed| {
+                let id = listed.header.socket_id;
                 let end = |ip: IpAddr, port| SocketAddr::new(ip.to_canonical(), port);
                 let connected = Connected {
                     transport,
@@ -78,14 +79,51 @@ pub fn destroy_sockets(mut unwanted: impl FnMut(&Connected) -> bool) -> Result<u
     Ok(destroyed)
 }
 
-fn request(family: u8, transport: Transport, id: SocketId) -> SockDiagMessage {
+/// The open TCP connections of the calling thread's network namespace: the port of each, and the
+/// window scale of its peer (RFC 7323).
+///
+/// # Errors
+/// When the kernel refuses.
+pub fn window_scales() -> Result<Vec<(u16, u8)>, LinksError> {
+    // The offset of the two scales in `struct tcp_info`. That of the peer is the first bit field.
+    const SCALES: usize = 6;
+    let failed = |source| LinksError::Sockets { source };
+    let (socket, mut found) = (open().map_err(failed)?, Vec::new());
+    for family in [AF_INET, AF_INET6] {
+        let each = |listed: InetResponse| {
+            let is_open = listed.header.state == TCP_ESTABLISHED;
+            found.extend(listed.nlas.iter().find_map(|attribute| match attribute {
+                Nla::TcpInfo(info) if is_open => {
+                    Some((listed.header.socket_id.source_port, info.get(SCALES)? & 0xf))
+                }
+                _ => None,
+            }));
+        };
+        list(&socket, family, Transport::Tcp, ExtensionFlags::INFO, each).map_err(failed)?;
+    }
+    Ok(found)
+}
+
+fn open() -> io::Result<Socket> {
+    let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
+    socket.bind_auto()?;
+    socket.connect(&NetlinkAddr::new(0, 0))?;
+    Ok(socket)
+}
+
+fn request(
+    family: u8,
+    transport: Transport,
+    id: SocketId,
+    extensions: ExtensionFlags,
+) -> SockDiagMessage {
     SockDiagMessage::InetRequest(InetRequest {
         family,
         protocol: match transport {
             Transport::Tcp => IPPROTO_TCP,
             Transport::Udp => IPPROTO_UDP,
         },
-        extensions: ExtensionFlags::empty(),
+        extensions,
         // A connected UDP socket counts as established.
         states: StateFlags::ESTABLISHED
             | StateFlags::SYN_SENT
@@ -99,10 +137,11 @@ fn list(
     socket: &Socket,
     family: u8,
     transport: Transport,
-    mut each: impl FnMut(SocketId),
+    extensions: ExtensionFlags,
+    mut each: impl FnMut(InetResponse),
 ) -> io::Result<()> {
     let none = if family == AF_INET { SocketId::new_v4() } else { SocketId::new_v6() };
-    send(socket, NLM_F_REQUEST | NLM_F_DUMP, request(family, transport, none))?;
+    send(socket, NLM_F_REQUEST | NLM_F_DUMP, request(family, transport, none, extensions))?;
     let mut answer = Vec::with_capacity(ANSWER);
     loop {
         answer.clear();
@@ -112,13 +151,12 @@ fn list(
             let message = NetlinkMessage::<SockDiagMessage>::deserialize(rest)
                 .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
             match message.payload {
-                NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(found)) => {
-                    // Without an inode no process has the socket any more. Before Linux 6.5 such a
-                    // socket cannot be destroyed in this state.
-                    let header = found.header;
-                    if header.state != TCP_FIN_WAIT2 || header.inode != 0 {
-                        each(header.socket_id);
-                    }
+                // Without an inode no process has the socket any more. Before Linux 6.5 such a
+                // socket cannot be destroyed in this state.
+                NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(found))
+                    if found.header.state != TCP_FIN_WAIT2 || found.header.inode != 0 =>
+                {
+                    each(*found);
                 }
                 NetlinkPayload::Done(_) => return Ok(()),
                 // ENOENT: the kernel was built without the diagnosis of these sockets.
@@ -142,7 +180,7 @@ fn destroy(
     transport: Transport,
     id: SocketId,
 ) -> Result<bool, LinksError> {
-    let message = SockDiagDestroy::new(request(family, transport, id));
+    let message = SockDiagDestroy::new(request(family, transport, id, ExtensionFlags::empty()));
     let mut answer = Vec::with_capacity(ANSWER);
     let acknowledged = send(socket, NLM_F_REQUEST | NLM_F_ACK, message)
         .and_then(|()| socket.recv(&mut answer, 0))

@@ -21,10 +21,10 @@ use serde_json::json;
 use shoal_cores::ports_left_out;
 use shoal_images::Reference;
 use shoal_model::{
-    ControlCall, INTERFACE_OPTIONS, LogSelector, Service, ServiceOptions, attachments, docker,
-    gojson::Parsed,
+    ControlCall, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service, ServiceOptions,
+    attachments, docker, gojson::Parsed,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 const FILTERS: [&str; 5] = ["id", "name", "label", "mode", "runtime"];
 
@@ -97,7 +97,19 @@ fn missing_services(ctx: &ApiContext, spec: &docker::ServiceSpec) -> Result<Vec<
                  the service is created"
             )
         };
-        missing.map(text).collect()
+        let by_header = options.canary.iter().filter(|canary| canary.header.is_some());
+        let of = by_header.filter_map(|canary| {
+            options.candidates(&canary.of).find_map(|name| state.service_named(&name))
+        });
+        let has_ports = |labels: &HashMap<String, String>| labels.contains_key(HTTP_PORTS_LABEL);
+        let without_ports = of.filter(|of| !of.spec.labels.as_ref().is_some_and(has_ports)).map(|of| {
+            format!(
+                "label shoal.lb.canary-header has no effect between services until service {} has \
+                 the label {HTTP_PORTS_LABEL}",
+                of.name()
+            )
+        });
+        missing.map(text).chain(without_ports).collect()
     })?)
 }
 

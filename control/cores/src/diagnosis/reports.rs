@@ -60,6 +60,15 @@ pub(super) fn of_node(name: &str, health: &NodeHealth, now: Timestamp) -> Vec<Fi
         let failed = finding(Severity::Critical, Fault::DataPlaneFailed, &object, what, remedy);
         found.push(Finding { since: health.data_plane_failed_since, ..failed });
     }
+    if !health.requests_error.is_empty() {
+        let what = format!(
+            "it balances connections to HTTP ports and not their requests, and callers that a \
+             policy limits to methods or paths are refused: {}",
+            health.requests_error
+        );
+        let remedy = "see its daemon's log, and mesh.log in its run-time directory";
+        found.push(finding(Severity::Warning, Fault::RequestsUnbalanced, &object, what, remedy));
+    }
     found
 }
 

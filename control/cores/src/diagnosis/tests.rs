@@ -428,6 +428,14 @@ const CASES: &[Case] = &[
         "10.9.0.0/16",
     ),
     (
+        "a node without its proxy between services",
+        |s| s.report("c", |h| h.requests_error = "no proxy runs".to_owned()),
+        Severity::Warning,
+        Fault::RequestsUnbalanced,
+        "node host-c",
+        "no proxy runs",
+    ),
+    (
         "a node that cannot apply its table",
         |s| s.report("c", |h| h.data_plane_error = "load balancer: full".to_owned()),
         Severity::Critical,

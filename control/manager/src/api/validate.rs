@@ -17,6 +17,7 @@ mod log;
 mod mounts;
 mod network;
 mod privileges;
+mod requests;
 mod resources;
 mod size;
 
@@ -59,9 +60,10 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     task(template, &expanded)?;
     mode(spec)?;
     endpoint(spec)?;
-    ServiceOptions::parse(spec.labels.iter().flatten()).map_err(invalid)?;
+    let options = ServiceOptions::parse(spec.labels.iter().flatten()).map_err(invalid)?;
     let labels = spec.labels.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
     shoal_routes::check_own_labels(labels).map_err(invalid)?;
+    requests::requests(spec, &options)?;
     client_lists(spec)?;
     shoal_cores::check_failover(spec).map_err(invalid)?;
     if let Some(update) = &spec.update_config {

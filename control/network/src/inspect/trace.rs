@@ -6,7 +6,7 @@ use crate::{
 };
 use ipnetwork::IpNetwork;
 use shoal_lb::{
-    Contents,
+    Contents, HttpPorts,
     model::{
         Arrival, Call, Memory, Names as ModelNames, Operation, Packet, Probe, Program, Route,
         RunContext, Socket, Trace, Verdict, call, handle, is_group_address,
@@ -32,6 +32,8 @@ pub(crate) struct TraceInput<'a> {
     pub(crate) local: &'a Endpoints,
     pub(crate) hostname: &'a str,
     pub(crate) contents: &'a Contents,
+    /// The ports whose connections go to the node's proxy.
+    pub(crate) http_ports: HttpPorts,
     pub(crate) memory: Memory,
     /// Monotonic time, ns.
     pub(crate) now: u64,
@@ -165,6 +167,9 @@ impl Tracer<'_> {
                     let protocol = if question.protocol == TraceProtocol::Tcp { 6 } else { 17 };
                     let netns_cookie = endpoint.netns_cookie;
                     let mut caller = Socket { protocol, netns_cookie, ..Socket::default() };
+                    if protocol == 6 && self.input.http_ports.contains_key(&target) {
+                        return self.proxied(target);
+                    }
                     match self.connect(&mut caller, target) {
                         Some(address) => target.set_ip(address),
                         None => return self.end("the call fails at once; no packet is sent"),
@@ -213,6 +218,17 @@ impl Tracer<'_> {
             bytes[..to.len()].copy_from_slice(&to);
         }
         self.packet(Arrival { program, ifindex, bytes, vlan: None, socket });
+    }
+
+    /// Ends the trace of a connection to an HTTP port.
+    fn proxied(&mut self, to: SocketAddr) {
+        let steps = vec![
+            format!("port {} is among the service's shoal.http.ports", to.port()),
+            "if network and policy allow it, the socket goes to the proxy's listener in this container".to_owned(),
+        ];
+        let program = if to.is_ipv4() { "vip_connect4" } else { "vip_connect6" };
+        self.stage(program, format!("connect() to {to}"), steps);
+        self.end("this node's proxy has it, and chooses a task for each request; trace the way to a task for the rest");
     }
 
     /// Runs `connect()` of a socket. Returns the address it really connects to.
@@ -557,6 +573,7 @@ mod tests {
             local: &local,
             hostname: "alpha",
             contents: &contents,
+            http_ports: HttpPorts::new(),
             memory: Memory::default(),
             now: 1,
             random: &mut |_| 0,

@@ -103,8 +103,8 @@ impl Plane {
         hostname: &str,
         question: &TraceRequest,
     ) -> Result<FlowTrace, ControlError> {
-        let (contents, memory) = self
-            .with_lb(|lb| Ok((lb.read()?, lb.memory()?)))
+        let (contents, memory, http_ports) = self
+            .with_lb(|lb| Ok((lb.read()?, lb.memory()?, lb.requests().ports()?)))
             .map_err(|error| ControlError::new(ErrorKind::Unknown, format!("{error:#}")))?;
         let desired = self.desired.lock();
         let table = desired.named_table();
@@ -114,6 +114,7 @@ impl Plane {
             local: &desired.local,
             hostname,
             contents: &contents,
+            http_ports,
             memory,
             now: now(),
             random: &mut |bound| rand::random_range(0..bound.max(1)),

@@ -114,6 +114,22 @@ impl Plane {
         self.proxy.launch.get_or_init(|| launch);
     }
 
+    fn reporting_launch(&self) -> Option<Launch> {
+        Some(Launch {
+            wants_spans: self.proxy.wants_spans.load(Ordering::Relaxed),
+            traffic: Some(self.proxy.traffic.0.clone()),
+            ..self.proxy.launch.get()?.clone()
+        })
+    }
+
+    /// How the proxy for requests between services is started. `None` without a cluster.
+    pub(super) fn mesh_launch(&self) -> Option<Launch> {
+        let launch = self.reporting_launch()?;
+        let (socket, log) =
+            (launch.socket.with_file_name("mesh.sock"), launch.log.with_file_name("mesh.log"));
+        Some(Launch { is_mesh: true, socket, log, ..launch })
+    }
+
     /// How this node's proxy is.
     pub fn proxy_report(&self) -> watch::Receiver<ProxyReport> {
         self.proxy.report.subscribe()
@@ -288,8 +304,8 @@ impl Plane {
             created?;
         }
         if process.is_empty() {
-            let launch = self.proxy.launch.get().context("this data plane is not a cluster's")?;
-            let proxy = Proxy::new(Launch { netns: self.netns_of(&id), ..launch.clone() });
+            let launch = self.reporting_launch().context("this data plane is not a cluster's")?;
+            let proxy = Proxy::new(Launch { netns: self.netns_of(&id), ..launch });
             let entries = self.proxy.entries.lock().await;
             *self.proxy.handle.lock() = Some(Arc::clone(&proxy));
             if let Some(entries) = &*entries {

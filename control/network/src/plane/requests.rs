@@ -1,0 +1,232 @@
+//! This node's proxy for requests between services. It runs while a container can reach an HTTP port.
+use super::Plane;
+use crate::{
+    services::http_ports,
+    tables::{Endpoints, Requests, requests},
+};
+use anyhow::{Context as _, Result};
+use ipnetwork::Ipv6Network;
+use shoal_http::{Launch, Proxy};
+use shoal_lb::{HttpPorts, cgroup_root};
+use shoal_links::{NetNs, window_scales};
+use shoal_routes::{Caller, DESTINATION_NUMBERS, local_address};
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::IpAddr,
+    os::{fd::AsFd as _, unix::fs::MetadataExt as _},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    sync::Mutex,
+    task::{JoinSet, block_in_place, spawn_blocking},
+    time::timeout,
+};
+
+/// How long a table waits for a new process, so that a new container's first connection goes to it.
+const START: Duration = Duration::from_secs(3);
+/// The proxies' connections to tasks have a window of less than 1 MiB, and so at most this scale. Linux
+/// offers 7 or more.
+const PROXY_WINDOW_SCALE: u8 = 4;
+
+#[derive(Default)]
+pub(crate) struct RequestState {
+    running: Mutex<Option<Running>>,
+    /// The same proxy, for those who cannot wait while it is changed.
+    handle: parking_lot::Mutex<Option<Arc<Proxy>>>,
+    /// The tokio tasks that keep it running. If they are dropped, the process goes on.
+    tasks: parking_lot::Mutex<JoinSet<()>>,
+    /// Why connections to HTTP ports are balanced as a whole.
+    error: parking_lot::Mutex<Option<String>>,
+}
+
+struct Running {
+    proxy: Arc<Proxy>,
+    /// The process that has the callers.
+    pid: Option<u32>,
+    /// The cookies of their namespaces, and whether they listen for IPv6, by their ids.
+    callers: BTreeMap<String, (u64, bool)>,
+}
+
+impl RequestState {
+    /// Leaves the process to the next data plane.
+    pub(super) fn end(&self) {
+        self.tasks.lock().abort_all();
+    }
+}
+
+impl Plane {
+    /// Gives the proxy the applied table and its callers, and sends their connections to it.
+    pub(super) async fn balance_requests(&self) {
+        let error = self.try_to_balance_requests().await.err().map(|error| format!("{error:#}"));
+        match &error {
+            Some(error) if self.errors.is_new("requests", error) => {
+                tracing::error!(
+                    "requests between services are not balanced; trying again: {error}"
+                );
+            }
+            Some(_) => {}
+            None => self.errors.clear("requests"),
+        }
+        *self.requests.error.lock() = error;
+    }
+
+    /// Why this node balances connections to HTTP ports as a whole, and not their requests.
+    pub fn requests_error(&self) -> Option<String> {
+        self.requests.error.lock().clone()
+    }
+
+    /// The metrics of the proxy between services, in Prometheus's text format.
+    pub async fn request_metrics(&self) -> Option<String> {
+        let proxy = self.requests.handle.lock().clone()?;
+        proxy.metrics().await
+    }
+
+    /// Whether a proxy between services has a connection to this local task.
+    pub async fn has_requests(&self, task: &str) -> bool {
+        let table = Arc::clone(&self.desired.lock().table);
+        let mut services = table.services.iter().filter(|service| {
+            !service.options.requests.is_empty() || service.options.canary.is_some()
+        });
+        let Some(own) = services.find(|service| service.tasks.iter().any(|t| t.id == task)) else {
+            return false;
+        };
+        // A canary gets requests at the ports of another service.
+        let ports = own.options.canary.is_none().then(|| http_ports(own));
+        let Some(netns) = self.netns_of(task) else { return false };
+        let open = spawn_blocking(move || NetNs::open(&netns)?.run_in(window_scales)?).await;
+        open.into_iter().flatten().flatten().any(|(port, scale)| {
+            scale <= PROXY_WINDOW_SCALE && ports.as_ref().is_none_or(|ports| ports.contains(&port))
+        })
+    }
+
+    async fn try_to_balance_requests(&self) -> Result<()> {
+        let Some(launch) = self.mesh_launch() else { return Ok(()) };
+        let mut running = self.requests.running.lock().await;
+        let present = self.with_lb(|lb| lb.requests().ports())?;
+        let (wanted, local) = {
+            let applied = self.applied_input.lock();
+            let Some(applied) = &*applied else { return Ok(()) };
+            let wanted = requests(&applied.table, &applied.node, &applied.local, &present);
+            let local =
+                if wanted.mesh.is_empty() { Endpoints::new() } else { applied.local.clone() };
+            (wanted, local)
+        };
+        let Requests { mesh, ports, callers } = wanted;
+        let kept = present.iter().filter(|(at, _)| ports.contains_key(at));
+        let kept: HttpPorts = kept.map(|(at, local)| (*at, *local)).collect();
+        self.with_lb(|lb| lb.requests().set_ports(&kept))?;
+        if mesh.is_empty() {
+            // Ports in the map without a handle are those of an earlier daemon's process.
+            let earlier = || (!present.is_empty()).then(|| Proxy::new(launch));
+            if let Some(proxy) = running.take().map(|running| running.proxy).or_else(earlier) {
+                proxy.set_mesh(mesh).await;
+                self.requests.end();
+                *self.requests.handle.lock() = None;
+                proxy.finish().await;
+            }
+            return Ok(());
+        }
+        let is_new = running.is_none();
+        if is_new && callers.is_empty() && present.is_empty() {
+            return Ok(());
+        }
+        let running = running.get_or_insert_with(|| self.start_requests(launch));
+        running.proxy.set_mesh(mesh).await;
+        let mut status = running.proxy.status();
+        if is_new {
+            let has_begun =
+                status.wait_for(|status| status.pid.is_some() || status.error.is_some());
+            let _ = timeout(START, has_begun).await;
+        }
+        let status = status.borrow().clone();
+        let pid = status.pid.with_context(|| status.error.unwrap_or("no proxy runs".to_owned()))?;
+        if running.pid != Some(pid) {
+            let cgroup = cgroup_of(pid).context("find the proxy's cgroup")?;
+            self.with_lb(|lb| lb.requests().set_proxy_cgroup(cgroup))?;
+            running.pid = Some(pid);
+            running.callers.clear();
+        }
+        self.with_lb(|lb| lb.requests().set_ports(&ports))?;
+        let (count, alive) =
+            (running.callers.len(), |id: &String| local.get(id).is_some_and(|e| e.serving));
+        running.callers.retain(|id, _| alive(id));
+        if is_new || running.callers.len() < count {
+            running
+                .proxy
+                .keep_callers(local.keys().filter(|id| alive(id)).cloned().collect())
+                .await;
+        }
+        let mut outcome = Ok(());
+        for caller in callers {
+            let name = format!("listen in a container of {}", caller.name);
+            outcome = outcome.and(self.add_caller(running, caller, &local).await.context(name));
+        }
+        outcome
+    }
+
+    fn start_requests(&self, launch: Launch) -> Running {
+        let (proxy, requested) = (Proxy::new(launch), self.requested.clone());
+        let (mut status, mut tasks) = (proxy.status(), JoinSet::new());
+        tasks.spawn(Arc::clone(&proxy).run());
+        // Another process needs new listeners.
+        tasks.spawn(async move {
+            while status.changed().await.is_ok() {
+                requested.send_modify(|n| *n += 1);
+            }
+        });
+        *self.requests.tasks.lock() = tasks;
+        *self.requests.handle.lock() = Some(Arc::clone(&proxy));
+        Running { proxy, pid: None, callers: BTreeMap::new() }
+    }
+
+    async fn add_caller(
+        &self,
+        running: &mut Running,
+        caller: Caller,
+        local: &Endpoints,
+    ) -> Result<()> {
+        let (id, endpoint) = (caller.id.clone(), &local[&caller.id]);
+        let wanted = (endpoint.netns_cookie, endpoint.networks.iter().any(|at| at.v6.is_some()));
+        if running.callers.get(&id) == Some(&wanted) {
+            return Ok(());
+        }
+        let v6 = match local_address(0, wanted.1) {
+            IpAddr::V6(first) => {
+                Some(Ipv6Network::new(first, 128 - DESTINATION_NUMBERS.ilog2() as u8)?)
+            }
+            IpAddr::V4(_) => None,
+        };
+        let netns = NetNs::open(&endpoint.netns)?;
+        let listener = match netns.listen_on_loopback(v6).await {
+            // A container may turn IPv6 off.
+            Err(_) if v6.is_some() => netns.listen_on_loopback(None).await?,
+            listener => listener?,
+        };
+        let (copy, netns) = (listener.try_clone()?, netns.as_fd().try_clone_to_owned()?);
+        running.proxy.add_caller(caller, copy, netns).await?;
+        block_in_place(|| {
+            self.with_lb(|lb| lb.requests().set_listener(wanted.0, listener.as_fd()))
+        })?;
+        running.callers.insert(id, wanted);
+        Ok(())
+    }
+
+    /// Ends the proxy, also one of an earlier daemon.
+    pub(super) async fn remove_requests(&self) {
+        let running = self.requests.running.lock().await.take().map(|running| running.proxy);
+        self.requests.end();
+        *self.requests.handle.lock() = None;
+        if let Some(proxy) = running.or_else(|| self.mesh_launch().map(Proxy::new)) {
+            proxy.stop().await;
+        }
+    }
+}
+
+/// The id of a process's cgroup, which is the inode of its directory.
+fn cgroup_of(pid: u32) -> Result<u64> {
+    let groups = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
+    let path = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
+    Ok(fs::metadata(cgroup_root().context("cgroup v2 is not mounted")?.join(path))?.ino())
+}
