@@ -1,11 +1,11 @@
 //! The bodies of requests and responses.
-use crate::upstream::Lease;
+use crate::{
+    cores::{requests::WrongLength, responses::Malformed},
+    upstream::Lease,
+};
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
-use hyper::{
-    body::{Body as HttpBody, Frame, Incoming, SizeHint},
-    upgrade::OnUpgrade,
-};
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use std::{
     pin::Pin,
     task::{Context, Poll},
@@ -17,6 +17,12 @@ pub(crate) type Polled = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 pub(crate) enum BodyError {
     #[error("the body broke off")]
     Broken(#[from] hyper::Error),
+    #[error("the server has ended its connection within the body")]
+    Closed(#[source] std::io::Error),
+    #[error("the server's body is malformed")]
+    Malformed(#[from] Malformed),
+    #[error("the body does not have the length that was announced")]
+    WrongLength,
     #[error("the body is larger than its route allows")]
     TooLarge,
     #[error("the body has gone to another task")]
@@ -25,12 +31,18 @@ pub(crate) enum BodyError {
     Compression(#[from] std::io::Error),
 }
 
+impl From<WrongLength> for BodyError {
+    fn from(_: WrongLength) -> BodyError {
+        BodyError::WrongLength
+    }
+}
+
 pub(crate) enum Body {
     Whole(Bytes),
     /// A task's. Its connection serves other requests when this is dropped.
-    Task(Incoming, Lease),
+    Task(Lease),
     /// None, but a task's connection that has switched to another protocol.
-    Switched(OnUpgrade, Lease),
+    Switched(Lease),
     Other(Box<dyn HttpBody<Data = Bytes, Error = BodyError> + Unpin>),
 }
 
@@ -43,7 +55,7 @@ impl Body {
                 Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes)))))
             }
             Body::Whole(_) | Body::Switched(..) => Poll::Ready(None),
-            Body::Task(body, _) => Pin::new(body).poll_frame(context).map_err(BodyError::from),
+            Body::Task(lease) => lease.poll_body(context),
             Body::Other(body) => Pin::new(&mut **body).poll_frame(context),
         }
     }
@@ -60,7 +72,7 @@ impl HttpBody for Body {
     fn is_end_stream(&self) -> bool {
         match self {
             Body::Whole(bytes) => bytes.is_empty(),
-            Body::Task(body, _) => body.is_end_stream(),
+            Body::Task(lease) => lease.is_end_stream(),
             Body::Switched(..) => true,
             Body::Other(body) => body.is_end_stream(),
         }
@@ -69,7 +81,7 @@ impl HttpBody for Body {
     fn size_hint(&self) -> SizeHint {
         match self {
             Body::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Body::Task(body, _) => body.size_hint(),
+            Body::Task(lease) => lease.size_hint(),
             Body::Switched(..) => SizeHint::with_exact(0),
             Body::Other(body) => body.size_hint(),
         }

@@ -4,4 +4,6 @@ pub(crate) mod choice;
 pub(crate) mod headers;
 pub(crate) mod passwords;
 pub(crate) mod rate;
+pub(crate) mod requests;
+pub(crate) mod responses;
 pub(crate) mod urls;

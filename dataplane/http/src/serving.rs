@@ -15,7 +15,6 @@ use crate::{
 };
 use bytes::Bytes;
 use http::HeaderValue;
-use hyper::upgrade::OnUpgrade;
 use rustls::server::{Accepted, Acceptor};
 use shoal_routes::TcpTls;
 use std::{cell::Cell, io, net::IpAddr, rc::Rc, sync::Arc};
@@ -40,7 +39,7 @@ pub(crate) struct Client {
     pub(crate) is_tls: bool,
     port: u16,
     /// The task's connection, after a response that switches protocols.
-    switched: Cell<Option<(OnUpgrade, Lease)>>,
+    switched: Cell<Option<Lease>>,
 }
 
 /// What a connection turns out to be.

@@ -1,5 +1,7 @@
 //! The way of a request to a task: choice, connection, further attempts.
 mod dialer;
+mod http1;
+mod http2;
 mod peer;
 mod replay;
 mod search;
@@ -9,19 +11,33 @@ pub(crate) use peer::{Lease, Peer};
 pub(crate) use search::{Pool, Retry, Search};
 
 use crate::{
-    body::{Body, plain},
-    cores::headers,
+    body::{Body, BodyError, plain},
+    cores::{headers, requests::Head, responses::Malformed},
     worker::{Meter, Worker},
 };
 use http::{
-    HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
-    header::{CONNECTION, CONTENT_LENGTH, Entry, HOST, SET_COOKIE, TRANSFER_ENCODING, UPGRADE},
+    HeaderValue, Response, StatusCode, Version,
+    header::{CONNECTION, HOST, SET_COOKIE, UPGRADE},
     request::Parts,
-    uri::{PathAndQuery, Scheme},
 };
-use hyper::body::Incoming;
+use hyper::body::Body as _;
 use replay::Replay;
-use std::{error::Error, rc::Rc};
+use std::{borrow::Cow, io, rc::Rc};
+
+/// Why a request that had a connection got no response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error("the server has surely not begun with the request")]
+    Refused(#[source] hyper::Error),
+    #[error("the connection or the stream has ended before the response")]
+    Closed(#[from] io::Error),
+    #[error("the response is malformed")]
+    Malformed(#[from] Malformed),
+    #[error("the request's own body has failed")]
+    Request(#[source] BodyError),
+    #[error("the request's host and path make no address")]
+    Address(#[source] http::Error),
+}
 
 /// How a request is sent.
 #[derive(Default)]
@@ -64,10 +80,19 @@ pub(crate) async fn forward(
         let plan = &search.pool.plan;
         let new_host =
             (plan.replaces_host && !sending.keeps_host).then_some(plan.own_host.as_ref());
-        let Some(request) = request(head, &body, &lease, new_host, &sending.upgrade) else {
+        let Some(host) = host(head, &lease.peer.target, new_host) else {
             return plain(StatusCode::BAD_REQUEST);
         };
-        let (error, is_unsent) = match lease.send(request).await {
+        let reader = body.reader(lease.is_http2());
+        let request = Head {
+            method: &head.method,
+            path: head.uri.path_and_query().map_or("/", |path| path.as_str()),
+            host: &host,
+            headers: &head.headers,
+            length: reader.size_hint().exact(),
+            upgrade: sending.upgrade.as_ref(),
+        };
+        let error = match lease.send(&request, reader).await {
             Ok(response) => {
                 body.forget();
                 lease.handle_answer(worker.now(), response.status().is_server_error());
@@ -77,19 +102,22 @@ pub(crate) async fn forward(
                 }
                 return response;
             }
+            Err(Failure::Address(_) | Failure::Request(BodyError::WrongLength)) => {
+                return plain(StatusCode::BAD_REQUEST);
+            }
             Err(failure) => failure,
         };
         if let Some(status) = body.fault() {
             return plain(status);
         }
         tracing::debug!(server = %lease.peer.target, ?error, "a request has failed");
-        let is_refused = is_refused(&error);
+        let is_refused = matches!(error, Failure::Refused(_));
         if is_refused {
             lease.abandon_connection();
         }
         // A server may close an idle connection just when a request is on its way.
-        let is_unanswered = is_repeatable && !error.is_parse();
-        let is_harmless = is_unsent || is_refused || (is_unanswered && is_reused);
+        let is_unanswered = is_repeatable && matches!(error, Failure::Closed(_));
+        let is_harmless = is_refused || (is_unanswered && is_reused);
         if !is_harmless {
             lease.handle_answer(worker.now(), true);
         }
@@ -100,66 +128,21 @@ pub(crate) async fn forward(
     }
 }
 
-/// Whether the server says that it has not begun with the stream (RFC 9113, 8.7).
-fn is_refused(error: &hyper::Error) -> bool {
-    error.source().and_then(|cause| cause.downcast_ref::<h2::Error>()).is_some_and(|error| {
-        error.is_remote()
-            && (error.reason() == Some(h2::Reason::REFUSED_STREAM)
-                || (error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR)))
-    })
-}
-
-/// The request in the form of the lease's protocol. `new_host`: the client's `Host` is replaced, by
-/// this one or else by the server's address.
-fn request(
-    head: &Parts,
-    body: &Replay,
-    lease: &Lease,
-    new_host: Option<Option<&HeaderValue>>,
-    upgrade: &Option<HeaderValue>,
-) -> Option<Request<Body>> {
-    let (target, is_http2) = (&lease.peer.target, lease.is_http2());
-    let mut request = Request::new(body.reader(is_http2));
-    let length = hyper::body::Body::size_hint(request.body()).exact();
-    *request.method_mut() = head.method.clone();
-    *request.headers_mut() = head.headers.clone();
-    let headers = request.headers_mut();
-    // The task is told the length by which the body is read here, whatever the client has said.
-    let has_content = matches!(head.method, Method::POST | Method::PUT | Method::PATCH);
-    match (length, headers.entry(CONTENT_LENGTH)) {
-        (None, Entry::Occupied(said)) => drop(said.remove()),
-        (Some(length), Entry::Occupied(mut said)) => drop(said.insert(length.into())),
-        (Some(length), Entry::Vacant(none)) if has_content => drop(none.insert(length.into())),
-        _ => {}
+/// `new_host`: the client's `Host` is replaced, by this one or else by the server's address.
+fn host<'a>(
+    head: &'a Parts,
+    target: &Target,
+    new_host: Option<Option<&'a HeaderValue>>,
+) -> Option<Cow<'a, HeaderValue>> {
+    match new_host.unwrap_or_else(|| head.headers.get(HOST).filter(|host| !host.is_empty())) {
+        Some(host) => Some(Cow::Borrowed(host)),
+        None => target.to_string().try_into().ok().map(Cow::Owned),
     }
-    if let Some(Some(host)) = new_host {
-        headers.insert(HOST, host.clone());
-    } else if new_host.is_some() || headers.get(HOST).is_none_or(HeaderValue::is_empty) {
-        headers.insert(HOST, target.to_string().try_into().ok()?);
-    }
-    let path = head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
-    if is_http2 {
-        let scheme = if target.is_tls() { Scheme::HTTPS } else { Scheme::HTTP };
-        let uri = Uri::builder().scheme(scheme).authority(headers.remove(HOST)?.as_bytes());
-        *request.uri_mut() = uri.path_and_query(path).build().ok()?;
-        *request.version_mut() = Version::HTTP_2;
-        return Some(request);
-    }
-    if length.is_none() {
-        // Without it hyper would drop the body of a GET.
-        headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-    }
-    if let Some(protocol) = upgrade {
-        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        headers.insert(UPGRADE, protocol.clone());
-    }
-    *request.uri_mut() = path.into();
-    Some(request)
 }
 
 /// The response as it goes to the client.
 fn passed_on(
-    mut response: Response<Incoming>,
+    mut response: Response<()>,
     lease: Lease,
     asked: Option<&HeaderValue>,
 ) -> Response<Body> {
@@ -168,14 +151,13 @@ fn passed_on(
     *response.version_mut() = Version::HTTP_11;
     let is_clear = headers::remove_hop_by_hop(response.headers_mut());
     match (asked, protocol) {
-        _ if is_clear && !has_switched => response.map(|body| Body::Task(body, lease)),
+        _ if is_clear && !has_switched => response.map(|()| Body::Task(lease)),
         (Some(asked), Some(protocol))
             if asked.as_bytes().eq_ignore_ascii_case(protocol.as_ref()) =>
         {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
             response.headers_mut().insert(UPGRADE, protocol);
-            let connection = hyper::upgrade::on(&mut response);
-            response.map(|_| Body::Switched(connection, lease))
+            response.map(|()| Body::Switched(lease))
         }
         _ => plain(StatusCode::BAD_GATEWAY),
     }

@@ -72,7 +72,11 @@ pub(crate) fn list(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item 
 }
 
 fn lists(headers: &HeaderMap, name: HeaderName, entry: &str) -> bool {
-    list(headers, name).any(|listed| listed.eq_ignore_ascii_case(entry))
+    headers.get_all(name).iter().any(|value| has_entry(value.as_bytes(), entry))
+}
+
+pub(crate) fn has_entry(list: &[u8], entry: &str) -> bool {
+    list.split(|byte| *byte == b',').any(|e| e.trim_ascii().eq_ignore_ascii_case(entry.as_bytes()))
 }
 
 pub(crate) fn text(headers: &HeaderMap, name: HeaderName) -> &str {

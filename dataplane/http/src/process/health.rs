@@ -2,7 +2,7 @@
 use super::snapshot::Snapshot;
 use crate::{
     body::Body,
-    cores::urls,
+    cores::{requests::Head, urls},
     upstream::{Dialer, Sender, Target},
     worker::Shared,
 };
@@ -93,18 +93,26 @@ impl Check {
         }
         // Traefik too takes it only from `hostname`.
         headers.remove(header::HOST);
-        let response = match dialer.http(&self.target, false).await.ok()? {
-            Sender::Http1(mut sender) => {
-                let request = request.uri(path).header(header::HOST, host);
-                sender.send_request(request.body(Body::EMPTY).ok()?).await
+        let status = match dialer.http(&self.target, false).await.ok()? {
+            Sender::Http1(mut connection) => {
+                let request = request.uri(path).body(()).ok()?;
+                let head = Head {
+                    method: request.method(),
+                    path: request.uri().path_and_query()?.as_str(),
+                    host: &host.parse().ok()?,
+                    headers: request.headers(),
+                    length: Some(0),
+                    upgrade: None,
+                };
+                connection.send(&head, Body::EMPTY).await.ok()?.status()
             }
             Sender::Http2(mut sender) => {
                 let scheme = if self.target.is_tls() { "https" } else { "http" };
                 let request = request.uri(format!("{scheme}://{host}{path}"));
-                sender.send_request(request.body(Body::EMPTY).ok()?).await
+                sender.send_request(request.body(Body::EMPTY).ok()?).await.ok()?.status()
             }
         };
-        Some(response.ok()?.status().as_u16())
+        Some(status.as_u16())
     }
 }
 

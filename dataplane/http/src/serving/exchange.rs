@@ -100,13 +100,13 @@ pub(super) fn begin(
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response.map(|body| {
-            if let (Some(line), Body::Task(_, lease) | Body::Switched(_, lease)) =
+            if let (Some(line), Body::Task(lease) | Body::Switched(lease)) =
                 (&mut record.line, &body)
             {
                 line.server = Some(lease.peer.target.to_string());
             }
-            let Body::Switched(server, lease) = body else { return Outgoing { body, record } };
-            client.switched.set(Some((server, lease)));
+            let Body::Switched(lease) = body else { return Outgoing { body, record } };
+            client.switched.set(Some(lease));
             Outgoing { body: Body::EMPTY, record }
         }))
     })

@@ -92,9 +92,9 @@ async fn converse(client: &Rc<Client>, wire: Wire) -> Option<Wire> {
     drop(parts.read_buf);
     let Some(end) = end else { return Some(wire) };
     let is_malformed = end.as_ref().is_err_and(hyper::Error::is_parse);
-    if let (Ok(()), Some((server, _lease))) = (end, client.switched.take()) {
-        let server = timeout(LINGER, server).await.ok()?.ok()?;
-        Box::pin(tunnel::join(worker, wire, Box::new(TokioIo::new(server)))).await;
+    if let (Ok(()), Some(mut lease)) = (end, client.switched.take()) {
+        let (server, early) = lease.take_stream()?;
+        Box::pin(tunnel::join(worker, wire, Wire::new(server, early))).await;
     } else if is_malformed || progress.has_unread.get() {
         if is_malformed {
             worker.refuse(Refusal::Malformed);

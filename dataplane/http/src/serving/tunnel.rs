@@ -1,7 +1,7 @@
 //! Connections whose bytes are only copied: those of routers for TCP, and WebSockets.
 use super::{POSTGRES_TLS, wire::Wire};
 use crate::{
-    upstream::{Io, Retry, Search},
+    upstream::{Retry, Search},
     worker::Worker,
 };
 use bytes::Bytes;
@@ -30,7 +30,7 @@ pub(super) async fn serve(worker: &'static Worker, client: Wire, pool: &str, ask
     drop(search);
     let head = worker.shared.tuning.head;
     if !asks_for_tls || matches!(timeout(head, ask_for_tls(&mut server)).await, Ok(Ok(b'S'))) {
-        join(worker, client, Box::new(server)).await;
+        join(worker, client, Wire::new(Box::new(server), Bytes::new())).await;
     }
 }
 
@@ -40,8 +40,7 @@ async fn ask_for_tls(server: &mut TcpStream) -> io::Result<u8> {
 }
 
 /// Copies in both directions until both have ended, one fails, or nothing has moved for long.
-pub(super) async fn join(worker: &Worker, mut client: Wire, server: Box<dyn Io>) {
-    let mut server = Wire::new(server, Bytes::new());
+pub(super) async fn join(worker: &Worker, mut client: Wire, mut server: Wire) {
     let both = [client.progress.clone(), server.progress.clone()];
     let allowed = worker.shared.tuning.tunnel_silence;
     let silence = async {

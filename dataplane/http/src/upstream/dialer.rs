@@ -1,11 +1,12 @@
-//! New connections to servers. Each has a task, which ends with it.
+//! New connections to servers. One of HTTP/2 has a task, which ends with it.
+use super::http1;
 use crate::{body::Body, worker::Shared};
 use hickory_resolver::{
     TokioResolver,
     config::{NameServerConfig, ResolveHosts, ResolverConfig},
     net::runtime::TokioRuntimeProvider,
 };
-use hyper::client::conn::{http1, http2};
+use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, crypto::ring::default_provider, pki_types::ServerName};
 use shoal_common::tls::AnyServer;
@@ -34,7 +35,7 @@ const MAX_ADDRESSES: usize = 4;
 const NAME_LIFE: Duration = Duration::from_secs(5);
 /// The kernel probes a connection that has been silent for this time.
 const PROBE_AFTER: Duration = Duration::from_secs(30);
-/// Bytes of the head of a response, and of what is read ahead of a client.
+/// Bytes of the head of a response of HTTP/2, and of a request's body that wait to be sent.
 const BUFFER: usize = 64 << 10;
 /// Bytes that a server may send ahead in one stream of HTTP/2.
 const STREAM_WINDOW: u32 = 128 << 10;
@@ -96,7 +97,7 @@ impl fmt::Display for Target {
 }
 
 pub(crate) enum Sender {
-    Http1(http1::SendRequest<Body>),
+    Http1(Box<http1::Connection>),
     Http2(http2::SendRequest<Body>),
 }
 
@@ -156,23 +157,17 @@ impl Dialer {
         } else {
             (Box::new(stream), target.scheme == Scheme::H2c && !needs_http1)
         };
-        let stream = TokioIo::new(stream);
         if is_http2 {
             let mut builder = http2::Builder::new(Local);
             builder.initial_stream_window_size(STREAM_WINDOW);
             builder.initial_connection_window_size(CONNECTION_WINDOW);
             builder.max_header_list_size(BUFFER as u32).max_send_buf_size(BUFFER);
-            let both = Box::pin(builder.handshake(stream)).await;
+            let both = Box::pin(builder.handshake(TokioIo::new(stream))).await;
             let (sender, connection) = both.map_err(io::Error::other)?;
             spawn_local(connection);
             return Ok(Sender::Http2(sender));
         }
-        let mut builder = http1::Builder::new();
-        // Most requests are only a head, which send(2) takes more cheaply than writev(2).
-        builder.title_case_headers(true).max_buf_size(BUFFER).writev(false);
-        let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-        spawn_local(connection.with_upgrades());
-        Ok(Sender::Http1(sender))
+        Ok(Sender::Http1(http1::Connection::new(stream)))
     }
 
     async fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>> {

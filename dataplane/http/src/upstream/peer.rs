@@ -1,21 +1,28 @@
 //! One worker's connections to one server.
-use super::{Sender, Target};
-use crate::{body::Body, cores::choice::Standing, worker::Worker};
-use http::{Request, Response};
+use super::{Failure, Io, Sender, Target, http1, http2};
+use crate::{
+    body::{Body, BodyError, Polled},
+    cores::{choice::Standing, requests::Head},
+    worker::Worker,
+};
+use bytes::Bytes;
+use http::Response;
 use hyper::{
-    body::Incoming,
-    client::conn::{TrySendError, http1, http2},
+    body::{Body as _, Incoming, SizeHint},
+    client::conn::http2::SendRequest,
 };
 use shoal_routes::Scheme;
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
     io,
+    pin::Pin,
     rc::Rc,
     sync::Arc,
+    task::{Context, Poll},
     time::Duration,
 };
-use tokio::{sync::Mutex, task::spawn_local, time::timeout};
+use tokio::{sync::Mutex, time::timeout};
 
 /// Idle connections. Beyond it the oldest is closed.
 const MAX_IDLE: usize = 256;
@@ -35,7 +42,7 @@ pub(crate) struct Peer {
     pub(super) is_reported: Cell<bool>,
     is_retired: Cell<bool>,
     /// With the time of their last use, the oldest first.
-    idle: RefCell<VecDeque<(http1::SendRequest<Body>, Duration)>>,
+    idle: RefCell<VecDeque<(Box<http1::Connection>, Duration)>>,
     shared: RefCell<Vec<Rc<Multiplexed>>>,
     /// Held while a connection is opened that others can use too.
     opening: Mutex<()>,
@@ -43,7 +50,7 @@ pub(crate) struct Peer {
 
 /// It has a reference for each stream.
 struct Multiplexed {
-    sender: RefCell<http2::SendRequest<Body>>,
+    sender: RefCell<SendRequest<Body>>,
     used: Cell<Duration>,
 }
 
@@ -74,19 +81,19 @@ impl Peer {
     pub(crate) fn close_idle(&self, now: Duration) {
         self.idle
             .borrow_mut()
-            .retain(|(sender, used)| sender.is_ready() && now < *used + IDLE_LIFE);
+            .retain_mut(|(connection, used)| now < *used + IDLE_LIFE && connection.is_quiet());
         let is_used =
             |c: &Rc<Multiplexed>| Rc::strong_count(c) > 1 || now < c.used.get() + IDLE_LIFE;
         self.shared.borrow_mut().retain(is_used);
     }
 
-    fn keep(&self, sender: http1::SendRequest<Body>, used: Duration) {
+    fn keep(&self, connection: Box<http1::Connection>, used: Duration) {
         let mut idle = self.idle.borrow_mut();
         if !self.is_retired() {
             if idle.len() == MAX_IDLE {
                 idle.pop_front();
             }
-            idle.push_back((sender, used));
+            idle.push_back((connection, used));
         }
     }
 
@@ -106,8 +113,9 @@ pub(crate) struct Lease {
 }
 
 enum Connection {
-    Own(http1::SendRequest<Body>),
-    Shared(Rc<Multiplexed>),
+    Own(Box<http1::Connection>),
+    /// With the body of the response, when that has come.
+    Shared(Rc<Multiplexed>, Option<Incoming>),
 }
 
 impl Lease {
@@ -119,12 +127,13 @@ impl Lease {
     /// Takes an open connection, if there is one.
     pub(super) fn reuse(&mut self, needs_http1: bool, is_repeatable: bool) -> bool {
         if !needs_http1 && let Some(shared) = self.peer.free_stream() {
-            self.connection = Some(Connection::Shared(shared));
+            self.connection = Some(Connection::Shared(shared, None));
         } else if needs_http1 || self.peer.target.scheme != Scheme::H2c {
             let mut idle = self.peer.idle.borrow_mut();
             let fits = |(_, used): &mut (_, Duration)| is_repeatable || self.time < *used + FRESH;
-            let open = std::iter::from_fn(|| idle.pop_back_if(fits)).find(|c| c.0.is_ready());
-            self.connection = open.map(|(sender, _)| Connection::Own(sender));
+            let mut fitting = std::iter::from_fn(|| idle.pop_back_if(fits));
+            self.connection =
+                fitting.find_map(|(mut own, _)| own.is_quiet().then_some(Connection::Own(own)));
         }
         self.connection.is_some()
     }
@@ -136,18 +145,18 @@ impl Lease {
             if peer.target.scheme == Scheme::H2c && !needs_http1 {
                 _turn = Some(peer.opening.lock().await);
                 if let Some(shared) = peer.free_stream() {
-                    return Ok(Connection::Shared(shared));
+                    return Ok(Connection::Shared(shared, None));
                 }
             }
             io::Result::Ok(match worker.dialer.http(&peer.target, needs_http1).await? {
-                Sender::Http1(sender) => Connection::Own(sender),
+                Sender::Http1(own) => Connection::Own(own),
                 Sender::Http2(sender) => {
                     let shared =
                         Rc::new(Multiplexed { sender: sender.into(), used: self.time.into() });
                     if !peer.is_retired() {
                         peer.shared.borrow_mut().push(shared.clone());
                     }
-                    Connection::Shared(shared)
+                    Connection::Shared(shared, None)
                 }
             })
         };
@@ -157,31 +166,61 @@ impl Lease {
     }
 
     pub(super) fn is_http2(&self) -> bool {
-        matches!(self.connection, Some(Connection::Shared(_)))
+        matches!(self.connection, Some(Connection::Shared(..)))
     }
 
-    /// An error comes with whether nothing of the request was sent.
-    pub(super) fn send(
+    /// Returns the head of the response. Its body is then read from the lease.
+    pub(super) async fn send(
         &mut self,
-        request: Request<Body>,
-    ) -> impl Future<Output = Result<Response<Incoming>, (hyper::Error, bool)>> + use<> {
-        use futures_util::{TryFutureExt, future::Either};
-        let sent = match self.connection.as_mut().expect("it is connected first") {
-            Connection::Own(sender) => Either::Left(sender.try_send_request(request)),
-            Connection::Shared(shared) => {
+        head: &Head<'_>,
+        body: Body,
+    ) -> Result<Response<()>, Failure> {
+        match self.connection.as_mut().expect("it is connected first") {
+            Connection::Own(own) => own.send(head, body).await,
+            Connection::Shared(shared, incoming) => {
                 shared.used.set(self.time);
-                Either::Right(shared.sender.borrow_mut().try_send_request(request))
+                let is_tls = self.peer.target.is_tls();
+                let sent = http2::send(&mut shared.sender.borrow_mut(), is_tls, head, body)?;
+                Ok(sent.await?.map(|body| *incoming = Some(body)))
             }
-        };
-        sent.map_err(|error: TrySendError<_>| {
-            let is_unsent = error.message().is_some();
-            (error.into_error(), is_unsent)
-        })
+        }
+    }
+
+    pub(crate) fn poll_body(&mut self, context: &mut Context<'_>) -> Polled {
+        match &mut self.connection {
+            Some(Connection::Own(own)) => own.poll_body(context),
+            Some(Connection::Shared(_, Some(body))) => {
+                Pin::new(body).poll_frame(context).map_err(BodyError::from)
+            }
+            _ => Poll::Ready(None),
+        }
+    }
+
+    pub(crate) fn is_end_stream(&self) -> bool {
+        match &self.connection {
+            Some(Connection::Own(own)) => own.owed() == Some(0),
+            Some(Connection::Shared(_, Some(body))) => body.is_end_stream(),
+            _ => true,
+        }
+    }
+
+    pub(crate) fn size_hint(&self) -> SizeHint {
+        match &self.connection {
+            Some(Connection::Own(own)) => own.owed().map(SizeHint::with_exact).unwrap_or_default(),
+            Some(Connection::Shared(_, Some(body))) => body.size_hint(),
+            _ => SizeHint::with_exact(0),
+        }
+    }
+
+    /// After a switch of protocols: the stream, and what has been read of it.
+    pub(crate) fn take_stream(&mut self) -> Option<(Box<dyn Io>, Bytes)> {
+        let Some(Connection::Own(own)) = self.connection.take() else { return None };
+        own.into_stream()
     }
 
     /// No further request goes to this connection.
     pub(super) fn abandon_connection(&mut self) {
-        if let Some(Connection::Shared(ours)) = self.connection.take() {
+        if let Some(Connection::Shared(ours, _)) = self.connection.take() {
             self.peer.shared.borrow_mut().retain(|other| !Rc::ptr_eq(other, &ours));
         }
     }
@@ -200,17 +239,10 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         self.peer.standing.borrow_mut().load -= 1;
-        let Some(Connection::Own(mut sender)) = self.connection.take() else { return };
-        if sender.is_ready() {
-            self.peer.keep(sender, self.time);
-        } else if !sender.is_closed() {
-            // Its task has not seen the end of the response yet, or will close it.
-            let (peer, used) = (self.peer.clone(), self.time);
-            spawn_local(async move {
-                if let Ok(Ok(())) = timeout(FRESH, sender.ready()).await {
-                    peer.keep(sender, used);
-                }
-            });
+        if let Some(Connection::Own(mut own)) = self.connection.take()
+            && own.finish()
+        {
+            self.peer.keep(own, self.time);
         }
     }
 }

@@ -4,6 +4,7 @@ mod bad_input;
 mod clients;
 mod fixture;
 mod grpc;
+mod kept;
 mod life;
 mod middlewares;
 mod options;

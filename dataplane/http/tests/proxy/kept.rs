@@ -1,0 +1,119 @@
+//! Connections of HTTP/1.1 to a task, which the tests play byte by byte.
+use crate::{clients::*, fixture::*};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+    time::{sleep, timeout},
+};
+
+const GET: &str = "GET / HTTP/1.1\r\nHost: app.test\r\n\r\n";
+const POST: &str = "POST / HTTP/1.1\r\nHost: app.test\r\n";
+const OK: &str = "HTTP/1.1 200 OK\r\n";
+
+async fn say(stream: &mut TcpStream, text: &str) {
+    timeout(PATIENCE, stream.write_all(text.as_bytes())).await.unwrap().unwrap();
+}
+
+async fn hear(stream: &mut TcpStream, count: usize) -> String {
+    let mut bytes = vec![0; count];
+    timeout(PATIENCE, stream.read_exact(&mut bytes)).await.unwrap().unwrap();
+    String::from_utf8(bytes).unwrap()
+}
+
+/// The task's end of a new connection, after the head of its first request.
+async fn accept(listener: &TcpListener) -> TcpStream {
+    let (mut stream, _) = timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
+    head(&mut stream).await;
+    stream
+}
+
+/// Sends the start of a request. Returns both ends when the task has its head.
+async fn begin(request: &str) -> (Fixture, TcpListener, TcpStream, TcpStream) {
+    let task = Task::deaf();
+    let (listener, f) = (task.bind().await, Fixture::new(&[&task]).await);
+    let mut client = tcp(f.at).await;
+    say(&mut client, request).await;
+    let server = accept(&listener).await;
+    (f, listener, client, server)
+}
+
+#[tokio::test]
+async fn a_connection_that_the_task_has_closed_or_spoken_on_unasked_is_not_used_again() {
+    let (_f, listener, mut client, mut server) = begin(GET).await;
+    let (right, forged) = ("HTTP/1.1 204 Mine\r\n\r\n", "HTTP/1.1 204 Forged\r\n\r\n");
+    for (at_once, later) in [(forged, Some("")), ("", Some(forged)), ("", None)] {
+        say(&mut server, &format!("{right}{at_once}")).await;
+        assert!(head(&mut client).await.starts_with("HTTP/1.1 204 Mine"));
+        match later {
+            Some(text) => say(&mut server, text).await,
+            None => server.shutdown().await.unwrap(),
+        }
+        sleep(100 * MS).await;
+        say(&mut client, &format!("{POST}\r\n")).await;
+        server = accept(&listener).await;
+    }
+}
+
+#[tokio::test]
+async fn a_response_that_stops_within_its_body_reaches_the_client_without_an_end() {
+    for start in
+        ["Content-Length: 9\r\n\r\nab", "Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\nx\r\n"]
+    {
+        let (_f, _, mut client, mut server) = begin(GET).await;
+        say(&mut server, &format!("{OK}{start}")).await;
+        drop(server);
+        let got = rest(&mut client).await;
+        assert!(got.starts_with(OK) && got.trim_end().ends_with("ab"), "{got}");
+    }
+}
+
+#[tokio::test]
+async fn a_task_that_answers_first_still_gets_the_body() {
+    let (_f, _, mut client, mut server) =
+        begin(&format!("{POST}Content-Length: 4\r\n\r\nab")).await;
+    say(&mut server, "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 204 No Content\r\n\r\n").await;
+    assert!(head(&mut client).await.starts_with("HTTP/1.1 204"));
+    say(&mut client, "cd").await;
+    assert_eq!(hear(&mut server, 4).await, "abcd");
+}
+
+#[tokio::test]
+async fn a_task_that_refuses_a_body_without_reading_it_is_heard() {
+    let (_f, _, mut client, mut server) =
+        begin(&format!("{POST}Content-Length: 1000000000\r\n\r\n")).await;
+    while timeout(200 * MS, client.write(&[0; 1 << 16])).await.is_ok() {}
+    say(&mut server, "HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n").await;
+    drop(server);
+    assert!(head(&mut client).await.starts_with("HTTP/1.1 413"));
+}
+
+#[tokio::test]
+async fn a_body_goes_on_while_the_client_does_not_read_the_response() {
+    let (_f, _, mut client, mut server) = begin(&format!("{POST}Content-Length: 2\r\n\r\n")).await;
+    say(&mut server, &format!("{OK}\r\n")).await;
+    while timeout(200 * MS, server.write(&[0; 1 << 16])).await.is_ok() {}
+    say(&mut client, "ab").await;
+    assert_eq!(hear(&mut server, 2).await, "ab");
+}
+
+#[tokio::test]
+async fn trailers_pass_in_both_directions() {
+    let (chunked, end) =
+        ("Transfer-Encoding: chunked\r\nTrailer: X-Sum\r\n\r\n", "0\r\nX-Sum: 1\r\n\r\n");
+    let (_f, _, mut client, mut server) =
+        begin(&format!("{POST}TE: trailers\r\n{chunked}{end}")).await;
+    assert_eq!(hear(&mut server, end.len()).await, end);
+    say(&mut server, &format!("{OK}{chunked}{end}")).await;
+    head(&mut client).await;
+    assert_eq!(hear(&mut client, end.len()).await, end);
+}
+
+#[tokio::test]
+async fn bytes_that_come_with_a_switch_of_protocols_are_passed_on() {
+    let switch = "Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
+    let (_f, _, mut client, mut server) =
+        begin(&format!("{}{switch}", &GET[..GET.len() - 2])).await;
+    say(&mut server, &format!("HTTP/1.1 101 Switching Protocols\r\n{switch}hello")).await;
+    assert!(head(&mut client).await.starts_with("HTTP/1.1 101"));
+    assert_eq!(hear(&mut client, 5).await, "hello");
+}
