@@ -47,6 +47,8 @@ pub struct Tally {
     pub count: u64,
     /// Those without an answer, with a status from 500, or with a status of gRPC that blames the server.
     pub errors: u64,
+    /// Those errors that are attempts without a connection. A task that has just started may not listen yet.
+    pub refused: u64,
     /// The sum of their times to the head of the response, microseconds.
     pub micros: u64,
     /// How many had each class of that time. Zeros at the end are left out.
@@ -68,10 +70,18 @@ impl Tally {
         self.classes[class] += 1;
     }
 
+    /// Counts an attempt that got no connection.
+    pub fn record_refusal(&mut self, took: Duration) {
+        self.record(took, true);
+        self.refused += 1;
+    }
+
     /// Adds another's, which may come from a node that lies.
     pub fn add(&mut self, other: &Tally) {
         self.count = self.count.saturating_add(other.count);
         self.errors = self.errors.saturating_add(other.errors.min(other.count));
+        self.refused =
+            self.refused.saturating_add(other.refused.min(other.errors).min(other.count));
         self.micros = self.micros.saturating_add(other.micros);
         self.classes.resize(self.classes.len().max(other.classes.len().min(LATENCY_CLASSES)), 0);
         for (ours, theirs) in self.classes.iter_mut().zip(&other.classes) {

@@ -55,6 +55,11 @@ impl Client {
         self.repair_steps.as_ref().is_none_or(|e| !e.is_empty())
     }
 
+    /// Whether it waits for an answer.
+    pub(crate) fn is_asking(&self) -> bool {
+        self.present.is_some()
+    }
+
     /// The operation of a request without an answer.
     pub(crate) fn request(&self, request: u64) -> Option<&Operation> {
         self.present.as_ref().filter(|p| p.request == request).map(|p| &p.operation)

@@ -142,6 +142,16 @@ pub(crate) enum Event {
     },
     /// A worker calls a method that only managers may call.
     ImpersonateManager,
+    // Traffic.
+    /// A host reports its requests.
+    Traffic {
+        host: usize,
+    },
+    /// The leader decides by the reports.
+    FollowTraffic {
+        m: usize,
+        leadership: u64,
+    },
     // Clients.
     Client {
         client: usize,
@@ -196,6 +206,8 @@ impl Event {
             | Event::CheckNodes { m: host, .. }
             | Event::CheckRotation { m: host, .. }
             | Event::Issue { m: host, .. }
+            | Event::FollowTraffic { m: host, .. }
+            | Event::Traffic { host }
             | Event::Renew { host, .. }
             | Event::Issued { host, .. }
             | Event::Request { m: host, .. }
@@ -241,6 +253,8 @@ impl Event {
             Event::Plane { host, .. } => ("plane", n(host), 0),
             Event::Runner { host, step, .. } => ("runner", n(host), *step),
             Event::Exit { host, container, .. } => ("exit", n(host), *container),
+            Event::Traffic { host } => ("traffic", n(host), 0),
+            Event::FollowTraffic { m, .. } => ("follow traffic", n(m), 0),
             Event::Client { client } => ("client", n(client), 0),
             Event::SendOperation { client, request } => ("ask", n(client), *request),
             Event::Request { m, request, .. } => ("request", n(m), *request),
@@ -286,7 +300,9 @@ impl Heap {
         self.items = items.map(moved).collect();
     }
 
-    pub(crate) fn pop(&mut self) -> Option<(Ns, Event)> {
+    /// The next event, unless it comes after `end`.
+    pub(crate) fn pop(&mut self, end: Ns) -> Option<(Ns, Event)> {
+        self.items.peek().filter(|item| item.at <= end)?;
         self.items.pop().map(|item| (item.at, item.event))
     }
 }

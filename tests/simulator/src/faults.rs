@@ -311,6 +311,13 @@ impl World {
         Some(Remedy::Start { host, boot, anew: false })
     }
 
+    /// The host's daemon crashes, and starts again after `lasts`.
+    pub(crate) fn crash_for(&mut self, host: usize, lasts: Ns) {
+        if let Some(remedy) = self.crash(host, false) {
+            self.undo_after(lasts, remedy);
+        }
+    }
+
     fn blackout(&mut self) {
         for host in 0..self.config.hosts {
             if let Some(remedy) = self.crash(host, true) {

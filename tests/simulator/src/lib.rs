@@ -20,15 +20,19 @@ mod net;
 mod node;
 mod phases;
 mod rng;
+mod script;
 mod stats;
 mod time;
 mod trace;
+mod traffic;
 mod workload;
 mod world;
 
 pub use campaign::{Campaign, simulate_many};
 pub use invariants::Violation;
+pub use script::Script;
 pub use stats::Stats;
+pub use traffic::{Answers, Load, Served};
 
 use world::World;
 

@@ -13,7 +13,8 @@ const MAX_CONVERGENCE_TIME: Ns = 30 * MINUTE;
 const CHECK_INTERVAL: Ns = 15 * SEC;
 
 impl World {
-    pub(crate) fn begin(&mut self) {
+    /// Starts the managers and the agents.
+    pub(crate) fn begin_cluster(&mut self) {
         self.update_election_timers();
         self.begin_identities();
         for host in 0..self.config.hosts {
@@ -21,6 +22,11 @@ impl World {
             let late = self.rng.below(2 * SEC);
             self.after(late, Event::Connect { host, boot });
         }
+    }
+
+    /// Starts the cluster, its users and the faults.
+    pub(crate) fn begin(&mut self) {
+        self.begin_cluster();
         for client in 0..self.config.clients {
             self.after(4 * SEC, Event::Client { client });
         }

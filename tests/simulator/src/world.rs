@@ -15,6 +15,7 @@ use crate::{
     stats::{Count, Stats},
     time::{EPOCH, Ns},
     trace::Trace,
+    traffic::Requests,
 };
 use shoal_model::Timestamp;
 use std::collections::BTreeMap;
@@ -39,6 +40,8 @@ pub(crate) struct World {
     pub(crate) faults: Faults,
     /// Certificates, if the seed has them.
     pub(crate) identities: Option<Identities>,
+    /// Traffic, if a script leads the simulation.
+    pub(crate) requests: Option<Requests>,
     pub(crate) checks: Checks,
     pub(crate) stats: Stats,
     pub(crate) trace: Trace,
@@ -69,7 +72,13 @@ pub(crate) struct Host {
 
 impl World {
     pub(crate) fn new(seed: u64, print: bool) -> World {
-        let config = Config::of(seed);
+        let mut world = World::with(Config::of(seed), seed, print);
+        world.begin();
+        world
+    }
+
+    /// A world in which nothing is scheduled yet.
+    pub(crate) fn with(config: Config, seed: u64, print: bool) -> World {
         let mut rng = Rng::new(number_of(seed));
         let net = Net::new(config.net.clone(), rng.fork(), config.hosts + config.clients);
         let mut skews = rng.fork();
@@ -84,7 +93,7 @@ impl World {
         };
         let hosts: Vec<Host> = (0..config.hosts).map(host).collect();
         let skews: Vec<i64> = hosts.iter().map(|host| host.skew).collect();
-        let mut world = World {
+        World {
             now: 0,
             heap: Heap::default(),
             net,
@@ -98,15 +107,14 @@ impl World {
             stats: Stats::default(),
             trace: Trace::new(print),
             identities: Identities::of(&config, &skews),
+            requests: None,
             serial: 0,
             calm: None,
             done: false,
             rng: rng.fork(),
             hosts,
             config,
-        };
-        world.begin();
-        world
+        }
     }
 
     /// Schedules an event after `delay`.
@@ -137,12 +145,17 @@ impl World {
 
     /// Runs the simulation. Returns the first violation.
     pub(crate) fn run(&mut self) -> Option<Violation> {
+        self.run_until(Ns::MAX)
+    }
+
+    /// The same, but no event after `end` happens.
+    pub(crate) fn run_until(&mut self, end: Ns) -> Option<Violation> {
         let mut events = 0;
         while !self.done {
             if let Some(violation) = self.checks.violation() {
                 return Some(violation);
             }
-            let Some((at, event)) = self.heap.pop() else { break };
+            let Some((at, event)) = self.heap.pop(end) else { break };
             self.now = at;
             if let Some(host) = self.host_of(&event)
                 && self.hosts[host].paused_until > at
@@ -221,6 +234,8 @@ impl World {
                 self.runner_step(host, &task, step);
             }
             Event::Exit { host, container, code } => self.container_exits(host, container, code),
+            Event::Traffic { host } => self.report_traffic(host),
+            Event::FollowTraffic { m, leadership } => self.follow_traffic(m, leadership),
             Event::Client { client } => self.start_operation(client),
             Event::SendOperation { client, request } => self.send_operation(client, request),
             Event::Request { client, request, m } => self.handle_request(client, request, m),

@@ -151,6 +151,7 @@ impl World {
                 }
             }
             Up::Tls(tls) => self.certified(m, id, tls, 1),
+            Up::Traffic(report) => self.handle_traffic(m, &node, &report),
             Up::Statuses(statuses) => {
                 let Some(leadership) = &mut self.leaderships[m] else { return };
                 let report = |(task, status)| Report { node: node.clone(), task, status };

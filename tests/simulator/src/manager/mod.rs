@@ -5,6 +5,7 @@
 mod control;
 mod dispatcher;
 mod reconciler;
+mod traffic;
 mod watchdog;
 
 pub(crate) use control::{Operation, Refusal, Reply};
@@ -237,6 +238,8 @@ impl World {
     fn serve(&mut self, m: usize) {
         let Some(leadership) = &mut self.leaderships[m] else { return };
         leadership.ready = true;
+        let id = leadership.id;
+        self.follow_traffic(m, id);
         self.peers[m].first = false;
         self.expect_nodes(m);
         self.restart_round(m);

@@ -3,6 +3,7 @@ use crate::{
     event::Event,
     identity::Tls,
     time::{Ns, SEC},
+    traffic::TrafficReport,
     world::World,
 };
 use shoal_cores::Subscriber;
@@ -48,6 +49,7 @@ pub(crate) enum Up {
     Applied(u64),
     /// The node's certificate.
     Tls(Box<Tls>),
+    Traffic(Box<TrafficReport>),
     Closed,
 }
 
@@ -73,6 +75,7 @@ impl Up {
             }
             Up::Applied(generation) => generation << 2 | 1,
             Up::Tls(tls) => (tls.trust.len() as u64) << 2 | 3,
+            Up::Traffic(report) => report.traffic.services.len() as u64,
             Up::Closed => 2,
         }
     }
