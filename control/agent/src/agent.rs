@@ -85,6 +85,8 @@ pub struct AgentConfig {
     pub data_path_addr: IpAddr,
     /// UDP port that the overlay is bound to.
     pub data_path_port: u16,
+    /// Whether the reports of the node's proxies are to have spans.
+    pub wants_spans: bool,
 }
 
 /// A running agent.
@@ -133,6 +135,9 @@ impl Agent {
             uplink_mtu,
         };
         let (plane, status) = config.plane.join(settings).await?;
+        if config.wants_spans {
+            plane.ask_for_spans();
+        }
         let public = config.overlay_endpoint.ip();
         plane.set_public_address(Some(public).filter(|public| *public != config.data_path_addr));
         let mut reported =
@@ -371,6 +376,11 @@ impl Agent {
             let both = [plane.proxy_metrics().await, plane.request_metrics().await];
             both.into_iter().flatten().reduce(|first, second| first + &second)
         }
+    }
+
+    /// What the node's proxies count from now on.
+    pub fn traffic(&self) -> tokio::sync::broadcast::Receiver<Arc<shoal_routes::Traffic>> {
+        self.context.plane.traffic()
     }
 
     /// State of the overlay and of DNS.

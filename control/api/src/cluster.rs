@@ -7,6 +7,7 @@
 mod balancer;
 mod containers;
 mod events;
+mod flows;
 mod forward;
 mod questions;
 mod target;

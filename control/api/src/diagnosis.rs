@@ -2,6 +2,7 @@
 //! agent.
 use async_trait::async_trait;
 use shoal_model::{ClusterStatus, ControlError, HostCheckRequest, ServiceExplanation};
+use shoal_routes::RequestOverview;
 
 /// The health of the cluster and of this node, as the API uses it. Errors have the text that users
 /// read.
@@ -14,6 +15,14 @@ pub trait Diagnosis: Send + Sync + 'static {
 
     /// Explains what the service with this id waits for.
     async fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ControlError>;
+
+    /// The requests of the cluster, or those from and to the service with this name. With `history`,
+    /// also those of the last minutes.
+    async fn requests(
+        &self,
+        service: Option<String>,
+        history: bool,
+    ) -> Result<RequestOverview, ControlError>;
 
     /// Looks for what would keep this host from working as a node.
     async fn check_host(&self, request: HostCheckRequest) -> Result<ClusterStatus, ControlError>;

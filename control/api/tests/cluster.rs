@@ -10,7 +10,7 @@ use shoal_api::{
 };
 use shoal_containers::{ContainerSpec, new_id};
 use shoal_images::testimage::busybox_archive;
-use shoal_model::{Balancer, ControlError, ErrorKind, Node};
+use shoal_model::{Balancer, ControlError, ErrorKind, FlowLine, Node};
 use std::{collections::BTreeSet, future::pending, path::Path, process::ExitCode, sync::Arc};
 use tokio::{
     io::{DuplexStream, duplex},
@@ -85,15 +85,23 @@ async fn load_balancers_of_all_nodes_answer(own: Router) {
     assert_eq!(all.len(), 2);
     assert!(all.iter().all(|node| node.services[0].name == "web"), "{all:?}");
 
+    let named = axum::body::to_bytes(Body::from_stream(get("/shoal/balancers").await), 1 << 20);
+    let named: serde_json::Value = serde_json::from_slice(&named.await.unwrap()).unwrap();
+    assert_eq!(named["Balancers"].as_object().unwrap().len(), 2);
+    assert_eq!(named["Missing"][0]["Node"], "gamma", "{named}");
+
     // The filter leaves two lines of each node: a refused connection, and the number of missing
-    // ones.
+    // ones. One more says that the second node's stream has ended, and one that the third is off.
     let mut flows = get("/v1.50/shoal/flows?all=1&verdict=refused").await;
     let mut lines = Vec::<u8>::new();
-    while lines.iter().filter(|byte| **byte == b'\n').count() < 4 {
+    while lines.iter().filter(|byte| **byte == b'\n').count() < 6 {
         lines.extend_from_slice(&flows.next().await.unwrap().unwrap());
     }
     let lines = String::from_utf8(lines).unwrap();
     assert!(!lines.contains("forwarded"), "every node has the filter: {lines}");
+    let read = |line| serde_json::from_str::<FlowLine>(line).unwrap();
+    assert_eq!(lines.lines().filter(|line| matches!(read(line), FlowLine::Flow(_))).count(), 2);
+    assert!(lines.contains(r#"},"Node":"beta"}"#) && lines.contains("it is off"), "{lines}");
 }
 
 fn docker_works_on_the_containers_of_all_nodes() {

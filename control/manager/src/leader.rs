@@ -31,6 +31,7 @@ use crate::{
     error::chain,
     http::{self, Http},
     manager::Shared,
+    requests::Requests,
     sessions::{
         Sessions, bans::BanPublisher, broker::LogBroker, dispatcher::SessionContext,
         health::HealthReports, images::ImageSources, paths::PathReports,
@@ -78,6 +79,7 @@ pub(crate) struct Term {
     pub(crate) image_sources: Arc<ImageSources>,
     pub(crate) bans: Arc<BanPublisher>,
     pub(crate) http: Arc<Http>,
+    pub(crate) requests: Arc<Requests>,
     pub(crate) traffic: Arc<traffic::Reports>,
     /// Cancelled when the term ends.
     pub(crate) stop: CancellationToken,
@@ -211,6 +213,8 @@ async fn start(
     let http = Http::new(store.clone());
     supervisor.start("routes", http.clone(), http::publisher::run);
     supervisor.start("certificates", http.clone(), http::certificates::run);
+    let requests = Requests::new(traffic.clone());
+    supervisor.start("requests", requests.clone(), Requests::run);
     tasks.spawn(update_limiter.clone().adapt(stop.clone()));
 
     let session_context = SessionContext {
@@ -246,6 +250,7 @@ async fn start(
         image_sources: Arc::default(),
         bans,
         http,
+        requests,
         traffic,
         stop,
         tasks,

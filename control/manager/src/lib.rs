@@ -13,6 +13,7 @@
 //! | `raft` | the replicated log between managers: connections, threads, joining and leaving |
 //! | `api` | the control API: checks, forwarding to the leader, proposals |
 //! | `ca` | the certificate authority, and which callers are members |
+//! | `requests` | who calls whom, from the nodes' reports |
 //! | `restore` | a manager from a backup |
 //!
 //! The leader's tasks start and end with its term. One that panics is restarted. When the server or
@@ -31,6 +32,7 @@ mod http;
 mod leader;
 mod manager;
 mod raft;
+mod requests;
 mod restore;
 mod sessions;
 mod supervise;

@@ -78,6 +78,10 @@ pub(crate) struct DaemonArguments {
     /// Address to serve Prometheus metrics on
     #[arg(long, default_value = "127.0.0.1:9323")]
     pub(crate) metrics_addr: SocketAddr,
+    /// OpenTelemetry collector for the spans of HTTP requests, by OTLP over HTTP, such as http://127.0.0.1:4318. Without
+    /// it, OTEL_EXPORTER_OTLP_ENDPOINT and its related variables count
+    #[arg(long, value_name = "URL", value_parser = crate::spans::endpoint)]
+    pub(crate) otlp_endpoint: Option<reqwest::Url>,
     /// Set key=value labels to the daemon
     #[arg(long = "label", value_name = "KEY=VALUE")]
     pub(crate) labels: Vec<String>,

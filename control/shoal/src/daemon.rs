@@ -10,6 +10,8 @@ use crate::{
     memory, metrics, presence,
     reload::Reload,
     remount, sockets,
+    spans::{Collector, SpanQueue},
+    traffic::TrafficReaders,
 };
 use anyhow::{Context, Result, bail};
 use rustix::fs::{FlockOperation, flock};
@@ -178,6 +180,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         exchange,
         server: PeerServer::new(services, addr),
         links: Links::new()?,
+        traffic: TrafficReaders::new(span_queue(arguments.otlp_endpoint, &daemon.hostname)),
     })
     .await;
     drop(pulse);
@@ -233,6 +236,13 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         let _ = fs::remove_file(pidfile);
     }
     Ok(served?)
+}
+
+/// The daemon starts despite wrong variables, which may be meant for other programs of the host.
+fn span_queue(flag: Option<reqwest::Url>, hostname: &str) -> Option<SpanQueue> {
+    let collector = Collector::named(flag, |name| env::var(name).ok()).transpose()?;
+    let queue = collector.and_then(|collector| SpanQueue::start(collector, hostname));
+    queue.inspect_err(|error| tracing::error!("no spans are sent: {error:#}")).ok()
 }
 
 /// Program and first arguments of the `shoal net` process.

@@ -2,10 +2,11 @@
 //!
 //! Tokio tasks of the daemon, besides those of the crates that it composes:
 //!
-//! - Until it ends: the server of metrics, and the reload of the configuration at SIGHUP.
+//! - Until it ends: the server of metrics, the reload of the configuration at SIGHUP, and the sender of spans.
 //! - Once after its start: loading the BPF programs, and starting containers by their restart policy.
 //! - For a membership: one that follows role and certificate (`role`), one while the node joins
 //!   (`membership::join_task`), and one while it cannot be resumed (`membership::resume`).
+//! - One that reads the reports of a membership's proxies (`traffic`).
 //! - One for each connection that a manager forwards to the API (`forwarding`).
 use clap::{Arg, ArgAction, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
@@ -40,7 +41,9 @@ mod restore;
 mod role;
 mod roots;
 mod sockets;
+mod spans;
 mod teardown;
+mod traffic;
 mod version;
 
 use arguments::{DaemonArguments, NetCommand};

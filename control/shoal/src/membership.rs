@@ -25,7 +25,7 @@ mod swarm;
 
 pub(crate) use member::Member;
 
-use crate::{description::description, presence, record::Record, role};
+use crate::{description::description, presence, record::Record, role, traffic::TrafficReaders};
 use anyhow::Result;
 use errors::{
     LOCKED, NO_SWARM, PREPARED, WORKER, is_locked, is_wrong_key, not_resumed, unavailable,
@@ -70,6 +70,7 @@ pub(crate) struct Host {
     pub(crate) exchange: Arc<Exchange>,
     pub(crate) server: Arc<PeerServer>,
     pub(crate) links: Links,
+    pub(crate) traffic: Arc<TrafficReaders>,
 }
 
 /// This node's membership.
@@ -170,6 +171,7 @@ impl Membership {
                 record.public_port.unwrap_or(record.data_path_port),
             ),
             data_path_port: record.data_path_port,
+            wants_spans: self.host.traffic.spans.is_some(),
         };
         let agent = match Agent::start(config, self.host.runtime.clone()).await {
             Ok(agent) => agent,
@@ -180,6 +182,7 @@ impl Membership {
                 return Err(error);
             }
         };
+        tokio::spawn(Arc::clone(&self.host.traffic).read(agent.traffic()));
         let member = Arc::new(Member {
             record,
             certificate,
@@ -232,6 +235,10 @@ impl Membership {
     /// Calls `look` with the manager, if there is one.
     pub(crate) fn with_manager<R>(&self, look: impl FnOnce(&Manager) -> R) -> Option<R> {
         self.member().and_then(|member| member.manager().as_ref().map(look))
+    }
+
+    pub(crate) fn traffic(&self) -> &TrafficReaders {
+        &self.host.traffic
     }
 
     /// Sends changed labels of the daemon to the managers.

@@ -8,6 +8,7 @@ mod histogram;
 mod node;
 #[cfg(test)]
 mod page;
+mod requests;
 
 use crate::membership::Membership;
 use build::of_build;
@@ -17,15 +18,22 @@ use node::of_agent;
 use prometheus::{
     GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector,
 };
+use requests::{of_pairs, of_spans};
 use shoal_agent::Agent;
 use shoal_api::{metrics_router, serve_metrics};
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tokio::{
     net::TcpListener,
     runtime::Handle,
     task::{JoinHandle, block_in_place},
     time::sleep,
 };
+
+pub(crate) use requests::PairCounters;
 
 /// Delay before another attempt to serve metrics, while another program uses the address.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -67,7 +75,11 @@ fn text(membership: &Membership) -> String {
     let of_cluster = membership.with_manager(|manager| of_manager(&registry, manager));
     let findings = Some(of_status(&Families(&registry), &membership.local_status()));
     let build = Some(of_build(&Families(&registry)));
-    for result in [gathered, of_cluster, findings, build].into_iter().flatten() {
+    let (traffic, now) = (membership.traffic(), Instant::now());
+    let pairs = Some(of_pairs(&Families(&registry), &mut traffic.pairs.lock(), now));
+    let spans =
+        Some(of_spans(&Families(&registry), traffic.spans.as_ref().map(|all| &*all.counts)));
+    for result in [gathered, of_cluster, findings, build, pairs, spans].into_iter().flatten() {
         if let Err(error) = result {
             tracing::warn!("metrics are not complete: {error:#}");
         }

@@ -1,20 +1,33 @@
 //! The load balancers of all nodes: each has counters and flows of its own, and a connection is in
-//! those of one node only. The web page asks for all of them.
-use super::{Cluster, refusal};
-use crate::{api_version::split, error::Answer, params::Params, pass::pass};
+//! those of one node only. `top`, `flows` and the web page ask for all of them.
+use super::{Cluster, flows::FLOWS, refusal};
+use crate::{
+    api_version::split,
+    error::{Answer, ApiError},
+    params::Params,
+    pass::pass,
+};
 use axum::{
     Json, Router,
     extract::{FromRequestParts, Request},
     http::StatusCode,
     response::IntoResponse,
 };
-use form_urlencoded::Serializer;
-use serde_json::Value;
+use futures_util::future::join_all;
+use serde_json::{Map, Value, json};
+use shoal_model::{Node, NodeState};
+use std::time::Duration;
+use tokio::time::timeout;
 
 const BALANCER: &str = "/shoal/balancer";
-const FLOWS: &str = "/shoal/flows";
-/// Parameters of flows that other nodes get as they are.
-const PASSED: [&str; 5] = ["service", "verdict", "port", "protocol", "sample"];
+const BALANCERS: &str = "/shoal/balancers";
+/// Why a node is not asked.
+pub(super) const DOWN: &str = "it is down";
+/// Time for a node's state where somebody watches. [`ROUND_TRIPS`] for its connection are added.
+const SHORT_WAIT: Duration = Duration::from_secs(2);
+const ROUND_TRIPS: u32 = 6;
+/// Longest round trip that a node is believed, milliseconds.
+const MAX_ROUND_TRIP_MS: u32 = 400;
 
 impl Cluster {
     /// The API of this node. With `all=1`, the load balancers of all nodes answer.
@@ -30,6 +43,9 @@ impl Cluster {
         // For the handlers that ask other nodes.
         request.extensions_mut().insert(self.clone());
         let path = split(request.uri().path()).map_or(request.uri().path(), |(_, bare)| bare);
+        if path == BALANCERS {
+            return self.balancers_in_time().await;
+        }
         let (is_balancer, is_flows) = (path == BALANCER, path == FLOWS);
         if !is_balancer && !is_flows {
             return Ok(pass(self.own.clone(), request).await);
@@ -66,24 +82,31 @@ impl Cluster {
         }
     }
 
-    /// The flows of all nodes in one stream.
-    async fn flows(&self, params: &Params, request: Request) -> Answer {
-        let path = flows_path(params);
-        let response = pass(self.own.clone(), request).await;
-        match response.status() {
-            StatusCode::OK => Ok(self.with_other_nodes(response, &path, Some(path.clone())).await),
-            _ => Ok(response),
+    /// The nodes' states by their ids, and the nodes that have not answered soon.
+    async fn balancers_in_time(&self) -> Answer {
+        let nodes: Vec<Node> = self.ctx.read(|state| state.nodes.values().cloned().collect())?;
+        let answers = join_all(nodes.iter().map(|node| self.balancer_in_time(node))).await;
+        let (mut all, mut missing) = (Map::new(), Vec::new());
+        for (node, answer) in nodes.iter().zip(answers) {
+            match answer {
+                Ok(state) => drop(all.insert(node.id.clone(), state)),
+                Err(reason) => missing.push(json!({ "Node": node.hostname(), "Reason": reason })),
+            }
         }
+        Ok(Json(json!({ "Balancers": all, "Missing": missing })).into_response())
     }
-}
 
-/// The request for the flows of one node.
-fn flows_path(params: &Params) -> String {
-    let mut query = Serializer::new(String::new());
-    for key in PASSED {
-        if let Some(value) = params.get(key) {
-            query.append_pair(key, value);
+    async fn balancer_in_time(&self, node: &Node) -> Result<Value, String> {
+        if node.status.state == NodeState::Down {
+            return Err(DOWN.to_owned());
+        }
+        let round_trip = node.description.as_ref().map_or(0, |said| said.round_trip_ms);
+        let round_trip = Duration::from_millis(round_trip.min(MAX_ROUND_TRIP_MS).into());
+        match timeout(SHORT_WAIT + round_trip * ROUND_TRIPS, self.ask(node, BALANCER)).await {
+            Ok(Ok((StatusCode::OK, state))) => Ok(state),
+            Ok(Ok((status, body))) => Err(refusal(status, &body).message),
+            Ok(Err(ApiError { message, .. })) => Err(message),
+            Err(_) => Err("it has not answered in time".to_owned()),
         }
     }
-    format!("{FLOWS}?{}", query.finish())
 }

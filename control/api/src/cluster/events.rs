@@ -45,7 +45,7 @@ impl Cluster {
 
     /// Adds the lines of the other nodes to a stream of this node's: the answers to the path
     /// `first`, and to `later` at nodes that join or return.
-    pub(super) async fn with_other_nodes(
+    async fn with_other_nodes(
         &self,
         response: Response,
         first: &str,
@@ -127,6 +127,15 @@ impl Follower {
 
 /// Copies a node's events until the client has left, or the node. Returns the node's error.
 async fn copy(node: &str, from: Body, to: &Sender) -> Option<axum::Error> {
+    copy_lines(from, to, |line| with_node(line, node)).await
+}
+
+/// The same for any lines, which `change` makes the client's.
+pub(super) async fn copy_lines(
+    from: Body,
+    to: &Sender,
+    change: impl Fn(&[u8]) -> Bytes,
+) -> Option<axum::Error> {
     let (mut from, mut rest) = (from.into_data_stream(), BytesMut::new());
     loop {
         let received = tokio::select! {
@@ -139,7 +148,7 @@ async fn copy(node: &str, from: Body, to: &Sender) -> Option<axum::Error> {
         }
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line = rest.split_to(end + 1);
-            if to.send(Ok(with_node(&line, node))).await.is_err() {
+            if to.send(Ok(change(&line))).await.is_err() {
                 return None;
             }
         }

@@ -8,6 +8,8 @@ use shoal_cores::{
     node_status,
 };
 use shoal_model::{ClusterStatus, ControlError, ErrorKind, HostCheckRequest, ServiceExplanation};
+use shoal_routes::{RequestHistory, RequestOverview, ServiceTraffic, Tally, Traffic};
+use std::time::Duration;
 
 /// The UDP port that another program uses.
 const BUSY_PORT: u16 = 1_024;
@@ -34,6 +36,22 @@ impl Diagnosis for MemorySwarm {
         let inner = self.manager()?;
         let explanation = explain_service(&inner.state, &HealthReports::new(), id, now());
         explanation.ok_or_else(|| ControlError::new(ErrorKind::NotFound, "service not found"))
+    }
+
+    /// Within a second `probe` has asked `web` four times, once in vain.
+    async fn requests(
+        &self,
+        service: Option<String>,
+        history: bool,
+    ) -> Result<RequestOverview, ControlError> {
+        drop(self.manager()?);
+        let (mut tally, mut all) = (Tally::default(), RequestHistory::default());
+        (0..4).for_each(|number| tally.record(Duration::from_millis(3), number == 0));
+        let callers = [("probe".to_owned(), tally)].into();
+        let web = ServiceTraffic { name: "web".to_owned(), callers, ..ServiceTraffic::default() };
+        let services = [("webid".to_owned(), web)].into();
+        all.handle_report(&Traffic { services, ..Traffic::default() }, Duration::ZERO);
+        Ok(all.overview(service.as_deref(), history, Duration::from_secs(1)))
     }
 
     async fn docker_user_rules(&self) -> Result<Vec<String>, ControlError> {

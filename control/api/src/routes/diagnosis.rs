@@ -21,6 +21,7 @@ pub(super) fn routes() -> Router<ApiContext> {
     Router::new()
         .route("/shoal/status", get(status))
         .route("/shoal/services/{service}/explanation", get(explain_service))
+        .route("/shoal/requests", get(requests))
         .route("/shoal/host-check", post(check_host))
         .route(DOCKER_USER_RULES, get(docker_user_rules))
         .route("/shoal/nodes/{hostname}/docker-user-rules", get(docker_user_rules_of_node))
@@ -34,6 +35,14 @@ async fn explain_service(State(ctx): State<ApiContext>, Path(reference): Path<St
     ctx.swarm.catch_up().await?;
     let id = ctx.read(|state| lookup::service(state, &reference).map(|s| s.id.clone()))??;
     Ok(Json(ctx.diagnosis.explain_service(&id).await?).into_response())
+}
+
+async fn requests(State(ctx): State<ApiContext>, params: Params) -> Answer {
+    let name = |reference| {
+        ctx.read(|state| lookup::service(state, reference).map(|found| found.name().to_owned()))?
+    };
+    let service = params.get("service").filter(|text| !text.is_empty()).map(name).transpose()?;
+    Ok(Json(ctx.diagnosis.requests(service, params.flag("history")).await?).into_response())
 }
 
 /// Takes the body of `/swarm/init` or `/swarm/join`.

@@ -1,4 +1,4 @@
-//! The web page for operators (`--ui`): three files, compiled into the program. What it shows comes
+//! The web page for operators (`--ui`): four files, compiled into the program. What it shows comes
 //! from the API's other routes.
 use crate::{
     context::ApiContext,
@@ -15,9 +15,10 @@ use axum::{
 const HTML: &str = include_str!("ui/page.html");
 const CSS: &str = include_str!("ui/page.css");
 const JAVASCRIPT: &str = include_str!("ui/page.js");
+const MAP: &str = include_str!("ui/map.js");
 
 pub(super) fn routes() -> Router<ApiContext> {
-    ["/ui", "/ui/", "/ui/page.css", "/ui/page.js"]
+    ["/ui", "/ui/", "/ui/page.css", "/ui/page.js", "/ui/map.js"]
         .into_iter()
         .fold(Router::new(), |routes, path| routes.route(path, get(file)))
 }
@@ -29,6 +30,7 @@ async fn file(State(ctx): State<ApiContext>, uri: Uri) -> Answer {
         "/ui" => return Ok(Redirect::temporary("ui/").into_response()),
         "/ui/page.css" => ("text/css; charset=utf-8", CSS),
         "/ui/page.js" => ("text/javascript; charset=utf-8", JAVASCRIPT),
+        "/ui/map.js" => ("text/javascript; charset=utf-8", MAP),
         _ => ("text/html; charset=utf-8", HTML),
     };
     Ok(([(header::CONTENT_TYPE, kind)], text).into_response())

@@ -42,6 +42,7 @@ fn the_page_consists_of_files_that_load_nothing_from_elsewhere() {
         ("/ui/", "text/html; charset=utf-8"),
         ("/ui/page.css", "text/css; charset=utf-8"),
         ("/ui/page.js", "text/javascript; charset=utf-8"),
+        ("/ui/map.js", "text/javascript; charset=utf-8"),
     ] {
         let file = f.get(path);
         assert_eq!(file.status, 200, "{path}");

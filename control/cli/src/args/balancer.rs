@@ -33,6 +33,12 @@ pub struct Flows {
     /// Show only one in this number of flows, chosen at random
     #[arg(long, value_name = "FLOWS", default_value_t = 1)]
     pub sample: u32,
+    /// On a manager, only the flows of its own node instead of those of all nodes
+    #[arg(long)]
+    pub local: bool,
+    /// Show HTTP requests instead of connections: every ten seconds rate, errors and latency of each caller and service
+    #[arg(long, conflicts_with_all = ["verdict", "port", "protocol", "sample", "local"])]
+    pub requests: bool,
     /// Print each flow as text or as a JSON object
     #[arg(short, long, value_enum, default_value_t = Output::Text, visible_alias = "format")]
     pub output: Output,
@@ -76,7 +82,7 @@ pub enum LbCommand {
 pub struct Top {
     /// CONTAINER and options of ps
     #[arg(trailing_var_arg = true, value_name = "CONTAINER [ps OPTIONS]")]
-    #[arg(conflicts_with_all = ["delay", "sort", "services", "once"])]
+    #[arg(conflicts_with_all = ["delay", "sort", "services", "once", "local", "requests"])]
     pub words: Vec<String>,
     /// Seconds between updates
     #[arg(short, long, default_value_t = 1.0)]
@@ -87,6 +93,12 @@ pub struct Top {
     /// Hide the tasks of the services
     #[arg(long)]
     pub services: bool,
+    /// On a manager, only the connections of its own node instead of those of all nodes
+    #[arg(long)]
+    pub local: bool,
+    /// Show only HTTP requests: of each caller and service, or those of one service and its tasks
+    #[arg(long, value_name = "SERVICE", conflicts_with_all = ["services", "local"])]
+    pub requests: Option<Option<String>>,
     /// Print once and exit; the default if the output is not a terminal
     #[arg(long)]
     pub once: bool,

@@ -1,5 +1,5 @@
-//! `flows`: connections and their verdicts, live.
-use super::balancer::supported;
+//! `flows`: connections and their verdicts, or the requests between services, live.
+use super::{balancer::supported, requests};
 use crate::{
     args::{Flows, Output},
     client::Client,
@@ -8,39 +8,118 @@ use crate::{
     text::escape,
 };
 use chrono::{DateTime, Local};
+use serde::Deserialize;
+use serde_json::json;
 use shoal_model::{Flow, FlowEnd, FlowLine, Verdict};
+use shoal_routes::PairFigures;
 use std::{
     fmt::Write as _,
     io::{ErrorKind, Write as _},
+    time::Duration,
 };
+use tokio::time::{MissedTickBehavior, interval};
+
+/// Pause between the lines of a pair: the time that the leader's figures cover.
+const REQUESTS_INTERVAL: Duration = Duration::from_secs(10);
+const TIME: &str = "%b %d %H:%M:%S%.3f";
+
+/// What a manager adds to the lines of all nodes.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Origin {
+    node: Option<String>,
+    /// Why the node's flows are missing from now on. Empty: they are back.
+    missing: Option<String>,
+}
 
 pub(crate) async fn run(client: &Client, flows: Flows) -> CliResult<()> {
+    if flows.requests {
+        return watch_requests(client, &flows).await;
+    }
     let mut lines = Lines::new(supported(client.stream(&path(&flows)).await)?);
     let mut left = flows.number.unwrap_or(u64::MAX);
     while left > 0 {
         let Some(line) = lines.next().await? else { break };
+        let origin: Origin = serde_json::from_slice(&line).map_err(CliError::bad_response)?;
+        let node = origin.node.map(|node| node.escape_debug().to_string());
+        if let (Some(node), Some(reason)) = (&node, &origin.missing) {
+            match reason.replace(char::is_control, " ").as_str() {
+                "" => eprintln!("The flows of {node} are shown again"),
+                reason => eprintln!("The flows of {node} are missing: {reason}"),
+            }
+            continue;
+        }
         let flow: FlowLine = serde_json::from_slice(&line).map_err(CliError::bad_response)?;
         if matches!(flow, FlowLine::Flow(_)) {
             left -= 1;
         }
-        let text = match flows.output {
-            Output::Json => String::from_utf8_lossy(&line).into_owned(),
-            Output::Text => text(&flow),
+        let text = match (flows.output, node) {
+            (Output::Json, _) => String::from_utf8_lossy(&line).into_owned(),
+            (Output::Text, Some(node)) => format!("{} [{node}]\n", text(&flow)),
+            (Output::Text, None) => text(&flow) + "\n",
         };
-        let mut out = std::io::stdout().lock();
-        match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-            // The reader has closed the pipe: `shoal flows | head`.
-            Err(e) if e.kind() == ErrorKind::BrokenPipe => return Ok(()),
-            written => written.map_err(|e| CliError::io("cannot write", e))?,
+        if !print(&text)? {
+            break;
         }
     }
     Ok(())
 }
 
+async fn watch_requests(client: &Client, flows: &Flows) -> CliResult<()> {
+    let (mut left, mut said) = (flows.number.unwrap_or(u64::MAX), Vec::new());
+    let wanted: Vec<&str> =
+        flows.service.iter().flat_map(|s| s.split(',')).map(str::trim).collect();
+    let is_shown = |pair: &&PairFigures| {
+        let is_named = wanted.contains(&&*pair.caller) || wanted.contains(&&*pair.service);
+        pair.now.rate > 0.0 && (wanted.is_empty() || is_named)
+    };
+    let mut ticks = interval(REQUESTS_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while left > 0 {
+        ticks.tick().await;
+        let (overview, time) = (requests::overview(client, None).await?, Local::now());
+        let gaps = requests::gaps(&overview);
+        gaps.iter().filter(|gap| !said.contains(*gap)).for_each(|gap| eprintln!("{gap}"));
+        said = gaps;
+        for pair in overview.pairs.iter().filter(is_shown) {
+            let line = match flows.output {
+                Output::Json => {
+                    let mut line = json!(pair);
+                    line["TimeNano"] = time.timestamp_nanos_opt().into();
+                    format!("{line}\n")
+                }
+                Output::Text => {
+                    let [rate, errors, median, p99] = requests::cells(&pair.now);
+                    format!(
+                        "{} {} -> {} {rate} requests/s, {errors} errors, median {median}, p99 {p99}\n",
+                        time.format(TIME),
+                        pair.caller,
+                        pair.service
+                    )
+                }
+            };
+            left -= 1;
+            if !print(&line)? || left == 0 {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns false if the reader has closed the pipe: `shoal flows | head`.
+fn print(text: &str) -> CliResult<bool> {
+    let mut out = std::io::stdout().lock();
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Err(e) if e.kind() == ErrorKind::BrokenPipe => Ok(false),
+        written => written.map(|()| true).map_err(|e| CliError::io("cannot write", e)),
+    }
+}
+
 fn path(flows: &Flows) -> String {
     let verdicts: Vec<_> = flows.verdict.iter().map(Verdict::to_string).collect();
     let ports: Vec<_> = flows.port.iter().map(u16::to_string).collect();
-    let mut path = format!("/shoal/flows?sample={}", flows.sample);
+    let mut path = format!("/shoal/flows?sample={}&all={}", flows.sample, u8::from(!flows.local));
     for (name, values) in [
         ("service", &flows.service),
         ("verdict", &verdicts),
@@ -58,11 +137,11 @@ fn path(flows: &Flows) -> String {
 fn text(line: &FlowLine) -> String {
     match line {
         FlowLine::Lost { lost } => {
-            format!("({lost} flows are missing here: there were too many at once)\n")
+            format!("({lost} flows are missing here: there were too many at once)")
         }
         FlowLine::Flow(flow) => {
             let time = DateTime::from_timestamp_nanos(flow.time_nano.0).with_timezone(&Local);
-            format!("{} {}\n", time.format("%b %d %H:%M:%S%.3f"), describe(flow))
+            format!("{} {}", time.format(TIME), describe(flow))
         }
     }
 }

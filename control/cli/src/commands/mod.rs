@@ -40,6 +40,7 @@ mod progress;
 mod prune;
 mod references;
 mod registry;
+mod requests;
 mod run;
 mod save;
 mod service;

@@ -1,27 +1,31 @@
-//! `top`: the services that a node balances, with rates, on the whole terminal. [`view`] makes the
-//! lines and is pure. This file has the terminal, the keys and the clock.
+//! `top`: the services of the cluster or of a node, and the requests between them, on the whole terminal.
+//! [`view`] makes the lines and is pure. This file has the terminal, the keys and the clock.
+mod pairs;
 mod rates;
+mod sources;
 mod view;
 
-use super::balancer::supported;
+use super::requests;
 use crate::{
     args::Top,
     client::Client,
     error::{CliError, CliResult},
     terminal::{CLEAR_BELOW, CLEAR_LINE, HOME, RawMode, standard_input},
 };
-use rates::Rates;
+use futures_util::{Stream, StreamExt as _, stream::unfold};
+use rates::{Rates, States};
 use rustix::termios::tcgetwinsize;
-use shoal_model::Balancer;
+use shoal_routes::RequestOverview;
 use std::{
     io::{IsTerminal, Write},
+    pin::pin,
     time::Duration,
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
-    time::{MissedTickBehavior, interval, sleep},
+    time::{Instant, MissedTickBehavior, interval_at, sleep},
 };
-use view::View;
+use view::{Requests, View};
 
 pub(crate) use view::Order;
 
@@ -41,42 +45,75 @@ pub(crate) async fn run(client: &Client, top: Top) -> CliResult<()> {
     }
     let delay = Duration::from_secs_f64(top.delay);
     let mut view = View { order: top.sort, tasks: !top.services };
-    let before = balancer(client).await?;
-    if top.once || !std::io::stdout().is_terminal() {
-        sleep(delay).await;
-        let rates = Rates::between(&before, &balancer(client).await?);
-        return print(&view.all(&rates).join("\n"), "\n");
-    }
+    let is_once = top.once || !std::io::stdout().is_terminal();
+    let shown = match &top.requests {
+        Some(service) => {
+            let overview = requests::overview(client, service.as_deref()).await?;
+            if is_once {
+                return print(&view.all_requests(&overview).join("\n"), "\n");
+            }
+            (States::default(), Ok(overview))
+        }
+        None => {
+            let before = sources::states(client, top.local).await?;
+            if is_once {
+                sleep(delay).await;
+                let (now, requests) =
+                    tokio::join!(sources::states(client, top.local), requests_for(client, &top));
+                let rates = Rates::of_all(&before, &now?);
+                return print(&view.all(&rates, &requests.unwrap_or_default()).join("\n"), "\n");
+            }
+            (before, Ok(RequestOverview::default()))
+        }
+    };
     let _screen = Screen::enter()?;
-    live(client, delay, &mut view, before).await
+    live(client, &top, &mut view, shown).await
 }
 
-async fn balancer(client: &Client) -> CliResult<Balancer> {
-    supported(client.get("/shoal/balancer").await)
+async fn requests_for(client: &Client, top: &Top) -> Requests {
+    match top.local {
+        true => Ok(RequestOverview::default()),
+        false => sources::requests(client, top.requests.as_ref().and_then(Option::as_deref)).await,
+    }
+}
+
+/// Answers to a question that is asked again and again. While one is awaited, keys work and others come.
+fn repeated<F: Future>(delay: f64, ask: impl Fn() -> F) -> impl Stream<Item = F::Output> {
+    let delay = Duration::from_secs_f64(delay);
+    let mut ticks = interval_at(Instant::now() + delay, delay);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    unfold((ticks, ask), |(mut ticks, ask)| async move {
+        ticks.tick().await;
+        Some((ask().await, (ticks, ask)))
+    })
 }
 
 async fn live(
     client: &Client,
-    delay: Duration,
+    top: &Top,
     view: &mut View,
-    mut before: Balancer,
+    (mut before, mut requests): (States, Requests),
 ) -> CliResult<()> {
     let failed = |e| CliError::io("cannot listen to signals", e);
     let mut resized = signal(SignalKind::window_change()).map_err(failed)?;
     let mut terminated = signal(SignalKind::terminate()).map_err(failed)?;
     let mut keys = standard_input();
-    let mut ticks = interval(delay);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks.tick().await;
-    let mut rates = Rates::between(&before, &before);
+    let mut states = pin!(repeated(top.delay, || sources::states(client, top.local)));
+    let mut overviews = pin!(repeated(top.delay, || requests_for(client, top)));
+    let (mut rates, none) = (Rates::of_all(&before, &before), RequestOverview::default());
     loop {
-        draw(&view.screen(&rates, size()))?;
+        draw(&match top.requests {
+            Some(_) => view.screen_of_requests(&requests, size()),
+            // Workers do not know the requests, and connections are shown without a leader, too.
+            None => view.screen(&rates, requests.as_ref().unwrap_or(&none), size()),
+        })?;
         tokio::select! {
-            _ = ticks.tick() => {
-                let now = balancer(client).await?;
-                rates = Rates::between(&before, &now);
+            Some(now) = states.next(), if top.requests.is_none() => {
+                let now = now?;
+                rates = Rates::of_all(&before, &now);
                 before = now;
             }
+            Some(now) = overviews.next() => requests = now,
             _ = resized.recv() => {}
             _ = terminated.recv() => return Ok(()),
             pressed = keys.recv() => {

@@ -83,6 +83,25 @@ fn top_prints_once_where_there_is_no_terminal() {
 }
 
 #[test]
+fn top_and_flows_show_the_requests_of_each_pair() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let table = "CALLER -> SERVICE    REQ/S   ERRORS   MEDIAN      P99\n\
+                 probe -> web           4.0      25%    2.7ms    3.2ms\n";
+    assert_eq!(ok(&server, &["top", "--requests"]), table);
+    assert!(ok(&server, &["top", "--delay", "0.1"]).ends_with(table));
+    assert!(!ok(&server, &["top", "--delay", "0.1", "--local"]).contains("CALLER"));
+    let line = ok(&server, &["flows", "--requests", "-s", "probe", "-n", "1"]);
+    assert!(
+        line.ends_with(" probe -> web 4.0 requests/s, 25% errors, median 2.7ms, p99 3.2ms\n"),
+        "{line}"
+    );
+    let json = ok(&server, &["flows", "--requests", "-n", "1", "-o", "json"]);
+    assert!(json.contains(r#""ErrorRate":1.0"#) && json.contains("TimeNano"), "{json}");
+    let unknown = ours(&server.host(), &["top", "--requests", "none"]);
+    assert!(String::from_utf8_lossy(&unknown.stderr).contains("service none not found"));
+}
+
+#[test]
 fn an_older_daemon_is_named_as_such() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("old.sock");

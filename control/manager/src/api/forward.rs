@@ -205,6 +205,10 @@ impl Manager {
                 let explanation = self.explain_service(&id)?;
                 serde_json::to_value(explanation).map_err(|e| refuse(ErrorKind::Unknown, e))
             }
+            Call::Manager(ManagerCall::Requests { service, history }) => {
+                let overview = self.requests(service.as_deref(), history)?;
+                serde_json::to_value(overview).map_err(|e| refuse(ErrorKind::Unknown, e))
+            }
             Call::Manager(ManagerCall::Issue { request }) => {
                 let reply = term.issuer.issue(&request).await;
                 let reply = reply.map_err(|status| refused_by(&status))?;

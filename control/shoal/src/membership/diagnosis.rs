@@ -8,6 +8,7 @@ use shoal_cores::{OwnMembership, OwnNode, check_host, node_status, without_leade
 use shoal_model::{
     ClusterStatus, ControlError, HostCheckRequest, NodeHealth, ServiceExplanation, Timestamp,
 };
+use shoal_routes::RequestOverview;
 use std::time::SystemTime;
 
 #[async_trait]
@@ -32,6 +33,14 @@ impl Diagnosis for Membership {
 
     async fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ControlError> {
         self.control()?.explain_service(id).await
+    }
+
+    async fn requests(
+        &self,
+        service: Option<String>,
+        history: bool,
+    ) -> Result<RequestOverview, ControlError> {
+        self.control()?.requests(service, history).await
     }
 
     async fn docker_user_rules(&self) -> Result<Vec<String>, ControlError> {

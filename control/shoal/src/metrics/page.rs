@@ -6,6 +6,7 @@ use super::{
     cluster::{certificates, sizes},
     findings::of_status,
     node::{of_net, tasks},
+    requests::{of_pairs, of_spans},
 };
 use crate::manual::{cell, check};
 use prometheus::{core::Collector, proto::MetricType};
@@ -26,6 +27,7 @@ A metric without any value yet is left out.
 | label | value |
 |---|---|
 | `service`, `backend`, `node` | name of the service and of its task, id of the task's node |
+| `caller` | name of the calling service or single container; `outside`: by a route; `(others)`: pairs beyond 500 |
 | `peer` | host name of the other node |
 | `direction` | `rx`: received, `tx`: sent |
 | `side` | who measured: `client`, a container of this node that connected to a service; `server`, a task of this node |
@@ -37,10 +39,11 @@ Alerts for Prometheus (`alerts.yml`) and a dashboard for Grafana (`dashboard.jso
 ";
 
 /// Sections by the beginning of the names. The first that fits counts.
-const SECTIONS: [(&str, &str); 5] = [
+const SECTIONS: [(&str, &str); 6] = [
     ("shoal_lb_", "Load balancer"),
     ("shoal_overlay_", "Overlay"),
     ("shoal_http_", "HTTP proxy"),
+    ("shoal_request", "Requests by caller and service"),
     ("shoal_manager_", "Cluster, on managers"),
     ("", "Node"),
 ];
@@ -51,7 +54,7 @@ const COLUMNS: &str = "| metric | type | meaning | what to do |\n|---|---|---|--
 const OLD_NAME: &str = "The same as ";
 
 /// What to do about a metric.
-const ADVICE: [(&str, &str); 19] = [
+const ADVICE: [(&str, &str); 22] = [
     (
         "shoal_http_certificate_end_seconds",
         "Near: `shoal http certificates` says why it is not renewed.",
@@ -126,6 +129,15 @@ const ADVICE: [(&str, &str); 19] = [
     (
         "shoal_overlay_round_trip_seconds",
         "Rises: the network between the two nodes, or one of their CPUs, is overloaded.",
+    ),
+    (
+        "shoal_request_duration_seconds",
+        "Rises: see [Why is it slow?](networking.md#why-is-it-slow)",
+    ),
+    ("shoal_request_errors_total", "Rises: `shoal top --requests SERVICE` shows them by task."),
+    (
+        "shoal_request_spans_total",
+        "`failed`: the daemon's log says why. `dropped`: the collector is too slow.",
     ),
 ];
 
@@ -257,6 +269,8 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     sizes(families, BTreeMap::new(), BTreeMap::new(), &[])?;
     certificates(families, Vec::new())?;
     of_build(families)?;
+    of_pairs(families, &mut Default::default(), std::time::Instant::now())?;
+    of_spans(families, None)?;
     of_status(families, &Default::default())
 }
 

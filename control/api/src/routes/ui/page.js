@@ -13,6 +13,8 @@ const LOG_OPTIONS = 'stdout=1&stderr=1&follow=1&timestamps=1&details=1&tail=100'
 // `FORGET` pauses leaves the table.
 const WINDOW = 5;
 const FORGET = 30;
+// The time that a plot shows, seconds.
+const PLOTTED = 300;
 
 const $ = (id) => document.getElementById(id);
 const collator = new Intl.Collator('en', { numeric: true });
@@ -24,9 +26,11 @@ const state = {
   services: [],
   load: {},
   rates: { services: new Map(), tasks: new Map() },
-  // The chosen service's name, and its tasks.
+  calls: null,
+  // The chosen service's name, its tasks and its requests.
   chosen: null,
   tasks: [],
+  chosenCalls: null,
 };
 
 // ---------------------------------------------------------------- requests
@@ -79,7 +83,12 @@ async function refresh() {
     load('Nodes', 'nodes', (nodes) => { state.nodes = nodes; }),
     load('Services', 'services?status=1', (services) => { state.services = services; }),
     load('Load of the nodes', 'shoal/load', (loads) => { state.load = loads; }),
-    load('Traffic', 'shoal/balancer?all=1', (balancers) => { state.rates = rates(balancers); }),
+    load('Traffic', 'shoal/balancers', ({ Balancers, Missing }) => {
+      state.rates = rates(Object.values(Balancers));
+      const names = Missing.map(({ Node }) => Node).join(', ');
+      report('Traffic of some nodes', names && new Error(`no answer from ${names}`));
+    }),
+    load('Requests', 'shoal/requests?history=1', (calls) => { state.calls = calls; }),
   ];
   const { chosen } = state;
   if (chosen !== null) {
@@ -90,8 +99,13 @@ async function refresh() {
       // Its lines name tasks.
       log.follow(`services/${encodeURIComponent(chosen)}/logs?${LOG_OPTIONS}`);
     }));
+    const path = `shoal/requests?history=1&service=${encodeURIComponent(chosen)}`;
+    requests.push(load('Requests by task', path, (calls) => {
+      if (state.chosen === chosen) state.chosenCalls = calls;
+    }));
   } else {
     report('Tasks', null);
+    report('Requests by task', null);
   }
   await Promise.all(requests);
 }
@@ -295,7 +309,7 @@ function element(tag, text, className = '') {
 }
 
 // Fills a table. Rows keep their elements, and so focus and selection. A cell is a text, or has
-// `text`, `kind` (a class), `href`, or `share` (0 to 1) for a bar.
+// `text`, `kind` (a class), `href`, `share` (0 to 1) for a bar, or `picture` for a plot after the text.
 function fill(id, rows, total = rows.length) {
   const table = $(id);
   const headings = [...table.tHead.rows[0].cells].map((cell) => cell.textContent);
@@ -324,12 +338,17 @@ function fill(id, rows, total = rows.length) {
 }
 
 function put(place, cell) {
-  const { text = '', kind = '', href, share } = typeof cell === 'object' ? cell : { text: cell };
+  const { text = '', kind = '', href, share, picture } = typeof cell === 'object' ? cell : { text: cell };
   const className = text === '' && share === undefined ? 'empty' : kind;
   if (place.className !== className) place.className = className;
   if (share !== undefined) {
     if (!place.firstElementChild) place.replaceChildren(document.createElement('meter'));
     place.firstElementChild.value = share;
+  } else if (picture !== undefined) {
+    if (!place.firstElementChild) place.replaceChildren(document.createElement('span'));
+    setText(place.firstElementChild, text);
+    place.children[1]?.remove();
+    place.append(picture);
   } else if (href !== undefined) {
     if (!place.firstElementChild) place.replaceChildren(document.createElement('a'));
     if (place.firstElementChild.getAttribute('href') !== href) place.firstElementChild.href = href;
@@ -346,6 +365,7 @@ function setText(place, text) {
 function draw() {
   drawStatus();
   drawServices();
+  drawCalls();
   drawTraffic();
   drawNodes();
   drawChosen();
@@ -443,6 +463,73 @@ function ports({ Endpoint }) {
   return all.join(', ');
 }
 
+function drawCalls() {
+  const { calls } = state;
+  if (!calls) return;
+  const { Pairs: all, MissingNodes: missing } = calls;
+  $('no-calls').hidden = all.length > 0;
+  $('calls').hidden = all.length === 0;
+  setText($('calls-gaps'), [
+    missing.length > 0 && `No requests are reported by ${missing.join(', ')}.`,
+    calls.Truncated && 'There are more pairs or tasks than are counted.',
+    all.length > MAX_DRAWN && `The map has ${MAX_DRAWN} of ${all.length} pairs: those with errors, and the busiest.`,
+  ].filter(Boolean).join(' '));
+  drawMap(all.map((pair) => ({
+    key: pairKey(pair),
+    from: pair.Caller,
+    to: pair.Service,
+    rate: pair.Rate,
+    isFailing: pair.ErrorRate > 0,
+    label: pair.ErrorRate > 0 ? `✕ ${percent(errorShare(pair))}` : `${number(pair.Rate)}/s`,
+    title: `${pair.Caller} → ${pair.Service}: ${number(pair.Rate)} requests/s, ${percent(errorShare(pair))} errors, `
+      + `median ${latency(pair.MedianMicros)}, 99th percentile ${latency(pair.P99Micros)}`,
+  })), (name) => {
+    const inward = all.filter((pair) => pair.Service === name && pair.Rate > 0);
+    const rate = inward.reduce((sum, pair) => sum + pair.Rate, 0);
+    // Percentiles do not add up, so it is that of the caller who waits longest.
+    const slowest = Math.max(...inward.map((pair) => pair.P99Micros ?? 0));
+    return { href: linkIfService(name), note: rate > 0 ? `${number(rate)}/s · p99 ${latency(slowest)}` : '' };
+  });
+  fillPairs('pairs', calls);
+}
+
+const pairKey = (pair) => JSON.stringify([pair.Caller, pair.Service]);
+const errorShare = ({ Rate, ErrorRate }) => (Rate > 0 ? ErrorRate / Rate : 0);
+const linkIfService = (name) => (state.services.some(({ Spec }) => Spec.Name === name) ? link(name) : undefined);
+
+function fillPairs(id, calls) {
+  fill(id, calls.Pairs.slice(0, MAX_ROWS).map((pair) => ({
+    key: pairKey(pair),
+    cells: [...[pair.Caller, pair.Service].map((text) => ({ text, href: linkIfService(text) })), ...figures(pair, calls)],
+  })), calls.Pairs.length);
+}
+
+// The cells of a pair or a task: each figure with its plot.
+function figures(now, { StepSeconds }) {
+  const cell = (read, write, kind = '') => {
+    const values = (now.History ?? []).map(read);
+    const title = `at most ${write(Math.max(0, ...values.map((value) => value ?? 0)))}`;
+    return { text: write(read(now)), kind, picture: plot(values, PLOTTED / StepSeconds, title) };
+  };
+  return [
+    cell((point) => point.Rate, number),
+    cell(errorShare, percent, now.ErrorRate > 0 ? 'bad' : ''),
+    cell((point) => point.MedianMicros, latency),
+    cell((point) => point.P99Micros, latency),
+  ];
+}
+
+function drawChosenCalls() {
+  const calls = state.chosenCalls;
+  $('chosen-requests').hidden = !calls?.Pairs.length;
+  if (!calls) return;
+  fillPairs('chosen-pairs', calls);
+  fill('chosen-tasks', calls.Tasks.slice(0, MAX_ROWS).map((task) => ({
+    key: task.ID,
+    cells: [task.Name.split('.').slice(0, -1).join('.'), task.Node, ...figures(task, calls)],
+  })), calls.Tasks.length);
+}
+
 function drawTraffic() {
   const sum = (counts) => counts.reduce((all, one) => all + one, 0);
   const perSecond = (counts) => sum(counts) / (Math.max(counts.length, 1) * (PAUSE / 1000));
@@ -501,6 +588,7 @@ function drawChosen() {
   $('chosen').hidden = chosen === null;
   if (chosen === null) return;
   setText($('chosen-name'), `Service ${chosen}`);
+  drawChosenCalls();
   const service = state.services.find((one) => one.Spec.Name === chosen);
   const facts = [];
   if (service) {
@@ -567,6 +655,15 @@ function number(value) {
   return value === 0 || value >= 10 ? value.toFixed(0) : value.toFixed(1);
 }
 
+function percent(share) {
+  return share > 0 && share < 0.001 ? '<0.1 %' : `${number(share * 100)} %`;
+}
+
+function latency(micros) {
+  if (micros === undefined) return '–';
+  return micros < 1e6 ? `${number(micros / 1e3)} ms` : `${number(micros / 1e6)} s`;
+}
+
 function size(bytes) {
   const units = ['B', 'kB', 'MB', 'GB', 'TB', 'PB'];
   let unit = 0;
@@ -600,6 +697,7 @@ function choose() {
   if (name === state.chosen) return;
   state.chosen = name;
   state.tasks = [];
+  state.chosenCalls = null;
   log.follow(null);
   $('log').replaceChildren();
   draw();

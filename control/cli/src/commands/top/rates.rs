@@ -1,6 +1,23 @@
-//! Rates per second, from two states of a load balancer. Pure.
+//! Rates per second, from two states of the nodes' load balancers. Pure.
+use serde::Deserialize;
 use shoal_model::{BackendState, BalancedTask, Balancer};
 use std::{collections::BTreeMap, ops::AddAssign};
+
+/// The load balancers of the nodes.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct States {
+    /// By the ids of the nodes.
+    pub(super) balancers: BTreeMap<String, Balancer>,
+    pub(super) missing: Vec<Missing>,
+}
+
+/// A node that has not answered.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Missing {
+    pub(super) node: String,
+}
 
 /// Rates of a task or a service.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
@@ -47,7 +64,10 @@ pub(super) struct ServiceRate {
 /// All rates that are shown.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Rates {
+    /// Host name of the node, or the number of the nodes.
     pub(super) node: String,
+    /// Host names of the nodes that have not answered.
+    pub(super) missing: Vec<String>,
     pub(super) total: Rate,
     pub(super) services: Vec<ServiceRate>,
     /// Dropped packets per second, by reason, without those that are 0.
@@ -55,6 +75,47 @@ pub(super) struct Rates {
 }
 
 impl Rates {
+    /// The sum of all nodes. Each has its own counters and its own clock.
+    pub(super) fn of_all(before: &States, now: &States) -> Rates {
+        let missing = now.missing.iter().map(|missing| missing.node.clone()).collect();
+        let mut sum = Rates { missing, ..Rates::default() };
+        let mut services = BTreeMap::<String, (Rate, BTreeMap<String, TaskRate>)>::new();
+        for (id, state) in &now.balancers {
+            let rates = Rates::between(before.balancers.get(id).unwrap_or(state), state);
+            sum.node = rates.node;
+            sum.total += rates.total;
+            for (reason, rate) in rates.drops {
+                *sum.drops.entry(reason).or_default() += rate;
+            }
+            for service in rates.services {
+                let (rate, tasks) = services.entry(service.name).or_default();
+                *rate += service.rate;
+                for task in service.tasks {
+                    let first = TaskRate { rate: Rate::default(), ..task.clone() };
+                    let known = tasks.entry(task.name).or_insert(first);
+                    known.rate += task.rate;
+                    // That one node avoids a task is worth seeing, though the others use it.
+                    known.state = match (known.state, task.state) {
+                        (BackendState::Ejected, _) | (_, BackendState::Ejected) => {
+                            BackendState::Ejected
+                        }
+                        (one, other) => one.min(other),
+                    };
+                }
+            }
+        }
+        let (answered, all) = (now.balancers.len(), now.balancers.len() + now.missing.len());
+        if answered < all {
+            sum.node = format!("{answered} of {all} nodes");
+        } else if all > 1 {
+            sum.node = format!("{all} nodes");
+        }
+        for (name, (rate, tasks)) in services {
+            sum.services.push(ServiceRate { name, rate, tasks: tasks.into_values().collect() });
+        }
+        sum
+    }
+
     /// Compares two states. If no time has passed between them, all rates are 0.
     pub(super) fn between(before: &Balancer, now: &Balancer) -> Rates {
         let seconds = now.time_nano.since(before.time_nano).as_secs_f64();

@@ -1,8 +1,15 @@
 //! The lines of the screen. Pure.
-use super::rates::{Rate, Rates, ServiceRate, TaskRate};
-use crate::text::{ellipsis, natural, size, task_name};
+use super::{
+    pairs::{NONE, Table},
+    rates::{Rate, Rates, ServiceRate, TaskRate},
+};
+use crate::{
+    commands::requests::{gaps, number},
+    text::{ellipsis, natural, size, task_name},
+};
 use clap::ValueEnum;
 use shoal_model::BackendState;
+use shoal_routes::RequestOverview;
 use std::cmp::Ordering;
 
 /// Width of all columns except the first, with the blanks before them.
@@ -14,20 +21,25 @@ const AROUND: usize = 4;
 /// Reverse video, and back (ECMA-48, SGR).
 const REVERSE: &str = "\x1b[7m";
 const PLAIN: &str = "\x1b[0m";
-const KEYS: &str =
-    "q quit  sort by: c connections  a active  b bytes  e errors  n name  s tasks on/off";
+const KEYS: &str = "q quit  s tasks  sort: c new  a active  b bytes  e errors  l latency  n name";
+const REQUEST_KEYS: &str = "q quit  sort: c requests  e errors  l latency  n name";
+
+/// The requests of the cluster, or why they are not known.
+pub(super) type Requests = Result<RequestOverview, String>;
 
 /// Order of services and tasks.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Order {
-    /// Most new connections first
+    /// Most new connections, or requests, first
     Connections,
     /// Most open connections first
     Active,
     /// Most bytes first
     Bytes,
-    /// Most failed connections first
+    /// Most failed connections, or the largest share of failed requests, first
     Errors,
+    /// Slowest requests first
+    Latency,
     /// By name
     Name,
 }
@@ -39,6 +51,7 @@ impl Order {
             b'a' => Order::Active,
             b'b' => Order::Bytes,
             b'e' => Order::Errors,
+            b'l' => Order::Latency,
             b'n' => Order::Name,
             _ => return None,
         })
@@ -46,7 +59,7 @@ impl Order {
 
     fn compare(self, a: (&str, &Rate), b: (&str, &Rate)) -> Ordering {
         let order = match self {
-            Order::Connections => b.1.connections.total_cmp(&a.1.connections),
+            Order::Connections | Order::Latency => b.1.connections.total_cmp(&a.1.connections),
             Order::Active => b.1.active.cmp(&a.1.active),
             Order::Bytes => b.1.bytes.total_cmp(&a.1.bytes),
             Order::Errors => b.1.errors.total_cmp(&a.1.errors),
@@ -66,25 +79,76 @@ pub(super) struct View {
 
 impl View {
     /// All lines, for a pipe or a file.
-    pub(super) fn all(&self, rates: &Rates) -> Vec<String> {
+    pub(super) fn all(&self, rates: &Rates, requests: &RequestOverview) -> Vec<String> {
         let names = self.rows(rates, usize::MAX).iter().map(|row| row.0.chars().count()).max();
         let width = names.unwrap_or(0).max(MIN_NAME) + COLUMNS;
         let mut lines = vec![totals(rates), headings(width)];
         lines.extend(self.rows(rates, usize::MAX).iter().map(|row| line(row, width)));
         lines.push(drops(rates));
+        lines.extend(missing(rates));
+        if !requests.pairs.is_empty() {
+            lines.push(String::new());
+            lines.extend(self.all_requests(requests));
+        }
         lines.into_iter().map(|line| line.trim_end().to_owned()).collect()
     }
 
-    /// As many lines and columns as the terminal has.
-    pub(super) fn screen(&self, rates: &Rates, (columns, height): (usize, usize)) -> Vec<String> {
-        let room = height.saturating_sub(AROUND);
+    /// The same for the requests alone.
+    pub(super) fn all_requests(&self, requests: &RequestOverview) -> Vec<String> {
+        let tables = [Table::of_pairs(requests, self.order), Table::of_tasks(requests, self.order)];
+        let width = tables.iter().map(Table::width).max().unwrap_or(0);
+        let mut lines: Vec<String> = tables.iter().flat_map(|table| table.lines(width)).collect();
+        lines.extend(lines.is_empty().then(|| NONE.to_owned()));
+        lines.extend(gaps(requests));
+        lines
+    }
+
+    /// As many lines and columns as the terminal has. Requests get up to half of them.
+    pub(super) fn screen(
+        &self,
+        rates: &Rates,
+        requests: &RequestOverview,
+        (columns, height): (usize, usize),
+    ) -> Vec<String> {
+        let mut notes = Vec::from_iter(missing(rates));
+        if !requests.pairs.is_empty() {
+            notes.extend(gaps(requests));
+        }
+        let room = height.saturating_sub(AROUND + notes.len());
         let width = columns.max(MIN_NAME + COLUMNS);
-        let heading = format!("{REVERSE}{}{PLAIN}", cut(&headings(width), columns));
-        let rows = self.rows(rates, room);
-        let mut lines = vec![cut(&totals(rates), columns), heading];
-        lines.extend(rows.iter().map(|row| cut(&line(row, width), columns)));
+        let pairs = Table::of_pairs(requests, self.order).lines(width);
+        let rows = self.rows(rates, room - pairs.len().min(room / 2));
+        let services = [headings(width)].into_iter().chain(rows.iter().map(|row| line(row, width)));
+        let mut lines = vec![cut(&totals(rates), columns)];
+        lines.extend(table(services, columns).chain(table(pairs, columns)));
         lines.resize(room + 2, String::new());
-        lines.extend([cut(&drops(rates), columns), cut(KEYS, columns)]);
+        notes.extend([drops(rates), KEYS.to_owned()]);
+        lines.extend(notes.iter().map(|note| cut(note, columns)));
+        lines.truncate(height);
+        lines
+    }
+
+    /// The same for the requests alone. Tasks get at least half of the lines, if they need them.
+    pub(super) fn screen_of_requests(
+        &self,
+        requests: &Requests,
+        (columns, height): (usize, usize),
+    ) -> Vec<String> {
+        let (mut pairs, tasks, mut notes) = match requests {
+            Ok(all) => {
+                let tables = [Table::of_pairs(all, self.order), Table::of_tasks(all, self.order)];
+                let [pairs, tasks] = tables.map(|table| table.lines(columns));
+                let none = (pairs.is_empty() && tasks.is_empty()).then(|| NONE.to_owned());
+                (pairs, tasks, none.into_iter().chain(gaps(all)).collect())
+            }
+            Err(reason) => (Vec::new(), Vec::new(), vec![reason.replace(char::is_control, " ")]),
+        };
+        notes.push(REQUEST_KEYS.to_owned());
+        let room = height.saturating_sub(notes.len());
+        pairs.truncate(room - tasks.len().min(room / 2));
+        let mut lines: Vec<String> = table(pairs, columns).chain(table(tasks, columns)).collect();
+        lines.resize(room, String::new());
+        lines.extend(notes.iter().map(|note| cut(note, columns)));
         lines.truncate(height);
         lines
     }
@@ -117,6 +181,19 @@ impl View {
 
 /// Name, state, rates.
 type Row = (String, String, Rate);
+
+/// Cuts the lines of a table, and marks the first one.
+fn table(lines: impl IntoIterator<Item = String>, columns: usize) -> impl Iterator<Item = String> {
+    lines.into_iter().enumerate().map(move |(at, line)| match at {
+        0 => format!("{REVERSE}{}{PLAIN}", cut(&line, columns)),
+        _ => cut(&line, columns),
+    })
+}
+
+fn missing(rates: &Rates) -> Option<String> {
+    let names = rates.missing.join(", ");
+    (!names.is_empty()).then(|| format!("No answer from {}", names.escape_debug()))
+}
 
 fn totals(rates: &Rates) -> String {
     let Rate { active, connections, bytes, errors, .. } = rates.total;
@@ -166,91 +243,9 @@ fn cut(line: &str, columns: usize) -> String {
     line.chars().take(columns).collect()
 }
 
-/// A rate. Small ones have a decimal.
-fn number(rate: f64) -> String {
-    if rate == 0.0 || rate >= 10.0 { format!("{rate:.0}") } else { format!("{rate:.1}") }
-}
-
 fn amount(bytes: f64) -> String {
     size(bytes as i64)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use shoal_model::{BalancedService, BalancedTask, BalancedTraffic, Balancer, Timestamp};
-
-    fn balancer(seconds: i64, connections: u64) -> Balancer {
-        let task = |name: &str, factor: u64| BalancedTask {
-            id: name.into(),
-            name: name.into(),
-            node: "beta".into(),
-            state: BackendState::Serving,
-            connections: connections * factor,
-            active: factor,
-            traffic: Some(BalancedTraffic {
-                received_bytes: connections * 1_000,
-                ..BalancedTraffic::default()
-            }),
-            ..BalancedTask::default()
-        };
-        let service = |name: &str, factor| BalancedService {
-            name: name.into(),
-            backends: vec![
-                task(&format!("{name}.1.abcdefghijklmnopqrstuvwxy"), factor),
-                BalancedTask {
-                    name: format!("{name}.1.old"),
-                    state: BackendState::Out,
-                    ..BalancedTask::default()
-                },
-            ],
-            ..BalancedService::default()
-        };
-        Balancer {
-            time_nano: Timestamp(seconds * 1_000_000_000),
-            node: "alpha".into(),
-            services: vec![service("api", 1), service("web", 3)],
-            drops: [("no_flow".to_owned(), connections)].into(),
-        }
-    }
-
-    const VIEW: View = View { order: Order::Connections, tasks: true };
-
-    #[test]
-    fn rates_cover_the_time_between_two_states_and_the_busiest_comes_first() {
-        let rates = Rates::between(&balancer(10, 100), &balancer(12, 120));
-        let lines = VIEW.all(&rates);
-        assert_eq!(
-            lines,
-            [
-                "alpha: 2 services, 4 connections open, 40/s new, 20kB/s, 0 errors/s",
-                "SERVICE                      STATE  ACTIVE   NEW/S  BYTES/S   ERR/S  RETR/S",
-                "web                            1/1       3      30     10kB       0       0",
-                "  beta web.1.abcdefghijkl  serving       3      30     10kB       0       0",
-                "api                            1/1       1      10     10kB       0       0",
-                "  beta api.1.abcdefghijkl  serving       1      10     10kB       0       0",
-                "Drops/s: no_flow 10",
-            ]
-        );
-    }
-
-    #[test]
-    fn the_screen_fits_into_every_terminal() {
-        let rates = Rates::between(&balancer(1, 1), &balancer(2, 5));
-        for (columns, height) in [(80, 24), (200, 60), (20, 5), (1, 1), (80, 6)] {
-            let lines = VIEW.screen(&rates, (columns, height));
-            assert!(lines.len() <= height, "{columns}x{height}: {lines:?}");
-            for line in &lines {
-                let seen = line.replace(REVERSE, "").replace(PLAIN, "");
-                assert!(seen.chars().count() <= columns, "{columns}x{height}: {seen:?}");
-            }
-        }
-        assert_eq!(VIEW.screen(&rates, (80, 24)).len(), 24);
-    }
-
-    #[test]
-    fn a_counter_that_was_reset_has_no_rate() {
-        let rates = Rates::between(&balancer(1, 50), &balancer(2, 0));
-        assert_eq!(rates.total.connections, 0.0);
-    }
-}
+mod tests;

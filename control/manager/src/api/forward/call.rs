@@ -44,6 +44,8 @@ pub(crate) enum ManagerCall {
     },
     /// Explains what a service waits for.
     ExplainService { id: String },
+    /// Who calls whom, in the cluster or around one service.
+    Requests { service: Option<String>, history: bool },
     /// Signs a certificate.
     Issue { request: IssueRequest },
     /// Gives a new manager its vote.

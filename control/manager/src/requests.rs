@@ -1,0 +1,76 @@
+//! Who calls whom. One task of the leader adds the nodes' reports to a history, which any manager asks for.
+use crate::{Control, Manager, api::forward::ManagerCall, traffic::Reports};
+use parking_lot::Mutex;
+use shoal_model::{ControlError, NodeState};
+use shoal_routes::{RequestHistory, RequestOverview};
+use std::{sync::Arc, time::Instant};
+use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::CancellationToken;
+
+/// The requests of one term.
+pub(crate) struct Requests {
+    reports: Arc<Reports>,
+    began: Instant,
+    history: Mutex<RequestHistory>,
+}
+
+impl Requests {
+    pub(crate) fn new(reports: Arc<Reports>) -> Arc<Requests> {
+        Arc::new(Requests { reports, began: Instant::now(), history: Mutex::default() })
+    }
+
+    /// Counts reports until `stop` is cancelled.
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut reports = self.reports.subscribe();
+        while let Some(report) = stop.run_until_cancelled(reports.recv()).await {
+            match report {
+                Ok(report) => {
+                    self.history.lock().handle_report(&report.traffic, self.began.elapsed());
+                }
+                Err(RecvError::Lagged(lost)) => tracing::debug!(lost, "reports were not counted"),
+                Err(RecvError::Closed) => return,
+            }
+        }
+    }
+}
+
+impl Manager {
+    /// The leader's part of [`Control::requests`].
+    pub(crate) fn requests(
+        &self,
+        service: Option<&str>,
+        history: bool,
+    ) -> Result<RequestOverview, ControlError> {
+        let requests = Arc::clone(&self.term()?.requests);
+        let mut all = requests.history.lock().overview(service, history, requests.began.elapsed());
+        let reporting = requests.reports.reporting();
+        self.store().read(|state| {
+            all.pairs.retain(|pair| state.service_named(&pair.service).is_some());
+            all.tasks.retain_mut(|figures| {
+                let Some(task) = state.tasks.get(&figures.id) else { return false };
+                let node = task.node_id.as_ref().and_then(|id| state.nodes.get(id));
+                figures.name.clone_from(&task.name);
+                figures.node = node.map(|node| node.hostname().to_owned()).unwrap_or_default();
+                true
+            });
+            let silent = state.nodes.values().filter(|node| {
+                !reporting.contains(&node.id) || node.status.state == NodeState::Down
+            });
+            all.missing_nodes = silent.map(|node| node.hostname().to_owned()).collect();
+        });
+        all.missing_nodes.sort();
+        Ok(all)
+    }
+}
+
+impl Control {
+    /// The requests of the cluster, or those from and to the service with this name. With `history`, also
+    /// those of the last minutes.
+    pub async fn requests(
+        &self,
+        service: Option<String>,
+        history: bool,
+    ) -> Result<RequestOverview, ControlError> {
+        self.0.call_leader(ManagerCall::Requests { service, history }.into()).await
+    }
+}
