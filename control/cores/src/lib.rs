@@ -30,6 +30,7 @@ mod registrations;
 mod reports;
 mod rollbacks;
 mod rotation;
+mod scaler;
 mod scheduler;
 mod spec;
 mod subnets;
@@ -72,6 +73,7 @@ pub use rotation::{
     RootChangeRequest, RootPlan, RootRefusal, all_renewed, complete_rotation, plan_root,
     renewal_at,
 };
+pub use scaler::{RequestLoad, SCALE_INTERVAL, Scaler, Sight};
 pub use scheduler::{Descriptor as SpreadDescriptor, MAX_PLACED, Scheduler, schedule};
 pub use shoal_model::{PortRequest, attachments, requested_ports, uses_routing_mesh, uses_vip};
 pub use spec::{endpoint_without_allocation, host_ports, network_of};

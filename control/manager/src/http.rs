@@ -28,7 +28,11 @@ use shoal_model::{NodeState, State};
 use shoal_routes::{NodeStatus, Overview, RouteTable, Settings};
 use shoal_rpc::{FollowHttpRequest, HttpEntries};
 use shoal_store::Store;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{sync::watch, time::timeout};
 use tonic::Status;
 
@@ -142,6 +146,12 @@ impl Http {
             }
         });
         statuses.collect()
+    }
+
+    /// Ids of the services that routes lead to.
+    pub(crate) fn routed_services(&self) -> BTreeSet<String> {
+        let routes = self.published.borrow().routes.clone();
+        routes.iter().flat_map(|routes| routes.1.networks.keys().cloned()).collect()
     }
 
     /// What there is to tell of the proxy.

@@ -12,6 +12,7 @@
 //! | `watchdog`, `tunnels` | marks nodes down that miss heartbeats, and later lost |
 //! | `statuses` | writes the task statuses that agents report |
 //! | `raft_members` | removes demoted managers from the Raft cluster |
+//! | `scaler` | makes replicas follow the load |
 //! | `rotation` | rotates the root CA |
 //!
 //! The assignment publisher and the nodes' sessions are in [`crate::sessions`], and the tasks for the HTTP
@@ -20,6 +21,7 @@
 pub(crate) mod raft_members;
 mod reconciler;
 mod rotation;
+mod scaler;
 pub(crate) mod statuses;
 mod tunnels;
 pub(crate) mod watchdog;
@@ -43,6 +45,7 @@ use crate::{
 };
 use raft_members::RaftMembers;
 use rotation::RootRotator;
+use scaler::ScalerTask;
 use shoal_model::{
     Change, Node, NodeState, Object, Role, State, manager_timeout, max_reconnect_interval,
     reconnect_spread,
@@ -80,6 +83,7 @@ pub(crate) struct Term {
     pub(crate) bans: Arc<BanPublisher>,
     pub(crate) http: Arc<Http>,
     pub(crate) requests: Arc<Requests>,
+    pub(crate) scaler: Arc<ScalerTask>,
     pub(crate) traffic: Arc<traffic::Reports>,
     /// Cancelled when the term ends.
     pub(crate) stop: CancellationToken,
@@ -215,6 +219,8 @@ async fn start(
     supervisor.start("certificates", http.clone(), http::certificates::run);
     let requests = Requests::new(traffic.clone());
     supervisor.start("requests", requests.clone(), Requests::run);
+    let scaler = ScalerTask::new(store.clone(), traffic.clone(), http.clone());
+    supervisor.start("scaling", scaler.clone(), ScalerTask::run);
     tasks.spawn(update_limiter.clone().adapt(stop.clone()));
 
     let session_context = SessionContext {
@@ -251,6 +257,7 @@ async fn start(
         bans,
         http,
         requests,
+        scaler,
         traffic,
         stop,
         tasks,

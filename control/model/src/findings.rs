@@ -108,6 +108,10 @@ pub enum Fault {
     UpdatePaused,
     /// An update was rolled back after a failure.
     UpdateRolledBack,
+    /// A service's load needs more replicas than its maximum.
+    AtMaximum,
+    /// A service is not scaled down, because not all of its requests are counted.
+    LoadUnknown,
     /// A node's HTTP proxy does not work.
     ProxyDown,
     /// A label for the HTTP proxy is not understood, or two services claim one host.

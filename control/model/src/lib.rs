@@ -106,7 +106,10 @@ pub use rows::{
     ALL_NODES, Difference, MemberRow, PeerRow, Row, RowKey, Rows, ServiceRow, UnreadableRow,
     WrongBase, row_digest,
 };
-pub use scaling::SCALE_CPU_LABEL;
+pub use scaling::{
+    MAX_REPLICAS, SCALE_CPU_LABEL, Scaling, ScalingError, replicas_of, scaling_warnings,
+    set_replicas, with_scaled_replicas,
+};
 pub use shared::{Services, SharedMap, Tasks};
 pub use state::{ApplyError, Change, MAX_NAMED_SERVICES, Object, ObjectKind, State, StateSnapshot};
 pub use task::{

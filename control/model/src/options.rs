@@ -472,7 +472,7 @@ fn header(text: &str) -> Option<(String, String)> {
 }
 
 /// A duration in Docker's form (`1h30m`, `90s`) as whole seconds.
-fn seconds(text: &str) -> Option<u32> {
+pub(crate) fn seconds(text: &str) -> Option<u32> {
     let (mut total, mut rest) = (0_u32, text);
     while !rest.is_empty() {
         let unit = rest.find(|c: char| !c.is_ascii_digit())?;

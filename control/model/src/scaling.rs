@@ -1,4 +1,241 @@
 //! The labels by which a service's replicas follow its load.
+use crate::{
+    HTTP_HOST_LABEL, HTTP_PORTS_LABEL, Mode, docker, host_mode_ports, options::seconds,
+    publishes_ports, uses_vip,
+};
+use std::time::Duration;
 
+const PREFIX: &str = "shoal.scale.";
+const MIN: &str = "shoal.scale.min";
+const MAX: &str = "shoal.scale.max";
+const REQUESTS: &str = "shoal.scale.requests";
 /// The CPU use that each task is to have. Nodes measure the tasks of services with this label.
 pub const SCALE_CPU_LABEL: &str = "shoal.scale.cpu";
+const DOWN_AFTER: &str = "shoal.scale.down-after";
+const KNOWN: [&str; 5] = [MIN, MAX, REQUESTS, SCALE_CPU_LABEL, DOWN_AFTER];
+
+/// Maximum number of replicas of one service.
+pub const MAX_REPLICAS: u64 = 10_000;
+/// The time for which Kubernetes' autoscaler waits, too.
+const DEFAULT_DOWN_AFTER: Duration = Duration::from_secs(300);
+const MAX_DOWN_AFTER: Duration = Duration::from_secs(24 * 3_600);
+
+/// How a service's replicas follow its load.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct Scaling {
+    /// Fewest replicas.
+    pub min: u64,
+    /// Most replicas; at least 1.
+    pub max: u64,
+    /// Requests that each task is to have in progress, on average.
+    pub requests: Option<f64>,
+    /// Thousandths of a CPU that each task is to use.
+    pub millicores: Option<u64>,
+    /// How long fewer replicas must have been enough before the others go.
+    pub down_after: Duration,
+}
+
+/// Why a label for scaling is refused.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("label {label}: {reason}")]
+pub struct ScalingError {
+    label: String,
+    reason: String,
+}
+
+fn refuse<T>(label: &str, reason: impl Into<String>) -> Result<T, ScalingError> {
+    Err(ScalingError { label: label.to_owned(), reason: reason.into() })
+}
+
+fn is_ours(label: &&String) -> bool {
+    label.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX))
+}
+
+impl Scaling {
+    /// That of a stored service. Labels that a manager of another version has accepted, and that this one
+    /// would refuse, have no effect.
+    pub fn of(spec: &docker::ServiceSpec) -> Option<Scaling> {
+        spec.labels.as_ref()?.keys().find(is_ours)?;
+        Scaling::parse(spec).ok()?
+    }
+
+    /// Reads and checks the labels. `None`: the service has none.
+    ///
+    /// # Errors
+    /// With the first label that is wrong, or that cannot work with this service.
+    pub fn parse(spec: &docker::ServiceSpec) -> Result<Option<Scaling>, ScalingError> {
+        let ours = || spec.labels.iter().flatten().map(|(label, _)| label).filter(is_ours);
+        if let Some(label) = ours().filter(|label| !KNOWN.contains(&label.as_str())).min() {
+            return refuse(label, format!("no such option; there are {}", KNOWN.join(", ")));
+        }
+        let Some(first) = ours().min() else {
+            let container = spec.task_template.iter().flat_map(|task| &task.container_spec);
+            let misplaced = container.flat_map(|of| &of.labels).flat_map(|all| all.keys());
+            let reason = "it has no effect on the containers of a service: give it to the service, \
+                          with --label or under deploy.labels";
+            return misplaced.filter(is_ours).min().map_or(Ok(None), |one| refuse(one, reason));
+        };
+        let mode = Mode::of(spec);
+        if !matches!(mode, Mode::Replicated { .. }) {
+            return refuse(first, format!("a {} service has no replicas to scale", mode.as_str()));
+        }
+        let scaling = Scaling::read(spec)?;
+        scaling.check_against(spec)?;
+        Ok(Some(scaling))
+    }
+
+    fn read(spec: &docker::ServiceSpec) -> Result<Scaling, ScalingError> {
+        let count = |text: &str| text.parse().ok().filter(|count| *count <= MAX_REPLICAS);
+        let min = value(spec, MIN, "a number of replicas from 0 to 10000", count)?.unwrap_or(1);
+        let allowed = "a number of replicas from 1 to 10000";
+        let max = value(spec, MAX, allowed, |text| count(text).filter(|max| *max > 0))?;
+        let allowed = "the requests that a task is to have in progress, such as 10 or 0.7";
+        let requests = value(spec, REQUESTS, allowed, |text| {
+            text.parse().ok().filter(|requests| (0.01..=1e6).contains(requests))
+        })?;
+        let allowed = "whole per cent of one CPU as in `docker stats`, such as 70% or 150%";
+        let millicores = value(spec, SCALE_CPU_LABEL, allowed, |text| {
+            let per_cent: u16 = text.strip_suffix('%')?.trim_end().parse().ok()?;
+            (per_cent > 0).then_some(u64::from(per_cent) * 10)
+        })?;
+        let allowed = "a time from 1s to 24h, such as 90s or 1h30m";
+        let down_after = value(spec, DOWN_AFTER, allowed, |text| {
+            Some(Duration::from_secs(seconds(text)?.into())).filter(|time| *time <= MAX_DOWN_AFTER)
+        })?;
+        let has_target = requests.is_some() || millicores.is_some();
+        let max = match max {
+            Some(max) if max < min => {
+                return refuse(MAX, format!("{max} is less than {MIN}, which is {min}"));
+            }
+            Some(max) if max > min.max(1) && !has_target => {
+                let reason =
+                    format!("add {REQUESTS} or {SCALE_CPU_LABEL}, which say when to scale");
+                return refuse(MAX, reason);
+            }
+            Some(max) => max,
+            None if min == 0 && !has_target => 1,
+            None => return refuse(MAX, "it is missing: give the most replicas that there may be"),
+        };
+        let down_after = down_after.unwrap_or(DEFAULT_DOWN_AFTER);
+        Ok(Scaling { min, max, requests, millicores, down_after })
+    }
+
+    fn check_against(&self, spec: &docker::ServiceSpec) -> Result<(), ScalingError> {
+        let mut labels = spec.labels.iter().flatten().map(|(label, _)| label.to_ascii_lowercase());
+        let is_for_proxy = |label: String| {
+            [HTTP_PORTS_LABEL, HTTP_HOST_LABEL, "traefik.enable"].contains(&label.as_str())
+                || label.starts_with("traefik.http.")
+        };
+        if self.counts_requests() && !labels.any(is_for_proxy) {
+            let (label, need) = match self.min {
+                0 => (MIN, "with 0, a request has to wait in a proxy while a task starts"),
+                _ => (REQUESTS, "only a proxy counts requests"),
+            };
+            let remedy = format!("add {HTTP_PORTS_LABEL}, or a route by {HTTP_HOST_LABEL}");
+            return refuse(label, format!("{need}: {remedy}"));
+        }
+        if self.min == 0 && has_published_ports(spec) {
+            let reason = format!(
+                "with 0, connections to published ports would neither start a task nor keep one: \
+                 give the service a route by {HTTP_HOST_LABEL} instead of the ports, or a minimum of 1"
+            );
+            return refuse(MIN, reason);
+        }
+        if self.min == 0 && !uses_vip(spec) {
+            return refuse(MIN, "with 0, a service needs a VIP, and endpoint mode dnsrr has none");
+        }
+        let limits =
+            spec.task_template.as_ref().and_then(|t| t.resources.as_ref()?.limits.as_ref());
+        let limit = limits.and_then(|limits| u64::try_from(limits.nano_cpus? / 1_000_000).ok());
+        // The scaler's tolerance is a tenth, and a throttled task is measured a little below its limit.
+        match self.millicores.zip(limit.filter(|limit| *limit > 0)) {
+            Some((target, limit)) if target * 100 > limit * 85 => {
+                let (limit, most) = (limit / 10, limit * 85 / 1_000);
+                let reason = format!(
+                    "its tasks are limited to {limit}% of a CPU, so they would never be far enough \
+                     above this: give at most {most}%"
+                );
+                refuse(SCALE_CPU_LABEL, reason)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether it depends on what the proxies count.
+    pub fn counts_requests(&self) -> bool {
+        self.min == 0 || self.requests.is_some()
+    }
+
+    /// The nearest number of replicas that is allowed.
+    pub fn bounded(&self, replicas: u64) -> u64 {
+        replicas.clamp(self.min, self.max)
+    }
+}
+
+fn value<T>(
+    spec: &docker::ServiceSpec,
+    label: &str,
+    allowed: &str,
+    read: impl Fn(&str) -> Option<T>,
+) -> Result<Option<T>, ScalingError> {
+    let Some(text) = spec.labels.as_ref().and_then(|all| all.get(label)) else { return Ok(None) };
+    match read(text.trim()) {
+        None => refuse(label, format!("{text:?} is not allowed; give {allowed}")),
+        value => Ok(value),
+    }
+}
+
+fn has_published_ports(spec: &docker::ServiceSpec) -> bool {
+    publishes_ports(spec) || !host_mode_ports(spec).is_empty()
+}
+
+/// The replicas of a replicated service; else 0.
+pub fn replicas_of(spec: &docker::ServiceSpec) -> u64 {
+    if let Mode::Replicated { replicas } = Mode::of(spec) { replicas } else { 0 }
+}
+
+/// Sets the replicas of a replicated service.
+pub fn set_replicas(spec: &mut docker::ServiceSpec, replicas: u64) {
+    let mode = spec.mode.get_or_insert_default();
+    mode.replicated.get_or_insert_default().replicas = i64::try_from(replicas).ok();
+}
+
+/// The specification as it is stored in place of `present`. The replicas that a user gives are only those
+/// with which scaling begins: clients send the same request for `service scale` as for the deployment of an
+/// unchanged file, which must not undo the scaler's work.
+pub fn with_scaled_replicas(
+    present: Option<&docker::ServiceSpec>,
+    mut spec: docker::ServiceSpec,
+) -> docker::ServiceSpec {
+    if let Some(scaling) = Scaling::of(&spec) {
+        let scaled = present.filter(|present| Scaling::of(present).is_some());
+        let replicas = scaling.bounded(replicas_of(scaled.unwrap_or(&spec)));
+        set_replicas(&mut spec, replicas);
+    }
+    spec
+}
+
+/// What a user should know who gives this specification in place of `present`.
+pub fn scaling_warnings(
+    present: Option<&docker::ServiceSpec>,
+    spec: &docker::ServiceSpec,
+) -> Vec<String> {
+    let Some(scaling) = Scaling::of(spec) else { return Vec::new() };
+    let (name, asked) = (spec.name.as_deref().unwrap_or_default(), replicas_of(spec));
+    let stored = replicas_of(&with_scaled_replicas(present, spec.clone()));
+    // Clients send 1 where the user has given no number.
+    let is_given = present.map_or(asked != 1, |present| asked != replicas_of(present));
+    let ignored = (is_given && stored != asked).then(|| {
+        format!(
+            "the replicas of service {name} follow its load, and are {stored}, not {asked}: the \
+             labels {MIN} and {MAX} bound them"
+        )
+    });
+    let uncounted = (scaling.requests.is_some() && has_published_ports(spec)).then(|| {
+        format!("label {REQUESTS}: requests at published ports pass no proxy, and are not counted")
+    });
+    ignored.into_iter().chain(uncounted).collect()
+}
+
+#[cfg(test)]
+mod tests;

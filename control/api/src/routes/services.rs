@@ -22,7 +22,7 @@ use shoal_cores::ports_left_out;
 use shoal_images::Reference;
 use shoal_model::{
     ControlCall, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service, ServiceOptions,
-    attachments, docker, gojson::Parsed,
+    attachments, docker, gojson::Parsed, scaling_warnings,
 };
 use std::collections::{BTreeSet, HashMap};
 
@@ -71,6 +71,7 @@ async fn create(
     warnings.extend(ignored_options(&spec));
     warnings.extend(missing_services(&ctx, &spec)?);
     warnings.extend(ctx.read(|state| ports_left_out(state, &spec))?);
+    warnings.extend(scaling_warnings(None, &spec));
     let id = ctx.swarm.call(ControlCall::CreateService { spec: Box::new(spec), auth }).await?;
     Ok(created(json!({ "ID": id, "Warnings": unless_empty(warnings) })))
 }
@@ -208,6 +209,9 @@ async fn update(
         spec = unpinned;
     }
     ctx.read(|state| canonical::keep_tasks(state, &present, &mut spec))?;
+    if !rollback {
+        warnings.extend(scaling_warnings(Some(&present), &spec));
+    }
     let spec = Box::new(spec);
     ctx.swarm.call(ControlCall::UpdateService { id, version, spec, rollback, auth }).await?;
     Ok(ok(json!({ "Warnings": unless_empty(warnings) })))

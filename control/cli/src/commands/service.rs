@@ -172,6 +172,12 @@ async fn scale(client: &Client, scales: &[String], detach: bool) -> CliResult<()
             ))
         })?;
         let id = change(client, name, "", (false, false), |spec| {
+            if let Some(shoal_model::Scaling { min, max, .. }) = shoal_model::Scaling::of(spec) {
+                return Err(format!(
+                    "its replicas follow its load, from {min} to {max}: change its labels \
+                     shoal.scale.min and shoal.scale.max"
+                ));
+            }
             let mode = spec.mode.get_or_insert_default();
             let number = match (&mut mode.replicated, &mut mode.replicated_job) {
                 (Some(replicated), _) => &mut replicated.replicas,

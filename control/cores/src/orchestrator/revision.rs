@@ -1,6 +1,7 @@
 //! Changes of a service's specification, and rollbacks.
 use shoal_model::{
     JobStatus, Service, Timestamp, UpdateFailure, UpdateState, UpdateStatus, docker,
+    with_scaled_replicas,
 };
 
 /// Maximum number of versions that differ only in placement; tasks of older ones are replaced.
@@ -31,7 +32,7 @@ pub fn revise(
         Revision::Tasks => (next_version(present), Vec::new()),
     };
     Service {
-        spec,
+        spec: with_scaled_replicas(Some(&present.spec), spec),
         replaced_version: Some(present.meta.version),
         spec_version,
         placement_versions,
@@ -75,7 +76,7 @@ pub(super) fn roll_back_failed_update(
 
 fn with_previous_spec(present: &Service) -> Option<Service> {
     let mut service = present.clone();
-    service.spec = service.previous_spec.take()?;
+    service.spec = with_scaled_replicas(Some(&present.spec), service.previous_spec.take()?);
     service.replaced_version = Some(present.meta.version);
     let (auth, previous) = (&mut service.registry_auth, &mut service.previous_registry_auth);
     std::mem::swap(auth, previous);

@@ -18,7 +18,7 @@ use shoal_cores::{
 use shoal_identity::id;
 use shoal_model::{
     Change, ControlError, ErrorKind, LogOptions, LogSelector, Object, ObjectKind, RegistryAuth,
-    Service, State, docker, requested_ports,
+    Service, State, docker, requested_ports, with_scaled_replicas,
 };
 use std::{mem::discriminant, sync::Arc};
 
@@ -59,7 +59,7 @@ impl Manager {
         auth: RegistryAuth,
     ) -> Result<String, ControlError> {
         validate::service(&spec)?;
-        let spec = validate::filled(spec);
+        let spec = with_scaled_replicas(None, validate::filled(spec));
         let service = self.store().read(|state| {
             let mut spec = resolved(state, spec)?;
             let name = spec.name.as_deref().unwrap_or_default();

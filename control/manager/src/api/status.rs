@@ -18,7 +18,11 @@ impl Manager {
             let reports = term.health_reports.of_members(state);
             term.image_sources.complete(state, cluster_status(state, &reports, clock::now()))
         });
-        Some(status.with_findings(term.http.findings(clock::now())))
+        Some(
+            status
+                .with_findings(term.http.findings(clock::now()))
+                .with_findings(term.scaler.findings()),
+        )
     }
 
     /// The first name and the end of each certificate of the HTTP proxy, in seconds since 1970. Only the
@@ -33,7 +37,7 @@ impl Manager {
     pub(crate) async fn fresh_status(&self, probe: bool) -> Result<ClusterStatus, ControlError> {
         let probed = if probe { self.probe_paths().await? } else { Default::default() };
         let (term, now) = (self.term()?, clock::now());
-        let of_proxy = term.http.findings(now);
+        let others = [term.http.findings(now), term.scaler.findings()].concat();
         Ok(self.store().read(|state| {
             let mut reports = term.health_reports.of_members(state);
             let probed = probed.into_iter().filter(|(_, overlay)| overlay.error.is_empty());
@@ -42,7 +46,7 @@ impl Manager {
                 Arc::make_mut(report).paths = overlay.faulty_paths(now);
             }
             term.image_sources
-                .complete(state, cluster_status(state, &reports, now).with_findings(of_proxy))
+                .complete(state, cluster_status(state, &reports, now).with_findings(others))
         }))
     }
 

@@ -25,7 +25,7 @@ pub(crate) use network::network;
 pub(crate) use size::size;
 
 /// Maximum number of replicas of one service.
-const MAX_REPLICAS: i64 = 10_000;
+const MAX_REPLICAS: i64 = shoal_model::MAX_REPLICAS as i64;
 
 type Verdict = Result<(), ControlError>;
 
@@ -65,6 +65,7 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     shoal_routes::check_own_labels(labels).map_err(invalid)?;
     requests::requests(spec, &options)?;
     client_lists(spec)?;
+    shoal_model::Scaling::parse(spec).map_err(invalid)?;
     shoal_cores::check_failover(spec).map_err(invalid)?;
     if let Some(update) = &spec.update_config {
         self::update(update)?;

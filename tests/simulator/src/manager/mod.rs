@@ -5,6 +5,7 @@
 mod control;
 mod dispatcher;
 mod reconciler;
+mod scaler;
 mod traffic;
 mod watchdog;
 
@@ -39,6 +40,7 @@ pub(crate) struct Leadership {
     waiting: VecDeque<Proposal>,
     flight: Option<(u64, Vec<Waiter>)>,
     reconciler: Reconciler,
+    scaler: scaler::ScalerTask,
     /// Connection of each node's session.
     pub(crate) sessions: BTreeMap<String, u64>,
     /// Whether [`Event::SendAssignments`] is scheduled.
@@ -198,6 +200,7 @@ impl World {
             waiting: VecDeque::new(),
             flight: None,
             reconciler: Reconciler::with_batch_size(self.config.reading),
+            scaler: scaler::ScalerTask::default(),
             sessions: BTreeMap::new(),
             assignments_scheduled: false,
             tables: Tables::default(),

@@ -5,6 +5,7 @@ use crate::{event::Event, time::MS, traffic::TrafficReport};
 impl World {
     /// A node's report arrives.
     pub(super) fn handle_traffic(&mut self, m: usize, node: &str, report: &TrafficReport) {
+        self.scaler_takes(m, report);
         self.note("traffic", m as u64, (node.len() + report.cpu.len()) as u64);
     }
 
@@ -13,6 +14,7 @@ impl World {
         if self.requests.is_none() || self.leadership(m, leadership).is_none() {
             return;
         }
+        self.scale(m);
         self.after(250 * MS, Event::FollowTraffic { m, leadership });
     }
 }
