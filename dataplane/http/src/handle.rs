@@ -259,7 +259,7 @@ impl Proxy {
             }
         };
         let (mut not_before, mut outdated) = (Instant::now(), None);
-        let mut collected = None;
+        self.collect(collectors).await;
         loop {
             if !link.is_in(self.launch.netns.as_deref()) {
                 link.terminate().await;
@@ -274,9 +274,9 @@ impl Proxy {
                     format!("the process of another version goes on: {error}")
                 });
                 not_before = Instant::now() + REPLACE_AGAIN;
-            }
-            if collected.replace(link.pid) != Some(link.pid) {
-                self.collect(collectors).await;
+                if outdated.is_none() {
+                    self.collect(collectors).await;
+                }
             }
             let (status, ()) = tokio::join!(link.apply(&state), self.tell_former(&state));
             let mut status = match status {

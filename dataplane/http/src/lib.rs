@@ -3,10 +3,14 @@
 //! The main thread of the process accepts connections, obeys the daemon and checks servers' health.
 //! It gives each connection to one of the workers. These are threads with a runtime, connections to
 //! tasks and counters of their own. One more thread writes the access log. See
-//! `docs/design/proxy.md`.
+//! `docs/design/proxy.md`, and `docs/design/requests.md` for the process that serves the requests between
+//! services.
 mod body;
+mod caller;
 mod cores;
 mod handle;
+mod ledger;
+mod mesh;
 mod meters;
 mod process;
 mod protocol;
@@ -17,6 +21,6 @@ mod upstream;
 mod worker;
 
 pub use handle::{Launch, Proxy, Status};
-pub use meters::METRICS;
+pub use meters::{MESH_METRICS, METRICS};
 pub use process::{serve, serve_with};
 pub use tuning::Tuning;

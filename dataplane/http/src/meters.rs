@@ -1,5 +1,10 @@
 //! Counters, and their text for Prometheus. Each worker has its own, which are added up on demand.
-use std::{collections::BTreeMap, fmt::Write, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt::Write,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 
 /// Upper bounds of the histogram's buckets, in milliseconds.
 const BUCKETS: [u64; 11] = [1, 5, 10, 25, 50, 100, 250, 500, 1000, 5000, 30_000];
@@ -20,10 +25,20 @@ pub(crate) enum Refusal {
     Size,
     Busy,
     NoTask,
+    Timeout,
+    Budget,
+    Response,
+    // The others concern only callers.
+    Policy,
+    Destination,
+    Streams,
+    Waiting,
+    Unread,
+    Sockets,
 }
 
 /// The metrics: name after `shoal_http_`, type, labels and meaning.
-pub const METRICS: [[&str; 4]; 6] = [
+pub const METRICS: [[&str; 4]; 7] = [
     ["requests_total", "counter", "router, service, code", "Requests that have ended."],
     [
         "request_duration_seconds",
@@ -32,12 +47,26 @@ pub const METRICS: [[&str; 4]; 6] = [
         "Time to the end of the response.",
     ],
     ["retries_total", "counter", "service", "Further attempts to reach a task."],
+    ["ejections_total", "counter", "service", "Times that a task was left out after errors."],
     ["connections", "gauge", "entry_point", "Open connections of clients."],
     ["refused_total", "counter", "reason", "Requests and connections that the proxy refused."],
     ["access_log_lost_total", "counter", "", "Lines that the access log lacks."],
 ];
 
-const REASONS: [&str; 11] = [
+/// Those of the proxy between services, with the name after `shoal_mesh_`.
+pub const MESH_METRICS: [[&str; 4]; 4] = [
+    ["retries_total", "counter", "service", "Further attempts to reach a task."],
+    ["ejections_total", "counter", "service", "Times that a task was left out after errors."],
+    ["connections", "gauge", "caller", "Open connections of this node's containers to the proxy."],
+    [
+        "refused_total",
+        "counter",
+        "caller, reason",
+        "Requests and connections that the proxy refused or ended.",
+    ],
+];
+
+const REASONS: [&str; 20] = [
     "connections",
     "handshake",
     "malformed",
@@ -49,6 +78,15 @@ const REASONS: [&str; 11] = [
     "size",
     "busy",
     "no_task",
+    "timeout",
+    "budget",
+    "response",
+    "policy",
+    "destination",
+    "streams",
+    "waiting",
+    "unread",
+    "sockets",
 ];
 
 /// The requests of one router.
@@ -85,6 +123,36 @@ pub(crate) struct Counts {
     pub(crate) requests: BTreeMap<(String, String), Requests>,
     pub(crate) refused: Refused,
     pub(crate) lost_lines: u64,
+    /// With their names. One may be there several times.
+    pub(crate) services: Vec<(String, ServiceCounts)>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ServiceCounts {
+    /// Only those of callers. Routers count their own.
+    pub(crate) retries: u64,
+    pub(crate) ejections: u64,
+}
+
+/// Those of all callers of one name.
+#[derive(Default)]
+pub(crate) struct CallerCounts {
+    pub(crate) connections: usize,
+    pub(crate) refused: Refused,
+}
+
+/// What all threads count in.
+#[derive(Default)]
+pub(crate) struct SharedRefused([AtomicU64; REASONS.len()]);
+
+impl SharedRefused {
+    pub(crate) fn count(&self, refusal: Refusal) {
+        self.0[refusal as usize].fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn read(&self) -> Refused {
+        Refused(self.0.each_ref().map(|count| count.load(Relaxed)))
+    }
 }
 
 #[derive(Clone, Copy, Default)]
@@ -107,12 +175,46 @@ impl Counts {
         }
         self.refused.0.iter_mut().zip(other.refused.0).for_each(|(sum, count)| *sum += count);
         self.lost_lines += other.lost_lines;
+        self.services.extend(other.services);
+    }
+
+    /// The text of the proxy between services.
+    pub(crate) fn mesh_text(&self, callers: &BTreeMap<String, CallerCounts>) -> String {
+        let [retried, ejected, open, refused] = &MESH_METRICS;
+        let mut page = Page { prefix: "shoal_mesh_", ..Page::default() };
+        self.by_service(&mut page, retried, |counts| counts.retries);
+        self.by_service(&mut page, ejected, |counts| counts.ejections);
+        page.begin(open);
+        for (name, counts) in callers {
+            page.row(format_args!("{{caller={}}} {}", quoted(name), counts.connections));
+        }
+        page.begin(refused);
+        for (name, counts) in callers {
+            for (reason, count) in REASONS.iter().zip(counts.refused.0).filter(|one| one.1 > 0) {
+                page.row(format_args!("{{caller={},reason=\"{reason}\"}} {count}", quoted(name)));
+            }
+        }
+        page.text
+    }
+
+    fn by_service(
+        &self,
+        page: &mut Page,
+        metric: &[&'static str; 4],
+        count: fn(&ServiceCounts) -> u64,
+    ) {
+        let mut sums = BTreeMap::<&str, u64>::new();
+        self.services.iter().for_each(|(name, own)| *sums.entry(name).or_default() += count(own));
+        page.begin(metric);
+        for (service, sum) in sums {
+            page.row(format_args!("{{service={}}} {sum}", quoted(service)));
+        }
     }
 
     /// `connections`: the open ones, by entry point.
     pub(crate) fn text(&self, connections: &[(&str, usize)]) -> String {
-        let [answered, duration, retried, open, refused, lost] = &METRICS;
-        let mut page = Page::default();
+        let [answered, duration, retried, ejected, open, refused, lost] = &METRICS;
+        let mut page = Page { prefix: "shoal_http_", ..Page::default() };
         let labelled = self.requests.iter().map(|((router, service), requests)| {
             (format!("router={},service={}", quoted(router), quoted(service)), requests)
         });
@@ -143,12 +245,13 @@ impl Counts {
         for (service, count) in retries {
             page.row(format_args!("{{service={}}} {count}", quoted(service)));
         }
+        self.by_service(&mut page, ejected, |counts| counts.ejections);
         page.begin(open);
         for (name, count) in connections {
             page.row(format_args!("{{entry_point={}}} {count}", quoted(name)));
         }
         page.begin(refused);
-        for (reason, count) in REASONS.iter().zip(self.refused.0) {
+        for (reason, count) in REASONS.iter().zip(self.refused.0).take(Refusal::Policy as usize) {
             page.row(format_args!("{{reason=\"{reason}\"}} {count}"));
         }
         page.begin(lost);
@@ -160,17 +263,19 @@ impl Counts {
 #[derive(Default)]
 struct Page {
     text: String,
+    prefix: &'static str,
     name: &'static str,
 }
 
 impl Page {
     fn begin(&mut self, [name, kind, _, help]: &[&'static str; 4]) {
         self.name = name;
-        self.text += &format!("# HELP shoal_http_{name} {help}\n# TYPE shoal_http_{name} {kind}\n");
+        let prefix = self.prefix;
+        self.text += &format!("# HELP {prefix}{name} {help}\n# TYPE {prefix}{name} {kind}\n");
     }
 
     fn row(&mut self, rest: std::fmt::Arguments<'_>) {
-        let _ = writeln!(self.text, "shoal_http_{}{rest}", self.name);
+        let _ = writeln!(self.text, "{}{}{rest}", self.prefix, self.name);
     }
 }
 

@@ -1,11 +1,16 @@
 //! The process: its start, and what its main thread does for the daemon.
 pub(crate) mod access_log;
+mod callers;
 pub(crate) mod certificates;
 mod ciphers;
 mod confinement;
+pub(crate) mod destinations;
 pub(crate) mod health;
+pub(crate) mod keeper;
 mod listeners;
+mod reports;
 pub(crate) mod snapshot;
+pub(crate) mod system;
 
 use crate::{
     Tuning,
@@ -15,11 +20,14 @@ use crate::{
     worker::{Order, Shared, Worker},
 };
 use access_log::AccessLog;
+use callers::Callers;
 use health::Checks;
+use keeper::Keeper;
 use listeners::Listeners;
+use rustix::thread::CapabilitySet;
 use snapshot::{Builder, Snapshot};
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     fs, io,
     os::fd::AsFd,
     process::ExitCode,
@@ -28,10 +36,11 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{
-    net::{UnixListener, UnixStream},
+    io::AsyncReadExt,
+    net::{UnixListener, UnixStream, unix::pipe},
     runtime::{self, LocalOptions},
     signal::unix::{SignalKind, signal},
-    sync::{Mutex, Semaphore, mpsc, oneshot},
+    sync::{Mutex, Notify, Semaphore, mpsc, oneshot},
     task::{spawn_blocking, spawn_local},
     time::{sleep, timeout},
 };
@@ -43,6 +52,10 @@ const TERMINATION: Duration = Duration::from_secs(1);
 const UNWANTED: Duration = Duration::from_secs(60);
 /// Time between two looks whether connections are left, and between attempts to accept.
 const PAUSE: Duration = Duration::from_millis(50);
+/// For so long a replaced process accepts from its callers, while the daemon gives them other listeners.
+const HAND_OVER: Duration = Duration::from_secs(5);
+/// Between two requests of a caller's connection. Its pool expects no earlier end than the task's own.
+const CALLERS_KEEP_ALIVE: Duration = Duration::from_secs(3600);
 /// Open files that are not connections.
 const OTHER_FILES: u64 = 128;
 
@@ -73,9 +86,14 @@ pub fn serve_with(config: &str, tuning: Tuning) -> ExitCode {
     }
 }
 
-fn run(config: &str, tuning: Tuning) -> Result<(), StartError> {
+fn run(config: &str, mut tuning: Tuning) -> Result<(), StartError> {
     let config: Config = serde_json::from_str(config).map_err(to("read --config"))?;
-    if let Some(netns) = &config.netns {
+    let mut keeper: Option<&'static Keeper> = None;
+    if config.is_mesh {
+        system::leave_network().map_err(to("make a network namespace"))?;
+        keeper = Some(Box::leak(Box::new(Keeper::start().map_err(to("start the keeper"))?)));
+        tuning.keep_alive = CALLERS_KEEP_ALIVE;
+    } else if let Some(netns) = &config.netns {
         confinement::enter(netns).map_err(to("enter the proxy's network namespace"))?;
     }
     let files = confinement::raise_open_files();
@@ -86,11 +104,14 @@ fn run(config: &str, tuning: Tuning) -> Result<(), StartError> {
     let inherited = inherited.map_err(to("take the listeners over"))?;
     let control = confinement::listen_for_root(&protocol::first_socket(&config.socket));
     let control = control.map_err(to("open the control socket"))?;
-    let log = AccessLog::open(&config.access_log).map_err(to("open the access log"))?;
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let (mut log, mut roots) = (None, rustls::RootCertStore::empty());
+    if !config.is_mesh {
+        log = Some(AccessLog::open(&config.access_log).map_err(to("open the access log"))?);
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    }
     let hostname = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    confinement::drop_privileges().map_err(to("give up root's privileges"))?;
+    confinement::drop_privileges(CapabilitySet::empty())
+        .map_err(to("give up root's privileges"))?;
 
     // Each client may need a connection to a task.
     let connections = tuning.connections.min((files.saturating_sub(OTHER_FILES) / 2) as usize);
@@ -100,9 +121,11 @@ fn run(config: &str, tuning: Tuning) -> Result<(), StartError> {
         name_server: config.name_server,
         roots: Arc::new(roots),
         admission: Admission::new(connections, tuning.workers).into(),
-        access_log: log.start().map_err(to("start the access log"))?,
+        access_log: log.map(AccessLog::start).transpose().map_err(to("start the access log"))?,
         hashing: Semaphore::new(tuning.workers.div_ceil(2)),
         finishing: CancellationToken::new(),
+        wants_spans: config.wants_spans,
+        report_now: Notify::new(),
         tuning,
     }));
     let builder = Builder::new().map_err(io::Error::other).map_err(to("make a certificate"))?;
@@ -113,12 +136,14 @@ fn run(config: &str, tuning: Tuning) -> Result<(), StartError> {
     let process = Rc::new(Process {
         shared,
         listeners: RefCell::new(Listeners::new(shared, workers.clone(), inherited)),
+        callers: keeper.map(|keeper| Callers::new(shared, workers.clone(), keeper).into()),
+        reported: Cell::new(tokio::time::Instant::now()),
         workers,
         builder: Mutex::new(Some(builder)),
         snapshot: RefCell::new(snapshot),
         checks: RefCell::new(Checks::new(shared)),
     });
-    let result = runtime.block_on(process.run(control)).map_err(to("serve"));
+    let result = runtime.block_on(process.run(control, keeper)).map_err(to("serve"));
     runtime.shutdown_background();
     result
 }
@@ -133,10 +158,28 @@ struct Process {
     snapshot: RefCell<Arc<Snapshot>>,
     listeners: RefCell<Listeners>,
     checks: RefCell<Checks>,
+    /// Only in the proxy between services.
+    callers: Option<RefCell<Callers>>,
+    /// The time of the last report.
+    reported: Cell<tokio::time::Instant>,
 }
 
 impl Process {
-    async fn run(self: Rc<Self>, control: std::os::unix::net::UnixListener) -> io::Result<()> {
+    async fn run(
+        self: Rc<Self>,
+        control: std::os::unix::net::UnixListener,
+        keeper: Option<&Keeper>,
+    ) -> io::Result<()> {
+        if let Some(keeper) = keeper {
+            let process = pipe::Receiver::from_owned_fd_unchecked(keeper.process.try_clone()?)?;
+            spawn_local(async move {
+                let _ = process.readable().await;
+                // Callers then connect past the proxy, until the daemon has started another.
+                fatal("the keeper of namespaces has ended")
+            });
+        }
+        let this = self.clone();
+        spawn_local(async move { this.tidy().await });
         let control = UnixListener::from_std(control)?;
         let mut terminated = signal(SignalKind::terminate())?;
         let obey = async {
@@ -164,12 +207,24 @@ impl Process {
             }
         };
         if !is_terminated {
+            let handed_over = async {
+                if let Some(callers) = self.callers.as_ref().filter(|all| !all.borrow().is_empty())
+                {
+                    callers.borrow_mut().close_after(HAND_OVER);
+                    sleep(HAND_OVER + PAUSE).await;
+                }
+                ended().await;
+            };
             tokio::select! {
-                _ = timeout(self.shared.tuning.finish, ended()) => {}
+                _ = timeout(self.shared.tuning.finish, handed_over) => {}
                 _ = terminated.recv() => {}
             }
         }
+        if let Some(callers) = &self.callers {
+            callers.borrow_mut().close_after(Duration::ZERO);
+        }
         let _ = timeout(TERMINATION, ended()).await;
+        self.send_last_report().await;
         if self.snapshot.borrow().routes.has_access_log {
             sleep(2 * access_log::DELAY).await;
         }
@@ -187,14 +242,30 @@ impl Process {
         loop {
             let mut sockets = Vec::new();
             let reply = match protocol::read(&mut stream).await? {
-                Ok(Request::Apply { entries, backends, .. }) => {
-                    let is_empty = entries.is_none() && backends.is_none();
-                    self.apply((!is_empty).then_some(|b: &mut Builder| b.apply(entries, backends)))
-                        .await
+                Ok(Request::Apply { entries, backends, mesh, callers }) => {
+                    if let (Some(all), Some(ids)) = (&self.callers, callers) {
+                        all.borrow_mut().keep(&ids);
+                    }
+                    let is_empty = entries.is_none() && backends.is_none() && mesh.is_none();
+                    let change = |builder: &mut Builder| builder.apply(entries, backends, mesh);
+                    self.apply((!is_empty).then_some(change)).await
                 }
-                Ok(Request::AddCaller(_) | Request::Traffic) => {
-                    return Err(io::ErrorKind::Unsupported.into());
+                Ok(Request::AddCaller(caller)) => {
+                    let listener = protocol::receive_descriptor(&stream).await?;
+                    let netns = protocol::receive_descriptor(&stream).await?;
+                    let callers =
+                        self.callers.as_ref().filter(|_| !self.shared.finishing.is_cancelled());
+                    match callers.map(|all| all.borrow_mut().add(caller, listener, netns)) {
+                        Some(Ok(())) => Reply::Added,
+                        Some(Err(error)) => Reply::Refused(error.to_string()),
+                        None => Reply::Refused("the process takes no callers".to_owned()),
+                    }
                 }
+                Ok(Request::Traffic) => tokio::select! {
+                    traffic = self.next_report() => Reply::Traffic(traffic),
+                    // The daemon has ended, and the next one is to get the report.
+                    _ = stream.read_u8() => return Ok(()),
+                },
                 Ok(Request::Metrics) => Reply::Metrics(self.metrics().await),
                 Ok(Request::Listeners) => {
                     let ports;
@@ -242,6 +313,9 @@ impl Process {
     async fn metrics(&self) -> String {
         let mut all = Counts { refused: self.listeners.borrow().refused(), ..Counts::default() };
         self.ask_workers(Order::Count).await.into_iter().for_each(|counts| all.add(counts));
+        if let Some(callers) = &self.callers {
+            return all.mesh_text(&callers.borrow().counts());
+        }
         let routes = self.snapshot.borrow().routes.clone();
         let open = |port| self.shared.admission.lock().at(port);
         let connections =

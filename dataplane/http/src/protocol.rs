@@ -99,6 +99,11 @@ impl<T: Clone + PartialEq> Change<T> {
         (old.is_none() || !values.is_empty()).then_some(Change { is_whole: old.is_none(), values })
     }
 
+    /// The keys that it changes. `None`: it may change any.
+    pub(crate) fn keys(&self) -> Option<BTreeSet<String>> {
+        (!self.is_whole).then(|| self.values.keys().cloned().collect())
+    }
+
     /// Values that are equal stay the same objects.
     pub(crate) fn apply(self, map: &mut BTreeMap<String, T>) {
         if self.is_whole {

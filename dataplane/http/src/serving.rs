@@ -1,5 +1,6 @@
 //! A client's connection, from its first byte to the protocol that it speaks. Each has one task,
 //! and one more for each stream of HTTP/2.
+mod between;
 mod exchange;
 mod http1;
 mod http2;
@@ -7,7 +8,11 @@ mod progress;
 mod tunnel;
 mod wire;
 
+pub(crate) use between::serve_caller;
+
 use crate::{
+    caller::Caller,
+    mesh::Link,
     meters::Refusal,
     process::{certificates::ACME_PROTOCOL, snapshot::EntryPoint},
     upstream::{Io, Lease},
@@ -38,8 +43,28 @@ pub(crate) struct Client {
     pub(crate) address_text: HeaderValue,
     pub(crate) is_tls: bool,
     port: u16,
+    /// Only if it is a caller's.
+    link: Option<Rc<Link>>,
     /// The task's connection, after a response that switches protocols.
     switched: Cell<Option<Lease>>,
+}
+
+impl Client {
+    fn caller(&self) -> Option<&Arc<Caller>> {
+        self.link.as_ref().map(|link| &link.caller)
+    }
+
+    fn refuse(&self, refusal: Refusal) {
+        match self.caller() {
+            Some(caller) => caller.refused.count(refusal),
+            None => self.worker.refuse(refusal),
+        }
+    }
+
+    /// Whether it is asked to make a new connection for its next request.
+    fn is_to_leave(&self) -> bool {
+        self.worker.is_finishing.get() || self.link.as_ref().is_some_and(|link| link.has_left())
+    }
 }
 
 /// What a connection turns out to be.
@@ -75,7 +100,15 @@ pub(crate) async fn serve(
     let client = |is_tls| {
         let address_text = address.to_string().parse().expect("an address is visible text");
         let switched = Cell::new(None);
-        Rc::new(Client { worker, address, address_text, is_tls, port: seat.1.port, switched })
+        Rc::new(Client {
+            worker,
+            address,
+            address_text,
+            is_tls,
+            port: seat.1.port,
+            link: None,
+            switched,
+        })
     };
     match kind {
         Kind::Http1 { is_tls } => http1::serve(client(is_tls), wire).await,

@@ -228,7 +228,7 @@ pub(crate) async fn run<'a>(
             if !hides_client {
                 headers::add_client(&mut head.headers, &client.address_text);
             }
-            upstream::forward(client.worker, pool, &head, body, &sending).await
+            upstream::forward(client.worker, pool, &mut head, body, &sending).await
         }
     };
     for step in later.into_iter().rev() {
@@ -387,5 +387,5 @@ async fn error_page(
     headers::add_client(&mut headers, &client.address_text);
     head.headers = headers;
     let pool = client.worker.pool_named(pool)?;
-    Some(upstream::forward(client.worker, pool, &head, Body::EMPTY, &Sending::default()).await)
+    Some(upstream::forward(client.worker, pool, &mut head, Body::EMPTY, &Sending::default()).await)
 }

@@ -17,6 +17,8 @@ pub struct Tuning {
     pub address: IpAddr,
     /// Most connections of clients, if the limit of open files allows them.
     pub connections: usize,
+    /// Most connections of one caller. Its other bounds are fixed shares of this.
+    pub connections_of_caller: usize,
     /// For a TLS handshake, and for the head of a request.
     pub head: Duration,
     /// Between two requests of a connection.
@@ -29,6 +31,8 @@ pub struct Tuning {
     pub tunnel_silence: Duration,
     /// For a request to wait until a task accepts it. Many clients give up after 10 s.
     pub hold: Duration,
+    /// The same, if the request makes a task start.
+    pub wake: Duration,
     /// For an idle connection of a replaced process to send its last request.
     pub farewell: Duration,
     /// For all connections of a replaced process to end.
@@ -41,12 +45,14 @@ impl Default for Tuning {
             workers: std::thread::available_parallelism().map_or(1, NonZero::get).min(MAX_WORKERS),
             address: Ipv6Addr::UNSPECIFIED.into(),
             connections: 100_000,
+            connections_of_caller: 16_384,
             head: Duration::from_secs(20),
             keep_alive: Duration::from_secs(180),
             stall: Duration::from_secs(60),
             silence: Duration::from_secs(3600),
             tunnel_silence: Duration::from_secs(24 * 3600),
             hold: Duration::from_secs(8),
+            wake: Duration::from_secs(60),
             farewell: Duration::from_secs(10),
             finish: Duration::from_secs(15 * 60),
         }

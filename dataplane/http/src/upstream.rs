@@ -1,20 +1,27 @@
 //! The way of a request to a task: choice, connection, further attempts.
+mod attempt;
 mod dialer;
 mod http1;
 mod http2;
 mod peer;
+mod pool;
 mod replay;
 mod search;
 
 pub(crate) use dialer::{Dialer, Host, Io, Sender, Target};
 pub(crate) use peer::{Lease, Peer};
-pub(crate) use search::{Pool, Retry, Search};
+pub(crate) use pool::{Peers, Pool, Server};
+pub(crate) use search::{Retry, Search, Source};
 
 use crate::{
     body::{Body, BodyError, plain},
-    cores::{headers, requests::Head, responses::Malformed},
+    cores::{grpc, headers, requests::Head, responses::Malformed, retries::Ending},
+    ledger::Call,
+    mesh::Link,
+    meters::Refusal,
     worker::{Meter, Worker},
 };
+use attempt::Attempt;
 use http::{
     HeaderValue, Response, StatusCode, Version,
     header::{CONNECTION, HOST, SET_COOKIE, UPGRADE},
@@ -22,7 +29,7 @@ use http::{
 };
 use hyper::body::Body as _;
 use replay::Replay;
-use std::{borrow::Cow, io, rc::Rc};
+use std::{borrow::Cow, io, rc::Rc, time::Duration};
 
 /// Why a request that had a connection got no response.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +44,10 @@ pub(crate) enum Failure {
     Request(#[source] BodyError),
     #[error("the request's host and path make no address")]
     Address(#[source] http::Error),
+    #[error("the service's time limit has passed")]
+    Timeout,
+    #[error("the response has a protocol or a transfer coding that was not asked for")]
+    Unasked,
 }
 
 /// How a request is sent.
@@ -47,43 +58,63 @@ pub(crate) struct Sending<'a> {
     pub(crate) retry: Retry,
     /// Counts further attempts.
     pub(crate) meter: Option<&'a Meter>,
+    /// Only if it comes from a caller.
+    pub(crate) link: Option<&'a Link>,
     /// Whether `Host` stays whatever the pool says.
     pub(crate) keeps_host: bool,
+}
+
+/// Begins to count a request to this pool, unless its servers are no tasks.
+pub(crate) fn call(worker: &'static Worker, pool: &Pool) -> Option<Call> {
+    pool.account.clone().map(|account| Call::new(worker, account, worker.now()))
 }
 
 /// Sends a request to one of the pool's servers. Failures become responses.
 pub(crate) async fn forward(
     worker: &'static Worker,
     pool: Rc<Pool>,
-    head: &Parts,
+    head: &mut Parts,
     body: Body,
     sending: &Sending<'_>,
 ) -> Response<Body> {
+    let mut call = call(worker, &pool);
+    if let Some(call) = call.as_mut().filter(|_| worker.shared.wants_spans) {
+        call.trace(head);
+    }
+    let head = &*head;
     let sticky = pool.plan.sticky.as_ref().and_then(|c| headers::cookie(&head.headers, &c.name));
     let body = Replay::new(body);
     let is_repeatable = body.is_empty() && head.method.is_idempotent();
-    let mut search = Search::new(worker, pool, sending.retry, sending.meter);
-    loop {
+    let needs_http1 =
+        sending.upgrade.is_some() || (sending.link.is_some() && head.version < Version::HTTP_2);
+    let source =
+        sending.link.map_or(Source::Outside(sending.meter), |link| Source::Caller(link, head));
+    let mut search = Search::new(worker, pool, call, source, sending.retry);
+    let status = loop {
         let (member, mut lease) = match search.next(sticky).await {
             Ok(found) => found,
-            Err(status) => return plain(status),
+            Err(status) => break status,
         };
-        let needs_http1 = sending.upgrade.is_some();
         let is_reused = !search.has_resent() && lease.reuse(needs_http1, is_repeatable);
         if !is_reused && let Err(error) = Box::pin(lease.connect(worker, needs_http1)).await {
+            if error.kind() == io::ErrorKind::QuotaExceeded {
+                break StatusCode::SERVICE_UNAVAILABLE;
+            }
             search.handle_unreachable(lease, &error);
             continue;
         }
-        if lease.peer.is_retired() {
+        if lease.peer.is_retired() && !search.has_left() {
             continue;
         }
         let plan = &search.pool.plan;
         let new_host =
             (plan.replaces_host && !sending.keeps_host).then_some(plan.own_host.as_ref());
         let Some(host) = host(head, &lease.peer.target, new_host) else {
-            return plain(StatusCode::BAD_REQUEST);
+            break StatusCode::BAD_REQUEST;
         };
-        let reader = body.reader(lease.is_http2());
+        let options = plan.service.as_ref().map(|service| &service.options);
+        let has_retries = options.is_some_and(|options| options.retries > 0);
+        let reader = body.reader(lease.is_http2() || has_retries);
         let request = Head {
             method: &head.method,
             path: head.uri.path_and_query().map_or("/", |path| path.as_str()),
@@ -92,40 +123,105 @@ pub(crate) async fn forward(
             length: reader.size_hint().exact(),
             upgrade: sending.upgrade.as_ref(),
         };
-        let error = match lease.send(&request, reader).await {
-            Ok(response) => {
-                body.forget();
-                lease.handle_answer(worker.now(), response.status().is_server_error());
-                let mut response = passed_on(response, lease, sending.upgrade.as_ref());
-                if let Some(cookie) = search.pool.plan.cookie_for(member, sticky) {
-                    response.headers_mut().append(SET_COOKIE, cookie);
-                }
-                return response;
+        let sent = match options.and_then(|options| options.timeout_ms) {
+            None => lease.send(&request, reader).await,
+            Some(ms) => {
+                let sent = lease.send(&request, reader);
+                Box::pin(within(Duration::from_millis(ms), &body, sent)).await
             }
-            Err(Failure::Address(_) | Failure::Request(BodyError::WrongLength)) => {
-                return plain(StatusCode::BAD_REQUEST);
-            }
-            Err(failure) => failure,
         };
-        if let Some(status) = body.fault() {
-            return plain(status);
+        let checked = sent.and_then(|response| passed_on(response, sending.upgrade.as_ref()));
+        let mut response = match checked {
+            Ok(response) => response,
+            Err(failure) => {
+                match after_failure(&mut search, lease, &failure, head, &body, is_reused) {
+                    Some(status) => break status,
+                    None => continue,
+                }
+            }
+        };
+        let (status, is_grpc) = (response.status(), lease.is_http2() && grpc::is_call(head));
+        let grpc = is_grpc.then(|| grpc::status(response.headers())).flatten();
+        let is_error = status.is_server_error() || grpc.is_some_and(grpc::blames_server);
+        lease.attempt.is_grpc = is_grpc && grpc.is_none() && status == StatusCode::OK;
+        lease.attempt.handle_head(worker.now(), is_error);
+        let ending = Ending::Answer(status, grpc);
+        if has_retries && body.is_whole() && search.handle_ending(&lease, &head.method, ending) {
+            continue;
         }
-        tracing::debug!(server = %lease.peer.target, ?error, "a request has failed");
-        let is_refused = matches!(error, Failure::Refused(_));
-        if is_refused {
-            lease.abandon_connection();
+        body.forget();
+        if let Some(cookie) = search.pool.plan.cookie_for(member, sticky) {
+            response.headers_mut().append(SET_COOKIE, cookie);
         }
-        // A server may close an idle connection just when a request is on its way.
-        let is_unanswered = is_repeatable && matches!(error, Failure::Closed(_));
-        let is_harmless = is_refused || (is_unanswered && is_reused);
-        if !is_harmless {
-            lease.handle_answer(worker.now(), true);
+        lease.attempt.call = search.call.take();
+        if let Some(call) = &mut lease.attempt.call {
+            call.handle_head(status, lease.attempt.time);
         }
-        let may_repeat = is_harmless || (is_unanswered && search.has_attempts());
-        if !(may_repeat && body.is_whole() && search.handle_unprocessed(lease)) {
-            return plain(StatusCode::BAD_GATEWAY);
+        let has_switched = status == StatusCode::SWITCHING_PROTOCOLS;
+        if is_error || has_switched {
+            lease.attempt.handle_outcome(is_error);
         }
+        return response
+            .map(|()| if has_switched { Body::Switched(lease) } else { Body::Task(lease) });
+    };
+    if let Some(call) = &mut search.call {
+        call.handle_head(status, worker.now());
+        call.handle_outcome(status.is_server_error());
     }
+    plain(status)
+}
+
+async fn within(
+    limit: Duration,
+    body: &Replay,
+    sent: impl Future<Output = Result<Response<()>, Failure>>,
+) -> Result<Response<()>, Failure> {
+    tokio::select! {
+        biased;
+        sent = sent => sent,
+        () = body.overdue(limit) => Err(Failure::Timeout),
+    }
+}
+
+/// The status for the client. `None`: the request is sent again.
+fn after_failure(
+    search: &mut Search<'_>,
+    mut lease: Lease,
+    failure: &Failure,
+    head: &Parts,
+    body: &Replay,
+    is_reused: bool,
+) -> Option<StatusCode> {
+    let is_bad = matches!(failure, Failure::Address(_) | Failure::Request(BodyError::WrongLength));
+    if let Some(status) = is_bad.then_some(StatusCode::BAD_REQUEST).or(body.fault()) {
+        lease.attempt.forget();
+        return Some(status);
+    }
+    tracing::debug!(server = %lease.peer.target, ?failure, "a request has failed");
+    let is_refused = matches!(failure, Failure::Refused(_));
+    if is_refused {
+        lease.abandon_connection();
+    }
+    // A server may close an idle connection just when a request is on its way.
+    let is_unanswered =
+        body.is_empty() && head.method.is_idempotent() && matches!(failure, Failure::Closed(_));
+    let is_harmless = is_refused || (is_unanswered && is_reused);
+    if is_harmless {
+        lease.attempt.forget();
+    } else {
+        lease.attempt.handle_head(lease.attempt.worker.now(), true);
+    }
+    let (ending, refusal, status) = match failure {
+        Failure::Timeout => (Ending::Timeout, Refusal::Timeout, StatusCode::GATEWAY_TIMEOUT),
+        _ => (Ending::Reset, Refusal::Response, StatusCode::BAD_GATEWAY),
+    };
+    let is_sent_again = body.is_whole()
+        && if is_harmless || (is_unanswered && search.has_attempts()) {
+            search.handle_unprocessed(&lease)
+        } else {
+            search.handle_ending(&lease, &head.method, ending)
+        };
+    (!is_sent_again).then(|| search.refuse(refusal, status))
 }
 
 /// `new_host`: the client's `Host` is replaced, by this one or else by the server's address.
@@ -140,25 +236,24 @@ fn host<'a>(
     }
 }
 
-/// The response as it goes to the client.
+/// The head of the response as it goes to the client.
 fn passed_on(
     mut response: Response<()>,
-    lease: Lease,
     asked: Option<&HeaderValue>,
-) -> Response<Body> {
+) -> Result<Response<()>, Failure> {
     let has_switched = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     let protocol = has_switched.then(|| response.headers_mut().remove(UPGRADE)).flatten();
     *response.version_mut() = Version::HTTP_11;
     let is_clear = headers::remove_hop_by_hop(response.headers_mut());
     match (asked, protocol) {
-        _ if is_clear && !has_switched => response.map(|()| Body::Task(lease)),
+        _ if is_clear && !has_switched => {}
         (Some(asked), Some(protocol))
             if asked.as_bytes().eq_ignore_ascii_case(protocol.as_ref()) =>
         {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
             response.headers_mut().insert(UPGRADE, protocol);
-            response.map(|()| Body::Switched(lease))
         }
-        _ => plain(StatusCode::BAD_GATEWAY),
+        _ => return Err(Failure::Unasked),
     }
+    Ok(response)
 }

@@ -2,14 +2,24 @@
 //! it takes no lock. It runs until the process ends.
 use crate::{
     Tuning,
-    cores::admission::{Admission, Place},
+    caller::Permit,
+    cores::{
+        admission::{Admission, Place},
+        standing::Standing,
+    },
+    ledger::Ledger,
+    mesh::Visitors,
     meters::{Counts, Refusal, Refused, Requests},
-    process::{access_log::Lines, snapshot::Snapshot},
+    process::{
+        access_log::Lines,
+        snapshot::{Member, PoolPlan, Snapshot},
+    },
     serving,
-    upstream::{Dialer, Peer, Pool, Target},
+    upstream::{Dialer, Peers, Pool, Server, Target},
 };
 use http::HeaderValue;
 use parking_lot::Mutex;
+use shoal_routes::{OUTSIDE_CALLER, Traffic};
 use std::{
     cell::{Cell, OnceCell, RefCell},
     collections::HashMap,
@@ -21,7 +31,7 @@ use std::{
 };
 use tokio::{
     runtime::{Builder, LocalOptions},
-    sync::{Semaphore, mpsc, oneshot},
+    sync::{Notify, Semaphore, mpsc, oneshot},
     task::{spawn_local, yield_now},
 };
 use tokio_util::sync::CancellationToken;
@@ -37,11 +47,14 @@ pub(crate) struct Shared {
     pub(crate) name_server: SocketAddr,
     pub(crate) roots: Arc<rustls::RootCertStore>,
     pub(crate) admission: Mutex<Admission>,
-    pub(crate) access_log: SyncSender<Vec<u8>>,
+    pub(crate) access_log: Option<SyncSender<Vec<u8>>>,
     /// A permit for each password that is being hashed.
     pub(crate) hashing: Semaphore,
     /// Cancelled when the process accepts no more connections.
     pub(crate) finishing: CancellationToken,
+    pub(crate) wants_spans: bool,
+    /// Makes the next report due.
+    pub(crate) report_now: Notify,
 }
 
 /// A connection's place among those that are admitted, until it is dropped.
@@ -56,6 +69,11 @@ impl Drop for Seat {
 /// The queue of these is bounded by the admission of connections.
 pub(crate) enum Order {
     Serve(TcpStream, IpAddr, Seat),
+    /// With the number of its destination.
+    ServeCaller(TcpStream, u32, Permit, Seat),
+    /// Ends all connections of the caller with this serial number.
+    Forget(u32),
+    Report(oneshot::Sender<Traffic>),
     /// Answered when it is in force.
     Use(Arc<Snapshot>, oneshot::Sender<()>),
     Count(oneshot::Sender<Counts>),
@@ -75,9 +93,15 @@ pub(crate) struct Worker {
     pub(crate) streams: Cell<usize>,
     /// For requests without a router.
     pub(crate) no_router: Rc<Meter>,
+    pub(crate) ledger: Ledger,
+    /// Wakes the requests that wait: there is a new view, or a server accepts connections again.
+    pub(crate) changed: Notify,
     view: RefCell<Rc<View>>,
     generation: Cell<u64>,
-    peers: RefCell<HashMap<Arc<Target>, Rc<Peer>>>,
+    servers: RefCell<HashMap<Arc<Target>, Rc<Server>>>,
+    /// Those for routes.
+    peers: Peers,
+    visitors: Visitors,
     meters: RefCell<HashMap<(String, String), Rc<Meter>>>,
     refused: RefCell<Refused>,
 }
@@ -126,7 +150,11 @@ impl Worker {
                 no_router: Rc::default(),
                 view: RefCell::new(View::new(snapshot)),
                 generation: Cell::new(0),
-                peers: RefCell::default(),
+                ledger: Ledger::default(),
+                changed: Notify::new(),
+                servers: RefCell::default(),
+                peers: Peers::default(),
+                visitors: Visitors::default(),
                 meters: RefCell::default(),
                 refused: RefCell::default(),
             }));
@@ -142,13 +170,21 @@ impl Worker {
         spawn_local(async {
             loop {
                 tokio::time::sleep(SWEEP).await;
-                self.peers.borrow().values().for_each(|peer| peer.close_idle(self.now()));
+                self.peers.close_idle(self.now());
+                self.visitors.sweep(self.now());
             }
         });
         while let Some(order) = orders.recv().await {
             match order {
                 Order::Serve(stream, client, seat) => {
                     spawn_local(serving::serve(self, stream, client, seat));
+                }
+                Order::ServeCaller(stream, number, permit, seat) => {
+                    self.visitors.serve(self, stream, number, permit, seat);
+                }
+                Order::Forget(serial) => self.visitors.forget(serial),
+                Order::Report(answer) => {
+                    let _ = answer.send(self.ledger.report(&self.view().snapshot, self.now()));
                 }
                 Order::Use(snapshot, done) => {
                     self.replace(snapshot);
@@ -169,13 +205,15 @@ impl Worker {
         if Arc::ptr_eq(&old.snapshot, &snapshot) {
             return;
         }
-        let mut peers = self.peers.borrow_mut();
-        peers.extract_if(|target, _| !snapshot.targets.contains(target)).for_each(|p| p.1.retire());
+        self.servers.borrow_mut().retain(|target, _| snapshot.targets.contains(target));
+        self.peers.retain(|target| snapshot.targets.contains(target));
         if !Arc::ptr_eq(&old.snapshot.routes, &snapshot.routes) {
             self.meters.borrow_mut().retain(|names, _| snapshot.routes.names.contains(names));
         }
         self.generation.set(self.generation.get() + 1);
-        self.view.replace(View::new(snapshot));
+        self.view.replace(View::new(snapshot.clone()));
+        self.visitors.follow(self, &snapshot);
+        self.changed.notify_waiters();
     }
 
     fn counts(&self) -> Counts {
@@ -185,6 +223,7 @@ impl Worker {
             requests: all.map(|m| (m.names.clone(), m.requests.borrow().clone())).collect(),
             refused: *self.refused.borrow(),
             lost_lines: self.lines.lost(),
+            services: self.ledger.counts(),
         }
     }
 
@@ -201,16 +240,28 @@ impl Worker {
     /// The pool with this index in the present view.
     pub(crate) fn pool(&self, index: usize) -> Rc<Pool> {
         let view = self.view.borrow();
-        let make = || {
-            let (plan, mut peers) = (view.snapshot.pools[index].clone(), self.peers.borrow_mut());
-            let own = plan.members.iter().map(|member| {
-                let new = || Rc::new(Peer::new(member.target.clone()));
-                peers.entry(member.target.clone()).or_insert_with(new).clone()
-            });
-            let own = own.collect();
-            Rc::new(Pool::new(plan, own, self.generation()))
-        };
+        let make = || self.new_pool(view.snapshot.pools[index].clone(), &self.peers);
         view.pools[index].get_or_init(make).clone()
+    }
+
+    pub(crate) fn new_pool(&self, plan: Arc<PoolPlan>, peers: &Peers) -> Rc<Pool> {
+        let (now, caller) = (self.now(), peers.caller.as_deref());
+        let server = |Member { target, service, .. }: &Member| {
+            let new = || {
+                let attempts = service.as_ref().map(|own| self.ledger.attempts(own, target.name()));
+                Rc::new(Server {
+                    standing: Standing::new(now).into(),
+                    attempts,
+                    is_reported: Cell::new(false),
+                })
+            };
+            self.servers.borrow_mut().entry(target.clone()).or_insert_with(new).clone()
+        };
+        let own = plan.members.iter().map(|member| peers.get(&member.target, || server(member)));
+        let own = own.collect();
+        let name = caller.map_or(OUTSIDE_CALLER, |caller| &caller.about.name);
+        let account = plan.service.as_ref().map(|service| self.ledger.account(service, name));
+        Rc::new(Pool::new(plan, own, account, caller, self.generation()))
     }
 
     pub(crate) fn pool_named(&self, name: &str) -> Option<Rc<Pool>> {

@@ -39,10 +39,11 @@ Alerts for Prometheus (`alerts.yml`) and a dashboard for Grafana (`dashboard.jso
 ";
 
 /// Sections by the beginning of the names. The first that fits counts.
-const SECTIONS: [(&str, &str); 6] = [
+const SECTIONS: [(&str, &str); 7] = [
     ("shoal_lb_", "Load balancer"),
     ("shoal_overlay_", "Overlay"),
     ("shoal_http_", "HTTP proxy"),
+    ("shoal_mesh_", "Proxy between services"),
     ("shoal_request", "Requests by caller and service"),
     ("shoal_manager_", "Cluster, on managers"),
     ("", "Node"),
@@ -54,7 +55,7 @@ const COLUMNS: &str = "| metric | type | meaning | what to do |\n|---|---|---|--
 const OLD_NAME: &str = "The same as ";
 
 /// What to do about a metric.
-const ADVICE: [(&str, &str); 22] = [
+const ADVICE: [(&str, &str); 23] = [
     (
         "shoal_http_certificate_end_seconds",
         "Near: `shoal http certificates` says why it is not renewed.",
@@ -63,6 +64,7 @@ const ADVICE: [(&str, &str); 22] = [
         "shoal_http_refused_total",
         "See [the limits](design/proxy.md#bounds). `no_task`: no task of a service answers.",
     ),
+    ("shoal_mesh_refused_total", "See [the reasons](design/requests.md#bounds)."),
     ("shoal_http_retries_total", "Rises outside of updates: a task refuses or closes connections."),
     (
         "shoal_dns_questions_total",
@@ -239,6 +241,11 @@ fn docs_metrics_has_every_metric() {
     rows.extend(
         shoal_http::METRICS.map(|[name, kind, labels, help]| {
             line(&format!("shoal_http_{name}"), kind, labels, help)
+        }),
+    );
+    rows.extend(
+        shoal_http::MESH_METRICS.map(|[name, kind, labels, help]| {
+            line(&format!("shoal_mesh_{name}"), kind, labels, help)
         }),
     );
     for (name, _) in ADVICE {

@@ -157,24 +157,7 @@ pub(crate) fn admit(
     let mut upgrade = None;
     let is_special = |name: &str| is_hop_by_hop(name) || name == "expect" || is_forwarding(name);
     if headers.keys().any(|name| is_special(name.as_str())) {
-        if request.version == Version::HTTP_11 && lists(headers, CONNECTION, "upgrade") {
-            // After a switch to HTTP/2 further requests would reach the task past all routers.
-            let is_http = |name: &str| {
-                let name = name.to_ascii_lowercase();
-                ["h2", "http/", "tls"].iter().any(|start| name.starts_with(start))
-            };
-            upgrade =
-                headers.get(UPGRADE).filter(|_| !list(headers, UPGRADE).any(is_http)).cloned();
-        }
-        let takes_trailers = lists(headers, TE, "trailers");
-        if !remove_hop_by_hop(headers) {
-            return Err(StatusCode::NOT_IMPLEMENTED);
-        }
-        if takes_trailers {
-            headers.insert(TE, HeaderValue::from_static("trailers"));
-        }
-        // hyper answers it when the body is asked for.
-        headers.remove(EXPECT);
+        upgrade = end_hop(headers, request.version)?;
         remove_where(headers, |name| {
             is_forwarding(name) && (!origin.is_trusted || name.contains('_'))
         });
@@ -207,6 +190,46 @@ pub(crate) fn admit(
     }
     headers.insert(NODE, origin.node.clone());
     headers.insert(HOST, host);
+    Ok(upgrade)
+}
+
+/// The same for a request between services, which keeps all that is not of the connection.
+pub(crate) fn admit_from_caller(request: &mut Parts) -> Result<Option<HeaderValue>, StatusCode> {
+    let (headers, bad) = (&mut request.headers, StatusCode::BAD_REQUEST);
+    let (mut hosts, mut has_special) = (0, false);
+    for (name, _) in headers.iter() {
+        hosts += usize::from(name == HOST);
+        has_special |= is_hop_by_hop(name.as_str()) || name == EXPECT;
+    }
+    if hosts > 1 {
+        return Err(bad);
+    }
+    if let Some(authority) = request.uri.authority() {
+        headers.insert(HOST, authority.as_str().try_into().map_err(|_| bad)?);
+    }
+    if has_special { end_hop(headers, request.version) } else { Ok(None) }
+}
+
+/// Removes a request's headers of the connection. Returns the protocol to which it asks to switch.
+fn end_hop(headers: &mut HeaderMap, version: Version) -> Result<Option<HeaderValue>, StatusCode> {
+    let mut upgrade = None;
+    if version == Version::HTTP_11 && lists(headers, CONNECTION, "upgrade") {
+        // After a switch to HTTP/2 further requests would reach the task past all routers.
+        let is_http = |name: &str| {
+            let name = name.to_ascii_lowercase();
+            ["h2", "http/", "tls"].iter().any(|start| name.starts_with(start))
+        };
+        upgrade = headers.get(UPGRADE).filter(|_| !list(headers, UPGRADE).any(is_http)).cloned();
+    }
+    let takes_trailers = lists(headers, TE, "trailers");
+    if !remove_hop_by_hop(headers) {
+        return Err(StatusCode::NOT_IMPLEMENTED);
+    }
+    if takes_trailers {
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+    }
+    // hyper answers it when the body is asked for.
+    headers.remove(EXPECT);
     Ok(upgrade)
 }
 

@@ -112,12 +112,12 @@ struct WholeLine<'a> {
 /// The lines of one worker.
 pub(crate) struct Lines {
     batch: RefCell<Vec<u8>>,
-    writer: SyncSender<Vec<u8>>,
+    writer: Option<SyncSender<Vec<u8>>>,
     lost: Cell<u64>,
 }
 
 impl Lines {
-    pub(crate) fn new(writer: SyncSender<Vec<u8>>) -> Lines {
+    pub(crate) fn new(writer: Option<SyncSender<Vec<u8>>>) -> Lines {
         Lines { batch: RefCell::default(), writer, lost: Cell::new(0) }
     }
 
@@ -147,7 +147,7 @@ impl Lines {
 
     fn pass_on(&self, batch: Vec<u8>) {
         let lines = batch.iter().filter(|byte| **byte == b'\n').count() as u64;
-        if lines > 0 && self.writer.try_send(batch).is_err() {
+        if lines > 0 && self.writer.as_ref().is_none_or(|writer| writer.try_send(batch).is_err()) {
             self.lost.set(self.lost.get() + lines);
         }
     }

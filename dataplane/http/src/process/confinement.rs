@@ -57,7 +57,8 @@ pub(super) fn listen_for_root(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-pub(super) fn drop_privileges() -> io::Result<()> {
+/// Keeps only these capabilities.
+pub(super) fn drop_privileges(kept: CapabilitySet) -> io::Result<()> {
     thread::set_no_new_privs(true)?;
     process::chdir("/")?;
     if !process::geteuid().is_root() {
@@ -72,13 +73,13 @@ pub(super) fn drop_privileges() -> io::Result<()> {
         }
     }
     let (user, group) = (Uid::from_raw(NOBODY), Gid::from_raw(NOBODY));
+    thread::set_keep_capabilities(!kept.is_empty())?;
     thread::set_thread_groups(&[])?;
     thread::set_thread_res_gid(group, group, group)?;
     thread::set_thread_res_uid(user, user, user)?;
-    let none = CapabilitySet::empty();
     thread::set_capabilities(
         None,
-        CapabilitySets { effective: none, permitted: none, inheritable: none },
+        CapabilitySets { effective: kept, permitted: kept, inheritable: CapabilitySet::empty() },
     )?;
     // Otherwise other processes of `nobody` could read the keys.
     Ok(process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?)

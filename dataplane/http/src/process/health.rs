@@ -93,7 +93,7 @@ impl Check {
         }
         // Traefik too takes it only from `hostname`.
         headers.remove(header::HOST);
-        let status = match dialer.http(&self.target, false).await.ok()? {
+        let status = match dialer.http(&self.target, false, None).await.ok()? {
             Sender::Http1(mut connection) => {
                 let request = request.uri(path).body(()).ok()?;
                 let head = Head {

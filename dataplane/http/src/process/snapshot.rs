@@ -2,6 +2,7 @@
 //! changes, and shares with the one before it all that has state and is the same.
 use super::{
     certificates::{Certificates, Keyring, Unusable},
+    destinations::{self, Destinations},
     health::{Check, Health},
 };
 use crate::{
@@ -13,8 +14,8 @@ use http::HeaderValue;
 use ipnetwork::IpNetwork;
 use ring::digest::{SHA256, digest};
 use shoal_routes::{
-    Backends, Cookie, Entries, Entry, Matcher, Middleware, Pool, RouteTable, Router, Scheme,
-    Server, ServiceTasks, Settings, TcpRouter, TcpTls,
+    Backends, Cookie, Entries, Entry, Matcher, Mesh, MeshService, Middleware, Pool, RequestOptions,
+    RouteTable, Router, Scheme, Server, ServiceTasks, Settings, TcpRouter, TcpTls,
 };
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -25,8 +26,27 @@ pub(crate) struct Snapshot {
     pub(crate) routes: Arc<Routes>,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) pools: Vec<Arc<PoolPlan>>,
-    /// Those of all pools.
+    pub(crate) destinations: Destinations,
+    /// Those of all pools, and of the destinations that have not left.
     pub(crate) targets: HashSet<Arc<Target>>,
+    /// The ids of their services.
+    pub(crate) services: HashSet<String>,
+}
+
+impl Snapshot {
+    /// The same object as its own, if it has this target.
+    pub(super) fn target(&self, target: Target) -> Arc<Target> {
+        self.targets.get(&target).cloned().unwrap_or_else(|| Arc::new(target))
+    }
+}
+
+/// A service whose tasks get requests.
+pub(crate) struct Service {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    /// Whether a request makes a task start if there is none.
+    pub(crate) wakes: bool,
+    pub(crate) options: RequestOptions,
 }
 
 pub(crate) struct Routes {
@@ -67,8 +87,13 @@ pub(crate) struct Route {
     pub(crate) is_closed: bool,
 }
 
+#[derive(Default)]
 pub(crate) struct PoolPlan {
     pub(crate) name: String,
+    /// The first of those whose tasks it has. Its requests count for that one.
+    pub(crate) service: Option<Arc<Service>>,
+    /// Whether all requests of a caller go to one member.
+    pub(crate) has_affinity: bool,
     pub(crate) members: Vec<Member>,
     pub(crate) is_changing: bool,
     pub(crate) scheme: Scheme,
@@ -77,8 +102,12 @@ pub(crate) struct PoolPlan {
     pub(crate) sticky: Option<Cookie>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Member {
     pub(crate) target: Arc<Target>,
+    /// `None` if it is no task.
+    pub(crate) service: Option<Arc<Service>>,
+    pub(crate) is_preferred: bool,
     /// The value of the cookie that names it, which is the same on all nodes and tells no address.
     pub(crate) cookie: String,
     pub(crate) check: Option<Arc<Check>>,
@@ -107,6 +136,7 @@ pub(super) struct Builder {
     entries: Entries,
     /// Until they are known, requests wait.
     backends: Option<Backends>,
+    mesh: Mesh,
     keyring: Keyring,
     steps: Steps,
     snapshot: Arc<Snapshot>,
@@ -119,9 +149,11 @@ impl Builder {
             routes: Arc::new(routes(&Settings::default(), &RouteTable::default(), &mut steps)),
             certificates: Arc::new(keyring.certificates(&entries)),
             pools: Vec::new(),
+            destinations: Destinations::new(),
             targets: HashSet::new(),
+            services: HashSet::new(),
         });
-        Ok(Builder { entries, backends: None, keyring, steps, snapshot })
+        Ok(Builder { entries, backends: None, mesh: Mesh::new(), keyring, steps, snapshot })
     }
 
     pub(super) fn snapshot(&self) -> Arc<Snapshot> {
@@ -136,6 +168,7 @@ impl Builder {
         &mut self,
         entries: Option<Change<Arc<Entry>>>,
         backends: Option<Change<ServiceTasks>>,
+        mesh: Option<Change<MeshService>>,
     ) {
         let (old, before) = (self.snapshot(), self.entries.clone());
         if let Some(change) = entries {
@@ -160,23 +193,41 @@ impl Builder {
                 Arc::new(routes(settings, table, &mut self.steps))
             };
         let pools =
-            table.pools.iter().map(|(name, pool)| Arc::new(self.plan(name, pool, settings)));
+            table.pools.iter().map(|(name, pool)| Arc::new(self.plan(name, pool, settings, table)));
         let pools: Vec<_> = pools.collect();
+        let destinations = match mesh {
+            Some(change) => destinations::apply(&mut self.mesh, change, &old),
+            None => old.destinations.clone(),
+        };
+        let present = destinations.values().filter(|plan| plan.left.is_none());
+        let all = present.flat_map(|plan| &plan.branches).map(|branch| &branch.pool).chain(&pools);
         let targets =
-            pools.iter().flat_map(|pool| &pool.members).map(|m| m.target.clone()).collect();
-        self.snapshot = Arc::new(Snapshot { routes, certificates, pools, targets });
+            all.clone().flat_map(|pool| &pool.members).map(|m| m.target.clone()).collect();
+        let services = all.flat_map(|pool| &pool.service).map(|own| own.id.clone()).collect();
+        self.snapshot =
+            Arc::new(Snapshot { routes, certificates, pools, destinations, targets, services });
     }
 
-    fn plan(&self, name: &str, pool: &Pool, settings: &Settings) -> PoolPlan {
-        let (mut hosts, mut is_changing) = (Vec::new(), false);
+    fn plan(&self, name: &str, pool: &Pool, settings: &Settings, table: &RouteTable) -> PoolPlan {
+        let (mut hosts, mut is_changing, mut first) = (Vec::new(), false, None);
         for server in &pool.servers {
             match server {
-                Server::Outside { host, port } => hosts.push((Host::Outside(host.clone()), *port)),
+                Server::Outside { host, port } => {
+                    hosts.push((Host::Outside(host.clone()), *port, None))
+                }
                 Server::Tasks { service, port } => {
                     let tasks = self.backends.as_ref().map(|backends| backends.get(service));
                     is_changing |= tasks.is_none_or(|t| t.is_some_and(|tasks| tasks.is_changing));
-                    let serving = tasks.flatten().into_iter().flat_map(|tasks| &tasks.serving);
-                    hosts.extend(serving.map(|(id, at)| (Host::Task(id.clone(), *at), *port)));
+                    let Some(tasks) = tasks.flatten() else { continue };
+                    let service = Arc::new(Service {
+                        id: service.clone(),
+                        name: tasks.name.clone(),
+                        wakes: tasks.wakes,
+                        options: table.options.get(service).cloned().unwrap_or_default(),
+                    });
+                    let serving = tasks.serving.iter().map(|(id, at)| Host::Task(id.clone(), *at));
+                    hosts.extend(serving.map(|host| (host, *port, Some(service.clone()))));
+                    first.get_or_insert(service);
                 }
             }
         }
@@ -184,20 +235,21 @@ impl Builder {
         let earlier = old.routes.pools.get(name).into_iter().flat_map(|at| &old.pools[*at].members);
         let checks: HashMap<_, _> =
             earlier.filter_map(|m| Some((&m.target, m.check.as_ref()?))).collect();
-        let members = hosts.into_iter().map(|(host, port)| {
+        let members = hosts.into_iter().map(|(host, port, service)| {
             let cookie = pool.sticky.as_ref().map(|_| cookie(&host, port)).unwrap_or_default();
             let skips_verification = pool.skips_verify.unwrap_or(settings.insecure_skip_verify)
                 && pool.scheme == Scheme::Https;
-            let target = Target { host, port, scheme: pool.scheme, skips_verification };
-            let target = old.targets.get(&target).cloned().unwrap_or_else(|| Arc::new(target));
+            let target = old.target(Target { host, port, scheme: pool.scheme, skips_verification });
             let check = pool.health_check.as_ref().map(|wanted| match checks.get(&target) {
                 Some(check) if check.wanted == *wanted => Arc::clone(check),
                 _ => Arc::new(Check::new(wanted.clone(), &target)),
             });
-            Member { target, cookie, check }
+            Member { target, service, is_preferred: false, cookie, check }
         });
         PoolPlan {
             name: name.to_owned(),
+            service: first,
+            has_affinity: false,
             members: members.collect(),
             is_changing,
             scheme: pool.scheme,

@@ -1,8 +1,9 @@
 //! One request and its response: checks, the router, and what is counted and logged at the end.
-use super::{Client, progress::Progress};
+use super::{Client, between, progress::Progress};
 use crate::{
     body::{Body, BodyError, Polled, empty, plain},
     cores::headers::{self, Origin},
+    ledger::CLIENT_LEFT,
     meters::Refusal,
     process::access_log::Line,
     steps::{self, Step},
@@ -23,8 +24,6 @@ use std::{
 
 /// RFC 8555, 8.3.
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
-/// The status of a request whose client has left before the response, as in nginx and Traefik.
-const CLIENT_LEFT: u16 = 499;
 
 type Responding = Pin<Box<dyn Future<Output = Result<Response<Outgoing>, Infallible>>>>;
 
@@ -50,8 +49,7 @@ pub(super) fn begin(
     let mut record = Record {
         worker,
         progress: progress.clone(),
-        meter: worker.no_router.clone(),
-        started: worker.now(),
+        meter: client.link.is_none().then(|| (worker.no_router.clone(), worker.now())),
         status: CLIENT_LEFT,
         bytes: 0,
         line: None,
@@ -66,9 +64,16 @@ pub(super) fn begin(
             body,
             progress: progress.clone(),
             may_pause,
+            is_trusted: client.link.is_some(),
             has_ended: false,
         }))
     };
+    if let Some(link) = client.link.clone() {
+        return Box::pin(async move {
+            let response = between::respond(worker, &link, &mut head, body, has_room).await;
+            Ok(outgoing(&client, response, record, is_http1))
+        });
+    }
     let way = route(&client, &mut head, &mut record).and_then(|way| {
         has_room.then_some(way).ok_or_else(|| {
             worker.refuse(Refusal::Busy);
@@ -76,39 +81,47 @@ pub(super) fn begin(
         })
     });
     Box::pin(async move {
-        let mut response = match way {
+        let response = match way {
             Err(response) => *response,
             Ok(Way { steps, pool, upgrade }) => {
                 let upgrade = upgrade.filter(|_| body.is_end_stream());
-                let sending = Sending { upgrade, meter: Some(&record.meter), ..Sending::default() };
+                let meter = record.meter.as_ref().map(|(meter, _)| &**meter);
+                let sending = Sending { upgrade, meter, ..Sending::default() };
                 match (steps, pool) {
                     (Some(steps), pool) => {
                         Box::pin(steps::run(&client, &steps, pool, head, body, sending)).await
                     }
                     (None, Some(pool)) => {
                         headers::add_client(&mut head.headers, &client.address_text);
-                        upstream::forward(worker, pool, &head, body, &sending).await
+                        upstream::forward(worker, pool, &mut head, body, &sending).await
                     }
                     (None, None) => empty(StatusCode::IM_A_TEAPOT),
                 }
             }
         };
-        record.status = response.status().as_u16();
-        record.progress.has_response.set(true);
-        record.progress.awaits_reading.set(true);
-        if is_http1 && worker.is_finishing.get() && !matches!(response.body(), Body::Switched(..)) {
-            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        Ok(outgoing(&client, response, record, is_http1))
+    })
+}
+
+fn outgoing(
+    client: &Client,
+    mut response: Response<Body>,
+    mut record: Record,
+    is_http1: bool,
+) -> Response<Outgoing> {
+    record.status = response.status().as_u16();
+    record.progress.has_response.set(true);
+    record.progress.awaits_reading.set(true);
+    if is_http1 && client.is_to_leave() && !matches!(response.body(), Body::Switched(..)) {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response.map(|body| {
+        if let (Some(line), Body::Task(lease) | Body::Switched(lease)) = (&mut record.line, &body) {
+            line.server = Some(lease.peer.target.to_string());
         }
-        Ok(response.map(|body| {
-            if let (Some(line), Body::Task(lease) | Body::Switched(lease)) =
-                (&mut record.line, &body)
-            {
-                line.server = Some(lease.peer.target.to_string());
-            }
-            let Body::Switched(lease) = body else { return Outgoing { body, record } };
-            client.switched.set(Some(lease));
-            Outgoing { body: Body::EMPTY, record }
-        }))
+        let Body::Switched(lease) = body else { return Outgoing { body, record } };
+        client.switched.set(Some(lease));
+        Outgoing { body: Body::EMPTY, record }
     })
 }
 
@@ -165,7 +178,9 @@ fn route(
     let index =
         routes.matcher.http(&entry_point.name, client.is_tls, &request).ok_or_else(not_found)?;
     let router = &routes.routers[index];
-    record.meter = worker.meter(index);
+    if let Some((meter, _)) = &mut record.meter {
+        *meter = worker.meter(index);
+    }
     if router.is_closed {
         return Err(not_found());
     }
@@ -180,8 +195,8 @@ fn route(
 struct Record {
     worker: &'static Worker,
     progress: Rc<Progress>,
-    meter: Rc<Meter>,
-    started: Duration,
+    /// With the time of its start. `None` for a caller's.
+    meter: Option<(Rc<Meter>, Duration)>,
     status: u16,
     bytes: u64,
     line: Option<Box<Line>>,
@@ -189,12 +204,13 @@ struct Record {
 
 impl Drop for Record {
     fn drop(&mut self) {
-        let took = self.worker.now().saturating_sub(self.started);
         self.progress.awaits_reading.set(false);
         self.progress.end();
-        self.meter.requests.borrow_mut().count(self.status, took);
+        let Some((meter, started)) = &self.meter else { return };
+        let took = self.worker.now().saturating_sub(*started);
+        meter.requests.borrow_mut().count(self.status, took);
         if let Some(line) = &self.line {
-            self.worker.lines.add(line, &self.meter.names, self.status, self.bytes, took);
+            self.worker.lines.add(line, &meter.names, self.status, self.bytes, took);
         }
     }
 }
@@ -233,6 +249,8 @@ struct FromClient {
     body: Incoming,
     progress: Rc<Progress>,
     may_pause: bool,
+    /// Whether its trailers stay as they are.
+    is_trusted: bool,
     has_ended: bool,
 }
 
@@ -247,7 +265,9 @@ impl HttpBody for FromClient {
             Poll::Ready(Some(Ok(frame))) => {
                 self.progress.has_moved.set(true);
                 if let Some(trailers) = frame.trailers_mut() {
-                    headers::remove_where(trailers, headers::is_forwarding);
+                    headers::remove_where(trailers, |name| {
+                        !self.is_trusted && headers::is_forwarding(name)
+                    });
                     self.has_ended = true;
                 }
             }

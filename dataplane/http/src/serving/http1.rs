@@ -20,7 +20,7 @@ pub(super) const MAX_HEAD: usize = 64 << 10;
 const LINGER: Duration = Duration::from_secs(2);
 
 pub(super) async fn serve(client: Rc<Client>, mut wire: Wire) {
-    let (worker, shared) = (client.worker, client.worker.shared);
+    let shared = client.worker.shared;
     // When the request that has begun must have its head.
     let mut deadline = Some(Instant::now() + shared.tuning.head);
     loop {
@@ -46,7 +46,7 @@ pub(super) async fn serve(client: Rc<Client>, mut wire: Wire) {
             }
         }
         if Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + shared.tuning.head) {
-            return worker.refuse(Refusal::Slow);
+            return client.refuse(Refusal::Slow);
         }
     }
     let _ = timeout(LINGER, wire.shutdown()).await;
@@ -58,6 +58,7 @@ async fn converse(client: &Rc<Client>, wire: Wire) -> Option<Wire> {
     let service = service_fn(|request| exchange::begin(client, &progress, request, true));
     let mut builder = Builder::new();
     builder.title_case_headers(true).max_buf_size(MAX_HEAD).header_read_timeout(None);
+    builder.auto_date_header(client.link.is_none());
     let mut connection = builder.serve_connection(TokioIo::new(wire), service);
     progress.has_moved.set(true);
     progress.look(Duration::ZERO);
@@ -79,8 +80,7 @@ async fn converse(client: &Rc<Client>, wire: Wire) -> Option<Wire> {
             // Only hyper knows whether the last body has ended.
             return None;
         }
-        if progress.is_stuck(tuning) {
-            worker.refuse(Refusal::Slow);
+        if progress.is_stuck(client) {
             return None;
         }
         pause = progress.pause();
@@ -97,7 +97,7 @@ async fn converse(client: &Rc<Client>, wire: Wire) -> Option<Wire> {
         Box::pin(tunnel::join(worker, wire, Wire::new(server, early))).await;
     } else if is_malformed || progress.has_unread.get() {
         if is_malformed {
-            worker.refuse(Refusal::Malformed);
+            client.refuse(Refusal::Malformed);
         }
         let discard = async {
             let _ = wire.shutdown().await;

@@ -2,10 +2,13 @@
 use super::{
     Client, exchange,
     http1::MAX_HEAD,
-    progress::{LOOK, Progress},
+    progress::{LOOK, Progress, UNREAD},
     wire::Wire,
 };
-use crate::meters::Refusal;
+use crate::{
+    caller::{Bound, Permit},
+    meters::Refusal,
+};
 use hyper::{server::conn::http2::Builder, service::service_fn};
 use hyper_util::rt::TokioIo;
 use std::{
@@ -29,16 +32,25 @@ const MAX_STREAMS: u32 = 128;
 const CROWDED: (usize, u32) = (8192, 8);
 /// Bytes that a client may send ahead, in one stream and in all.
 const WINDOWS: (u32, u32) = (512 << 10, 1 << 20);
+/// A caller's channel may have many long streams. The caller's own bound holds for all its connections.
+const CALLERS_STREAMS: u32 = 1024;
+/// Its round trip is short. A stream whose task does not read must delay no other one.
+const CALLERS_WINDOWS: (u32, u32) = (64 << 10, CALLERS_STREAMS * (64 << 10));
 /// Bytes of one response that wait for the client, besides the frame that was fetched last.
 const SEND_BUFFER: usize = 32 << 10;
-/// Streams that a client may reset before their responses. It regains them in [`RESETS_REGAINED`].
-const MAX_RESETS: u32 = 4 * MAX_STREAMS;
+/// A client may reset so many times its streams before their responses. It regains them in
+/// [`RESETS_REGAINED`].
+const RESETS: u32 = 4;
 const RESETS_REGAINED: Duration = Duration::from_secs(10);
 /// Bytes that are gathered for one write.
 const BATCH: usize = 32 << 10;
 
 pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
     let (worker, tuning) = (client.worker, &client.worker.shared.tuning);
+    let is_caller = client.link.is_some();
+    let (max_streams, windows) =
+        if is_caller { (CALLERS_STREAMS, CALLERS_WINDOWS) } else { (MAX_STREAMS, WINDOWS) };
+    let max_resets = RESETS * max_streams;
     let writes = wire.progress.clone();
     let batch = Batched(Rc::new(RefCell::new(Batch { wire, bytes: Vec::new(), sent: 0 })));
     let streams = Streams(Rc::new(StreamsState {
@@ -50,15 +62,20 @@ pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
     let state = &streams.0;
     let service = service_fn(|request| {
         let progress = Rc::default();
-        let has_room = worker.streams.get() < CROWDED.0 || state.all.open.get() < CROWDED.1;
+        let permit = state.client.caller().map(|caller| caller.permit(Bound::Streams));
+        let has_room = match &permit {
+            Some(permit) => permit.is_some(),
+            None => worker.streams.get() < CROWDED.0 || state.all.open.get() < CROWDED.1,
+        };
         let response = exchange::begin(&state.client, &progress, request, has_room);
-        state.latest.set(Some(progress));
+        state.latest.set(Some((progress, permit.flatten())));
         response
     });
     let mut builder = Builder::new(streams.clone());
-    builder.max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD as u32);
-    builder.initial_stream_window_size(WINDOWS.0).initial_connection_window_size(WINDOWS.1);
-    builder.max_send_buf_size(SEND_BUFFER).max_pending_accept_reset_streams(MAX_STREAMS as usize);
+    builder.max_concurrent_streams(max_streams).max_header_list_size(MAX_HEAD as u32);
+    builder.initial_stream_window_size(windows.0).initial_connection_window_size(windows.1);
+    builder.auto_date_header(!is_caller);
+    builder.max_send_buf_size(SEND_BUFFER).max_pending_accept_reset_streams(max_streams as usize);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(batch.clone()), service));
     let mut pause = LOOK.0;
     let mut timer = pin!(sleep(pause));
@@ -67,8 +84,8 @@ pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
         let has_ended = poll_fn(|context| {
             let has_ended = connection.as_mut().poll(context).is_ready();
             let has_failed = matches!(batch.0.borrow_mut().poll_send(context), Poll::Ready(Err(_)));
-            if state.resets.get() > MAX_RESETS {
-                worker.refuse(Refusal::Resets);
+            if state.resets.get() > max_resets {
+                state.client.refuse(Refusal::Resets);
             } else if !has_ended && !has_failed {
                 return timer.as_mut().poll(context).map(|()| false);
             }
@@ -77,7 +94,7 @@ pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
         if has_ended.await {
             return;
         }
-        let regained = f64::from(MAX_RESETS) * pause.div_duration_f64(RESETS_REGAINED);
+        let regained = f64::from(max_resets) * pause.div_duration_f64(RESETS_REGAINED);
         state.resets.set(state.resets.get().saturating_sub(regained as u32));
         // Pings move bytes, but do not keep a connection without requests.
         let quiet = state.all.look(pause);
@@ -85,12 +102,12 @@ pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
         let allowed = if state.all.has_request.get() { tuning.keep_alive } else { tuning.head };
         let silent = writes.look(pause);
         if (writes.has_unsent.get() && silent >= tuning.stall) || idle >= allowed + tuning.stall {
-            return worker.refuse(Refusal::Slow);
+            return state.client.refuse(Refusal::Slow);
         }
         if !silent.is_zero() {
             batch.0.borrow_mut().bytes.shrink_to_fit();
         }
-        if !is_closing && (idle >= allowed || worker.is_finishing.get()) {
+        if !is_closing && (idle >= allowed || state.client.is_to_leave()) {
             is_closing = true;
             connection.as_mut().graceful_shutdown();
         }
@@ -107,13 +124,14 @@ struct StreamsState {
     client: Rc<Client>,
     all: Progress,
     /// That of the request that hyper has just passed to the service, and is about to run.
-    latest: Cell<Option<Rc<Progress>>>,
+    latest: Cell<Option<(Rc<Progress>, Option<Permit>)>>,
     resets: Cell<u32>,
 }
 
 impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Streams {
     fn execute(&self, stream: F) {
-        let (state, progress) = (self.0.clone(), self.0.latest.take().unwrap_or_default());
+        let (state, (progress, permit)) =
+            (self.0.clone(), self.0.latest.take().unwrap_or_default());
         let worker = state.client.worker;
         worker.streams.update(|count| count + 1);
         state.all.begin();
@@ -121,8 +139,9 @@ impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Streams {
         let stream = Box::pin(stream);
         spawn_local(async move {
             let stuck = async {
-                let pause = LOOK.1.min(worker.shared.tuning.stall / 2);
-                while !progress.is_stuck(&worker.shared.tuning) {
+                let pause = if permit.is_some() { UNREAD } else { LOOK.1 };
+                let pause = pause.min(worker.shared.tuning.stall / 2);
+                while !progress.is_stuck(&state.client) {
                     sleep(pause).await;
                     progress.look(pause);
                 }
@@ -132,7 +151,7 @@ impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Streams {
                 () = stream => if !progress.has_response.get() {
                     state.resets.set(state.resets.get() + 1);
                 },
-                () = stuck => worker.refuse(Refusal::Slow),
+                () = stuck => {}
             }
             state.all.end();
             worker.streams.update(|count| count - 1);

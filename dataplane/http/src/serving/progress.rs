@@ -1,9 +1,16 @@
 //! Whether a connection or a stream moves. Requests only set flags, which a slow timer looks at.
-use crate::Tuning;
+use super::Client;
+use crate::{
+    caller::{Bound, Permit},
+    meters::Refusal,
+};
 use std::{cell::Cell, time::Duration};
 
 /// Shortest and longest time between two looks.
 pub(super) const LOOK: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+
+/// A caller's response counts as unread after this time.
+pub(super) const UNREAD: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Progress {
@@ -23,6 +30,7 @@ pub(super) struct Progress {
     /// A request's body was dropped before its end, so the client may still be sending it.
     pub(super) has_unread: Cell<bool>,
     quiet: Cell<Duration>,
+    unread: Cell<Option<Permit>>,
 }
 
 impl Progress {
@@ -36,9 +44,23 @@ impl Progress {
         self.quiet.get()
     }
 
-    pub(super) fn is_stuck(&self, tuning: &Tuning) -> bool {
-        let is_owed = self.awaits_body.get() || self.awaits_reading.get() || self.has_unsent.get();
-        self.quiet.get() >= if is_owed { tuning.stall } else { tuning.silence }
+    /// Whether it has to end, which is counted.
+    pub(super) fn is_stuck(&self, client: &Client) -> bool {
+        let (quiet, tuning) = (self.quiet.get(), &client.worker.shared.tuning);
+        let is_unread = self.awaits_reading.get() || self.has_unsent.get();
+        let permit = self.unread.take();
+        if quiet >= if is_unread || self.awaits_body.get() { tuning.stall } else { tuning.silence }
+        {
+            client.refuse(Refusal::Slow);
+            return true;
+        }
+        let Some(caller) = client.caller().filter(|_| is_unread && quiet >= UNREAD) else {
+            return false;
+        };
+        let permit = permit.or_else(|| caller.permit(Bound::Unread));
+        let is_too_many = permit.is_none();
+        self.unread.set(permit);
+        is_too_many
     }
 
     /// The time to the next look.
@@ -53,6 +75,7 @@ impl Progress {
 
     pub(super) fn end(&self) {
         self.open.set(self.open.get() - 1);
+        self.unread.take();
         self.has_moved.set(true);
     }
 }

@@ -1,7 +1,8 @@
 //! Connections whose bytes are only copied: those of routers for TCP, and WebSockets.
 use super::{POSTGRES_TLS, wire::Wire};
 use crate::{
-    upstream::{Retry, Search},
+    ledger::Call,
+    upstream::{self, Retry, Search, Source},
     worker::Worker,
 };
 use bytes::Bytes;
@@ -18,15 +19,18 @@ const LOOKS: u32 = 8;
 /// `asks_for_tls`: the client has asked the proxy, as PostgreSQL's do, and the server is to agree.
 pub(super) async fn serve(worker: &'static Worker, client: Wire, pool: &str, asks_for_tls: bool) {
     let Some(pool) = worker.pool_named(pool) else { return };
-    let mut search = Search::new(worker, pool, Retry::default(), None);
-    let (mut server, _lease) = loop {
+    let call = upstream::call(worker, &pool).map(Call::uncounted);
+    let mut search = Search::new(worker, pool, call, Source::Outside(None), Retry::default());
+    let (mut server, mut lease) = loop {
         let Ok((_, lease)) = search.next(None).await else { return };
-        match worker.dialer.tcp(&lease.peer.target).await {
+        match worker.dialer.tcp(&lease.peer.target, None).await {
             Ok(_) if lease.peer.is_retired() => {}
             Ok(server) => break (server, lease),
             Err(error) => search.handle_unreachable(lease, &error),
         }
     };
+    lease.attempt.handle_connected();
+    lease.attempt.call = search.call.take();
     drop(search);
     let head = worker.shared.tuning.head;
     if !asks_for_tls || matches!(timeout(head, ask_for_tls(&mut server)).await, Ok(Ok(b'S'))) {

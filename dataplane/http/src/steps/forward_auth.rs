@@ -76,7 +76,7 @@ impl ForwardAuth {
         }
         let sending = Sending { keeps_host: true, ..Sending::default() };
         let mut answer =
-            upstream::forward(client.worker, pool, &question, Body::EMPTY, &sending).await;
+            upstream::forward(client.worker, pool, &mut question, Body::EMPTY, &sending).await;
         if !matches!(answer.body(), Body::Task(..)) {
             return None;
         }

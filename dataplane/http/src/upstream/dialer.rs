@@ -1,6 +1,10 @@
 //! New connections to servers. One of HTTP/2 has a task, which ends with it.
 use super::http1;
-use crate::{body::Body, worker::Shared};
+use crate::{
+    body::Body,
+    caller::{Bound, Caller},
+    worker::Shared,
+};
 use hickory_resolver::{
     TokioResolver,
     config::{NameServerConfig, ResolveHosts, ResolverConfig},
@@ -76,6 +80,12 @@ impl Target {
         matches!(self.host, Host::Task(..))
     }
 
+    /// The id of its task, or the name of its host.
+    pub(crate) fn name(&self) -> &str {
+        let (Host::Task(name, _) | Host::Outside(name)) = &self.host;
+        name
+    }
+
     /// Its address, or else its name.
     fn address(&self) -> Result<IpAddr, &str> {
         match &self.host {
@@ -123,14 +133,29 @@ impl Dialer {
         Dialer { shared, resolver: OnceCell::new(), tls: Default::default() }
     }
 
-    pub(crate) async fn tcp(&self, target: &Target) -> io::Result<TcpStream> {
+    /// With a caller, the connection comes from its namespace. The error `QuotaExceeded` then means that
+    /// it gets no socket.
+    pub(crate) async fn tcp(
+        &self,
+        target: &Target,
+        caller: Option<&Arc<Caller>>,
+    ) -> io::Result<TcpStream> {
         let addresses = match target.address() {
             Ok(address) => vec![address],
             Err(name) => Box::pin(self.resolve(name)).await?,
         };
         let mut result = Err(io::ErrorKind::NotFound.into());
         for address in addresses {
-            let connected = timeout(CONNECT, TcpStream::connect((address, target.port))).await;
+            let to = SocketAddr::new(address, target.port);
+            let connected = match caller {
+                Some(caller) => {
+                    let socket = caller.socket(to).await;
+                    let socket =
+                        socket.map_err(|error| io::Error::new(io::ErrorKind::QuotaExceeded, error));
+                    timeout(CONNECT, socket?.connect(to)).await
+                }
+                None => timeout(CONNECT, TcpStream::connect(to)).await,
+            };
             result = connected.unwrap_or_else(|late| Err(late.into()));
             if result.is_ok() {
                 break;
@@ -142,9 +167,17 @@ impl Dialer {
         Ok(stream)
     }
 
-    /// The caller bounds the time.
-    pub(crate) async fn http(&self, target: &Target, needs_http1: bool) -> io::Result<Sender> {
-        let stream = self.tcp(target).await?;
+    /// It has no time limit of its own.
+    pub(crate) async fn http(
+        &self,
+        target: &Target,
+        needs_http1: bool,
+        caller: Option<&Arc<Caller>>,
+    ) -> io::Result<Sender> {
+        let permit =
+            caller.map(|own| own.permit(Bound::Sockets).ok_or(io::ErrorKind::QuotaExceeded));
+        let permit = permit.transpose()?;
+        let stream = self.tcp(target, caller).await?;
         let (stream, is_http2): (Box<dyn Io>, _) = if target.is_tls() {
             let name = match target.address() {
                 Ok(address) => address.into(),
@@ -164,10 +197,13 @@ impl Dialer {
             builder.max_header_list_size(BUFFER as u32).max_send_buf_size(BUFFER);
             let both = Box::pin(builder.handshake(TokioIo::new(stream))).await;
             let (sender, connection) = both.map_err(io::Error::other)?;
-            spawn_local(connection);
+            spawn_local(async move {
+                let _ = connection.await;
+                drop(permit);
+            });
             return Ok(Sender::Http2(sender));
         }
-        Ok(Sender::Http1(http1::Connection::new(stream)))
+        Ok(Sender::Http1(http1::Connection::new(stream, permit)))
     }
 
     async fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>> {

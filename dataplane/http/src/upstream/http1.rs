@@ -4,6 +4,7 @@
 use super::{Failure, Io};
 use crate::{
     body::{Body, BodyError, Polled},
+    caller::Permit,
     cores::{
         requests::{Framing, Head},
         responses::Reader,
@@ -53,10 +54,11 @@ pub(crate) struct Connection {
     upload: Option<JoinHandle<Result<bool, BodyError>>>,
     /// It is told at the next poll, so that the client first gets what has come before it.
     error: Option<BodyError>,
+    _permit: Option<Permit>,
 }
 
 impl Connection {
-    pub(super) fn new(stream: Box<dyn Io>) -> Box<Connection> {
+    pub(super) fn new(stream: Box<dyn Io>, permit: Option<Permit>) -> Box<Connection> {
         Box::new(Connection {
             stream: Rc::new(RefCell::new(stream)),
             reader: Reader::default(),
@@ -65,6 +67,7 @@ impl Connection {
             is_clean: true,
             upload: None,
             error: None,
+            _permit: permit,
         })
     }
 

@@ -1,25 +1,28 @@
 //! One worker's connections to one server.
-use super::{Failure, Io, Sender, Target, http1, http2};
+use super::{Attempt, Failure, Io, Sender, Server, Target, http1, http2};
 use crate::{
     body::{Body, BodyError, Polled},
-    cores::{choice::Standing, requests::Head},
+    caller::Caller,
+    cores::{grpc, requests::Head},
+    meters::Refusal,
     worker::Worker,
 };
 use bytes::Bytes;
-use http::Response;
+use http::{Response, StatusCode};
 use hyper::{
-    body::{Body as _, Incoming, SizeHint},
+    body::{Body as _, Frame, Incoming, SizeHint},
     client::conn::http2::SendRequest,
 };
 use shoal_routes::Scheme;
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
+    error::Error,
     io,
     pin::Pin,
     rc::Rc,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 use tokio::{sync::Mutex, time::timeout};
@@ -37,9 +40,9 @@ const OPEN: Duration = Duration::from_secs(10);
 
 pub(crate) struct Peer {
     pub(crate) target: Arc<Target>,
-    pub(super) standing: RefCell<Standing>,
-    /// Whether the log says already that it cannot be reached.
-    pub(super) is_reported: Cell<bool>,
+    pub(super) server: Rc<Server>,
+    /// The one from whose namespace they come.
+    caller: Option<Arc<Caller>>,
     is_retired: Cell<bool>,
     /// With the time of their last use, the oldest first.
     idle: RefCell<VecDeque<(Box<http1::Connection>, Duration)>>,
@@ -55,11 +58,15 @@ struct Multiplexed {
 }
 
 impl Peer {
-    pub(crate) fn new(target: Arc<Target>) -> Peer {
+    pub(super) fn new(
+        target: Arc<Target>,
+        server: Rc<Server>,
+        caller: Option<Arc<Caller>>,
+    ) -> Peer {
         Peer {
             target,
-            standing: RefCell::default(),
-            is_reported: Cell::new(false),
+            server,
+            caller,
             is_retired: Cell::new(false),
             idle: RefCell::default(),
             shared: RefCell::default(),
@@ -107,8 +114,7 @@ impl Peer {
 /// A request's part in a server's load, and its connection.
 pub(crate) struct Lease {
     pub(crate) peer: Rc<Peer>,
-    /// When the server was chosen, and then when it answered.
-    time: Duration,
+    pub(crate) attempt: Attempt,
     connection: Option<Connection>,
 }
 
@@ -119,9 +125,8 @@ enum Connection {
 }
 
 impl Lease {
-    pub(super) fn new(peer: Rc<Peer>, now: Duration) -> Lease {
-        peer.standing.borrow_mut().load += 1;
-        Lease { peer, time: now, connection: None }
+    pub(super) fn new(worker: &'static Worker, peer: Rc<Peer>, now: Duration) -> Lease {
+        Lease { attempt: Attempt::new(worker, peer.server.clone(), now), peer, connection: None }
     }
 
     /// Takes an open connection, if there is one.
@@ -130,7 +135,8 @@ impl Lease {
             self.connection = Some(Connection::Shared(shared, None));
         } else if needs_http1 || self.peer.target.scheme != Scheme::H2c {
             let mut idle = self.peer.idle.borrow_mut();
-            let fits = |(_, used): &mut (_, Duration)| is_repeatable || self.time < *used + FRESH;
+            let fits =
+                |(_, used): &mut (_, Duration)| is_repeatable || self.attempt.time < *used + FRESH;
             let mut fitting = std::iter::from_fn(|| idle.pop_back_if(fits));
             self.connection =
                 fitting.find_map(|(mut own, _)| own.is_quiet().then_some(Connection::Own(own)));
@@ -148,20 +154,24 @@ impl Lease {
                     return Ok(Connection::Shared(shared, None));
                 }
             }
-            io::Result::Ok(match worker.dialer.http(&peer.target, needs_http1).await? {
-                Sender::Http1(own) => Connection::Own(own),
-                Sender::Http2(sender) => {
-                    let shared =
-                        Rc::new(Multiplexed { sender: sender.into(), used: self.time.into() });
-                    if !peer.is_retired() {
-                        peer.shared.borrow_mut().push(shared.clone());
+            io::Result::Ok(
+                match worker.dialer.http(&peer.target, needs_http1, peer.caller.as_ref()).await? {
+                    Sender::Http1(own) => Connection::Own(own),
+                    Sender::Http2(sender) => {
+                        let shared = Rc::new(Multiplexed {
+                            sender: sender.into(),
+                            used: self.attempt.time.into(),
+                        });
+                        if !peer.is_retired() {
+                            peer.shared.borrow_mut().push(shared.clone());
+                        }
+                        Connection::Shared(shared, None)
                     }
-                    Connection::Shared(shared, None)
-                }
-            })
+                },
+            )
         };
         self.connection = Some(timeout(OPEN, open).await??);
-        peer.is_reported.set(false);
+        self.attempt.handle_connected();
         Ok(())
     }
 
@@ -175,10 +185,11 @@ impl Lease {
         head: &Head<'_>,
         body: Body,
     ) -> Result<Response<()>, Failure> {
+        self.attempt.handle_sent();
         match self.connection.as_mut().expect("it is connected first") {
             Connection::Own(own) => own.send(head, body).await,
             Connection::Shared(shared, incoming) => {
-                shared.used.set(self.time);
+                shared.used.set(self.attempt.time);
                 let is_tls = self.peer.target.is_tls();
                 let sent = http2::send(&mut shared.sender.borrow_mut(), is_tls, head, body)?;
                 Ok(sent.await?.map(|body| *incoming = Some(body)))
@@ -186,7 +197,53 @@ impl Lease {
         }
     }
 
+    /// Also learns the outcome of the attempt, if that is in the body.
     pub(crate) fn poll_body(&mut self, context: &mut Context<'_>) -> Polled {
+        let frame = ready!(self.poll_frame(context));
+        let is_grpc = self.attempt.is_grpc;
+        match &frame {
+            Some(Ok(frame)) if !is_grpc || frame.is_data() => {}
+            Some(Ok(trailers)) => {
+                let status = trailers.trailers_ref().and_then(grpc::status);
+                self.attempt.handle_outcome(status.is_none_or(grpc::blames_server));
+            }
+            None => self.attempt.handle_outcome(is_grpc),
+            Some(Err(error)) => {
+                let cause = error.source().and_then(Error::source);
+                let cause = cause.and_then(|cause| cause.downcast_ref::<h2::Error>());
+                // The proxy resets a stream itself when the client's body has failed.
+                let is_cancelled = |cause: &h2::Error| {
+                    cause.is_reset() && !cause.is_remote() && !cause.is_library()
+                };
+                if cause.is_some_and(|cause| !is_cancelled(cause))
+                    || matches!(error, BodyError::Closed(_) | BodyError::Malformed(_))
+                {
+                    return Poll::Ready(
+                        self.handle_break(cause.is_some_and(h2::Error::is_reset)).or(frame),
+                    );
+                }
+            }
+        }
+        Poll::Ready(frame)
+    }
+
+    /// The server has not finished its response. Returns the frame that tells a caller of gRPC.
+    fn handle_break(&mut self, is_reset: bool) -> Option<Result<Frame<Bytes>, BodyError>> {
+        self.attempt.handle_outcome(true);
+        let Some(caller) = &self.peer.caller else {
+            self.attempt.worker.refuse(Refusal::Response);
+            return None;
+        };
+        caller.refused.count(Refusal::Response);
+        // A reset has a reason of its own, which is passed on.
+        (self.attempt.is_grpc && !is_reset).then(|| {
+            self.connection = None;
+            let message = "shoal: the connection to the task has ended";
+            Ok(Frame::trailers(grpc::failure(StatusCode::BAD_GATEWAY, message)))
+        })
+    }
+
+    fn poll_frame(&mut self, context: &mut Context<'_>) -> Polled {
         match &mut self.connection {
             Some(Connection::Own(own)) => own.poll_body(context),
             Some(Connection::Shared(_, Some(body))) => {
@@ -224,25 +281,14 @@ impl Lease {
             self.peer.shared.borrow_mut().retain(|other| !Rc::ptr_eq(other, &ours));
         }
     }
-
-    pub(super) fn handle_answer(&mut self, now: Duration, is_failure: bool) {
-        let (mut standing, took) = (self.peer.standing.borrow_mut(), now.saturating_sub(self.time));
-        if is_failure {
-            standing.handle_failure(took, now);
-        } else {
-            standing.handle_answer(took, now);
-        }
-        self.time = now;
-    }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.peer.standing.borrow_mut().load -= 1;
         if let Some(Connection::Own(mut own)) = self.connection.take()
             && own.finish()
         {
-            self.peer.keep(own, self.time);
+            self.peer.keep(own, self.attempt.time);
         }
     }
 }

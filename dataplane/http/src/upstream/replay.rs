@@ -8,9 +8,12 @@ use std::{
     pin::Pin,
     rc::Rc,
     task::{Context, Poll, ready},
+    time::Duration,
 };
+use tokio::time::{Instant, sleep_until};
 
-/// Bytes and frames that are kept, since a server of HTTP/2 may refuse a stream after its start.
+/// Bytes and frames that are kept, since a server of HTTP/2 may refuse a stream after its start, and for
+/// retries by label.
 const MAX_KEPT: (usize, usize) = (64 << 10, 32);
 
 pub(super) struct Replay(Option<Rc<RefCell<Source>>>);
@@ -24,6 +27,10 @@ struct Source {
     /// Only the latest reader may read.
     readers: u32,
     fault: Option<StatusCode>,
+    /// Whether the client owes the next frame.
+    is_awaited: bool,
+    /// When the last frame came. `None` if nobody wants to know.
+    moved: Option<Instant>,
 }
 
 impl Replay {
@@ -37,6 +44,8 @@ impl Replay {
                 is_whole: true,
                 readers: 0,
                 fault: None,
+                is_awaited: false,
+                moved: None,
             }))
         }))
     }
@@ -61,6 +70,23 @@ impl Replay {
         source.keeps = keeps;
         source.readers += 1;
         Body::Other(Box::new(Reader { source: shared.clone(), number: source.readers, next: 0 }))
+    }
+
+    /// Returns when the server has had this time since the last that it could be sent.
+    pub(super) async fn overdue(&self, limit: Duration) {
+        let mut since = Instant::now();
+        if let Some(source) = &self.0 {
+            source.borrow_mut().moved = Some(since);
+        }
+        loop {
+            sleep_until(since + limit).await;
+            let Some(source) = self.0.as_ref().map(|source| source.borrow()) else { return };
+            match source.moved.filter(|moved| *moved > since) {
+                _ if source.is_awaited => since = Instant::now(),
+                Some(moved) => since = moved,
+                None => return,
+            }
+        }
     }
 
     /// There will be no further reader.
@@ -92,7 +118,9 @@ impl HttpBody for Reader {
             this.next += 1;
             return Poll::Ready(Some(Ok(Frame::data(kept.clone()))));
         }
+        source.is_awaited = true;
         let frame = if source.has_ended { None } else { ready!(source.rest.poll(context)) };
+        (source.is_awaited, source.moved) = (false, source.moved.map(|_| Instant::now()));
         let has_room = |data: &Bytes| {
             let bytes = data.len() + source.kept.iter().map(Bytes::len).sum::<usize>();
             source.keeps && source.is_whole && bytes <= MAX_KEPT.0 && source.kept.len() < MAX_KEPT.1

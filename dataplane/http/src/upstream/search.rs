@@ -1,36 +1,30 @@
 //! The search for a server that takes a request or a connection.
-use super::{Lease, Peer};
+use super::{Lease, Peer, Pool};
 use crate::{
-    cores::choice::choose,
+    caller::Bound,
+    cores::retries::{self, Ending},
+    ledger::{Call, Usage},
+    mesh::Link,
     meters::Refusal,
-    process::{health::Health, snapshot::PoolPlan},
+    process::health::Health,
     worker::{Meter, Worker},
 };
-use http::StatusCode;
-use std::{cell::Cell, io, rc::Rc, sync::Arc, time::Duration};
+use http::{Method, StatusCode, request::Parts};
+use std::{io, rc::Rc, time::Duration};
+use tokio::time::timeout;
 
 /// Requests of one worker that wait for a task. Further ones get 503.
 const MAX_HELD: usize = 4096;
-/// First and longest pause of such a request.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
+/// First and longest pause of such a request between attempts to connect.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(25));
+/// With many requests the pause is longer, by this for each, so that together they make few attempts.
+const CROWD_PAUSE: Duration = Duration::from_micros(250);
+/// Mean pause before a retry by label goes to a task that has just failed.
+const SAME_TASK_PAUSE: Duration = Duration::from_millis(25);
 /// Longest pause that the middleware `retry` gets.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// How often a request is sent again unasked.
 const MAX_RESENT: u32 = 4;
-
-/// A pool with one worker's knowledge of its members.
-pub(crate) struct Pool {
-    pub(crate) plan: Arc<PoolPlan>,
-    peers: Vec<Rc<Peer>>,
-    turn: Cell<usize>,
-    generation: u64,
-}
-
-impl Pool {
-    pub(crate) fn new(plan: Arc<PoolPlan>, peers: Vec<Rc<Peer>>, generation: u64) -> Pool {
-        Pool { plan, peers, turn: Cell::new(rand::random::<u16>().into()), generation }
-    }
-}
 
 /// What the middleware `retry` asks for.
 #[derive(Clone, Copy, Default)]
@@ -39,43 +33,71 @@ pub(crate) struct Retry {
     pub(crate) pause: Duration,
 }
 
+/// Where a request comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum Source<'a> {
+    /// With the counters of its router.
+    Outside(Option<&'a Meter>),
+    Caller(&'a Link, &'a Parts),
+}
+
 pub(crate) struct Search<'a> {
     /// That of the latest choice.
     pub(crate) pool: Rc<Pool>,
+    /// `None` if the pool's servers are no tasks.
+    pub(crate) call: Option<Call>,
     worker: &'static Worker,
-    meter: Option<&'a Meter>,
+    source: Source<'a>,
     retry: Retry,
+    /// The present time, until the first choice.
+    begun: Option<Duration>,
     attempts: u32,
     resent: u32,
-    /// Whether the last failure says nothing against its server.
-    is_owed_attempt: bool,
+    /// Further attempts by label.
+    retried: u32,
+    /// The next attempt is made in any case, after this pause if only those are left that have failed.
+    owed_attempt: Option<Duration>,
     /// Those that have failed since the last pause.
     tried: Vec<Rc<Peer>>,
     failure: Option<StatusCode>,
     /// Since the first failure or pause.
     deadline: Option<Duration>,
-    pause: Duration,
+    /// When a server first accepted no connection.
+    first_refused: Option<Duration>,
+}
+
+/// A request that waits for a task of this service.
+struct Waiting(Rc<Usage>);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.waiting.update(|count| count - 1);
+    }
 }
 
 impl<'a> Search<'a> {
     pub(crate) fn new(
         worker: &'static Worker,
         pool: Rc<Pool>,
+        call: Option<Call>,
+        source: Source<'a>,
         retry: Retry,
-        meter: Option<&'a Meter>,
     ) -> Search<'a> {
         Search {
             pool,
+            begun: call.as_ref().map(|call| call.started),
+            call,
             worker,
-            meter,
+            source,
             retry,
             attempts: 0,
             resent: 0,
-            is_owed_attempt: false,
+            retried: 0,
+            owed_attempt: None,
             tried: Vec::new(),
             failure: None,
             deadline: None,
-            pause: PAUSE.0,
+            first_refused: None,
         }
     }
 
@@ -85,109 +107,202 @@ impl<'a> Search<'a> {
         sticky: Option<&[u8]>,
     ) -> Result<(usize, Lease), StatusCode> {
         loop {
-            if self.pool.generation != self.worker.generation() {
-                let present = self.worker.pool_named(&self.pool.plan.name);
-                self.pool = present.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
-            }
-            let now = self.worker.now();
-            let is_late = self.deadline.is_some_and(|deadline| now >= deadline);
-            let may_try = !is_late || self.has_attempts() || self.is_owed_attempt;
-            if may_try && let Some(index) = self.choose(sticky, now) {
-                if let Some(meter) = self.meter.filter(|_| self.attempts > 0) {
-                    meter.requests.borrow_mut().retries += 1;
+            let begun = self.begun.take();
+            let now = begun.unwrap_or_else(|| self.worker.now());
+            match self.source {
+                Source::Outside(_) if self.pool.generation != self.worker.generation() => {
+                    let present = self.worker.pool_named(&self.pool.plan.name);
+                    self.use_pool(present.ok_or(StatusCode::SERVICE_UNAVAILABLE)?, now);
                 }
-                self.attempts += 1;
-                self.is_owed_attempt = false;
-                return Ok((index, Lease::new(self.pool.peers[index].clone(), now)));
+                Source::Caller(link, head) if begun.is_none() => {
+                    let present = link.renewed(&self.pool, head);
+                    let forbidden = || self.refuse(Refusal::Policy, StatusCode::FORBIDDEN);
+                    self.use_pool(present.ok_or_else(forbidden)?, now);
+                }
+                _ => {}
+            }
+            let is_late = self.deadline.is_some_and(|deadline| now >= deadline);
+            let may_try = !is_late || self.has_attempts() || self.owed_attempt.is_some();
+            if may_try && let Some(index) = self.choose(sticky, now) {
+                return Ok((index, self.begin_attempt(index, now)));
+            }
+            if let Source::Caller(link, head) = self.source
+                && self.owed_attempt.is_none()
+                && let Some(pool) = link.in_place_of(&self.pool, head)
+            {
+                self.use_pool(pool, now);
+                self.deadline = None;
+                continue;
             }
             let has_tried = !self.tried.is_empty();
-            let pause = if has_tried && self.is_owed_attempt {
-                Duration::ZERO
+            if let Some(pause) = self.owed_attempt.filter(|_| has_tried) {
+                Box::pin(tokio::time::sleep(pause)).await;
             } else if has_tried && self.has_attempts() {
                 let pause = self.retry.pause.min(MAX_RETRY_PAUSE);
                 self.retry.pause = pause * 2;
-                pause
+                Box::pin(self.hold(tokio::time::sleep(pause))).await?;
             } else if !is_late && self.may_get_better() {
-                self.deadline.get_or_insert(now + self.worker.shared.tuning.hold);
-                self.pause = (self.pause * 2).min(PAUSE.1);
-                self.pause
+                let pause = self.pause(now);
+                let _ = Box::pin(self.hold(timeout(pause, self.worker.changed.notified()))).await?;
             } else {
-                self.worker.refuse(Refusal::NoTask);
-                return Err(self.failure.unwrap_or(StatusCode::SERVICE_UNAVAILABLE));
-            };
-            let held = self.worker.held.clone();
-            if Rc::strong_count(&held) > MAX_HELD {
-                self.worker.refuse(Refusal::Busy);
-                return Err(StatusCode::SERVICE_UNAVAILABLE);
+                let status = self.failure.unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
+                return Err(self.refuse(Refusal::NoTask, status));
             }
             self.tried.clear();
-            Box::pin(tokio::time::sleep(pause)).await;
         }
     }
 
+    fn use_pool(&mut self, pool: Rc<Pool>, now: Duration) {
+        if let (Some(call), Some(account)) = (&mut self.call, &pool.account) {
+            call.move_to(account, now);
+        }
+        self.pool = pool;
+    }
+
     fn choose(&self, sticky: Option<&[u8]>, now: Duration) -> Option<usize> {
-        let Pool { plan, peers, turn, .. } = &*self.pool;
+        let Pool { plan, peers, .. } = &*self.pool;
         let is_usable = |index: usize| {
             plan.members[index].health() == Health::Good
                 && !self.tried.iter().any(|tried| Rc::ptr_eq(tried, &peers[index]))
         };
         let named = sticky.and_then(|v| plan.members.iter().position(|m| m.cookie.as_bytes() == v));
-        named.filter(|index| is_usable(*index)).or_else(|| {
-            [false, true].into_iter().find_map(|also_resting| {
-                let cost = |index: usize| {
-                    let standing = peers[index].standing.borrow();
-                    let counts = is_usable(index) && (also_resting || !standing.is_resting(now));
-                    counts.then(|| standing.cost(now))
-                };
-                let mut next = turn.get();
-                let chosen =
-                    choose(peers.len(), &mut next, || rand::random::<u32>() as usize, cost);
-                turn.set(next);
-                chosen
-            })
-        })
+        named.filter(|index| is_usable(*index)).or_else(|| self.pool.choose(now, is_usable))
+    }
+
+    fn begin_attempt(&mut self, index: usize, now: Duration) -> Lease {
+        match (self.source, &self.pool.account) {
+            _ if self.attempts == 0 => {}
+            (Source::Outside(Some(meter)), _) => meter.requests.borrow_mut().retries += 1,
+            (Source::Caller(..), Some(account)) => account.usage.counts.borrow_mut().retries += 1,
+            _ => {}
+        }
+        self.attempts += 1;
+        self.owed_attempt = None;
+        let peer = &self.pool.peers[index];
+        if let Some(call) = &mut self.call {
+            call.handle_attempt(peer.target.name());
+        }
+        Lease::new(self.worker, peer.clone(), now)
+    }
+
+    /// The time to the next look, unless the worker hears of a change before.
+    fn pause(&mut self, now: Duration) -> Duration {
+        let rest = self.deadline(now).saturating_sub(now);
+        if self.pool.peers.is_empty() {
+            return rest;
+        }
+        let refused_for = self.first_refused.map_or(Duration::MAX, |first| now - first);
+        let crowd = CROWD_PAUSE * Rc::strong_count(&self.worker.held) as u32;
+        (refused_for / 32).clamp(PAUSE.0, PAUSE.1).max(crowd).min(rest)
+    }
+
+    fn deadline(&mut self, now: Duration) -> Duration {
+        let tuning = &self.worker.shared.tuning;
+        let time = if self.wakes() { tuning.wake } else { tuning.hold };
+        *self.deadline.get_or_insert(now + time)
+    }
+
+    /// Counts the request as one that waits, within the bounds for those.
+    async fn hold<T>(&self, wait: impl Future<Output = T>) -> Result<T, StatusCode> {
+        let (held, busy) = (self.worker.held.clone(), StatusCode::SERVICE_UNAVAILABLE);
+        if Rc::strong_count(&held) > MAX_HELD {
+            return Err(self.refuse(Refusal::Busy, busy));
+        }
+        let _permit = match self.source {
+            Source::Caller(link, _) => Some(link.caller.permit(Bound::Waiting).ok_or(busy)?),
+            Source::Outside(_) => None,
+        };
+        let _waiting = self.pool.account.as_ref().map(|account| {
+            let waiting = &account.usage.waiting;
+            if waiting.replace(waiting.get() + 1) == 0 && self.wakes() && self.pool.peers.is_empty()
+            {
+                self.worker.shared.report_now.notify_one();
+            }
+            Waiting(account.usage.clone())
+        });
+        Ok(wait.await)
+    }
+
+    fn wakes(&self) -> bool {
+        self.pool.plan.service.as_ref().is_some_and(|service| service.wakes)
     }
 
     /// A task without a health check counts as serving before it listens.
     fn may_get_better(&self) -> bool {
         let plan = &self.pool.plan;
         let is_misconfigured = self.failure == Some(StatusCode::INTERNAL_SERVER_ERROR);
-        plan.is_changing
-            || (!is_misconfigured && self.tried.iter().any(|peer| peer.target.is_task()))
-            || plan.members.iter().any(|member| member.health() == Health::Unknown)
+        !self.has_left()
+            && (plan.is_changing
+                || (plan.members.is_empty() && self.wakes())
+                || (!is_misconfigured && self.tried.iter().any(|peer| peer.target.is_task()))
+                || plan.members.iter().any(|member| member.health() == Health::Unknown))
     }
 
-    pub(crate) fn has_attempts(&self) -> bool {
+    /// Whether the destination has left the mesh, so that the last known tasks are all there is.
+    pub(super) fn has_left(&self) -> bool {
+        matches!(self.source, Source::Caller(link, _) if link.has_left())
+    }
+
+    pub(super) fn refuse(&self, refusal: Refusal, status: StatusCode) -> StatusCode {
+        match self.source {
+            Source::Outside(_) => self.worker.refuse(refusal),
+            Source::Caller(link, _) => link.caller.refused.count(refusal),
+        }
+        status
+    }
+
+    pub(super) fn has_attempts(&self) -> bool {
         self.attempts < self.retry.attempts
     }
 
-    pub(crate) fn has_resent(&self) -> bool {
+    pub(super) fn has_resent(&self) -> bool {
         self.resent > 0
     }
 
-    pub(crate) fn handle_unreachable(&mut self, lease: Lease, error: &io::Error) {
-        let (peer, now) = (&lease.peer, self.worker.now());
-        peer.standing.borrow_mut().handle_unreachable(now);
+    pub(crate) fn handle_unreachable(&mut self, mut lease: Lease, error: &io::Error) {
+        let now = self.worker.now();
+        lease.attempt.handle_unreachable(now);
         // The statuses are Traefik's.
         self.failure = Some(match error.kind() {
             io::ErrorKind::TimedOut => StatusCode::GATEWAY_TIMEOUT,
             io::ErrorKind::InvalidData => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::BAD_GATEWAY,
         });
-        if !peer.is_reported.replace(true) {
+        if !lease.peer.server.is_reported.replace(true) {
             let service = &self.pool.plan.name;
-            tracing::warn!(?service, server = %peer.target, %error, "cannot connect");
+            tracing::warn!(?service, server = %lease.peer.target, %error, "cannot connect");
         }
-        self.deadline.get_or_insert(now + self.worker.shared.tuning.hold);
-        self.tried.push(peer.clone());
+        self.deadline(now);
+        self.first_refused.get_or_insert(now);
+        self.tried.push(lease.peer.clone());
     }
 
-    /// Whether the request may be sent once more.
-    pub(crate) fn handle_unprocessed(&mut self, lease: Lease) -> bool {
+    /// Whether a request that has done no harm may be sent once more.
+    pub(super) fn handle_unprocessed(&mut self, lease: &Lease) -> bool {
         self.resent += 1;
-        self.is_owed_attempt = !self.has_attempts();
+        self.owed_attempt = (!self.has_attempts()).then_some(Duration::ZERO);
         self.failure = Some(StatusCode::BAD_GATEWAY);
         self.tried.push(lease.peer.clone());
         self.resent <= MAX_RESENT || self.has_attempts()
+    }
+
+    /// Whether the service's labels and its budget allow another attempt after this one.
+    pub(super) fn handle_ending(&mut self, lease: &Lease, method: &Method, ending: Ending) -> bool {
+        let (Some(service), Some(account)) = (&self.pool.plan.service, &self.pool.account) else {
+            return false;
+        };
+        if self.retried >= service.options.retries
+            || !retries::is_asked_for(&service.options.retry_on, method, ending)
+        {
+            return false;
+        }
+        if !account.budget.borrow_mut().handle_retry(self.worker.now()) {
+            self.refuse(Refusal::Budget, StatusCode::OK);
+            return false;
+        }
+        self.retried += 1;
+        self.owed_attempt = Some(SAME_TASK_PAUSE.mul_f32(0.5 + rand::random::<f32>()));
+        self.tried.push(lease.peer.clone());
+        true
     }
 }

@@ -16,6 +16,7 @@ use shoal_http::{Launch, Proxy};
 use shoal_routes::*;
 use std::{
     net::{IpAddr, SocketAddr},
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicU32, AtomicUsize, Ordering::SeqCst},
@@ -25,6 +26,7 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpListener,
+    sync::broadcast,
     task::{JoinHandle, JoinSet},
     time::{sleep, timeout},
 };
@@ -55,6 +57,48 @@ pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("waited for {what}"));
 }
 
+pub(crate) fn launch(directory: &Path, address: IpAddr) -> Launch {
+    Launch {
+        program: env!("CARGO_BIN_EXE_shoal-http-under-test").into(),
+        arguments: vec![address.to_string().into()],
+        netns: None,
+        socket: directory.join("http.sock"),
+        log: directory.join("http.log"),
+        access_log: directory.join("access.log"),
+        name_server: SocketAddr::new(address, 18053),
+        is_mesh: false,
+        wants_spans: false,
+        traffic: None,
+    }
+}
+
+/// Adds reports up until they have exactly so many requests to the service.
+pub(crate) async fn counted(
+    reports: &mut broadcast::Receiver<Arc<Traffic>>,
+    service: &str,
+    requests: u64,
+) -> (ServiceTraffic, Vec<Span>) {
+    let (mut sum, mut spans) = (ServiceTraffic::default(), Vec::new());
+    let count = |sum: &ServiceTraffic| sum.callers.values().map(|tally| tally.count).sum::<u64>();
+    let add_up = async {
+        while count(&sum) < requests {
+            let report = reports.recv().await.unwrap();
+            spans.extend_from_slice(&report.spans);
+            let Some(own) = report.services.get(service) else { continue };
+            sum.name.clone_from(&own.name);
+            sum.busy_micros += own.busy_micros;
+            for (ours, theirs) in [(&mut sum.callers, &own.callers), (&mut sum.tasks, &own.tasks)] {
+                theirs
+                    .iter()
+                    .for_each(|(key, tally)| ours.entry(key.clone()).or_default().add(tally));
+            }
+        }
+    };
+    let _ = timeout(PATIENCE, add_up).await;
+    assert_eq!(count(&sum), requests, "{sum:?}");
+    (sum, spans)
+}
+
 pub(crate) struct Fixture {
     pub(crate) proxy: Arc<Proxy>,
     pub(crate) at: SocketAddr,
@@ -75,18 +119,7 @@ impl Fixture {
 
     pub(crate) async fn launched(tasks: &[&Task], change: impl FnOnce(&mut Launch)) -> Fixture {
         let (directory, at) = (tempfile::tempdir().unwrap(), SocketAddr::new(address(), PORT));
-        let mut launch = Launch {
-            program: env!("CARGO_BIN_EXE_shoal-http-under-test").into(),
-            arguments: vec![at.ip().to_string().into()],
-            netns: None,
-            socket: directory.path().join("http.sock"),
-            log: directory.path().join("http.log"),
-            access_log: directory.path().join("access.log"),
-            name_server: SocketAddr::new(at.ip(), 18053),
-            is_mesh: false,
-            wants_spans: false,
-            traffic: None,
-        };
+        let mut launch = launch(directory.path(), at.ip());
         change(&mut launch);
         let proxy = Proxy::new(launch.clone());
         let web = EntryPoint { port: PORT, ..EntryPoint::default() };
@@ -203,6 +236,8 @@ pub(crate) struct Counts {
     pub(crate) open: AtomicUsize,
     /// If not 0, the status of all answers.
     pub(crate) status: AtomicUsize,
+    /// Before each answer.
+    pub(crate) delay_ms: AtomicU32,
 }
 
 impl Task {
@@ -214,6 +249,10 @@ impl Task {
 
     pub(crate) fn deaf() -> Task {
         Task { address: address(), counts: Arc::default(), server: JoinSet::new() }
+    }
+
+    pub(crate) fn id(&self) -> String {
+        self.address.to_string()
     }
 
     pub(crate) async fn bind(&self) -> TcpListener {
@@ -270,6 +309,9 @@ async fn answer(
     counts: Arc<Counts>,
 ) -> hyper::Result<Response<AnyBody>> {
     counts.requests.fetch_add(1, SeqCst);
+    if let ms @ 1.. = counts.delay_ms.load(SeqCst) {
+        sleep(ms * MS).await;
+    }
     let mut response = Response::builder().header("task", address.to_string());
     for (name, value) in request.headers() {
         if let Some(name) = name.as_str().strip_prefix("give-") {

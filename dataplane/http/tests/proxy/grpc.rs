@@ -9,13 +9,14 @@ use tokio::task::JoinSet;
 use tonic::{Code, Request, Response, Status, Streaming, client, server, transport::Endpoint};
 use tonic_prost::ProstCodec;
 
-type Texts = ProstCodec<String, String>;
+pub(crate) type Texts = ProstCodec<String, String>;
 
-/// Answers each message with itself and the task's address, and the message `fail` with an error.
-async fn serve(task: &Task, servers: &mut JoinSet<()>) {
+/// Answers each message with itself and the task's address, and `fail` and `break` with errors.
+pub(crate) async fn serve(task: &Task, servers: &mut JoinSet<()>) {
     let (listener, address) = (task.bind().await, task.address);
     let answer = move |text: String| match text.as_str() {
         "fail" => Err(Status::resource_exhausted("no more")),
+        "break" => Err(Status::internal("broken")),
         _ => Ok(format!("{text} {address}")),
     };
     let method = tower::service_fn(move |call: Request<Streaming<String>>| async move {
@@ -25,9 +26,12 @@ async fn serve(task: &Task, servers: &mut JoinSet<()>) {
         Ok::<_, Infallible>(server::Grpc::new(Texts::default()).streaming(method, request).await)
     });
     servers.spawn(async move {
-        let (stream, _) = listener.accept().await.unwrap();
-        let connection = http2::Builder::new(TokioExecutor::new());
-        connection.serve_connection(TokioIo::new(stream), service).await.unwrap();
+        let mut connections = JoinSet::new();
+        while let Ok((stream, _)) = listener.accept().await {
+            stream.set_nodelay(true).unwrap();
+            let connection = http2::Builder::new(TokioExecutor::new());
+            connections.spawn(connection.serve_connection(TokioIo::new(stream), service));
+        }
     });
 }
 

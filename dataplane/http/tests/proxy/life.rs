@@ -56,7 +56,7 @@ fn is_after_goaway(error: &hyper::Error) -> bool {
     error.is_canceled() || error.is_closed() || cause.is_some_and(is_graceful)
 }
 
-fn runs(pid: u32) -> bool {
+pub(crate) fn runs(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|s| !s.contains("State:\tZ"))
 }
 

@@ -11,6 +11,7 @@ fn main() -> ExitCode {
         workers: 2,
         address,
         connections: 400,
+        connections_of_caller: 128,
         head: short,
         stall: short,
         hold: short,

@@ -207,3 +207,29 @@ async fn a_cookie_keeps_a_client_at_its_task_while_that_serves() {
     let moved = client.ask("GET app/", &[("cookie", &cookie)]).await;
     assert!(moved.header("set-cookie").starts_with("at=") && other.requests() == 1, "{moved:?}");
 }
+
+#[tokio::test]
+async fn a_route_wakes_its_service_follows_its_labels_and_counts_for_the_caller_outside() {
+    let (traffic, mut reports) = tokio::sync::broadcast::channel(64);
+    let mut f =
+        Fixture::launched(&[], |own| (own.traffic, own.wants_spans) = (Some(traffic), true)).await;
+    let (task, mut client) = (Task::new().await, Client::one(f.at).await);
+    let labels = [("shoal.http.retry-on", "timeout"), ("shoal.http.timeout", "300ms")];
+    f.table.options.insert("app".into(), RequestOptions::read(labels.into_iter()).unwrap());
+    f.send().await;
+    f.backends.get_mut("app").unwrap().wakes = true;
+    f.serve("app", &[]).await;
+    let start = async {
+        let report = tokio::time::timeout(PATIENCE, reports.recv()).await.unwrap().unwrap();
+        assert_eq!(report.services["app"].waiting, 1);
+        f.serve("app", &[&task]).await;
+    };
+    let parent = format!("00-{}-{}-01", "a".repeat(32), "b".repeat(16));
+    let traced = [("traceparent", parent.as_str())];
+    assert_eq!(tokio::join!(client.ask("GET app/", &traced), start).0.status, 200);
+    assert_eq!(client.ask("GET app/never", &[]).await.status, 504);
+    let (counted, spans) = counted(&mut reports, "app", 2).await;
+    let (requests, attempts) = (&counted.callers[OUTSIDE_CALLER], &counted.tasks[&task.id()]);
+    assert_eq!((requests.errors, attempts.count, attempts.errors), (1, 3, 2));
+    assert_eq!(spans.iter().map(|span| &span.caller).collect::<Vec<_>>(), [OUTSIDE_CALLER]);
+}

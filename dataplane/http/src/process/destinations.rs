@@ -1,0 +1,131 @@
+//! The daemon's mesh in the form in which workers use it: a plan for each VIP and port.
+use super::snapshot::{Member, PoolPlan, Service, Snapshot};
+use crate::{
+    protocol::Change,
+    upstream::{Host, Target},
+};
+use http::HeaderName;
+use shoal_routes::{Access, Destination, Mesh, MeshService, RequestOptions, Scheme, ServiceTasks};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// For so long at least a destination that has left is remembered, for connections that were made to it
+/// and are not accepted yet.
+const REMEMBERED: Duration = Duration::from_secs(10);
+
+/// By their numbers.
+pub(crate) type Destinations = HashMap<u32, Arc<DestinationPlan>>;
+
+#[derive(Clone)]
+pub(crate) struct DestinationPlan {
+    pub(crate) at: Destination,
+    /// The service itself, and then its canaries.
+    pub(crate) branches: Vec<Branch>,
+    /// When it left the mesh.
+    pub(crate) left: Option<Instant>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Branch {
+    pub(crate) service: Arc<Service>,
+    pub(crate) pool: Arc<PoolPlan>,
+    /// The rules for this port. `None`: all is allowed.
+    pub(crate) access: Option<Vec<Access>>,
+    /// A canary's share, per cent.
+    pub(crate) weight: u8,
+    pub(crate) header: Option<(HeaderName, String)>,
+}
+
+impl DestinationPlan {
+    /// A number may be given to another VIP or port while connections to the earlier one are open.
+    pub(crate) fn is_same_place(&self, other: &DestinationPlan) -> bool {
+        (self.at.vip, self.at.port, &self.branches[0].service.id)
+            == (other.at.vip, other.at.port, &other.branches[0].service.id)
+    }
+}
+
+/// Changes the mesh, and returns its destinations. Those that are the same stay the same objects.
+pub(super) fn apply(mesh: &mut Mesh, change: Change<MeshService>, old: &Snapshot) -> Destinations {
+    let (changed, now) = (change.keys(), Instant::now());
+    change.apply(mesh);
+    let mut all = Destinations::new();
+    for (id, service) in &*mesh {
+        let is_changed = |id| changed.as_ref().is_none_or(|changed| changed.contains(id));
+        let is_same = !is_changed(id) && !service.canaries.iter().any(|c| is_changed(&c.service));
+        for at in &service.destinations {
+            let earlier = old.destinations.get(&at.number).filter(|old| is_same && old.at == *at);
+            let new = || Arc::new(plan(mesh, id, at, old));
+            all.insert(at.number, earlier.cloned().unwrap_or_else(new));
+        }
+    }
+    for (number, plan) in &old.destinations {
+        let left = plan.left.unwrap_or(now);
+        if now < left + REMEMBERED {
+            let gone = || Arc::new(DestinationPlan { left: Some(left), ..(**plan).clone() });
+            all.entry(*number).or_insert_with(gone);
+        }
+    }
+    all
+}
+
+fn plan(mesh: &Mesh, id: &str, at: &Destination, old: &Snapshot) -> DestinationPlan {
+    let called = &mesh[id];
+    let labels = called.labels.iter().map(|(label, value)| (label.as_str(), value.as_str()));
+    // A manager of a later version may accept more.
+    let warn =
+        |error: &String| tracing::warn!(service = ?called.name, %error, "its labels are ignored");
+    let options = RequestOptions::read(labels).inspect_err(warn).unwrap_or_default();
+    let branch = |id: &str, own: &MeshService| {
+        let none = ServiceTasks::default();
+        let tasks = own.tasks.get(&at.tasks).unwrap_or(&none);
+        let service = Arc::new(Service {
+            id: id.to_owned(),
+            name: own.name.clone(),
+            wakes: tasks.wakes,
+            options: options.clone(),
+        });
+        let members = tasks.serving.iter().map(|(task, address)| {
+            // A request goes by HTTP/1.1 if it has come so.
+            let (host, scheme) = (Host::Task(task.clone(), *address), Scheme::H2c);
+            Member {
+                target: old.target(Target {
+                    host,
+                    port: at.port,
+                    scheme,
+                    skips_verification: false,
+                }),
+                service: Some(service.clone()),
+                is_preferred: own.preferred.contains(task),
+                cookie: String::new(),
+                check: None,
+            }
+        });
+        let pool = Arc::new(PoolPlan {
+            name: own.name.clone(),
+            service: Some(service.clone()),
+            members: members.collect(),
+            is_changing: tasks.is_changing,
+            has_affinity: own.has_affinity,
+            ..PoolPlan::default()
+        });
+        let access = own.access.as_ref().map(|rules| {
+            let here = rules.iter().filter(|rule| rule.port.is_none_or(|port| port == at.port));
+            here.map(Access::normalized).collect()
+        });
+        Branch { service, pool, access, weight: 0, header: None }
+    };
+    let canaries = called.canaries.iter().filter_map(|share| {
+        let header =
+            share.header.clone().and_then(|(name, value)| Some((name.parse().ok()?, value)));
+        Some(Branch {
+            weight: share.weight,
+            header,
+            ..branch(&share.service, mesh.get(&share.service)?)
+        })
+    });
+    let branches = [branch(id, called)].into_iter().chain(canaries).collect();
+    DestinationPlan { at: at.clone(), branches, left: None }
+}

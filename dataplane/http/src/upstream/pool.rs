@@ -1,0 +1,126 @@
+//! The servers that share requests, as one worker knows them for the outside or for one caller.
+use super::{Peer, Target};
+use crate::{
+    caller::Caller,
+    cores::{choice::Choice, standing::Standing},
+    ledger::Account,
+    process::snapshot::PoolPlan,
+};
+use shoal_routes::Tally;
+use std::{
+    cell::{Cell, RefCell},
+    collections::HashMap,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+/// What a worker knows of a server, from the requests of all callers.
+pub(crate) struct Server {
+    pub(crate) standing: RefCell<Standing>,
+    /// `None` if it is no task.
+    pub(crate) attempts: Option<Rc<RefCell<Tally>>>,
+    /// Whether the log says already that it cannot be reached.
+    pub(crate) is_reported: Cell<bool>,
+}
+
+/// The connections to all servers, from the proxy's own namespace or from a caller's.
+#[derive(Default)]
+pub(crate) struct Peers {
+    pub(crate) caller: Option<Arc<Caller>>,
+    all: RefCell<HashMap<Arc<Target>, Rc<Peer>>>,
+}
+
+impl Peers {
+    pub(crate) fn of(caller: Arc<Caller>) -> Peers {
+        Peers { caller: Some(caller), all: RefCell::default() }
+    }
+
+    pub(crate) fn get(
+        &self,
+        target: &Arc<Target>,
+        server: impl FnOnce() -> Rc<Server>,
+    ) -> Rc<Peer> {
+        let new = || Rc::new(Peer::new(target.clone(), server(), self.caller.clone()));
+        self.all.borrow_mut().entry(target.clone()).or_insert_with(new).clone()
+    }
+
+    /// Retires the others.
+    pub(crate) fn retain(&self, stays: impl Fn(&Arc<Target>) -> bool) {
+        self.all.borrow_mut().extract_if(|target, _| !stays(target)).for_each(|p| p.1.retire());
+    }
+
+    pub(crate) fn close_idle(&self, now: Duration) {
+        self.all.borrow().values().for_each(|peer| peer.close_idle(now));
+    }
+}
+
+pub(crate) struct Pool {
+    pub(crate) plan: Arc<PoolPlan>,
+    pub(super) peers: Vec<Rc<Peer>>,
+    /// `None` if its servers are no tasks.
+    pub(super) account: Option<Rc<Account>>,
+    pub(super) generation: u64,
+    turn: Cell<usize>,
+    has_preferred: bool,
+    /// With affinity: the members in the order in which the caller likes them.
+    order: Option<Vec<usize>>,
+}
+
+impl Pool {
+    pub(crate) fn new(
+        plan: Arc<PoolPlan>,
+        peers: Vec<Rc<Peer>>,
+        account: Option<Rc<Account>>,
+        caller: Option<&Caller>,
+        generation: u64,
+    ) -> Pool {
+        // Rendezvous hashing: all workers agree, and a caller moves only when it must.
+        let order = caller.filter(|_| plan.has_affinity).map(|caller| {
+            let hasher = BuildHasherDefault::<DefaultHasher>::new();
+            let mut order: Vec<_> = (0..peers.len()).collect();
+            order.sort_by_cached_key(|at| {
+                hasher.hash_one((&caller.about.id, peers[*at].target.name()))
+            });
+            order
+        });
+        let has_preferred = plan.members.iter().any(|member| member.is_preferred);
+        let turn = Cell::new(rand::random::<u16>().into());
+        Pool { plan, peers, account, generation, turn, has_preferred, order }
+    }
+
+    /// Whether it has a server that is not known to refuse connections.
+    pub(crate) fn is_usable(&self, now: Duration) -> bool {
+        self.peers.iter().any(|peer| !peer.server.standing.borrow().is_resting(now))
+    }
+
+    pub(crate) fn is_of_same_service(&self, other: &Pool) -> bool {
+        let [ours, theirs] =
+            [self, other].map(|pool| pool.plan.service.as_ref().map(|own| &own.id));
+        ours == theirs
+    }
+
+    /// One of the usable members: a preferred one that is fit, else any that is fit, else any.
+    pub(super) fn choose(&self, now: Duration, is_usable: impl Fn(usize) -> bool) -> Option<usize> {
+        let choice = Choice::new(self.peers.len(), |at| &self.peers[at].server.standing, now);
+        let mut rounds = [(true, true), (false, true), (false, false)]
+            .into_iter()
+            .skip((!self.has_preferred).into());
+        let chosen = rounds.find_map(|(only_preferred, only_fit)| {
+            let is_candidate = |at: usize| {
+                (!only_preferred || self.plan.members[at].is_preferred)
+                    && is_usable(at)
+                    && (!only_fit || choice.is_fit(at))
+            };
+            match &self.order {
+                Some(order) => order.iter().copied().find(|at| is_candidate(*at)),
+                None => choice.by_turn(&self.turn, rand::random, is_candidate),
+            }
+        });
+        if let (ejections @ 1.., Some(account)) = (choice.ejections.get(), &self.account) {
+            account.usage.counts.borrow_mut().ejections += ejections;
+        }
+        chosen
+    }
+}
