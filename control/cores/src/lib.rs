@@ -38,6 +38,7 @@ mod tables;
 mod task_counts;
 #[cfg(test)]
 mod testing;
+mod verdict;
 mod volumes;
 
 pub use addresses::next_release;
@@ -82,4 +83,5 @@ pub use tables::{
     BackendRemoval, CHUNK_SIZE, EncodedDifference, EncodedRows, Subscriber, Tables, Touched,
 };
 pub use task_counts::task_counts;
+pub use verdict::Judge;
 pub use volumes::{VolumeError, choose_copy, current_volumes, strand_volumes};

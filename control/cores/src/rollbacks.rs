@@ -101,7 +101,7 @@ fn check(
     Ok(())
 }
 
-/// Whether a task is still to be replaced or to start. Before an automatic rollback, also whether
+/// Whether a task is still to be replaced, to start or to be judged. Before an automatic rollback, also whether
 /// one is still monitored.
 fn may_fail(state: &State, service: &Service, now: Timestamp) -> bool {
     let monitor = monitor(service.spec.update_config.as_ref().and_then(|config| config.monitor));
@@ -114,7 +114,7 @@ fn may_fail(state: &State, service: &Service, now: Timestamp) -> bool {
     let mut wanted =
         state.tasks_of_service(&service.id).filter(|t| t.desired <= TaskState::Running);
     // The update of a job is its next run.
-    !service.mode().is_job() && wanted.any(is_open)
+    !service.mode().is_job() && wanted.any(|task| is_open(task) || service.awaits_verdict(task))
 }
 
 fn rolls_back_by_itself(service: &Service) -> bool {

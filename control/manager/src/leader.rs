@@ -11,6 +11,7 @@
 //! | `reconciler` | runs orchestrator, allocator and scheduler on the state |
 //! | `watchdog`, `tunnels` | marks nodes down that miss heartbeats, and later lost |
 //! | `statuses` | writes the task statuses that agents report |
+//! | `verdicts` | judges the steps of verified updates |
 //! | `raft_members` | removes demoted managers from the Raft cluster |
 //! | `scaler` | makes replicas follow the load |
 //! | `rotation` | rotates the root CA |
@@ -24,6 +25,7 @@ mod rotation;
 mod scaler;
 pub(crate) mod statuses;
 mod tunnels;
+mod verdicts;
 pub(crate) mod watchdog;
 
 use crate::{
@@ -198,6 +200,7 @@ async fn start(
 
     let supervisor = Supervisor { tasks: &tasks, stop: &stop };
     supervisor.start("orchestration", store.clone(), reconciler::run);
+    supervisor.start("verdicts", (store.clone(), traffic.clone()), verdicts::run);
     supervisor.start("assignments", publisher.clone(), AssignmentPublisher::run);
     let watchdog = Watchdog {
         store: store.clone(),

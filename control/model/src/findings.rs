@@ -112,6 +112,8 @@ pub enum Fault {
     AtMaximum,
     /// A service is not scaled down, because not all of its requests are counted.
     LoadUnknown,
+    /// An update went on although its new tasks were worse than the old, or without a verdict.
+    UpdateUnverified,
     /// A node's HTTP proxy does not work.
     ProxyDown,
     /// A label for the HTTP proxy is not understood, or two services claim one host.

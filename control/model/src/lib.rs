@@ -44,6 +44,7 @@ mod task;
 mod templates;
 mod time;
 mod trace;
+mod verification;
 mod volumes;
 
 pub use assignment::{
@@ -117,6 +118,7 @@ pub use task::{
 };
 pub use time::Timestamp;
 pub use trace::{FlowTrace, TraceProtocol, TraceRequest, TraceStage};
+pub use verification::{Tolerance, VERIFY_LABEL, Verification};
 pub use volumes::{CurrentVolume, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, VolumeClaim};
 
 /// The Engine API's own types, for specifications and answers.

@@ -112,13 +112,16 @@ pub struct UpdateStatus {
     /// What has paused it, or has begun the automatic rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<UpdateFailure>,
+    /// The verdicts on its steps, if it is verified. An automatic rollback keeps them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<crate::Verification>,
 }
 
 /// The failure that has stopped an update. It outlasts the task, which leaves the history after some
 /// restarts.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UpdateFailure {
-    /// Name of the task.
+    /// Name of the task. Empty after a verdict, whose figures are the error.
     pub task: String,
     /// Its error; empty if it has ended without one.
     pub err: String,
@@ -138,6 +141,7 @@ impl UpdateStatus {
             slots: None,
             monitored_until: None,
             failure: None,
+            verification: None,
         }
     }
 

@@ -19,6 +19,7 @@ mod manager;
 mod net;
 mod node;
 mod phases;
+pub mod release;
 mod rng;
 mod script;
 mod stats;

@@ -1,7 +1,10 @@
 //! `shoal-simulate`: simulates seeds and prints the results. `cargo xtask simulate` calls it.
 use clap::Parser;
-use shoal_model::bugs::{Bug, with};
-use shoal_simulator::{Stats, report, saved_seeds, simulate, simulate_many};
+use shoal_model::{
+    UpdateState,
+    bugs::{Bug, with},
+};
+use shoal_simulator::{Stats, release::good_release, report, saved_seeds, simulate, simulate_many};
 use std::{process::ExitCode, thread, time::Instant};
 
 /// Simulate whole clusters: real cores, everything else modelled
@@ -25,6 +28,9 @@ struct Arguments {
     /// The one seed with this bug switched on
     #[arg(long, value_name = "NAME", requires = "seed", conflicts_with_all = ["hours", "seeds"])]
     bug: Option<String>,
+    /// Verify so many good releases, and print those that were stopped or not verified
+    #[arg(long, value_name = "N", conflicts_with_all = ["hours", "seeds", "saved", "events", "bug"])]
+    releases: Option<u64>,
     /// Simulations at a time
     #[arg(long, value_name = "N", default_value_t = 2)]
     threads: usize,
@@ -35,6 +41,9 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if let Some(count) = arguments.releases {
+        return releases(arguments.seed.unwrap_or(1), count);
+    }
     if let (Some(seed), None, None) = (arguments.seed, arguments.hours, arguments.seeds) {
         if let Some(name) = &arguments.bug {
             let Some(bug) = Bug::ALL.iter().find(|bug| bug.name() == name) else {
@@ -73,6 +82,21 @@ fn main() -> ExitCode {
         println!("{}", report(outcome));
     }
     exit(campaign.failures.is_empty())
+}
+
+/// The benchmark reads the first word of the last line.
+fn releases(first: u64, count: u64) -> ExitCode {
+    let mut stopped = 0;
+    for seed in first..first.saturating_add(count) {
+        let status = good_release(seed);
+        let is_stopped = status.state != UpdateState::Completed;
+        if is_stopped || status.verification.is_none_or(|verdicts| verdicts.undecided > 0) {
+            println!("seed {seed}: {}", status.message);
+        }
+        stopped += u64::from(is_stopped);
+    }
+    println!("{stopped} of {count} good releases were stopped");
+    ExitCode::SUCCESS
 }
 
 fn one(seed: u64, events: bool) -> ExitCode {

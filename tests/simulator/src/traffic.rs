@@ -172,7 +172,7 @@ impl Requests {
     }
 }
 
-fn image(task: &Task) -> &str {
+pub(crate) fn image(task: &Task) -> &str {
     task.spec.container_spec.as_ref().and_then(|c| c.image.as_deref()).unwrap_or_default()
 }
 

@@ -13,6 +13,8 @@ use std::{
 pub(crate) struct TaskViews {
     tasks: Vec<Arc<Task>>,
     networks: BTreeMap<String, Network>,
+    /// The figures by which tasks were found worse than their predecessors, by their ids.
+    verdicts: BTreeMap<String, String>,
 }
 
 impl TaskViews {
@@ -27,12 +29,25 @@ impl TaskViews {
                 out.networks.insert(id.clone(), network.clone());
             }
         }
+        for task in &out.tasks {
+            let service = state.services.get(&task.service_id);
+            let figures = service.and_then(|service| service.verdict_against(task));
+            if let Some(figures) = figures.filter(|_| task.status.err.is_empty()) {
+                out.verdicts.insert(task.id.clone(), figures.to_owned());
+            }
+        }
         out
     }
 
     /// Each task as `GET /tasks/{id}` returns it.
     pub(crate) fn json(&self) -> impl Iterator<Item = Value> {
-        self.tasks.iter().map(|task| self::task(&self.networks, task))
+        self.tasks.iter().map(|task| {
+            let mut json = self::task(&self.networks, task);
+            if let Some(figures) = self.verdicts.get(&task.id) {
+                json["Status"]["Err"] = figures.as_str().into();
+            }
+            json
+        })
     }
 }
 

@@ -79,7 +79,19 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
             Err(CliError::usage(format!("{what}\n{hint}")))
         };
         let undone = change == Change::Update && state.starts_with("rollback");
+        let label = at(&service, &format!("/Spec/Labels/{}", shoal_model::VERIFY_LABEL));
+        let is_verified = label.trim().eq_ignore_ascii_case("true");
+        // Its tasks may all run long before their verdict.
+        let is_on_probation = is_verified && state == "updating";
         match state {
+            "updating" if is_verified => {
+                let step = message.strip_prefix("update in progress: ");
+                step.into_iter().for_each(|step| printer.print("verify", step.to_owned()));
+            }
+            "completed" if is_verified && stable.is_none() => {
+                printer.print("verify", message.to_owned());
+                return Ok(());
+            }
             "paused" => return failure(format!("service update paused: {message}")),
             "rollback_paused" => return failure(format!("service rollback paused: {message}")),
             "rollback_completed" if undone => {
@@ -105,7 +117,9 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
         for task in tasks.iter().filter(|t| !at(t, "/Status/Err").is_empty()) {
             printer.print(&position(&service, task), at(task, "/Status/Err").to_owned());
         }
-        if !progress.converged || undone {
+        if is_on_probation {
+            stable = None;
+        } else if !progress.converged || undone {
             if stable.take().is_some() {
                 printer.print("verify", "Detected task failure".to_owned());
             }

@@ -169,6 +169,9 @@ fn update(
     if !status.in_progress() {
         return reason.map(|reason| format!("the update was rolled back: {reason}"));
     }
+    if service.is_on_probation() && waiting.is_empty() {
+        return Some(status.message.clone());
+    }
     if let Some(until) = status.monitored_until.filter(|until| *until > now) {
         let left = span(until.since(now));
         return Some(format!("all tasks are replaced; {what} watches them for another {left}"));

@@ -50,6 +50,7 @@ pub(super) fn findings(
     }
     found.extend(volumes::split(state, copies, service));
     found.extend(case.paused_update().or_else(|| case.rolled_back_update()));
+    found.extend(case.unverified_update());
     found
 }
 

@@ -12,6 +12,7 @@ mod global;
 mod jobs;
 mod orphans;
 mod plan;
+mod probation;
 mod reaper;
 mod rebalance;
 mod reconcile_slot;

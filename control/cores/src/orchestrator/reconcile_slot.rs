@@ -8,6 +8,7 @@
 //! ```
 use super::{
     plan::{NewTask, Plan, SlotId},
+    probation::is_unproven,
     restart, slots,
     updater::Settings,
 };
@@ -90,7 +91,12 @@ fn choose<'a>(plan: &mut Plan<'a>, service: &'a Service, live: &[&Task]) -> (usi
     let chosen = first(&|t| stays(t) && is_preferred(t))
         .or_else(|| first(&stays))
         .or_else(|| first(&|_| true));
-    (chosen.unwrap_or(0), current)
+    // If a verified update is replaced by another, the task that it has kept is the proven one.
+    let kept = || {
+        let runs = |t: &&Task| stays(t) && t.status.state == TaskState::Running;
+        live.iter().rposition(runs).filter(|_| service.verifies() && runs(&live[0]))
+    };
+    (chosen.or_else(kept).unwrap_or(0), current)
 }
 
 /// On a paused node: stops tasks whose successor runs.
@@ -167,7 +173,7 @@ fn restart_after_failed_successor(
 }
 
 /// Stops all live tasks but the chosen one. With `start-first`, an older one continues until the
-/// newer one runs. Returns whether an outdated task still runs.
+/// newer one runs, and in a verified update until that has passed. Returns whether an outdated task still runs.
 fn retire_others(
     plan: &mut Plan<'_>,
     service: &Service,
@@ -178,8 +184,8 @@ fn retire_others(
     let mut overlaps = false;
     let task = live[chosen];
     let first = task.made_by == MadeBy::Rebalance || Settings::of(service).start_first;
-    let overlap =
-        first && task.status.state != TaskState::Running && !bugs::active(Bug::StopFirstAlways);
+    let is_unproven = task.status.state != TaskState::Running || is_unproven(service, task);
+    let overlap = first && is_unproven && !bugs::active(Bug::StopFirstAlways);
     for (at, other) in live.iter().enumerate().filter(|(at, _)| *at != chosen) {
         // Tasks that do not run yet belong to an update that was replaced.
         let kept = at > chosen && overlap && other.status.state == TaskState::Running;

@@ -1,4 +1,5 @@
 //! Changes of a service's specification, and rollbacks.
+use super::probation;
 use shoal_model::{
     JobStatus, Service, Timestamp, UpdateFailure, UpdateState, UpdateStatus, docker,
     with_scaled_replicas,
@@ -18,8 +19,8 @@ pub enum Revision {
     Tasks,
 }
 
-/// The service with a new specification. A present update is cancelled; a job begins a new
-/// iteration.
+/// The service with a new specification. A present update is cancelled, unless it is verified and
+/// its tasks stay; a job begins a new iteration.
 pub fn revise(
     present: &Service,
     spec: docker::ServiceSpec,
@@ -31,7 +32,7 @@ pub fn revise(
         Revision::Placement => (next_version(present), with_placement(present)),
         Revision::Tasks => (next_version(present), Vec::new()),
     };
-    Service {
+    let mut revised = Service {
         spec: with_scaled_replicas(Some(&present.spec), spec),
         replaced_version: Some(present.meta.version),
         spec_version,
@@ -43,7 +44,11 @@ pub fn revise(
         update_status: None,
         job_status: next_iteration(present, now),
         ..present.clone()
+    };
+    if revision == Revision::None {
+        probation::carry_over(present, &mut revised, now);
     }
+    revised
 }
 
 /// The service with its previous specification, on the user's request. A second rollback restores
@@ -70,7 +75,8 @@ pub(super) fn roll_back_failed_update(
     let mut service = with_previous_spec(present)?;
     let started = present.update_status.as_ref().map_or(now, |u| u.started);
     let status = UpdateStatus::begin(UpdateState::RollbackStarted, message, now);
-    service.update_status = Some(UpdateStatus { started, failure: Some(failure), ..status });
+    let (failure, verification) = (Some(failure), present.verification().cloned());
+    service.update_status = Some(UpdateStatus { started, failure, verification, ..status });
     Some(service)
 }
 

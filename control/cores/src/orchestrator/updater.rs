@@ -11,8 +11,11 @@
 //! monitoring time after. Until one new task has run for that time, the first slots hold back all
 //! others that have a running task. All of this is read from the tasks that the update made. Only the
 //! number of slots at its start, the end of monitoring and the failure are stored with the service.
+//!
+//! A verified update replaces slots in steps, and waits after each for the verdict of [`crate::Judge`].
 use super::{
     plan::{NewTask, Plan, SlotId},
+    probation,
     reconcile_slot::{Outdated, waiting_task},
     revision,
     slots::{Slots, live},
@@ -185,7 +188,29 @@ fn continue_update<'a>(
     if status.in_progress()
         && let Some(failed) = too_many_failures(&settings, status, &mine)
     {
-        return fail(plan, service, status, &settings, failed);
+        let because = format!("due to failure or early termination of task {}", failed.id);
+        let failure = UpdateFailure {
+            task: failed.name.clone(),
+            err: failed.status.err.clone(),
+            ended: failed.times.ended.unwrap_or(failed.meta.updated),
+        };
+        return fail(plan, service, status, &settings, &because, failure);
+    }
+    if let Some(verdict) = service.verification().filter(|verification| verification.is_worse)
+        && status.state == UpdateState::Updating
+        && settings.action != Action::Continue
+    {
+        let because = format!("because the new tasks are worse: {}", verdict.figures);
+        let (task, err) = (String::new(), verdict.figures.clone());
+        let failure = UpdateFailure { task, err, ended: plan.now };
+        return fail(plan, service, status, &settings, &because, failure);
+    }
+    // The first step waits until the judge has stored the old tasks' past.
+    if service.is_on_probation()
+        && (status.verification.is_none()
+            || slots.values().flatten().any(|task| service.awaits_verdict(task)))
+    {
+        return;
     }
     let begun = |o: &Outdated<'_>| slots[&o.slot_id].iter().any(|t| is_of_update(service, t));
     // These slots belong to an update from before the service was scaled.
@@ -313,18 +338,13 @@ fn fail(
     service: &Service,
     status: &UpdateStatus,
     settings: &Settings,
-    task: &Task,
+    because: &str,
+    failure: UpdateFailure,
 ) {
-    let because = format!("due to failure or early termination of task {}", task.id);
-    let failure = || UpdateFailure {
-        task: task.name.clone(),
-        err: task.status.err.clone(),
-        ended: task.times.ended.unwrap_or(task.meta.updated),
-    };
     let pause = |state, message| UpdateStatus {
         state,
         message,
-        failure: Some(failure()),
+        failure: Some(failure.clone()),
         ..status.clone()
     };
     let again = bugs::active(Bug::RollBackTwice);
@@ -334,7 +354,7 @@ fn fail(
     }
     let message = format!("update rolled back {because}");
     let back = (settings.action == Action::Rollback || again)
-        .then(|| revision::roll_back_failed_update(service, message, failure(), plan.now))
+        .then(|| revision::roll_back_failed_update(service, message, failure.clone(), plan.now))
         .flatten();
     match back {
         Some(service) => plan.put_service(service),
@@ -368,7 +388,15 @@ fn monitor_replaced(
             true => (UpdateState::RollbackCompleted, "rollback completed"),
             false => (UpdateState::Completed, "update completed"),
         };
-        let (message, completed) = (message.to_owned(), Some(plan.now));
+        let verdicts = status.verification.as_ref().map(|verification| match state {
+            UpdateState::Completed => probation::conclusion(verification),
+            _ if verification.is_worse => {
+                format!("; the new tasks were worse: {}", verification.figures)
+            }
+            _ => String::new(),
+        });
+        let message = format!("{message}{}", verdicts.unwrap_or_default());
+        let completed = Some(plan.now);
         set_status(plan, service, UpdateStatus { state, message, completed, ..status.clone() });
     } else if status.monitored_until.is_none() {
         set_status(plan, service, UpdateStatus { monitored_until: Some(until), ..status.clone() });

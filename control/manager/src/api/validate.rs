@@ -66,6 +66,7 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     requests::requests(spec, &options)?;
     client_lists(spec)?;
     shoal_model::Scaling::parse(spec).map_err(invalid)?;
+    shoal_model::Tolerance::of(spec).map_err(invalid)?;
     shoal_cores::check_failover(spec).map_err(invalid)?;
     if let Some(update) = &spec.update_config {
         self::update(update)?;
@@ -100,11 +101,13 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     Ok(())
 }
 
-/// Refuses a list of clients that only the containers have: the ports would be open to all.
+/// Refuses a list of clients that only the containers have: the ports would be open to all. The same
+/// holds for verification, without which a bad release would replace every task.
 fn client_lists(spec: &docker::ServiceSpec) -> Verdict {
     let container = spec.task_template.as_ref().and_then(|task| task.container_spec.as_ref());
     let of_containers = container.and_then(|container| container.labels.as_ref());
-    for label in [shoal_model::ALLOW_CLIENTS, shoal_model::DENY_CLIENTS] {
+    for label in [shoal_model::ALLOW_CLIENTS, shoal_model::DENY_CLIENTS, shoal_model::VERIFY_LABEL]
+    {
         let misplaced = of_containers.is_some_and(|labels| labels.contains_key(label))
             && spec.labels.as_ref().is_none_or(|labels| !labels.contains_key(label));
         let text = format!(

@@ -13,7 +13,7 @@ use super::{
     secrets::Secrets,
     slots,
     step::words,
-    tables, transitions, updates, versions,
+    tables, transitions, updates, verdicts, versions,
 };
 use crate::{
     config::Config,
@@ -62,6 +62,7 @@ impl Checks {
             Box::new(rebalance::Rebalance),
             Box::new(replacement::Replacement),
             Box::new(updates::Updates::default()),
+            Box::new(verdicts::Verdicts),
             Box::new(failures::Failures::default()),
             Box::new(restarts::Restarts { skew: config.skew }),
             Box::new(history::History),

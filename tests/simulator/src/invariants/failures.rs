@@ -228,6 +228,9 @@ impl Failures {
         let are_too_many =
             |failed| status.is_some_and(|status| are_too_many(status, failed, &asked));
         let (too_many, still) = (are_too_many(failed), are_too_many(self.left(old, read, removed)));
+        let is_worse = old.verification().is_some_and(|verification| verification.is_worse);
+        let stops = from == Some(S::Updating) && is_worse && asked.action != Action::Continue;
+        let (too_many, still) = (too_many || stops, still || stops);
         let good = match (from, to) {
             (None, Some(S::Updating)) => true,
             // The service was updated before it had tasks, so there was nothing to replace.

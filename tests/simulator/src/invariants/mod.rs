@@ -33,6 +33,7 @@ mod tables;
 mod task_slots;
 mod transitions;
 mod updates;
+mod verdicts;
 mod versions;
 
 pub(crate) use checks::Checks;

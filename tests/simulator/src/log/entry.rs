@@ -13,7 +13,7 @@ pub(crate) enum Author {
     Scheduler,
     /// Nodes, by their reports.
     Nodes(Rc<Vec<Report>>),
-    /// The manager itself, about nodes: registered, down, or unknown after an election.
+    /// The manager itself, about nodes: registered, down, or unknown after an election. Also its verdicts.
     Manager,
     /// A user.
     Client(usize),

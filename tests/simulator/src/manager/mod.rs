@@ -19,7 +19,7 @@ use crate::{
     world::World,
 };
 use reconciler::Reconciler;
-use shoal_cores::{Report, Tables};
+use shoal_cores::{Judge, Report, Tables};
 use shoal_model::{ApplyError, Change, NodeState, Object, Timestamp};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -41,6 +41,7 @@ pub(crate) struct Leadership {
     flight: Option<(u64, Vec<Waiter>)>,
     reconciler: Reconciler,
     scaler: scaler::ScalerTask,
+    judge: Judge,
     /// Connection of each node's session.
     pub(crate) sessions: BTreeMap<String, u64>,
     /// Whether [`Event::SendAssignments`] is scheduled.
@@ -201,6 +202,7 @@ impl World {
             flight: None,
             reconciler: Reconciler::with_batch_size(self.config.reading),
             scaler: scaler::ScalerTask::default(),
+            judge: Judge::default(),
             sessions: BTreeMap::new(),
             assignments_scheduled: false,
             tables: Tables::default(),

@@ -1,11 +1,12 @@
-//! Updates that a failure has paused or rolled back.
+//! Updates that a failure has paused or rolled back, and those that went on without a good verdict.
 use super::{Case, why_ended};
 use shoal_model::{Fault, Finding, Severity, Timestamp, UpdateStatus};
 
 impl Case<'_> {
     pub(super) fn paused_update(self) -> Option<Finding> {
         let status = self.service.update_status.as_ref().filter(|status| status.is_paused())?;
-        let what = match &status.failure {
+        // The message of a verdict has its figures.
+        let what = match status.failure.as_ref().filter(|failure| !failure.task.is_empty()) {
             Some(failure) => format!("{}: {}", status.message, why_ended(&failure.err)),
             None => status.message.clone(),
         };
@@ -37,6 +38,26 @@ impl Case<'_> {
         let found = self.finding(Fault::UpdateRolledBack, Some(since(status)), what, remedy);
         Some(Finding { severity, ..found })
     }
+
+    /// It stays until the next update, too.
+    pub(super) fn unverified_update(self) -> Option<Finding> {
+        let status = self.service.update_status.as_ref();
+        let status = status.filter(|status| status.failure.is_none() && !status.is_rollback())?;
+        let verdict = status.verification.as_ref()?;
+        let (name, figures) = (self.service.name(), &verdict.figures);
+        let (severity, what, remedy) = if verdict.is_worse {
+            let what = format!("its update went on although the new tasks were worse: {figures}");
+            (Severity::Warning, what, format!("to go back: `shoal service rollback {name}`"))
+        } else if status.completed.is_some() && verdict.passed == 0 && verdict.undecided > 0 {
+            let remedy = "each step needs requests through a proxy: send some during an update, or \
+                          raise shoal.update.verify.wait";
+            (Severity::Notice, format!("its update was not verified: {figures}"), remedy.to_owned())
+        } else {
+            return None;
+        };
+        let found = self.finding(Fault::UpdateUnverified, Some(status.began), what, remedy);
+        Some(Finding { severity, ..found })
+    }
 }
 
 fn since(status: &UpdateStatus) -> Timestamp {
@@ -46,5 +67,8 @@ fn since(status: &UpdateStatus) -> Timestamp {
 /// The failure that has paused the update or rolled it back.
 pub(crate) fn why_update_failed(status: &UpdateStatus) -> Option<String> {
     let failure = status.failure.as_ref()?;
-    Some(format!("task {} failed: {}", failure.task, why_ended(&failure.err)))
+    Some(match failure.task.as_str() {
+        "" => format!("the new tasks were worse: {}", failure.err),
+        task => format!("task {task} failed: {}", why_ended(&failure.err)),
+    })
 }

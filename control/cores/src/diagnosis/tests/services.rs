@@ -291,3 +291,23 @@ fn a_task_is_not_blamed_for_the_path_to_it_or_for_its_node() {
         assert!(scene.explained("web").unused.iter().all(|task| !task.reason.contains("refuses")));
     }
 }
+
+#[test]
+fn an_update_that_went_on_without_a_good_verdict_is_told() {
+    let mut scene = failed_update(true, |config| config.failure_action = Some(Action::ROLLBACK));
+    for _ in 0..4 {
+        scene.world.pass(60_000);
+        scene.world.run();
+    }
+    for (is_worse, severity) in [(true, Severity::Warning), (false, Severity::Notice)] {
+        let figures = "9 of 9 requests failed".to_owned();
+        let verification =
+            shoal_model::Verification { undecided: 1, is_worse, figures, ..Default::default() };
+        let mut status = UpdateStatus::begin(UpdateState::Completed, "", scene.world.now);
+        (status.completed, status.verification) = (Some(status.began), Some(verification));
+        scene.world.set_service("web", |service| service.update_status = Some(status));
+        let found = scene.only();
+        assert_eq!((found.severity, found.fault), (severity, Fault::UpdateUnverified));
+        assert!(found.what.ends_with(": 9 of 9 requests failed"), "{found:?}");
+    }
+}

@@ -1,0 +1,40 @@
+//! The figures of a step, as users read them. What matters most comes first, since tables cut the text.
+use super::evidence::QUANTILES;
+use shoal_routes::Tally;
+
+pub(super) fn errors(new: &Tally, old: &Tally) -> String {
+    format!(
+        "{} of {} requests failed, against {} of {} at the old tasks",
+        new.errors, new.count, old.errors, old.count
+    )
+}
+
+pub(super) fn slowness(new: &Tally, old: &Tally) -> String {
+    let ([median, tail], [old_median, old_tail]) = (times(new), times(old));
+    format!("median {median}, p90 {tail}, against {old_median} and {old_tail} at the old tasks")
+}
+
+pub(super) fn refusals(count: u64) -> String {
+    format!(
+        "{count} connections failed, and none was accepted since; a task that needs longer to listen \
+         needs a health check"
+    )
+}
+
+pub(super) fn both(new: &Tally, old: &Tally) -> String {
+    let side = |tally: &Tally| match tally.count {
+        0 => "no request".to_owned(),
+        count => format!("{} of {count} requests failed, median {}", tally.errors, times(tally)[0]),
+    };
+    match (new.count, old.count) {
+        (0, 0) => "no request came through a proxy".to_owned(),
+        _ => format!("new tasks: {}; old tasks: {}", side(new), side(old)),
+    }
+}
+
+fn times(tally: &Tally) -> [String; 2] {
+    QUANTILES.map(|share| {
+        let ms = tally.quantile(share).unwrap_or_default().as_secs_f64() * 1e3;
+        format!("{ms:.*} ms", usize::from(ms < 10.0))
+    })
+}
