@@ -14,12 +14,13 @@ const ZERO_COUNTS: [&str; 5] =
     ["Delay", "StopGracePeriod", "Mode", "SwapBytes", "MemorySwappiness"];
 
 /// Lists whose order has no meaning.
-const UNORDERED: [&str; 9] = [
+const UNORDERED: [&str; 10] = [
     "Aliases",
     "CapabilityAdd",
     "CapabilityDrop",
     "Configs",
     "Constraints",
+    "Mounts",
     "Networks",
     "Ports",
     "Secrets",

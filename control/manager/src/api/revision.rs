@@ -113,6 +113,17 @@ mod tests {
         }
     }
 
+    /// Docker's client sorts them in every update.
+    #[test]
+    fn mounts_in_another_order_are_no_change() {
+        let with = |targets: [&str; 2]| {
+            let mounts = targets.map(|at| serde_json::json!({"Type": "tmpfs", "Target": at}));
+            spec(serde_json::json!({"TaskTemplate": {"ContainerSpec": {"Mounts": mounts}}}))
+        };
+        assert_eq!(revision(&with(["/b", "/a"]), &with(["/a", "/b"])), Revision::None);
+        assert_eq!(revision(&with(["/b", "/a"]), &with(["/a", "/c"])), Revision::Tasks);
+    }
+
     #[test]
     fn secrets_in_another_order_are_no_change() {
         let using = |ids: &[&str]| {
