@@ -118,6 +118,17 @@ pub(crate) fn http_peers() -> anyhow::Result<PathBuf> {
     traefik().context("there is no Traefik to compare with")
 }
 
+/// Debian's nginx, which a test runs in a container. It is only unpacked.
+pub(crate) fn nginx() -> Option<PathBuf> {
+    let program = peers_directory().join("usr/sbin/nginx");
+    if !program.is_file()
+        && let Err(error) = packages::unpack("nginx", &peers_directory())
+    {
+        eprintln!("nginx is not available: {error:#}");
+    }
+    program.is_file().then_some(program)
+}
+
 /// Chromium, in which a test opens the web page: the program in `PATH`, else Debian's, which is
 /// installed, as it needs many libraries.
 pub(crate) fn chromium() -> Option<PathBuf> {

@@ -37,6 +37,7 @@ mod labels;
 mod lock;
 mod logs;
 mod managers;
+mod mesh;
 mod metrics;
 mod migrate;
 mod monitoring;
