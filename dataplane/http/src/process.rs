@@ -93,6 +93,8 @@ fn run(config: &str, mut tuning: Tuning) -> Result<(), StartError> {
         system::leave_network().map_err(to("make a network namespace"))?;
         keeper = Some(Box::leak(Box::new(Keeper::start().map_err(to("start the keeper"))?)));
         tuning.keep_alive = CALLERS_KEEP_ALIVE;
+        // A stream may watch for what seldom happens, and a caller cannot vanish unnoticed.
+        tuning.silence = tuning.tunnel_silence;
     } else if let Some(netns) = &config.netns {
         confinement::enter(netns).map_err(to("enter the proxy's network namespace"))?;
     }

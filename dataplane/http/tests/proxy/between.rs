@@ -15,7 +15,7 @@ use shoal_routes::*;
 use std::{
     fs::File,
     io::Read,
-    net::{Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     os::fd::AsFd,
     process::{Command, Stdio},
     sync::Arc,
@@ -94,9 +94,9 @@ impl Between {
     async fn add_in(&self, name: &str, netns: &File) -> SocketAddr {
         enter(netns);
         let listener =
-            socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+            socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::STREAM, None).unwrap();
         enter(&self.netns);
-        listener.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into()).unwrap();
+        listener.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)).into()).unwrap();
         listener.listen(1024).unwrap();
         let port = listener.local_addr().unwrap().as_socket().unwrap().port();
         let caller = Caller { id: name.into(), service: name.into(), name: name.into() };
@@ -208,6 +208,23 @@ async fn a_caller_reaches_only_what_its_own_namespace_reaches() {
     enter(&f.netns);
     assert_eq!(client.ask("GET app/", &[]).await.status, 502);
     assert_eq!(task.requests(), 1);
+}
+
+#[tokio::test]
+async fn a_destination_of_ipv6_leads_to_the_tasks_addresses_of_ipv6() {
+    let (mut f, [_task]) = Between::new().await;
+    let (local, mut task) = (local_address(2, true), Task::deaf());
+    let add = ["address", "add", &local.to_string(), "dev", "lo", "nodad"];
+    assert!(Command::new("ip").args(add).status().unwrap().success());
+    task.address = Ipv6Addr::LOCALHOST.into();
+    task.listen(None).await;
+    let vip = "fd00::2".parse().unwrap();
+    f.app().destinations.push(Destination { number: 2, vip, port: TASK_PORT, tasks: "six".into() });
+    f.app().tasks.entry("six".into()).or_default().serving.insert(task.id(), task.address);
+    f.send().await;
+    let mut client = Client::one(SocketAddr::new(local, f.at.port())).await;
+    assert_eq!(client.ask("GET app/", &[]).await.header("task"), "::1");
+    assert_ne!(f.client(false).await.ask("GET app/", &[]).await.header("task"), "::1");
 }
 
 #[tokio::test]
