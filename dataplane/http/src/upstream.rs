@@ -1,5 +1,6 @@
 //! The way of a request to a task: choice, connection, further attempts.
 mod attempt;
+mod canaries;
 mod dialer;
 mod http1;
 mod http2;
@@ -77,6 +78,8 @@ pub(crate) async fn forward(
     body: Body,
     sending: &Sending<'_>,
 ) -> Response<Body> {
+    let is_shared = !pool.plan.canaries.is_empty();
+    let pool = if is_shared { canaries::choose(worker, pool, &head.headers) } else { pool };
     let mut call = call(worker, &pool);
     if let Some(call) = call.as_mut().filter(|_| worker.shared.wants_spans) {
         call.trace(head);

@@ -1,5 +1,5 @@
 //! What a node's proxy is given.
-use crate::{RouteTable, Settings};
+use crate::{RouteTable, Settings, Share};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::IpAddr, sync::Arc};
 use zeroize::Zeroizing;
@@ -68,4 +68,7 @@ pub struct ServiceTasks {
     pub is_changing: bool,
     /// Whether a request makes the leader start a task if there is none: `shoal.scale.min=0`.
     pub wakes: bool,
+    /// The services that get a share of the requests of its routes. They are among the [`Backends`], too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub canaries: Vec<Share>,
 }

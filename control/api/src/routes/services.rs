@@ -21,8 +21,8 @@ use serde_json::json;
 use shoal_cores::ports_left_out;
 use shoal_images::Reference;
 use shoal_model::{
-    ControlCall, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service, ServiceOptions,
-    attachments, docker, gojson::Parsed, scaling_warnings,
+    ControlCall, HTTP_HOST_LABEL, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service,
+    ServiceOptions, attachments, docker, gojson::Parsed, scaling_warnings,
 };
 use std::collections::{BTreeSet, HashMap};
 
@@ -102,14 +102,20 @@ fn missing_services(ctx: &ApiContext, spec: &docker::ServiceSpec) -> Result<Vec<
         let of = by_header.filter_map(|canary| {
             options.candidates(&canary.of).find_map(|name| state.service_named(&name))
         });
-        let has_ports = |labels: &HashMap<String, String>| labels.contains_key(HTTP_PORTS_LABEL);
-        let without_ports = of.filter(|of| !of.spec.labels.as_ref().is_some_and(has_ports)).map(|of| {
-            format!(
-                "label shoal.lb.canary-header has no effect between services until service {} has \
-                 the label {HTTP_PORTS_LABEL}",
-                of.name()
-            )
-        });
+        let has_ports = |labels: &HashMap<String, String>| {
+            labels.keys().any(|label| {
+                [HTTP_PORTS_LABEL, HTTP_HOST_LABEL].contains(&&**label)
+                    || label.starts_with("traefik.http.")
+            })
+        };
+        let without_ports =
+            of.filter(|of| !of.spec.labels.as_ref().is_some_and(has_ports)).map(|of| {
+                format!(
+                    "label shoal.lb.canary-header has no effect until service {} has \
+                 a route or the label {HTTP_PORTS_LABEL}",
+                    of.name()
+                )
+            });
         missing.map(text).chain(without_ports).collect()
     })?)
 }

@@ -1,9 +1,11 @@
 //! The HTTP proxies in a node's tables: whom they reach, and which tasks this node's proxy has. Pure.
-use super::{Endpoints, NodeLinks, serves};
+use super::{Endpoints, NodeLinks, requests::share, serves};
+use crate::services::Names;
 use shoal_lb::LbTable;
-use shoal_model::{NodeTable, TableService, is_proxy};
+use shoal_model::{NodeTable, OUTSIDE, TableService, is_proxy};
 use shoal_routes::{Backends, ServiceTasks};
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
@@ -67,9 +69,29 @@ pub(crate) fn backends(
         let serving: BTreeMap<String, IpAddr> = serving.collect();
         let is_changing = serving.len() < service.tasks.len();
         let wakes = service.options.wakes;
-        ServiceTasks { name: service.name.clone(), serving, is_changing, wakes }
+        ServiceTasks {
+            name: service.name.clone(),
+            serving,
+            is_changing,
+            wakes,
+            canaries: Vec::new(),
+        }
     };
-    networks.iter().map(|(id, network)| (id.clone(), tasks(id, network))).collect()
+    let mut all: Backends =
+        networks.iter().map(|(id, network)| (id.clone(), tasks(id, network))).collect();
+    // The programs would drop the proxy's packets to a canary whose policy does not name it.
+    let is_open = |from: &Vec<String>| from.iter().any(|name| name == OUTSIDE);
+    let canaries = table.services.iter().filter(|service| {
+        service.options.canary.is_some() && service.options.allow_from.as_ref().is_none_or(is_open)
+    });
+    let names = LazyCell::new(|| Names::new(table));
+    for canary in canaries {
+        let Some((of, share)) = share(canary, &names) else { continue };
+        let Some(network) = networks.get(&of.id) else { continue };
+        all.entry(canary.id.clone()).or_insert_with(|| tasks(&canary.id, network));
+        all.entry(of.id.clone()).or_default().canaries.push(share);
+    }
+    all
 }
 
 #[cfg(test)]
@@ -83,7 +105,7 @@ mod tests {
         },
     };
     use shoal_lb::{Contents, contents};
-    use shoal_model::{ServiceOptions, proxy_id};
+    use shoal_model::{Canary, ServiceOptions, proxy_id};
 
     /// The service `web` publishes 8080, and so does this node's proxy, which reaches the network `app`.
     fn with_proxy() -> (NodeTable, NodeLinks, Endpoints) {
@@ -143,5 +165,19 @@ mod tests {
         let all = backends(&networks, &table, &node, &local);
         assert_eq!(all["s"].serving, [("b".to_owned(), IpAddr::from([10, 0, 1, 12]))].into());
         assert!(all["new"].serving.is_empty() && all["new"].is_changing);
+    }
+
+    #[test]
+    fn a_routed_services_canary_is_a_backend_unless_its_policy_keeps_the_proxy_out() {
+        let (mut table, node, local) = with_proxy();
+        let mut next =
+            TableService { id: "n".into(), name: "next".into(), ..table.services[0].clone() };
+        next.options.canary = Some(Canary { of: "web".into(), weight: 5, header: None });
+        table.services.push(next);
+        let networks = [("s".to_owned(), "app".to_owned())].into();
+        let all = backends(&networks, &table, &node, &local);
+        assert_eq!((&*all["s"].canaries[0].service, all["n"].serving.len()), ("n", 1));
+        table.services[2].options.allow_from = Some(Vec::new());
+        assert!(backends(&networks, &table, &node, &local)["s"].canaries.is_empty());
     }
 }

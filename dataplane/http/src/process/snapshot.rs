@@ -15,7 +15,7 @@ use ipnetwork::IpNetwork;
 use ring::digest::{SHA256, digest};
 use shoal_routes::{
     Backends, Cookie, Entries, Entry, Matcher, Mesh, MeshService, Middleware, Pool, RequestOptions,
-    RouteTable, Router, Scheme, Server, ServiceTasks, Settings, TcpRouter, TcpTls,
+    RouteTable, Router, Scheme, Server, ServiceTasks, Settings, Share, TcpRouter, TcpTls,
 };
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -100,6 +100,10 @@ pub(crate) struct PoolPlan {
     pub(crate) replaces_host: bool,
     pub(crate) own_host: Option<HeaderValue>,
     pub(crate) sticky: Option<Cookie>,
+    /// For a pool of routes: its service's canaries, with the indices of their pools.
+    pub(crate) canaries: Vec<(Share, usize)>,
+    /// Whether it is a canary's. It then has the name of the pool whose requests it shares.
+    pub(crate) is_canary: bool,
 }
 
 #[derive(Clone)]
@@ -192,9 +196,7 @@ impl Builder {
             } else {
                 Arc::new(routes(settings, table, &mut self.steps))
             };
-        let pools =
-            table.pools.iter().map(|(name, pool)| Arc::new(self.plan(name, pool, settings, table)));
-        let pools: Vec<_> = pools.collect();
+        let pools = self.pools(settings, table);
         let destinations = match mesh {
             Some(change) => destinations::apply(&mut self.mesh, change, &old),
             None => old.destinations.clone(),
@@ -206,6 +208,27 @@ impl Builder {
         let services = all.flat_map(|pool| &pool.service).map(|own| own.id.clone()).collect();
         self.snapshot =
             Arc::new(Snapshot { routes, certificates, pools, destinations, targets, services });
+    }
+
+    /// Those of the table in its order, and then those of canaries.
+    fn pools(&self, settings: &Settings, table: &RouteTable) -> Vec<Arc<PoolPlan>> {
+        let (mut pools, mut of_canaries) = (Vec::new(), Vec::new());
+        for (name, pool) in &table.pools {
+            let mut plan = self.plan(name, pool, settings, table);
+            if let [Server::Tasks { service, port }] = &pool.servers[..] {
+                let tasks = self.backends.as_ref().and_then(|backends| backends.get(service));
+                for share in tasks.iter().flat_map(|tasks| &tasks.canaries) {
+                    let servers =
+                        vec![Server::Tasks { service: share.service.clone(), port: *port }];
+                    let own = self.plan(name, &Pool { servers, ..pool.clone() }, settings, table);
+                    plan.canaries.push((share.clone(), table.pools.len() + of_canaries.len()));
+                    of_canaries.push(Arc::new(PoolPlan { is_canary: true, ..own }));
+                }
+            }
+            pools.push(Arc::new(plan));
+        }
+        pools.append(&mut of_canaries);
+        pools
     }
 
     fn plan(&self, name: &str, pool: &Pool, settings: &Settings, table: &RouteTable) -> PoolPlan {
@@ -232,7 +255,9 @@ impl Builder {
             }
         }
         let old = &self.snapshot;
-        let earlier = old.routes.pools.get(name).into_iter().flat_map(|at| &old.pools[*at].members);
+        let same = old.routes.pools.get(name);
+        let canaries = same.iter().flat_map(|at| &old.pools[**at].canaries).map(|(_, at)| at);
+        let earlier = same.into_iter().chain(canaries).flat_map(|at| &old.pools[*at].members);
         let checks: HashMap<_, _> =
             earlier.filter_map(|m| Some((&m.target, m.check.as_ref()?))).collect();
         let members = hosts.into_iter().map(|(host, port, service)| {
@@ -256,6 +281,7 @@ impl Builder {
             replaces_host: pool.replaces_host,
             own_host: pool.own_host.as_ref().and_then(|host| host.parse().ok()),
             sticky: pool.sticky.clone(),
+            ..PoolPlan::default()
         }
     }
 }

@@ -134,6 +134,14 @@ impl<'a> Search<'a> {
                 self.deadline = None;
                 continue;
             }
+            if self.pool.plan.is_canary
+                && self.owed_attempt.is_none()
+                && let Some(pool) = self.worker.pool_named(&self.pool.plan.name)
+            {
+                self.use_pool(pool, now);
+                self.deadline = None;
+                continue;
+            }
             let has_tried = !self.tried.is_empty();
             if let Some(pause) = self.owed_attempt.filter(|_| has_tried) {
                 Box::pin(tokio::time::sleep(pause)).await;

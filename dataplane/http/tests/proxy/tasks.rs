@@ -233,3 +233,31 @@ async fn a_route_wakes_its_service_follows_its_labels_and_counts_for_the_caller_
     assert_eq!((requests.errors, attempts.count, attempts.errors), (1, 3, 2));
     assert_eq!(spans.iter().map(|span| &span.caller).collect::<Vec<_>>(), [OUTSIDE_CALLER]);
 }
+
+#[tokio::test]
+async fn a_canary_gets_its_share_of_a_route_while_it_has_a_task_that_listens() {
+    let (own, new) = (Task::new().await, Task::new().await);
+    let mut f = Fixture::new(&[&own]).await;
+    f.pool("app").sticky = Some(Cookie { name: "at".into(), attributes: String::new() });
+    f.send().await;
+    let header = Some(("x-try".into(), "yes".into()));
+    f.backends.get_mut("app").unwrap().canaries =
+        vec![Share { service: "next".into(), weight: 25, header }];
+    f.serve("next", &[&new]).await;
+    let mut client = Client::one(f.at).await;
+    let mut cookies = std::collections::BTreeMap::new();
+    for _ in 0..400 {
+        let answer = client.ask("GET app/", &[]).await;
+        cookies.insert(answer.header("task").to_owned(), answer.header("set-cookie").to_owned());
+    }
+    assert!((55..=145).contains(&new.requests()), "{}", new.requests());
+    for (task, cookie) in cookies.iter().cycle().take(40) {
+        assert_eq!(client.ask("GET app/", &[("cookie", cookie)]).await.header("task"), task);
+        let tried = client.ask("GET app/", &[("cookie", cookie), ("x-try", "yes")]).await;
+        assert_eq!(tried.header("task"), new.id());
+    }
+    for tasks in [&[&Task::deaf()][..], &[]] {
+        f.serve("next", tasks).await;
+        assert_eq!(client.ask("GET app/", &[("x-try", "yes")]).await.header("task"), own.id());
+    }
+}
