@@ -38,7 +38,7 @@ mod sessions;
 mod supervise;
 #[cfg(test)]
 mod testing;
-pub mod traffic;
+mod traffic;
 
 pub use api::forward::Control;
 pub use cluster::InitRequest;

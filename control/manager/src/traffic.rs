@@ -5,8 +5,9 @@
 use futures_util::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use prost::Message as _;
+use serde::Deserialize;
 use shoal_model::State;
-use shoal_routes::{OUTSIDE_CALLER, Tally, Traffic};
+use shoal_routes::{OUTSIDE_CALLER, ServiceTraffic, Tally, Traffic};
 use shoal_rpc::{MAX_TRAFFIC_REPORT, TrafficReport};
 use shoal_store::Store;
 use std::{
@@ -37,17 +38,17 @@ const MAX_MILLICORES: u64 = 1_024_000;
 
 /// One report of a node. It names only services, tasks and callers that exist. Its numbers may be lies.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct NodeTraffic {
+pub(crate) struct NodeTraffic {
     /// Id of the node.
-    pub node: String,
+    pub(crate) node: String,
     /// What one of its proxies has counted. It is empty in a report of CPU use.
-    pub traffic: Traffic,
+    pub(crate) traffic: Traffic,
     /// Thousandths of a CPU that its own tasks have used in the last seconds, by their ids.
-    pub cpu: BTreeMap<String, u64>,
+    pub(crate) cpu: BTreeMap<String, u64>,
 }
 
 /// The reports of one term.
-pub struct Reports {
+pub(crate) struct Reports {
     readers: broadcast::Sender<Arc<NodeTraffic>>,
     nodes: Mutex<BTreeMap<String, Reporter>>,
 }
@@ -68,12 +69,12 @@ impl Default for Reports {
 
 impl Reports {
     /// The reports from now on.
-    pub fn subscribe(&self) -> broadcast::Receiver<Arc<NodeTraffic>> {
+    pub(crate) fn subscribe(&self) -> broadcast::Receiver<Arc<NodeTraffic>> {
         self.readers.subscribe()
     }
 
     /// Ids of the nodes whose silence means that they have no traffic.
-    pub fn reporting(&self) -> BTreeSet<String> {
+    pub(crate) fn reporting(&self) -> BTreeSet<String> {
         let nodes = self.nodes.lock();
         let open = nodes.iter().filter(|(_, reporter)| !reporter.stream.is_cancelled());
         open.map(|(node, _)| node.clone()).collect()
@@ -131,12 +132,20 @@ fn decoded(node: &str, report: TrafficReport) -> Result<NodeTraffic, Status> {
     if report.encoded_len() > MAX_TRAFFIC_REPORT {
         return Err(Status::invalid_argument("the report of the node's traffic is too long"));
     }
-    let traffic = match report.traffic.as_slice() {
-        [] => Traffic::default(),
+    /// [`Traffic`] without spans, of which three bytes of a report would make hundreds.
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Counts {
+        micros: u64,
+        services: BTreeMap<String, ServiceTraffic>,
+    }
+    let Counts { micros, services } = match report.traffic.as_slice() {
+        [] => Counts::default(),
         json => serde_json::from_slice(json).map_err(|e| {
             Status::invalid_argument(format!("cannot read the report of the node's traffic: {e}"))
         })?,
     };
+    let traffic = Traffic { micros: micros.min(MAX_MICROS), services, spans: Vec::new() };
     Ok(NodeTraffic { node: node.to_owned(), traffic, cpu: report.cpu.into_iter().collect() })
 }
 
@@ -148,10 +157,7 @@ fn known(state: &State, mut report: NodeTraffic) -> Option<NodeTraffic> {
             || state.service_named(name).is_some()
             || node.attachments.iter().any(|container| container.name == name)
     };
-    let traffic = &mut report.traffic;
-    traffic.spans = Vec::new();
-    traffic.micros = traffic.micros.min(MAX_MICROS);
-    traffic.services.retain(|id, counted| {
+    report.traffic.services.retain(|id, counted| {
         let Some(service) = state.services.get(id) else { return false };
         counted.name = service.name().to_owned();
         counted.callers.retain(|name, _| is_caller(name));

@@ -1,7 +1,7 @@
 //! The labels by which a service's replicas follow its load.
 use crate::{
-    HTTP_HOST_LABEL, HTTP_PORTS_LABEL, Mode, docker, host_mode_ports, options::seconds,
-    publishes_ports, uses_vip,
+    HTTP_HOST_LABEL, HTTP_PORTS_LABEL, Mode, ServiceOptions, docker, host_mode_ports,
+    option_labels, options::seconds, publishes_ports, uses_vip,
 };
 use std::time::Duration;
 
@@ -140,6 +140,13 @@ impl Scaling {
                  give the service a route by {HTTP_HOST_LABEL} instead of the ports, or a minimum of 1"
             );
             return refuse(MIN, reason);
+        }
+        let options = option_labels(spec.labels.iter().flatten());
+        if self.min == 0 && ServiceOptions::from_accepted_labels(&options).canary.is_some() {
+            return refuse(
+                MIN,
+                "a canary without a task gets no requests, so nothing would start one",
+            );
         }
         if self.min == 0 && !uses_vip(spec) {
             return refuse(MIN, "with 0, a service needs a VIP, and endpoint mode dnsrr has none");
