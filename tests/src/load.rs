@@ -3,7 +3,6 @@
 use crate::{Host, RunningTask, program};
 use anyhow::{Context as _, bail};
 use std::{
-    fs,
     path::Path,
     process::{Child, Command, Stdio},
 };
@@ -57,15 +56,7 @@ impl Load {
         least: u64,
         urls: &[String],
     ) -> anyhow::Result<Load> {
-        let groups = fs::read_to_string(format!("/proc/{}/cgroup", task.pid))?;
-        let group = groups.lines().find_map(|line| line.strip_prefix("0::/"));
-        let group = group.context("the container is in no cgroup v2 group")?;
-        let root = shoal_lb::cgroup_root().context("no cgroup v2 file system")?;
-        let mut command = Command::new("/bin/sh");
-        command.args(["-ec", "echo $$ >\"$0\"; exec nsenter --target \"$@\""]);
-        command.arg(root.join(group).join("cgroup.procs"));
-        command.args([&task.pid.to_string(), "--net", "--"]);
-        command.arg(program::ours("shoal-load")?);
+        let command = task.command(program::ours("shoal-load")?)?;
         Load::start(command, at_once, least, urls)
     }
 

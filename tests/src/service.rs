@@ -5,7 +5,10 @@ use anyhow::{Context as _, bail};
 use serde_json::Value;
 use std::{
     collections::BTreeSet,
+    ffi::OsStr,
+    fs,
     net::{IpAddr, Ipv4Addr},
+    process::Command,
     time::Duration,
 };
 
@@ -25,6 +28,20 @@ pub struct RunningTask {
 }
 
 impl RunningTask {
+    /// Returns a command that runs a program of this machine in the task's network namespace and control
+    /// group.
+    pub fn command(&self, program: impl AsRef<OsStr>) -> anyhow::Result<Command> {
+        let groups = fs::read_to_string(format!("/proc/{}/cgroup", self.pid))?;
+        let group = groups.lines().find_map(|line| line.strip_prefix("0::/"));
+        let group = group.context("the container is in no cgroup v2 group")?;
+        let root = shoal_lb::cgroup_root().context("no cgroup v2 file system")?;
+        let mut command = Command::new("/bin/sh");
+        command.args(["-ec", "echo $$ >\"$0\"; exec nsenter --target \"$@\""]);
+        command.arg(root.join(group).join("cgroup.procs"));
+        command.args([&self.pid.to_string(), "--net", "--"]).arg(program);
+        Ok(command)
+    }
+
     /// Returns the task's address on a network.
     pub fn address_on(&self, network: &str) -> anyhow::Result<Ipv4Addr> {
         let found = self.addresses.iter().find(|(id, _)| id == network);

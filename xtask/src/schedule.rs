@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, thread};
 
 /// Multi-node tests that take much longer than others, by the beginning of their names, and about
 /// how many others take as long. `cargo xtask test` lists the slowest tests at its end.
-const LONG_TESTS: [(&str, usize); 21] = [
+const LONG_TESTS: [(&str, usize); 22] = [
     ("http::cases::", 20),
     ("http::", 3),
     ("databases::", 10),
@@ -18,6 +18,7 @@ const LONG_TESTS: [(&str, usize); 21] = [
     ("faults::", 5),
     ("killed::", 5),
     ("scale::", 5),
+    ("scaling::", 6),
     ("single::killed::", 5),
     ("backup::", 3),
     ("managers::", 3),
@@ -113,7 +114,7 @@ fn module(test: &str) -> &str {
     match test.rsplit_once("::").map_or("", |(module, _)| module) {
         // Their tests use the cluster of `managers`, so that it is made once.
         "events" | "faults" | "lock" | "rotation" => "managers",
-        "http::certificates" | "http::clients" | "http::import" => "http",
+        "http::asleep" | "http::certificates" | "http::clients" | "http::import" => "http",
         module => module,
     }
 }

@@ -1,6 +1,7 @@
 //! The HTTP proxy, with real clients. The tests share three managers and a client of their own, since
 //! the proxy claims 80 and 443. Each leaves the proxy off.
 
+mod asleep;
 mod cases;
 mod certificates;
 mod clients;

@@ -57,6 +57,7 @@ mod restored;
 mod rotation;
 mod runtime;
 mod scale;
+mod scaling;
 mod secrets;
 mod silence;
 mod single;

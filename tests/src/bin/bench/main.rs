@@ -6,6 +6,7 @@ mod control;
 mod dns;
 mod http;
 mod lb;
+mod mesh;
 mod overlay;
 mod placement;
 mod report;
@@ -69,6 +70,11 @@ enum Bench {
     Lb {
         /// Run only this part
         part: Option<lb::Part>,
+    },
+    /// Requests between services
+    Mesh {
+        /// Run only this part
+        part: Option<mesh::Part>,
     },
     /// The overlay engine compared with other WireGuards, with the same one at both ends
     Overlay {
@@ -163,6 +169,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::HttpProxy { config } if http::serve(&config) == ExitCode::SUCCESS => return Ok(()),
         Bench::HttpProxy { .. } => bail!("the proxy has failed"),
         Bench::Lb { part } => lb::run(part, options.quick)?,
+        Bench::Mesh { part } => mesh::run(part, options.quick)?,
         Bench::Overlay { part } => overlay::run(part, options.quick)?,
         Bench::Runtime { part } => runtime::run(part, options.quick)?,
         Bench::Scale { nodes, tasks, managers } => {

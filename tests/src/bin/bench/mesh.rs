@@ -1,0 +1,20 @@
+//! Requests between services, and what the leader does by their figures.
+
+mod wake;
+
+use crate::report::Row;
+
+/// A part that can be run alone.
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Part {
+    /// The first answer of a service without tasks
+    Wake,
+}
+
+pub(crate) fn run(part: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    if part.is_none_or(|part| part == Part::Wake) {
+        rows.extend(wake::rows(quick)?);
+    }
+    Ok(rows)
+}
