@@ -1,4 +1,4 @@
-//! A connection of HTTP/2.
+//! A connection of HTTP/2. Its streams run in its own task, and end with it.
 use super::{
     Client, exchange,
     http1::MAX_HEAD,
@@ -9,20 +9,21 @@ use crate::{
     caller::{Bound, Permit},
     meters::Refusal,
 };
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::{server::conn::http2::Builder, service::service_fn};
 use hyper_util::rt::TokioIo;
 use std::{
     cell::{Cell, RefCell},
     future::poll_fn,
     io::{self, IoSlice},
+    mem,
     pin::{Pin, pin},
-    rc::Rc,
+    rc::{Rc, Weak},
     task::{Context, Poll, ready},
     time::Duration,
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    task::spawn_local,
     time::{Instant, sleep},
 };
 
@@ -53,13 +54,13 @@ pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
     let max_resets = RESETS * max_streams;
     let writes = wire.progress.clone();
     let batch = Batched(Rc::new(RefCell::new(Batch { wire, bytes: Vec::new(), sent: 0 })));
-    let streams = Streams(Rc::new(StreamsState {
+    let state = Rc::new(State {
         client,
         all: Progress::default(),
         latest: Cell::new(None),
         resets: Cell::new(0),
-    }));
-    let state = &streams.0;
+    });
+    let streams = Rc::new(Streams { state: state.clone(), running: RefCell::default() });
     let service = service_fn(|request| {
         let progress = Rc::default();
         let permit = state.client.caller().map(|caller| caller.permit(Bound::Streams));
@@ -71,7 +72,7 @@ pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
         state.latest.set(Some((progress, permit.flatten())));
         response
     });
-    let mut builder = Builder::new(streams.clone());
+    let mut builder = Builder::new(Starter(Rc::downgrade(&streams)));
     builder.max_concurrent_streams(max_streams).max_header_list_size(MAX_HEAD as u32);
     builder.initial_stream_window_size(windows.0).initial_connection_window_size(windows.1);
     builder.auto_date_header(!is_caller);
@@ -82,7 +83,10 @@ pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
     let mut is_closing = false;
     loop {
         let has_ended = poll_fn(|context| {
+            // What the streams have to send goes out in this turn, and new ones begin in it.
+            streams.poll(context);
             let has_ended = connection.as_mut().poll(context).is_ready();
+            streams.poll(context);
             let has_failed = matches!(batch.0.borrow_mut().poll_send(context), Poll::Ready(Err(_)));
             if state.resets.get() > max_resets {
                 state.client.refuse(Refusal::Resets);
@@ -104,6 +108,7 @@ pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
         if (writes.has_unsent.get() && silent >= tuning.stall) || idle >= allowed + tuning.stall {
             return state.client.refuse(Refusal::Slow);
         }
+        streams.look(pause);
         if !silent.is_zero() {
             batch.0.borrow_mut().bytes.shrink_to_fit();
         }
@@ -112,15 +117,20 @@ pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
             connection.as_mut().graceful_shutdown();
         }
         pause = state.all.pause();
+        if is_caller && state.all.open.get() > 0 {
+            pause = pause.min(UNREAD);
+        }
         timer.as_mut().reset(Instant::now() + pause);
     }
 }
 
 /// Runs the streams of one connection, each until it ends or is stuck.
-#[derive(Clone)]
-struct Streams(Rc<StreamsState>);
+struct Streams {
+    state: Rc<State>,
+    running: RefCell<FuturesUnordered<Stream>>,
+}
 
-struct StreamsState {
+struct State {
     client: Rc<Client>,
     all: Progress,
     /// That of the request that hyper has just passed to the service, and is about to run.
@@ -128,34 +138,65 @@ struct StreamsState {
     resets: Cell<u32>,
 }
 
-impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Streams {
+impl Streams {
+    fn poll(&self, context: &mut Context<'_>) {
+        let mut running = self.running.borrow_mut();
+        while running.poll_next_unpin(context) == Poll::Ready(Some(())) {}
+    }
+
+    /// Ends those that are stuck.
+    fn look(&self, after: Duration) {
+        let mut running = self.running.borrow_mut();
+        for stream in running.iter_mut() {
+            stream.progress.look(after);
+            stream.is_stuck = stream.progress.is_stuck(&self.state.client);
+        }
+        if running.iter().any(|stream| stream.is_stuck) {
+            *running = mem::take(&mut *running).into_iter().filter(|s| !s.is_stuck).collect();
+        }
+    }
+}
+
+/// hyper gives each stream a copy, which must not keep the streams alive.
+#[derive(Clone)]
+struct Starter(Weak<Streams>);
+
+impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Starter {
     fn execute(&self, stream: F) {
-        let (state, (progress, permit)) =
-            (self.0.clone(), self.0.latest.take().unwrap_or_default());
-        let worker = state.client.worker;
-        worker.streams.update(|count| count + 1);
+        let Some(streams) = self.0.upgrade() else { return };
+        let (state, future) = (streams.state.clone(), Box::pin(stream));
+        let (progress, _permit) = state.latest.take().unwrap_or_default();
+        state.client.worker.streams.update(|count| count + 1);
         state.all.begin();
         state.all.has_request.set(true);
-        let stream = Box::pin(stream);
-        spawn_local(async move {
-            let stuck = async {
-                let pause = if permit.is_some() { UNREAD } else { LOOK.1 };
-                let pause = pause.min(worker.shared.tuning.stall / 2);
-                while !progress.is_stuck(&state.client) {
-                    sleep(pause).await;
-                    progress.look(pause);
-                }
-            };
-            tokio::select! {
-                biased;
-                () = stream => if !progress.has_response.get() {
-                    state.resets.set(state.resets.get() + 1);
-                },
-                () = stuck => {}
-            }
-            state.all.end();
-            worker.streams.update(|count| count - 1);
-        });
+        streams.running.borrow().push(Stream { future, progress, state, is_stuck: false, _permit });
+    }
+}
+
+struct Stream {
+    future: Pin<Box<dyn Future<Output = ()>>>,
+    progress: Rc<Progress>,
+    state: Rc<State>,
+    is_stuck: bool,
+    _permit: Option<Permit>,
+}
+
+impl Future for Stream {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        ready!(self.future.as_mut().poll(context));
+        if !self.progress.has_response.get() {
+            self.state.resets.update(|count| count + 1);
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.state.all.end();
+        self.state.client.worker.streams.update(|count| count - 1);
     }
 }
 
