@@ -12,6 +12,7 @@ mod handle;
 mod ledger;
 mod mesh;
 mod meters;
+mod outbox;
 mod process;
 mod protocol;
 mod serving;

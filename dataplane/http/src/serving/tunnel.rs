@@ -57,7 +57,7 @@ pub(super) async fn join(worker: &Worker, mut client: Wire, mut server: Wire) {
     };
     tokio::select! {
         biased;
-        _ = async { client.flush().await.and(copy_bidirectional(&mut client, &mut server).await) } => {}
+        _ = async { client.drain().await.and(copy_bidirectional(&mut client, &mut server).await) } => {}
         () = silence => {}
     }
 }

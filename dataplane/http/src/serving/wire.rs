@@ -1,9 +1,11 @@
 //! A client's stream, with bytes that were read too early and a record of its writes.
 use super::progress::Progress;
-use crate::upstream::Io;
+use crate::{
+    outbox::{SHORT, Stream},
+    upstream::Io,
+};
 use bytes::Bytes;
 use std::{
-    cell::RefCell,
     future::poll_fn,
     io::{self, IoSlice},
     mem::MaybeUninit,
@@ -13,27 +15,25 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Up to so many bytes, a copy and send(2) cost less than writev(2), which passes the file layer.
-const SMALL: usize = 4096;
-
-thread_local! {
-    static JOINED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-}
-
 pub(super) struct Wire {
-    stream: Box<dyn Io>,
+    stream: Stream,
     unread: Bytes,
     pub(super) progress: Rc<Progress>,
 }
 
 impl Wire {
     pub(super) fn new(stream: Box<dyn Io>, unread: Bytes) -> Wire {
-        Wire { stream, unread, progress: Rc::default() }
+        Wire { stream: Stream::new(stream), unread, progress: Rc::default() }
     }
 
     /// These bytes are read next.
     pub(super) fn put_back(&mut self, bytes: &[u8]) {
         self.unread = [bytes, &self.unread].concat().into();
+    }
+
+    /// Unlike a flush, this also waits for a response that was posted.
+    pub(super) async fn drain(&self) -> io::Result<()> {
+        poll_fn(|context| self.stream.poll_flushed(context)).await
     }
 
     pub(super) fn has_unread(&self) -> bool {
@@ -63,7 +63,7 @@ impl AsyncRead for Wire {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.unread.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
+            return Pin::new(&mut *self.stream.io()).poll_read(context, buffer);
         }
         let count = self.unread.len().min(buffer.remaining());
         buffer.put_slice(&self.unread.split_to(count));
@@ -83,47 +83,47 @@ impl Wire {
 
 impl AsyncWrite for Wire {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.noted(written)
+        ready!(self.stream.poll_sent(context))?;
+        self.noted(Pin::new(&mut *self.stream.io()).poll_write(context, bytes))
     }
 
+    /// Only hyper's server of HTTP/1 writes so. It flushes whenever it is woken, as a post demands.
     fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        ready!(self.stream.poll_sent(context))?;
         let total: usize = slices.iter().map(|slice| slice.len()).sum();
-        let stream = Pin::new(&mut self.stream);
-        let written = if total > SMALL {
-            stream.poll_write_vectored(context, slices)
-        } else {
-            JOINED.with_borrow_mut(|joined| {
-                joined.clear();
-                slices.iter().for_each(|slice| joined.extend_from_slice(slice));
-                stream.poll_write(context, joined)
-            })
-        };
-        self.noted(written)
+        if total > SHORT {
+            return self
+                .noted(Pin::new(&mut *self.stream.io()).poll_write_vectored(context, slices));
+        }
+        let mut joined = Vec::with_capacity(total);
+        slices.iter().for_each(|slice| joined.extend_from_slice(slice));
+        self.stream.post(joined, context);
+        self.noted(Poll::Ready(Ok(total)))
     }
 
     fn is_write_vectored(&self) -> bool {
         true
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.progress.has_unsent.get() {
-            ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.progress.has_unsent.get() && !self.stream.is_posted() {
+            ready!(self.stream.poll_flushed(context))?;
             self.progress.has_unsent.set(false);
         }
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.progress.has_unsent.set(true);
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        ready!(self.stream.poll_sent(context))?;
+        Pin::new(&mut *self.stream.io()).poll_shutdown(context)
     }
 }

@@ -9,18 +9,17 @@ use crate::{
         requests::{Framing, Head},
         responses::Reader,
     },
+    outbox::{SHORT, Stream},
 };
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use http::{Method, Response};
 use hyper::body::Body as _;
 use std::{
-    cell::RefCell,
     future::poll_fn,
     io,
     mem::{self, MaybeUninit},
     pin::{Pin, pin},
-    rc::Rc,
     task::{Context, Poll, Waker, ready},
     time::Duration,
 };
@@ -41,8 +40,6 @@ const GATHER: usize = 16 << 10;
 /// For the rest of a request's body after the end of its response.
 const LATE_UPLOAD: Duration = Duration::from_secs(60);
 
-type Stream = Rc<RefCell<Box<dyn Io>>>;
-
 pub(crate) struct Connection {
     stream: Stream,
     reader: Reader,
@@ -60,7 +57,7 @@ pub(crate) struct Connection {
 impl Connection {
     pub(super) fn new(stream: Box<dyn Io>, permit: Option<Permit>) -> Box<Connection> {
         Box::new(Connection {
-            stream: Rc::new(RefCell::new(stream)),
+            stream: Stream::new(stream),
             reader: Reader::default(),
             input: Bytes::new(),
             is_flowing: false,
@@ -81,7 +78,7 @@ impl Connection {
         let mut bytes = Vec::with_capacity(HEAD);
         let (is_kept, is_bodiless) = (head.write(&mut bytes), head.method == Method::HEAD);
         let body = (head.length != Some(0)).then(|| (body, head.framing()));
-        let mut upload = Some(Upload { bytes, sent: 0, body });
+        let mut upload = Some(Upload { bytes, sent: 0, body, is_new: true });
         let mut is_sent = false;
         self.is_clean = false;
         poll_fn(move |context| {
@@ -90,6 +87,10 @@ impl Connection {
                 is_sent = end.map_err(Failure::Request)?;
             }
             let response = ready!(self.poll_head(context, is_bodiless))?;
+            if self.stream.is_posted() {
+                // The server has spoken before it was asked.
+                upload = None;
+            }
             self.is_clean = is_kept && (is_sent || upload.is_some());
             if let Some(mut rest) = upload.take() {
                 let stream = self.stream.clone();
@@ -159,7 +160,7 @@ impl Connection {
 
     /// Adds to the input. 0 is the end of the stream.
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let stream = &mut **self.stream.borrow_mut();
+        let stream = &mut *self.stream.io();
         let count = if self.is_flowing && self.input.is_empty() {
             let mut space = BytesMut::with_capacity(LARGE_READ);
             let count = ready!(pin!(stream.read_buf(&mut space)).poll(context))?;
@@ -214,14 +215,14 @@ impl Connection {
     /// system call unless the runtime has heard of either.
     pub(super) fn is_quiet(&mut self) -> bool {
         // A task that has used up its turn would otherwise find every stream quiet.
-        unconstrained(self.stream.borrow_mut().read(&mut [0])).now_or_never().is_none()
+        unconstrained(self.stream.io().read(&mut [0])).now_or_never().is_none()
     }
 
     /// After a switch of protocols: the stream, and what has been read of it.
     pub(super) fn into_stream(mut self: Box<Self>) -> Option<(Box<dyn Io>, Bytes)> {
         let (stream, input) = (self.stream.clone(), mem::take(&mut self.input));
         drop(self);
-        Some((Rc::into_inner(stream)?.into_inner(), input))
+        Some((stream.into_io()?, input))
     }
 }
 
@@ -238,6 +239,7 @@ struct Upload {
     bytes: Vec<u8>,
     sent: usize,
     body: Option<(Body, Framing)>,
+    is_new: bool,
 }
 
 impl Upload {
@@ -249,10 +251,16 @@ impl Upload {
     ) -> Poll<Result<bool, BodyError>> {
         loop {
             let is_waiting = self.gather(context)?.is_pending();
-            let mut stream = stream.borrow_mut();
+            if mem::take(&mut self.is_new) && self.body.is_none() && self.bytes.len() <= SHORT {
+                stream.post(mem::take(&mut self.bytes), context);
+            }
+            if stream.is_posted() {
+                // The response wakes this task, or else the failure of the write.
+                return Poll::Pending;
+            }
             while self.sent < self.bytes.len() {
                 let rest = &self.bytes[self.sent..];
-                match ready!(Pin::new(&mut **stream).poll_write(context, rest)) {
+                match ready!(Pin::new(&mut *stream.io()).poll_write(context, rest)) {
                     Ok(count @ 1..) => self.sent += count,
                     _ => return Poll::Ready(Ok(false)),
                 }
@@ -260,7 +268,7 @@ impl Upload {
             self.bytes.clear();
             self.sent = 0;
             if is_waiting || self.body.is_none() {
-                let is_flushed = ready!(Pin::new(&mut **stream).poll_flush(context)).is_ok();
+                let is_flushed = ready!(stream.poll_flushed(context)).is_ok();
                 let has_ended = !is_flushed || !is_waiting;
                 return if has_ended { Poll::Ready(Ok(is_flushed)) } else { Poll::Pending };
             }
