@@ -13,6 +13,8 @@ use std::mem::MaybeUninit;
 pub(crate) const MAX_HEAD: usize = 64 << 10;
 /// Headers of a head, and trailers.
 const MAX_FIELDS: usize = 100;
+/// Room for at least so many. hyper takes the map for the next request, which gets forwarding headers.
+const USUAL_FIELDS: usize = 12;
 /// Bytes of the trailers, and of the line that begins a chunk.
 const MAX_TRAILERS: usize = 16 << 10;
 
@@ -90,7 +92,7 @@ impl Reader {
         let status = status.ok_or(Malformed::Syntax)?;
         let is_bodiless = is_bodiless || matches!(status.as_u16(), 101 | 204 | 304);
         let is_old = parsed.version == Some(0);
-        let mut all = HeaderMap::with_capacity(parsed.headers.len());
+        let mut all = HeaderMap::with_capacity(parsed.headers.len().max(USUAL_FIELDS));
         let (mut length, mut is_chunked, mut closes, mut stays) = (None, false, false, !is_old);
         for field in &*parsed.headers {
             let name = name(field)?;
