@@ -1,7 +1,7 @@
 //! Who calls whom. One task of the leader adds the nodes' reports to a history, which any manager asks for.
 use crate::{Control, Manager, api::forward::ManagerCall, traffic::Reports};
 use parking_lot::Mutex;
-use shoal_model::{ControlError, NodeState};
+use shoal_model::{ControlError, NodeState, TaskState};
 use shoal_routes::{RequestHistory, RequestOverview};
 use std::{sync::Arc, time::Instant};
 use tokio::sync::broadcast::error::RecvError;
@@ -51,7 +51,7 @@ impl Manager {
                 let node = task.node_id.as_ref().and_then(|id| state.nodes.get(id));
                 figures.name.clone_from(&task.name);
                 figures.node = node.map(|node| node.hostname().to_owned()).unwrap_or_default();
-                true
+                task.status.state <= TaskState::Running
             });
             let silent = state.nodes.values().filter(|node| {
                 !reporting.contains(&node.id) || node.status.state == NodeState::Down

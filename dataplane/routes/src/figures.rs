@@ -51,7 +51,7 @@ pub struct TaskFigures {
     pub name: String,
     /// Host name of its node.
     pub node: String,
-    /// Of the last seconds.
+    /// Of the last seconds. If it had no attempts in them, the time reaches back to its last ones.
     #[serde(flatten)]
     pub now: Figures,
     /// As [`PairFigures::history`].

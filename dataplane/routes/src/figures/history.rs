@@ -75,6 +75,11 @@ impl RequestHistory {
             PairFigures { caller, service, now, history: history(rank, series) }
         });
         let mut tasks = recent(&self.tasks, second, |(service, _)| of == Some(service));
+        // Proxies avoid a slow or failing task, which is just the one that users look for.
+        for (_, series, now) in tasks.iter_mut().filter(|(_, _, now)| now.rate == 0.0) {
+            let first = series.seconds.front().map_or(second, |(first, _)| second.min(*first));
+            *now = series.within(first..second);
+        }
         tasks.sort_by_key(|(_, _, now)| std::cmp::Reverse(now.median_micros));
         let tasks = tasks.into_iter().enumerate().map(|(rank, ((_, id), series, now))| {
             let history = history(rank, series);
@@ -195,6 +200,15 @@ mod tests {
         let of_caller = history.overview(Some("api"), false, at(30));
         assert_eq!((of_caller.pairs.len(), of_caller.tasks.len()), (1, 0));
         assert!(history.overview(Some("db"), false, at(30)).pairs.is_empty());
+    }
+
+    #[test]
+    fn a_task_that_is_avoided_keeps_its_last_figures() {
+        let mut history = RequestHistory::default();
+        history.handle_report(&report("api", "slow", 4, 2, 200), at(0));
+        history.handle_report(&report("api", "fast", 9, 0, 2), at(39));
+        let first = history.overview(Some("web"), false, at(40)).tasks.remove(0);
+        assert_eq!((&*first.id, first.now.rate, first.now.error_share()), ("slow", 0.1, 0.5));
     }
 
     #[test]
