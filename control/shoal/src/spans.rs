@@ -28,8 +28,6 @@ const MAX_QUEUED: usize = 8_192;
 const MAX_BATCH: usize = 512;
 /// Time for a batch that is not full to grow.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
-/// Bytes of a span's path, and of its method. Clients choose both.
-const MAX_TEXT: usize = 512;
 /// Bytes of the collector's answer that are read.
 const MAX_ANSWER: usize = 64 << 10;
 
@@ -66,16 +64,9 @@ impl SpanQueue {
     }
 
     pub(crate) fn offer(&self, spans: &[Span]) {
-        let cut = |text: &str| text[..text.floor_char_boundary(MAX_TEXT)].to_owned();
         for span in spans {
             match self.queue.try_reserve() {
-                Ok(place) => {
-                    place.send(Span {
-                        path: cut(&span.path),
-                        method: cut(&span.method),
-                        ..span.clone()
-                    });
-                }
+                Ok(place) => place.send(span.clone()),
                 Err(_) => drop(self.counts.dropped.fetch_add(1, Relaxed)),
             }
         }
