@@ -98,6 +98,29 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the requests of router {{ $labels.router }} fail"
           description: "`shoal http trace URL` names its tasks. Look at their logs."
 
+      # Requests by a route have the alert above.
+      - alert: ShoalCallsFail
+        expr: >-
+          sum by (caller, service) (rate(shoal_request_errors_total{caller!="outside"}[5m]))
+          / sum by (caller, service) (rate(shoal_requests_total[5m])) > 0.05
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of {{ $labels.caller }}'s requests to {{ $labels.service }} fail"
+          description: "`shoal top --requests {{ $labels.service }}` on a manager shows them by task."
+
+      # Compared with an hour before, as no time suits all services. Anything below 0.1 s counts as fast.
+      - alert: ShoalCallsSlower
+        expr: >-
+          histogram_quantile(0.9, sum by (caller, service, le) (rate(shoal_request_duration_seconds_bucket[5m])))
+          / clamp_min(histogram_quantile(0.9, sum by (caller, service, le)
+          (rate(shoal_request_duration_seconds_bucket[1h] offset 1h))), 0.1) > 4
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "requests of {{ $labels.caller }} to {{ $labels.service }} are much slower than an hour ago"
+          description: "`shoal top --requests {{ $labels.service }}` on a manager shows them by task."
+
       # Less than a week. Orders begin when a third of a certificate's time is left, so they have failed for long.
       - alert: ShoalCertificateEnds
         expr: max by (name) (shoal_http_certificate_end_seconds) - time() < 604800

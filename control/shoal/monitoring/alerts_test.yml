@@ -159,3 +159,44 @@ tests:
             exp_annotations:
               summary: "the certificate of shop.example ends in 1d 0h 0m 0s"
               description: "`shoal http certificates` says why it is not renewed."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_requests_total{caller="api", service="db"}'
+        values: "0+100x20"
+      - series: 'shoal_request_errors_total{caller="api", service="db"}'
+        values: "0+20x20"
+      - series: 'shoal_requests_total{caller="outside", service="db"}'
+        values: "0+100x20"
+      - series: 'shoal_request_errors_total{caller="outside", service="db"}'
+        values: "0+20x20"
+      # One caller gets slow after two hours, the other one has always been.
+      - series: 'shoal_request_duration_seconds_bucket{caller="api", service="db", le="0.1024"}'
+        values: "0+100x120 12000x30"
+      - series: 'shoal_request_duration_seconds_bucket{caller="api", service="db", le="1.6384"}'
+        values: "0+100x150"
+      - series: 'shoal_request_duration_seconds_bucket{caller="api", service="db", le="+Inf"}'
+        values: "0+100x150"
+      - series: 'shoal_request_duration_seconds_bucket{caller="report", service="db", le="0.1024"}'
+        values: "0x150"
+      - series: 'shoal_request_duration_seconds_bucket{caller="report", service="db", le="1.6384"}'
+        values: "0+100x150"
+      - series: 'shoal_request_duration_seconds_bucket{caller="report", service="db", le="+Inf"}'
+        values: "0+100x150"
+    alert_rule_test:
+      - { alertname: ShoalCallsFail, eval_time: 4m, exp_alerts: [] }
+      - alertname: ShoalCallsFail
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, caller: api, service: db }
+            exp_annotations:
+              summary: "20% of api's requests to db fail"
+              description: "`shoal top --requests db` on a manager shows them by task."
+      - { alertname: ShoalCallsSlower, eval_time: 125m, exp_alerts: [] }
+      - alertname: ShoalCallsSlower
+        eval_time: 140m
+        exp_alerts:
+          - exp_labels: { severity: warning, caller: api, service: db }
+            exp_annotations:
+              summary: "requests of api to db are much slower than an hour ago"
+              description: "`shoal top --requests db` on a manager shows them by task."

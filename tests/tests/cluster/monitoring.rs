@@ -12,8 +12,8 @@ use std::{
 };
 
 const ADDRESS: &str = "127.0.0.1:9090";
-/// Alerts whose expression is empty on a healthy cluster, even without the final comparison.
-const QUIET: [&str; 1] = ["ShoalServiceWithoutBackends"];
+/// Alerts whose expression is empty on a healthy, new cluster, even without the final comparison.
+const QUIET: [&str; 2] = ["ShoalServiceWithoutBackends", "ShoalCallsSlower"];
 
 fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../control/shoal/monitoring")
@@ -157,11 +157,12 @@ fn every_query_of_dashboard_and_alerts_is_answered_by_a_node_with_traffic() {
     let prometheus = Prometheus::start(&programs, node, &place, &configuration());
     scene.begin("mon-web", 3, &["--network", "mon-app"], &[]);
     scene.begin("mon-here", 1, &options, &[]);
+    scene.begin("mon-api", 1, &["--network", "mon-app", "--label", "shoal.http.ports=80"], &[]);
     let probe = scene.service("mon-probe", 1, &options, &[]).remove(0);
     let _proxy = Proxy::on(node);
     scene.begin("mon-site", 1, &["--label", "shoal.http.host=mon.internal"], &[]);
     scene.begin("mon-none", 0, &["--label", "shoal.http.host=none.internal"], &[]);
-    let ask = "for s in web here; do timeout 5 wget -q -O /dev/null http://mon-$s/; done";
+    let ask = "for s in web here api; do timeout 5 wget -q -O /dev/null http://mon-$s/; done";
     let mut queries = Vec::new();
     wait_for("a series for every query", patiently() * 2, || {
         cluster.exec(&probe, ask)?.ok()?;
@@ -178,6 +179,14 @@ fn every_query_of_dashboard_and_alerts_is_answered_by_a_node_with_traffic() {
         for (of, query) in &queries {
             let series = prometheus.series(query)?;
             ensure!(series > 0 || QUIET.contains(&of.as_str()), "{of} has no series: {query}");
+        }
+        let median = "histogram_quantile(0.5, shoal_request_duration_seconds_bucket";
+        for pair in [
+            format!("{median}{{caller='mon-probe', service='mon-api'}}) < 5"),
+            "shoal_request_errors_total{caller='mon-probe', service='mon-api'} < shoal_requests_total".into(),
+            "shoal_requests_total{caller='outside', service='mon-site'} > 0".into(),
+        ] {
+            ensure!(prometheus.series(&pair)? == 1, "no series: {pair}");
         }
         Ok(())
     })
