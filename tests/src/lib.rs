@@ -43,7 +43,7 @@ pub use image::{Page, WEB_IMAGE, web_image};
 pub use load::{Load, Requests};
 pub use node::Node;
 pub use outcome::{Outcome, metric_series, metric_sum, patiently, wait_for};
-pub use program::{busybox, earlier_program, provided, skip, start_logging};
+pub use program::{busybox, earlier_program, provided, shoal, skip, start_logging};
 pub use request_loop::{RequestLoop, RequestLoopResult};
 pub use service::{RunningTask, nslookup};
 pub use transcript::Transcript;

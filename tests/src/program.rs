@@ -12,7 +12,7 @@ use std::{
 pub(crate) const EARLIER: &str = "SHOAL_EARLIER";
 
 /// Returns the tested program: `SHOAL_PROGRAM`, which xtask may set, or that of this build.
-pub(crate) fn shoal() -> anyhow::Result<PathBuf> {
+pub fn shoal() -> anyhow::Result<PathBuf> {
     env::var_os("SHOAL_PROGRAM").map_or_else(|| ours("shoal"), |given| Ok(given.into()))
 }
 

@@ -173,15 +173,24 @@ fn from_conda_forge(package: &str) -> Option<PathBuf> {
 /// The directory of the Docker SDK for Python, which a test uses. pip gets it from PyPI, below
 /// `target/`.
 pub(crate) fn python_sdk() -> Option<PathBuf> {
-    const PACKAGE: &str = "docker==7.2.0";
-    let directory = workspace::root().join("target/docker-py");
-    let module = directory.join("docker/__init__.py");
+    from_pypi("docker==7.2.0", "docker-py", "docker/__init__.py")
+}
+
+/// The same for OpenTelemetry's definitions of its messages, with which a test decodes spans.
+pub(crate) fn otlp_definitions() -> Option<PathBuf> {
+    from_pypi("opentelemetry-proto==1.45.2", "otlp-py", "opentelemetry/proto/__init__.py")
+}
+
+/// Gets a package into a directory below `target/`, unless that has its module.
+fn from_pypi(package: &str, directory: &str, module: &str) -> Option<PathBuf> {
+    let directory = workspace::root().join("target").join(directory);
+    let module = directory.join(module);
     if !module.is_file() {
-        println!("Getting PyPI's {PACKAGE} under target/, for a test: not installed.");
+        println!("Getting PyPI's {package} under target/, for a test: not installed.");
         let mut pip = Command::new("python3");
-        pip.args(["-m", "pip", "install", "--quiet", "--target"]).arg(&directory).arg(PACKAGE);
+        pip.args(["-m", "pip", "install", "--quiet", "--target"]).arg(&directory).arg(package);
         if let Err(error) = process::run(&mut pip) {
-            eprintln!("{PACKAGE} is not available: {error:#}");
+            eprintln!("{package} is not available: {error:#}");
         }
     }
     module.is_file().then_some(directory)

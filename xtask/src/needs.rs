@@ -70,7 +70,7 @@ const PACKAGES: &[(&str, &str, Users)] = &[
     ("musl-tools", "another one, of Alpine's images", RESOLVERS),
     ("default-jre-headless", "Java's resolvers", RESOLVERS),
     ("libkmod2", "for systemd-resolved, another resolver", RESOLVERS),
-    ("python3-pip", "gets the Docker SDK for Python", &["tests: docker_py::"]),
+    ("python3-pip", "gets packages of PyPI", &["tests: docker_py::", "tests: who_calls::"]),
     ("iptables", "for Docker's daemon, to compare with", &[CLUSTERS]),
 ];
 
@@ -82,12 +82,17 @@ const PROGRAMS: &[(&str, Get, Users)] = &[
     ("SHOAL_BIND", docker::bind, &[CERTIFICATES]),
     ("SHOAL_CADVISOR", docker::cadvisor, &["tests: cadvisor::"]),
     ("SHOAL_CFSSL", docker::cfssl, &["tests: rotation::"]),
-    ("SHOAL_CHROMIUM", docker::chromium, &["tests: ui::", "tests: http::clients::"]),
+    (
+        "SHOAL_CHROMIUM",
+        docker::chromium,
+        &["tests: ui::", "tests: who_calls::", "tests: http::clients::"],
+    ),
     ("SHOAL_COMPOSE", docker::compose, &["tests: compose::"]),
     ("SHOAL_DOCKERD", docker::newest_daemon, &["tests: migrate::", "tests: transcripts::"]),
     ("SHOAL_DOCKER_PY", docker::python_sdk, &["tests: docker_py::"]),
     ("SHOAL_FIREWALLS", docker::firewalls, &["tests: firewalls::"]),
     ("SHOAL_NGINX", docker::nginx, &["tests: mesh::"]),
+    ("SHOAL_OTLP_PY", docker::otlp_definitions, &["tests: who_calls::"]),
     ("SHOAL_POSTGRES", docker::postgres, &["tests: databases::"]),
     ("SHOAL_PROMETHEUS", docker::prometheus, &["tests: monitoring::", "tests: docker_sd::"]),
     ("SHOAL_RESOLVED", docker::resolved, RESOLVERS),

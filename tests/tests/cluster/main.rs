@@ -73,3 +73,4 @@ mod upheaval;
 mod upstream;
 mod vip;
 mod volumes;
+mod who_calls;

@@ -11,7 +11,7 @@ use std::{
 };
 
 /// Where the manager serves the API, as a tunnel over SSH would.
-const ADDRESS: &str = "127.0.0.1:2375";
+pub(crate) const ADDRESS: &str = "127.0.0.1:2375";
 /// Chromium's DevTools protocol uses the file descriptors 3 and 4.
 const START: &str = "exec \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1";
 /// Tests run as root, for whom Chromium has no sandbox. The other flags keep it from requests of its
@@ -90,10 +90,16 @@ impl Browser {
 
     /// The page's title and visible text.
     pub(crate) fn text(&mut self) -> anyhow::Result<String> {
-        let expression = "document.title + '\\n' + document.body.innerText";
-        let question = json!({ "expression": expression, "returnByValue": true });
-        let answer = self.call("Runtime.evaluate", question)?;
-        Ok(answer["result"]["value"].as_str().context("the page has no text")?.to_owned())
+        let text = self.evaluate("document.title + '\\n' + document.body.innerText")?;
+        Ok(text.as_str().context("the page has no text")?.to_owned())
+    }
+
+    /// The value of a script in the page.
+    pub(crate) fn evaluate(&mut self, script: &str) -> anyhow::Result<Value> {
+        let question = json!({ "expression": script, "returnByValue": true });
+        let mut answer = self.call("Runtime.evaluate", question)?;
+        ensure!(answer["exceptionDetails"].is_null(), "{}", answer["exceptionDetails"]);
+        Ok(answer["result"]["value"].take())
     }
 }
 
