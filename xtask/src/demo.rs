@@ -39,8 +39,12 @@ pub(crate) fn bench(
     if ["control", "dns", "runtime"].contains(&name) {
         docker::peers()?;
     }
+    if ["http", "mesh"].contains(&name) {
+        docker::http_peers()?;
+    }
     if name == "http" {
-        environment.push(("SHOAL_TRAEFIK", docker::http_peers()?.display().to_string()));
+        let traefik = docker::traefik().context("there is no Traefik to compare with")?;
+        environment.push(("SHOAL_TRAEFIK", traefik.display().to_string()));
     }
     if name == "dns" {
         docker::unbound()?;

@@ -104,9 +104,9 @@ pub(crate) fn traefik() -> Option<PathBuf> {
     process::find("traefik").or_else(|| from_conda_forge("traefik"))
 }
 
-/// Gets the clients and peers of `bench http`, and returns Traefik. nginx and HAProxy are only
-/// unpacked, as their packages would start servers.
-pub(crate) fn http_peers() -> anyhow::Result<PathBuf> {
+/// Gets the clients and peers of `bench http` and `bench mesh`, but for Traefik. nginx and HAProxy are
+/// only unpacked, as their packages would start servers.
+pub(crate) fn http_peers() -> anyhow::Result<()> {
     let installed = ["wrk", "nghttp2-client", "liblua5.3-0", "libopentracing-c-wrapper0"];
     packages::install(&installed.map(|name| Package::new(name, "for the HTTP proxy's benchmark")))?;
     for package in ["nginx", "haproxy"] {
@@ -115,7 +115,7 @@ pub(crate) fn http_peers() -> anyhow::Result<PathBuf> {
             packages::unpack(package, &peers_directory())?;
         }
     }
-    traefik().context("there is no Traefik to compare with")
+    Ok(())
 }
 
 /// Debian's nginx, which a test runs in a container. It is only unpacked.

@@ -115,12 +115,13 @@ enum Task {
         /// compares the load balancer with others, `overlay` compares the tunnel with other
         /// WireGuards, `control` measures the control plane on real clusters, `scale` the load of
         /// many simulated nodes on real managers, `placement` the scheduler in memory, `runtime`
-        /// images and containers, `dns` the name server of a container, `http` the HTTP proxy
+        /// images and containers, `dns` the name server of a container, `http` the HTTP proxy, `mesh`
+        /// requests between services
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
         /// `throughput`, `links`, `latency` or `peers`, of `runtime` `pull`, `spread`, `start`,
-        /// `bundle`, `run` or `memory`
+        /// `bundle`, `run` or `memory`, of `mesh` `requests` or `wake`
         part: Option<String>,
         /// Also write the results to this file
         #[arg(long, value_name = "FILE")]

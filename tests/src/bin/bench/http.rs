@@ -4,17 +4,19 @@
 mod loads;
 mod proxies;
 
-use crate::report::{Aim, Measured, Row, middle};
+use crate::{
+    report::{Aim, Measured, Row, middle},
+    usage::cpu_seconds,
+};
 use anyhow::Context as _;
 use loads::Load;
-use proxies::{Ground, Kind};
+use proxies::{Ground, Kind, Ports};
 use shoal_http::Tuning;
 use shoal_tests::in_network_of;
 use std::{
     collections::BTreeMap,
     io::Read as _,
     process::{Command, ExitCode, Stdio},
-    time::Duration,
 };
 
 /// Routes, each with a service and a certificate of its own, in the large table.
@@ -33,6 +35,8 @@ type Round = BTreeMap<(Kind, Load), f64>;
 
 /// Is Shoal's proxy.
 pub(crate) fn serve(config: &str) -> ExitCode {
+    // Without a subscriber, as `shoal` has one, the libraries' spans would take a slower way.
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     shoal_http::serve_with(config, Tuning { workers: 1, ..Tuning::default() })
 }
 
@@ -45,7 +49,7 @@ pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
     let rounds = is_up.context("cannot create a namespace: run this as root").and_then(|()| {
         in_network_of(holder.id(), || {
             let ground = Ground::new(ROUTES)?;
-            (0..runs).map(|_| round(&ground, Duration::from_secs(seconds))).collect()
+            (0..runs).map(|_| round(&ground, seconds)).collect()
         })?
     });
     holder.wait()?;
@@ -88,15 +92,35 @@ pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Starts each proxy anew, and measures it.
-fn round(ground: &Ground, length: Duration) -> anyhow::Result<Round> {
+/// Starts each proxy anew, and measures it. They take turns of a second, as the machine's speed changes.
+fn round(ground: &Ground, seconds: usize) -> anyhow::Result<Round> {
+    let mut proxies = Vec::new();
+    for (number, (kind, loads)) in (0..).zip(TURNS) {
+        let ports = Ports::new(number);
+        let proxy = ground.start(kind, ports).with_context(|| format!("cannot start {kind:?}"))?;
+        proxies.push((kind, loads, ports, proxy));
+    }
     let mut round = Round::new();
-    for (kind, loads) in TURNS {
-        let proxy = ground.start(kind).with_context(|| format!("cannot start {kind:?}"))?;
-        for load in loads {
-            let value = load.measure(proxy.pid(), length);
-            round.insert((kind, *load), value.with_context(|| format!("{load:?} at {kind:?}"))?);
+    let measured = |load| proxies.iter().filter(move |(_, loads, ..)| loads.contains(&load));
+    for (kind, _, ports, proxy) in measured(Load::Idle) {
+        let kib = loads::idle(proxy.pid(), *ports).with_context(|| format!("idle at {kind:?}"))?;
+        round.insert((*kind, Load::Idle), kib);
+    }
+    for (load, send) in loads::SENDERS {
+        let mut sums = BTreeMap::<Kind, [f64; 2]>::new();
+        for turn in 0..=seconds {
+            for (kind, _, ports, proxy) in measured(load) {
+                let before = cpu_seconds(proxy.pid())?;
+                let requests = send(*ports).with_context(|| format!("{load:?} at {kind:?}"))?;
+                // The first turn warms up.
+                if turn > 0 {
+                    let [all, cpu] = sums.entry(*kind).or_default();
+                    *all += requests;
+                    *cpu += cpu_seconds(proxy.pid())? - before;
+                }
+            }
         }
+        round.extend(sums.into_iter().map(|(kind, [all, cpu])| ((kind, load), all / cpu)));
     }
     Ok(round)
 }

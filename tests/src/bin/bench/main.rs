@@ -22,7 +22,13 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
     process::ExitCode,
+    time::Duration,
 };
+
+/// As in the program `shoal`.
+#[cfg(not(debug_assertions))]
+#[global_allocator]
+static ALLOCATOR: shoal_http::Recycler = shoal_http::Recycler;
 
 /// Measure Shoal on this machine.
 #[derive(Parser)]
@@ -71,11 +77,17 @@ enum Bench {
         /// Run only this part
         part: Option<lb::Part>,
     },
-    /// Requests between services
+    /// Requests between services, compared with HAProxy as a sidecar (directory: SHOAL_PEERS)
     Mesh {
         /// Run only this part
         part: Option<mesh::Part>,
     },
+    /// Answer HTTP and gRPC after a delay; runs in the container
+    #[command(hide = true)]
+    MeshTask { slot: u32, delay_ms: u64 },
+    /// Make the requests that the benchmark orders; runs in the container
+    #[command(hide = true)]
+    MeshCaller,
     /// The overlay engine compared with other WireGuards, with the same one at both ends
     Overlay {
         /// Run only this part
@@ -170,6 +182,10 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::HttpProxy { .. } => bail!("the proxy has failed"),
         Bench::Lb { part } => lb::run(part, options.quick)?,
         Bench::Mesh { part } => mesh::run(part, options.quick)?,
+        Bench::MeshTask { slot, delay_ms } => {
+            return mesh::serve(slot, Duration::from_millis(delay_ms));
+        }
+        Bench::MeshCaller => return mesh::call(),
         Bench::Overlay { part } => overlay::run(part, options.quick)?,
         Bench::Runtime { part } => runtime::run(part, options.quick)?,
         Bench::Scale { nodes, tasks, managers } => {

@@ -1,7 +1,7 @@
 //! CPU time and memory of processes, as reported by the kernel in `/proc`.
 
 use anyhow::Context as _;
-use std::fs;
+use std::{collections::BTreeMap, fs, path::PathBuf};
 
 /// Ticks per second in `/proc/PID/stat`: the kernel's `USER_HZ`, 100 on all supported machines.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -9,6 +9,28 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// Returns the CPU time of a process in seconds.
 pub(crate) fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     cpu_times(&fs::read_to_string(format!("/proc/{pid}/stat"))?, 14)
+}
+
+/// The CPU time of each thread of some processes, in nanoseconds. Ticks are too coarse for short turns.
+pub(crate) struct Threads(BTreeMap<PathBuf, u64>);
+
+impl Threads {
+    /// Leaves out what has ended.
+    pub(crate) fn of(pids: &[u32]) -> Threads {
+        let lists = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok());
+        let times = lists.flatten().filter_map(|thread| {
+            let path = thread.ok()?.path().join("schedstat");
+            let time = fs::read_to_string(&path).ok()?.split(' ').next()?.parse().ok()?;
+            Some((path, time))
+        });
+        Threads(times.collect())
+    }
+
+    /// Threads that have ended meanwhile do not count.
+    pub(crate) fn cpu_seconds_since(&self, earlier: &Threads) -> f64 {
+        let used = |(path, now): (_, &u64)| now.saturating_sub(*earlier.0.get(path).unwrap_or(&0));
+        self.0.iter().map(used).sum::<u64>() as f64 / 1e9
+    }
 }
 
 /// Returns the CPU time of this process's children in seconds. Those that still run do not count,

@@ -150,11 +150,21 @@ pub(crate) fn connections(
 
 /// Builds an image with busybox, iperf3 and this program, and the libraries they need.
 pub(crate) fn image() -> anyhow::Result<Vec<u8>> {
+    let command = format!(
+        "export PATH=$PATH:/usr/bin; trap 'exit 0' TERM; iperf3 -s -p {IPERF_PORT} & \
+         shoal-bench accept {ACCEPT_PORT} & shoal-bench answer {ANSWER_PORT} 1 & \
+         shoal-bench answer {TRANSFER_PORT} {TRANSFER_BYTES} & wait"
+    );
+    image_with(IMAGE, Path::new("/usr/bin/iperf3"), &command)
+}
+
+/// Builds an image with busybox, this program and another, and the libraries they need.
+pub(crate) fn image_with(name: &str, other: &Path, command: &str) -> anyhow::Result<Vec<u8>> {
     let me = env::current_exe()?;
-    let iperf = Path::new("/usr/bin/iperf3");
-    let mut files = vec![("usr/bin/iperf3".to_owned(), fs::read(iperf)?)];
+    let inside = format!("usr/bin/{}", other.file_name().unwrap_or_default().display());
+    let mut files = vec![(inside, fs::read(other)?)];
     files.push(("usr/bin/shoal-bench".to_owned(), fs::read(&me)?));
-    let mut libraries = libraries(iperf)?;
+    let mut libraries = libraries(other)?;
     libraries.extend(self::libraries(&me)?);
     libraries.sort();
     libraries.dedup();
@@ -164,12 +174,7 @@ pub(crate) fn image() -> anyhow::Result<Vec<u8>> {
     }
     let files: Vec<(&str, &[u8], u32)> =
         files.iter().map(|(name, bytes)| (name.as_str(), bytes.as_slice(), 0o755)).collect();
-    let command = format!(
-        "export PATH=$PATH:/usr/bin; trap 'exit 0' TERM; iperf3 -s -p {IPERF_PORT} & \
-         shoal-bench accept {ACCEPT_PORT} & shoal-bench answer {ANSWER_PORT} 1 & \
-         shoal-bench answer {TRANSFER_PORT} {TRANSFER_BYTES} & wait"
-    );
-    busybox_archive(busybox()?, IMAGE, &["/bin/sh", "-c", &command], &files)
+    busybox_archive(busybox()?, name, &["/bin/sh", "-c", command], &files)
         .context("the benchmark's image cannot be made")
 }
 

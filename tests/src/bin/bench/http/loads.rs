@@ -1,7 +1,7 @@
 //! The clients. A measurement fails if one of its requests does.
 
-use super::proxies::{BODY, HOST, PLAIN, SECURE};
-use crate::usage::{cpu_seconds, mib};
+use super::proxies::{BODY, HOST, Ports};
+use crate::usage::mib;
 use anyhow::{Context as _, bail, ensure};
 use rustls::{ClientConfig, ClientConnection, StreamOwned, client::Resumption};
 use shoal_common::tls::AnyServer;
@@ -18,7 +18,6 @@ use std::{
 pub(super) const IDLE_CONNECTIONS: usize = 5_000;
 /// Time from the last of them to the measurement.
 const SETTLING: Duration = Duration::from_secs(3);
-const WARMING: Duration = Duration::from_secs(1);
 /// Threads that make TLS connections.
 const THREADS: usize = 8;
 
@@ -30,20 +29,11 @@ pub(super) enum Load {
     Idle,
 }
 
-impl Load {
-    /// Returns requests for a second of the process's CPU time, or KiB for each idle connection.
-    pub(super) fn measure(self, pid: u32, length: Duration) -> anyhow::Result<f64> {
-        let send = match self {
-            Load::Http1 => wrk,
-            Load::Http2 => h2load,
-            Load::Handshakes => handshakes,
-            Load::Idle => return idle(pid),
-        };
-        send(WARMING)?;
-        let before = cpu_seconds(pid)?;
-        Ok(send(length)? / (cpu_seconds(pid)? - before))
-    }
-}
+/// Sends for a second, and returns the number of requests.
+type Sender = fn(Ports) -> anyhow::Result<f64>;
+
+pub(super) const SENDERS: [(Load, Sender); 3] =
+    [(Load::Http1, wrk), (Load::Http2, h2load), (Load::Handshakes, handshakes)];
 
 fn output(line: &str) -> anyhow::Result<String> {
     let (program, arguments) = line.split_once(' ').context("it has arguments")?;
@@ -58,24 +48,22 @@ fn number_before(text: &str, words: &str) -> anyhow::Result<f64> {
     number.and_then(|n| n.parse().ok()).with_context(|| format!("no number before{words}: {text}"))
 }
 
-fn wrk(length: Duration) -> anyhow::Result<f64> {
-    let seconds = length.as_secs();
-    let text = output(&format!("wrk -t1 -c64 -d{seconds} --timeout 30 http://{HOST}:{PLAIN}/"))?;
+fn wrk(Ports { plain, .. }: Ports) -> anyhow::Result<f64> {
+    let text = output(&format!("wrk -t1 -c64 -d1 --timeout 30 http://{HOST}:{plain}/"))?;
     ensure!(!text.contains("Non-2xx") && !text.contains("Socket errors"), "{text}");
     number_before(&text, " requests in")
 }
 
-fn h2load(length: Duration) -> anyhow::Result<f64> {
-    let seconds = length.as_secs();
-    let text = output(&format!("h2load -t1 -c8 -m8 -D{seconds} https://{HOST}:{SECURE}/"))?;
+fn h2load(Ports { secure, .. }: Ports) -> anyhow::Result<f64> {
+    let text = output(&format!("h2load -t1 -c8 -m8 -D1 https://{HOST}:{secure}/"))?;
     ensure!(text.contains("protocol: h2") && number_before(&text, " failed")? == 0.0, "{text}");
     number_before(&text, " succeeded")
 }
 
-fn handshakes(length: Duration) -> anyhow::Result<f64> {
-    let end = Instant::now() + length;
+fn handshakes(ports: Ports) -> anyhow::Result<f64> {
+    let end = Instant::now() + Duration::from_secs(1);
     let counts = in_threads(|| {
-        let attempts = std::iter::repeat_with(ask).take_while(|_| Instant::now() < end);
+        let attempts = std::iter::repeat_with(|| ask(ports)).take_while(|_| Instant::now() < end);
         // The last one is made, too.
         attempts
             .map(|connection| connection.map(|_| 1.0))
@@ -85,11 +73,12 @@ fn handshakes(length: Duration) -> anyhow::Result<f64> {
     Ok(counts.iter().sum())
 }
 
-fn idle(pid: u32) -> anyhow::Result<f64> {
+/// Returns KiB for each connection.
+pub(super) fn idle(pid: u32, ports: Ports) -> anyhow::Result<f64> {
     let resident = || mib(&fs::read_to_string(format!("/proc/{pid}/status"))?, "VmRSS:");
     let before = resident()?;
     let open: Vec<Vec<_>> =
-        in_threads(|| (0..IDLE_CONNECTIONS / THREADS).map(|_| ask()).collect())?;
+        in_threads(|| (0..IDLE_CONNECTIONS / THREADS).map(|_| ask(ports)).collect())?;
     thread::sleep(SETTLING);
     let after = resident()?;
     for connection in open.iter().flatten() {
@@ -111,7 +100,7 @@ fn in_threads<T: Send>(work: impl Fn() -> anyhow::Result<T> + Sync) -> anyhow::R
 }
 
 /// Makes a connection with a full handshake, and one request.
-pub(super) fn ask() -> anyhow::Result<StreamOwned<ClientConnection, TcpStream>> {
+pub(super) fn ask(ports: Ports) -> anyhow::Result<StreamOwned<ClientConnection, TcpStream>> {
     static CONFIG: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider.clone());
@@ -122,7 +111,7 @@ pub(super) fn ask() -> anyhow::Result<StreamOwned<ClientConnection, TcpStream>> 
         config.resumption = Resumption::disabled();
         Arc::new(config)
     });
-    let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, SECURE))?;
+    let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, ports.secure))?;
     socket.set_nodelay(true)?;
     socket.set_read_timeout(Some(shoal_tests::patiently()))?;
     let mut stream =

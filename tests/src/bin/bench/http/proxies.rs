@@ -1,5 +1,5 @@
 //! The backend and the proxies. Each proxy has one route, one ECDSA certificate, keeps its
-//! connections to the backend, sets `X-Forwarded-For`, and writes no access log.
+//! connections to the backend, sets the same six forwarding headers, and writes no access log.
 
 use super::loads::{IDLE_CONNECTIONS, ask};
 use crate::control::directory;
@@ -22,8 +22,6 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 pub(super) const HOST: &str = "localhost";
-pub(super) const PLAIN: u16 = 8_080;
-pub(super) const SECURE: u16 = 8_443;
 const BACKEND: u16 = 9_000;
 pub(super) const BODY: [u8; 1_024] = [b'x'; 1_024];
 /// Connections that each peer allows.
@@ -36,6 +34,19 @@ pub(super) enum Kind {
     Nginx,
     Haproxy,
     Traefik,
+}
+
+/// Where one proxy listens.
+#[derive(Clone, Copy)]
+pub(super) struct Ports {
+    pub(super) plain: u16,
+    pub(super) secure: u16,
+}
+
+impl Ports {
+    pub(super) fn new(number: u16) -> Ports {
+        Ports { plain: 8_080 + number, secure: 8_443 + number }
+    }
 }
 
 /// What all rounds share.
@@ -100,44 +111,60 @@ impl Ground {
     }
 
     /// Returns when the proxy answers.
-    pub(super) fn start(&self, kind: Kind) -> anyhow::Result<Running> {
-        let here = self.directory.path();
+    pub(super) fn start(&self, kind: Kind, ports: Ports) -> anyhow::Result<Running> {
+        let (here, Ports { plain, secure }) = (self.directory.path(), ports);
         let pem = here.join("both.pem").display().to_string();
         let running = match kind {
-            Kind::Shoal(routes) => self.shoal(routes)?,
+            Kind::Shoal(routes) => self.shoal(routes, ports)?,
             Kind::Nginx => {
                 let settings = format!(
                     "upstream app {{ server 127.0.0.1:{BACKEND}; keepalive 200; keepalive_requests 1000000000; }}
                      server {{
-                       listen {PLAIN}; listen {SECURE} ssl http2; server_name {HOST};
+                       listen {plain}; listen {secure} ssl http2; server_name {HOST};
                        ssl_protocols TLSv1.3; ssl_certificate {pem}; ssl_certificate_key {pem};
                        location / {{
                          proxy_pass http://app; proxy_http_version 1.1; proxy_set_header Connection \"\";
                          proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;
+                         proxy_set_header X-Real-Ip $remote_addr; proxy_set_header X-Forwarded-Proto $scheme;
+                         proxy_set_header X-Forwarded-Host $http_host; proxy_set_header X-Forwarded-Server node;
+                         proxy_set_header X-Forwarded-Port $server_port;
                        }}
                      }}"
                 );
                 nginx(here, "nginx", &settings)?
             }
             Kind::Haproxy => {
+                // With a frontend for each port, scheme and port are constants.
+                let frontend = |scheme, port, options: &str| {
+                    format!(
+                        "frontend {scheme}\n bind :{port} {options}
+                           option forwardfor\n http-request set-header X-Real-Ip %[src]
+                           http-request set-header X-Forwarded-Proto {scheme}
+                           http-request set-header X-Forwarded-Host %[req.hdr(host)]
+                           http-request set-header X-Forwarded-Port {port}
+                           http-request set-header X-Forwarded-Server node
+                           use_backend app if {{ hdr_beg(host) -i {HOST} }}"
+                    )
+                };
                 let settings = format!(
                     "global\n nbthread 1\n maxconn {CONNECTIONS}
                      defaults\n mode http\n timeout connect 30s\n timeout client 180s\n timeout server 180s
-                     frontend all\n bind :{PLAIN}\n bind :{SECURE} ssl crt {pem} alpn h2,http/1.1
-                       option forwardfor\n use_backend app if {{ hdr_beg(host) -i {HOST} }}
-                     backend app\n http-reuse always\n server one 127.0.0.1:{BACKEND}\n"
+                     {}\n{}
+                     backend app\n http-reuse always\n server one 127.0.0.1:{BACKEND}\n",
+                    frontend("http", plain, ""),
+                    frontend("https", secure, &format!("ssl crt {pem} alpn h2,http/1.1")),
                 );
                 fs::write(here.join("haproxy.cfg"), settings)?;
                 let mut command = Command::new(directory()?.join("usr/sbin/haproxy"));
                 Running::of(command.args(["-db", "-f"]).arg(here.join("haproxy.cfg")))?
             }
-            Kind::Traefik => traefik(here, &pem)?,
+            Kind::Traefik => traefik(here, &pem, ports)?,
         };
-        wait_for("the proxy's first answer", patiently(), ask)?;
+        wait_for("the proxy's first answer", patiently(), || ask(ports))?;
         Ok(running)
     }
 
-    fn shoal(&self, routes: usize) -> anyhow::Result<Running> {
+    fn shoal(&self, routes: usize, ports: Ports) -> anyhow::Result<Running> {
         let (mut table, mut entries, mut backends) =
             (RouteTable::default(), Entries::new(), Backends::new());
         for (name, pem) in &self.certificates[..routes] {
@@ -160,7 +187,7 @@ impl Ground {
             entries.insert(name.clone(), Arc::new(certificate));
         }
         let at = |name: &str, port| (name.to_owned(), EntryPoint { port, ..EntryPoint::default() });
-        let entry_points = [at("web", PLAIN), at("websecure", SECURE)].into();
+        let entry_points = [at("web", ports.plain), at("websecure", ports.secure)].into();
         let settings = Settings { entry_points, ..Settings::default() };
         entries.insert("routes".into(), Arc::new(Entry::Routes(Box::new((settings, table)))));
         let here = self.directory.path();
@@ -170,8 +197,8 @@ impl Ground {
                 .map_or_else(env::current_exe, |p| Ok(p.into()))?,
             arguments: vec!["http-proxy".into()],
             netns: None,
-            socket: here.join("http.sock"),
-            log: here.join("http.log"),
+            socket: here.join(format!("http{routes}.sock")),
+            log: here.join(format!("http{routes}.log")),
             access_log: here.join("access.log"),
             name_server: (Ipv4Addr::LOCALHOST, 53).into(),
             is_mesh: false,
@@ -208,7 +235,7 @@ fn nginx(here: &Path, name: &str, servers: &str) -> anyhow::Result<Running> {
     Running::of(command.args(["-e", "stderr", "-p"]).arg(here).arg("-c").arg(file))
 }
 
-fn traefik(here: &Path, pem: &str) -> anyhow::Result<Running> {
+fn traefik(here: &Path, pem: &str, Ports { plain, secure }: Ports) -> anyhow::Result<Running> {
     let program: PathBuf = env::var_os("SHOAL_TRAEFIK").context("SHOAL_TRAEFIK is not set")?.into();
     let rule = format!("Host(`{HOST}`)");
     let settings = serde_json::json!({
@@ -227,8 +254,8 @@ fn traefik(here: &Path, pem: &str) -> anyhow::Result<Running> {
     fs::write(&file, settings.to_string())?;
     let mut command = Command::new(program);
     command.env("GOMAXPROCS", "1").stdout(Stdio::null()).args([
-        format!("--entrypoints.web.address=:{PLAIN}"),
-        format!("--entrypoints.websecure.address=:{SECURE}"),
+        format!("--entrypoints.web.address=:{plain}"),
+        format!("--entrypoints.websecure.address=:{secure}"),
         format!("--providers.file.filename={}", file.display()),
         "--serverstransport.maxidleconnsperhost=200".into(),
         "--global.checknewversion=false".into(),
