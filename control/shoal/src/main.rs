@@ -84,11 +84,6 @@ enum Command {
     Client(shoal_cli::Command),
 }
 
-/// For the workers of the HTTP proxy. Unoptimised, it would slow every allocation.
-#[cfg(not(debug_assertions))]
-#[global_allocator]
-static ALLOCATOR: shoal_http::Recycler = shoal_http::Recycler;
-
 fn main() -> ExitCode {
     #[cfg(target_env = "gnu")]
     if cfg!(target_feature = "crt-static") {

@@ -136,7 +136,6 @@ impl Worker {
     ) -> io::Result<mpsc::UnboundedSender<Order>> {
         let (sender, orders) = mpsc::unbounded_channel();
         std::thread::Builder::new().name("http-worker".into()).spawn(move || {
-            crate::recycler::keep_blocks();
             let runtime =
                 Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
             let worker = Box::leak(Box::new(Worker {

@@ -63,6 +63,9 @@ impl Link {
         command
             .env_clear()
             .envs(std::env::vars_os().filter(|(name, _)| is_needed(name.as_bytes())));
+        // A worker frees the blocks of a whole round of requests together. glibc would keep only seven of
+        // each size for the next round.
+        command.env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=512");
         // With a group of its own, Ctrl-C at the daemon's terminal does not end it.
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).process_group(0);
         let cannot =

@@ -2,9 +2,6 @@
 use shoal_http::{Tuning, serve_with};
 use std::{process::ExitCode, time::Duration};
 
-#[global_allocator]
-static ALLOCATOR: shoal_http::Recycler = shoal_http::Recycler;
-
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().collect();
     let [_, address, _, config] = &arguments[..] else { return ExitCode::FAILURE };

@@ -25,11 +25,6 @@ use std::{
     time::Duration,
 };
 
-/// As in the program `shoal`.
-#[cfg(not(debug_assertions))]
-#[global_allocator]
-static ALLOCATOR: shoal_http::Recycler = shoal_http::Recycler;
-
 /// Measure Shoal on this machine.
 #[derive(Parser)]
 struct Options {
