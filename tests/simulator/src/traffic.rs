@@ -1,7 +1,7 @@
 //! Requests to services, the proxies that balance them, and their reports to the leader.
 //!
 //! Only a [`crate::Script`] has traffic. Each host sends an equal part of a service's requests. Its proxy ejects a
-//! task after errors in a row, never the last one, and gives a new task little at first. What a host counts while it
+//! task after errors in a row, never the last one, and gives little to a new task and to a slow one. What a host counts while it
 //! has no session is lost.
 use crate::{
     event::Event,
@@ -23,6 +23,10 @@ const FIRST_EJECTION: Ns = 2 * SEC;
 const LONGEST_EJECTION: Ns = 32 * SEC;
 /// A new task's share grows from a tenth to all in this time.
 const SLOW_START: Ns = 2 * SEC;
+/// A task that is much slower than another gets one in so many of its turns,
+const SHUNNED: u64 = 128;
+/// after this many slow answers in a row.
+const SLOW_ANSWERS: u32 = 8;
 
 /// The requests to a service.
 #[derive(Clone, Debug, Default)]
@@ -95,6 +99,7 @@ pub(crate) struct Requests {
 struct Backend {
     known_since: Ns,
     errors_in_a_row: u32,
+    slow_in_a_row: u32,
     ejection: Ns,
     ejected_until: Ns,
 }
@@ -102,7 +107,8 @@ struct Backend {
 impl Backend {
     fn weight(&self, now: Ns) -> u64 {
         let age = now.saturating_sub(self.known_since);
-        if self.ejected_until > now { 0 } else { (100 * age / SLOW_START).clamp(10, 100) }
+        let turns = if self.slow_in_a_row < SLOW_ANSWERS { SHUNNED } else { 1 };
+        if self.ejected_until > now { 0 } else { turns * (100 * age / SLOW_START).clamp(10, 100) }
     }
 
     fn note(&mut self, is_error: bool, is_last: bool, now: Ns) {
@@ -125,6 +131,8 @@ impl Requests {
         let new = Backend { known_since: now - INTERVAL, ..Backend::default() };
         let mut backends: Vec<Backend> =
             tasks.iter().map(|task| proxy.get(&task.id).copied().unwrap_or(new)).collect();
+        let answers_of = |task: &Task| load.images.get(image(task)).copied().unwrap_or_default();
+        let fastest = tasks.iter().map(|task| ns(answers_of(task).time)).min().unwrap_or(0);
         for n in 0..count {
             let at = now - INTERVAL + n * INTERVAL / count;
             served.requests += 1;
@@ -139,7 +147,7 @@ impl Requests {
                     break None;
                 }
                 let index = self.rng.weighted(&weights);
-                let answers = load.images.get(image(tasks[index])).copied().unwrap_or_default();
+                let answers = answers_of(tasks[index]);
                 let age = at.saturating_sub(backends[index].known_since);
                 let tally = traffic.tasks.entry(tasks[index].id.clone()).or_default();
                 if age >= ns(answers.deaf) {
@@ -156,6 +164,8 @@ impl Requests {
                 continue;
             };
             let mean = ns(answers.time) * if is_cold { 10 } else { 1 };
+            let slow = &mut backends[index].slow_in_a_row;
+            *slow = if mean > 2 * fastest { *slow + 1 } else { 0 };
             let took = Duration::from_nanos(self.rng.between(mean / 2, mean * 3 / 2));
             let took = took + load.common_delay;
             let is_error = self.rng.chance(answers.errors) || self.rng.chance(load.common_errors);

@@ -98,11 +98,13 @@ fn a_slow_release_is_stopped_and_a_cold_one_is_waited_for() {
     let cold = Answers { cold: seconds(20), ..Answers::default() };
     for (seed, replicas) in SEEDS.zip([1, 2, 3, 10]) {
         let mut script = released(seed, replicas, slow, |_| {});
-        ends(&mut script, UpdateState::RollbackCompleted, "worse: median ");
+        let status = ends(&mut script, UpdateState::RollbackCompleted, "worse: median ");
+        assert!(status.verification.is_some_and(|v| v.passed + v.undecided == 0), "seed {seed}");
         ends(&mut released(seed, replicas, cold, |_| {}), UpdateState::Completed, "and verified");
     }
     let any = |spec: &mut ServiceSpec| label(spec, "shoal.update.verify.latency", "off");
-    ends(&mut released(1, 3, slow, any), UpdateState::Completed, "and verified");
+    // The proxies shun the first slow task, so its step has too few answers.
+    ends(&mut released(1, 3, slow, any), UpdateState::Completed, "1 of 3 steps not verified");
 }
 
 #[test]
@@ -181,7 +183,8 @@ fn a_leader_that_dies_in_a_step_does_not_wave_it_through() {
         let mut script = released(seed, 5, failing(1_000), |_| {});
         script.run(Duration::from_millis(seed * 150));
         before_the_verdict += u64::from(!is_condemned(&script));
-        script.kill_leader(seconds(20));
+        // It returns before its node is lost, which would end tasks of the rollback early.
+        script.kill_leader(seconds(10));
         let mut most = 1;
         let is_stopped = script.run_until(seconds(120), |script| {
             most = script.running(NEW).max(most);

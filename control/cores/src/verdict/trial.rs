@@ -19,6 +19,8 @@ const MEASURE: u64 = 20;
 const REFUSALS: u64 = 5;
 /// New tasks that have this many errors while the others get no request were not ejected, so the others were.
 const UNEJECTED_ERRORS: u64 = 20;
+/// A step that raises doubt may take this many times its wait, since the proxies give a bad task few requests.
+const EXTENSION: u32 = 4;
 
 /// How a step stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -222,6 +224,8 @@ impl Trial {
             Outcome::Worse(Charge::Slowness(group))
         } else if refusals >= REFUSALS && past.count > past.errors {
             Outcome::Worse(Charge::Refusals(refusals))
+        } else if lasted < longest * EXTENSION && self.is_in_doubt() {
+            Outcome::Open
         } else {
             Outcome::Undecided
         }
@@ -314,7 +318,10 @@ impl Trial {
         self.answers >= ENOUGH
             && (past.count >= MEASURE || self.step.attempts.errors == 0)
             && !self.last.is_disturbed
-            && !self.step.latest.raises_doubt()
-            && !self.all.latest.raises_doubt()
+            && !self.is_in_doubt()
+    }
+
+    fn is_in_doubt(&self) -> bool {
+        self.step.latest.raises_doubt() || self.all.latest.raises_doubt()
     }
 }
