@@ -25,6 +25,7 @@ mod outcome;
 mod program;
 mod request_loop;
 mod service;
+mod shop;
 mod transcript;
 mod wire;
 
@@ -46,4 +47,5 @@ pub use outcome::{Outcome, metric_series, metric_sum, patiently, wait_for};
 pub use program::{busybox, earlier_program, provided, shoal, skip, start_logging};
 pub use request_loop::{RequestLoop, RequestLoopResult};
 pub use service::{RunningTask, nslookup};
+pub use shop::{BAD_RELEASE, Shop};
 pub use transcript::Transcript;

@@ -1,6 +1,6 @@
 //! Runs programs of the `tests/` crate: the demo and the benchmarks.
 
-use crate::{docker, object, process, setup, toolchain, workspace};
+use crate::{cargo, docker, object, process, setup, toolchain, workspace};
 use anyhow::Context as _;
 use std::{os::unix::process::CommandExt as _, process::Command};
 
@@ -45,6 +45,13 @@ pub(crate) fn bench(
     if name == "http" {
         let traefik = docker::traefik().context("there is no Traefik to compare with")?;
         environment.push(("SHOAL_TRAEFIK", traefik.display().to_string()));
+    }
+    if name == "mesh" && part.as_deref().is_none_or(|part| part == "releases") {
+        // The simulator is optimised in the ordinary profile, too.
+        let build = ["build", "--package", "shoal-simulator", "--bin", "shoal-simulate"];
+        process::run(&mut cargo::command(&build))?;
+        let simulator = workspace::target().join("debug/shoal-simulate");
+        environment.push(("SHOAL_SIMULATE", simulator.display().to_string()));
     }
     if name == "dns" {
         docker::unbound()?;

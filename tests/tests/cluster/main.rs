@@ -71,6 +71,7 @@ mod update;
 mod upgrade;
 mod upheaval;
 mod upstream;
+mod verdicts;
 mod vip;
 mod volumes;
 mod who_calls;

@@ -1,5 +1,6 @@
 //! Requests between services, and what the leader does by their figures.
 
+mod releases;
 mod requests;
 mod wake;
 
@@ -11,6 +12,8 @@ pub(crate) use requests::{call, serve};
 pub(crate) enum Part {
     /// The cost of a request, a slow task, and one connection of gRPC
     Requests,
+    /// Bad and good releases of a service whose updates are verified
+    Releases,
     /// The first answer of a service without tasks
     Wake,
 }
@@ -19,6 +22,9 @@ pub(crate) fn run(part: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     let mut rows = Vec::new();
     if part.is_none_or(|part| part == Part::Requests) {
         rows.extend(requests::rows(quick)?);
+    }
+    if part.is_none_or(|part| part == Part::Releases) {
+        rows.extend(releases::rows(quick)?);
     }
     if part.is_none_or(|part| part == Part::Wake) {
         rows.extend(wake::rows(quick)?);

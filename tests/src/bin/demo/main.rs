@@ -1,9 +1,10 @@
-//! The demo: three nodes and an outside host on this machine, and a service that answers, in nine
+//! The demo: three nodes and an outside host on this machine, and a service that answers, in ten
 //! steps.
 
 mod https;
 mod kept;
 mod load;
+mod release;
 mod stack;
 mod stage;
 mod steps;

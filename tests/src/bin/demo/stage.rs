@@ -54,7 +54,7 @@ impl Total {
     }
 
     pub(crate) fn print(&self) {
-        println!("\n✓ all nine steps, {}", seconds(self.0.elapsed()));
+        println!("\n✓ all ten steps, {}", seconds(self.0.elapsed()));
     }
 }
 

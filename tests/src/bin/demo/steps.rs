@@ -3,6 +3,7 @@
 use crate::{
     https::https,
     load::{self, AT_ONCE, Load},
+    release::release,
     stack::stack,
     stage::{Stage, seconds},
 };
@@ -53,7 +54,8 @@ pub(crate) fn all(cluster: &Cluster) -> anyhow::Result<()> {
     demo.replace().context("step 6")?;
     demo.metrics().context("step 7")?;
     stack(cluster).context("step 8")?;
-    https(cluster).context("step 9")
+    https(cluster).context("step 9")?;
+    release(cluster).context("step 10")
 }
 
 fn form(cluster: &Cluster) -> anyhow::Result<()> {

@@ -1,0 +1,45 @@
+//! Verified updates, with real proxies and servers under load.
+
+use shoal_tests::{BAD_RELEASE, Cluster, Outcome, Shop, WEB_IMAGE, web_image};
+
+#[test]
+fn a_good_release_passes_and_a_bad_one_is_rolled_back_with_its_figures() {
+    let cluster = Cluster::builder().nodes(2).swarm().start().unwrap();
+    cluster.load_image(&web_image().unwrap()).unwrap();
+    let node = cluster.node(0);
+    let shoal = |line: &str| node.shoal(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    let docker = |line: &str| node.docker(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    let refused = shoal(&format!("service create -d --label shoal.update.verify=true {WEB_IMAGE}"));
+    assert!(!refused.status.success() && refused.stderr.contains("no proxy sees"), "{refused:?}");
+
+    let options = "--update-failure-action rollback --update-monitor 2s --rollback-monitor 1s";
+    let shop = Shop::open(&cluster, "shop", 3, options).unwrap();
+    let load = shop.load(1).unwrap();
+    // The label comes with the release.
+    let good = shoal("service update --label-add shoal.update.verify=true --env-add NEW=1 shop");
+    let good = good.ok().unwrap();
+    for words in ["verify: step 2", "update completed and verified: new tasks: 0 of "] {
+        assert!(good.contains(words), "{good}");
+    }
+    assert_eq!(load.stop().unwrap().lost, 0);
+
+    let before = cluster.running_tasks("shop").unwrap();
+    let load = shop.load(1).unwrap();
+    let Outcome { status, stderr, .. } =
+        shoal(&format!("service update --env-add {BAD_RELEASE} shop"));
+    let requests = load.stop().unwrap();
+    assert!(!status.success() && stderr.contains("service rolled back"), "{stderr}");
+    assert!((4..200).contains(&requests.lost), "{requests:?}");
+    let after = cluster.running_tasks("shop").unwrap();
+    assert_eq!((after.len(), after.iter().filter(|task| before.contains(task)).count()), (3, 2));
+    for shown in [
+        stderr,
+        docker("service ps --no-trunc shop").stdout,
+        docker("service inspect --pretty shop").stdout,
+        shoal("service explain shop").stdout,
+        shoal("status").stdout,
+    ] {
+        let shown = shown.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(shown.contains(" requests failed, against 0 of "), "{shown}");
+    }
+}
