@@ -80,7 +80,7 @@ pub fn serve_with(config: &str, tuning: Tuning) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // The daemon reports the last line of the log.
-            eprintln!("{}", shoal_common::chain(&error));
+            eprintln!("{error}: {}", error.1);
             ExitCode::FAILURE
         }
     }

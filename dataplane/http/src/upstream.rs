@@ -8,6 +8,7 @@ mod peer;
 mod pool;
 mod replay;
 mod search;
+mod unverified;
 
 pub(crate) use dialer::{Dialer, Host, Io, Sender, Target};
 pub(crate) use peer::{Lease, Peer};

@@ -1,5 +1,5 @@
 //! New connections to servers. One of HTTP/2 has a task, which ends with it.
-use super::http1;
+use super::{http1, unverified::Unverified};
 use crate::{
     body::Body,
     caller::{Bound, Caller},
@@ -13,7 +13,6 @@ use hickory_resolver::{
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, crypto::ring::default_provider, pki_types::ServerName};
-use shoal_common::tls::AnyServer;
 use shoal_routes::Scheme;
 use socket2::{SockRef, TcpKeepalive};
 use std::{
@@ -237,9 +236,8 @@ impl Dialer {
                 .with_safe_default_protocol_versions()
                 .expect("ring has ciphers for them");
             let builder = if skips_verification {
-                builder
-                    .dangerous()
-                    .with_custom_certificate_verifier(Arc::new(AnyServer { provider }))
+                let verifier = Unverified(provider.signature_verification_algorithms);
+                builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
             } else {
                 builder.with_root_certificates(self.shared.roots.clone())
             };
