@@ -75,7 +75,6 @@ pub(crate) async fn show(client: &Client, tasks: &[Value], listing: &TaskListing
         previous = name;
         let full = listing.no_trunc;
         let image_name = at(task, "/Spec/ContainerSpec/Image");
-        let node = at(task, "/NodeID");
         let error = match at(task, "/Status/Err") {
             "" => String::new(),
             e if full => format!("\"{e}\""),
@@ -86,7 +85,7 @@ pub(crate) async fn show(client: &Client, tasks: &[Value], listing: &TaskListing
             id(at(task, "/ID"), full),
             shown,
             if full { image_name } else { image(image_name) }.to_owned(),
-            names.nodes.get(node).cloned().unwrap_or_else(|| node.to_owned()),
+            names.node(task).to_owned(),
             title(at(task, "/DesiredState")),
             format!("{} {since}", title(at(task, "/Status/State"))),
             error,
@@ -122,6 +121,18 @@ impl Names {
             services: names(client.get("/services").await?, "/Spec/Name"),
             nodes: names(client.get("/nodes").await?, "/Description/Hostname"),
         })
+    }
+
+    /// The name of a task's node, or else its id.
+    pub(crate) fn node<'a>(&'a self, task: &'a Value) -> &'a str {
+        let id = at(task, "/NodeID");
+        self.nodes.get(id).map_or(id, String::as_str)
+    }
+
+    /// Tasks in the order of their names.
+    pub(crate) fn sorted(&self, mut tasks: Vec<Value>) -> Vec<Value> {
+        tasks.sort_by(|a, b| natural(&self.task(a), &self.task(b)));
+        tasks
     }
 
     /// `service.slot`, or `service.node` for tasks without a slot.
