@@ -189,3 +189,42 @@ fn a_deployment_that_does_not_come_up_ends_with_its_cause() {
     }
     with(&format!("command: 'true', deploy: {{ {once}, {slowly} }}"), "-q").unwrap();
 }
+
+#[test]
+fn a_manager_has_a_shell_statistics_and_ordered_logs_of_all_nodes() {
+    let file = "services: { all: { BASE, deploy: { mode: global } }, tty: { BASE, tty: true } }";
+    let cluster = cluster();
+    let stack = Stack::new(&cluster, "far", file);
+    stack.deploy(&[]).unwrap();
+    let exec = |task: &str, script: &str| {
+        cluster.node(0).shoal(&["service", "exec", task, "sh", "-c", script]).unwrap()
+    };
+    assert_eq!(exec("far_all@node2", "exit 7").status.code(), Some(7));
+    assert_eq!(exec("far_tty.2", "true").message().unwrap(), "far_tty.2 has no running task");
+    let turns = ["far_all@node3", "far_tty.1", "far_all@node1", "far_all@node2", "far_all@node3"];
+    for (count, task) in turns.into_iter().enumerate() {
+        exec(task, &format!("echo {count} >/proc/1/fd/1")).ok().unwrap();
+        let is_logged = || {
+            ensure!(stack.shoal("stack logs far").lines().count() > count);
+            Ok(())
+        };
+        wait_for("the line", patiently(), is_logged).unwrap();
+    }
+    let counts = |flags: &str| -> String {
+        let shown = stack.shoal(&format!("stack logs far {flags}"));
+        shown.lines().filter_map(|line| line.trim_end().chars().last()).collect()
+    };
+    assert_eq!([counts("-t"), counts("all")], ["01234", "0234"]);
+    let shown = stack.shoal("stack logs -t far");
+    assert!(shown.contains("@node2    | 3"), "{shown}");
+    let times: Vec<&str> = shown.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert_eq!(counts(&format!("--since {} --until {}", times[1], times[3])), "123");
+
+    exec("far_all@node3", "head -c 30000000 /dev/zero >/dev/shm/large").ok().unwrap();
+    for command in ["service stats far_all", "node stats", "node stats node3"] {
+        let shown =
+            stack.shoal(&format!("{command} --no-stream --format {{{{.Node}}}}={{{{.MemUsage}}}}"));
+        let used = shown.lines().find_map(|row| row.strip_prefix("node3=")?.split_once("MiB"));
+        assert!(used.is_some_and(|(mib, _)| mib.parse::<f64>().unwrap() > 28.0), "{shown}");
+    }
+}

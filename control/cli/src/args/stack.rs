@@ -1,6 +1,6 @@
 //! `stack`.
 
-use super::{Listing, TaskListing};
+use super::{Listing, LogLines, TaskListing};
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
@@ -12,6 +12,19 @@ pub enum StackCommand {
     /// Deploy a new stack or update an existing stack
     #[command(visible_alias = "up")]
     Deploy(StackDeploy),
+    /// Fetch the logs of the stack's services, in the order of time
+    Logs {
+        /// STACK
+        stack: String,
+        /// SERVICE; all if none is given
+        services: Vec<String>,
+        /// Which lines.
+        #[command(flatten)]
+        lines: LogLines,
+        /// Show logs before a timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m")
+        #[arg(long, conflicts_with = "follow")]
+        until: Option<String>,
+    },
     /// List stacks
     #[command(visible_alias = "list")]
     Ls {

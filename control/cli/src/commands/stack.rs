@@ -1,6 +1,7 @@
 //! `stack`. The objects of a stack have its name as a label.
 
 mod deploy;
+mod logs;
 mod reading;
 mod rollout;
 mod standing;
@@ -43,6 +44,9 @@ pub(crate) async fn run(client: &Client, command: StackCommand) -> CliResult<()>
             put(Origin::Out, Project::read(&files)?.into_yaml()?.as_bytes())
         }
         StackCommand::Deploy(args) => deploy::run(client, args).await,
+        StackCommand::Logs { stack, services, lines, until } => {
+            logs::run(client, &stack, &services, lines, until.as_deref()).await
+        }
         StackCommand::Ls { format } => ls(client, format.as_deref()).await,
         StackCommand::Ps { stack, listing } => {
             let tasks = task::find(client, "label", &[label(&stack)?], &listing.filter).await?;

@@ -42,6 +42,25 @@ pub(crate) async fn find(
     client.get(&format!("/tasks?{}", query(&json!(filters)))).await
 }
 
+/// The running tasks of services or nodes (`key`), or all.
+pub(crate) async fn running(client: &Client, key: &str, of: &[String]) -> CliResult<Vec<Value>> {
+    let mut tasks = find(client, key, of, &[]).await?;
+    // One that is not healthy yet has a container, too, and is often the one to look into.
+    tasks.retain(|task| {
+        ["starting", "running"].contains(&at(task, "/Status/State"))
+            && at(task, "/DesiredState") != "shutdown"
+    });
+    Ok(tasks)
+}
+
+/// A client for the node of a task, and the id of its container there.
+pub(crate) fn container(client: &Client, task: &Value) -> CliResult<(Client, String)> {
+    match at(task, "/Status/ContainerStatus/ContainerID") {
+        "" => Err(CliError::usage(format!("task {} has no container", at(task, "/ID")))),
+        id => Ok((client.at_node(at(task, "/NodeID"))?, id.to_owned())),
+    }
+}
+
 /// Prints tasks.
 pub(crate) async fn show(client: &Client, tasks: &[Value], listing: &TaskListing) -> CliResult<()> {
     let names = if listing.no_resolve { Names::default() } else { Names::load(client).await? };
