@@ -10,6 +10,7 @@ pub(crate) fn read(
     outer: Variable<'_>,
     known: &mut BTreeMap<String, String>,
 ) -> Result<(), String> {
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.trim_start_matches('\u{feff}').lines().zip(1..);
     while let Some((line, number)) = lines.next() {
         let wrong = |what: &str| format!("line {number}: {what}");
@@ -77,6 +78,7 @@ mod tests {
         for (text, expected) in [
             ("\u{feff}A=1\r\n\r\n# A=2\r\n", "1"),
             (" export A = two words # remark", "two words"),
+            ("A=1\rB=2", "1"),
             ("A=a#b", "a#b"),
             ("A= # nothing", ""),
             ("A: http://x", "http://x"),
