@@ -61,7 +61,6 @@ mod scaling;
 mod secrets;
 mod silence;
 mod single;
-mod stacks;
 mod stale;
 mod status;
 mod traces;

@@ -44,7 +44,6 @@ mod requests;
 mod run;
 mod save;
 mod service;
-mod service_logs;
 mod service_spec;
 mod stack;
 mod start;

@@ -126,7 +126,7 @@ mod tests {
                 "field BindOptions",
             ),
             (
-                json!({ "Type": "tmpfs", "Target": "/a", "TmpfsOptions": { "Options": [["uid", "me"]] } }),
+                json!({ "Type": "tmpfs", "Target": "/a", "TmpfsOptions": { "Options": [["uid", "1"]] } }),
                 "invalid option",
             ),
         ] {
