@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, thread};
 
 /// Multi-node tests that take much longer than others, by the beginning of their names, and about
 /// how many others take as long. `cargo xtask test` lists the slowest tests at its end.
-const LONG_TESTS: [(&str, usize); 22] = [
+const LONG_TESTS: [(&str, usize); 23] = [
     ("http::cases::", 20),
     ("http::", 3),
     ("databases::", 10),
@@ -27,6 +27,7 @@ const LONG_TESTS: [(&str, usize); 22] = [
     ("released::", 3),
     ("renewal::", 3),
     ("restored::", 3),
+    ("stacks::", 3),
     ("stale::", 3),
     ("upheaval::", 3),
 ];

@@ -32,6 +32,10 @@ use std::sync::Arc;
 use target::{Object, Target};
 use tokio::io::DuplexStream;
 
+/// Has the id of the node whose container or exec a request is about. The path stays Docker's, so that
+/// the rules of authorization plugins apply to it.
+const NODE_HEADER: &str = "shoal-node";
+
 /// Connections to the API of the cluster's other nodes.
 #[async_trait]
 pub trait NodeApis: Send + Sync + 'static {
@@ -66,7 +70,7 @@ impl Cluster {
     async fn answer(&self, request: Request) -> Answer {
         // Only requests about containers need the cluster's state, which workers do not have.
         let target = Target::of(request.method(), request.uri().path(), &|_| false);
-        if target == Target::Own {
+        if target == Target::Own || request.headers().contains_key(NODE_HEADER) {
             return self.own(request).await;
         }
         let nodes = self.nodes()?;
@@ -100,6 +104,28 @@ impl Cluster {
                 }
             },
         }
+    }
+
+    /// Passes a request about a container or an exec on to the node with this id.
+    async fn at_node(&self, id: &str, request: Request) -> Answer {
+        let target = Target::of(request.method(), request.uri().path(), &|_| false);
+        let refusal = match self.ctx.read(|state| state.nodes.get(id).cloned()) {
+            _ if !matches!(target, Target::Object(_)) => {
+                ApiError::bad("the header Shoal-Node is for requests about a container or an exec")
+            }
+            Ok(Some(node)) if node.status.state == NodeState::Ready => {
+                return self.forward(&node, request).await;
+            }
+            Ok(Some(node)) => {
+                let text = format!("node {} is down", node.hostname());
+                ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
+            }
+            Ok(None) => ApiError::not_found(format!("node {id} not found")),
+            Err(error) => error.into(),
+        };
+        // A client that is still writing would see a broken connection.
+        drop(params::buffer(request.into_body()).await);
+        Err(refusal)
     }
 
     /// The nodes that send heartbeats.

@@ -65,6 +65,13 @@ impl Client {
         Client { version: String::new(), ..self }
     }
 
+    /// A client whose requests about containers and execs a manager passes on to this node.
+    pub(crate) fn at_node(&self, id: &str) -> CliResult<Client> {
+        let mut client = self.clone();
+        client.headers.insert("shoal-node", id.parse().map_err(CliError::bad_response)?);
+        Ok(client)
+    }
+
     /// The daemon's address, as the user gave it.
     pub(crate) fn host(&self) -> &str {
         &self.endpoint.host

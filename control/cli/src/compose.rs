@@ -1,8 +1,10 @@
-//! Stack files, as `docker stack deploy` takes them. Pure, apart from the files that the caller reads.
+//! Stack files, as Swarm and Compose take them. Pure, apart from the files that the caller reads.
 //!
 //! | module | content |
 //! |---|---|
-//! | `interpolate` | `${VARIABLES}` in texts |
+//! | `project`, `merge`, `yaml` | one file of several, with `include` and `extends` |
+//! | `order` | `profiles` and `depends_on` |
+//! | `interpolate`, `dotenv` | `${VARIABLES}` in texts, and files with their values |
 //! | `values` | forms in which stack files have numbers, lists, maps, commands |
 //! | `mounts`, `ports` | short and long forms of these |
 //! | `service` | a service's specification for the API |
@@ -13,12 +15,20 @@
 //! stack's begin with [`OWN`], with which no name in Docker begins.
 
 mod deploy;
+pub(crate) mod dotenv;
 mod interpolate;
+mod merge;
 mod mounts;
 mod objects;
+mod order;
 mod ports;
+mod project;
 mod service;
 mod values;
+mod yaml;
+
+pub(crate) use order::{Condition, Need, select};
+pub(crate) use project::{Source, load, print};
 
 use objects::Objects;
 use serde::{Deserialize, Serialize};
@@ -29,12 +39,8 @@ use std::{collections::BTreeMap, io};
 pub(crate) const OWN: char = '_';
 /// Network of services that name none.
 const DEFAULT: &str = "default";
-/// Parts of a stack file. Others are refused, except those that begin with `x-`.
-const PARTS: [&str; 7] =
-    ["version", "name", "services", "networks", "volumes", "configs", "secrets"];
-
-/// Parts with variables. In others, such as `x-script`, a dollar sign is one.
-const INTERPOLATED: [&str; 5] = ["services", "networks", "volumes", "configs", "secrets"];
+/// Parts of a stack file that have definitions by name.
+const DEFINITIONS: [&str; 5] = ["services", "networks", "volumes", "configs", "secrets"];
 
 /// Reads files that a stack file names, relative to its directory.
 pub(crate) type ReadFile<'a> = &'a dyn Fn(&str) -> io::Result<Vec<u8>>;
@@ -58,44 +64,30 @@ pub(crate) struct Stack {
     /// Options that have an effect here, and that Docker's client drops in silence.
     #[serde(skip)]
     pub(crate) dropped_by_docker: Vec<String>,
+    /// The services' short names in the order of their first start, with what each waits for.
+    #[serde(skip)]
+    pub(crate) order: Vec<(String, Vec<Need>)>,
 }
 
-/// Reads a stack file from an absolute directory, to which its paths are relative. Also returns the
-/// options that are ignored, as Docker ignores them.
-pub(crate) fn read(
-    text: &str,
+/// The text of a stack file, or of one with variables.
+pub(crate) fn decode(bytes: Vec<u8>) -> io::Result<String> {
+    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    text.ok_or_else(|| io::Error::other("it is not in UTF-8: save it with that encoding"))
+}
+
+/// Converts a file that was [loaded](load), with the services that were [selected](select). Its paths
+/// are relative to an absolute directory. Also returns the options that are ignored.
+pub(crate) fn convert(
+    file: &Value,
     directory: &str,
     files: ReadFile<'_>,
     variable: Variable<'_>,
 ) -> Result<(Stack, Vec<String>), String> {
-    // As Docker reads them: `mode: 0440` is octal, and `on` is a text.
-    // Large files use a few anchors for many services. The other bounds of the budget stay.
-    let options = serde_saphyr::options! {
-        legacy_octal_numbers: true,
-        strict_booleans: true,
-        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
-    };
-    let file: Value =
-        serde_saphyr::from_str_with_options(text, options).map_err(|e| e.to_string())?;
-    convert(file, directory, files, variable)
-}
-
-fn convert(
-    mut file: Value,
-    directory: &str,
-    files: ReadFile<'_>,
-    variable: Variable<'_>,
-) -> Result<(Stack, Vec<String>), String> {
-    values::check_keys("the stack file", &file, &PARTS)?;
-    for part in INTERPOLATED {
-        if let Some(definitions) = file.get_mut(part) {
-            interpolate::all(definitions, variable)?;
-        }
-    }
     let services = file["services"].as_object().filter(|services| !services.is_empty());
     let services = services.ok_or("the stack file has no services")?;
-    let objects = Objects::new(&file)?;
+    let objects = Objects::new(file)?;
     let (mut stack, mut ignored) = (Stack::default(), Vec::new());
+    let mut all_needs = BTreeMap::new();
     for (name, definition) in services {
         let context = service::Context { name, objects: &objects, directory, files, variable };
         let spec = context.spec(definition, &mut ignored);
@@ -104,7 +96,21 @@ fn convert(
         if !definition["tmpfs"].is_null() {
             stack.dropped_by_docker.push(format!("services.{name}.tmpfs"));
         }
+        let mut needs = order::needs(definition).map_err(|e| format!("services.{name}: {e}"))?;
+        needs.retain(|Need { service, is_required, .. }| {
+            let key = format!("services.{name}.depends_on.{service}");
+            // Files for Swarm also name services of other stacks.
+            let is_known = services.contains_key(service);
+            if !is_known && *is_required {
+                ignored.push(format!("{key}, which is no service of this stack"));
+            } else if values::flag(&definition["depends_on"][service]["restart"]) == Ok(true) {
+                ignored.push(format!("{key}.restart"));
+            }
+            is_known
+        });
+        all_needs.insert(name.clone(), needs);
     }
+    stack.order = order::sorted(all_needs)?;
     objects.requests(&mut stack, files)?;
     Ok((stack, ignored))
 }

@@ -12,6 +12,9 @@ pub enum SpecError {
     /// Docker has this type of mount, and this version has not.
     #[error("a mount of type \"{0}\" is not supported in this version")]
     MountType(MountType),
+    /// The same for an option of a tmpfs.
+    #[error("the tmpfs option {0:?} is not supported in this version")]
+    TmpfsOption(String),
     /// An entry of `/etc/hosts` stands for the host, which has no address that containers reach.
     #[error("unable to derive the IP value for host-gateway")]
     NoGateway,

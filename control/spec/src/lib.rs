@@ -21,7 +21,7 @@ pub use error::SpecError;
 pub use health::{check_health, health};
 pub use hosts::{HostEntry, check_service_host, extra_hosts, own_hosts, service_host};
 pub use log::{expand_log_tag, service_log};
-pub use mounts::{check_mount, check_mount_target, mount};
+pub use mounts::{check_mount, check_mount_target, mount, tmpfs};
 pub use resolv::{DnsSettings, Reach, needs_upstream_file, resolv_conf};
 pub use templates::{check_service, expand_container, task_context};
 pub use ulimit::ulimit;

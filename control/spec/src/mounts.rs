@@ -1,7 +1,9 @@
 //! Converts the entries of `Mounts`, which services and single containers have.
 mod check;
+mod tmpfs;
 
 pub use check::{check_mount, check_mount_target};
+pub use tmpfs::tmpfs;
 
 use crate::error::SpecError;
 use shoal_common::clean_path;
@@ -15,7 +17,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 /// later version checks more.
 ///
 /// # Errors
-/// If its type is not supported.
+/// If its type, or an option of a tmpfs, is not supported.
 pub fn mount(mount: docker::Mount) -> Result<Mount, SpecError> {
     let target = PathBuf::from(clean_path(&mount.target.unwrap_or_default()));
     let source = mount.source.unwrap_or_default();
@@ -54,16 +56,7 @@ pub fn mount(mount: docker::Mount) -> Result<Mount, SpecError> {
         }
         Some(MountType::TMPFS) => {
             let options = mount.tmpfs_options.unwrap_or_default();
-            let last = options.options.iter().flatten().filter_map(|o| o.first()).next_back();
-            Ok(Mount::Tmpfs {
-                target,
-                size: options.size_bytes.and_then(|n| u64::try_from(n).ok()).filter(|n| *n > 0),
-                mode: options.mode.and_then(|n| u32::try_from(n).ok()).filter(|n| *n > 0),
-                read_only,
-                exec: last.is_some_and(|option| option == "exec"),
-                shared: false,
-                options: Vec::new(),
-            })
+            tmpfs::of_mount(&target.to_string_lossy(), read_only, &options)
         }
         Some(MountType::IMAGE) => {
             let subpath = mount.image_options.unwrap_or_default().subpath;

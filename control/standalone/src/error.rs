@@ -42,7 +42,9 @@ impl From<SpecError> for StandaloneError {
     fn from(error: SpecError) -> StandaloneError {
         match error {
             SpecError::Invalid(reason) => StandaloneError::Invalid(reason),
-            SpecError::MountType(_) => StandaloneError::Unsupported(error.to_string()),
+            SpecError::MountType(_) | SpecError::TmpfsOption(_) => {
+                StandaloneError::Unsupported(error.to_string())
+            }
             SpecError::NoGateway => StandaloneError::Internal(error.to_string()),
             SpecError::Runtime(error) => StandaloneError::Runtime(error),
         }

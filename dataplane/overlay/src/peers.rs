@@ -237,7 +237,11 @@ impl PeerTable {
     ) -> Result<SendVia<'_>, DropReason> {
         let address = destination(packet).ok_or(DropReason::Malformed)?;
         let peer = self.last_routes[0].peer_of(address, &self.routes).ok_or(DropReason::NoPeer)?;
-        match self.sessions.get_mut(&peer) {
+        let mut session = self.sessions.get_mut(&peer);
+        if let Some(session) = &mut session {
+            session.retire_if_doubtful(now);
+        }
+        match session {
             // No handshake may begin: the peer would prefer its session to the other engine's.
             Some(session) if self.hands_over && !session.is_up(now) => match self.is_first {
                 true => Err(DropReason::NoAnswer),

@@ -175,6 +175,14 @@ impl Tunnel {
         (age < REJECT_AFTER_TIME).then_some(age)
     }
 
+    /// Sends nothing more in the current session, if it began before `then`. The peer's messages in
+    /// it are still accepted.
+    pub fn retire_before(&mut self, then: Instant) {
+        if let Some(session) = self.current.take_if(|session| session.since < then) {
+            self.add_other(session);
+        }
+    }
+
     /// Writes the header of the session's next message. None if there is no session. `is_packet`:
     /// the message is not a keepalive.
     pub fn begin_message(

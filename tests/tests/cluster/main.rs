@@ -61,6 +61,7 @@ mod scaling;
 mod secrets;
 mod silence;
 mod single;
+mod stacks;
 mod stale;
 mod status;
 mod traces;

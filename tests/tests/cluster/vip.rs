@@ -57,7 +57,15 @@ fn requests_through_the_vip_reach_every_task_evenly() {
     }
     assert_eq!(counts.values().sum::<usize>(), REQUESTS, "{counts:?}");
     let is_even = counts.len() == 3 && counts.values().all(|count| EVEN.contains(count));
-    assert!(is_even, "{counts:?} in the order {tasks:?}\n{}", inspect().unwrap());
+    if !is_even {
+        // A task is ejected for one SYN without an answer. These tell whether a node has dropped it.
+        for node in cluster.nodes() {
+            let metrics = node.metrics().unwrap();
+            let drops = metrics.lines().filter(|line| line.contains("_drops_total{"));
+            drops.for_each(|line| eprintln!("{}: {line}", node.name()));
+        }
+    }
+    assert!(is_even, "{counts:?}\n{}", inspect().unwrap());
 }
 
 #[test]

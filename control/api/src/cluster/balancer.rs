@@ -1,6 +1,6 @@
 //! The load balancers of all nodes: each has counters and flows of its own, and a connection is in
 //! those of one node only. `top`, `flows` and the web page ask for all of them.
-use super::{Cluster, flows::FLOWS, refusal};
+use super::{Cluster, NODE_HEADER, flows::FLOWS, refusal};
 use crate::{
     api_version::split,
     error::{Answer, ApiError},
@@ -38,8 +38,11 @@ impl Cluster {
         })
     }
 
-    /// Answers a request that is for this node, unless it asks for all load balancers.
+    /// Answers a request that is for this node, unless it names another or asks for all load balancers.
     pub(super) async fn own(&self, mut request: Request) -> Answer {
+        if let Some(id) = request.headers_mut().remove(NODE_HEADER) {
+            return self.at_node(id.to_str().unwrap_or_default(), request).await;
+        }
         // For the handlers that ask other nodes.
         request.extensions_mut().insert(self.clone());
         let path = split(request.uri().path()).map_or(request.uri().path(), |(_, bare)| bare);

@@ -78,7 +78,7 @@ pub(crate) fn without_new_digest(
 }
 
 /// The task template without Docker's defaults, for comparisons.
-fn essence(state: &State, spec: &docker::ServiceSpec) -> Value {
+pub(super) fn essence(state: &State, spec: &docker::ServiceSpec) -> Value {
     let mut spec = spec.clone();
     move_networks(&mut spec);
     let mut template = spec.task_template.unwrap_or_default();

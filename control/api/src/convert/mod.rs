@@ -5,6 +5,7 @@ pub(crate) mod dependencies;
 pub(crate) mod networks;
 pub(crate) mod node_networks;
 pub(crate) mod nodes;
+pub(crate) mod preview;
 pub(crate) mod registries;
 pub(crate) mod services;
 pub(crate) mod stats;

@@ -36,11 +36,13 @@ fn of(path: &str, kind: DependencyKind) -> Router<ApiContext> {
     let inspect = move |ctx, reference| inspect(kind, ctx, reference);
     let remove = move |ctx, reference| remove(kind, ctx, reference);
     let update = move |ctx, reference, params, body| update(kind, ctx, reference, params, body);
+    let preview = move |ctx, reference, body| preview(kind, ctx, reference, body);
     Router::new()
         .route(path, get(list))
         .route(&format!("{path}/create"), post(create))
         .route(&format!("{path}/{{id}}"), get(inspect).delete(remove))
         .route(&format!("{path}/{{id}}/update"), post(update))
+        .route(&format!("/shoal{path}/{{id}}/preview"), post(preview))
 }
 
 async fn list(kind: DependencyKind, State(ctx): State<ApiContext>, params: Params) -> Answer {
@@ -84,6 +86,22 @@ async fn inspect(
         lookup::dependency(state, kind, &reference).map(|one| dependency(kind, one))
     })?;
     Ok(ok(found?))
+}
+
+/// Tells whether an object has this content. An update tells the same by its refusal.
+async fn preview(
+    kind: DependencyKind,
+    State(ctx): State<ApiContext>,
+    Path(reference): Path<String>,
+    body: Body,
+) -> Answer {
+    let spec: DependencySpec = params::json(body).await?;
+    let is_same = ctx.read(|state| {
+        lookup::dependency(state, kind, &reference).map(|one| {
+            spec.data.as_ref() == Some(&one.content) && spec.templating == one.templating
+        })
+    })??;
+    Ok(ok(json!({ "Same": is_same })))
 }
 
 async fn remove(

@@ -4,7 +4,7 @@ use crate::{
     api_version::ApiVersion,
     cluster::Cluster,
     context::ApiContext,
-    convert::{canonical, node_networks, services::ServiceView, volume_options},
+    convert::{canonical, node_networks, preview::preview, services::ServiceView, volume_options},
     error::{Answer, ApiError},
     filters::{Filters, in_labels},
     lookup,
@@ -35,6 +35,7 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/services/{service}", get(inspect).delete(remove))
         .route("/services/{service}/update", post(update))
         .route("/services/{service}/logs", get(logs))
+        .route("/shoal/services/{service}/preview", post(preview_update))
 }
 
 async fn list(State(ctx): State<ApiContext>, params: Params) -> Answer {
@@ -200,10 +201,27 @@ async fn update(
         warnings.extend(missing_services(&ctx, &spec)?);
         warnings.extend(ctx.read(|state| ports_left_out(state, &spec))?);
     }
+    let (id, present) = align(&ctx, cluster, &reference, &mut spec).await?;
+    if !rollback {
+        warnings.extend(scaling_warnings(Some(&present), &spec));
+    }
+    let spec = Box::new(spec);
+    ctx.swarm.call(ControlCall::UpdateService { id, version, spec, rollback, auth }).await?;
+    Ok(ok(json!({ "Warnings": unless_empty(warnings) })))
+}
+
+/// Takes over from a service what `spec` only spells differently. Returns the service's id and its
+/// present specification.
+async fn align(
+    ctx: &ApiContext,
+    cluster: Option<Extension<Cluster>>,
+    reference: &str,
+    spec: &mut docker::ServiceSpec,
+) -> Result<(String, docker::ServiceSpec), ApiError> {
     let (id, present, unpinned) = ctx.read(|state| {
-        lookup::service(state, &reference).map(|present| {
-            volume_options::restore(&mut spec, &present.spec);
-            let unpinned = canonical::without_new_digest(state, &present.spec, &spec);
+        lookup::service(state, reference).map(|present| {
+            volume_options::restore(spec, &present.spec);
+            let unpinned = canonical::without_new_digest(state, &present.spec, spec);
             (present.id.clone(), present.spec.clone(), unpinned)
         })
     })??;
@@ -212,15 +230,23 @@ async fn update(
     if let (Some(cluster), Some((image, unpinned))) = (cluster, unpinned)
         && cluster.runs_image(&id, &image).await
     {
-        spec = unpinned;
+        *spec = unpinned;
     }
-    ctx.read(|state| canonical::keep_tasks(state, &present, &mut spec))?;
-    if !rollback {
-        warnings.extend(scaling_warnings(Some(&present), &spec));
-    }
-    let spec = Box::new(spec);
-    ctx.swarm.call(ControlCall::UpdateService { id, version, spec, rollback, auth }).await?;
-    Ok(ok(json!({ "Warnings": unless_empty(warnings) })))
+    ctx.read(|state| canonical::keep_tasks(state, &present, spec))?;
+    Ok((id, present))
+}
+
+/// Tells what an update with this specification would change.
+async fn preview_update(
+    State(ctx): State<ApiContext>,
+    cluster: Option<Extension<Cluster>>,
+    Path(reference): Path<String>,
+    body: Body,
+) -> Answer {
+    let mut spec = specification(body).await?.value;
+    node_networks::names_for_ids(&mut spec, &networks::predefined_ids(&ctx));
+    let (_, present) = align(&ctx, cluster, &reference, &mut spec).await?;
+    Ok(ok(ctx.read(|state| preview(state, &present, spec))?))
 }
 
 async fn remove(State(ctx): State<ApiContext>, Path(reference): Path<String>) -> Answer {

@@ -16,6 +16,9 @@ pub struct BundleCreate {
     /// Path to a stack file, or "-" to read from stdin
     #[arg(short = 'c', long, default_value = "docker-compose.yml")]
     pub compose_file: PathBuf,
+    /// Read variables for the stack file from this file, such as .env
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Vec<PathBuf>,
     /// File to write [default: the stack file's name with the ending .dab]
     #[arg(short, long)]
     pub output: Option<PathBuf>,

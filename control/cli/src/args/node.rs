@@ -1,6 +1,6 @@
 //! `node`.
 
-use super::{Listing, PrettyFlags, TaskListing};
+use super::{Listing, PrettyFlags, TaskListing, TaskStats};
 use clap::Subcommand;
 
 /// Commands on nodes.
@@ -17,6 +17,14 @@ pub enum NodeCommand {
         /// The format.
         #[command(flatten)]
         shown: PrettyFlags,
+    },
+    /// Display a live stream of the resource usage of each node's tasks together
+    Stats {
+        /// self|NODE; all if none is given
+        nodes: Vec<String>,
+        /// How to show them.
+        #[command(flatten)]
+        shown: TaskStats,
     },
     /// Update a node
     Update {

@@ -1,6 +1,6 @@
 //! `service` and its options.
 use super::{
-    ContainerChanges, ContainerFlags, ContainerSettings, ImageAndCommand, Listing, LogLines,
+    ContainerChanges, ContainerFlags, ContainerSettings, Exec, ImageAndCommand, Listing, LogLines,
     PrettyFlags, ServiceExplain, TaskListing,
 };
 use clap::{Args, Subcommand};
@@ -41,6 +41,20 @@ pub enum ServiceCommand {
         #[arg(short, long)]
         detach: bool,
     },
+    /// Display a live stream of the resource usage of services' tasks, on all nodes
+    Stats {
+        /// SERVICE; all if none is given
+        services: Vec<String>,
+        /// How to show them.
+        #[command(flatten)]
+        shown: TaskStats,
+    },
+    /// Execute a command in a running task of a service, on any node
+    #[command(mut_arg("words", |words| {
+        let help = "SERVICE, SERVICE.SLOT, SERVICE@NODE or a task's ID; then COMMAND and ARG...";
+        words.value_name("SERVICE COMMAND [ARG...]").help(help)
+    }))]
+    Exec(Exec),
     /// Update a service
     Update(Box<ServiceUpdate>),
     /// Explain why tasks do not run, where the next one would go, and what an update waits for
@@ -80,6 +94,17 @@ pub enum ServiceCommand {
         #[arg(long)]
         raw: bool,
     },
+}
+
+/// How to show the statistics of tasks.
+#[derive(Args, Clone, Debug)]
+pub struct TaskStats {
+    /// Format output using a custom template ('table', 'table TEMPLATE', 'json', or a Go template)
+    #[arg(long)]
+    pub format: Option<String>,
+    /// Disable streaming stats and only pull the first result
+    #[arg(long)]
+    pub no_stream: bool,
 }
 
 /// How to wait for a service.

@@ -1,15 +1,30 @@
 //! `stack`.
 
-use super::{Listing, TaskListing};
+use super::{Listing, LogLines, TaskListing};
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
 /// Commands on stacks.
 #[derive(Subcommand, Clone, Debug)]
 pub enum StackCommand {
+    /// Output the final stack file, after doing merges and interpolations
+    Config(StackFiles),
     /// Deploy a new stack or update an existing stack
     #[command(visible_alias = "up")]
     Deploy(StackDeploy),
+    /// Fetch the logs of the stack's services, in the order of time
+    Logs {
+        /// STACK
+        stack: String,
+        /// SERVICE; all if none is given
+        services: Vec<String>,
+        /// Which lines.
+        #[command(flatten)]
+        lines: LogLines,
+        /// Show logs before a timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m")
+        #[arg(long, conflicts_with = "follow")]
+        until: Option<String>,
+    },
     /// List stacks
     #[command(visible_alias = "list")]
     Ls {
@@ -47,16 +62,36 @@ pub enum StackCommand {
     },
 }
 
+/// The files of a stack.
+#[derive(Args, Clone, Debug)]
+pub struct StackFiles {
+    /// Path to a stack file, or "-" to read from stdin; later files are laid over earlier ones
+    #[arg(short = 'c', long, value_name = "FILE", required = true)]
+    pub compose_file: Vec<PathBuf>,
+    /// Read variables for the stack files from this file, such as .env
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Vec<PathBuf>,
+    /// Also take the services of this profile ("*": all; default: COMPOSE_PROFILES)
+    #[arg(long, value_name = "NAME")]
+    pub profile: Vec<String>,
+}
+
 /// `stack deploy`.
 #[derive(Args, Clone, Debug)]
 pub struct StackDeploy {
     /// STACK
     pub stack: String,
-    /// Path to a stack file, or "-" to read from stdin
-    #[arg(short = 'c', long, value_name = "FILE", required = true)]
-    pub compose_file: Vec<PathBuf>,
+    /// Its files.
+    #[command(flatten)]
+    pub files: StackFiles,
+    /// Show what would change and which tasks would be replaced, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Give up waiting when no further task has come up for this time (0: never)
+    #[arg(long, default_value = "5m", value_parser = crate::durations::parse)]
+    pub timeout: i64,
     /// Exit immediately instead of waiting for the stack services to converge
-    #[arg(short, long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1)]
+    #[arg(short, long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", require_equals = true)]
     pub detach: bool,
     /// Prune services that are no longer referenced

@@ -8,7 +8,7 @@
 mod deploy;
 mod file;
 
-pub(crate) use deploy::{networks, run as deploy, service};
+pub(crate) use deploy::{complete, networks, run as deploy, service};
 
 use super::{
     archive::with_tag,
@@ -16,7 +16,7 @@ use super::{
     stack,
 };
 use crate::{
-    args::{BundleCommand, BundleCreate},
+    args::{BundleCommand, BundleCreate, StackFiles},
     client::Client,
     credentials::Credentials,
     error::{CliError, CliResult},
@@ -40,7 +40,12 @@ async fn create(client: &Client, create: BundleCreate) -> CliResult<()> {
     if from_input && create.output.is_none() {
         return Err(CliError::usage("a stack file from standard input has no name: add --output"));
     }
-    let mut stack = stack::read_file(path)?;
+    let (compose_file, profile) = (vec![path.clone()], vec!["*".to_owned()]);
+    let files = StackFiles { compose_file, profile, env_file: create.env_file };
+    let mut stack = stack::Project::read(&files)?.stack()?;
+    if stack.order.iter().any(|(_, needs)| !needs.is_empty()) {
+        eprintln!("Ignoring depends_on: the services of a bundle start together");
+    }
     let mut ids = BTreeMap::new();
     for spec in stack.services.values_mut() {
         let image = &mut spec["TaskTemplate"]["ContainerSpec"]["Image"];

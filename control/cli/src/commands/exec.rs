@@ -1,5 +1,9 @@
-//! `exec`.
-use super::{detach_keys, values::environment};
+//! `exec` and `service exec`.
+use super::{
+    detach_keys, service,
+    task::{self, Names},
+    values::environment,
+};
 use crate::{
     args::Exec,
     client::Client,
@@ -9,6 +13,36 @@ use crate::{
     text::{at, escape, number},
 };
 use serde_json::{Value, json};
+
+/// Runs a command in a task, which the first word names in place of a container.
+pub(crate) async fn in_task(client: &Client, mut exec: Exec) -> CliResult<u8> {
+    let [reference, _, ..] = &mut exec.words[..] else {
+        return Err(CliError::usage("'shoal service exec' requires at least 2 arguments"));
+    };
+    let (client, container) = task::container(client, &find_task(client, reference).await?)?;
+    *reference = container;
+    run(&client, exec).await
+}
+
+/// The first running task of `SERVICE`, `SERVICE.SLOT` or `SERVICE@NODE`, or the task with that id.
+async fn find_task(client: &Client, reference: &str) -> CliResult<Value> {
+    let (name, node) = reference.split_once('@').unwrap_or((reference, ""));
+    let (name, slot) = name.split_once('.').unwrap_or((name, ""));
+    let service = match service::get(client, name).await {
+        Err(error) if error.is_not_found() => {
+            let task = client.get(&format!("/tasks/{}", escape(reference))).await;
+            return task.map_err(|_| CliError::usage(format!("no such task or service: {name}")));
+        }
+        service => service?,
+    };
+    let names = Names::load(client).await?;
+    let tasks = task::running(client, "service", &[at(&service, "/ID").to_owned()]).await?;
+    let fits = |task: &Value| {
+        ["", &task::slot(task)].contains(&slot) && ["", names.node(task)].contains(&node)
+    };
+    let first = names.sorted(tasks).into_iter().find(fits);
+    first.ok_or_else(|| CliError::usage(format!("{reference} has no running task")))
+}
 
 pub(crate) async fn run(client: &Client, exec: Exec) -> CliResult<u8> {
     let [container, command @ ..] = exec.words.as_slice() else { return Ok(0) };

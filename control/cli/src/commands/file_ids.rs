@@ -9,23 +9,23 @@ use crate::{
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Path in the API, field of a service, and fields of a reference: name and id.
+/// Kind, field of a service, and fields of a reference: name and id.
 const KINDS: [(&str, &str, &str, &str); 2] = [
-    ("/configs", "Configs", "ConfigName", "ConfigID"),
-    ("/secrets", "Secrets", "SecretName", "SecretID"),
+    ("config", "Configs", "ConfigName", "ConfigID"),
+    ("secret", "Secrets", "SecretName", "SecretID"),
 ];
 
-/// Ids by field of a service and name.
+/// Ids by kind and name.
 pub(crate) type FileIds = BTreeMap<(&'static str, String), String>;
 
 /// Reads the ids of all configs and secrets of a cluster.
 pub(crate) async fn read(client: &Client) -> CliResult<FileIds> {
     let mut ids = FileIds::new();
-    for (path, field, ..) in KINDS {
-        let all: Vec<Value> = client.get(path).await?;
+    for (kind, ..) in KINDS {
+        let all: Vec<Value> = client.get(&format!("/{kind}s")).await?;
         let named = all
             .iter()
-            .map(|one| ((field, at(one, "/Spec/Name").to_owned()), at(one, "/ID").to_owned()));
+            .map(|one| ((kind, at(one, "/Spec/Name").to_owned()), at(one, "/ID").to_owned()));
         ids.extend(named);
     }
     Ok(ids)
@@ -33,12 +33,10 @@ pub(crate) async fn read(client: &Client) -> CliResult<FileIds> {
 
 /// Gives the references of a specification the ids for their names. Other ids stay.
 pub(crate) fn set(mut spec: Value, ids: &FileIds) -> Value {
-    for (_, field, name, id) in KINDS {
-        let pointer = format!("/TaskTemplate/ContainerSpec/{field}");
-        let references = spec.pointer_mut(&pointer).and_then(Value::as_array_mut);
-        for reference in references.into_iter().flatten() {
+    for (kind, field, name, id) in KINDS {
+        for reference in references(&mut spec, field) {
             let name = reference[name].as_str().unwrap_or_default().to_owned();
-            if let Some(found) = ids.get(&(field, name)) {
+            if let Some(found) = ids.get(&(kind, name)) {
                 reference[id] = found.as_str().into();
             }
         }
@@ -46,13 +44,37 @@ pub(crate) fn set(mut spec: Value, ids: &FileIds) -> Value {
     spec
 }
 
+/// The ids to which a specification refers.
+pub(crate) fn of(spec: &Value) -> impl Iterator<Item = &str> {
+    KINDS.into_iter().flat_map(|(_, field, _, id)| {
+        let references = list(spec, &format!("/TaskTemplate/ContainerSpec/{field}"));
+        references.iter().filter_map(move |reference| reference[id].as_str())
+    })
+}
+
+/// Lets a specification refer to another secret or config. Returns the number of such references.
+pub(crate) fn rename(spec: &mut Value, kind: &str, from: &str, to: &str) -> usize {
+    let mut count = 0;
+    for (_, field, name, _) in KINDS.into_iter().filter(|(its, ..)| *its == kind) {
+        for reference in references(spec, field).iter_mut().filter(|one| one[name] == from) {
+            reference[name] = to.into();
+            count += 1;
+        }
+    }
+    count
+}
+
+fn references<'a>(spec: &'a mut Value, field: &str) -> &'a mut [Value] {
+    let all = spec.pointer_mut(&format!("/TaskTemplate/ContainerSpec/{field}"));
+    all.and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
+}
+
 /// Refuses a specification with a reference for which [`set`] has found no id.
 pub(crate) fn check(spec: &Value) -> Result<(), String> {
-    for (path, field, name, id) in KINDS {
+    for (kind, field, name, id) in KINDS {
         let references = list(spec, &format!("/TaskTemplate/ContainerSpec/{field}"));
         if let Some(missing) = references.iter().find(|reference| reference[id].is_null()) {
-            let (kind, name) =
-                (&path[1..path.len() - 1], missing[name].as_str().unwrap_or_default());
+            let name = missing[name].as_str().unwrap_or_default();
             return Err(format!("service {}: {kind} not found: {name}", at(spec, "/Name")));
         }
     }
@@ -71,7 +93,7 @@ mod tests {
             "Secrets": [{ "SecretName": "a" }, { "SecretName": "b", "SecretID": "old" }],
         });
         let id = |field, name: &str, id: &str| ((field, name.to_owned()), id.to_owned());
-        let ids = [id("Configs", "a", "1"), id("Secrets", "a", "2")].into();
+        let ids = [id("config", "a", "1"), id("secret", "a", "2")].into();
         let spec = set(json!({ "TaskTemplate": { "ContainerSpec": container } }), &ids);
         let expected = json!({
             "Configs": [{ "ConfigName": "a", "ConfigID": "1" }],

@@ -44,6 +44,7 @@ mod requests;
 mod run;
 mod save;
 mod service;
+mod service_logs;
 mod service_spec;
 mod stack;
 mod start;

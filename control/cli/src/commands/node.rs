@@ -1,5 +1,5 @@
 //! `node ls|inspect|update|rm|ps`.
-use super::{current_volumes, each, filters, format_of, inspect, pairs, pretty, task};
+use super::{current_volumes, each, filters, format_of, inspect, pairs, pretty, stats, task};
 use crate::{
     args::{Listing, NodeCommand},
     client::Client,
@@ -27,6 +27,12 @@ pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> 
             }
             let format = shown.format.as_deref();
             inspect::several(client, &found, format, |n| format!("/nodes/{}", escape(n))).await
+        }
+        NodeCommand::Stats { mut nodes, shown } => {
+            for node in &mut nodes {
+                *node = resolve(client, node).await?;
+            }
+            stats::of_nodes(client, &nodes, &shown).await
         }
         NodeCommand::Update { node, availability, role, label_add, label_rm } => {
             let current: Value = client.get(&format!("/nodes/{}", escape(&node))).await?;

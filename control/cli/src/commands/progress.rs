@@ -46,13 +46,17 @@ async fn wait_for(change: Change, client: &Client, id: &str, quiet: bool) -> Cli
 }
 
 /// Prints progress, each change once.
-struct Printer {
+pub(super) struct Printer {
     quiet: bool,
     printed: BTreeMap<String, String>,
 }
 
 impl Printer {
-    fn print(&mut self, what: &str, text: String) {
+    pub(super) fn new(quiet: bool) -> Printer {
+        Printer { quiet, printed: BTreeMap::new() }
+    }
+
+    pub(super) fn print(&mut self, what: &str, text: String) {
         if self.quiet || self.printed.get(what) == Some(&text) {
             return;
         }
@@ -62,22 +66,20 @@ impl Printer {
 }
 
 async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliResult<()> {
-    let mut printer = Printer { quiet, printed: BTreeMap::new() };
+    let mut printer = Printer::new(quiet);
     let tasks = query(&json!({ "service": { id: true }, "_up-to-date": { "true": true } }));
     let mut stable: Option<Instant> = None;
     let mut first_nodes: Option<BTreeSet<String>> = None;
     loop {
         let service: Value = client.get(&format!("/services/{id}")).await?;
-        let monitor = number(&service, "/Spec/UpdateConfig/Monitor");
-        let monitor = u64::try_from(monitor).ok().filter(|n| *n > 0);
-        let monitor = monitor.map_or(MONITOR, Duration::from_nanos);
+        let monitor = monitor(&service);
         let message = at(&service, "/UpdateStatus/Message");
         let state = at(&service, "/UpdateStatus/State");
-        let failure = |what: String| {
+        if let Some(what) = update_failure(&service, change == Change::Rollback) {
             let name = at(&service, "/Spec/Name");
             let hint = format!("`shoal service explain {name}` shows the cause");
-            Err(CliError::usage(format!("{what}\n{hint}")))
-        };
+            return Err(CliError::usage(format!("{what}\n{hint}")));
+        }
         let undone = change == Change::Update && state.starts_with("rollback");
         let label = at(&service, &format!("/Spec/Labels/{}", shoal_model::VERIFY_LABEL));
         let is_verified = label.trim().eq_ignore_ascii_case("true");
@@ -91,11 +93,6 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
             "completed" if is_verified && stable.is_none() => {
                 printer.print("verify", message.to_owned());
                 return Ok(());
-            }
-            "paused" => return failure(format!("service update paused: {message}")),
-            "rollback_paused" => return failure(format!("service rollback paused: {message}")),
-            "rollback_completed" if undone => {
-                return failure(format!("service rolled back: {message}"));
             }
             "rollback_started" => printer.print("rollback", message.to_owned()),
             "completed" if stable.is_none() => return Ok(()),
@@ -136,6 +133,23 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
     }
 }
 
+/// The time for which all tasks of a service must run.
+pub(super) fn monitor(service: &Value) -> Duration {
+    let given = u64::try_from(number(service, "/Spec/UpdateConfig/Monitor"));
+    given.ok().filter(|n| *n > 0).map_or(MONITOR, Duration::from_nanos)
+}
+
+/// Why the update of a service has ended badly, if it has.
+pub(super) fn update_failure(service: &Value, wants_rollback: bool) -> Option<String> {
+    let what = match at(service, "/UpdateStatus/State") {
+        "paused" => "service update paused",
+        "rollback_paused" => "service rollback paused",
+        "rollback_completed" if !wants_rollback => "service rolled back",
+        _ => return None,
+    };
+    Some(format!("{what}: {}", at(service, "/UpdateStatus/Message")))
+}
+
 /// A task's position, as Docker's client numbers it: `2/3`, or the node.
 fn position(service: &Value, task: &Value) -> String {
     let slot = number(task, "/Slot");
@@ -150,15 +164,15 @@ fn position(service: &Value, task: &Value) -> String {
 }
 
 /// Progress of a service.
-struct ServiceProgress {
-    converged: bool,
-    lines: Vec<(&'static str, String)>,
+pub(super) struct ServiceProgress {
+    pub(super) converged: bool,
+    pub(super) lines: Vec<(&'static str, String)>,
 }
 
 impl ServiceProgress {
     /// `first_nodes` are the nodes on which a global job had tasks at the first request. Nodes that
     /// join later are not waited for.
-    fn of(
+    pub(super) fn of(
         service: &Value,
         tasks: &[Value],
         nodes: &[Value],

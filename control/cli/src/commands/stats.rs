@@ -1,7 +1,10 @@
 //! `stats`: what containers use of the CPUs, the memory, the networks and the disks.
 //!
 //! Each container has a task that reads its statistics, until this one ends, which draws them.
+mod tasks;
 mod usage;
+
+pub(super) use tasks::{of_nodes, of_services};
 
 use super::{filters, format_of};
 use crate::{

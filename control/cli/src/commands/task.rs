@@ -42,6 +42,25 @@ pub(crate) async fn find(
     client.get(&format!("/tasks?{}", query(&json!(filters)))).await
 }
 
+/// The running tasks of services or nodes (`key`), or all.
+pub(crate) async fn running(client: &Client, key: &str, of: &[String]) -> CliResult<Vec<Value>> {
+    let mut tasks = find(client, key, of, &[]).await?;
+    // One that is not healthy yet has a container, too, and is often the one to look into.
+    tasks.retain(|task| {
+        ["starting", "running"].contains(&at(task, "/Status/State"))
+            && at(task, "/DesiredState") != "shutdown"
+    });
+    Ok(tasks)
+}
+
+/// A client for the node of a task, and the id of its container there.
+pub(crate) fn container(client: &Client, task: &Value) -> CliResult<(Client, String)> {
+    match at(task, "/Status/ContainerStatus/ContainerID") {
+        "" => Err(CliError::usage(format!("task {} has no container", at(task, "/ID")))),
+        id => Ok((client.at_node(at(task, "/NodeID"))?, id.to_owned())),
+    }
+}
+
 /// Prints tasks.
 pub(crate) async fn show(client: &Client, tasks: &[Value], listing: &TaskListing) -> CliResult<()> {
     let names = if listing.no_resolve { Names::default() } else { Names::load(client).await? };
@@ -75,7 +94,6 @@ pub(crate) async fn show(client: &Client, tasks: &[Value], listing: &TaskListing
         previous = name;
         let full = listing.no_trunc;
         let image_name = at(task, "/Spec/ContainerSpec/Image");
-        let node = at(task, "/NodeID");
         let error = match at(task, "/Status/Err") {
             "" => String::new(),
             e if full => format!("\"{e}\""),
@@ -86,7 +104,7 @@ pub(crate) async fn show(client: &Client, tasks: &[Value], listing: &TaskListing
             id(at(task, "/ID"), full),
             shown,
             if full { image_name } else { image(image_name) }.to_owned(),
-            names.nodes.get(node).cloned().unwrap_or_else(|| node.to_owned()),
+            names.node(task).to_owned(),
             title(at(task, "/DesiredState")),
             format!("{} {since}", title(at(task, "/Status/State"))),
             error,
@@ -122,6 +140,18 @@ impl Names {
             services: names(client.get("/services").await?, "/Spec/Name"),
             nodes: names(client.get("/nodes").await?, "/Description/Hostname"),
         })
+    }
+
+    /// The name of a task's node, or else its id.
+    pub(crate) fn node<'a>(&'a self, task: &'a Value) -> &'a str {
+        let id = at(task, "/NodeID");
+        self.nodes.get(id).map_or(id, String::as_str)
+    }
+
+    /// Tasks in the order of their names.
+    pub(crate) fn sorted(&self, mut tasks: Vec<Value>) -> Vec<Value> {
+        tasks.sort_by(|a, b| natural(&self.task(a), &self.task(b)));
+        tasks
     }
 
     /// `service.slot`, or `service.node` for tasks without a slot.

@@ -1,8 +1,28 @@
 //! The parts of a service's `deploy` section.
+use super::merge;
 use super::values::{
     bytes, check_keys, cpus, duration, entries, integer, number, put, scalar, texts,
 };
 use serde_json::{Value, json};
+
+/// Keys of a service that Compose has for settings of this section.
+pub(super) const SHORT_FORMS: [(&str, &str); 5] = [
+    ("scale", "replicas"),
+    ("cpus", "resources.limits.cpus"),
+    ("mem_limit", "resources.limits.memory"),
+    ("pids_limit", "resources.limits.pids"),
+    ("mem_reservation", "resources.reservations.memory"),
+];
+
+/// A service's section, with the [`SHORT_FORMS`] where it says nothing itself.
+pub(super) fn with_short_forms(service: &Value) -> Value {
+    let mut deploy = json!({});
+    for (key, path) in SHORT_FORMS.into_iter().filter(|(key, _)| !service[key].is_null()) {
+        *path.split('.').fold(&mut deploy, |at, step| &mut at[step]) = service[key].clone();
+    }
+    merge::definition(&mut deploy, service["deploy"].clone());
+    deploy
+}
 
 pub(super) fn mode(deploy: &Value) -> Result<Value, String> {
     let given = &deploy["replicas"];

@@ -15,7 +15,17 @@ pub(super) fn all(value: &mut Value, variable: Variable<'_>) -> Result<(), Strin
     Ok(())
 }
 
-fn text(text: &str, variable: Variable<'_>) -> Result<String, String> {
+/// Doubles the dollar signs in all texts, so that they are read as they are.
+pub(super) fn escape(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = text.replace('$', "$$"),
+        Value::Array(values) => values.iter_mut().for_each(escape),
+        Value::Object(fields) => fields.values_mut().for_each(escape),
+        _ => {}
+    }
+}
+
+pub(super) fn text(text: &str, variable: Variable<'_>) -> Result<String, String> {
     let invalid = || format!("invalid interpolation format: {text:?}: write $$ for a dollar sign");
     let (mut out, mut rest) = (String::new(), text);
     while let Some(at) = rest.find('$') {

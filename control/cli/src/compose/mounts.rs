@@ -20,17 +20,23 @@ pub(super) fn mount(
     resolve(mount, objects, on_host)
 }
 
-/// A file system in memory, from `TARGET` or `TARGET:size=64m`.
+/// A file system in memory, from `TARGET` or `TARGET:size=64m,uid=5`. The daemon checks the options
+/// for which the API has no field.
 pub(super) fn tmpfs(text: &str) -> Result<Value, String> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     let mut mount = json!({ "Type": "tmpfs", "Target": target });
-    for option in options.split(',').filter(|option| !option.is_empty()) {
-        match option.split_once('=') {
-            Some(("size", size)) => {
+    let mut further: Vec<Vec<&str>> = Vec::new();
+    for option in options.split(',').map(str::trim).filter(|option| !option.is_empty()) {
+        match option.splitn(2, '=').collect::<Vec<_>>()[..] {
+            ["size", size] if !size.ends_with('%') => {
                 mount["TmpfsOptions"]["SizeBytes"] = bytes(&size.into())?.into();
             }
-            _ => return Err(format!("tmpfs {text:?}: the option {option:?} is not supported")),
+            ["ro" | "rw"] => mount["ReadOnly"] = (option == "ro").into(),
+            ref other => further.push(other.to_vec()),
         }
+    }
+    if !further.is_empty() {
+        mount["TmpfsOptions"]["Options"] = further.into();
     }
     Ok(mount)
 }

@@ -126,7 +126,9 @@ impl<'a> Objects<'a> {
 
     fn network(&self, name: &str, definition: &Value) -> Result<Value, String> {
         let mut network = request(&self.name("networks", name)?);
-        network["Driver"] = definition["driver"].as_str().unwrap_or("overlay").into();
+        // What a bridge is on one machine, an overlay is in a cluster.
+        let driver = definition["driver"].as_str().filter(|driver| *driver != "bridge");
+        network["Driver"] = driver.unwrap_or("overlay").into();
         put(&mut network, "Options", &definition["driver_opts"], map)?;
         put(&mut network, "Attachable", &definition["attachable"], flag)?;
         put(&mut network, "Internal", &definition["internal"], flag)?;

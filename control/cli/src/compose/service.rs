@@ -2,21 +2,26 @@
 
 use super::{
     DEFAULT, IMAGE, ReadFile, Variable,
-    deploy::{mode, placement, resources, restart, restart_of_container, update},
+    deploy::{
+        SHORT_FORMS, mode, placement, resources, restart, restart_of_container, update,
+        with_short_forms,
+    },
     mounts::{mount, tmpfs},
     objects::Objects,
     ports::{address, ports},
     values::{
-        check_keys, command, duration, entries, flag, integer, map, pairs, put, scalar, texts,
+        check_keys, command, duration, entries, flag, host_entries, integer, map, pairs, put,
+        scalar, texts,
     },
 };
 use crate::commands::{capabilities, environment};
 use serde_json::{Value, json};
 use shoal_common::clean_path;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io::ErrorKind};
 
 /// Options of a service that are used.
-const USED: [&str; 35] = [
+const USED: [&str; 36] = [
+    "depends_on",
     "image",
     "command",
     "entrypoint",
@@ -53,13 +58,14 @@ const USED: [&str; 35] = [
     "oom_score_adj",
     "restart",
 ];
-/// Options that `docker stack deploy` ignores, too: they are for single containers.
-const IGNORED: [&str; 20] = [
+/// Options for single containers, or for developing on one machine.
+const IGNORED: [&str; 21] = [
+    "attach",
     "build",
     "cgroupns_mode",
     "cgroup_parent",
     "container_name",
-    "depends_on",
+    "develop",
     "devices",
     "domainname",
     "expose",
@@ -71,7 +77,7 @@ const IGNORED: [&str; 20] = [
     "pid",
     "platform",
     "privileged",
-    "profiles",
+    "pull_policy",
     "security_opt",
     "shm_size",
     "userns_mode",
@@ -93,7 +99,11 @@ pub(super) struct Context<'a> {
 impl Context<'_> {
     /// The specification. Options that are ignored are added to `ignored`.
     pub(super) fn spec(&self, service: &Value, ignored: &mut Vec<String>) -> Result<Value, String> {
-        check_keys("service", service, &[&USED[..], &IGNORED].concat())?;
+        check_keys(
+            "service",
+            service,
+            &[&USED[..], &IGNORED, &SHORT_FORMS.map(|(key, _)| key)].concat(),
+        )?;
         let found = IGNORED.iter().filter(|key| !service[**key].is_null());
         ignored.extend(found.map(|key| format!("services.{}.{key}", self.name)));
         // Tasks of a service get their addresses from the cluster.
@@ -107,7 +117,7 @@ impl Context<'_> {
         if entries(service, "volumes")?.iter().any(creates) {
             ignored.push(format!("services.{}.volumes.bind.create_host_path", self.name));
         }
-        let deploy = &service["deploy"];
+        let deploy = &with_short_forms(service);
         let known = [
             "mode",
             "replicas",
@@ -230,8 +240,18 @@ impl Context<'_> {
     /// the image's environment.
     fn environment(&self, service: &Value) -> Result<Vec<String>, String> {
         let mut all = BTreeMap::new();
-        for file in texts(&service["env_file"])? {
-            let content = (self.files)(&file).map_err(|e| format!("{file}: {e}"))?;
+        let given = service.get("env_file").filter(|given| !given.is_null());
+        let listed = given.and_then(Value::as_array).map(|all| all.iter().collect());
+        for entry in listed.unwrap_or(Vec::from_iter(given)) {
+            if entry.is_object() {
+                check_keys("env_file", entry, &["path", "required"])?;
+            }
+            let file = scalar(entry.get("path").unwrap_or(entry))?;
+            let is_optional = flag(&entry["required"]) == Ok(false);
+            let content = match (self.files)(&file) {
+                Err(error) if is_optional && error.kind() == ErrorKind::NotFound => continue,
+                content => content.map_err(|e| format!("{file}: {e}"))?,
+            };
             let lines = environment::lines_of(&String::from_utf8_lossy(&content), &file)?;
             all.extend(pairs(&lines.into())?);
         }
@@ -336,26 +356,13 @@ fn health_check(given: &Value) -> Result<Value, String> {
     Ok(check)
 }
 
-/// `name:address` as `address name`. Docker's client drops entries without an address.
+/// `name:address` as `address name`.
 fn hosts(given: &Value) -> Result<Vec<String>, String> {
-    let hosts = match given {
-        Value::Object(hosts) => hosts
-            .iter()
-            .map(|(name, address)| Ok((name.clone(), scalar(address)?)))
-            .collect::<Result<Vec<_>, String>>()?,
-        given => texts(given)?
-            .into_iter()
-            .filter_map(|text| {
-                let (name, address) = text.split_once('=').or_else(|| text.split_once(':'))?;
-                Some((name.to_owned(), address.to_owned()))
-            })
-            .collect(),
-    };
     let line = |(name, address): (String, String)| {
         let v6 = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         format!("{} {name}", v6.unwrap_or(&address))
     };
-    Ok(hosts.into_iter().map(line).collect())
+    Ok(host_entries(given)?.into_iter().map(line).collect())
 }
 
 fn ulimits(given: &Value) -> Result<Vec<Value>, String> {

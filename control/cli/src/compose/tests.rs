@@ -1,5 +1,15 @@
 use super::*;
 
+fn read(
+    text: &str,
+    directory: &str,
+    files: ReadFile<'_>,
+    variable: Variable<'_>,
+) -> Result<(Stack, Vec<String>), String> {
+    let source = Source { path: format!("{directory}/stack.yml"), text: text.to_owned() };
+    convert(&load(&[source], directory, files, variable)?, directory, files, variable)
+}
+
 fn read_all(text: &str) -> Result<(Stack, Vec<String>), String> {
     let files = |name: &str| match name {
         "./app.conf" => Ok(b"port 80".to_vec()),
@@ -68,7 +78,9 @@ secrets: { key: { file: ./key }, other: { external: true } }
 #[test]
 fn a_stack_file_becomes_requests_to_the_api() {
     let (stack, ignored) = read_all(SHOP).unwrap();
-    assert_eq!(ignored, ["services.web.depends_on"]);
+    assert_eq!(ignored, [""; 0]);
+    let db = Need { service: "db".to_owned(), condition: Condition::Started, is_required: true };
+    assert_eq!(stack.order, [("db".to_owned(), vec![]), ("web".to_owned(), vec![db])]);
     let stack = stack.named("shop");
     let second = 1_000_000_000_u64;
     assert_eq!(
@@ -210,6 +222,8 @@ fn mistakes_are_named() {
         (service("deploy: { mode: global, replicas: 2 }"), "replicas can only be used"),
         (service("ports: '80:80'"), "services.web: ports must be a list"),
         (service("deploy: { replicas: many }"), "must be an integer"),
+        (service("depends_on: [web]"), "depends_on has a circle: web -> web"),
+        (service("depends_on: { db: { condition: up } }"), "depends_on.db: unknown condition"),
         (service("env_file: none.env"), "none.env: no such file"),
     ] {
         let refusal = read_all(&file).unwrap_err();

@@ -118,6 +118,24 @@ pub(super) fn map(value: &Value) -> Result<Map<String, Value>, String> {
     Ok(pairs.map(|(key, value)| (key, value.unwrap_or_default().into())).collect())
 }
 
+/// Names and addresses of `extra_hosts`. Docker's client drops entries without an address.
+pub(super) fn host_entries(given: &Value) -> Result<Vec<(String, String)>, String> {
+    let hosts = match given {
+        Value::Object(hosts) => hosts
+            .iter()
+            .map(|(name, address)| Ok((name.clone(), scalar(address)?)))
+            .collect::<Result<Vec<_>, String>>()?,
+        given => texts(given)?
+            .into_iter()
+            .filter_map(|text| {
+                let (name, address) = text.split_once('=').or_else(|| text.split_once(':'))?;
+                Some((name.to_owned(), address.to_owned()))
+            })
+            .collect(),
+    };
+    Ok(hosts)
+}
+
 /// A command as a list, or as a text that is split as a shell does.
 pub(super) fn command(value: &Value) -> Result<Vec<String>, String> {
     match value {

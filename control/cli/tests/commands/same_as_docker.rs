@@ -204,8 +204,8 @@ fn stacks_are_listed_and_removed_alike() {
     assert!(updated.starts_with("Removing service ours_db\n"), "{updated}");
     assert_eq!(tasks(), before, "nothing has changed, so that the tasks stay");
     std::fs::write(&key, "other content").unwrap();
-    let refused = text(&shoal(&s, &deploy, b"").stderr);
-    assert!(refused.starts_with("failed to update secret ours_key: "), "{refused}");
+    let edited = ok(&s, &[&deploy[..], &["--dry-run"]].concat());
+    assert!(edited.starts_with("Would create secret ours_key.v2\n"), "{edited}");
 
     assert!(s.docker(&["stack", "deploy", "-c", &file, "theirs"]).unwrap().status.success());
     let theirs = text(&s.docker(&["stack", "rm", "theirs"]).unwrap().stdout);

@@ -85,7 +85,7 @@ fn tmpfs(options: &docker::MountTmpfsOptions) -> Result<(), String> {
         return Err("TmpfsOptions.SizeBytes cannot be negative".to_owned());
     }
     options.options.iter().flatten().try_for_each(|option| match option.as_slice() {
-        [name] if name == "exec" || name == "noexec" => Ok(()),
+        [_] | [_, _] if super::tmpfs("/", &option.join("=")).is_ok() => Ok(()),
         [name, ..] => Err(format!("invalid option: {name}")),
         [] => Err("invalid option array length".to_owned()),
     })

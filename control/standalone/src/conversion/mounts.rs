@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use shoal_common::clean_path;
 use shoal_containers::{ContainerSpec, Mount, VolumeMount};
-use shoal_spec::{check_mount, check_mount_target};
+use shoal_spec::{check_mount, check_mount_target, tmpfs};
 
 use super::binds;
-use crate::error::{StandaloneError, invalid, unsupported};
+use crate::error::{StandaloneError, invalid};
 use crate::request::Request;
 
 /// All mounts of a request. Those of other containers (`VolumesFrom`) are overridden by the
@@ -40,6 +40,7 @@ pub(super) fn convert(
         }
     }
     for (target, options) in host.tmpfs.iter().flatten() {
+        check_mount_target(target).map_err(StandaloneError::Invalid)?;
         add(&mut own, tmpfs(target, options)?)?;
     }
     inherited.extend(own);
@@ -90,61 +91,4 @@ fn mounts_of(
         }
     }
     Ok(mounts)
-}
-
-/// An entry of `HostConfig.Tmpfs` (`docker run --tmpfs`): a path, and options of mount(8).
-fn tmpfs(target: &str, options: &str) -> Result<Mount, StandaloneError> {
-    check_mount_target(target).map_err(StandaloneError::Invalid)?;
-    let (mut size, mut mode, mut read_only, mut exec) = (None, None, false, false);
-    let (mut shared, mut further) = (false, Vec::new());
-    for option in options.split(',').filter(|option| !option.is_empty()) {
-        let wrong = || invalid(format!("invalid tmpfs option {option:?}"));
-        match option.split_once('=').unwrap_or((option, "")) {
-            ("rw", "") => read_only = false,
-            ("ro", "") => read_only = true,
-            ("exec", "") => exec = true,
-            ("noexec", "") => exec = false,
-            // Always set.
-            ("nosuid" | "nodev", "") => {}
-            ("shared" | "rshared", "") => shared = true,
-            // A new file system has no other mounts from which or to which these could propagate.
-            ("private" | "rprivate" | "slave" | "rslave", "") => shared = false,
-            // A part of the host's memory.
-            ("size", text) if text.strip_suffix('%').is_some_and(|n| n.parse::<u8>().is_ok()) => {
-                further.push(option.to_owned());
-            }
-            ("size", text) => match bytes(text) {
-                Some(0) => size = None,
-                Some(bytes) => size = Some(bytes),
-                None => return wrong(),
-            },
-            ("mode", text) => match u32::from_str_radix(text, 8) {
-                Ok(bits @ 0..=0o7777) => mode = Some(bits),
-                _ => return wrong(),
-            },
-            ("uid" | "gid", text) => match text.parse::<u32>() {
-                Ok(_) => further.push(option.to_owned()),
-                Err(_) => return wrong(),
-            },
-            ("nr_inodes" | "nr_blocks", text) => match bytes(text) {
-                Some(_) => further.push(option.to_owned()),
-                None => return wrong(),
-            },
-            (name, _) => return unsupported(&format!("the tmpfs option {name:?}")),
-        }
-    }
-    let target = clean_path(target).into();
-    Ok(Mount::Tmpfs { target, size, mode, read_only, exec, shared, options: further })
-}
-
-/// A size as the kernel reads it: bytes, or with the unit `k`, `m` or `g` of 1024, 1024² or 1024³.
-fn bytes(text: &str) -> Option<u64> {
-    let shift = match text.chars().next_back()? {
-        'k' | 'K' => 10,
-        'm' | 'M' => 20,
-        'g' | 'G' => 30,
-        _ => 0,
-    };
-    let number = if shift == 0 { text } else { &text[..text.len() - 1] };
-    number.parse::<u64>().ok()?.checked_mul(1 << shift)
 }

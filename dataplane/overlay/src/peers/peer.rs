@@ -121,10 +121,13 @@ impl PeerRecord {
         self.handshakes.load(Ordering::Relaxed) > 0
     }
 
+    pub(crate) fn last_handshake(&self) -> Option<Instant> {
+        self.latest.lock().handshake
+    }
+
     /// Whether there is a session and the peer is not known to be unresponsive.
     pub(crate) fn is_reachable(&self, now: Instant) -> bool {
-        let latest = self.latest.lock().handshake;
-        let age = latest.map(|then| now.saturating_duration_since(then));
+        let age = self.last_handshake().map(|then| now.saturating_duration_since(then));
         age.is_some_and(|age| age < REJECT_AFTER_TIME) && !self.is_unresponsive()
     }
 

@@ -30,6 +30,8 @@ pub(crate) const HEADER: usize = 16;
 /// Maximum number of requests for a peer's workers' keys. One is sent per tick until the peer
 /// answers.
 const MAX_ANNOUNCEMENTS: u8 = 8;
+/// After this time without a packet, flows can move to another worker and keep their order.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Properties of this node that sessions need.
 pub(crate) struct LocalNode {
@@ -168,6 +170,19 @@ impl PeerSession {
     /// The path MTU inside the tunnel, if it is known.
     pub(crate) fn path_mtu(&self) -> Option<usize> {
         self.first_worker.as_ref().unwrap_or(&self.record).path_mtu()
+    }
+
+    /// Call it before a packet is sent. A peer that has restarted renews only the first worker's
+    /// session, and has lost all that are older. So after a pause such a session is not used again.
+    /// One that is busy stays, as it finds out by itself whether the peer responds.
+    pub(crate) fn retire_if_doubtful(&mut self, now: Instant) {
+        if !self.sent_since_tick
+            && let Some(first) = &self.first_worker
+            && self.last_sent.is_none_or(|then| now.saturating_duration_since(then) >= PAUSE)
+            && let Some(renewed) = first.last_handshake()
+        {
+            self.tunnel.retire_before(renewed);
+        }
     }
 
     /// Whether packets can be sent now, and the peer responds.

@@ -1,8 +1,9 @@
 //! Several workers: distribution of flows, and flows whose worker is blocked on the path.
 
-use crate::support::{Net, Node, WORKERS, pair, run, transfer, try_run};
+use crate::support::{Net, Node, WORKERS, eventually, pair, run, spawn_in, transfer, try_run};
 use shoal_overlay::{Engine, Peer};
 use std::{
+    net::UdpSocket,
     thread,
     time::{Duration, Instant},
 };
@@ -73,6 +74,30 @@ fn flows_of_a_blocked_worker_use_the_first_one_until_it_works_again() {
     assert!(a.engine.unresponsive().is_empty(), "the peer responds");
     block(&b, false);
     transfer(&a, &b, b.overlay4(), 1 << 20);
+}
+
+#[test]
+fn no_worker_loses_its_first_packets_to_a_peer_that_has_restarted() {
+    const FLOWS: usize = 60;
+    let net = Net::new(2);
+    let [a, b] = pair(&net);
+    connect_until_workers(&a, &b, WORKERS.into());
+    // The workers' last packets are answered, and their ticks see that they are idle.
+    thread::sleep(Duration::from_secs(2));
+    let key = b.key.clone();
+    drop(b);
+    let b = Node::start_with(&net, 1, key);
+    // As between nodes, a keepalive begins the first session.
+    b.engine.set_peers(vec![Peer { keepalive: Some(25), ..b.as_known(&a) }]).unwrap();
+    eventually("a new session", || a.status_of(&b).handshakes == 2);
+
+    let to = (b.overlay4(), 7);
+    let server = spawn_in(&b.namespace, move || UdpSocket::bind(to)).join().unwrap().unwrap();
+    let send = move |_| UdpSocket::bind("0.0.0.0:0")?.send_to(b"x", to).map(drop);
+    spawn_in(&a.namespace, move || (0..FLOWS).try_for_each(send)).join().unwrap().unwrap();
+    server.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    assert_eq!((0..FLOWS).take_while(|_| server.recv(&mut [0]).is_ok()).count(), FLOWS);
+    connect_until_workers(&a, &b, WORKERS.into());
 }
 
 #[test]

@@ -125,36 +125,21 @@ pub(crate) async fn networks(client: &Client, stack: &Stack) -> CliResult<()> {
     Ok(())
 }
 
-/// Creates or updates a service, and returns its id. Without `resolve` its image is taken as it is.
+/// Creates or updates a service. Without `resolve` its image is taken as it is.
 pub(crate) async fn service(
     client: &Client,
     mut spec: Value,
     with_login: bool,
     resolve: Option<ResolveImage>,
-) -> CliResult<String> {
+) -> CliResult<()> {
     file_ids::check(&spec).map_err(CliError::usage)?;
     let name = at(&spec, "/Name").to_owned();
     let present: CliResult<Value> = client.get(&format!("/services/{}", escape(&name))).await;
-    let mut asks_registry = resolve != Some(ResolveImage::Never);
     let (path, present) = match present {
         Ok(service) => {
             let (id, version) = (at(&service, "/ID"), number(&service, "/Version/Index"));
             println!("Updating service {name} (id: {id})");
-            let before = &service["Spec"];
-            if matches!(resolve, Some(ResolveImage::Changed | ResolveImage::Never))
-                && before["Labels"][IMAGE] == spec["Labels"][IMAGE]
-            {
-                asks_registry = false;
-                let (template, before) = (&mut spec["TaskTemplate"], &before["TaskTemplate"]);
-                template["ContainerSpec"]["Image"] = before["ContainerSpec"]["Image"].clone();
-                template["Placement"]["Platforms"] = before["Placement"]["Platforms"].clone();
-            }
-            // Another number would replace all tasks.
-            let forced = number(&service, "/Spec/TaskTemplate/ForceUpdate");
-            if forced > 0 {
-                spec["TaskTemplate"]["ForceUpdate"] = forced.into();
-            }
-            (format!("/services/{id}/update?version={version}"), Some(id.to_owned()))
+            (format!("/services/{id}/update?version={version}"), Some(service))
         }
         Err(error) if error.is_not_found() => {
             println!("Creating service {name}");
@@ -162,19 +147,49 @@ pub(crate) async fn service(
         }
         Err(error) => return Err(error),
     };
+    let login = complete(client, &mut spec, present.as_ref(), with_login, resolve).await?;
+    let answer = client.post_with(&path, &spec, login.as_deref()).await?;
+    for warning in list(&answer, "/Warnings").iter().filter_map(Value::as_str) {
+        eprintln!("{warning}");
+    }
+    Ok(())
+}
+
+/// Pins the image of a specification, and adds what it keeps of the `present` service. Returns the
+/// credentials that are sent with it.
+pub(crate) async fn complete(
+    client: &Client,
+    spec: &mut Value,
+    present: Option<&Value>,
+    with_login: bool,
+    resolve: Option<ResolveImage>,
+) -> CliResult<Option<String>> {
+    let mut asks_registry = resolve != Some(ResolveImage::Never);
+    if let Some(service) = present {
+        let before = &service["Spec"];
+        if matches!(resolve, Some(ResolveImage::Changed | ResolveImage::Never))
+            && before["Labels"][IMAGE] == spec["Labels"][IMAGE]
+        {
+            asks_registry = false;
+            let (template, before) = (&mut spec["TaskTemplate"], &before["TaskTemplate"]);
+            template["ContainerSpec"]["Image"] = before["ContainerSpec"]["Image"].clone();
+            template["Placement"]["Platforms"] = before["Placement"]["Platforms"].clone();
+        }
+        // Another number would replace all tasks.
+        let forced = number(service, "/Spec/TaskTemplate/ForceUpdate");
+        if forced > 0 {
+            spec["TaskTemplate"]["ForceUpdate"] = forced.into();
+        }
+    }
     let login = match with_login {
         true => {
-            let image = at(&spec, "/TaskTemplate/ContainerSpec/Image");
+            let image = at(spec, "/TaskTemplate/ContainerSpec/Image");
             Credentials::new(client.settings()).header_for(image)?
         }
         false => None,
     };
     if resolve.is_some() {
-        pin::image(client, &mut spec, asks_registry, login.as_deref()).await;
+        pin::image(client, spec, asks_registry, login.as_deref()).await;
     }
-    let answer = client.post_with(&path, &spec, login.as_deref()).await?;
-    for warning in list(&answer, "/Warnings").iter().filter_map(Value::as_str) {
-        eprintln!("{warning}");
-    }
-    Ok(present.unwrap_or_else(|| at(&answer, "/ID").to_owned()))
+    Ok(login)
 }

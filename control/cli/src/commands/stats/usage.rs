@@ -17,7 +17,7 @@ pub(super) struct Entry {
 }
 
 /// What a container uses.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Usage {
     id: String,
     name: String,
@@ -54,6 +54,21 @@ impl Usage {
         }
     }
 
+    /// What containers use together, of so many bytes of memory.
+    pub(super) fn sum(all: &[&Usage], memory_limit: i64) -> Usage {
+        let sum =
+            |of: &dyn Fn(&Usage) -> i64| all.iter().fold(0, |sum, one| of(one).saturating_add(sum));
+        Usage {
+            cpu: all.iter().fold(0.0, |sum, one| sum + one.cpu),
+            memory: sum(&|one| one.memory),
+            memory_limit,
+            network: [0, 1].map(|way| sum(&|one| one.network[way])),
+            disk: [0, 1].map(|way| sum(&|one| one.disk[way])),
+            processes: sum(&|one| one.processes),
+            ..Usage::default()
+        }
+    }
+
     /// Per cent of the limit.
     fn memory_part(&self) -> f64 {
         match self.memory_limit {
@@ -86,35 +101,42 @@ fn memory(stats: &Value) -> i64 {
     usage - cache.filter(|cache| *cache < usage).unwrap_or(0)
 }
 
-pub(super) fn table(entries: &[Entry], full: bool) -> Table {
-    let columns = [
-        ("CONTAINER ID", "ID"),
-        ("NAME", "Name"),
-        ("CPU %", "CPUPerc"),
-        ("MEM USAGE / LIMIT", "MemUsage"),
-        ("MEM %", "MemPerc"),
-        ("NET I/O", "NetIO"),
-        ("BLOCK I/O", "BlockIO"),
-        ("PIDS", "PIDs"),
-    ];
-    let mut table = Table::of(&columns, &["Container"]);
+/// The columns of [`cells`].
+pub(super) const COLUMNS: [(&str, &str); 6] = [
+    ("CPU %", "CPUPerc"),
+    ("MEM USAGE / LIMIT", "MemUsage"),
+    ("MEM %", "MemPerc"),
+    ("NET I/O", "NetIO"),
+    ("BLOCK I/O", "BlockIO"),
+    ("PIDS", "PIDs"),
+];
+
+pub(super) fn cells(usage: Option<&Usage>) -> [String; 6] {
+    let Some(usage) = usage else {
+        return [NONE, "-- / --", NONE, NONE, NONE, NONE].map(str::to_owned);
+    };
     let pair = |[first, second]: [i64; 2]| format!("{} / {}", size(first), size(second));
+    [
+        format!("{:.2}%", usage.cpu),
+        format!("{} / {}", binary_size(usage.memory), binary_size(usage.memory_limit)),
+        format!("{:.2}%", usage.memory_part()),
+        pair(usage.network),
+        pair(usage.disk),
+        usage.processes.to_string(),
+    ]
+}
+
+pub(super) fn table(entries: &[Entry], full: bool) -> Table {
+    let columns = [&[("CONTAINER ID", "ID"), ("NAME", "Name")][..], &COLUMNS].concat();
+    let mut table = Table::of(&columns, &["Container"]);
     for Entry { name, usage } in entries {
-        let mut cells = match usage {
-            None => ["", NONE, NONE, "-- / --", NONE, NONE, NONE, NONE].map(str::to_owned).to_vec(),
-            Some(usage) => vec![
-                id(&usage.id, full),
-                usage.name.clone(),
-                format!("{:.2}%", usage.cpu),
-                format!("{} / {}", binary_size(usage.memory), binary_size(usage.memory_limit)),
-                format!("{:.2}%", usage.memory_part()),
-                pair(usage.network),
-                pair(usage.disk),
-                usage.processes.to_string(),
-            ],
+        let mut row = match usage {
+            None => vec![String::new(), NONE.to_owned()],
+            Some(usage) => vec![id(&usage.id, full), usage.name.clone()],
         };
-        cells.push(name.clone());
-        table.row(cells);
+        row.extend(cells(usage.as_ref()));
+        row.push(name.clone());
+        table.row(row);
     }
     table
 }

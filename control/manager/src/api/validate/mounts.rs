@@ -126,7 +126,7 @@ mod tests {
                 "field BindOptions",
             ),
             (
-                json!({ "Type": "tmpfs", "Target": "/a", "TmpfsOptions": { "Options": [["uid", "1"]] } }),
+                json!({ "Type": "tmpfs", "Target": "/a", "TmpfsOptions": { "Options": [["uid", "me"]] } }),
                 "invalid option",
             ),
         ] {

@@ -1,0 +1,195 @@
+//! `stack deploy`: works out what is to change, and then shows it or does it.
+
+use super::{
+    Project, label, labelled, rollout,
+    versions::{self, Version, name_of},
+};
+use crate::{
+    args::StackDeploy,
+    client::Client,
+    commands::{
+        bundle,
+        file_ids::{self, FileIds},
+        task::{self, Names},
+    },
+    compose::{Condition, Stack},
+    error::{CliError, CliResult},
+    text::{at, escape, list},
+};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// A deployment before anything has changed.
+pub(super) struct Plan {
+    pub(super) args: StackDeploy,
+    pub(super) stack: Stack,
+    /// The stack's services in the cluster, by their full names.
+    pub(super) present: BTreeMap<String, Value>,
+    /// Names of those that are to be removed.
+    pruned: Vec<String>,
+    versions: Vec<Version>,
+}
+
+pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
+    let mut plan = Plan::make(client, args).await?;
+    if plan.args.dry_run {
+        return plan.show(client).await;
+    }
+    for version in &plan.versions {
+        version.put(client).await?;
+    }
+    for name in &plan.pruned {
+        println!("Removing service {name}");
+        client.delete(&format!("/services/{}", at(&plan.present[name], "/ID"))).await?;
+    }
+    bundle::networks(client, &plan.stack).await?;
+    plan.set_ids(&file_ids::read(client).await?)?;
+    rollout::run(client, &plan).await?;
+    versions::remove_unused(client, &plan.versions).await
+}
+
+impl Plan {
+    async fn make(client: &Client, args: StackDeploy) -> CliResult<Plan> {
+        let of_stack = labelled(&label(&args.stack)?);
+        let project = Project::read(&args.files)?;
+        let mut stack = project.stack()?.named(&args.stack);
+        project.fill_secrets(&mut stack)?;
+        let present: Vec<Value> = client.get(&format!("/services?{of_stack}")).await?;
+        let present: BTreeMap<String, Value> =
+            present.into_iter().map(|service| (name_of(&service).to_owned(), service)).collect();
+        let in_file = stack.services.keys().chain(&project.left_out);
+        let in_file: Vec<String> = in_file.map(|name| format!("{}_{name}", args.stack)).collect();
+        let pruned = present.keys().filter(|name| args.prune && !in_file.contains(name));
+        let pruned = pruned.cloned().collect();
+        let versions = versions::choose(client, &mut stack).await?;
+        let mut ids = file_ids::read(client).await?;
+        for new in versions.iter().filter(|version| version.present.is_none()) {
+            ids.insert((new.kind, new.name().to_owned()), "new".to_owned());
+        }
+        let mut plan = Plan { args, stack, present, pruned, versions };
+        plan.set_ids(&ids)?;
+        plan.make_jobs()?;
+        plan.check_networks(client).await?;
+        Ok(plan)
+    }
+
+    fn set_ids(&mut self, ids: &FileIds) -> CliResult<()> {
+        self.stack.services.values_mut().try_for_each(|spec| {
+            *spec = file_ids::set(spec.take(), ids);
+            file_ids::check(spec).map_err(CliError::usage)
+        })
+    }
+
+    /// A service whose end others wait for is a job. Otherwise it would be started again and again.
+    fn make_jobs(&mut self) -> CliResult<()> {
+        let needs = self.stack.order.iter().flat_map(|(_, needs)| needs);
+        let ends = needs.filter(|need| need.condition == Condition::Completed);
+        let awaited: Vec<&String> = ends.map(|need| &need.service).collect();
+        for (name, spec) in &mut self.stack.services {
+            // The mode of a service cannot change.
+            let is_job = match self.present.get(at(spec, "/Name")) {
+                Some(present) => present["Spec"]["Mode"].get("ReplicatedJob").is_some(),
+                None => true,
+            };
+            let replicas = spec.pointer("/Mode/Replicated/Replicas").cloned();
+            if let Some(count) = replicas.filter(|_| is_job && awaited.contains(&name)) {
+                let job = json!({ "MaxConcurrent": count, "TotalCompletions": count });
+                spec["Mode"] = json!({ "ReplicatedJob": job });
+                // The daemon refuses these for a job, and files often share them among all services.
+                (spec["UpdateConfig"], spec["RollbackConfig"]) = (Value::Null, Value::Null);
+                if spec["TaskTemplate"]["RestartPolicy"].is_null() {
+                    spec["TaskTemplate"]["RestartPolicy"] = json!({ "Condition": "none" });
+                }
+            }
+            let mode = |spec: &Value| spec["Mode"].as_object()?.keys().next().cloned();
+            if self.present.get(at(spec, "/Name")).is_some_and(|p| mode(&p["Spec"]) != mode(spec)) {
+                let text = "service mode change is not allowed: remove the service first";
+                return Err(CliError::io(at(spec, "/Name"), text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses an external network that is missing, before half of the stack is made.
+    async fn check_networks(&self, client: &Client) -> CliResult<()> {
+        let mut known: Vec<&str> = self.stack.networks.values().map(|n| at(n, "/Name")).collect();
+        let used = self.stack.services.values().flat_map(|s| list(s, "/TaskTemplate/Networks"));
+        for name in used.map(|network| at(network, "/Target")) {
+            if !known.contains(&name) && is_missing(client, name).await {
+                let text = "it is declared as external, but could not be found";
+                return Err(CliError::io(format!("network {name}"), text));
+            }
+            known.push(name);
+        }
+        Ok(())
+    }
+
+    async fn show(&self, client: &Client) -> CliResult<()> {
+        for version @ Version { kind, present, others, .. } in &self.versions {
+            if present.is_none() {
+                println!("Would create {kind} {}", version.name());
+            }
+            for other in others.iter().map(name_of) {
+                println!("Would remove {kind} {other}, unless a service or its rollback needs it");
+            }
+        }
+        self.pruned.iter().for_each(|name| println!("Would remove service {name}"));
+        for name in self.stack.networks.values().map(|network| at(network, "/Name")) {
+            if is_missing(client, name).await {
+                println!("Would create network {name}");
+            }
+        }
+        let names = Names::load(client).await?;
+        for (short, _) in &self.stack.order {
+            let spec = &self.stack.services[short];
+            match self.present.get(at(spec, "/Name")) {
+                Some(present) => self.show_update(client, present, spec.clone(), &names).await?,
+                None => println!("Would create service {}", at(spec, "/Name")),
+            }
+        }
+        Ok(())
+    }
+
+    async fn show_update(
+        &self,
+        client: &Client,
+        present: &Value,
+        mut spec: Value,
+        names: &Names,
+    ) -> CliResult<()> {
+        let (id, name) = (at(present, "/ID"), name_of(present));
+        let (with_login, resolve) = (self.args.with_registry_auth, Some(self.args.resolve_image));
+        bundle::complete(client, &mut spec, Some(present), with_login, resolve).await?;
+        let preview = client.post_json(&format!("/shoal/services/{id}/preview"), &spec).await;
+        let preview: Value = preview.map_err(|error| match error.is_not_found() {
+            true => CliError::usage("this daemon cannot preview an update: it needs Shoal 0.3"),
+            false => CliError::io(name, error),
+        })?;
+        let fields: Vec<&str> =
+            list(&preview, "/Fields").iter().filter_map(Value::as_str).collect();
+        match fields.is_empty() {
+            true => println!("Would not change service {name}"),
+            false => println!("Would update service {name}: {}", fields.join(", ")),
+        }
+        let what = match at(&preview, "/Replaces") {
+            _ if present.get("JobStatus").is_some() => {
+                println!("  runs the job again");
+                return Ok(());
+            }
+            "all" => "replaces",
+            "misplaced" => "replaces, if its node no longer fits:",
+            _ => return Ok(()),
+        };
+        let running = ["desired-state=running".to_owned()];
+        let tasks = task::find(client, "service", &[id.to_owned()], &running).await?;
+        for task in names.sorted(tasks) {
+            println!("  {what} {}@{}", names.task(&task), names.node(&task));
+        }
+        Ok(())
+    }
+}
+
+async fn is_missing(client: &Client, network: &str) -> bool {
+    let found = client.get::<Value>(&format!("/networks/{}", escape(network))).await;
+    found.is_err_and(|error| error.is_not_found())
+}

@@ -1,0 +1,160 @@
+//! How far a deployed service has come, by what the API says of it and its tasks. Pure.
+
+use super::ENDED;
+use crate::{
+    commands::progress::{ServiceProgress, monitor, update_failure},
+    compose::Condition,
+    error::CliResult,
+    text::{at, number},
+};
+use serde_json::Value;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
+
+/// Failures in one slot after which a service is not expected to come up.
+const MAX_FAILURES: usize = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Stage {
+    #[default]
+    Waiting,
+    /// Its tasks fail again and again, perhaps for want of another service.
+    Looping,
+    /// All tasks run and are healthy, but not yet for long.
+    Running,
+    Stable,
+    /// All tasks have ended well.
+    Completed,
+    Failed,
+}
+
+#[derive(Default)]
+pub(super) struct Standing {
+    pub(super) stage: Stage,
+    /// The same for people.
+    pub(super) text: String,
+    /// Tasks that run or have ended well.
+    pub(super) good: usize,
+    has_started: bool,
+    running_since: Option<Instant>,
+    /// Failed tasks that were seen, and how many of them count in each slot.
+    seen: BTreeSet<String>,
+    failures: BTreeMap<String, usize>,
+    first_nodes: Option<BTreeSet<String>>,
+}
+
+impl Standing {
+    pub(super) fn is_settled(&self) -> bool {
+        matches!(self.stage, Stage::Stable | Stage::Completed | Stage::Failed)
+    }
+
+    pub(super) fn meets(&self, condition: Condition) -> bool {
+        match (self.stage, condition) {
+            (Stage::Completed, _) => true,
+            (Stage::Failed, _) | (_, Condition::Completed) => false,
+            (Stage::Running | Stage::Stable, _) => true,
+            _ => condition == Condition::Started && self.has_started,
+        }
+    }
+
+    /// Another service has come up, so this one gets its attempts anew.
+    pub(super) fn forgive(&mut self) {
+        self.failures.clear();
+        if self.stage == Stage::Looping {
+            self.stage = Stage::Waiting;
+        }
+    }
+
+    /// `tasks` are those of the service's present specification. `earlier` has the states of tasks
+    /// before the deployment, by their ids.
+    pub(super) fn observe(
+        &mut self,
+        service: &Value,
+        tasks: &[Value],
+        nodes: &[Value],
+        earlier: &BTreeMap<String, String>,
+        now: Instant,
+    ) -> CliResult<()> {
+        if let Some(failure) = update_failure(service, false) {
+            (self.stage, self.text) = (Stage::Failed, failure);
+            return Ok(());
+        }
+        let progress = ServiceProgress::of(service, tasks, nodes, &mut self.first_nodes)?;
+        let iteration = service.pointer("/JobStatus/JobIteration/Index");
+        let mut tasks: Vec<&Value> =
+            tasks.iter().filter(|task| task.pointer("/JobIteration/Index") == iteration).collect();
+        tasks.sort_by_key(|task| at(task, "/CreatedAt"));
+        let is_news = |task: &Value| earlier.get(at(task, "/ID")).is_none_or(|s| s != state(task));
+        let policy = &service["Spec"]["TaskTemplate"]["RestartPolicy"];
+        let may_end =
+            iteration.is_some() || ["none", "on-failure"].contains(&at(policy, "/Condition"));
+        let has_failed = |task: &Value| match state(task) {
+            "complete" => !may_end,
+            state => ["failed", "rejected"].contains(&state),
+        };
+        for task in tasks.iter().filter(|task| has_failed(task) && is_news(task)) {
+            if self.seen.insert(at(task, "/ID").to_owned()) {
+                *self.failures.entry(slot(service, task)).or_default() += 1;
+                self.running_since = None;
+            }
+        }
+        // The orchestrator gives up a task and makes its successor in one step.
+        let newest: BTreeMap<String, &Value> =
+            tasks.iter().map(|t| (slot(service, t), *t)).collect();
+        let is_last = |task: &&Value| {
+            at(task, "/DesiredState") == "shutdown" || at(policy, "/Condition") == "none"
+        };
+        let is_over = !newest.is_empty()
+            && newest.values().all(|task| ENDED.contains(&state(task)))
+            && newest.values().any(|task| has_failed(task) && is_last(task));
+        let count =
+            |states: &[&str]| newest.values().filter(|t| states.contains(&state(t))).count();
+        let has_ended = may_end && count(&["complete"]) == newest.len().max(1);
+        self.has_started |= count(&["starting", "running"]) > 0;
+        self.good = count(&["running", "complete"]);
+        self.running_since = progress.converged.then(|| self.running_since.unwrap_or(now));
+        let update = at(service, "/UpdateStatus/State");
+        let is_proven = update == "completed"
+            || self.running_since.is_some_and(|since| now - since >= monitor(service))
+            || !newest.values().any(|task| is_news(task));
+        let is_updating = ["updating", "rollback_started"].contains(&update);
+        self.stage = match progress.converged {
+            _ if is_updating => Stage::Waiting,
+            true if iteration.is_some() => Stage::Completed,
+            true if is_proven => Stage::Stable,
+            true => Stage::Running,
+            false if has_ended && iteration.is_none() => Stage::Completed,
+            false if is_over => Stage::Failed,
+            false if self.failures.values().any(|count| *count >= MAX_FAILURES) => Stage::Looping,
+            false => Stage::Waiting,
+        };
+        let recent = tasks.iter().rev().filter(|t| is_news(t) || is_over || state(t) == "pending");
+        let mut causes = recent.filter_map(|task| match at(task, "/Status/Err") {
+            "" => has_failed(task).then_some("its tasks end, and are started again"),
+            error => Some(error),
+        });
+        let remark = match self.stage {
+            Stage::Running => Some("verifying that they are stable"),
+            Stage::Stable => Some("converged"),
+            Stage::Completed => Some("ended well"),
+            _ => causes.next().or(is_updating.then(|| at(service, "/UpdateStatus/Message"))),
+        };
+        let counts = progress.lines.first().map(|(_, text)| text.as_str());
+        self.text = Vec::from_iter(counts.into_iter().chain(remark)).join(": ");
+        Ok(())
+    }
+}
+
+fn state(task: &Value) -> &str {
+    at(task, "/Status/State")
+}
+
+/// What a task shares with its successors. The first slot of a job is 0.
+fn slot(service: &Value, task: &Value) -> String {
+    match ["Global", "GlobalJob"].iter().any(|mode| service["Spec"]["Mode"].get(mode).is_some()) {
+        true => at(task, "/NodeID").to_owned(),
+        false => number(task, "/Slot").to_string(),
+    }
+}

@@ -1,0 +1,87 @@
+//! Which services of a file are deployed, and what each waits for: `profiles` and `depends_on`.
+
+use super::values::{check_keys, flag, texts};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a service waits for before its first start.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Need {
+    pub(crate) service: String,
+    pub(crate) condition: Condition,
+    /// If not, it also starts when the other has failed or is left out.
+    pub(crate) is_required: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Condition {
+    Started,
+    Healthy,
+    Completed,
+}
+
+pub(super) fn needs(service: &Value) -> Result<Vec<Need>, String> {
+    let need = |service: &String, given: &Value| {
+        let what = format!("depends_on.{service}");
+        check_keys(&what, given, &["condition", "required", "restart"])?;
+        let condition = match given["condition"].as_str().unwrap_or("service_started") {
+            "service_started" => Condition::Started,
+            "service_healthy" => Condition::Healthy,
+            "service_completed_successfully" => Condition::Completed,
+            other => return Err(format!("{what}: unknown condition {other:?}")),
+        };
+        let is_required = given["required"].is_null() || flag(&given["required"])?;
+        Ok(Need { service: service.clone(), condition, is_required })
+    };
+    match &service["depends_on"] {
+        Value::Object(all) => all.iter().map(|(name, given)| need(name, given)).collect(),
+        names => texts(names)?.iter().map(|name| need(name, &Value::Null)).collect(),
+    }
+}
+
+/// Removes the services that are in none of `profiles`, unless others require them. Returns their
+/// names. The rest lose their key `profiles`.
+pub(crate) fn select(file: &mut Value, profiles: &[String]) -> Result<Vec<String>, String> {
+    let Some(Value::Object(services)) = file.get_mut("services") else { return Ok(Vec::new()) };
+    let mut wanted = Vec::new();
+    for (name, service) in services.iter_mut() {
+        let own = service.as_object_mut().and_then(|keys| keys.remove("profiles"));
+        let own = texts(&own.unwrap_or_default());
+        let own = own.map_err(|e| format!("services.{name}.profiles: {e}"))?;
+        if own.is_empty() || profiles.iter().any(|one| one == "*" || own.contains(one)) {
+            wanted.push(name.clone());
+        }
+    }
+    let mut left_out = std::mem::take(services);
+    while let Some(name) = wanted.pop() {
+        let Some(service) = left_out.remove(&name) else { continue };
+        let needs = needs(&service).map_err(|e| format!("services.{name}: {e}"))?;
+        wanted.extend(needs.into_iter().filter(|need| need.is_required).map(|need| need.service));
+        services.insert(name, service);
+    }
+    Ok(left_out.into_iter().map(|(name, _)| name).collect())
+}
+
+/// The services with their needs, each behind those that it needs. These must be among them.
+pub(super) fn sorted(
+    mut open: BTreeMap<String, Vec<Need>>,
+) -> Result<Vec<(String, Vec<Need>)>, String> {
+    let (mut sorted, mut done) = (Vec::new(), BTreeSet::new());
+    let mut path: Vec<(String, Vec<Need>)> = Vec::new();
+    while let Some((name, needs)) = path.pop().or_else(|| open.pop_first()) {
+        let Some(next) = needs.iter().find(|need| !done.contains(&need.service)).cloned() else {
+            done.insert(name.clone());
+            sorted.push((name, needs));
+            continue;
+        };
+        path.push((name, needs));
+        let Some(step) = open.remove_entry(&next.service) else {
+            let names = path.iter().map(|(name, _)| name.as_str());
+            let circle: Vec<&str> = names.skip_while(|name| *name != next.service).collect();
+            let circle = circle.join(" -> ");
+            return Err(format!("depends_on has a circle: {circle} -> {}", next.service));
+        };
+        path.push(step);
+    }
+    Ok(sorted)
+}

@@ -1,0 +1,96 @@
+//! The YAML of one file, with Compose's tags `!reset` and `!override`.
+
+use serde::{
+    Deserialize, Deserializer,
+    de::{DeserializeOwned, IgnoredAny, MapAccess, SeqAccess, Visitor},
+};
+use serde_json::Value;
+use serde_saphyr::Tagged;
+use std::fmt;
+
+const RESET: &str = "!reset";
+const OVERRIDE: &str = "!override";
+
+/// A file before it is merged with others.
+#[derive(Clone)]
+pub(super) struct Document {
+    pub(super) value: Value,
+    /// Paths of keys whose earlier values are dropped, and not merged.
+    pub(super) replaced: Vec<Vec<String>>,
+}
+
+pub(super) fn parse(text: &str) -> Result<Document, String> {
+    let mut document = Document { value: read(text)?, replaced: Vec::new() };
+    if text.contains(RESET) || text.contains(OVERRIDE) {
+        for (path, tag) in read::<Tags>(text)?.0 {
+            if tag == RESET {
+                remove(&mut document.value, &path);
+            }
+            document.replaced.push(path);
+        }
+    }
+    Ok(document)
+}
+
+/// Removes the key at the end of a path, if it is there.
+pub(super) fn remove(from: &mut Value, path: &[String]) {
+    if let Some((last, above)) = path.split_last()
+        && let Some(Value::Object(fields)) = above.iter().try_fold(from, |at, key| at.get_mut(key))
+    {
+        fields.remove(last);
+    }
+}
+
+fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    // As Docker reads them: `mode: 0440` is octal, and `on` is a text.
+    // Large files use a few anchors for many services. The other bounds of the budget stay.
+    let options = serde_saphyr::options! {
+        legacy_octal_numbers: true,
+        strict_booleans: true,
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+    };
+    serde_saphyr::from_str_with_options(text, options).map_err(|e| e.to_string())
+}
+
+/// The keys below a value that have one of the two tags, each with its path.
+#[derive(Default)]
+struct Tags(Vec<(Vec<String>, String)>);
+
+impl<'de> Deserialize<'de> for Tags {
+    fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Tags, D::Error> {
+        value.deserialize_any(Tags::default())
+    }
+}
+
+/// Methods of a visitor for values that have no keys.
+macro_rules! scalars {
+    ($($method:ident($($kind:ty)?)),*) => {
+        $(fn $method<E>(self $(, _: $kind)?) -> Result<Tags, E> { Ok(self) })*
+    };
+}
+
+impl<'de> Visitor<'de> for Tags {
+    type Value = Tags;
+
+    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("any value")
+    }
+
+    scalars!(visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_f64(f64));
+    scalars!(visit_str(&str), visit_unit(), visit_none());
+
+    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Tags, A::Error> {
+        IgnoredAny.visit_seq(list).map(|_| self)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Tags, A::Error> {
+        while let Some((key, Tagged(Tags(below), tag))) = map.next_entry::<String, _>()? {
+            let own = tag.filter(|tag| tag == RESET || tag == OVERRIDE);
+            for (mut path, tag) in below.into_iter().chain(own.map(|tag| (Vec::new(), tag))) {
+                path.insert(0, key.clone());
+                self.0.push((path, tag));
+            }
+        }
+        Ok(self)
+    }
+}
