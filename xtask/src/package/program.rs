@@ -52,6 +52,11 @@ pub(super) fn build(
         target.push(architecture.rust_target());
     }
     cargo.args(["--", "-L"]).arg(libraries(directory, architecture, linking)?);
+    if architecture == Architecture::Amd64 {
+        // Generic code often compiles to the same bytes for many types. Only LLVM's linker, which
+        // Rust uses there, can keep one copy of them.
+        cargo.arg("-Clink-arg=-Wl,--icf=all");
+    }
     if linking == Linking::Static {
         cargo.args(["-Ctarget-feature=+crt-static", "-Crelocation-model=static"]);
         // GNU's linker, which arm64 has, reads an archive only once, and glibc comes before libseccomp.
