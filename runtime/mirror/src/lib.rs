@@ -1,0 +1,23 @@
+//! Copies a directory that is being written, in passes that send only what has changed.
+//!
+//! A [`Sender`] remembers the digests of what it has sent. Each pass gives batches of steps, which a
+//! [`Receiver`] carries out in their order, on this host or another. After a pass during which nothing
+//! was written, the copy is exact: content, owners, modes, times, links, holes and extended
+//! attributes. After a break, the receiver's [`inventory`] tells a new sender what it has.
+//!
+//! Everything here blocks. Neither side follows a symbolic link or leaves its directory, whatever a
+//! container does to the original and whatever the other side sends.
+
+mod attributes;
+mod index;
+mod receiver;
+mod sender;
+mod step;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+pub use index::{Digests, inventory};
+pub use receiver::{Progress, Receiver, check_room};
+pub use sender::{Pass, Sender};
+pub use tree::disk_usage;
