@@ -7,6 +7,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".shoal.v1.Assignment.rows",
         ".shoal.v1.ContentPiece.data",
         ".shoal.v1.ConnectionData.data",
+        ".shoal.v1.VolumePiece.data",
     ];
     let builder = tonic_prost_build::configure().btree_map(".shoal.v1.LogLine.attributes");
     let builder = shared.iter().fold(builder, |b, path| b.bytes(path));

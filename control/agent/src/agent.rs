@@ -30,8 +30,9 @@ use shoal_images::ImageStore;
 use shoal_lb::{Counters, FlowUsage};
 use shoal_links::{Links, LinksError};
 use shoal_model::{
-    Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, NodeAssignment,
-    NodeDescription, NodeHealth, Overlay, PublishedPort, Role, TaskState, TraceRequest,
+    AssignedTask, Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace,
+    NodeAssignment, NodeDescription, NodeHealth, Overlay, PublishedPort, Role, TaskState,
+    TraceRequest,
 };
 use shoal_net::NetStatus;
 use shoal_network::{ClusterSettings, FIRST_MTU, NodePlane, Plane};
@@ -298,6 +299,16 @@ impl Agent {
     /// Known managers: node id (empty if unknown) and address.
     pub fn managers(&self) -> Vec<(String, SocketAddr)> {
         self.config.selector().all().iter().map(|m| (m.id.clone(), m.addr)).collect()
+    }
+
+    /// Gets the image of a task before that comes to this node.
+    ///
+    /// # Errors
+    /// Why the task would be rejected.
+    pub async fn provide_image(&self, task: &AssignedTask) -> Result<(), String> {
+        let provided =
+            self.context.images.provide(task, async { task.registry_auth.clone() }).await;
+        provided.map(drop).map_err(|failure| failure.text)
     }
 
     /// The last assignment received.

@@ -33,6 +33,7 @@ fn node(n: usize) -> Node {
         down_since: None,
         grace: None,
         volume_claims: Vec::new(),
+        volume_moves: Vec::new(),
         attachments: vec![],
         tls: None,
     }

@@ -84,4 +84,6 @@ pub use tables::{
 };
 pub use task_counts::task_counts;
 pub use verdict::Judge;
-pub use volumes::{VolumeError, choose_copy, current_volumes, strand_volumes};
+pub use volumes::{
+    VolumeError, choose_copy, current_volumes, moves, strand_volumes, volume_copies,
+};

@@ -156,6 +156,7 @@ impl World {
             down_since: None,
             grace: None,
             volume_claims: Vec::new(),
+            volume_moves: Vec::new(),
             attachments: vec![],
             tls: None,
         })));

@@ -11,14 +11,16 @@
 //! | `claims` | makes and drops claims, for the orchestrator |
 //! | `placement` | where a task may run and why it waits, for the scheduler |
 //! | `choice` | an operator's choice of a copy, and the list of current ones |
+//! | `moves` | the steps by which the current copy passes to another node |
 mod choice;
 mod claims;
 mod mounts;
+pub mod moves;
 mod placement;
 #[cfg(test)]
 mod tests;
 
-pub use choice::{VolumeError, choose_copy, current_volumes, strand_volumes};
+pub use choice::{VolumeError, choose_copy, current_volumes, strand_volumes, volume_copies};
 pub(crate) use claims::{ClaimEdits, claimed_node, is_missing, is_tied, own_claims};
 pub(crate) use mounts::{local_volumes, mounts_volumes, own_volumes};
 pub(crate) use placement::{Placement, Volumes};

@@ -64,6 +64,10 @@ pub const METHODS: &[(&str, Caller)] = &[
     ("/shoal.v1.Layers/Fetch", Caller::AnyNode),
     ("/shoal.v1.Engine/Open", Caller::Manager),
     ("/shoal.v1.Paths/Probe", Caller::Manager),
+    ("/shoal.v1.Volumes/Offer", Caller::Manager),
+    ("/shoal.v1.Volumes/Receive", Caller::Manager),
+    ("/shoal.v1.Volumes/Discard", Caller::Manager),
+    ("/shoal.v1.Volumes/Fetch", Caller::AnyNode),
 ];
 
 /// Whether `caller` (`None`: without a certificate) may call the method at `path`. For methods of
@@ -210,6 +214,10 @@ mod tests {
             ("/shoal.v1.Layers/Fetch", nodes),
             ("/shoal.v1.Engine/Open", managers),
             ("/shoal.v1.Paths/Probe", managers),
+            ("/shoal.v1.Volumes/Offer", managers),
+            ("/shoal.v1.Volumes/Receive", managers),
+            ("/shoal.v1.Volumes/Discard", managers),
+            ("/shoal.v1.Volumes/Fetch", nodes),
             ("/shoal.v1.Dispatcher/session", [false; 5]),
             ("/shoal.v1.Dispatcher/Session/", [false; 5]),
             ("/shoal.v1.Raft/Append", [false; 5]),

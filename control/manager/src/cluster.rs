@@ -192,6 +192,7 @@ pub(crate) fn create_with(
         down_since: None,
         grace: None,
         volume_claims: Vec::new(),
+        volume_moves: Vec::new(),
         attachments: vec![],
         tls: None,
     };

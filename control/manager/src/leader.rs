@@ -14,11 +14,13 @@
 //! | `verdicts` | judges the steps of verified updates |
 //! | `raft_members` | removes demoted managers from the Raft cluster |
 //! | `scaler` | makes replicas follow the load |
+//! | `moves` | directs the moves of volumes |
 //! | `rotation` | rotates the root CA |
 //!
 //! The assignment publisher and the nodes' sessions are in [`crate::sessions`], and the tasks for the HTTP
 //! proxy in [`crate::http`].
 
+mod moves;
 pub(crate) mod raft_members;
 mod reconciler;
 mod rotation;
@@ -45,6 +47,7 @@ use crate::{
     supervise::Supervisor,
     traffic,
 };
+use moves::Moves;
 use raft_members::RaftMembers;
 use rotation::RootRotator;
 use scaler::ScalerTask;
@@ -85,6 +88,7 @@ pub(crate) struct Term {
     pub(crate) bans: Arc<BanPublisher>,
     pub(crate) http: Arc<Http>,
     pub(crate) requests: Arc<Requests>,
+    pub(crate) moves: Arc<Moves>,
     pub(crate) scaler: Arc<ScalerTask>,
     pub(crate) traffic: Arc<traffic::Reports>,
     /// Cancelled when the term ends.
@@ -224,6 +228,8 @@ async fn start(
     supervisor.start("requests", requests.clone(), Requests::run);
     let scaler = ScalerTask::new(store.clone(), traffic.clone(), http.clone());
     supervisor.start("scaling", scaler.clone(), ScalerTask::run);
+    let moves = Moves::new(store.clone(), shared.credentials.subscribe());
+    supervisor.start("moves", moves.clone(), Moves::run);
     tasks.spawn(update_limiter.clone().adapt(stop.clone()));
 
     let session_context = SessionContext {
@@ -260,6 +266,7 @@ async fn start(
         bans,
         http,
         requests,
+        moves,
         scaler,
         traffic,
         stop,

@@ -28,6 +28,7 @@ pub(crate) fn node(id: &str) -> Node {
         down_since: None,
         grace: None,
         volume_claims: Vec::new(),
+        volume_moves: Vec::new(),
         attachments: vec![],
         tls: None,
     }

@@ -44,6 +44,8 @@ pub enum ControlCall {
         /// has no copy.
         node: Option<String>,
     },
+    /// Moves volumes, or removes their old copies.
+    Volume(crate::VolumeCall),
     /// Reads or changes the HTTP proxy.
     Http(HttpCall),
     /// Creates a service.

@@ -92,6 +92,8 @@ pub enum Fault {
     PluginMissing,
     /// A task cannot run where the current copy of its volume is.
     VolumeUnavailable,
+    /// A volume could not be moved to another node.
+    MoveFailed,
     /// Tasks use different copies of one volume.
     VolumeSplit,
     /// No node may take a task, for other reasons.

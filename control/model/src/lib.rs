@@ -26,6 +26,7 @@ mod index;
 mod journal;
 mod key;
 mod load;
+mod moves;
 mod multicast;
 mod network_requests;
 mod node_health;
@@ -82,6 +83,7 @@ pub use http::{HIDDEN_PREFIX, HTTP_HOST_LABEL, HttpCall, is_proxy, proxy_id};
 pub use index::WaitingTask;
 pub use key::IdKey;
 pub use load::Load;
+pub use moves::{DRAIN_MOVES_LABEL, MovePhase, MoveRequest, MoveStatus, VolumeCall, VolumeMove};
 pub use multicast::multicast_rate;
 pub use network_requests::{
     NodeNetwork, PortRequest, attachments, cluster_attachments, config_from, host_mode_ports,
@@ -119,7 +121,7 @@ pub use task::{
 pub use time::Timestamp;
 pub use trace::{FlowTrace, TraceProtocol, TraceRequest, TraceStage};
 pub use verification::{Tolerance, VERIFY_LABEL, Verification};
-pub use volumes::{CurrentVolume, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, VolumeClaim};
+pub use volumes::{CurrentVolume, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, VolumeClaim, VolumeCopy};
 
 /// The Engine API's own types, for specifications and answers.
 pub use bollard_stubs::models as docker;

@@ -4,6 +4,7 @@ use crate::{
     docker,
     generic::GenericResource,
     host_networks::HostNetworks,
+    moves::VolumeMove,
     network_requests::is_node_local,
     progress::{JobStatus, UpdateStatus},
     task::PublishedPort,
@@ -213,6 +214,9 @@ pub struct NodeDescription {
     /// Whether it can run the HTTP proxy, and lets other nodes' proxies reach its tasks.
     #[serde(default)]
     pub knows_http: bool,
+    /// Whether it sends and receives volumes, and as a manager keeps their moves.
+    #[serde(default)]
+    pub knows_moves: bool,
     /// Round trip to the leader when its session began, milliseconds, rounded down to a coarse step.
     #[serde(default)]
     pub round_trip_ms: u32,
@@ -305,6 +309,9 @@ pub struct Node {
     /// The volumes of which it has the current copy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_claims: Vec<VolumeClaim>,
+    /// The moves of such volumes to other nodes that are under way or have failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volume_moves: Vec<VolumeMove>,
 }
 
 /// A single container on networks of the cluster. Its node requests the networks, and the allocator

@@ -180,6 +180,9 @@ pub struct TaskTimes {
     /// The history has only the last ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failing_since: Option<Timestamp>,
+    /// Whether it was asked to stop only so that its volume could move.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped_for_move: bool,
 }
 
 /// A port of a node that one task there uses (publish mode `host`).

@@ -66,3 +66,24 @@ pub struct CurrentVolume {
     /// Host names of the nodes with a volume of this name that is not current.
     pub old_copies: Vec<String>,
 }
+
+/// One node's copy of a named local volume, as the API shows it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeCopy {
+    /// Name of the volume.
+    pub name: String,
+    /// Host name of the node.
+    pub node: String,
+    /// Id of the node.
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    /// `current`, `old`, or `local` if each node has one of its own.
+    pub state: String,
+    /// The services that use this copy.
+    pub services: Vec<String>,
+    /// Host name of the node that it is moving to.
+    pub moving_to: Option<String>,
+    /// Bytes of its files, if the node was asked and has answered.
+    pub size: Option<u64>,
+}

@@ -17,6 +17,6 @@ mod server;
 
 pub use api::{ApiServer, Connection, Connections, NodeApi, api_server, connect};
 pub use error::ConnectError;
-pub use managers::KnownManagers;
+pub use managers::{KnownManagers, check_caller};
 pub use paths::{NodePaths, Probes, paths_server, probe_paths};
 pub use server::PeerServer;

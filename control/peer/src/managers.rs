@@ -10,10 +10,10 @@ pub trait KnownManagers: Send + Sync + 'static {
 }
 
 /// Refuses a request unless it comes from one of the managers.
-pub(crate) fn check_caller<T>(
-    managers: &dyn KnownManagers,
-    request: &Request<T>,
-) -> Result<(), Status> {
+///
+/// # Errors
+/// The refusal.
+pub fn check_caller<T>(managers: &dyn KnownManagers, request: &Request<T>) -> Result<(), Status> {
     let caller = Peer::of(request)?.node()?.node_id.clone();
     if managers.is_manager(&caller) {
         return Ok(());

@@ -26,6 +26,7 @@ use shoal_network::{NodePlane, NodePlaneConfig};
 use shoal_peer::{PeerServer, api_server, paths_server};
 use shoal_registry::Puller;
 use shoal_standalone::{Standalone, StandaloneConfig};
+use shoal_transfer::Transfers;
 use shoal_volumes::PluginDirectories;
 use std::{
     env,
@@ -41,6 +42,7 @@ use std::{
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
+    task::JoinSet,
 };
 use tonic::service::Routes;
 
@@ -163,9 +165,13 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let (addr, served_at) = watch::channel(None);
     let exchange = Exchange::new(Arc::clone(&images), served_at);
     let forwarded = Arc::new(ForwardedApi::default());
+    let transfers = Transfers::new(runtime.clone(), Arc::clone(&forwarded) as _);
+    let chores = &mut JoinSet::new();
+    chores.spawn(Arc::clone(&transfers).clean_up());
     // What every node serves to other nodes.
     let services = Routes::default()
         .add_service(exchange.service())
+        .add_service(transfers.service())
         .add_service(api_server(Arc::clone(&forwarded) as _))
         .add_service(paths_server(Arc::clone(&forwarded) as _));
     let membership = Membership::resume(Host {
@@ -224,6 +230,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let listeners = listeners.into_iter().zip(routes).collect();
     notify_systemd();
     let served = serve_each(listeners, ctx, shutdown_signal()?).await;
+    chores.abort_all();
     reload.abort();
     scrape.abort();
     restarts.abort();

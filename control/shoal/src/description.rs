@@ -75,6 +75,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         listen_port: None,
         knows_bans: true,
         knows_http: true,
+        knows_moves: true,
         round_trip_ms: 0,
         takes_all_ports: true,
         host_networks: Default::default(), // the agent reads them

@@ -1,4 +1,5 @@
-//! Serves requests that managers forward to this node, and their requests to probe its paths.
+//! Serves requests that managers forward to this node, their requests to probe its paths, and what
+//! moves of volumes need of its membership.
 //!
 //! The caller must be a manager now. Its certificate, which says so for some time longer, is checked
 //! before, by the server for other nodes.
@@ -6,7 +7,8 @@ use crate::membership::Membership;
 use async_trait::async_trait;
 use axum::Router;
 use shoal_api::{Swarm, Tunnel, serve_connection};
-use shoal_model::Overlay;
+use shoal_identity::NodeCertificate;
+use shoal_model::{AssignedTask, Overlay};
 use shoal_peer::{Connection, KnownManagers, NodeApi, NodePaths};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -45,5 +47,17 @@ impl NodePaths for ForwardedApi {
         let (_, membership) = self.0.get().ok_or(STARTING)?;
         let membership = membership.upgrade().ok_or("its daemon is ending")?;
         membership.overlay(true).await.map_err(|error| error.message)
+    }
+}
+
+#[async_trait]
+impl shoal_transfer::Member for ForwardedApi {
+    fn certificate(&self) -> Option<Arc<NodeCertificate>> {
+        Some(self.0.get()?.1.upgrade()?.member()?.certificate.borrow().clone())
+    }
+
+    async fn provide_image(&self, task: &AssignedTask) -> Result<(), String> {
+        let member = self.0.get().and_then(|(_, membership)| membership.upgrade()?.member());
+        member.ok_or(STARTING)?.agent.provide_image(task).await
     }
 }

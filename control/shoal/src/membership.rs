@@ -246,7 +246,7 @@ impl Membership {
         self.with_agent(|agent| agent.set_engine_labels(labels));
     }
 
-    fn member(&self) -> Option<Arc<Member>> {
+    pub(crate) fn member(&self) -> Option<Arc<Member>> {
         self.member.read().clone()
     }
 

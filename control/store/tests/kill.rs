@@ -39,6 +39,7 @@ fn put(id: String) -> Change {
         down_since: None,
         grace: None,
         volume_claims: Vec::new(),
+        volume_moves: Vec::new(),
         attachments: vec![],
         tls: None,
     })))

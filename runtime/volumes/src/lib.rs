@@ -18,6 +18,7 @@ mod copy;
 mod error;
 mod events;
 mod first_copy;
+mod incoming;
 mod info;
 mod local;
 mod mounting;
@@ -33,6 +34,7 @@ mod within;
 
 pub use error::VolumeError;
 pub use events::VolumeEvent;
+pub use incoming::{Incoming, Usage};
 pub use info::{HeldVolume, Listing, NewVolume, VolumeInfo};
 pub use name::{ANONYMOUS_LABEL, anonymous_name, check_name, check_plugin_name};
 pub use options::{HIDDEN, check_options, masked};

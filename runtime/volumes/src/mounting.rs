@@ -33,6 +33,8 @@ impl Volumes {
         if state.gone {
             return Err(volume.not_found());
         }
+        self.forget_handover(name)?;
+        state.count += 1;
         let mounted = state.mounted_for.get(container).cloned();
         let is_first = mounted.is_none();
         let path = match mounted {

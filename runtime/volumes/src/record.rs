@@ -24,8 +24,8 @@ const DOCKERS_RECORD: &str = "opts.json";
 /// The mark that earlier versions have left after a failed copy of an image's content.
 const COPYING: &str = ".copying";
 /// Prefixes for incomplete volumes. No volume's name starts with them.
-const MAKING: &str = ".making-";
-const REMOVING: &str = ".removing-";
+pub(crate) const MAKING: &str = ".making-";
+pub(crate) const REMOVING: &str = ".removing-";
 /// Mode of the directory of all volumes. Accounts of the host must not enter it: they would own the
 /// files of containers with their user id, and could start set-uid programs there (CVE-2021-41091).
 /// Containers reach their volumes by bind mounts, and need no path through it.
@@ -65,7 +65,7 @@ pub(crate) fn create(root: &Path, name: &str, record: &Record) -> Result<(), Vol
     made
 }
 
-fn write(new: &Path, record: &Record) -> Result<(), VolumeError> {
+pub(crate) fn write(new: &Path, record: &Record) -> Result<(), VolumeError> {
     // A container that has the directory of all volumes bound may pass through this one as any user.
     DirBuilder::new().mode(0o711).create(new).at("create", new)?;
     if record.driver == LOCAL {
@@ -96,6 +96,7 @@ pub(crate) fn load(root: &Path) -> Result<Vec<(String, Record)>, VolumeError> {
                 tracing::warn!(%error, "cannot remove the remains of a volume");
             }
         } else if path.is_dir()
+            && directory != crate::incoming::INCOMING
             && let Some(name) = name_of(&directory)
         {
             match read(&path) {
@@ -113,7 +114,7 @@ pub(crate) fn load(root: &Path) -> Result<Vec<(String, Record)>, VolumeError> {
 
 /// Reads a volume's record. A directory with `_data` but without a record is a local volume that an
 /// operator copied there.
-fn read(volume: &Path) -> Result<Option<Record>, VolumeError> {
+pub(crate) fn read(volume: &Path) -> Result<Option<Record>, VolumeError> {
     let path = volume.join(RECORD);
     match fs::read(&path) {
         Ok(bytes) => {

@@ -30,6 +30,8 @@ pub(crate) struct Mounts {
     pub(crate) gone: bool,
     /// Their ids, each with its path on this host. A plugin may give each container another one.
     pub(crate) mounted_for: BTreeMap<String, PathBuf>,
+    /// How often it was mounted since the daemon's start.
+    pub(crate) count: u64,
     /// Each attempt to mount the volume's file system holds a clone while it runs. So the number of
     /// references shows whether an earlier attempt still waits for a server.
     pub(crate) attempts: Arc<()>,

@@ -49,7 +49,7 @@ pub(crate) struct Shared {
     pub(crate) table: Mutex<BTreeMap<String, Arc<Volume>>>,
     pruning: Mutex<()>,
     /// Counts volumes that were created or removed.
-    changes: watch::Sender<u64>,
+    pub(crate) changes: watch::Sender<u64>,
     pub(crate) events: broadcast::Sender<Arc<VolumeEvent>>,
 }
 

@@ -179,6 +179,7 @@ fn make(id: &str) -> Change {
         down_since: None,
         grace: None,
         volume_claims: Vec::new(),
+        volume_moves: Vec::new(),
         attachments: vec![],
         tls: None,
     })))

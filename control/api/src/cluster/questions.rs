@@ -4,7 +4,7 @@ use crate::error::ApiError;
 use axum::http::StatusCode;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use shoal_model::{Node, TaskState};
+use shoal_model::{Node, NodeState, TaskState};
 use std::collections::BTreeSet;
 
 impl Cluster {
@@ -43,6 +43,22 @@ impl Cluster {
             containers.as_array()?.iter().all(|one| one["ImageID"] == id).then_some(())
         }));
         !on.is_empty() && runs.await.iter().all(Option::is_some)
+    }
+
+    /// The answers of some nodes to a `GET`. Those that are down are not asked.
+    pub(crate) async fn get_each(
+        &self,
+        nodes: &[Node],
+        path: &str,
+    ) -> Vec<Result<Value, ApiError>> {
+        let answers = nodes.iter().map(|node| async move {
+            if node.status.state == NodeState::Down {
+                let text = format!("node {} is down", node.hostname());
+                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
+            }
+            self.get(node, path).await
+        });
+        join_all(answers).await
     }
 
     async fn get(&self, node: &Node, path: &str) -> Result<Value, ApiError> {

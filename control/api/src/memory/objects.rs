@@ -136,6 +136,7 @@ pub(super) fn node(id: &str, hostname: &str, role: Role, availability: Availabil
         down_since: None,
         grace: None,
         volume_claims: Vec::new(),
+        volume_moves: Vec::new(),
         attachments: vec![],
         tls: Some(NodeTls { root: Some(root_digest()), trust: vec![root_digest()], since: None }),
     }

@@ -99,6 +99,10 @@ impl Swarm for MemorySwarm {
                 self.update_node(&id, version, spec).map(done)
             }
             ControlCall::RemoveNode { id, force } => self.remove_node(&id, force).map(done),
+            ControlCall::Volume(_) => Err(ControlError::new(
+                ErrorKind::FailedPrecondition,
+                "the nodes of a cluster in memory have no volumes",
+            )),
             ControlCall::ChooseVolume { name, .. } => Err(ControlError::new(
                 ErrorKind::FailedPrecondition,
                 format!("no node of a cluster in memory has a volume {name}"),

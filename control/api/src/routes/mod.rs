@@ -2,6 +2,7 @@
 mod auth;
 mod balancer;
 mod bans;
+mod cluster_volumes;
 mod container_files;
 mod container_usage;
 mod containers;
@@ -57,6 +58,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(container_usage::routes())
         .merge(exec::routes())
         .merge(volumes::routes())
+        .merge(cluster_volumes::routes())
         .merge(plugins::routes())
         .merge(balancer::routes())
         .merge(bans::routes())

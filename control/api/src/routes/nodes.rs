@@ -158,6 +158,6 @@ async fn update(
     Ok(done())
 }
 
-fn id(ctx: &ApiContext, reference: &str) -> Result<String, ApiError> {
+pub(super) fn id(ctx: &ApiContext, reference: &str) -> Result<String, ApiError> {
     ctx.read(|state| lookup::node(state, reference).map(|n| n.id.clone()))?
 }

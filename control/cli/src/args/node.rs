@@ -33,6 +33,9 @@ pub enum NodeCommand {
         /// Availability of the node
         #[arg(long, value_parser = ["active", "pause", "drain"])]
         availability: Option<String>,
+        /// With a drain: first move its volumes, and their tasks with them
+        #[arg(long, requires = "availability")]
+        move_volumes: bool,
         /// Role of the node
         #[arg(long, value_parser = ["worker", "manager"])]
         role: Option<String>,

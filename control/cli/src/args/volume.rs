@@ -19,9 +19,25 @@ pub enum VolumeCommand {
     },
     /// List volumes
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls {
+        /// What to list.
+        #[command(flatten)]
+        listing: Listing,
+        /// List the copies on all nodes, with their sizes and services
+        #[arg(long)]
+        cluster: bool,
+    },
+    /// Move a volume to another node; its task stops only for the last pass
+    Move(VolumeMove),
     /// Remove unused local volumes
-    Prune(PruneAll),
+    Prune {
+        /// What to remove.
+        #[command(flatten)]
+        prune: PruneAll,
+        /// Remove the old copies on all nodes instead
+        #[arg(long, conflicts_with = "all")]
+        old: bool,
+    },
     /// Remove one or more volumes
     #[command(visible_alias = "remove")]
     Rm {
@@ -63,4 +79,25 @@ pub struct VolumeCreate {
     /// Set driver specific options
     #[arg(short, long)]
     pub opt: Vec<String>,
+}
+
+/// `volume move`.
+#[derive(Args, Clone, Debug, Default)]
+pub struct VolumeMove {
+    /// VOLUME
+    pub volume: String,
+    /// NODE; the best one for its tasks if none is given
+    pub node: Option<String>,
+    /// The node that has it, if several have a current copy
+    #[arg(long, value_name = "NODE")]
+    pub from: Option<String>,
+    /// Most bytes a second, such as 20m
+    #[arg(long, value_name = "SIZE", value_parser = crate::text::parse_size)]
+    pub bandwidth: Option<i64>,
+    /// Exit immediately instead of waiting for the move
+    #[arg(short, long)]
+    pub detach: bool,
+    /// End its move, or forget that it has failed
+    #[arg(long, conflicts_with_all = ["node", "from", "bandwidth", "detach"])]
+    pub cancel: bool,
 }

@@ -53,8 +53,8 @@ pub(crate) async fn warn_of_those_on(client: &Client, node: &str) {
         let (name, services) = (&volume.name, volume.services.join(", "));
         eprintln!(
             "WARNING: volume {name} stays on {}, and its task of {services} waits for it; to go on \
-             elsewhere: `shoal volume use {name} NODE` with a copy, or `shoal volume start-empty \
-             {name}` without the data",
+             elsewhere: `shoal volume move {name}`, `shoal volume use {name} NODE` with a copy, or \
+             `shoal volume start-empty {name}` without the data",
             volume.node
         );
     }

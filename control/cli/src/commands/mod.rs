@@ -58,6 +58,8 @@ mod update;
 mod upload;
 mod values;
 mod volume;
+mod volume_copies;
+mod volume_move;
 
 pub(crate) use top::Order;
 pub(crate) use values::{capabilities, environment};

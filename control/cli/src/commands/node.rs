@@ -1,13 +1,16 @@
 //! `node ls|inspect|update|rm|ps`.
-use super::{current_volumes, each, filters, format_of, inspect, pairs, pretty, stats, task};
+use super::{
+    current_volumes, each, filters, format_of, inspect, pairs, pretty, stats, task, volume_move,
+};
 use crate::{
     args::{Listing, NodeCommand},
     client::Client,
-    error::CliResult,
+    error::{CliError, CliResult},
     table::Table,
     text::{at, escape, natural, title},
 };
 use serde_json::{Value, json};
+use shoal_model::DRAIN_MOVES_LABEL;
 
 pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> {
     match command {
@@ -34,10 +37,15 @@ pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> 
             }
             stats::of_nodes(client, &nodes, &shown).await
         }
-        NodeCommand::Update { node, availability, role, label_add, label_rm } => {
+        NodeCommand::Update { node, availability, move_volumes, role, label_add, label_rm } => {
+            let drains = availability.as_deref() == Some("drain");
+            if move_volumes && !drains {
+                return Err(CliError::usage("--move-volumes needs --availability drain"));
+            } else if move_volumes {
+                volume_move::all_from(client, &node).await?;
+            }
             let current: Value = client.get(&format!("/nodes/{}", escape(&node))).await?;
             let mut spec = current["Spec"].clone();
-            let drains = availability.as_deref() == Some("drain");
             for (key, value) in [("Availability", availability), ("Role", role)] {
                 if let Some(value) = value {
                     spec[key] = value.into();
@@ -55,7 +63,11 @@ pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> 
             let (id, version) = (at(&current, "/ID"), &current["Version"]["Index"]);
             client.post(&format!("/nodes/{id}/update?version={version}"), &spec).await?;
             println!("{node}");
-            if drains {
+            if drains
+                && !spec["Labels"][DRAIN_MOVES_LABEL]
+                    .as_str()
+                    .is_some_and(|v| v.eq_ignore_ascii_case("true"))
+            {
                 current_volumes::warn_of_those_on(client, id).await;
             }
             Ok(())

@@ -1,5 +1,7 @@
 //! `volume`.
-use super::{current_volumes, each, filters, format_of, inspect, pairs, prune};
+use super::{
+    current_volumes, each, filters, format_of, inspect, pairs, prune, volume_copies, volume_move,
+};
 use crate::{
     args::{Listing, VolumeCommand, VolumeCreate},
     client::Client,
@@ -16,7 +18,9 @@ pub(crate) async fn run(client: &Client, command: VolumeCommand) -> CliResult<()
             let path = |v: &str| format!("/volumes/{}", escape(v));
             inspect::several(client, &volumes, shown.format.as_deref(), path).await
         }
-        VolumeCommand::Ls(listing) => ls(client, listing).await,
+        VolumeCommand::Ls { listing, cluster: false } => ls(client, listing).await,
+        VolumeCommand::Ls { listing, .. } => volume_copies::list(client, &listing).await,
+        VolumeCommand::Move(asked) => volume_move::run(client, &asked).await,
         VolumeCommand::Where => current_volumes::list(client).await,
         VolumeCommand::Use { volume, node } => {
             current_volumes::choose(client, &volume, &node).await
@@ -24,7 +28,8 @@ pub(crate) async fn run(client: &Client, command: VolumeCommand) -> CliResult<()
         VolumeCommand::StartEmpty { volumes } => {
             each(&volumes, async |volume| current_volumes::start_empty(client, volume).await).await
         }
-        VolumeCommand::Prune(prune) => prune::volumes(client, &prune).await,
+        VolumeCommand::Prune { prune, old: false } => prune::volumes(client, &prune).await,
+        VolumeCommand::Prune { prune, .. } => volume_copies::prune(client, &prune).await,
         VolumeCommand::Rm { force, volumes } => {
             each(&volumes, async |volume| {
                 let force = if force { "?force=1" } else { "" };

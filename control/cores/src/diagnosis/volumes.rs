@@ -1,7 +1,7 @@
 //! Tasks that wait for a volume, and tasks that run on another copy than the current one.
 use super::{finding, plural, services::is_stopped};
 use crate::volumes::{Volumes, mounts_volumes};
-use shoal_model::{Fault, Finding, Service, ServiceTaskCounts, Severity, State, Task};
+use shoal_model::{Fault, Finding, MovePhase, Service, ServiceTaskCounts, Severity, State, Task};
 
 /// A task waits for the node of its volume.
 pub(super) fn unavailable(
@@ -41,6 +41,21 @@ pub(super) fn split(state: &State, volumes: &Volumes<'_>, service: &Service) -> 
     let object = format!("service {}", service.name());
     let found = finding(Severity::Warning, Fault::VolumeSplit, &object, what, remedy);
     Some(Finding { since: Some(task.meta.created), ..found })
+}
+
+pub(super) fn failed_moves(state: &State) -> impl Iterator<Item = Finding> {
+    let all = state.nodes.values().flat_map(|n| n.volume_moves.iter().map(move |one| (n, one)));
+    all.filter_map(|(node, one)| {
+        let (MovePhase::Failed(reason), Some(name)) = (&one.phase, one.volumes.first()) else {
+            return None;
+        };
+        let what = format!("it stays on {}, as its move has failed: {reason}", node.hostname());
+        let remedy = format!(
+            "try again: `shoal volume move {name} NODE`, or leave it: `shoal volume move --cancel {name}`"
+        );
+        let found = finding(Severity::Warning, Fault::MoveFailed, &format!("volume {name}"), what, remedy);
+        Some(Finding { since: Some(one.began), ..found })
+    })
 }
 
 fn with_volumes<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> {

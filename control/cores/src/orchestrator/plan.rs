@@ -1,6 +1,10 @@
 //! Collects the changes of one call. Each object is changed at most once.
 use super::MAX_CHANGES;
-use crate::{constraints::Constraint, liveness::has_lost, volumes::ClaimEdits};
+use crate::{
+    constraints::Constraint,
+    liveness::has_lost,
+    volumes::{ClaimEdits, moves},
+};
 use shoal_model::{
     Availability, Change, MadeBy, Meta, Node, NodeState, Object, ObjectKind, Service, State, Task,
     TaskState, TaskStatus, TaskTimes, Timestamp, docker,
@@ -265,7 +269,11 @@ impl<'a> Plan<'a> {
     /// Whether the task's node is removed, drained, or silent for too long.
     pub(super) fn is_lost(&self, task: &Task) -> bool {
         let service = self.state.services.get(&task.service_id);
-        task.node_id.is_some() && self.node_of(task).is_none_or(|node| is_invalid(service, node))
+        let is_gone = |node: &Node| match moves::awaits_move(service, task, node) {
+            true => has_lost(service, node),
+            false => is_invalid(service, node),
+        };
+        task.node_id.is_some() && self.node_of(task).is_none_or(is_gone)
     }
 
     /// Whether a node satisfies the present constraints of a service.

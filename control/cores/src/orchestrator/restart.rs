@@ -48,6 +48,10 @@ pub(super) fn successor<'a>(
     let before = if last.spec_version == service.spec_version { last.restarts } else { 0 };
     let fails = last.spec_version == service.spec_version && ended_by_itself(last);
     let failing_since = last.failing_since().filter(|_| fails);
+    if last.times.stopped_for_move && !fails {
+        // A move uses up none of the restart policy's attempts.
+        return NewTask { restarts: before, ..waiting_task(slot_id, not_before, MadeBy::Scale) };
+    }
     NewTask {
         restarts: before + 1,
         failing_since,
@@ -75,6 +79,9 @@ pub(super) fn should_restart(
 ) -> bool {
     let policy = last.spec.restart_policy.as_ref();
     let complete = last.status.state == TaskState::Complete;
+    if last.times.stopped_for_move && !ended_by_itself(last) {
+        return true;
+    }
     match policy.and_then(|p| p.condition) {
         Some(Condition::NONE) => return false,
         Some(Condition::ON_FAILURE) if complete => return false,

@@ -216,6 +216,7 @@ fn node(number: usize, (zone, rack, mood, cpus, gpus): NodeParameters) -> Node {
         down_since: None,
         grace: None,
         volume_claims: Vec::new(),
+        volume_moves: Vec::new(),
         attachments: vec![],
         tls: None,
     };

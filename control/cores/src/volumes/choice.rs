@@ -7,7 +7,7 @@ use super::{
 use crate::scheduler::candidates;
 use shoal_model::{
     Change, Cluster, CurrentVolume, Node, Object, Service, State, Task, TaskState, Timestamp,
-    VolumeClaim,
+    VolumeClaim, VolumeCopy,
 };
 use std::{
     cmp::Reverse,
@@ -43,6 +43,9 @@ pub enum VolumeError {
          {0} NODE`"
     )]
     NoNode(String),
+    /// Its last pass is being copied.
+    #[error("volume {0} is being moved: wait, or end that with `shoal volume move --cancel {0}`")]
+    Moving(String),
     /// The node has too many claims.
     #[error("{0} has the current copies of too many volumes: remove some that are not needed")]
     Full(String),
@@ -61,6 +64,9 @@ pub fn choose_copy<'a>(
     node: Option<&'a Node>,
     now: Timestamp,
 ) -> Result<(Vec<Change>, &'a Node), VolumeError> {
+    if state.nodes.values().any(|node| super::moves::is_switching(node, volume)) {
+        return Err(VolumeError::Moving(volume.to_owned()));
+    }
     let volumes = Volumes::of(state);
     let users: Vec<(&Service, &Task)> = users(state, volume).collect();
     let waits = |(_, task): &&(&Service, &Task)| {
@@ -118,7 +124,10 @@ pub fn choose_copy<'a>(
 }
 
 /// The wanted tasks that mount the volume.
-fn users<'a>(state: &'a State, volume: &str) -> impl Iterator<Item = (&'a Service, &'a Task)> {
+pub(super) fn users<'a>(
+    state: &'a State,
+    volume: &str,
+) -> impl Iterator<Item = (&'a Service, &'a Task)> {
     state.services.values().flat_map(move |service| {
         let wanted = state.tasks_of_service(&service.id).filter(|task| task.is_wanted());
         let mounts =
@@ -193,5 +202,46 @@ pub fn current_volumes(state: &State) -> Vec<CurrentVolume> {
             old_copies: old.clone(),
         }));
     }
+    list
+}
+
+/// Every node's named local volumes, by name and node.
+pub fn volume_copies(state: &State) -> Vec<VolumeCopy> {
+    let mut list = Vec::new();
+    for node in state.nodes.values() {
+        let mut users: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+        for task in state.tasks_of_node(&node.id).filter(|task| task.is_wanted()) {
+            for name in mounts::local_volumes(state, task) {
+                users
+                    .entry(name)
+                    .or_default()
+                    .extend(state.services.get(&task.service_id).map(Service::name));
+            }
+        }
+        for name in node.description.iter().flat_map(|said| &said.volumes) {
+            let own = VolumeClaim::on(&node.volume_claims, name);
+            let mut services = users.remove(name).unwrap_or_default();
+            services.extend(
+                own.iter().filter_map(|c| state.service_named(&c.service)).map(Service::name),
+            );
+            let kind = match own {
+                [] if !services.is_empty() || claims::current(state, name).is_empty() => "local",
+                [] => "old",
+                _ => "current",
+            };
+            let moving = node.move_of(name).filter(|one| one.is_under_way());
+            list.push(VolumeCopy {
+                name: name.clone(),
+                node: node.hostname().to_owned(),
+                node_id: node.id.clone(),
+                state: kind.to_owned(),
+                services: services.into_iter().map(str::to_owned).collect(),
+                moving_to: moving
+                    .and_then(|one| Some(state.nodes.get(&one.to)?.hostname().to_owned())),
+                size: None,
+            });
+        }
+    }
+    list.sort_by(|a, b| (&a.name, &a.node).cmp(&(&b.name, &b.node)));
     list
 }

@@ -217,7 +217,12 @@ impl ClaimEdits {
     }
 
     fn of(&mut self, node: &Node) -> &mut Vec<VolumeClaim> {
+        &mut self.node(node).volume_claims
+    }
+
+    /// The node as it will be.
+    pub(super) fn node(&mut self, node: &Node) -> &mut Node {
         self.count += 1;
-        &mut self.nodes.entry(node.id.clone()).or_insert_with(|| node.clone()).volume_claims
+        self.nodes.entry(node.id.clone()).or_insert_with(|| node.clone())
     }
 }

@@ -106,6 +106,10 @@ impl<'a> Volumes<'a> {
         let mut lost: Vec<(String, String)> = Vec::new();
         for (name, volume) in mounts::of_slot(service, &task.spec, task.slot) {
             match self.home(service, task, &name, volume) {
+                Some(Home::At(node)) if super::moves::is_switching(node, &name) => {
+                    let what = format!("volume {name} is being moved");
+                    return Placement::Waits(Wait { what, remedy: String::new() });
+                }
                 Some(Home::At(node)) => at.push((name, node)),
                 Some(Home::MissingOn(node)) => {
                     lost.push((
@@ -137,8 +141,8 @@ impl<'a> Volumes<'a> {
             Some((second, other)) => {
                 let (one, two) = (node.hostname(), other.hostname());
                 let what = format!("volume {first} is on {one}, and volume {second} on {two}");
-                let remedy = "copy one of them to the other's node and choose that copy with `shoal \
-                              volume use VOLUME NODE`, or start without one's data: `shoal volume \
+                let remedy = "move one of them to the other's node: `shoal volume move VOLUME \
+                              NODE`, or start without one's data: `shoal volume \
                               start-empty VOLUME`";
                 Placement::Waits(Wait { what, remedy: remedy.to_owned() })
             }

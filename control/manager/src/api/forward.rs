@@ -236,6 +236,7 @@ impl Manager {
             ControlCall::ChooseVolume { name, node } => {
                 self.choose_volume(&name, node.as_deref()).await.map(Value::from)
             }
+            ControlCall::Volume(call) => self.term()?.moves.call(call).await.map(Value::from),
             ControlCall::Http(call) => self.term()?.http.call(call).await.map(Value::from),
             ControlCall::CreateService { spec, auth } => {
                 self.create_service_with(*spec, auth).await.map(Value::from)

@@ -162,6 +162,7 @@ impl CertificateIssuer {
             down_since: None,
             grace: None,
             volume_claims: Vec::new(),
+            volume_moves: Vec::new(),
             attachments: vec![],
             tls: Some(tls),
         };

@@ -258,6 +258,7 @@ fn node(number: usize) -> Node {
         down_since: None,
         grace: None,
         volume_claims: Vec::new(),
+        volume_moves: Vec::new(),
         attachments: vec![],
         tls: None,
         overlay: NodeOverlay {

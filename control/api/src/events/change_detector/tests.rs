@@ -45,6 +45,7 @@ fn node(id: &str, role: Role) -> Node {
         down_since: None,
         grace: None,
         volume_claims: Vec::new(),
+        volume_moves: Vec::new(),
         attachments: vec![],
         tls: None,
     }

@@ -2,7 +2,7 @@
 
 use crate::{ca::certificates::Request as IssueRequest, sessions::paths::REPORT_TIMEOUT};
 use serde::{Deserialize, Serialize};
-use shoal_model::ControlCall;
+use shoal_model::{ControlCall, VolumeCall};
 use std::{net::SocketAddr, time::Duration};
 
 /// Timeout for the leader's answer. A change that takes longer means that the leader has lost the
@@ -62,6 +62,9 @@ pub(crate) enum ManagerCall {
     RemoveManager { node_id: String },
 }
 
+/// How long a node may take to delete a volume with millions of files.
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(600);
+
 impl From<ManagerCall> for Call {
     fn from(call: ManagerCall) -> Call {
         Call::Manager(call)
@@ -84,6 +87,7 @@ impl Call {
             Call::Manager(ManagerCall::ProbePaths | ManagerCall::Status { probe: true }) => {
                 REPORT_TIMEOUT + SPARE
             }
+            Call::User(ControlCall::Volume(VolumeCall::RemoveCopy { .. })) => REMOVE_TIMEOUT,
             _ => CALL_TIMEOUT,
         }
     }
@@ -104,7 +108,7 @@ impl Call {
     /// Whether repeating the call changes nothing more.
     pub(super) fn is_idempotent(&self) -> bool {
         match self {
-            Call::User(ControlCall::Http(_)) => true,
+            Call::User(ControlCall::Http(_) | ControlCall::Volume(_)) => true,
             Call::User(_) | Call::Manager(ManagerCall::Issue { .. }) => false,
             Call::Manager(_) => true,
         }

@@ -82,6 +82,7 @@ fn outcome(state: &State, call: &Call, before: u64) -> Outcome {
         | ControlCall::UpdateSwarm { .. }
         | ControlCall::UpdateNode { .. }
         | ControlCall::Http(_)
+        | ControlCall::Volume(_)
         | ControlCall::ChooseVolume { .. }
         | ControlCall::UpdateDependency { .. } => Outcome::Unknown,
     }

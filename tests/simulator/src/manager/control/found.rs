@@ -72,6 +72,7 @@ impl World {
             down_since: None,
             grace: None,
             volume_claims: Vec::new(),
+            volume_moves: Vec::new(),
             attachments: vec![],
             tls: self.tls(host).map(|tls| NodeTls {
                 root: Some(tls.certificate.root.clone()),

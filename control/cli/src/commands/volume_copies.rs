@@ -1,0 +1,94 @@
+//! `volume ls --cluster` and `volume prune --old`: the copies of volumes on all nodes.
+use super::confirmed;
+use crate::{
+    args::{Listing, PruneAll},
+    client::Client,
+    error::{CliError, CliResult},
+    table::Table,
+    text::{self, escape, total_size},
+};
+use serde_json::Value;
+use shoal_model::VolumeCopy;
+
+const PATH: &str = "/shoal/volume-copies";
+
+pub(super) async fn all(client: &Client, with_sizes: bool) -> CliResult<Vec<VolumeCopy>> {
+    let mut answer: Value = client.get(&format!("{PATH}?size={with_sizes}")).await?;
+    for warning in text::list(&answer, "/Warnings") {
+        eprintln!("WARNING: {}", warning.as_str().unwrap_or_default());
+    }
+    serde_json::from_value(answer["Copies"].take()).map_err(CliError::bad_response)
+}
+
+/// The copies that have one of the given values for each key.
+fn selected(mut copies: Vec<VolumeCopy>, filters: &[String]) -> CliResult<Vec<VolumeCopy>> {
+    let mut values = [Vec::new(), Vec::new(), Vec::new()];
+    for filter in filters {
+        match filter.split_once('=') {
+            Some(("name", value)) => values[0].push(value),
+            Some(("node", value)) => values[1].push(value),
+            Some(("state", value)) => values[2].push(value),
+            _ => {
+                return Err(CliError::usage(format!(
+                    "invalid filter {filter:?}: want name=, node= or state="
+                )));
+            }
+        }
+    }
+    copies.retain(|copy| {
+        let mut pairs = values.iter().zip([&copy.name, &copy.node, &copy.state]);
+        pairs.all(|(wanted, own)| wanted.is_empty() || wanted.contains(&own.as_str()))
+    });
+    Ok(copies)
+}
+
+pub(super) async fn list(client: &Client, listing: &Listing) -> CliResult<()> {
+    let mut copies = selected(all(client, !listing.quiet).await?, &listing.filter)?;
+    if listing.quiet {
+        copies.dedup_by(|a, b| a.name == b.name);
+        copies.iter().for_each(|copy| println!("{}", copy.name));
+        return Ok(());
+    }
+    let columns = [
+        ("VOLUME NAME", "Name"),
+        ("NODE", "Node"),
+        ("SIZE", "Size"),
+        ("COPY", "State"),
+        ("SERVICES", "Services"),
+    ];
+    let mut table = Table::of(&columns, &[]);
+    for copy in copies {
+        let size = copy.size.map_or("N/A".to_owned(), |bytes| total_size(bytes as i64));
+        let moving = copy.moving_to.map(|to| format!(", moving to {to}")).unwrap_or_default();
+        table.row(vec![copy.name, copy.node, size, copy.state + &moving, copy.services.join(", ")]);
+    }
+    table.print_as(listing.format.as_deref())
+}
+
+pub(super) async fn prune(client: &Client, prune: &PruneAll) -> CliResult<()> {
+    let mut old = selected(all(client, true).await?, &prune.filter)?;
+    old.retain(|copy| copy.state == "old");
+    let names: String =
+        old.iter().map(|copy| format!("  {} on {}\n", copy.name, copy.node)).collect();
+    let question = format!(
+        "WARNING! This will remove these old copies:\n{names}Are you sure you want to continue?"
+    );
+    if !old.is_empty() && !prune.force && !confirmed(&question) {
+        return Ok(());
+    }
+    let (mut freed, mut outcome) = (0, Ok(()));
+    for copy in old {
+        match client.delete(&format!("{PATH}/{}/{}", escape(&copy.name), copy.node_id)).await {
+            Ok(_) => {
+                println!("Deleted {} on {}", copy.name, copy.node);
+                freed += copy.size.unwrap_or(0);
+            }
+            Err(error) => {
+                eprintln!("{}: {error}", copy.node);
+                outcome = Err(CliError::Silent(error.code()));
+            }
+        }
+    }
+    println!("Total reclaimed space: {}", total_size(freed as i64));
+    outcome
+}

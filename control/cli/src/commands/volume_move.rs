@@ -1,0 +1,119 @@
+//! `volume move`, and the moves before a drain. The leader moves; this only asks and watches.
+use super::volume_copies;
+use crate::{
+    args::VolumeMove,
+    client::Client,
+    demux::Origin,
+    error::{CliError, CliResult},
+    output::put,
+    text::{at, escape, size},
+};
+use serde_json::Value;
+use shoal_model::{MoveStatus, VolumeCopy};
+use std::{
+    io::{IsTerminal, stdout},
+    time::{Duration, Instant},
+};
+use tokio::time::sleep;
+
+const PATH: &str = "/shoal/volume-moves";
+const POLL: Duration = Duration::from_millis(100);
+/// How long the managers may be out of reach, for an election or a restart.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Characters of the progress bar.
+const BAR: usize = 30;
+
+pub(super) async fn run(client: &Client, asked: &VolumeMove) -> CliResult<()> {
+    let (name, path) = (&asked.volume, format!("{PATH}/{}", escape(&asked.volume)));
+    if asked.cancel {
+        return client.delete(&path).await.map(|_| println!("{name} stays where it is."));
+    }
+    let [from, to] =
+        [&asked.from, &asked.node].map(|node| escape(node.as_deref().unwrap_or_default()));
+    let bandwidth = asked.bandwidth.unwrap_or(0);
+    let all: Vec<MoveStatus> =
+        client.ask(&format!("{path}?from={from}&to={to}&bandwidth={bandwidth}")).await?;
+    let Some(begun) =
+        all.into_iter().find(|one| one.volumes.contains(name) && one.state != "failed")
+    else {
+        println!("{name} is there already.");
+        return Ok(());
+    };
+    println!("Moving {} from {} to {}", begun.volumes.join(", "), begun.from, begun.to);
+    if asked.detach {
+        return Ok(());
+    }
+    let failed = |reason: &str| CliError::io(format!("{name} stays on {}", begun.from), reason);
+    if let Some(reason) = watch(client, &begun).await? {
+        return Err(failed(&reason));
+    }
+    let copies = patiently(async || volume_copies::all(client, false).await).await?;
+    if !copies.iter().any(|c| c.name == *name && c.node == begun.to && c.state == "current") {
+        return Err(failed("the move was cancelled"));
+    }
+    println!("{name} is on {}. The old copy stays until `shoal volume prune --old`.", begun.to);
+    Ok(())
+}
+
+/// Moves the volumes that services have on a node, one after the other.
+pub(super) async fn all_from(client: &Client, node: &str) -> CliResult<()> {
+    let node: Value = client.get(&format!("/nodes/{}", escape(node))).await?;
+    let is_due = |c: &VolumeCopy| {
+        c.node_id == at(&node, "/ID") && c.state == "current" && !c.services.is_empty()
+    };
+    while let Some(copy) = volume_copies::all(client, false).await?.into_iter().find(is_due) {
+        run(
+            client,
+            &VolumeMove { volume: copy.name, from: Some(copy.node_id), ..Default::default() },
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+/// Shows the progress until the move is over. Returns the reason if it has failed.
+async fn watch(client: &Client, begun: &MoveStatus) -> CliResult<Option<String>> {
+    let (is_terminal, mut shown) = (stdout().is_terminal(), String::new());
+    loop {
+        sleep(POLL).await;
+        let all: Vec<MoveStatus> = patiently(async || client.get(PATH).await).await?;
+        let now =
+            all.into_iter().find(|one| one.volumes == begun.volumes && one.from == begun.from);
+        if is_terminal {
+            put(Origin::Out, b"\r\x1b[K")?;
+        }
+        let now = match now {
+            Some(now) if now.state != "failed" => now,
+            over => return Ok(over.map(|failed| failed.error)),
+        };
+        let step = match (now.error.as_str(), now.state.as_str(), now.pass) {
+            ("", "switching", _) => "stopping its tasks for the last pass".to_owned(),
+            ("", _, 0) => "preparing".to_owned(),
+            ("", _, pass) => format!("pass {pass} over {}", size(now.total as i64)),
+            (error, ..) => format!("trying again: {error}"),
+        };
+        if step != shown {
+            println!("{step}");
+            shown = step;
+        }
+        if is_terminal && now.total > 0 {
+            let share = (now.done as f64 / now.total as f64).min(1.0);
+            let filled = "=".repeat((share * BAR as f64) as usize);
+            let bar =
+                format!("[{filled:BAR$}] {}/{}", size(now.done as i64), size(now.total as i64));
+            put(Origin::Out, bar.as_bytes())?;
+        }
+    }
+}
+
+async fn patiently<T>(ask: impl AsyncFn() -> CliResult<T>) -> CliResult<T> {
+    let began = Instant::now();
+    loop {
+        match ask().await {
+            Err(_) if began.elapsed() < PATIENCE => sleep(POLL).await,
+            answer => {
+                return answer.map_err(|error| CliError::io("the move goes on unwatched", error));
+            }
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Directs the moves of volumes, and answers users' calls about them.
+//!
+//! One tokio task follows the state, and has another one for each move that is under way. All that a
+//! move needs is in the state and on the target's disk, so the next leader goes on with it.
+mod attempt;
+
+use crate::{
+    clock, edit,
+    error::{chain, from_store, refuse},
+};
+use attempt::Mover;
+use parking_lot::Mutex;
+use shoal_cores::moves;
+use shoal_identity::{CONNECT_TIMEOUT, NodeCertificate, connect_for_streams, node_config};
+use shoal_model::{
+    Change, ControlError, ErrorKind, MovePhase, MoveStatus, Node, NodeState, Object, State,
+    Timestamp, VolumeCall, VolumeMove,
+};
+use shoal_rpc::{VolumeDiscard, volumes_client::VolumesClient};
+use shoal_store::Store;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use tokio::{
+    sync::{Notify, watch},
+    time::sleep,
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tonic::{Status, transport::Channel};
+
+/// Time between two looks at the nodes, if no call comes.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Time for a node's answer to a ping.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Tells moves apart. With a new bound a move counts as another one, and resumes.
+type Key = (String, Timestamp, u64);
+
+fn key(from: &Node, one: &VolumeMove) -> Key {
+    (from.id.clone(), one.began, one.bandwidth)
+}
+
+fn all(state: &State) -> impl Iterator<Item = (&Node, &VolumeMove)> {
+    state.nodes.values().flat_map(|node| node.volume_moves.iter().map(move |one| (node, one)))
+}
+
+/// The moves of one term.
+pub(crate) struct Moves {
+    store: Store,
+    certificate: watch::Receiver<Arc<NodeCertificate>>,
+    /// Locked after the state.
+    progress: Mutex<BTreeMap<Key, MoveStatus>>,
+    called: Notify,
+}
+
+impl Moves {
+    pub(crate) fn new(
+        store: Store,
+        certificate: watch::Receiver<Arc<NodeCertificate>>,
+    ) -> Arc<Moves> {
+        Arc::new(Moves { store, certificate, progress: Mutex::default(), called: Notify::new() })
+    }
+
+    /// Runs until `stop`.
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut movers: BTreeMap<Key, AbortOnDropHandle<()>> = BTreeMap::new();
+        loop {
+            if let Err(error) =
+                edit::all(&self.store, |state| moves::drain(state, clock::now())).await
+            {
+                tracing::warn!(error = %chain(&error), "cannot move the volumes of drained nodes");
+            }
+            let wanted: Vec<Key> = self.store.read(|state| {
+                all(state)
+                    .filter(|(_, one)| one.is_under_way())
+                    .map(|(n, one)| key(n, one))
+                    .collect()
+            });
+            movers.retain(|key, mover| wanted.contains(key) && !mover.is_finished());
+            self.progress.lock().retain(|key, _| wanted.contains(key));
+            for key in wanted {
+                let mover = Mover::new(Arc::clone(&self), key.clone());
+                movers
+                    .entry(key)
+                    .or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(mover.run())));
+            }
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = self.called.notified() => {}
+                () = sleep(INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Answers with the JSON of all moves.
+    pub(crate) async fn call(self: &Arc<Self>, call: VolumeCall) -> Result<String, ControlError> {
+        match call {
+            VolumeCall::Moves => {}
+            VolumeCall::Move(request) => {
+                let named = |why| format!("cannot move volume {}: {why}", request.volume);
+                self.change(|state| moves::begin(state, &request, clock::now()).map_err(named))
+                    .await?;
+            }
+            VolumeCall::Cancel(volume) => self.cancel(&volume).await?,
+            VolumeCall::RemoveCopy { volume, node } => self.remove_copy(&volume, &node).await?,
+        }
+        let list: Vec<MoveStatus> = self
+            .store
+            .read(|state| all(state).map(|(n, one)| self.status(state, n, one)).collect());
+        self.called.notify_one();
+        serde_json::to_string(&list).map_err(|error| refuse(ErrorKind::Unknown, error))
+    }
+
+    fn status(&self, state: &State, from: &Node, one: &VolumeMove) -> MoveStatus {
+        let progress = self.progress.lock().get(&key(from, one)).cloned().unwrap_or_default();
+        let (phase, error) = match &one.phase {
+            MovePhase::Copying => ("copying", &progress.error),
+            MovePhase::Switching => ("switching", &progress.error),
+            MovePhase::Failed(reason) => ("failed", reason),
+        };
+        MoveStatus {
+            volumes: one.volumes.clone(),
+            from: from.hostname().to_owned(),
+            to: state.nodes.get(&one.to).map(Node::hostname).unwrap_or_default().to_owned(),
+            state: phase.to_owned(),
+            error: error.clone(),
+            ..progress
+        }
+    }
+
+    async fn cancel(self: &Arc<Self>, volume: &str) -> Result<(), ControlError> {
+        let mut cancelled = None;
+        let without = |state: &State| {
+            let found = all(state).find(|(_, one)| one.has(volume));
+            let (from, one) = found.ok_or_else(|| format!("volume {volume} is not being moved"))?;
+            let mut node = from.clone();
+            node.volume_moves.retain(|other| other != one);
+            cancelled = Some(one.clone());
+            Ok(vec![Change::Put(Object::Node(Box::new(node)))])
+        };
+        self.change(without).await?;
+        cancelled.into_iter().for_each(|one| self.discard_unfinished(one));
+        Ok(())
+    }
+
+    /// Frees the target's disk. If it does not hear of this, it does so by itself a day later.
+    fn discard_unfinished(self: &Arc<Self>, one: VolumeMove) {
+        let own = Arc::clone(self);
+        tokio::spawn(async move {
+            let (mut target, _) = own.connect(&one.to).await?;
+            for volume in one.volumes {
+                target.discard(VolumeDiscard { volume, unfinished: true }).await?;
+            }
+            Ok::<(), Status>(())
+        });
+    }
+
+    async fn remove_copy(&self, volume: &str, node: &str) -> Result<(), ControlError> {
+        let failed = |why: &str| {
+            ControlError::new(
+                ErrorKind::FailedPrecondition,
+                format!("the copy of {volume} stays: {why}"),
+            )
+        };
+        let (mut client, _) =
+            self.connect(node).await.map_err(|status| failed(status.message()))?;
+        self.store.barrier().await.map_err(from_store)?;
+        let is_old = |state: &State| {
+            state.nodes.get(node).is_some_and(|n| moves::is_old_copy(state, n, volume))
+        };
+        if !self.store.read(is_old) {
+            return Err(failed("it is in use, or the current copy is moving or out of reach"));
+        }
+        let request = VolumeDiscard { volume: volume.to_owned(), unfinished: false };
+        client.discard(request).await.map(drop).map_err(|status| failed(status.message()))
+    }
+
+    /// Applies a step of the core.
+    async fn change(
+        &self,
+        mut step: impl FnMut(&State) -> Result<Vec<Change>, moves::Refusal>,
+    ) -> Result<(), ControlError> {
+        let mut refusal = None;
+        let changes = |state: &State| {
+            step(state).map_err(|why| refusal = Some(why)).ok().filter(|all| !all.is_empty())
+        };
+        edit::change(&self.store, changes).await.map_err(from_store)?;
+        refusal.map_or(Ok(()), |why| Err(ControlError::new(ErrorKind::FailedPrecondition, why)))
+    }
+
+    async fn connect(&self, id: &str) -> Result<(VolumesClient<Channel>, SocketAddr), Status> {
+        let node = self.store.read(|state| state.nodes.get(id).cloned());
+        let node = node.ok_or_else(|| Status::failed_precondition("its node was removed"))?;
+        let away = |why: String| Status::unavailable(format!("{} {why}", node.hostname()));
+        let addr = node.description.as_ref().and_then(|said| said.control_addr);
+        let addr = addr.filter(|_| node.status.state == NodeState::Ready);
+        let addr = addr.ok_or_else(|| away("is not ready".to_owned()))?;
+        let unreachable = |error| away(format!("does not answer: {}", chain(&error)));
+        let tls = node_config(&self.certificate.borrow(), id).map_err(unreachable)?;
+        let channel = connect_for_streams(CONNECT_TIMEOUT, Some(PING_TIMEOUT), addr, tls).await;
+        Ok((VolumesClient::new(channel.map_err(unreachable)?), addr))
+    }
+}

@@ -1,0 +1,14 @@
+//! A node's part in the moves of volumes.
+//!
+//! The leader directs a move (`leader/moves.rs` in the manager). It has the source offer the volume to
+//! the target, and orders the target to fetch it pass by pass. No node decides which copy is current.
+//!
+//! Each side of a move has a blocking thread, which ends with its caller's stream. The daemon runs
+//! [`Transfers::clean_up`].
+
+mod service;
+mod source;
+mod target;
+mod writers;
+
+pub use service::{Member, Transfers};
