@@ -13,6 +13,7 @@ mod questions;
 mod target;
 
 use crate::{
+    api_version::split,
     context::ApiContext,
     error::{Answer, ApiError},
     params::{self, Params},
@@ -35,6 +36,9 @@ use tokio::io::DuplexStream;
 /// Has the id of the node whose container or exec a request is about. The path stays Docker's, so that
 /// the rules of authorization plugins apply to it.
 const NODE_HEADER: &str = "shoal-node";
+
+/// Shoal's own routes that may have that header.
+const OF_ONE_NODE: &[&str] = &["/shoal/volumes/"];
 
 /// Connections to the API of the cluster's other nodes.
 #[async_trait]
@@ -109,8 +113,10 @@ impl Cluster {
     /// Passes a request about a container or an exec on to the node with this id.
     async fn at_node(&self, id: &str, request: Request) -> Answer {
         let target = Target::of(request.method(), request.uri().path(), &|_| false);
+        let path = split(request.uri().path()).map_or(request.uri().path(), |(_, bare)| bare);
+        let is_of_node = OF_ONE_NODE.iter().any(|prefix| path.starts_with(prefix));
         let refusal = match self.ctx.read(|state| state.nodes.get(id).cloned()) {
-            _ if !matches!(target, Target::Object(_)) => {
+            _ if !is_of_node && !matches!(target, Target::Object(_)) => {
                 ApiError::bad("the header Shoal-Node is for requests about a container or an exec")
             }
             Ok(Some(node)) if node.status.state == NodeState::Ready => {

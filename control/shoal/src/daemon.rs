@@ -110,6 +110,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let plugin_directories = runtime.volumes.plugins.clone();
     let authorization = Authorization::new(plugin_directories, arguments.authorization_plugins);
     let runtime = Runtime::open(runtime, Arc::clone(&images)).await?;
+    shoal_transfer::thaw_all(&runtime).await;
     daemon.warnings.extend(description::warnings(&runtime));
     let daemon = Arc::new(daemon);
     let running = runtime.list();

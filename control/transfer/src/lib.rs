@@ -1,4 +1,4 @@
-//! A node's part in the moves of volumes.
+//! A node's part in the moves of volumes, and their backups.
 //!
 //! The leader directs a move (`leader/moves.rs` in the manager). It has the source offer the volume to
 //! the target, and orders the target to fetch it pass by pass. No node decides which copy is current.
@@ -6,9 +6,11 @@
 //! Each side of a move has a blocking thread, which ends with its caller's stream. The daemon runs
 //! [`Transfers::clean_up`].
 
+mod backup;
 mod service;
 mod source;
 mod target;
 mod writers;
 
+pub use backup::{BackupError, Moment, restore, thaw_all};
 pub use service::{Member, Transfers};

@@ -86,14 +86,18 @@ pub(crate) fn extract(
     set.map_err(|source| ExtractError::Io { entry: directory.to_owned(), source })
 }
 
-struct Extractor<'a> {
-    unpacker: Unpacker,
-    directory: &'a Path,
-    keep_kinds: bool,
+pub(crate) struct Extractor<'a> {
+    pub(crate) unpacker: Unpacker,
+    pub(crate) directory: &'a Path,
+    pub(crate) keep_kinds: bool,
 }
 
 impl Extractor<'_> {
-    fn entry(&mut self, entry: &Entry, content: &mut impl Read) -> Result<(), ExtractError> {
+    pub(crate) fn entry(
+        &mut self,
+        entry: &Entry,
+        content: &mut impl Read,
+    ) -> Result<(), ExtractError> {
         let name = &entry.path;
         let refuse = |reason: String| ExtractError::Entry { entry: name.to_owned(), reason };
         let failed = |problem: Problem| match problem {
@@ -102,8 +106,11 @@ impl Extractor<'_> {
         };
         let inner = confined(name)
             .ok_or_else(|| refuse("its path leaves the directory (\"..\")".to_owned()))?;
-        // Attributes of the directory itself stay as they are.
         if inner.as_os_str().is_empty() {
+            // In a container, attributes of the directory itself stay as they are.
+            if self.unpacker.is_exact && entry.kind == EntryType::Directory {
+                self.unpacker.directory(entry, inner).map_err(failed)?;
+            }
             return Ok(());
         }
         let path = self.directory.join(inner);

@@ -13,6 +13,7 @@ use tar::{Builder, EntryType, Header};
 
 use crate::cancel::Cancel;
 use crate::confine::descriptor_path;
+use crate::exact;
 use crate::walk::walk;
 
 /// Maximum number of files with several names that are written as links. Each name of a further one
@@ -35,7 +36,7 @@ pub(crate) fn pack(
     cancel: &Cancel,
     enter: impl Fn(&Path) -> bool,
 ) -> io::Result<()> {
-    let mut packer = Packer { tar: Builder::new(out), links: HashMap::new() };
+    let mut packer = Packer::new(out, false);
     let metadata = source.metadata()?;
     let is_directory = metadata.is_dir();
     if !is_directory || !name.is_empty() {
@@ -54,7 +55,7 @@ pub(crate) fn pack(
 }
 
 /// The name of an entry. Names of directories end with a slash.
-fn joined(first: &str, path: &Path, is_directory: bool) -> Vec<u8> {
+pub(crate) fn joined(first: &str, path: &Path, is_directory: bool) -> Vec<u8> {
     let mut name = first.as_bytes().to_vec();
     let path = path.as_os_str().as_bytes();
     if !path.is_empty() && !name.is_empty() && !name.ends_with(b"/") {
@@ -67,21 +68,37 @@ fn joined(first: &str, path: &Path, is_directory: bool) -> Vec<u8> {
     name
 }
 
-struct Packer<W: Write> {
-    tar: Builder<W>,
+pub(crate) struct Packer<W: Write> {
+    pub(crate) tar: Builder<W>,
+    /// Whether it also writes holes, nanoseconds and all extended attributes.
+    is_exact: bool,
+    /// A remark for the next entry, which other programs pass over.
+    pub(crate) comment: Option<String>,
     /// Names of the files that have several, by device and inode.
     links: HashMap<(u64, u64), Vec<u8>>,
 }
 
 impl<W: Write> Packer<W> {
-    fn add(&mut self, file: &File, metadata: &Metadata, name: Vec<u8>) -> io::Result<()> {
+    pub(crate) fn new(out: W, is_exact: bool) -> Self {
+        Packer { tar: Builder::new(out), is_exact, comment: None, links: HashMap::new() }
+    }
+
+    pub(crate) fn add(
+        &mut self,
+        file: &File,
+        metadata: &Metadata,
+        name: Vec<u8>,
+    ) -> io::Result<()> {
         let mut header = Header::new_ustar();
         header.set_mode(metadata.mode() & 0o7777);
         header.set_uid(metadata.uid().into());
         header.set_gid(metadata.gid().into());
         header.set_mtime(u64::try_from(metadata.mtime()).unwrap_or(0));
         header.set_size(0);
-        let mut extended: Vec<(&str, Vec<u8>)> = Vec::new();
+        let exact = if self.is_exact { exact::records(file, metadata)? } else { Vec::new() };
+        let mut extended =
+            Vec::from_iter(exact.iter().map(|(key, value)| (key.as_str(), value.clone())));
+        extended.extend(self.comment.take().map(|text| ("comment", text.into_bytes())));
         let kind = metadata.file_type();
         let mut target = Vec::new();
         let first = (!kind.is_dir() && metadata.nlink() > 1).then(|| {
@@ -100,9 +117,15 @@ impl<W: Write> Packer<W> {
             header.set_entry_type(EntryType::Directory);
         } else if kind.is_file() {
             header.set_entry_type(EntryType::Regular);
-            header.set_size(metadata.len());
-            content = Some(File::open(descriptor_path(file))?);
-            if let Some(value) = capability(file)? {
+            let opened = File::open(descriptor_path(file))?;
+            let (data, size): (Box<dyn Read>, u64) = match self.is_exact {
+                true => exact::without_holes(opened, metadata.len(), &name, &mut extended)?,
+                false => (Box::new(opened), metadata.len()),
+            };
+            header.set_size(size);
+            // The file may grow or shrink meanwhile. The tar has as many bytes as its header says.
+            content = Some(data.chain(io::repeat(0)).take(size));
+            if let Some(value) = capability(file)?.filter(|_| !self.is_exact) {
                 extended.push(("SCHILY.xattr.security.capability", value));
             }
         } else if kind.is_symlink() {
@@ -133,11 +156,7 @@ impl<W: Write> Packer<W> {
         let extended = extended.iter().map(|(key, value)| (*key, value.as_slice()));
         self.tar.append_pax_extensions(extended)?;
         match content {
-            // The file may grow or shrink meanwhile. The tar has as many bytes as its header says.
-            Some(content) => {
-                let exactly = content.chain(io::repeat(0)).take(metadata.len());
-                self.tar.append(&header, exactly)
-            }
+            Some(content) => self.tar.append(&header, content),
             None => self.tar.append(&header, io::empty()),
         }
     }

@@ -41,6 +41,9 @@ pub(crate) struct Entry {
     pub(crate) gid: i64,
     /// Seconds since 1970.
     pub(crate) mtime: i64,
+    /// The same with its fraction, and a remark, if an extended header has them.
+    pub(crate) exact_mtime: Option<String>,
+    pub(crate) comment: Option<String>,
     /// Bytes of its content, including holes.
     pub(crate) size: u64,
     /// Whether the tar leaves out the holes of its content.
@@ -73,6 +76,11 @@ struct Part {
 impl<R: Read> TarReader<R> {
     pub(crate) fn new(inner: R) -> Self {
         Self { inner, left: 0, padding: 0, parts: Vec::new() }
+    }
+
+    /// What it reads from.
+    pub(crate) fn source(&mut self) -> &mut R {
+        &mut self.inner
     }
 
     /// The next file. `None` after the last one.
@@ -210,6 +218,8 @@ impl<R: Read> TarReader<R> {
             }
             _ => Ok(0),
         };
+        let text =
+            |key| extension.value(key).map(|value| String::from_utf8_lossy(value).into_owned());
         Ok(Entry {
             path: OsString::from_vec(path).into(),
             kind,
@@ -219,6 +229,8 @@ impl<R: Read> TarReader<R> {
             gid: id("gid", &old.gid)?,
             // As in Docker, files from before 1970 get the time 0.
             mtime: number(&old.mtime).unwrap_or(0).max(0),
+            exact_mtime: text("mtime"),
+            comment: text("comment"),
             size,
             is_sparse,
             device: (device(MAJOR)?, device(MINOR)?),

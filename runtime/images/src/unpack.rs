@@ -44,6 +44,8 @@ pub(crate) struct Unpacker {
     what: &'static str,
     /// Owner of all files. `None`: the owners in the tar.
     owner: Option<(Uid, Gid)>,
+    /// Whether the files are a volume's, which is no layer of overlayfs and keeps nanoseconds.
+    pub(crate) is_exact: bool,
     copier: Copier,
     /// Directories in the tar's order, with their times. The times are set last, because every file
     /// created in a directory changes its time.
@@ -57,7 +59,14 @@ impl Unpacker {
         owner: Option<(Uid, Gid)>,
         cancel: &Cancel,
     ) -> Self {
-        Self { root, what, owner, copier: Copier::new(cancel), directories: Vec::new() }
+        Self {
+            root,
+            what,
+            owner,
+            is_exact: false,
+            copier: Copier::new(cancel),
+            directories: Vec::new(),
+        }
     }
 
     /// Creates a directory, or sets the attributes of an existing one. Returns whether another kind
@@ -75,7 +84,7 @@ impl Unpacker {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             self.set_attributes_fd(entry, &openat(&parent, name, flags, Mode::empty())?)?;
         }
-        self.directories.push((path, time_of(entry)));
+        self.directories.push((path, time_of(entry, self.is_exact)));
         Ok(replaced)
     }
 
@@ -126,7 +135,7 @@ impl Unpacker {
         }
         let file = OwnedFd::from(file);
         self.set_attributes_fd(entry, &file)?;
-        Ok(rustix::fs::futimens(&file, &both(time_of(entry)))?)
+        Ok(rustix::fs::futimens(&file, &both(time_of(entry, self.is_exact)))?)
     }
 
     fn hard_link(
@@ -191,11 +200,11 @@ impl Unpacker {
             let made = openat(parent, name, flags, Mode::empty())?;
             chmodat(CWD, descriptor_path(&made), mode(entry), AtFlags::empty())?;
         }
-        for (key, value) in xattrs(entry)? {
+        for (key, value) in xattrs(entry, self.is_exact)? {
             let path = descriptor_path(parent).join(name);
             ignore_refused(lsetxattr(&path, key, value, XattrFlags::empty()))?;
         }
-        set_time(parent, name, time_of(entry))
+        set_time(parent, name, time_of(entry, self.is_exact))
     }
 
     /// Sets owner, mode and extended attributes by descriptor. The owner comes first, because
@@ -204,7 +213,7 @@ impl Unpacker {
         let (uid, gid) = self.owner_of(entry)?;
         rustix::fs::fchown(fd, Some(uid), Some(gid))?;
         fchmod(fd, mode(entry))?;
-        for (key, value) in xattrs(entry)? {
+        for (key, value) in xattrs(entry, self.is_exact)? {
             ignore_refused(fsetxattr(fd, key, value, XattrFlags::empty()))?;
         }
         Ok(())
@@ -232,10 +241,10 @@ fn ignore_refused(result: Result<(), Errno>) -> Result<(), Problem> {
     }
 }
 
-fn xattrs(entry: &Entry) -> Result<&[(OsString, Vec<u8>)], Problem> {
+fn xattrs(entry: &Entry, is_exact: bool) -> Result<&[(OsString, Vec<u8>)], Problem> {
     // These attributes control overlayfs itself: an archive could hide or redirect files below it.
     let is_of_overlay = |key: &OsString| key.as_bytes().starts_with(b"trusted.overlay.");
-    if entry.attributes.iter().any(|(key, _)| is_of_overlay(key)) {
+    if !is_exact && entry.attributes.iter().any(|(key, _)| is_of_overlay(key)) {
         let reason = "an extended attribute trusted.overlay.*".to_owned();
         return Err(Problem::Refused(reason, REMEDY_BUILD));
     }
@@ -246,8 +255,13 @@ fn mode(entry: &Entry) -> Mode {
     Mode::from_raw_mode(entry.mode)
 }
 
-fn time_of(entry: &Entry) -> Timespec {
-    Timespec { tv_sec: entry.mtime, tv_nsec: 0 }
+fn time_of(entry: &Entry, is_exact: bool) -> Timespec {
+    let exact = entry.exact_mtime.as_deref().filter(|_| is_exact).and_then(|text| {
+        let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+        let nanos: u32 = format!("{fraction:0<9.9}").parse().ok()?;
+        Some(Timespec { tv_sec: seconds.parse().ok()?, tv_nsec: nanos.into() })
+    });
+    exact.unwrap_or(Timespec { tv_sec: entry.mtime, tv_nsec: 0 })
 }
 
 fn set_time(parent: &OwnedFd, name: &OsStr, time: Timespec) -> Result<(), Problem> {

@@ -158,7 +158,9 @@ impl Volumes {
             return Err(in_use(name, container));
         }
         let is_empty = fs::read_dir(&content).at("list", &content)?.next().is_none();
-        let is_spare = is_empty || self.directory(name).join(HANDED_OVER).exists();
+        // A move brings a later state of what was handed over, but an archive may have anything.
+        let is_spare =
+            is_empty || !incoming.is_temporary && self.directory(name).join(HANDED_OVER).exists();
         let time = Utc::now().format("%Y%m%d-%H%M%S%.3f");
         let kept = (!is_spare).then(|| format!("{name:.200}.replaced-{time}"));
         self.forget_handover(name)?;

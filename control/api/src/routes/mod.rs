@@ -24,6 +24,7 @@ mod system;
 mod tasks;
 mod ui;
 mod unsupported;
+mod volume_archives;
 mod volumes;
 
 use crate::{
@@ -59,6 +60,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(exec::routes())
         .merge(volumes::routes())
         .merge(cluster_volumes::routes())
+        .merge(volume_archives::routes())
         .merge(plugins::routes())
         .merge(balancer::routes())
         .merge(bans::routes())

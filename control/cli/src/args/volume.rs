@@ -2,10 +2,36 @@
 
 use super::{FormatFlag, Listing, PruneAll};
 use clap::{Args, Subcommand};
+use std::path::PathBuf;
 
 /// Commands on volumes of the daemon's node, and on the current copies in a swarm.
 #[derive(Subcommand, Clone, Debug)]
 pub enum VolumeCommand {
+    /// Write a volume of any node as a tar archive, as it is at one moment
+    Backup {
+        /// VOLUME
+        volume: String,
+        /// Write to a file, instead of STDOUT
+        #[arg(short, long)]
+        output: Option<PathBuf>,
+        /// Take this node's copy, instead of the current one
+        #[arg(long)]
+        node: Option<String>,
+        /// Need no disk space, but freeze its containers until the archive is read
+        #[arg(long)]
+        in_place: bool,
+    },
+    /// Give a volume the content of a tar archive; what it had is kept as another volume
+    Restore {
+        /// VOLUME
+        volume: String,
+        /// Read from a file, instead of STDIN
+        #[arg(short, long)]
+        input: Option<PathBuf>,
+        /// Restore it on this node, instead of the one with its current copy
+        #[arg(long)]
+        node: Option<String>,
+    },
     /// Create a volume
     Create(VolumeCreate),
     /// Display detailed information on one or more volumes

@@ -58,6 +58,7 @@ mod update;
 mod upload;
 mod values;
 mod volume;
+mod volume_backup;
 mod volume_copies;
 mod volume_move;
 

@@ -34,7 +34,7 @@ pub(crate) async fn save(client: &Client, save: &Save) -> CliResult<()> {
 
 /// Writes a response to a file, or to standard output. A file stays as it is until the new content
 /// is complete.
-async fn download(client: &Client, path: &str, output: Option<&Path>) -> CliResult<()> {
+pub(super) async fn download(client: &Client, path: &str, output: Option<&Path>) -> CliResult<()> {
     let Some(target) = output else {
         if stdout().is_terminal() {
             let text = "cowardly refusing to save to a terminal. Use the -o flag or redirect";
@@ -54,7 +54,8 @@ async fn download(client: &Client, path: &str, output: Option<&Path>) -> CliResu
     let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&aside);
     let mut file = file.map_err(failed)?;
     let written = copy(answer, true, |_, bytes| file.write_all(bytes).map_err(failed)).await;
-    let moved = written.and_then(|()| fs::rename(&aside, target).map_err(failed));
+    let moved = written
+        .and_then(|()| file.sync_all().and_then(|()| fs::rename(&aside, target)).map_err(failed));
     if moved.is_err() {
         // What is left of it is only a part.
         let _ = fs::remove_file(&aside);

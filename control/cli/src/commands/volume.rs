@@ -1,6 +1,7 @@
 //! `volume`.
 use super::{
-    current_volumes, each, filters, format_of, inspect, pairs, prune, volume_copies, volume_move,
+    current_volumes, each, filters, format_of, inspect, pairs, prune, volume_backup, volume_copies,
+    volume_move,
 };
 use crate::{
     args::{Listing, VolumeCommand, VolumeCreate},
@@ -21,6 +22,13 @@ pub(crate) async fn run(client: &Client, command: VolumeCommand) -> CliResult<()
         VolumeCommand::Ls { listing, cluster: false } => ls(client, listing).await,
         VolumeCommand::Ls { listing, .. } => volume_copies::list(client, &listing).await,
         VolumeCommand::Move(asked) => volume_move::run(client, &asked).await,
+        VolumeCommand::Backup { volume, output, node, in_place } => {
+            volume_backup::backup(client, &volume, node.as_deref(), output.as_deref(), in_place)
+                .await
+        }
+        VolumeCommand::Restore { volume, input, node } => {
+            volume_backup::restore(client, &volume, node.as_deref(), input.as_deref()).await
+        }
         VolumeCommand::Where => current_volumes::list(client).await,
         VolumeCommand::Use { volume, node } => {
             current_volumes::choose(client, &volume, &node).await

@@ -1,0 +1,112 @@
+//! Backups of this node's volumes. Not part of Docker's API.
+use super::ok;
+use crate::{
+    context::ApiContext,
+    error::{Answer, ApiError},
+    params::Params,
+};
+use axum::{
+    Router,
+    body::Body,
+    extract::{Path, State},
+    http::header,
+    response::IntoResponse,
+    routing::get,
+};
+use bytes::{Buf as _, Bytes};
+use futures_util::{StreamExt as _, stream};
+use serde_json::json;
+use shoal_images::in_own_thread;
+use shoal_transfer::{BackupError, Moment};
+use std::{
+    io::{self, BufWriter, Read, Write},
+    time::Duration,
+};
+use tokio::{runtime::Handle, sync::mpsc};
+
+/// Bytes sent at once, and such pieces that wait for the client or the disk.
+const PIECE: usize = 128 << 10;
+const QUEUE: usize = 8;
+/// How long a client may read nothing. Containers may be frozen meanwhile.
+const STALL: Duration = Duration::from_secs(300);
+
+pub(super) fn routes() -> Router<ApiContext> {
+    Router::new().route("/shoal/volumes/{name}/archive", get(backup).put(restore))
+}
+
+async fn backup(State(ctx): State<ApiContext>, Path(name): Path<String>, params: Params) -> Answer {
+    let ((pieces, mut queued), in_place) = (mpsc::channel(QUEUE), params.flag("in-place"));
+    let written = in_own_thread(move || {
+        let out = BufWriter::with_capacity(PIECE, ToClient(pieces));
+        let written = Moment::take(&ctx.runtime, &name, in_place).and_then(|it| it.write(out));
+        written.map_err(|error| refusal("back up", &name, error))
+    });
+    let Some(first) = queued.recv().await else {
+        return written.await.and(Err(ApiError::internal("the archive is empty")));
+    };
+    // After the first piece an error can only break the response off.
+    let end = stream::once(written).filter_map(|written| async {
+        let message = written.err()?.message;
+        tracing::warn!("{message}");
+        Some(Err(io::Error::other(message)))
+    });
+    let rest = stream::poll_fn(move |context| queued.poll_recv(context));
+    let tar = stream::iter([first]).chain(rest).map(Ok).chain(end);
+    Ok(([(header::CONTENT_TYPE, "application/x-tar")], Body::from_stream(tar)).into_response())
+}
+
+async fn restore(State(ctx): State<ApiContext>, Path(name): Path<String>, body: Body) -> Answer {
+    let (pieces, queued) = mpsc::channel(QUEUE);
+    let restored = in_own_thread(move || {
+        let restored =
+            shoal_transfer::restore(&ctx.runtime, &name, FromClient(queued, Bytes::new()));
+        restored.map_err(|error| refusal("restore", &name, error))
+    });
+    let mut chunks = body.into_data_stream();
+    while let Some(Ok(chunk)) = chunks.next().await {
+        // After an error the rest is read all the same, or the client would not see the response.
+        let _ = pieces.send(chunk).await;
+    }
+    drop(pieces);
+    Ok(ok(json!({ "Replaced": restored.await? })))
+}
+
+fn refusal(action: &str, name: &str, error: BackupError) -> ApiError {
+    let text = format!("cannot {action} volume {name}: {error}");
+    match error {
+        BackupError::Volume(error) => error.into(),
+        BackupError::Archive(_) => ApiError::bad(text),
+        _ => ApiError::internal(text),
+    }
+}
+
+struct ToClient(mpsc::Sender<Bytes>);
+
+impl Write for ToClient {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = Handle::current().block_on(self.0.send_timeout(bytes.to_vec().into(), STALL));
+        if sent.is_err() {
+            // What is still flushed must not wait that long again.
+            self.0 = mpsc::channel(1).0;
+        }
+        sent.map(|()| bytes.len()).map_err(|_| io::Error::other("the client does not read"))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The pieces to come, and the rest of the last one.
+struct FromClient(mpsc::Receiver<Bytes>, Bytes);
+
+impl Read for FromClient {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.1.is_empty()
+            && let Some(piece) = self.0.blocking_recv()
+        {
+            self.1 = piece;
+        }
+        (&mut self.1).reader().read(buffer)
+    }
+}

@@ -1,0 +1,166 @@
+//! A volume as it was at one moment, as a tar, and back. All but [`thaw_all`] blocks.
+use crate::writers::writers;
+use parking_lot::Mutex;
+use shoal_containers::{ContainerInfo, Runtime, RuntimeError};
+use shoal_images::{ExtractError, pack_exactly, unpack_exactly};
+use shoal_mirror::{Digests, Pass, Receiver, Sender, check_room, disk_usage};
+use shoal_volumes::{Incoming, Usage, VolumeError};
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::{self, Read, Write},
+    path::PathBuf,
+};
+use tokio::runtime::Handle;
+
+/// A file in a container's directory while a backup has frozen it, for the daemon after a crash.
+const FROZEN: &str = "frozen-for-backup";
+
+/// How many backups keep each container frozen, by its id.
+static HOLDS: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
+
+/// Why a backup or its restoration has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The volume does not exist, or does not suit.
+    #[error(transparent)]
+    Volume(#[from] VolumeError),
+    /// The archive is at fault, or does not fit on the disk.
+    #[error(transparent)]
+    Archive(#[from] ExtractError),
+    /// A container cannot be frozen.
+    #[error(transparent)]
+    Freeze(#[from] RuntimeError),
+    /// There is no room for a copy.
+    #[error("{0}; --in-place needs none, but freezes its containers until the archive is read")]
+    NoRoom(io::Error),
+    /// The content is not that of one moment.
+    #[error("a container has started, ended or continued meanwhile: try again")]
+    Disturbed,
+    /// The disk or the client has failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// The content of a volume at one moment.
+pub struct Moment {
+    directory: PathBuf,
+    /// One of the two keeps it as it is.
+    frozen: Option<Frozen>,
+    _copy: Option<Incoming>,
+}
+
+impl Moment {
+    /// Copies the volume on its disk, and freezes its writers for the last pass. `in_place`: freezes
+    /// them as long as the value lives instead.
+    ///
+    /// # Errors
+    /// See [`BackupError`].
+    pub fn take(runtime: &Runtime, name: &str, in_place: bool) -> Result<Moment, BackupError> {
+        let directory = runtime.volumes().content(name)?;
+        if in_place {
+            return Ok(Moment {
+                directory,
+                frozen: Some(Frozen::new(runtime, name)?),
+                _copy: None,
+            });
+        }
+        let (copy, size) = (runtime.volumes().temporary(name)?, disk_usage(&directory)?);
+        check_room(&copy.data(), size).map_err(BackupError::NoRoom)?;
+        let digests = Digests::for_size(size);
+        let mut receiver = Receiver::new(&copy.data(), digests.clone())?;
+        let mut sender = Sender::new(&directory, digests);
+        let mut pass = |pass| sender.pass(pass, &mut |batch| receiver.apply(&batch).map(drop));
+        // The second one catches up with what was written during the long first one.
+        pass(Pass::Live).and_then(|()| pass(Pass::Live))?;
+        let frozen = Frozen::new(runtime, name)?;
+        pass(Pass::Last)?;
+        frozen.check()?;
+        Ok(Moment { directory: copy.data(), frozen: None, _copy: Some(copy) })
+    }
+
+    /// Writes the tar.
+    ///
+    /// # Errors
+    /// See [`BackupError`]. What was written is then of no use.
+    pub fn write(self, out: impl Write) -> Result<(), BackupError> {
+        pack_exactly(&self.directory, out)?;
+        self.frozen.as_ref().map_or(Ok(()), Frozen::check)
+    }
+}
+
+/// The writers of a volume, frozen while this value lives.
+struct Frozen {
+    runtime: Runtime,
+    volume: String,
+    usage: Option<Usage>,
+    held: Vec<ContainerInfo>,
+}
+
+impl Frozen {
+    fn new(runtime: &Runtime, volume: &str) -> Result<Frozen, BackupError> {
+        let (usage, held) = (runtime.volumes().usage(volume), Vec::new());
+        let mut frozen =
+            Frozen { runtime: runtime.clone(), volume: volume.to_owned(), usage, held };
+        let mut holds = HOLDS.lock();
+        for writer in writers(runtime, volume) {
+            // One that a user has paused stays so afterwards.
+            if !writer.paused || holds.contains_key(&writer.id) {
+                *holds.entry(writer.id.clone()).or_default() += 1;
+                frozen.held.push(writer.clone());
+            }
+            if !writer.paused {
+                fs::write(writer.directory.join(FROZEN), "")?;
+                Handle::current().block_on(runtime.pause(&writer.id))?;
+            }
+        }
+        Ok(frozen)
+    }
+
+    fn check(&self) -> Result<(), BackupError> {
+        let has_rested = self.runtime.volumes().usage(&self.volume) == self.usage
+            && writers(&self.runtime, &self.volume).iter().all(|writer| writer.paused);
+        if has_rested { Ok(()) } else { Err(BackupError::Disturbed) }
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        let mut holds = HOLDS.lock();
+        for container in &self.held {
+            match holds.remove(&container.id) {
+                Some(count @ 2..) => drop(holds.insert(container.id.clone(), count - 1)),
+                _ => Handle::current().block_on(thaw(&self.runtime, container)),
+            }
+        }
+    }
+}
+
+async fn thaw(runtime: &Runtime, container: &ContainerInfo) {
+    // Both fail if it has ended and was removed meanwhile.
+    let _ = runtime.unpause(&container.id).await;
+    let _ = fs::remove_file(container.directory.join(FROZEN));
+}
+
+/// Continues the containers that were frozen for a backup when the last daemon ended.
+pub async fn thaw_all(runtime: &Runtime) {
+    for container in runtime.list().iter().filter(|one| one.directory.join(FROZEN).exists()) {
+        thaw(runtime, container).await;
+    }
+}
+
+/// Gives a volume the content of a tar, or makes it. Returns the name of a volume with its former
+/// content, if it had any.
+///
+/// # Errors
+/// See [`BackupError`]. The volume is then as it was.
+pub fn restore(
+    runtime: &Runtime,
+    name: &str,
+    tar: impl Read + Send + 'static,
+) -> Result<Option<String>, BackupError> {
+    runtime.volumes().check_replaceable(name)?;
+    let mut incoming = runtime.volumes().temporary(name)?;
+    unpack_exactly(&incoming.data(), tar)?;
+    Ok(runtime.volumes().install(&mut incoming)?)
+}
