@@ -145,6 +145,7 @@ impl Agent {
             NodeDescription { accepts_aes: status.accepts_aes, ..config.description.clone() };
         // After an error they follow later.
         reported.host_networks = config.plane.host_networks().await.unwrap_or_default();
+        reported.grants = crate::grants::grants(&runtime);
         inventory::describe_volumes(runtime.volumes(), &mut reported);
         let context = Arc::new(RunnerContext {
             reported: watch::Sender::new(reported),
@@ -200,8 +201,8 @@ impl Agent {
         let mut tasks = JoinSet::new();
         tasks.spawn(supervised(
             "its inventory",
-            (context.runtime.volumes().clone(), plane.clone(), session_config.description.clone()),
-            |(volumes, plane, description)| inventory::follow(volumes, plane, description),
+            (context.runtime.clone(), plane.clone(), session_config.description.clone()),
+            |(runtime, plane, description)| inventory::follow(runtime, plane, description),
         ));
         tasks.spawn(supervised(
             "the host's networks",

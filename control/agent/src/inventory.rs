@@ -79,29 +79,31 @@ fn is_shared(mounts: &str, directory: &Path) -> bool {
     nearest.is_some_and(|(_, kind)| SHARED_FILE_SYSTEMS.contains(&kind))
 }
 
-/// Follows the node's volumes, drivers and tunnel. Never returns.
+/// Follows the node's volumes, drivers, devices and tunnel. Never returns.
 pub(crate) async fn follow(
-    volumes: Volumes,
+    runtime: shoal_containers::Runtime,
     plane: Arc<Plane>,
     description: watch::Sender<NodeDescription>,
 ) {
+    let volumes = runtime.volumes();
     let mut changes = volumes.changes();
     let mut next_poll = Instant::now();
     loop {
-        description.send_if_modified(|d| describe_volumes(&volumes, d));
+        description.send_if_modified(|d| describe_volumes(volumes, d));
         // Another `shoal net` process may run than at the start.
         description.send_if_modified(|d| replace(&mut d.accepts_aes, plane.accepts_aes()));
         if next_poll <= Instant::now() {
-            let all = volumes.clone();
+            let runtime = runtime.clone();
+            let look = move || (runtime.volumes().drivers(), crate::grants::grants(&runtime));
             // In a blocking thread: a plugin may be slow to answer.
-            if let Ok(drivers) = spawn_blocking(move || all.drivers()).await {
+            if let Ok((drivers, grants)) = spawn_blocking(look).await {
                 description.send_if_modified(|d| {
                     let others = d.plugins.iter().filter(|p| p.kind != PluginKind::Volume).cloned();
                     let drive = |name| Plugin { kind: PluginKind::Volume, name };
                     let mut plugins: Vec<Plugin> =
                         others.chain(drivers.into_iter().map(drive)).collect();
                     plugins.sort();
-                    replace(&mut d.plugins, plugins)
+                    replace(&mut d.plugins, plugins) | replace(&mut d.grants, grants)
                 });
             }
             next_poll = Instant::now() + PLUGIN_POLL_INTERVAL;

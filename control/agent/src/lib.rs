@@ -15,6 +15,7 @@ mod container;
 mod dispatch;
 mod failure;
 mod files;
+mod grants;
 mod handshakes;
 mod health;
 mod http;

@@ -14,7 +14,7 @@ use crate::{
     container::{NodeContext, container_spec, node_network_of, task_of},
     failure::Failure,
     files::{Payloads, needs_files},
-    handshakes,
+    grants, handshakes,
     images::Images,
     inventory::describe_volumes,
     reports::Reports,
@@ -309,6 +309,7 @@ impl RunnerContext {
             defaults,
         };
         let mut spec = container_spec(assigned, id.clone(), node, netns).map_err(rejected)?;
+        grants::give(&self.runtime, &task.spec, &mut spec).map_err(rejected)?;
         let expanded = expand_log_tag(&mut spec, &self.runtime, &description.hostname).await;
         expanded.map_err(|error| rejected(error.to_string()))?;
         spec.networks.extend(self.plane.node_local_networks(&task.id));

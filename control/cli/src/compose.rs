@@ -22,6 +22,7 @@ mod mounts;
 mod objects;
 mod order;
 mod ports;
+mod privileges;
 mod project;
 mod service;
 mod values;

@@ -5,7 +5,8 @@ use crate::{
     spec::node_local_networks,
 };
 use shoal_model::{
-    Availability, Load, Node, NodeState, Plugin, PluginKind, PublishedPort, State, Task,
+    Availability, Load, Node, NodeState, Plugin, PluginKind, Privileges, PublishedPort, State,
+    Task,
     bugs::{self, Bug},
     docker, host_mode_ports,
 };
@@ -27,6 +28,7 @@ pub(crate) struct Filters {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct NodeRequirements {
     plugins: Vec<Plugin>,
+    privileges: Privileges,
     /// `None` if one is invalid; then no node satisfies them.
     constraints: Option<Vec<Constraint>>,
     /// Operating system and machine; `None` matches any.
@@ -41,6 +43,7 @@ pub(crate) enum Refusal {
     Plugin,
     Constraint,
     Platform,
+    Privilege,
     HostPort,
     MaxReplicas,
 }
@@ -58,6 +61,7 @@ impl Filters {
             generic: Generic::of(&task.spec),
             requirements: Arc::new(NodeRequirements {
                 plugins: plugins(state, task),
+                privileges: Privileges::of(&task.spec).unwrap_or_default(),
                 constraints: constraints.iter().map(|c| Constraint::parse(c).ok()).collect(),
                 platforms: placement
                     .and_then(|p| p.platforms.as_deref())
@@ -148,6 +152,8 @@ impl NodeRequirements {
             Some(Refusal::Constraint)
         } else if !matches_platform(&self.platforms, node) {
             Some(Refusal::Platform)
+        } else if self.privileges.missing_on(node).is_some() {
+            Some(Refusal::Privilege)
         } else {
             None
         }
@@ -261,12 +267,13 @@ impl fmt::Display for Refusals {
 }
 
 impl Refusal {
-    const ALL: [Refusal; 7] = [
+    const ALL: [Refusal; 8] = [
         Refusal::NotReady,
         Refusal::Resources,
         Refusal::Plugin,
         Refusal::Constraint,
         Refusal::Platform,
+        Refusal::Privilege,
         Refusal::HostPort,
         Refusal::MaxReplicas,
     ];
@@ -280,6 +287,7 @@ impl Refusal {
             Refusal::Plugin => format!("missing plugin on {nodes}"),
             Refusal::Constraint => format!("scheduling constraints not satisfied on {nodes}"),
             Refusal::Platform => format!("unsupported platform on {nodes}"),
+            Refusal::Privilege => format!("device or privilege missing or not allowed on {nodes}"),
             Refusal::HostPort => format!("host-mode port already in use on {nodes}"),
             Refusal::MaxReplicas => "max replicas per node limit exceed".to_owned(),
         }

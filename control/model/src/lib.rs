@@ -35,6 +35,7 @@ mod oom_kills;
 mod options;
 mod overlay;
 mod port_ranges;
+mod privileges;
 mod progress;
 mod reconnect;
 mod rows;
@@ -103,6 +104,7 @@ pub use options::{
 };
 pub use overlay::{Overlay, OverlayPeer};
 pub use port_ranges::{MAX_LISTED_PORTS, is_in_range, packed_spec, sort_ports};
+pub use privileges::{Gpus, PRIVILEGE_LABELS, Privileges, parse_allowance};
 pub use progress::{JobStatus, Mode, ServiceTaskCounts, UpdateFailure, UpdateState, UpdateStatus};
 pub use reconnect::{manager_timeout, max_reconnect_interval, reconnect_spread};
 pub use rows::{

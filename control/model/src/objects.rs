@@ -217,6 +217,9 @@ pub struct NodeDescription {
     /// Whether it sends and receives volumes, and as a manager keeps their moves.
     #[serde(default)]
     pub knows_moves: bool,
+    /// The privileges and devices that it has and its daemon allows to tasks, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub grants: Vec<String>,
     /// Round trip to the leader when its session began, milliseconds, rounded down to a coarse step.
     #[serde(default)]
     pub round_trip_ms: u32,

@@ -88,6 +88,12 @@ pub(crate) struct DaemonArguments {
     /// Advertise a user-defined resource: KIND=NUMBER or KIND=NAME
     #[arg(long = "node-generic-resource", value_name = "KIND=VALUE")]
     pub(crate) node_generic_resources: Vec<String>,
+    /// Directory with files of the Container Device Interface
+    #[arg(long = "cdi-spec-dir", value_name = "DIRECTORY", default_values = ["/etc/cdi", "/var/run/cdi"])]
+    pub(crate) cdi_spec_dirs: Vec<String>,
+    /// Let tasks have privileged, pid=host, ipc=host, gpus, or the devices that match: /dev/ttyUSB*, vendor.com/class=*
+    #[arg(long, value_name = "PRIVILEGE", value_delimiter = ',', value_parser = shoal_model::parse_allowance)]
+    pub(crate) allow_tasks: Vec<String>,
     /// DNS server for a domain and the names below it, such as corp.example=10.0.0.2
     #[arg(long = "dns-forward", value_name = "DOMAIN=ADDRESS")]
     pub(crate) dns_forwards: Vec<DomainResolver>,

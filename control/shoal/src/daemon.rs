@@ -103,7 +103,9 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         arguments.cgroup_parent.clone(),
     );
     runtime.open_files = open_files;
+    runtime.cdi_directories = arguments.cdi_spec_dirs.iter().map(Into::into).collect();
     runtime.defaults = arguments.containers.defaults()?;
+    runtime.defaults.allowed_to_tasks = arguments.allow_tasks;
     if !arguments.plugin_dirs.is_empty() {
         runtime.volumes.plugins = PluginDirectories::only(arguments.plugin_dirs.clone());
     }

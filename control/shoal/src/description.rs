@@ -76,6 +76,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         knows_bans: true,
         knows_http: true,
         knows_moves: true,
+        grants: Vec::new(),
         round_trip_ms: 0,
         takes_all_ports: true,
         host_networks: Default::default(), // the agent reads them

@@ -15,7 +15,9 @@ mod security;
 use std::collections::BTreeSet;
 
 use shoal_common::clean_path;
-use shoal_containers::{ContainerDefaults, ContainerSpec, Controller, Device, LogConfig, Ulimit};
+use shoal_containers::{
+    ContainerDefaults, ContainerSpec, Controller, Device, DeviceRequest, LogConfig, Ulimit,
+};
 use shoal_model::docker::{self, HostConfigIsolationEnum as Isolation, RestartPolicyNameEnum};
 use shoal_options::{check_device_rule, is_device_access};
 use shoal_spec::ulimit;
@@ -182,12 +184,8 @@ fn set_defaults(
 }
 
 fn devices(host: &docker::HostConfig, spec: &mut ContainerSpec) -> Result<(), StandaloneError> {
-    if let Some(request) = host.device_requests.iter().flatten().next() {
-        let driver = request.driver.as_deref().unwrap_or_default();
-        let capabilities = request.capabilities.clone().unwrap_or_default();
-        return Err(StandaloneError::Unsupported(format!(
-            "could not select device driver {driver:?} with capabilities: {capabilities:?}: HostConfig.DeviceRequests (--gpus) is not supported in this version"
-        )));
+    for request in host.device_requests.iter().flatten() {
+        spec.device_requests.extend(requested(request)?);
     }
     for rule in host.device_cgroup_rules.iter().flatten() {
         check_device_rule(rule).map_err(StandaloneError::Invalid)?;
@@ -198,6 +196,35 @@ fn devices(host: &docker::HostConfig, spec: &mut ContainerSpec) -> Result<(), St
     }
     spec.ulimits.extend(host.ulimits.iter().flatten().map(ulimit));
     Ok(())
+}
+
+/// GPUs come from the host's CDI files, too, which give them all their capabilities.
+fn requested(request: &docker::DeviceRequest) -> Result<Vec<DeviceRequest>, StandaloneError> {
+    const MAX_GPUS: i64 = 1_024;
+    let (driver, count) =
+        (request.driver.as_deref().unwrap_or_default(), request.count.unwrap_or(0));
+    let names = request.device_ids.clone().unwrap_or_default();
+    let capabilities = request.capabilities.clone().unwrap_or_default();
+    let gpu: fn(String) -> DeviceRequest = match driver {
+        _ if request.options.iter().any(|options| !options.is_empty()) => {
+            return unsupported("HostConfig.DeviceRequests.Options (options= of --gpus)");
+        }
+        "cdi" => return Ok(names.into_iter().map(DeviceRequest::Named).collect()),
+        "nvidia" => |name| DeviceRequest::Named(format!("nvidia.com/gpu={name}")),
+        "amd" => |name| DeviceRequest::Named(format!("amd.com/gpu={name}")),
+        "" if capabilities.iter().flatten().any(|one| one == "gpu") => DeviceRequest::Gpu,
+        _ => {
+            return invalid(format!(
+                "could not select device driver {driver:?} with capabilities: {capabilities:?}"
+            ));
+        }
+    };
+    match count {
+        0 => Ok(names.into_iter().map(gpu).collect()),
+        _ if !names.is_empty() => invalid("cannot set both Count and DeviceIDs on device request"),
+        ..0 => Ok(vec![gpu("all".to_owned())]),
+        _ => Ok((0..count.min(MAX_GPUS)).map(|number| gpu(number.to_string())).collect()),
+    }
 }
 
 /// The API has the parts of `--device` apart, since a device's path may contain colons.

@@ -33,6 +33,8 @@ pub struct RuntimeConfig {
     pub kill_timeout: Duration,
     /// Configuration of volumes.
     pub volumes: VolumesConfig,
+    /// Directories with files of the Container Device Interface. Later ones take precedence.
+    pub cdi_directories: Vec<PathBuf>,
     /// Defaults for specifications.
     pub defaults: ContainerDefaults,
 }
@@ -55,6 +57,7 @@ impl RuntimeConfig {
             open_files,
             kill_timeout: KILL_TIMEOUT,
             volumes,
+            cdi_directories: Vec::new(),
             defaults: ContainerDefaults::default(),
         }
     }

@@ -27,6 +27,8 @@ pub struct ContainerDefaults {
     pub no_new_privileges: bool,
     /// What [`Seccomp::Default`] stands for at each start (`--seccomp-profile`).
     pub seccomp: Seccomp,
+    /// The privileges and devices that tasks may have (`--allow-tasks`). Not interpreted here.
+    pub allowed_to_tasks: Vec<String>,
     /// The name of that profile for `docker info`. `None`: the built-in one.
     pub seccomp_name: Option<String>,
 }

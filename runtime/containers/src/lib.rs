@@ -21,6 +21,7 @@
 
 mod archive;
 mod attach;
+mod cdi;
 mod cgroup;
 mod changes;
 mod config;
@@ -85,6 +86,7 @@ mod workdir;
 
 pub use archive::{ExtractOptions, PathStat};
 pub use attach::{AttachInput, AttachOptions, Attachment};
+pub use cdi::DeviceRequest;
 pub use cgroup::{remove_parent as remove_cgroup_parent, v2_root as cgroup_v2_root};
 pub use config::RuntimeConfig;
 pub use controllers::Controller;

@@ -326,6 +326,10 @@ impl Shared {
         start::check(&spec)?;
         discard_limits(&self.missing_controllers, &mut spec);
         let image = self.images.resolve(&spec.image)?;
+        let edits = crate::cdi::edits(&self.config.cdi_directories, &spec.device_requests);
+        edits
+            .map_err(|reason| RuntimeError::Invalid { field: "device", reason })?
+            .give_process(&mut spec);
         let process = process::resolve(&spec, &image)?;
         let health = HealthCheck::resolve(spec.health.as_ref(), &image.config_json)?;
         mount::check_sources(&spec.mounts)?;

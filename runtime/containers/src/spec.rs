@@ -113,6 +113,9 @@ pub struct ContainerSpec {
     pub privileged: bool,
     /// Devices of the host.
     pub devices: Vec<Device>,
+    /// Devices by their names in the Container Device Interface, and GPUs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub device_requests: Vec<crate::DeviceRequest>,
     /// Additional rules of the device control: `c 42:* rmw`.
     pub device_rules: Vec<String>,
     /// The process ids that it sees.
@@ -210,6 +213,7 @@ impl Default for ContainerSpec {
             stdin_once: false,
             privileged: false,
             devices: Vec::new(),
+            device_requests: Vec::new(),
             device_rules: Vec::new(),
             pid: Namespace::Own,
             ipc: Namespace::Own,

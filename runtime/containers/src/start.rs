@@ -18,6 +18,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::attach;
+use crate::cdi;
 use crate::controllers::discard_limits;
 use crate::device_filter::device_filter;
 use crate::devices;
@@ -274,11 +275,14 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
     }
     let app_armor = privileges::app_armor(spec);
     let joined = namespaces::joined(shared, spec).map_err(failed)?;
-    let devices = devices::find(spec).map_err(failed)?;
+    let edits =
+        cdi::edits(&shared.config.cdi_directories, &spec.device_requests).map_err(failed)?;
     let unified = !shared.cgroups.hybrid();
     // The host may have had more controllers when the container was created.
     let mut enforced = spec.clone();
     discard_limits(&shared.missing_controllers, &mut enforced);
+    enforced.devices.extend(edits.devices());
+    let devices = devices::find(&enforced).map_err(failed)?;
     let mut limits = limits::limits(&enforced, unified);
     limits.extend(disk_limits(&enforced, unified).map_err(failed)?);
     let parts = oci::Parts {
@@ -306,7 +310,7 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
             .map_err(|reason| RuntimeError::Invalid { field: "seccomp profile", reason })?;
         write_atomic(&file, &program)?;
     }
-    write_json(&dirs.bundle.join("config.json"), &oci::config(&parts))?;
+    write_json(&dirs.bundle.join("config.json"), &edits.added_to(oci::config(&parts)))?;
     let text = |words: &[std::ffi::OsString]| {
         words.iter().map(|w| w.to_string_lossy().into_owned()).collect::<Vec<_>>()
     };

@@ -72,9 +72,21 @@ async fn create(
     warnings.extend(ignored_options(&spec));
     warnings.extend(missing_services(&ctx, &spec)?);
     warnings.extend(ctx.read(|state| ports_left_out(state, &spec))?);
+    warnings.extend(ctx.read(|state| not_granted(state, &spec))?);
     warnings.extend(scaling_warnings(None, &spec));
     let id = ctx.swarm.call(ControlCall::CreateService { spec: Box::new(spec), auth }).await?;
     Ok(created(json!({ "ID": id, "Warnings": unless_empty(warnings) })))
+}
+
+/// The warning for a service that asks for a device or privilege that no node grants.
+fn not_granted(state: &shoal_model::State, spec: &docker::ServiceSpec) -> Option<String> {
+    let asked = shoal_model::Privileges::of(spec.task_template.as_ref()?).ok()?;
+    let needs: Option<Vec<&str>> =
+        state.nodes.values().map(|node| asked.missing_on(node)).collect();
+    let (need, name) = (*needs?.first()?, spec.name.as_deref().unwrap_or("the service"));
+    Some(format!(
+        "no node can run {name}: it needs one that has {need}, and --allow-tasks {need} in its daemon"
+    ))
 }
 
 fn unless_empty(warnings: Vec<String>) -> Option<Vec<String>> {
@@ -200,6 +212,7 @@ async fn update(
         warnings.extend(ignored_options(&spec));
         warnings.extend(missing_services(&ctx, &spec)?);
         warnings.extend(ctx.read(|state| ports_left_out(state, &spec))?);
+        warnings.extend(ctx.read(|state| not_granted(state, &spec))?);
     }
     let (id, present) = align(&ctx, cluster, &reference, &mut spec).await?;
     if !rollback {

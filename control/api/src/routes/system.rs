@@ -130,6 +130,7 @@ async fn info(State(ctx): State<ApiContext>, Extension(version): Extension<ApiVe
         "RegistryConfig": convert::registries::config(&ctx.puller.registries().config()),
         "SystemTime": crate::times::rfc3339(now()),
         "Swarm": swarm,
+        "CDISpecDirs": ctx.runtime.cdi_directories(),
         "NFd": std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count),
         // Docker's goroutines correspond to the tasks of this program.
         "NGoroutines": tokio::runtime::Handle::current().metrics().num_alive_tasks(),

@@ -121,6 +121,24 @@ pub struct Wait {
 /// Flags that `service create` and `service update` share.
 #[derive(Args, Clone, Debug)]
 pub struct ServiceSettings {
+    /// Host devices or CDI devices of the tasks; an update replaces all
+    #[arg(long)]
+    pub device: Vec<String>,
+    /// GPUs of the tasks: all, a number, or device=0,1
+    #[arg(long)]
+    pub gpus: Option<String>,
+    /// Give extended privileges to the tasks
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub privileged: Option<bool>,
+    /// PID namespace of the tasks
+    #[arg(long, value_parser = ["host", "private"])]
+    pub pid: Option<String>,
+    /// IPC namespace of the tasks
+    #[arg(long, value_parser = ["host", "private"])]
+    pub ipc: Option<String>,
+    /// Size of /dev/shm
+    #[arg(long)]
+    pub shm_size: Option<String>,
     /// Number of tasks
     #[arg(long)]
     pub replicas: Option<i64>,

@@ -221,6 +221,7 @@ fn update_ports(spec: &mut docker::ServiceSpec, update: &ServiceUpdate) -> Parse
 
 /// Applies the flags that both commands have.
 fn apply_settings(spec: &mut docker::ServiceSpec, s: &ServiceSettings) -> Parsed<()> {
+    containers::privileges(spec, s);
     if let Some(replicas) = s.replicas {
         let mode = spec.mode.get_or_insert_default();
         let Some(replicated) = &mut mode.replicated else {

@@ -75,11 +75,12 @@ pub(super) fn placement(given: &Value) -> Result<Value, String> {
 pub(super) fn resources(given: &Value) -> Result<Value, String> {
     check_keys("resources", given, &["limits", "reservations"])?;
     let mut resources = json!({});
-    for (field, option, own) in
-        [("Limits", "limits", "pids"), ("Reservations", "reservations", "generic_resources")]
-    {
+    for (field, option, own) in [
+        ("Limits", "limits", &["pids"][..]),
+        ("Reservations", "reservations", &["generic_resources", "devices"]),
+    ] {
         let given = &given[option];
-        check_keys(option, given, &["cpus", "memory", own])?;
+        check_keys(option, given, &[&["cpus", "memory"], own].concat())?;
         let mut one = json!({});
         put(&mut one, "NanoCPUs", &given["cpus"], cpus)?;
         put(&mut one, "MemoryBytes", &given["memory"], bytes)?;

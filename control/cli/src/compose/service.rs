@@ -9,6 +9,7 @@ use super::{
     mounts::{mount, tmpfs},
     objects::Objects,
     ports::{address, ports},
+    privileges,
     values::{
         check_keys, command, duration, entries, flag, host_entries, integer, map, pairs, put,
         scalar, texts,
@@ -59,27 +60,22 @@ const USED: [&str; 36] = [
     "restart",
 ];
 /// Options for single containers, or for developing on one machine.
-const IGNORED: [&str; 21] = [
+const IGNORED: [&str; 16] = [
     "attach",
     "build",
     "cgroupns_mode",
     "cgroup_parent",
     "container_name",
     "develop",
-    "devices",
     "domainname",
     "expose",
     "external_links",
-    "ipc",
     "links",
     "mac_address",
     "network_mode",
-    "pid",
     "platform",
-    "privileged",
     "pull_policy",
     "security_opt",
-    "shm_size",
     "userns_mode",
 ];
 /// Options of a service's network that are ignored, too.
@@ -102,7 +98,7 @@ impl Context<'_> {
         check_keys(
             "service",
             service,
-            &[&USED[..], &IGNORED, &SHORT_FORMS.map(|(key, _)| key)].concat(),
+            &[&USED[..], &IGNORED, &privileges::KEYS, &SHORT_FORMS.map(|(key, _)| key)].concat(),
         )?;
         let found = IGNORED.iter().filter(|key| !service[**key].is_null());
         ignored.extend(found.map(|key| format!("services.{}.{key}", self.name)));
@@ -142,6 +138,12 @@ impl Context<'_> {
         put(&mut spec, "UpdateConfig", &deploy["update_config"], update)?;
         put(&mut spec, "RollbackConfig", &deploy["rollback_config"], update)?;
         let template = &mut spec["TaskTemplate"];
+        for (label, value) in privileges::labels(service)? {
+            template["ContainerSpec"]["Labels"][label] = value.into();
+        }
+        ignored.extend(
+            privileges::ignored(service).map(|key| format!("services.{}.{key}", self.name)),
+        );
         put(template, "Placement", &deploy["placement"], placement)?;
         put(template, "Resources", &deploy["resources"], resources)?;
         put(template, "RestartPolicy", &deploy["restart_policy"], restart)?;

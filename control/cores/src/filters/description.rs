@@ -42,6 +42,10 @@ impl Filters {
                 ),
                 None => "its platform is not known".to_owned(),
             },
+            Refusal::Privilege => {
+                let need = self.requirements.privileges.missing_on(node).unwrap_or_default();
+                format!("it lacks {need}, or its daemon lacks --allow-tasks {need}")
+            }
             Refusal::HostPort => {
                 let taken = self.host_ports.iter().filter(|port| is_taken(load, port));
                 // A service may have thousands.

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::filters;
 use shoal_model::{
-    Availability, Node, NodeState, Service, Task, TaskState,
+    Availability, Node, NodeState, Privileges, Service, Task, TaskState,
     bugs::{self, Bug},
 };
 
@@ -42,12 +42,15 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service) {
     reaper::reap(plan, service, &slots);
 }
 
-/// Whether the service has a task on this node: constraints and platform match.
+/// Whether the service has a task on this node: constraints, platform and grants match.
 pub(super) fn may_run<'a>(plan: &mut Plan<'a>, service: &'a Service, node: &Node) -> bool {
     let template = service.spec.task_template.as_ref();
     let platforms =
         template.and_then(|t| t.placement.as_ref()).and_then(|p| p.platforms.as_deref());
-    filters::platform_fits(platforms.unwrap_or_default(), node) && plan.admits(service, node)
+    let privileges = template.and_then(|template| Privileges::of(template).ok());
+    privileges.is_none_or(|asked| asked.missing_on(node).is_none())
+        && filters::platform_fits(platforms.unwrap_or_default(), node)
+        && plan.admits(service, node)
 }
 
 /// Whether the node keeps its tasks and gets no new ones: it is paused, or down for a short time.

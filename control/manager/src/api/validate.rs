@@ -65,6 +65,7 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     shoal_routes::check_own_labels(labels).map_err(invalid)?;
     requests::requests(spec, &options)?;
     client_lists(spec)?;
+    privileges::labels(spec, template)?;
     shoal_model::Scaling::parse(spec).map_err(invalid)?;
     shoal_model::Tolerance::of(spec).map_err(invalid)?;
     shoal_cores::check_failover(spec).map_err(invalid)?;

@@ -66,6 +66,7 @@ impl ContainerArguments {
             log: LogConfig::parse(&self.log_driver, options).map_err(Error::msg)?,
             ulimits: self.ulimits.clone(),
             init: self.init,
+            allowed_to_tasks: Vec::new(),
             dns: DnsDefaults {
                 servers: self.dns.iter().map(IpAddr::to_string).collect(),
                 search: given(&self.dns_search),

@@ -49,7 +49,6 @@ const FIXED: &[Fixed] = &[
     fixed("allow-nondistributable-artifacts", Accepts::Any, "all layers are pushed"),
     fixed("api-cors-header", NOTHING, "other sites' pages must not use the API; use a proxy"),
     fixed("bridge-accept-fwmark", NOTHING, NO_RULES),
-    fixed("cdi-spec-dir", NOTHING, "CDI files are not read; give devices with --device"),
     fixed("containerd", NOTHING, NO_CONTAINERD),
     fixed("containerd-namespace", NOTHING, NO_CONTAINERD),
     fixed("containerd-plugins-namespace", NOTHING, NO_CONTAINERD),
@@ -63,8 +62,8 @@ const FIXED: &[Fixed] = &[
     fixed("experimental", OFF, "Shoal has none of Docker's experimental features"),
     only(
         "feature",
-        &["buildkit=false", "cdi=false", "containerd-snapshotter=false"],
-        "Shoal has no builder, no CDI and no containerd",
+        &["buildkit=false", "cdi=false", "cdi=true", "containerd-snapshotter=false"],
+        "Shoal has no builder and no containerd, and always reads --cdi-spec-dir",
     ),
     fixed("firewall-backend", NOTHING, NO_RULES),
     fixed("init-path", NOTHING, "the init process of --init is part of Shoal's program"),

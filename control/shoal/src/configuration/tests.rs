@@ -150,7 +150,6 @@ fn a_flag_of_dockerd_that_chooses_nothing_is_accepted_or_refused_with_the_reason
         ("--iptables", "only false is supported: Shoal forwards packets in eBPF"),
         ("--storage-driver=zfs", "only overlay2 is supported: layers"),
         ("--userns-remap=default", "it is not supported: containers run in the host's user"),
-        ("--cdi-spec-dir=/etc/cdi", "CDI files are not read"),
         ("--bridge=br0", "only none is supported"),
     ] {
         let error = refusal(&[flag], "");

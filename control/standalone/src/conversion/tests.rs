@@ -583,7 +583,7 @@ fn what_docker_refuses_or_this_version_lacks_is_refused_by_name() {
     }
     for (config, field) in [
         (json!({ "StorageOpt": { "size": "5G" } }), "HostConfig.StorageOpt"),
-        (json!({ "DeviceRequests": [{ "Count": -1, "Capabilities": [["gpu"]] }] }), "--gpus"),
+        (json!({ "DeviceRequests": [{ "Count": -1, "Options": { "a": "b" } }] }), "--gpus"),
         (json!({ "SecurityOpt": ["apparmor=mine"] }), "AppArmor profile \"mine\""),
     ] {
         let error = run(json!({ "HostConfig": config })).unwrap_err();

@@ -194,6 +194,8 @@ fn description(index: usize) -> NodeDescription {
     NodeDescription {
         hostname: format!("sim{index}"),
         os: "linux".to_owned(),
+        grants: Vec::new(),
+        knows_moves: true,
         architecture: std::env::consts::ARCH.to_owned(),
         nano_cpus: CORES * 1_000_000_000,
         memory_bytes: MEMORY,

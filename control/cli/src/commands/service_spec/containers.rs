@@ -1,10 +1,10 @@
 //! Settings of a container besides its image: file systems, names, limits, capabilities.
 use super::Parsed;
 use crate::{
-    args::{ContainerChanges, ContainerFlags, ServiceCreate},
+    args::{ContainerChanges, ContainerFlags, ServiceCreate, ServiceSettings},
     commands::values::{capabilities, environment, extra_host, mount, ulimit},
 };
-use shoal_model::docker;
+use shoal_model::{PRIVILEGE_LABELS, docker};
 use std::collections::HashMap;
 
 type Container = docker::TaskSpecContainerSpec;
@@ -95,6 +95,22 @@ pub(super) fn update(container: &mut Container, changes: &ContainerChanges) -> P
     edit(&mut container.capability_add, &added, &dropped);
     edit(&mut container.capability_drop, &dropped, &added);
     Ok(())
+}
+
+/// Applies the flags for which Docker's services have no fields, as labels. An empty value removes one.
+pub(super) fn privileges(spec: &mut docker::ServiceSpec, flags: &ServiceSettings) {
+    let devices = (!flags.device.is_empty()).then(|| flags.device.join(","));
+    let privileged = flags.privileged.map(|on| on.to_string());
+    let values = [&devices, &flags.gpus, &privileged, &flags.pid, &flags.ipc, &flags.shm_size];
+    for (label, value) in PRIVILEGE_LABELS.into_iter().zip(values) {
+        let Some(value) = value else { continue };
+        let container =
+            spec.task_template.get_or_insert_default().container_spec.get_or_insert_default();
+        match value.as_str() {
+            "" => container.labels.get_or_insert_default().remove(label),
+            _ => container.labels.get_or_insert_default().insert(label.to_owned(), value.clone()),
+        };
+    }
 }
 
 /// Adds and removes items of a list.

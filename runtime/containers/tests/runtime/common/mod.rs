@@ -57,6 +57,7 @@ impl Home {
         RuntimeConfig {
             data_root: self.dir.path().join("containers"),
             exec_root: self.dir.path().join("run"),
+            cdi_directories: Vec::new(),
             cgroup_parent: self.cgroup_parent.clone(),
             shim_command: vec![shim.into(), "shim".into()],
             exec_command: vec!["/proc/self/exe".into(), "shim-exec".into()],
