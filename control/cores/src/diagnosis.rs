@@ -9,6 +9,7 @@
 //! | `oom_kills` | running containers whose processes are killed for lack of memory |
 //! | `paths` | which node is to blame when several paths have a problem |
 //! | `services` | services whose tasks do not run, and updates that have failed |
+//! | `schedules` | scheduled jobs whose runs fail or are left out |
 //! | `ports` | published ports that a node uses itself |
 //! | `overlaps` | networks with addresses that the hosts use |
 //! | `volumes` | tasks that wait for a volume, or run on another copy of it |
@@ -26,6 +27,7 @@ mod own_node;
 mod paths;
 mod ports;
 mod reports;
+mod schedules;
 mod services;
 #[cfg(test)]
 mod tests;

@@ -32,6 +32,7 @@ mod rollbacks;
 mod rotation;
 mod scaler;
 mod scheduler;
+mod schedules;
 mod spec;
 mod subnets;
 mod tables;
@@ -76,6 +77,7 @@ pub use rotation::{
 };
 pub use scaler::{RequestLoad, SCALE_INTERVAL, Scaler, Sight};
 pub use scheduler::{Descriptor as SpreadDescriptor, MAX_PLACED, Scheduler, schedule};
+pub use schedules::check_schedule;
 pub use shoal_model::{PortRequest, attachments, requested_ports, uses_routing_mesh, uses_vip};
 pub use spec::{endpoint_without_allocation, host_ports, network_of};
 pub use subnets::{SubnetError, allocate_subnet};

@@ -106,6 +106,8 @@ pub enum Fault {
     NeverStarts,
     /// Fewer tasks run than should: the others are on their way, or are not started again.
     TasksMissing,
+    /// The last run of a scheduled job has failed, runs are left out, or its schedule is not valid.
+    ScheduledRun,
     /// An update or a rollback stopped after a failure.
     UpdatePaused,
     /// An update was rolled back after a failure.
@@ -289,6 +291,9 @@ pub struct ServiceExplanation {
     pub access: Vec<String>,
     /// What its update or rollback waits for, or why its update was rolled back; else empty.
     pub update: String,
+    /// Time of its next run, if it has a schedule.
+    #[serde(rename = "NextRunNano", skip_serializing_if = "Option::is_none")]
+    pub next_run: Option<Timestamp>,
     /// All nodes. Those that may take another task come first, in the scheduler's order.
     pub nodes: Vec<ExplainedNode>,
 }

@@ -105,7 +105,9 @@ pub use options::{
 pub use overlay::{Overlay, OverlayPeer};
 pub use port_ranges::{MAX_LISTED_PORTS, is_in_range, packed_spec, sort_ports};
 pub use privileges::{Gpus, PRIVILEGE_LABELS, Privileges, parse_allowance};
-pub use progress::{JobStatus, Mode, ServiceTaskCounts, UpdateFailure, UpdateState, UpdateStatus};
+pub use progress::{
+    JobStatus, Mode, ScheduleStatus, ServiceTaskCounts, UpdateFailure, UpdateState, UpdateStatus,
+};
 pub use reconnect::{manager_timeout, max_reconnect_interval, reconnect_spread};
 pub use rows::{
     ALL_NODES, Difference, MemberRow, PeerRow, Row, RowKey, Rows, ServiceRow, UnreadableRow,

@@ -532,7 +532,8 @@ impl Service {
             previous_image_id: None,
         };
         if service.mode().is_job() {
-            service.job_status = Some(JobStatus { iteration: 0, last_execution: now });
+            service.job_status =
+                Some(JobStatus { iteration: 0, last_execution: now, schedule: None });
         }
         service
     }

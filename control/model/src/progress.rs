@@ -173,12 +173,45 @@ pub struct JobStatus {
     pub iteration: u64,
     /// When the present iteration was requested.
     pub last_execution: Timestamp,
+    /// Set while the job runs on a schedule. Then only that begins iterations.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<ScheduleStatus>,
+}
+
+/// Where a job stands in its schedule. A run begins in the transaction that moves `next` on, so no
+/// leader begins it a second time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ScheduleStatus {
+    /// Digest of the schedule that `next` follows from.
+    pub digest: u64,
+    /// Time of the next run.
+    pub next: Timestamp,
+    /// Whether the present iteration is still to be finished.
+    pub is_running: bool,
+    /// Runs that were left out because this one had not ended.
+    pub skipped: u32,
+    /// The iteration that has ended last, if it has failed.
+    pub failed: Option<u64>,
+    /// Tasks of a run, for a replicated service that is no job itself.
+    pub replicas: u64,
 }
 
 impl Service {
-    /// Its mode.
+    /// Its mode. On a schedule every service is a job.
     pub fn mode(&self) -> Mode {
-        Mode::of(&self.spec)
+        match (Mode::of(&self.spec), self.schedule()) {
+            (Mode::Replicated { .. }, Some(ScheduleStatus { replicas, .. })) => {
+                Mode::ReplicatedJob { concurrent: replicas, total: replicas }
+            }
+            (Mode::Global, Some(_)) => Mode::GlobalJob,
+            (mode, _) => mode,
+        }
+    }
+
+    /// Where it stands in its schedule, if it has one.
+    pub fn schedule(&self) -> Option<ScheduleStatus> {
+        self.job_status?.schedule
     }
 
     /// Whether it has at most one task that should run.
@@ -223,6 +256,7 @@ impl ServiceTaskCounts {
             counts.desired += u64::from(mode.is_global() && wanted && !(done && mode.is_job()));
         }
         match mode {
+            _ if service.schedule().is_some_and(|status| !status.is_running) => counts.desired = 0,
             Mode::Replicated { replicas } => counts.desired = replicas,
             Mode::ReplicatedJob { concurrent, .. } => counts.desired = concurrent,
             Mode::Global | Mode::GlobalJob => {}

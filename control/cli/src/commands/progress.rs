@@ -45,6 +45,12 @@ async fn wait_for(change: Change, client: &Client, id: &str, quiet: bool) -> Cli
     }
 }
 
+/// Whether a service has tasks only at the times of a schedule, so that none is to be waited for.
+pub(super) fn is_scheduled(service: &Value) -> bool {
+    !at(service, "/Spec/Labels/shoal.schedule").trim().is_empty()
+        || at(service, "/Spec/Labels/swarm.cronjob.enable").eq_ignore_ascii_case("true")
+}
+
 /// Prints progress, each change once.
 pub(super) struct Printer {
     quiet: bool,
@@ -72,6 +78,10 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
     let mut first_nodes: Option<BTreeSet<String>> = None;
     loop {
         let service: Value = client.get(&format!("/services/{id}")).await?;
+        if is_scheduled(&service) {
+            printer.print("schedule", "it runs at its times".to_owned());
+            return Ok(());
+        }
         let monitor = monitor(&service);
         let message = at(&service, "/UpdateStatus/Message");
         let state = at(&service, "/UpdateStatus/State");

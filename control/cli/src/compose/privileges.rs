@@ -29,7 +29,9 @@ pub(super) fn labels(service: &Value) -> Result<Vec<(&'static str, String)>, Str
             "" | "nvidia" | "amd" if !ids.is_empty() => gpus = format!("device={}", ids.join(",")),
             "" | "nvidia" | "amd" => gpus = if count.is_empty() { "all".to_owned() } else { count },
             other => {
-                return Err(format!("unknown driver of devices {other:?}: want cdi, nvidia or amd"));
+                return Err(format!(
+                    "unknown driver of devices {other:?}: want cdi, nvidia or amd"
+                ));
             }
         }
     }

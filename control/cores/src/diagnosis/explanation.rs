@@ -59,6 +59,7 @@ pub fn explain_service(
             .collect(),
         unused: unused.take(ServiceExplanation::MAX_ENTRIES).collect(),
         access: access(service),
+        next_run: service.schedule().map(|status| status.next),
         update: service
             .update_status
             .as_ref()

@@ -41,7 +41,9 @@ pub(super) fn findings(
 ) -> Vec<Finding> {
     let slots = &Slots::of(state, service, now);
     let case = Case { state, service, counts, slots, now, comparisons };
-    let ended = case.failing().or_else(|| case.given_up());
+    let is_unscheduled = service.schedule().is_none();
+    let ended = super::schedules::fault(state, service)
+        .or_else(|| case.failing().or_else(|| case.given_up()).filter(|_| is_unscheduled));
     let unplaced = volumes::unavailable(state, copies, service).or_else(|| case.without_node());
     let causes = [case.not_allocated(), unplaced, ended];
     let mut found: Vec<Finding> = causes.into_iter().flatten().collect();

@@ -23,21 +23,38 @@ enum Progress {
     GivenUp,
 }
 
+/// Progress of all slots in the present iteration.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Run {
+    pub(super) goes_on: bool,
+    pub(super) has_failed: bool,
+}
+
+impl Run {
+    fn count(&mut self, progress: Progress) {
+        self.goes_on |= progress == Progress::UnderWay;
+        self.has_failed |= progress == Progress::GivenUp;
+    }
+}
+
 /// Replicated jobs: `total` slots from 0, at most `concurrent` of them active.
 pub(super) fn replicated<'a>(
     plan: &mut Plan<'a>,
     service: &'a Service,
     concurrent: u64,
     total: u64,
-) {
+) -> Run {
     let slots = slots::of(plan, service);
-    let mut under_way = 0;
+    let (mut under_way, mut run) = (0, Run::default());
     let mut taken = Vec::new();
     for (slot_id, tasks) in &slots {
-        end_earlier_iterations(plan, service, tasks);
+        if service.schedule().is_none() {
+            end_earlier_iterations(plan, service, tasks);
+        }
         let present = of_iteration(service, tasks);
         if let Some(progress) = reconcile_job_slot(plan, service, *slot_id, &present) {
             under_way += u64::from(progress == Progress::UnderWay);
+            run.count(progress);
             taken.push(*slot_id);
         }
     }
@@ -48,28 +65,34 @@ pub(super) fn replicated<'a>(
         plan.fill(service, slot_id);
     }
     reaper::reap(plan, service, &slots);
+    Run { goes_on: run.goes_on || (taken.len() as u64) < total, ..run }
 }
 
 /// Global jobs: one task on each suitable node, including later ones.
-pub(super) fn global<'a>(plan: &mut Plan<'a>, service: &'a Service) {
-    let mut slots = slots::of(plan, service);
+pub(super) fn global<'a>(plan: &mut Plan<'a>, service: &'a Service) -> Run {
+    let (mut slots, mut run) = (slots::of(plan, service), Run::default());
     remove_earlier_iterations(plan, service, &mut slots);
     let state = plan.state;
     for node in state.nodes.values() {
         let slot_id = SlotId::Node(&node.id);
-        let tasks = slots.get(&slot_id).map(Vec::as_slice).unwrap_or_default();
+        let tasks =
+            &of_iteration(service, slots.get(&slot_id).map(Vec::as_slice).unwrap_or_default());
         if is_invalid(Some(service), node) || !may_run(plan, service, node) {
             live(tasks).filter(|t| !is_done(t)).for_each(|task| plan.retire(task));
         } else if is_on_hold(node) {
+            run.goes_on |= live(tasks).any(|t| t.is_assigned() && !t.status.state.is_terminal());
             reconcile_paused_unless_done(plan, tasks);
-        } else if reconcile_job_slot(plan, service, slot_id, tasks).is_none()
-            && node.status.state == NodeState::Ready
-            && !plan.is_full()
-        {
-            plan.fill(service, slot_id);
+        } else if let Some(progress) = reconcile_job_slot(plan, service, slot_id, tasks) {
+            run.count(progress);
+        } else {
+            run.goes_on = true;
+            if node.status.state == NodeState::Ready && !plan.is_full() {
+                plan.fill(service, slot_id);
+            }
         }
     }
     reaper::reap(plan, service, &slots);
+    run
 }
 
 fn is_done(task: &Task) -> bool {
@@ -93,18 +116,19 @@ fn end_earlier_iterations(plan: &mut Plan<'_>, service: &Service, slot: &[&Task]
 
 /// Whether the node may still run the task. This includes tasks that the manager rejected because
 /// the node no longer suits them.
-fn may_still_run(task: &Task) -> bool {
+pub(super) fn may_still_run(task: &Task) -> bool {
     let state = task.status.state;
     slots::is_live(task) && (!state.is_terminal() || state == TaskState::Rejected)
 }
 
-/// Removes tasks of earlier iterations, and those of removed nodes.
+/// Removes tasks of removed nodes, and without a schedule those of earlier iterations.
 fn remove_earlier_iterations(plan: &mut Plan<'_>, service: &Service, slots: &mut Slots<'_>) {
     let state = plan.state;
     for (slot_id, tasks) in slots.iter_mut() {
         let here = matches!(slot_id, SlotId::Node(id) if state.nodes.contains_key(*id));
         tasks.retain(|task| {
-            let kept = here && task.job_iteration == service.iteration();
+            let kept =
+                here && (task.job_iteration == service.iteration() || service.schedule().is_some());
             if !kept {
                 plan.remove(task);
             }

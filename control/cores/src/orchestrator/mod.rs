@@ -19,6 +19,7 @@ mod reconcile_slot;
 mod replicated;
 mod restart;
 mod revision;
+mod scheduled;
 mod slots;
 mod stacks;
 mod updater;
@@ -159,7 +160,7 @@ fn reconcile_service(plan: &mut Plan<'_>, service: &str) {
         return;
     };
     plan.claims.follow_service(state, service);
-    if stacks::is_arriving(plan, service) {
+    if stacks::is_arriving(plan, service) || scheduled::reconcile(plan, service) {
         return;
     }
     match service.mode() {
@@ -168,6 +169,8 @@ fn reconcile_service(plan: &mut Plan<'_>, service: &str) {
         Mode::ReplicatedJob { concurrent, total } => {
             jobs::replicated(plan, service, concurrent, total);
         }
-        Mode::GlobalJob => jobs::global(plan, service),
+        Mode::GlobalJob => {
+            jobs::global(plan, service);
+        }
     }
 }

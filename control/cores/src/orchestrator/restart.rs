@@ -91,7 +91,8 @@ pub(super) fn should_restart(
     }
     let limit = max_attempts(last);
     if limit == 0 {
-        return true;
+        // A run that is tried without end would keep all later ones away.
+        return service.schedule().is_none();
     }
     let window = policy.and_then(|p| p.window).map(nanos).filter(|w| !w.is_zero());
     if window.is_none() && last.restarts >= limit {

@@ -20,7 +20,7 @@ pub enum Revision {
 }
 
 /// The service with a new specification. A present update is cancelled, unless it is verified and
-/// its tasks stay; a job begins a new iteration.
+/// its tasks stay; a job begins a new iteration, and one on a schedule does so if it is forced.
 pub fn revise(
     present: &Service,
     spec: docker::ServiceSpec,
@@ -45,6 +45,13 @@ pub fn revise(
         job_status: next_iteration(present, now),
         ..present.clone()
     };
+    let forced =
+        |of: &Service| of.spec.task_template.as_ref().and_then(|t| t.force_update).unwrap_or(0);
+    if forced(&revised) > forced(present)
+        && let Some(JobStatus { schedule: Some(status), .. }) = &mut revised.job_status
+    {
+        status.next = now;
+    }
     if revision == Revision::None {
         probation::carry_over(present, &mut revised, now);
     }
@@ -115,5 +122,8 @@ fn with_placement(present: &Service) -> Vec<u64> {
 }
 
 fn next_iteration(present: &Service, now: Timestamp) -> Option<JobStatus> {
-    present.job_status.map(|job| JobStatus { iteration: job.iteration + 1, last_execution: now })
+    present.job_status.map(|job| match job.schedule {
+        Some(_) => job,
+        None => JobStatus { iteration: job.iteration + 1, last_execution: now, ..job },
+    })
 }

@@ -17,8 +17,8 @@ use shoal_cores::{
 };
 use shoal_identity::id;
 use shoal_model::{
-    Change, ControlError, ErrorKind, LogOptions, LogSelector, Object, ObjectKind, RegistryAuth,
-    Service, State, docker, requested_ports, with_scaled_replicas,
+    Change, ControlError, ErrorKind, LogOptions, LogSelector, Mode, Object, ObjectKind,
+    RegistryAuth, Service, State, docker, requested_ports, with_scaled_replicas,
 };
 use std::{mem::discriminant, sync::Arc};
 
@@ -174,7 +174,7 @@ impl Manager {
             let text = "renaming services is not supported";
             return Err(refuse(ErrorKind::Unimplemented, text));
         }
-        if discriminant(&service.mode()) != discriminant(&present.mode()) {
+        if discriminant(&Mode::of(&service.spec)) != discriminant(&Mode::of(&present.spec)) {
             let text = "service mode change is not allowed";
             return Err(refuse(ErrorKind::Unimplemented, text));
         }
@@ -221,6 +221,7 @@ fn check_against_others(
     check_ports_unneeded(state, id, spec, clock::now()).map_err(invalid)?;
     crate::http::check_service(state, id, spec)?;
     check_canary(state, id, spec)?;
+    shoal_cores::check_schedule(state, spec, clock::now()).map_err(invalid)?;
     check_dependencies(state, spec)
 }
 

@@ -10,6 +10,7 @@ use crate::{
     commands::{
         bundle,
         file_ids::{self, FileIds},
+        progress::is_scheduled,
         task::{self, Names},
     },
     compose::{Condition, Stack},
@@ -172,6 +173,7 @@ impl Plan {
             false => println!("Would update service {name}: {}", fields.join(", ")),
         }
         let what = match at(&preview, "/Replaces") {
+            _ if is_scheduled(&json!({ "Spec": spec })) => return Ok(()),
             _ if present.get("JobStatus").is_some() => {
                 println!("  runs the job again");
                 return Ok(());

@@ -2,7 +2,7 @@
 
 use super::ENDED;
 use crate::{
-    commands::progress::{ServiceProgress, monitor, update_failure},
+    commands::progress::{ServiceProgress, is_scheduled, monitor, update_failure},
     compose::Condition,
     error::CliResult,
     text::{at, number},
@@ -79,6 +79,10 @@ impl Standing {
     ) -> CliResult<()> {
         if let Some(failure) = update_failure(service, false) {
             (self.stage, self.text) = (Stage::Failed, failure);
+            return Ok(());
+        }
+        if is_scheduled(service) {
+            (self.stage, self.text) = (Stage::Stable, "runs on its schedule".to_owned());
             return Ok(());
         }
         let progress = ServiceProgress::of(service, tasks, nodes, &mut self.first_nodes)?;
