@@ -35,6 +35,7 @@ mod serve;
 mod server;
 mod session;
 mod stream;
+mod task_usage;
 #[cfg(feature = "testing")]
 pub mod testserver;
 mod times;
@@ -52,4 +53,5 @@ pub use metrics::metrics_router;
 pub use router::{cluster_routers, router};
 pub use serve::{serve, serve_each};
 pub use server::{Listener, ServerTls, TlsFiles, serve_connection, serve_metrics};
+pub use task_usage::{TaskUsage, task_usage};
 pub use tunnel::Tunnel;

@@ -237,6 +237,10 @@ impl Membership {
         self.member().and_then(|member| member.manager().as_ref().map(look))
     }
 
+    pub(crate) fn runtime(&self) -> &Runtime {
+        &self.host.runtime
+    }
+
     pub(crate) fn traffic(&self) -> &TrafficReaders {
         &self.host.traffic
     }

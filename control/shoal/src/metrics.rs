@@ -9,6 +9,7 @@ mod node;
 #[cfg(test)]
 mod page;
 mod requests;
+mod usage;
 
 use crate::membership::Membership;
 use build::of_build;
@@ -16,11 +17,11 @@ use cluster::of_manager;
 use findings::of_status;
 use node::of_agent;
 use prometheus::{
-    GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector,
+    CounterVec, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector,
 };
 use requests::{of_pairs, of_spans};
 use shoal_agent::Agent;
-use shoal_api::{metrics_router, serve_metrics};
+use shoal_api::{metrics_router, serve_metrics, task_usage};
 use std::{
     net::SocketAddr,
     sync::Arc,
@@ -72,6 +73,11 @@ async fn listen(address: SocketAddr) -> Option<TcpListener> {
 fn text(membership: &Membership) -> String {
     let registry = Registry::new();
     let gathered = membership.with_agent(|agent| of_agent(&registry, agent));
+    let used = membership.with_agent(|agent| {
+        let read =
+            block_in_place(|| Handle::current().block_on(task_usage(membership.runtime(), None)));
+        usage::of_tasks(&Families(&registry), &agent.assignment().unwrap_or_default().tasks, &read)
+    });
     let of_cluster = membership.with_manager(|manager| of_manager(&registry, manager));
     let findings = Some(of_status(&Families(&registry), &membership.local_status()));
     let build = Some(of_build(&Families(&registry)));
@@ -79,7 +85,8 @@ fn text(membership: &Membership) -> String {
     let pairs = Some(of_pairs(&Families(&registry), &mut traffic.pairs.lock(), now));
     let spans =
         Some(of_spans(&Families(&registry), traffic.spans.as_ref().map(|all| &*all.counts)));
-    for result in [gathered, of_cluster, findings, build, pairs, spans].into_iter().flatten() {
+    for result in [gathered, used, of_cluster, findings, build, pairs, spans].into_iter().flatten()
+    {
         if let Err(error) = result {
             tracing::warn!("metrics are not complete: {error:#}");
         }
@@ -110,6 +117,13 @@ struct Families<'a>(&'a dyn Register);
 impl Families<'_> {
     fn counter(&self, name: &str, help: &str, labels: &[&str]) -> anyhow::Result<IntCounterVec> {
         let family = IntCounterVec::new(Opts::new(name, help), labels)?;
+        self.0.register(Box::new(family.clone()))?;
+        Ok(family)
+    }
+
+    /// A counter of seconds.
+    fn time(&self, name: &str, help: &str, labels: &[&str]) -> anyhow::Result<CounterVec> {
+        let family = CounterVec::new(Opts::new(name, help), labels)?;
         self.0.register(Box::new(family.clone()))?;
         Ok(family)
     }

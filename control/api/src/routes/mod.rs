@@ -18,6 +18,7 @@ mod overlay;
 mod plugins;
 mod progress;
 mod pull;
+mod service_usage;
 mod services;
 mod swarm;
 mod system;
@@ -47,6 +48,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(swarm::routes())
         .merge(nodes::routes())
         .merge(services::routes())
+        .merge(service_usage::routes())
         .merge(tasks::routes())
         .merge(networks::routes())
         .merge(dependencies::routes())

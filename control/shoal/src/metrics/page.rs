@@ -7,6 +7,7 @@ use super::{
     findings::of_status,
     node::{of_net, tasks},
     requests::{of_pairs, of_spans},
+    usage::of_tasks,
 };
 use crate::manual::{cell, check};
 use prometheus::{core::Collector, proto::MetricType};
@@ -39,12 +40,13 @@ Alerts for Prometheus (`alerts.yml`) and a dashboard for Grafana (`dashboard.jso
 ";
 
 /// Sections by the beginning of the names. The first that fits counts.
-const SECTIONS: [(&str, &str); 7] = [
+const SECTIONS: [(&str, &str); 8] = [
     ("shoal_lb_", "Load balancer"),
     ("shoal_overlay_", "Overlay"),
     ("shoal_http_", "HTTP proxy"),
     ("shoal_mesh_", "Proxy between services"),
     ("shoal_request", "Requests by caller and service"),
+    ("shoal_task_", "Tasks"),
     ("shoal_manager_", "Cluster, on managers"),
     ("", "Node"),
 ];
@@ -269,6 +271,7 @@ fn docs_metrics_has_every_metric() {
 /// Registers the families of a node without tasks and peers.
 fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     tasks(families, &BTreeMap::new())?;
+    of_tasks(families, &[], &[])?;
     load_balancer(families, &Default::default(), &BTreeMap::new())?;
     connection_table(families, &Default::default())?;
     service_status(families, &Default::default())?;

@@ -31,6 +31,8 @@ const state = {
   chosen: null,
   tasks: [],
   chosenCalls: null,
+  // The last two readings of what its tasks use.
+  usage: [{}, {}],
 };
 
 // ---------------------------------------------------------------- requests
@@ -99,6 +101,9 @@ async function refresh() {
       // Its lines name tasks.
       log.follow(`services/${encodeURIComponent(chosen)}/logs?${LOG_OPTIONS}`);
     }));
+    requests.push(load('Usage of tasks', `shoal/usage/${encodeURIComponent(chosen)}`, (usage) => {
+      state.usage = [state.usage[1], usage];
+    }));
     const path = `shoal/requests?history=1&service=${encodeURIComponent(chosen)}`;
     requests.push(load('Requests by task', path, (calls) => {
       if (state.chosen === chosen) state.chosenCalls = calls;
@@ -106,6 +111,7 @@ async function refresh() {
   } else {
     report('Tasks', null);
     report('Requests by task', null);
+    report('Usage of tasks', null);
   }
   await Promise.all(requests);
 }
@@ -583,6 +589,21 @@ function drawNodes() {
 
 const hostname = (node) => node.Description?.Hostname ?? node.ID;
 
+// The cells for what a task uses. Times are shares of one CPU since the last reading.
+function usageOf(task) {
+  const [before, now] = state.usage.map((all) => all[task]?.Usage);
+  const nanos = before?.Running && now?.Running ? now.TimeNano - before.TimeNano : 0;
+  const share = (key) => (nanos > 0 ? percent((now[key] - before[key]) / nanos) : '');
+  const mebibytes = (bytes) => number(bytes / 2 ** 20);
+  return [
+    share('CpuNanos'),
+    share('ThrottledNanos'),
+    now?.Running ? `${mebibytes(now.MemoryBytes)} of ${mebibytes(now.MemoryLimitBytes)} MiB` : '',
+    state.usage[1][task]?.Restarts ?? '',
+    { text: now?.OomKills ?? '', kind: now?.OomKills > 0 ? 'bad' : '' },
+  ];
+}
+
 function drawChosen() {
   const { chosen } = state;
   $('chosen').hidden = chosen === null;
@@ -616,7 +637,7 @@ function drawChosen() {
       key: task.ID,
       cells: [
         nameOf(task), { text: now, kind }, `${age(Date.now() - Date.parse(Timestamp))} ago`,
-        nodeName(task.NodeID), { text: why ?? '', kind: Err ? 'bad' : '' },
+        nodeName(task.NodeID), { text: why ?? '', kind: Err ? 'bad' : '' }, ...usageOf(task.ID),
       ],
     };
   }));
