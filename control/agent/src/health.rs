@@ -4,8 +4,10 @@
 //! the report when it has changed, and once a minute, because the answer has the leader's time,
 //! with which the node compares its clock.
 mod ejections;
+mod forecast;
 
 use ejections::Ejections;
+use forecast::Forecast;
 use parking_lot::Mutex;
 use rustix::fs::statvfs;
 use shoal_cores::renewal_at;
@@ -14,7 +16,7 @@ use shoal_model::{FaultyPath, NearlyFullDisk, NodeHealth, PathFault, Timestamp};
 use shoal_network::{Plane, overlay_state};
 use shoal_rpc::{HealthReport, dispatcher_client::DispatcherClient};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs,
     future::pending,
     mem::discriminant,
@@ -68,6 +70,7 @@ pub(crate) struct HealthMonitor {
     clock_ahead: Mutex<i64>,
     clock_was_set: Notify,
     ejections: Mutex<Ejections>,
+    forecasts: Mutex<BTreeMap<PathBuf, Forecast>>,
 }
 
 impl HealthMonitor {
@@ -78,6 +81,7 @@ impl HealthMonitor {
             clock_ahead: Mutex::default(),
             clock_was_set: Notify::new(),
             ejections: Mutex::default(),
+            forecasts: Mutex::default(),
         }
     }
 
@@ -159,13 +163,34 @@ impl HealthMonitor {
         }
     }
 
-    /// The nearly full file systems, each once.
+    /// The file systems that are nearly full or soon will be, each once.
     fn disks(&self, now: Timestamp) -> Vec<NearlyFullDisk> {
         let mut devices = BTreeSet::new();
         let directories = self.sources.directories.iter().filter(|directory| {
             fs::metadata(directory).is_ok_and(|metadata| devices.insert(metadata.dev()))
         });
-        directories.filter_map(|directory| nearly_full_disk(directory, now)).collect()
+        let read = |directory: &PathBuf| {
+            let fs = statvfs(directory).ok()?;
+            let hours_left = self
+                .forecasts
+                .lock()
+                .entry(directory.clone())
+                .or_default()
+                .hours_left(fs.f_bavail, now);
+            let disk = nearly_full_disk(directory, now).or_else(|| {
+                let used_percent =
+                    100_u64.saturating_sub(fs.f_bavail * 100 / fs.f_blocks.max(1)) as u8;
+                let path = directory.display().to_string();
+                hours_left.map(|_| NearlyFullDisk {
+                    path,
+                    used_percent,
+                    since: now,
+                    ..Default::default()
+                })
+            });
+            Some(NearlyFullDisk { hours_left, ..disk? })
+        };
+        directories.filter_map(read).collect()
     }
 
     /// Reports the health while a session with a manager lasts. Never returns.
@@ -268,7 +293,7 @@ pub fn nearly_full_disk(directory: &Path, now: Timestamp) -> Option<NearlyFullDi
     let (used_percent, full) =
         usage((bytes(fs.f_blocks), bytes(fs.f_bavail)), (fs.f_files, fs.f_favail))?;
     let path = directory.display().to_string();
-    Some(NearlyFullDisk { path, used_percent, full, since: now })
+    Some(NearlyFullDisk { path, used_percent, full, hours_left: None, since: now })
 }
 
 /// Used part in percent and whether the disk is full, if it is at least nearly full. Takes the

@@ -96,6 +96,8 @@ struct Holder {
     manager: bool,
     addr: String,
     images: BTreeMap<String, HeldImage>,
+    /// Those of them that it was allowed to delete.
+    released: BTreeSet<String>,
     uploads: usize,
     wanted: usize,
 }
@@ -153,6 +155,7 @@ impl ImageDirectory {
     ) {
         let Some(holder) = self.nodes.get_mut(node) else { return };
         holder.addr = addr;
+        holder.released.retain(|image| !gone.contains(image));
         for image in gone {
             self.forget(node, image);
         }
@@ -220,6 +223,32 @@ impl ImageDirectory {
         }
         self.nodes.remove(node);
         self.serve();
+    }
+
+    /// A node wants to delete an image. Returns whether a registry or another node will still have it
+    /// under the same names. A manager relies only on managers, as only their tags count.
+    pub fn handle_release(&mut self, node: &str, image: &str, in_registry: bool) -> bool {
+        let Some((own, held)) =
+            self.nodes.get(node).and_then(|own| Some((own, own.images.get(image)?)))
+        else {
+            return in_registry;
+        };
+        let is_spare = in_registry
+            || self
+                .holders_of(image)
+                .filter(|other| *other != node)
+                .filter_map(|other| self.nodes.get(other))
+                .any(|other| {
+                    let has_names =
+                        |copy: &HeldImage| held.names.iter().all(|name| copy.names.contains(name));
+                    (other.manager || !own.manager)
+                        && !other.released.contains(image)
+                        && other.images.get(image).is_some_and(has_names)
+                });
+        if is_spare && let Some(own) = self.nodes.get_mut(node) {
+            own.released.insert(image.to_owned());
+        }
+        is_spare
     }
 
     /// The next answer to send.

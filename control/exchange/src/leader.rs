@@ -6,7 +6,7 @@ use crate::{
 use shoal_identity::NodeCertificate;
 use shoal_images::host_architecture;
 use shoal_rpc::{
-    ImageEnded, ImageFailed, ImageMessage, ImageSource, ImageWanted, MemberRequest,
+    ImageEnded, ImageFailed, ImageMessage, ImageSource, ImageWanted, MemberRequest, ReleaseRequest,
     image_message::Kind, images_client::ImagesClient,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -90,6 +90,21 @@ impl Exchange {
         }
     }
 
+    /// Runs `delete` if the leader says that the cluster can do without this node's copy of an image.
+    /// `names` are in normal form.
+    pub async fn release<T>(
+        &self,
+        (id, names): (String, Vec<String>),
+        in_registry: bool,
+        delete: impl Future<Output = T>,
+    ) -> Option<T> {
+        let _releasing = self.releasing.lock().await;
+        let mut leader = ImagesClient::new(self.leader.borrow().as_ref()?.channel.clone());
+        let reply =
+            timeout(MEMBER_WAIT, leader.release(ReleaseRequest { id, names, in_registry })).await;
+        Some(reply.ok()?.ok()?.into_inner().released.then_some(delete)?.await)
+    }
+
     async fn stream(
         &self,
         channel: &Channel,
@@ -102,6 +117,7 @@ impl Exchange {
         changes.borrow_and_update();
         addr.borrow_and_update();
         let mut sent = Inventory::default();
+        drop(self.releasing.lock().await);
         self.send_changes(&mut sent, &messages).await?;
         let (requests, mut queued_requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let channel = channel.clone();

@@ -42,6 +42,8 @@ pub struct Exchange {
     /// Address at which this node serves images; `None` while it serves none.
     addr: watch::Receiver<Option<SocketAddr>>,
     leader: watch::Sender<Option<Leader>>,
+    /// Held while an image is released and deleted, so that no later leader is told of it as a copy.
+    releasing: tokio::sync::Mutex<()>,
     tickets: AtomicU64,
     uplink: Arc<Uplink>,
 }
@@ -57,6 +59,7 @@ impl Exchange {
             images,
             addr,
             leader: watch::Sender::default(),
+            releasing: tokio::sync::Mutex::default(),
             tickets: AtomicU64::default(),
             uplink: Arc::default(),
         })

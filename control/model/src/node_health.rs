@@ -54,6 +54,9 @@ pub struct NearlyFullDisk {
     pub used_percent: u8,
     /// Whether so little is left that images cannot be stored.
     pub full: bool,
+    /// Within how many hours it will be full, if it fills steadily.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hours_left: Option<u64>,
     /// Since when it is nearly full.
     pub since: Timestamp,
 }

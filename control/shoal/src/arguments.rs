@@ -88,6 +88,8 @@ pub(crate) struct DaemonArguments {
     /// Advertise a user-defined resource: KIND=NUMBER or KIND=NAME
     #[arg(long = "node-generic-resource", value_name = "KIND=VALUE")]
     pub(crate) node_generic_resources: Vec<String>,
+    #[command(flatten)]
+    pub(crate) image_gc: crate::image_gc::ImageGcArguments,
     /// Directory with files of the Container Device Interface
     #[arg(long = "cdi-spec-dir", value_name = "DIRECTORY", default_values = ["/etc/cdi", "/var/run/cdi"])]
     pub(crate) cdi_spec_dirs: Vec<String>,

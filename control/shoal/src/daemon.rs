@@ -5,7 +5,9 @@ use crate::{
     description,
     docker_host::{self, DockerHost},
     forwarding::ForwardedApi,
-    generic, limits,
+    generic,
+    image_gc::ImageGc,
+    installation, limits,
     membership::{Host, Membership},
     memory, metrics, presence,
     reload::Reload,
@@ -58,7 +60,8 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let _ = rustls::crypto::ring::default_provider().install_default();
     let (group, access) = (sockets::group(&arguments.group)?, arguments.tls.access()?);
     let _lock = crate::roots::claim(&arguments.data_root, &arguments.exec_root, group)?;
-    let firewall = crate::host_firewall::setting(arguments.host_firewall, &arguments.data_root);
+    let firewall = installation::host_firewall(arguments.host_firewall, &arguments.data_root);
+    let rotates_logs = installation::rotates_logs(&arguments.data_root);
     memory::withstand_pressure();
     let pulse = presence::early_pulse(&arguments.data_root, &arguments.exec_root);
     let settings = arguments.settings()?;
@@ -105,6 +108,9 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     runtime.open_files = open_files;
     runtime.cdi_directories = arguments.cdi_spec_dirs.iter().map(Into::into).collect();
     runtime.defaults = arguments.containers.defaults()?;
+    if rotates_logs {
+        runtime.defaults.log = runtime.defaults.log.with_rotation();
+    }
     runtime.defaults.allowed_to_tasks = arguments.allow_tasks;
     if !arguments.plugin_dirs.is_empty() {
         runtime.volumes.plugins = PluginDirectories::only(arguments.plugin_dirs.clone());
@@ -186,7 +192,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         runtime: runtime.clone(),
         images: Arc::clone(&images),
         puller: Arc::clone(&puller),
-        exchange,
+        exchange: Arc::clone(&exchange),
         server: PeerServer::new(services, addr),
         links: Links::new()?,
         traffic: TrafficReaders::new(span_queue(arguments.otlp_endpoint, &daemon.hostname)),
@@ -226,6 +232,10 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         events,
         ui: arguments.ui,
     };
+    let directory = arguments.data_root.join("images");
+    chores.spawn(
+        ImageGc { settings: arguments.image_gc, directory, ctx: ctx.clone(), exchange }.run(),
+    );
     let reload = tokio::spawn(reload.run(ctx.clone(), Arc::clone(&membership)));
     let (own, cluster) = cluster_routers(ctx.clone(), Arc::clone(&membership) as _);
     forwarded.start(own.clone(), &membership);

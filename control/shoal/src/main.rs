@@ -2,7 +2,8 @@
 //!
 //! Tokio tasks of the daemon, besides those of the crates that it composes:
 //!
-//! - Until it ends: the server of metrics, the reload of the configuration at SIGHUP, and the sender of spans.
+//! - Until it ends: the server of metrics, the reload of the configuration at SIGHUP, the sender of spans, and
+//!   those that delete unused images and the remains of moves.
 //! - Once after its start: loading the BPF programs, and starting containers by their restart policy.
 //! - For a membership: one that follows role and certificate (`role`), one while the node joins
 //!   (`membership::join_task`), and one while it cannot be resumed (`membership::resume`).
@@ -22,7 +23,8 @@ mod docker_user;
 mod forwarding;
 mod generic;
 mod host_check;
-mod host_firewall;
+mod image_gc;
+mod installation;
 mod limits;
 mod logging;
 #[cfg(test)]

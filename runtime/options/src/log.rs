@@ -178,6 +178,18 @@ impl LogConfig {
         LogConfig::parse(defaults.driver.name(), options)
     }
 
+    /// Gives a node's default for `json-file` the rotation that `local` has, unless it has a size.
+    #[must_use]
+    pub fn with_rotation(self) -> LogConfig {
+        if self.driver != LogDriver::JsonFile || self.max_size.is_some() {
+            return self;
+        }
+        let rotation =
+            [("max-size", "20m"), ("max-file", "5")].map(|(k, v)| (k.to_owned(), v.to_owned()));
+        let options = rotation.into_iter().chain(self.options.clone()).collect();
+        LogConfig::parse(self.driver.name(), options).unwrap_or(self)
+    }
+
     fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
         let bad = |wanted: &str| format!("log option {key}={value}: not {wanted}");
         let list = || value.split(',').filter(|v| !v.is_empty()).map(str::to_owned).collect();

@@ -55,6 +55,18 @@ pub(crate) async fn run(client: &Client, format: Option<&str>, verbose: bool) ->
     let size = Part::builds(&usage).size;
     println!("\nBuild cache usage: {}\n", total_size(size));
     builds.print();
+    let mut logging =
+        Vec::from_iter(list(&usage, "/Containers").iter().filter(|c| number(c, "/SizeLogs") > 0));
+    logging.sort_by_key(|container| -number(container, "/SizeLogs"));
+    if !logging.is_empty() {
+        let mut logs = Table::new(&["NAMES", "SIZE"]);
+        for container in logging {
+            let name = at(container, "/Names/0").trim_start_matches('/');
+            logs.row(vec![name.to_owned(), total_size(number(container, "/SizeLogs"))]);
+        }
+        println!("\nLogs space usage:\n");
+        logs.print();
+    }
     Ok(())
 }
 
@@ -88,9 +100,10 @@ impl Part {
         }
     }
 
-    fn containers(usage: &Value) -> Part {
+    /// With the size of their files or of their logs.
+    fn containers(usage: &Value, size: &str) -> Part {
         let runs = |c: &Value| ["running", "paused", "restarting"].contains(&at(c, "/State"));
-        Part::of(list(usage, "/Containers"), runs, |c| number(c, "/SizeRw"))
+        Part::of(list(usage, "/Containers"), runs, |c| number(c, size))
     }
 
     fn volumes(usage: &Value) -> Part {
@@ -126,10 +139,15 @@ fn summary(usage: &Value) -> Table {
     let mut table = Table::of(&columns, &[]);
     for (kind, part) in [
         ("Images", Part::images(usage)),
-        ("Containers", Part::containers(usage)),
+        ("Containers", Part::containers(usage, "/SizeRw")),
         ("Local Volumes", Part::volumes(usage)),
         ("Build Cache", Part::builds(usage)),
+        ("Logs", Part::containers(usage, "/SizeLogs")),
     ] {
+        // Docker's daemon does not count them.
+        if kind == "Logs" && part.size == 0 {
+            continue;
+        }
         let mut reclaimable = total_size(part.reclaimable);
         if part.size > 0 && kind != "Build Cache" {
             reclaimable.push_str(&format!(" ({}%)", part.reclaimable * 100 / part.size));
@@ -198,7 +216,7 @@ mod tests {
         });
         let part = |count, active, size, reclaimable| Part { count, active, size, reclaimable };
         assert_eq!(Part::images(&usage), part(2, 1, 1000, 500));
-        assert_eq!(Part::containers(&usage), part(2, 1, 40, 10));
+        assert_eq!(Part::containers(&usage, "/SizeRw"), part(2, 1, 40, 10));
         assert_eq!(Part::volumes(&usage), part(3, 1, 12, 7));
         assert_eq!(Part::builds(&usage), part(0, 0, 0, 0));
         let shown = summary(&usage).render();

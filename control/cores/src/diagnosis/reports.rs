@@ -73,10 +73,15 @@ pub(super) fn of_node(name: &str, health: &NodeHealth, now: Timestamp) -> Vec<Fi
 }
 
 pub(super) fn nearly_full(object: &str, name: &str, disk: &NearlyFullDisk) -> Finding {
-    let NearlyFullDisk { path, used_percent, full, since } = disk;
+    let NearlyFullDisk { path, used_percent, full, hours_left, since } = disk;
+    let soon = hours_left
+        .map(|hours| format!(", and at this rate full within {hours} h"))
+        .unwrap_or_default();
     let (severity, what) = match full {
         true => (Severity::Critical, format!("the disk with {path} is full")),
-        false => (Severity::Warning, format!("the disk with {path} is {used_percent} % full")),
+        false => {
+            (Severity::Warning, format!("the disk with {path} is {used_percent} % full{soon}"))
+        }
     };
     let remedy = format!(
         "remove what is not in use on {name} (`docker system prune`, old logs), or enlarge the disk"

@@ -447,7 +447,13 @@ const CASES: &[Case] = &[
 
 /// A disk that is nearly full.
 pub(super) fn disk(used_percent: u8, full: bool) -> NearlyFullDisk {
-    NearlyFullDisk { path: "/var/lib/shoal".to_owned(), used_percent, full, since: Timestamp(5) }
+    NearlyFullDisk {
+        path: "/var/lib/shoal".to_owned(),
+        used_percent,
+        full,
+        hours_left: None,
+        since: Timestamp(5),
+    }
 }
 
 #[test]

@@ -130,6 +130,7 @@ async fn container_usage(ctx: &ApiContext) -> Result<Vec<Value>, ApiError> {
         let mut container = convert::summary(&view, Utc::now());
         container["SizeRw"] = sizes.rw.into();
         container["SizeRootFs"] = sizes.root_fs.into();
+        container["SizeLogs"] = sizes.logs.into();
         shown.push(container);
     }
     Ok(shown)

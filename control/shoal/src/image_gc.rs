@@ -1,0 +1,146 @@
+//! Deletes unused images while their disk is too full.
+use clap::Args;
+use rustix::fs::statvfs;
+use shoal_api::{ApiContext, LocalState};
+use shoal_exchange::Exchange;
+use shoal_images::{Image, Reference};
+use shoal_registry::Credentials;
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use tokio::{
+    task::block_in_place,
+    time::{Instant, sleep, timeout},
+};
+
+/// Bounds of the time between two looks at disk and images.
+const INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+/// Deleting goes on until the disk is this many percent below the threshold.
+const MARGIN: u64 = 5;
+/// Time for a registry's answer.
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// An image that had to stay is looked at again after this many times the minimum age, as registries
+/// count requests.
+const REPRIEVE: u32 = 3;
+
+/// When images are deleted.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct ImageGcArguments {
+    /// Delete unused images while their disk is fuller than this; 100 for never
+    #[arg(long, value_name = "PERCENT", default_value_t = 85, value_parser = clap::value_parser!(u64).range(..=100))]
+    image_gc_threshold: u64,
+    /// Time for which such an image must have been unused
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
+    image_gc_min_age: Duration,
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    let nanos = shoal_common::durations::parse(text)?;
+    nanos.try_into().map(Duration::from_nanos).map_err(|_| "it is negative".to_owned())
+}
+
+pub(crate) struct ImageGc {
+    pub(crate) settings: ImageGcArguments,
+    pub(crate) directory: PathBuf,
+    pub(crate) ctx: ApiContext,
+    pub(crate) exchange: Arc<Exchange>,
+}
+
+impl ImageGc {
+    /// Never returns, unless it is turned off.
+    pub(crate) async fn run(self) {
+        let ImageGcArguments { image_gc_threshold: threshold, image_gc_min_age: min_age } =
+            self.settings;
+        if threshold == 100 {
+            return;
+        }
+        // The unused images, each with the time from which it may go.
+        let mut due: BTreeMap<String, Instant> = BTreeMap::new();
+        loop {
+            sleep(min_age.clamp(INTERVALS[0], INTERVALS[1])).await;
+            let mut images = block_in_place(|| self.ctx.images.list()).unwrap_or_default();
+            let (containers, now) = (self.ctx.runtime.list(), Instant::now());
+            images
+                .retain(|image| containers.iter().all(|container| container.image_id != image.id));
+            let time_of = |image: &Image| due.get(&image.id).copied().unwrap_or(now + min_age);
+            due = images.iter().map(|image| (image.id.clone(), time_of(image))).collect();
+            images.retain(|image| due[&image.id] <= now && self.is_above(threshold));
+            images.sort_by_key(|image| (due[&image.id], image.created.clone()));
+            for image in
+                images.iter().take_while(|_| self.is_above(threshold.saturating_sub(MARGIN)))
+            {
+                due.insert(image.id.clone(), now + min_age * REPRIEVE);
+                self.collect(image).await;
+            }
+        }
+    }
+
+    /// By the percentages of `df` and `df -i`.
+    fn is_above(&self, percent: u64) -> bool {
+        statvfs(&self.directory).is_ok_and(|disk| {
+            let blocks = (disk.f_blocks.saturating_sub(disk.f_bfree), disk.f_bavail);
+            let inodes = (disk.f_files.saturating_sub(disk.f_ffree), disk.f_favail);
+            [blocks, inodes].iter().any(|&(used, free)| {
+                used as f64 * 100.0 > (used as f64 + free as f64) * percent as f64
+            })
+        })
+    }
+
+    async fn collect(&self, image: &Image) {
+        let names = image.repo_tags.iter().chain(&image.repo_digests);
+        let names = Vec::from_iter(names.filter_map(|name| Reference::parse(name).ok()));
+        let delete = || async {
+            let is_same = |now: &Image| now.id == image.id && now.repo_tags == image.repo_tags;
+            match block_in_place(|| self.ctx.images.prune(is_same)) {
+                Ok(pruned) if pruned.removed.is_empty() => {}
+                Ok(pruned) => {
+                    tracing::info!(id = image.id, names = ?image.repo_tags, bytes = pruned.reclaimed, "deleted an unused image")
+                }
+                Err(error) => {
+                    tracing::warn!(id = image.id, %error, "cannot delete an unused image")
+                }
+            }
+        };
+        let known = || (image.id.clone(), names.iter().map(Reference::to_string).collect());
+        // Another node's copy spares the question to the registry.
+        if self.exchange.release(known(), false, delete()).await.is_some()
+            || !self.is_in_registry(&names).await
+        {
+            return;
+        }
+        match self.ctx.swarm.info().local_state {
+            LocalState::Inactive => delete().await,
+            _ => drop(self.exchange.release(known(), true, delete()).await),
+        }
+    }
+
+    /// Whether each name is of a repository that has had the image, and one of them shows it now.
+    async fn is_in_registry(&self, names: &[Reference]) -> bool {
+        let pinned = Vec::from_iter(names.iter().filter(|name| name.digest.is_some()));
+        if !names.iter().all(|name| pinned.iter().any(|other| other.repository == name.repository))
+        {
+            return false;
+        }
+        for name in pinned {
+            let credentials = self.credentials_for(name).unwrap_or_default();
+            let shown =
+                timeout(REGISTRY_TIMEOUT, self.ctx.puller.registries().inspect(name, &credentials));
+            if matches!(shown.await, Ok(Ok(_))) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Those of a service with an image of the same repository. Only managers have them.
+    fn credentials_for(&self, name: &Reference) -> Option<Credentials> {
+        let mut found = None;
+        let read = self.ctx.swarm.read(&mut |state| {
+            found = state.services.values().find_map(|service| {
+                let image =
+                    service.spec.task_template.as_ref()?.container_spec.as_ref()?.image.as_ref()?;
+                let is_same = Reference::parse(image).ok()?.repository == name.repository;
+                service.registry_auth.clone().filter(|_| is_same)
+            });
+        });
+        Credentials::decode(str::from_utf8(read.ok().and(found)?.bytes()).ok()?).ok()
+    }
+}
