@@ -34,6 +34,8 @@ pub struct ApiContext {
     pub runtime: Runtime,
     /// Single containers: those that clients create. Also stops, starts and removes those of tasks.
     pub containers: Standalone,
+    /// Machines outside the cluster that this node has invited to a network.
+    pub guests: Arc<shoal_network::Guests>,
     /// This host.
     pub daemon: Arc<DaemonInfo>,
     /// Plugins that allow or refuse requests.

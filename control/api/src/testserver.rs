@@ -173,6 +173,7 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
         balancing: Arc::clone(&swarm) as _,
         tunnel: Arc::clone(&swarm) as _,
         diagnosis: Arc::clone(&swarm) as _,
+        guests: shoal_network::Guests::open(Arc::new(MemoryNetworks::default()), dir.to_owned(), 0),
         swarm,
         images,
         runtime,

@@ -131,6 +131,14 @@ pub enum Command {
     Ban(Ban),
     /// Lift bans
     Unban(Unban),
+    /// Join a network of a cluster as a guest, until Ctrl-C
+    Connect {
+        /// FILE from `network invite`
+        file: std::path::PathBuf,
+        /// Leave this machine's name servers as they are
+        #[arg(long)]
+        no_dns: bool,
+    },
     /// Inspect the overlay between the daemon's node and the others
     #[command(subcommand)]
     Overlay(OverlayCommand),

@@ -20,6 +20,7 @@ mod findings;
 mod firewall;
 mod generic;
 pub mod gojson;
+mod guests;
 mod host_networks;
 mod http;
 mod index;
@@ -79,6 +80,7 @@ pub use findings::{
 };
 pub use firewall::{FirewallBypass, FirewallHealth, FirewallProgram, PortRange};
 pub use generic::GenericResource;
+pub use guests::{GUEST_PREFIX, GUEST_SUFFIX, Guest, GuestRequest, is_guest};
 pub use host_networks::HostNetworks;
 pub use http::{HIDDEN_PREFIX, HTTP_HOST_LABEL, HttpCall, is_proxy, proxy_id};
 pub use index::WaitingTask;

@@ -345,7 +345,7 @@ impl ServiceOptions {
                     } else if is_limited(entry) {
                         self.limited.push(Limited::parse(entry).map_err(refused)?);
                     } else {
-                        let name = service_name(entry).ok_or_else(|| refused(POLICY_ENTRIES))?;
+                        let name = caller_name(entry).ok_or_else(|| refused(POLICY_ENTRIES))?;
                         names.push(name.to_owned());
                     }
                 }
@@ -386,6 +386,7 @@ impl ServiceOptions {
         let allowed = self.allow_from.iter().flatten().filter(|name| *name != OUTSIDE);
         let allowed = allowed.chain(self.limited.iter().map(|entry| &entry.from));
         let of = self.canary.iter().map(|canary| (CANARY_OF, canary.of.as_str()));
+        let allowed = allowed.filter(|name| !name.starts_with(crate::GUEST_PREFIX));
         of.chain(allowed.map(|name| (ALLOW_FROM, name.as_str())))
     }
 
@@ -460,6 +461,11 @@ pub fn node_options(spec: &docker::ServiceSpec, networks: &[&str]) -> BTreeMap<S
 fn service_name(text: &str) -> Option<&str> {
     let known = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     (!text.is_empty() && text.len() <= 63 && text.chars().all(known)).then_some(text)
+}
+
+/// The name of a service or of a guest.
+fn caller_name(text: &str) -> Option<&str> {
+    service_name(text.strip_prefix(crate::GUEST_PREFIX).unwrap_or(text)).and(Some(text))
 }
 
 /// Reads `NAME=VALUE` or `NAME: VALUE`.

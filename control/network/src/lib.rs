@@ -17,6 +17,7 @@ mod attachable;
 mod bans;
 mod direct;
 mod error;
+mod guests;
 mod host_gateway;
 mod incremental;
 mod inspect;
@@ -35,6 +36,7 @@ pub mod testing;
 pub use attachable::ClusterNetworks;
 pub use bans::Bans;
 pub use error::NetworkError;
+pub use guests::Guests;
 pub use inspect::{Ejected, Flows, Standing, overlay as overlay_state};
 pub use networks::{
     BRIDGE, ContainerLink, DataPlane, Endpoint, EndpointNetwork, EndpointRequest, IpamChoices,

@@ -1,6 +1,6 @@
 //! Load balancer options of services, from their labels. Pure.
 use shoal_lb::{Algorithm, AllowedPort, CanaryEntry, PolicyEntry, ServiceEntry};
-use shoal_model::{HTTP_PORTS_LABEL, NodeTable, OUTSIDE, TableService};
+use shoal_model::{HTTP_PORTS_LABEL, NodeTable, OUTSIDE, TableService, is_guest};
 use shoal_routes::RequestOptions;
 use std::collections::BTreeMap;
 
@@ -81,12 +81,15 @@ pub(crate) fn http_ports(service: &TableService) -> Vec<u16> {
 
 /// Services by name. It does not contain services that have no network in common with this node.
 /// Tasks of this node cannot be their clients. Single containers have no services' rights, whatever
-/// their names are.
+/// their names are. Guests are named by managers, so policies may admit them.
 pub(crate) struct Names<'a>(BTreeMap<&'a str, &'a TableService>);
 
 impl<'a> Names<'a> {
     pub(crate) fn new(table: &'a NodeTable) -> Names<'a> {
-        let services = table.services.iter().filter(|service| !service.is_container());
+        let services = table
+            .services
+            .iter()
+            .filter(|service| !service.is_container() || is_guest(&service.id));
         Names(services.map(|service| (service.name.as_str(), service)).collect())
     }
 

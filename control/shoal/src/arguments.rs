@@ -90,6 +90,9 @@ pub(crate) struct DaemonArguments {
     pub(crate) node_generic_resources: Vec<String>,
     #[command(flatten)]
     pub(crate) image_gc: crate::image_gc::ImageGcArguments,
+    /// UDP port for the guests that this node invites; open only while it has some
+    #[arg(long, value_name = "PORT", default_value_t = 4790, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) guest_port: u16,
     /// Directory with files of the Container Device Interface
     #[arg(long = "cdi-spec-dir", value_name = "DIRECTORY", default_values = ["/etc/cdi", "/var/run/cdi"])]
     pub(crate) cdi_spec_dirs: Vec<String>,

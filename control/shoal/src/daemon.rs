@@ -17,14 +17,14 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use rustix::fs::{FlockOperation, flock};
-use shoal_api::{ApiContext, Authorization, Events, cluster_routers, serve_each};
+use shoal_api::{ApiContext, Authorization, Events, LocalState, cluster_routers, serve_each};
 use shoal_containers::{Runtime, RuntimeConfig};
 use shoal_exchange::Exchange;
 use shoal_images::{ImageStore, Recovery};
 use shoal_lb::FlowSettings;
 use shoal_links::Links;
 use shoal_net::{CipherChoice, EngineChoice, Offload};
-use shoal_network::{NodePlane, NodePlaneConfig};
+use shoal_network::{Guests, NodePlane, NodePlaneConfig};
 use shoal_peer::{PeerServer, api_server, paths_server};
 use shoal_registry::Puller;
 use shoal_standalone::{Standalone, StandaloneConfig};
@@ -171,6 +171,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         addresses: arguments.networks.addresses()?,
     })
     .await?;
+    let guests = Guests::open(Arc::clone(&plane) as _, state_dir.clone(), arguments.guest_port);
     let (addr, served_at) = watch::channel(None);
     let exchange = Exchange::new(Arc::clone(&images), served_at);
     let forwarded = Arc::new(ForwardedApi::default());
@@ -227,6 +228,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         puller,
         runtime,
         containers,
+        guests: Arc::clone(&guests),
         daemon,
         authorization,
         events,
@@ -236,6 +238,8 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     chores.spawn(
         ImageGc { settings: arguments.image_gc, directory, ctx: ctx.clone(), exchange }.run(),
     );
+    let swarm = Arc::clone(&ctx.swarm);
+    chores.spawn(guests.run(move || swarm.info().local_state == LocalState::Inactive));
     let reload = tokio::spawn(reload.run(ctx.clone(), Arc::clone(&membership)));
     let (own, cluster) = cluster_routers(ctx.clone(), Arc::clone(&membership) as _);
     forwarded.start(own.clone(), &membership);

@@ -27,7 +27,7 @@ impl Standalone {
         let shared = &self.shared;
         for id in shared.plane.attached() {
             // The earlier daemon has ended while it removed the container.
-            if shared.runtime.inspect(&id).is_err() {
+            if shared.runtime.inspect(&id).is_err() && !shoal_model::is_guest(&id) {
                 shared.plane.detach(&id).await;
             }
         }

@@ -19,6 +19,7 @@ mod error;
 mod events;
 mod firewall;
 mod gateways;
+mod guest;
 mod hops;
 mod host;
 mod ipsec;

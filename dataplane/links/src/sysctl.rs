@@ -43,6 +43,11 @@ pub(crate) fn set_container() -> Result<(), LinksError> {
     CONTAINER.iter().try_for_each(|(key, value)| set(key, value))
 }
 
+/// Lets a guest's namespace forward packets, also those from the address of its own interface.
+pub(crate) fn set_guest() -> Result<(), LinksError> {
+    set("ipv4/conf/all/forwarding", "1").and_then(|()| set("ipv4/conf/all/accept_local", "1"))
+}
+
 /// Makes an interface announce its addresses when it is set up.
 pub(crate) fn announce_addresses(ifname: &str) -> Result<(), LinksError> {
     set(&format!("ipv4/conf/{ifname}/arp_notify"), "1")?;

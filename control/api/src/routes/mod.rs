@@ -10,6 +10,7 @@ mod dependencies;
 mod diagnosis;
 mod events;
 mod exec;
+mod guests;
 mod http;
 mod images;
 mod networks;
@@ -51,6 +52,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(service_usage::routes())
         .merge(tasks::routes())
         .merge(networks::routes())
+        .merge(guests::routes())
         .merge(dependencies::routes())
         .merge(events::routes())
         .merge(images::routes())

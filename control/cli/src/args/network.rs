@@ -32,6 +32,27 @@ pub enum NetworkCommand {
         #[command(flatten)]
         shown: FormatFlag,
     },
+    /// Print a WireGuard file by which a machine outside the cluster joins a network
+    Invite {
+        /// NETWORK
+        network: String,
+        /// NAME of the guest; policies know it as guest.NAME
+        name: String,
+        /// How long it is admitted; 0 until it is revoked
+        #[arg(long = "for", value_name = "DURATION", default_value = "24h", value_parser = shoal_common::durations::parse)]
+        duration: i64,
+        /// Where the guest reaches this manager, if not at its advertised address
+        #[arg(long, value_name = "HOST[:PORT]")]
+        endpoint: Option<String>,
+    },
+    /// List the guests of all networks
+    Guests(FormatFlag),
+    /// End the invitations of guests at once
+    Revoke {
+        /// NAME
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
     /// List networks
     #[command(visible_alias = "list")]
     Ls {

@@ -22,6 +22,7 @@ mod explain;
 mod file_ids;
 mod first_use;
 mod flows;
+mod guests;
 mod history;
 mod http;
 mod image;
@@ -101,6 +102,9 @@ pub(crate) async fn run(
         Command::Context(command) => {
             return context::run(&connection, settings, command).map(|()| 0);
         }
+        Command::Connect { file, no_dns } => {
+            return guests::connect(&file, !no_dns).await.map(|()| 0);
+        }
         command => command,
     };
     let client = &Client::new(&connection, settings, version)?;
@@ -123,8 +127,8 @@ pub(crate) async fn run(
         Command::ContainerAction(action) => return act(client, *action).await,
         Command::Image(command) => image::run(client, *command).await?,
         Command::ImageAction(action) => image::act(client, *action).await?,
-        // It was handled above.
-        Command::Context(_) => {}
+        // They were handled above.
+        Command::Context(_) | Command::Connect { .. } => {}
         Command::System(command) => system(client, command).await?,
         Command::Ps(list) => container::list(client, list).await?,
         Command::Images(list) => image::ls(client, list).await?,

@@ -1,5 +1,5 @@
 //! `network`.
-use super::{confirmed, each, filters, format_of, inspect, network_spec, prune};
+use super::{confirmed, each, filters, format_of, guests, inspect, network_spec, prune};
 use crate::{
     args::{Listing, NetworkCommand},
     client::Client,
@@ -35,6 +35,13 @@ pub(crate) async fn run(client: &Client, command: NetworkCommand) -> CliResult<(
         }
         NetworkCommand::Rm { networks, force } => {
             each(&networks, async |network| remove(client, network, force).await).await
+        }
+        NetworkCommand::Invite { network, name, duration, endpoint } => {
+            guests::invite(client, network, name, duration, endpoint).await
+        }
+        NetworkCommand::Guests(shown) => guests::list(client, shown.format.as_deref()).await,
+        NetworkCommand::Revoke { names } => {
+            each(&names, async |name| guests::revoke(client, name).await).await
         }
         NetworkCommand::Prune(prune) => prune::networks(client, &prune).await,
     }

@@ -4,7 +4,10 @@ use crate::{
     edit,
     error::{from_store, status_of},
 };
-use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses, Network, Node, State};
+use shoal_model::{
+    AttachmentRequest, ContainerAttachment, GUEST_PREFIX, GUEST_SUFFIX, NetAddresses, Network,
+    Node, Role, State, is_guest,
+};
 use shoal_store::{Store, StoreError};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::timeout;
@@ -65,18 +68,22 @@ fn refused(error: StoreError) -> Status {
 
 fn check(state: &State, node: &str, wanted: &ContainerAttachment) -> Result<(), Status> {
     let ContainerAttachment { container, requests, .. } = wanted;
-    if container.len() != ID || !container.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+    let digits = container.strip_suffix(GUEST_SUFFIX).unwrap_or(container);
+    if container.len() != ID || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(Status::invalid_argument(format!("{container:?} is no container's id")));
     }
     if requests.is_empty() {
         return Ok(());
+    }
+    if is_guest(container) {
+        check_guest(state, node, wanted)?;
     }
     let mut networks = BTreeSet::new();
     for AttachmentRequest { network_id, .. } in requests {
         let Some(network) = state.networks.get(network_id) else {
             return Err(Status::not_found(format!("network {network_id} not found")));
         };
-        if network.ingress || network.spec.attachable != Some(true) {
+        if network.ingress || network.spec.attachable != Some(true) && !is_guest(container) {
             let text = format!("network {} not manually attachable", network.name());
             return Err(Status::permission_denied(text));
         }
@@ -99,6 +106,25 @@ fn check(state: &State, node: &str, wanted: &ContainerAttachment) -> Result<(), 
         )));
     }
     Ok(())
+}
+
+/// A guest needs no attachable network, and policies trust its name. So only a manager has guests.
+fn check_guest(state: &State, node: &str, wanted: &ContainerAttachment) -> Result<(), Status> {
+    if state.nodes.get(node).is_none_or(|node| node.role != Role::Manager)
+        || !wanted.name.starts_with(GUEST_PREFIX)
+    {
+        return Err(Status::permission_denied("only managers admit guests"));
+    }
+    let mut all = state.nodes.values().flat_map(|node| &node.attachments);
+    match all.any(|at| {
+        is_guest(&at.container) && at.name == wanted.name && at.container != wanted.container
+    }) {
+        true => Err(Status::already_exists(format!(
+            "{} exists: revoke it, or choose another name",
+            wanted.name
+        ))),
+        false => Ok(()),
+    }
 }
 
 /// Replaces what a container requests. It keeps its addresses until the allocator has seen that.

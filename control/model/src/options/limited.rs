@@ -1,5 +1,5 @@
 //! Entries of a policy that allow a service only some ports or requests.
-use super::{OUTSIDE, service_name};
+use super::{OUTSIDE, caller_name};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -27,7 +27,7 @@ impl Limited {
         let mut words = text.split_whitespace();
         let first = words.next().unwrap_or_default();
         let (name, port) = first.split_once(':').map_or((first, None), |(n, p)| (n, Some(p)));
-        let from = service_name(name).ok_or(super::POLICY_ENTRIES)?;
+        let from = caller_name(name).ok_or(super::POLICY_ENTRIES)?;
         if from == OUTSIDE {
             return Err("outside without a port, method or path: it reaches only published ports \
                         and routes");
