@@ -302,6 +302,16 @@ impl Node {
         Outcome::of(command.env("DOCKER_HOST", self.docker_host()).args(args))
     }
 
+    /// Runs a script of bash on this node, in which `shoal` is its client. The first failure ends it.
+    pub fn shell(&self, script: &str) -> anyhow::Result<Outcome> {
+        let mut bash = self.host.command("bash");
+        bash.env("DOCKER_HOST", self.docker_host())
+            .env("SHOAL", program::shoal()?)
+            .env("HOME", self.data_root());
+        let script = format!("cd; shoal() {{ timeout 300 \"$SHOAL\" \"$@\"; }}; {script}");
+        Outcome::of(bash.args(["-e", "-o", "pipefail", "-c", &script]))
+    }
+
     /// Returns a command that runs `shoal` on this node, for commands that need no daemon.
     pub fn shoal_command(&self) -> anyhow::Result<Command> {
         Ok(self.host.command(program::shoal()?))

@@ -93,7 +93,7 @@ const PROGRAMS: &[(&str, Get, Users)] = &[
     ("SHOAL_FIREWALLS", docker::firewalls, &["tests: firewalls::"]),
     ("SHOAL_NGINX", docker::nginx, &["tests: mesh::"]),
     ("SHOAL_OTLP_PY", docker::otlp_definitions, &["tests: who_calls::"]),
-    ("SHOAL_POSTGRES", docker::postgres, &["tests: databases::"]),
+    ("SHOAL_POSTGRES", docker::postgres, &["tests: databases::", "tests: moves::"]),
     ("SHOAL_PROMETHEUS", docker::prometheus, &["tests: monitoring::", "tests: docker_sd::"]),
     ("SHOAL_RESOLVED", docker::resolved, RESOLVERS),
     ("SHOAL_TRAEFIK", docker::traefik, &["tests: traefik::", "tests: http::import::"]),

@@ -5,10 +5,13 @@ use std::{cmp::Reverse, collections::BTreeMap, thread};
 
 /// Multi-node tests that take much longer than others, by the beginning of their names, and about
 /// how many others take as long. `cargo xtask test` lists the slowest tests at its end.
-const LONG_TESTS: [(&str, usize); 23] = [
+const LONG_TESTS: [(&str, usize); 26] = [
     ("http::cases::", 20),
     ("http::", 3),
     ("databases::", 10),
+    ("moves::", 8),
+    ("guests::", 6),
+    ("routine::", 5),
     ("silence::", 5),
     ("upheaval::none_of_a_hundred_thousand_requests", 15),
     ("transcripts::docker_itself", 10),

@@ -3,7 +3,9 @@
 
 use crate::managers::whole;
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Cluster, RunningTask, WEB_IMAGE, patiently, provided, wait_for, web_image};
+use shoal_tests::{
+    Cluster, Postgres, RunningTask, WEB_IMAGE, patiently, provided, wait_for, web_image,
+};
 use std::{
     collections::BTreeSet,
     fs,
@@ -12,16 +14,6 @@ use std::{
     thread,
     time::Duration,
 };
-
-/// Starts the server that is mounted at `/pg`, with this machine's libraries.
-const SERVER: &str = r#"set -e; bin=$(echo /pg/usr/lib/postgresql/*/bin)
-    echo postgres:x:999:999::/:/bin/sh >>/etc/passwd; chown 999 /data
-    as="/usr/bin/setpriv --reuid=999 --regid=999 --clear-groups"
-    if [ ! -e /data/db ]; then
-        $as $bin/initdb -D /data/db --no-sync -A trust >/dev/null
-        echo host all all all trust >>/data/db/pg_hba.conf
-    fi
-    exec $as $bin/postgres -D /data/db -h '*' -k '' -c jit=off"#;
 
 /// Inserts numbered rows through one node after another, and notes those that were acknowledged.
 const WRITER: &str = r#"psql=$1 acknowledged=$2; shift 2; n=0
@@ -40,8 +32,7 @@ struct Writer {
 
 impl Writer {
     fn start(cluster: &Cluster, postgres: &Path) -> Writer {
-        let version = fs::read_dir(postgres.join("usr/lib/postgresql")).unwrap().next().unwrap();
-        let psql = version.unwrap().path().join("bin/psql");
+        let psql = Postgres::new(cluster, postgres).unwrap().program("psql");
         let acknowledged = cluster.directory().join("acknowledged");
         let mut command = cluster.client(0).command("sh");
         command.args(["-c", WRITER, "sh"]).arg(&psql).arg(&acknowledged);
@@ -88,15 +79,10 @@ fn create_database(cluster: &Cluster, postgres: &Path) {
     for secret in ["first", "second"] {
         shoal(cluster, &["secret", "create", secret, password.to_str().unwrap()]);
     }
-    let libraries = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
-    let binds = libraries.map(|path| (path, path)).chain([(postgres.to_str().unwrap(), "/pg")]);
-    let binds: Vec<String> =
-        binds.map(|(from, to)| format!("--mount=type=bind,src={from},dst={to},ro")).collect();
-    let options = "service create -d --name db -p 5432:5432 --mount src=rows,dst=/data --secret first \
-                   --stop-signal SIGINT --restart-delay 1s --update-order start-first";
-    let all = options.split_whitespace().chain(binds.iter().map(String::as_str));
-    let all: Vec<&str> = all.chain([WEB_IMAGE, "/bin/sh", "-c", SERVER]).collect();
-    cluster.node(0).docker(&all).unwrap().ok().unwrap();
+    Postgres::new(cluster, postgres)
+        .unwrap()
+        .create("--secret first --update-order start-first")
+        .unwrap();
 }
 
 /// Waits until the task's error and the status name the volume and its node.

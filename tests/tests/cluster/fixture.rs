@@ -158,3 +158,35 @@ impl Drop for Scene<'_> {
         }
     }
 }
+
+/// Runs a script on a node, which must succeed, and returns its output.
+#[track_caller]
+pub(crate) fn sh(node: &shoal_tests::Node, script: &str) -> String {
+    node.shell(script).unwrap().ok().unwrap()
+}
+
+/// Runs a script that must fail with these words.
+#[track_caller]
+pub(crate) fn sh_fails(node: &shoal_tests::Node, script: &str, words: &str) {
+    let message = node.shell(script).unwrap().message().unwrap();
+    assert!(message.contains(words), "{script}: {message}");
+}
+
+/// Runs a script until it prints these words.
+#[track_caller]
+pub(crate) fn sh_until(node: &shoal_tests::Node, script: &str, words: &str) {
+    wait_for(words, patiently(), || {
+        let outcome = node.shell(script)?;
+        ensure!(outcome.stdout.contains(words), "{outcome:?}");
+        Ok(())
+    })
+    .unwrap();
+}
+
+/// A swarm of a test's own, with a client outside. Only the first node has the image.
+pub(crate) fn own_swarm(nodes: usize) -> Cluster {
+    let cluster = Cluster::builder().nodes(nodes).clients(1).swarm().start().unwrap();
+    std::fs::write(cluster.node(0).data_root().join("web.tar"), web_image().unwrap()).unwrap();
+    sh(cluster.node(0), "shoal load -i web.tar");
+    cluster
+}

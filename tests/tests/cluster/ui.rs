@@ -121,7 +121,11 @@ fn a_browser_shows_a_service_with_its_task_and_log_and_runs_none_of_its_texts() 
         wait_for("the service on the page", patiently(), || {
             let text = browser.text()?;
             ensure!(text.starts_with("Shoal"), "a text was run: {text}");
-            let is_running = text.lines().any(|line| line.starts_with("ui-web.1\trunning\t"));
+            let is_running = text.lines().any(|line| {
+                line.starts_with("ui-web.1\trunning\t")
+                    && line.contains('%')
+                    && line.ends_with("MiB\t0\t0")
+            });
             ensure!(is_running && text.contains(NOTE) && text.contains(LINE), "{text}");
             Ok(())
         })
