@@ -58,6 +58,9 @@ pub(crate) fn bench(
     }
     if name == "runtime" {
         docker::image_tools()?;
+        environment.push(("SHOAL_SSHD", docker::ssh_server()?.display().to_string()));
+        environment
+            .extend(docker::postgres().map(|root| ("SHOAL_POSTGRES", root.display().to_string())));
     }
     let mut args = vec![name.to_owned()];
     args.extend(part);

@@ -62,17 +62,32 @@ pub(crate) fn prometheus() -> Option<PathBuf> {
     directory.join("promtool").is_file().then_some(directory)
 }
 
+/// The packages that a package depends on.
+fn dependencies(package: &str) -> anyhow::Result<Vec<String>> {
+    let listed =
+        process::output(Command::new("apt-cache").args(["depends", package]).env("LC_ALL", "C"))?;
+    let names = listed.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
+    Ok(names.map(str::to_owned).collect())
+}
+
+/// The directory with OpenSSH's server unpacked in it. Its package would start it.
+pub(crate) fn ssh_server() -> anyhow::Result<PathBuf> {
+    let directory = workspace::root().join("target/sshd");
+    let all = dependencies("openssh-server")?.into_iter();
+    let needed = all.filter(|name| name.starts_with("lib") || name == "openssh-client");
+    packages::install(&Vec::from_iter(
+        needed.map(|name| Package::new(name, "for rsync over ssh")),
+    ))?;
+    if !directory.join("usr/sbin/sshd").is_file() {
+        packages::unpack("openssh-server", &directory)?;
+    }
+    Ok(directory)
+}
+
 /// The directory with Debian's PostgreSQL unpacked in it, below `target/`. Only its libraries are
 /// installed, as its package would start a server.
 pub(crate) fn postgres() -> Option<PathBuf> {
     let directory = workspace::root().join("target/postgres");
-    let dependencies = |package: &str| -> anyhow::Result<Vec<String>> {
-        let listed = process::output(
-            Command::new("apt-cache").args(["depends", package]).env("LC_ALL", "C"),
-        )?;
-        let names = listed.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
-        Ok(names.map(str::to_owned).collect())
-    };
     let provide = || {
         // The name of the server's package has its version.
         let server = dependencies("postgresql")?.into_iter().next().context("apt has no server")?;
@@ -329,6 +344,7 @@ pub(crate) fn image_tools() -> anyhow::Result<()> {
     packages::install(&[
         Package::new("skopeo", "pulls images, to compare with"),
         Package::new("umoci", "unpacks images, to compare with"),
+        Package::new("rsync", "copies volumes, to compare with"),
         Package::new("crun", "runs containers, to compare with"),
         Package::new("iptables", "Docker's default network, to compare with"),
     ])?;

@@ -121,7 +121,7 @@ enum Task {
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
         /// `throughput`, `links`, `latency` or `peers`, of `runtime` `pull`, `spread`, `start`,
-        /// `bundle`, `run` or `memory`, of `mesh` `requests`, `releases` or `wake`
+        /// `bundle`, `run`, `memory` or `move`, of `mesh` `requests`, `releases` or `wake`
         part: Option<String>,
         /// Also write the results to this file
         #[arg(long, value_name = "FILE")]

@@ -5,6 +5,7 @@ mod bundle;
 mod daemon;
 mod image;
 mod memory;
+mod moves;
 mod pull;
 mod registry;
 mod run;
@@ -29,6 +30,8 @@ pub(crate) enum Part {
     Run,
     /// Memory of daemons and shims
     Memory,
+    /// Volumes move to another node
+    Move,
 }
 
 /// Runs all parts, or one.
@@ -53,6 +56,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if wanted(Part::Memory) {
         rows.extend(memory::rows(runs)?);
+    }
+    if wanted(Part::Move) {
+        rows.extend(moves::rows(runs)?);
     }
     Ok(rows)
 }
