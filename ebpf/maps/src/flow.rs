@@ -1,5 +1,5 @@
 //! Tracked flows of the per-packet path and of unconnected UDP sockets.
-use crate::{Address, client_hash, mix};
+use crate::{Address, masked_port};
 
 /// Key of maps `FLOWS` and `HALF_OPEN` (LRU hashes): one direction of a flow, with the addresses
 /// and ports that its packets have at the hook that looks it up. A flow is in `HALF_OPEN` until its
@@ -140,26 +140,6 @@ pub fn reverse_key(key: &FlowKey, flow: &Flow, other: &mut FlowKey) -> bool {
     true
 }
 
-/// Masks a client's port, or unmasks it. The task's node masks the port while the client has
-/// another connection to the task from the same port, through another published address or port.
-/// With a mask of zero the port stays as it is.
-#[inline(always)]
-pub const fn masked_port(port: [u8; 2], mask: u8) -> [u8; 2] {
-    [port[0] ^ mask, port[1]]
-}
-
-/// The mask for a client's port. It is a hash of the published address and port of the connection,
-/// so each packet determines it without a look-up. The port stays in its half of the range and
-/// never becomes zero.
-#[inline(always)]
-pub const fn port_mask(server: &Address, published: [u8; 2], client: [u8; 2]) -> u8 {
-    const MASKS: u64 = 126;
-    let hash = mix(client_hash(server) ^ u16::from_be_bytes(published) as u64);
-    let mask = (hash % MASKS) as u8 + 1;
-    // The alternative is a valid mask, too: 1 to 126.
-    if client[1] == 0 && client[0] == mask { mask ^ 0x7f } else { mask }
-}
-
 /// Key of map `UDP_FORWARD` (LRU hash): an unconnected UDP socket that sends to a VIP.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
@@ -219,23 +199,4 @@ pub struct FragmentPorts {
     pub destination: [u8; 2],
     /// Zero.
     pub pad: [u8; 4],
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_masked_port_is_another_one_in_the_same_half_and_comes_back() {
-        for host in 1..=64_u8 {
-            let address = Address::v4([192, 0, 2, host]);
-            for port in 1..=u16::MAX {
-                let client = port.to_be_bytes();
-                let mask = port_mask(&address, [31, 144], client);
-                let masked = masked_port(client, mask);
-                assert!(masked != client && masked != [0; 2] && (masked[0] ^ client[0]) < 0x80);
-                assert_eq!(masked_port(masked, mask), client);
-            }
-        }
-    }
 }

@@ -14,6 +14,7 @@
 #![cfg_attr(not(feature = "user"), no_std)]
 
 mod choice;
+mod client_port;
 mod clients;
 mod connection;
 mod drop;
@@ -39,6 +40,7 @@ pub use choice::{
     Affinity, AffinityKey, Algorithm, Choice, MAX_AFFINITIES, MAX_ROUND_ROBIN, MAX_SUBSETS,
     RoundRobinKey, SUBSET_RANGE, SlotKey, Subset,
 };
+pub use client_port::{choose_mask, masked_port, rank_mask};
 pub use clients::{
     ADMITTED, BanEnd, CLIENT_LISTS, ClientBits, ClientKey, HAS_BANS, HAS_CLIENT_RULES,
     MAX_BAN_ENTRIES, MAX_CLIENT_RULES, MAX_NESTED_BANS, REFUSED,
@@ -60,7 +62,7 @@ pub use event::{
 };
 pub use flow::{
     Flow, FlowAction, FlowKey, FragmentPorts, UdpForward, UdpForwardKey, UdpReverse, UdpReverseKey,
-    masked_port, port_mask, reverse_key,
+    reverse_key,
 };
 pub use hash::{client_hash, flow_hash, mix};
 pub use label::{LABEL_V4, LABEL_V6, LABELLED_V4, LABELLED_V6, Label, LabelV4, LabelV6, label_key};
@@ -188,6 +190,14 @@ impl Address {
             a[0], a[1], a[2], a[3], a[4], a[5], a[6], a[7], b[0], b[1], b[2], b[3], b[4], b[5],
             b[6], b[7],
         ])
+    }
+
+    /// Whether a packet from this address is one by which an interface announces itself: from a
+    /// link-local or no IPv6 address to a group of the link (RFC 4861, RFC 3810).
+    #[inline(always)]
+    pub fn announces_to(&self, group: &Address) -> bool {
+        let is_link_local = self.0[0] == 0xfe && self.0[1] == 0x80;
+        group.0[0] == 0xff && group.0[1] == 2 && (is_link_local || *self == Address::NONE)
     }
 
     /// Whether this is a mapped IPv4 address.

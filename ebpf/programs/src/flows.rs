@@ -17,8 +17,8 @@ use aya_ebpf::{
     maps::PerCpuArray,
 };
 use shoal_maps::{
-    DropReason, Flow, FlowAction, FlowKey, TCP_ACK, TCP_EVENTS, TCP_RST, TCP_SYN, connection_state,
-    masked_port, next_state_flags, port_mask, reverse_key, state_flags,
+    DropReason, Flow, FlowAction, FlowKey, TCP_ACK, TCP_EVENTS, TCP_RST, TCP_SYN, choose_mask,
+    connection_state, masked_port, next_state_flags, rank_mask, reverse_key, state_flags,
 };
 
 use crate::{
@@ -345,39 +345,17 @@ fn has_same_target(flow: &Flow, wanted: &Flow) -> bool {
         && flow.ingress_task == wanted.ingress_task
         && flow.task == wanted.task
         && flow.port == wanted.port
+        && flow.established == wanted.established
         && flow.node == wanted.node
         && flow.address == wanted.address
 }
 
-/// The connection that uses a client's port towards a task.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Holder {
-    /// None, or a connection that has ended.
-    Free,
-    /// The packet's own connection.
-    Same,
-    /// Another connection of the client, through another published address or port. The task could
-    /// not distinguish the two.
-    Other,
-}
-
+/// Looks up a flow in both tables without marking it as used. An expired entry in one table may hide
+/// a newer one in the other.
 #[inline(always)]
-fn holder(entry: &Entry, opens: bool) -> Holder {
-    // The look-up does not mark the flow as used. An expired entry in one table may hide a newer
-    // one in the other table.
-    let is_live = |flow: &&mut Flow| !has_expired(flow, entry.key.protocol);
-    let known = lookup(&entry.key, Table::Flows).filter(is_live);
-    let known = known.or_else(|| lookup(&entry.key, Table::HalfOpen).filter(is_live));
-    let Some(flow) = known.filter(|flow| is(flow, FlowAction::MeshReply)) else {
-        return Holder::Free;
-    };
-    if flow.address == entry.flow.address && flow.port == entry.flow.port {
-        let anew = opens && flow.state_flags & state_flags::ENDING != 0;
-        return if anew { Holder::Free } else { Holder::Same };
-    }
-    let over = flow.state_flags & state_flags::RESET != 0
-        || flow.state_flags & state_flags::BOTH_FIN == state_flags::BOTH_FIN;
-    if over { Holder::Free } else { Holder::Other }
+fn holder(key: &FlowKey) -> Option<&'static Flow> {
+    let live = |table| lookup(key, table).filter(|flow| !has_expired(flow, key.protocol));
+    Some(live(Table::Flows).or_else(|| live(Table::HalfOpen))?)
 }
 
 /// Decodes a mask returned by a global function: 0 is `None`, others are the mask plus 1.
@@ -490,22 +468,24 @@ extern "C" fn shoal_flow_promote(_: u32) -> i32 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn shoal_flow_port_mask(opens: u32) -> i32 {
-    let Some(entry) = scratch() else { return 0 };
-    let opens = opens != 0;
-    let own = holder(entry, opens);
-    if own == Holder::Same {
-        return 1;
-    }
-    let port = entry.key.destination_port;
-    let mask = port_mask(&entry.flow.address, entry.flow.port, port);
-    entry.key.destination_port = masked_port(port, mask);
-    let masked = holder(entry, opens);
-    if masked == Holder::Same || own == Holder::Other && masked == Holder::Free {
-        entry.flow.established = mask;
-        return i32::from(mask) + 1;
-    }
-    entry.key.destination_port = port;
-    (own == Holder::Free).into()
+    let Some(mask) = choose_mask(|nth| shoal_flow_rank_mask(opens, nth)) else { return 0 };
+    let Some(Entry { key, flow }) = scratch() else { return 0 };
+    flow.established = mask;
+    key.destination_port = masked_port(key.destination_port, mask);
+    i32::from(mask) + 1
+}
+
+/// Calls [`rank_mask`] for the current entry.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_flow_rank_mask(opens: u32, nth: u32) -> u32 {
+    let Some(Entry { key, flow }) = scratch() else { return u32::MAX };
+    let rank = rank_mask(flow, key.destination_port, opens != 0, nth, |candidate| {
+        key.destination_port = candidate;
+        holder(key)
+    });
+    key.destination_port = masked_port(key.destination_port, rank as u8);
+    rank
 }
 
 /// See [`Entry::expect_answers`]. The result may have the flag [`MAY_ACKNOWLEDGE`].

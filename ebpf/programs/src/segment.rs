@@ -229,6 +229,9 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
                 Some(sender) if is_group(&frame.to) && !is_bridge(sender.network) => {
                     return Err(flood::from_container(&packet, frame, sender));
                 }
+                None if !is_station && packet.source.announces_to(&packet.destination) => {
+                    return Err(DropReason::Unroutable.into());
+                }
                 _ if !is_station => return Err(DropReason::SpoofedSource.into()),
                 _ => read_ip(&packet, frame)?,
             }

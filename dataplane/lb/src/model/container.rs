@@ -23,6 +23,12 @@ impl<'a> Run<'a> {
         let source = ip(packet.source);
         let sender = match self.endpoint(packet.source) {
             Some(endpoint) if endpoint.ifindex == self.ifindex => endpoint,
+            _ if packet.source.announces_to(&packet.destination) => {
+                return dropped(
+                    DropReason::Unroutable,
+                    "the container has no neighbours on its link",
+                );
+            }
             _ => {
                 let why = format!("{source} is no address of the container that sent it");
                 return dropped(DropReason::SpoofedSource, why);

@@ -5,8 +5,8 @@ use super::{
     run::Run,
 };
 use shoal_maps::{
-    Flow, FlowAction, FlowKey, FragmentPorts, TCP_EVENTS, connection_state, masked_port,
-    next_state_flags, port_mask, reverse_key, state_flags,
+    Flow, FlowAction, FlowKey, FragmentPorts, TCP_EVENTS, choose_mask, connection_state,
+    next_state_flags, rank_mask, reverse_key, state_flags,
 };
 use std::collections::BTreeMap;
 
@@ -23,17 +23,6 @@ const REASSEMBLY_TIMEOUT: u64 = 30_000_000_000;
 enum Table {
     Flows,
     HalfOpen,
-}
-
-/// The connection that uses a client's port towards a task.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Holder {
-    /// None, or a connection that has ended.
-    Free,
-    /// The packet's own connection.
-    Same,
-    /// Another connection of the client, through another published address or port.
-    Other,
 }
 
 impl Run<'_> {
@@ -129,46 +118,21 @@ impl Run<'_> {
         }
     }
 
-    /// Finds the connection that uses a client's port towards a task.
-    fn holder(&mut self, key: &FlowKey, wanted: &Flow, opens: bool) -> Holder {
-        let now = self.context.now;
-        let timeouts = self.memory.timeouts;
-        let is_live = |flow: &Flow| {
-            let limit = timeouts[connection_state(key.protocol == TCP, flow.state_flags) as usize];
-            limit == 0 || now.saturating_sub(flow.seen) <= limit
+    /// See [`choose_mask`]. `key` is that of the task's answers.
+    pub(crate) fn client_mask(&self, key: &FlowKey, wanted: &Flow, opens: bool) -> Option<u8> {
+        let memory = &*self.memory;
+        let is_live = |flow: &&Flow| {
+            let limit =
+                memory.timeouts[connection_state(key.protocol == TCP, flow.state_flags) as usize];
+            limit == 0 || self.context.now.saturating_sub(flow.seen) <= limit
         };
-        let tables = [Table::Flows, Table::HalfOpen];
-        let known = tables
-            .into_iter()
-            .find_map(|table| self.table(table).get(key).copied().filter(is_live));
-        let Some(flow) = known.filter(|flow| is(flow, FlowAction::MeshReply)) else {
-            return Holder::Free;
+        let holder = |destination_port| {
+            let key = FlowKey { destination_port, ..*key };
+            [&memory.flows, &memory.half_open]
+                .iter()
+                .find_map(|table| table.get(&key).filter(is_live))
         };
-        if (flow.address, flow.port) == (wanted.address, wanted.port) {
-            let anew = opens && flow.state_flags & state_flags::ENDING != 0;
-            return if anew { Holder::Free } else { Holder::Same };
-        }
-        let over = flow.state_flags & state_flags::RESET != 0
-            || flow.state_flags & state_flags::BOTH_FIN == state_flags::BOTH_FIN;
-        if over { Holder::Free } else { Holder::Other }
-    }
-
-    /// The mask that changes the client's port in packets to a task; 0: unchanged. It is needed if
-    /// the client uses the port for another connection to the task, through another published
-    /// address or port: the task could not distinguish the two. `key` is that of the task's
-    /// answers. `None` if the masked port is in use, too.
-    pub(crate) fn client_mask(&mut self, key: &FlowKey, wanted: &Flow, opens: bool) -> Option<u8> {
-        let own = self.holder(key, wanted, opens);
-        if own == Holder::Same {
-            return Some(0);
-        }
-        let mask = port_mask(&wanted.address, wanted.port, key.destination_port);
-        let destination_port = masked_port(key.destination_port, mask);
-        match (own, self.holder(&FlowKey { destination_port, ..*key }, wanted, opens)) {
-            (_, Holder::Same) | (Holder::Other, Holder::Free) => Some(mask),
-            (Holder::Other, _) => None,
-            _ => Some(0),
-        }
+        choose_mask(|nth| rank_mask(wanted, key.destination_port, opens, nth, holder))
     }
 
     /// Makes sure that the answers to a client's packet have a flow. `key` is the key of the
@@ -282,7 +246,15 @@ fn answers(flow: &Flow) -> bool {
 /// Whether two flows have the same translation.
 fn has_same_target(a: &Flow, b: &Flow) -> bool {
     let translation = |flow: &Flow| {
-        (flow.action, flow.ingress_task, flow.task, flow.port, flow.node, flow.address)
+        (
+            flow.action,
+            flow.ingress_task,
+            flow.task,
+            flow.port,
+            flow.node,
+            flow.address,
+            flow.established,
+        )
     };
     translation(a) == translation(b)
 }

@@ -327,6 +327,7 @@ in_both_families! {
         first.answer(&mut node, FIN | ACK, [901, 101]);
         first.ask(&mut node, FIN | ACK, [101, 902]);
         first.answer(&mut node, ACK, [902, 102]);
+        node.tables.timeout(State::TimeWait, 60);
         node.tables.age(61);
         answer(&mut node, second, FIN | ACK, [301, 7_001]);
         by_other(&mut node, FIN | ACK, [7_001, 302]);
@@ -336,6 +337,34 @@ in_both_families! {
         answer(&mut node, first.client, SYN | ACK, [500, 8_001]);
         assert_eq!(by_other(&mut node, ACK, [8_001, 501]), first.client);
         assert_eq!(by_other(&mut node, ACK, [8_001, 501]), first.client);
+    }
+    fn open_connections_of_one_client_are_not_taken_for_each_other(f) {
+        let mut node = node(f, 2);
+        // These ports differ in just the bits that a mask changes.
+        for high in 128..=255_u16 {
+            let client = (f.outside(9), high << 8 | 64).into();
+            let syn = tcp(client, (f.outside(1), 8_080).into(), SYN, [100, 0]);
+            assert_eq!(node.forward(Port::Outside, &syn).1.source, client);
+        }
+    }
+    fn one_port_reaches_a_task_through_many_addresses_and_avoids_closed_sockets(f) {
+        let mut node = node(f, 2);
+        let first = Connection::new(f, 2);
+        first.open(&mut node);
+        first.answer(&mut node, FIN | ACK, [901, 101]);
+        first.ask(&mut node, FIN | ACK, [101, 902]);
+        let mut seen = vec![first.client];
+        for host in 10..30 {
+            let inner = tcp(first.client, (f.outside(host), 8_080).into(), SYN, [7_000, 0]);
+            let outer = Frame::geneve(Node::other_node(), Node::overlay(), 2, &inner);
+            let source = node.forward(Port::Tunnel, &outer).1.source;
+            assert!(!seen.contains(&source), "{source} through address {host}");
+            seen.push(source);
+        }
+        // The client may itself use a port that another of its connections was given.
+        let inner = tcp(seen[1], (f.outside(10), 8_080).into(), SYN, [8_000, 0]);
+        let outer = Frame::geneve(Node::other_node(), Node::overlay(), 2, &inner);
+        assert!(!seen.contains(&node.forward(Port::Tunnel, &outer).1.source));
     }
     fn one_udp_socket_gets_replies_of_two_nodes(f) {
         let mut node = node(f, 2);

@@ -312,3 +312,13 @@ fn an_ipv4_header_that_claims_less_than_its_minimum_is_malformed() {
         bench(f).expect_drop_bytes(&bytes, DropReason::Malformed);
     });
 }
+
+#[test]
+fn a_new_interface_that_announces_itself_forges_nothing() {
+    for source in ["fe80::1", "::"] {
+        isolated(move || {
+            let sent = Frame::udp((source.parse().unwrap(), 1), ("ff02::16".parse().unwrap(), 1));
+            bench(Family::V6).expect_drop(&sent, DropReason::Unroutable);
+        });
+    }
+}
