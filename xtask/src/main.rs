@@ -116,12 +116,13 @@ enum Task {
         /// WireGuards, `control` measures the control plane on real clusters, `scale` the load of
         /// many simulated nodes on real managers, `placement` the scheduler in memory, `runtime`
         /// images and containers, `dns` the name server of a container, `http` the HTTP proxy, `mesh`
-        /// requests between services
+        /// requests between services, `kernel` compares every path with the kernel's own
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
         /// `throughput`, `links`, `latency` or `peers`, of `runtime` `pull`, `spread`, `start`,
-        /// `bundle`, `run`, `memory` or `move`, of `mesh` `requests`, `releases` or `wake`
+        /// `bundle`, `run`, `memory` or `move`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
+        /// `rates` or `syns`
         part: Option<String>,
         /// Also write the results to this file
         #[arg(long, value_name = "FILE")]

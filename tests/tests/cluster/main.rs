@@ -7,6 +7,7 @@ mod api;
 mod backup;
 mod bans;
 mod cadvisor;
+mod churn;
 mod compose;
 mod control;
 mod databases;

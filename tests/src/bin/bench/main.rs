@@ -5,6 +5,7 @@ mod congestion;
 mod control;
 mod dns;
 mod http;
+mod kernel;
 mod lb;
 mod mesh;
 mod overlay;
@@ -66,6 +67,11 @@ enum Bench {
     HttpProxy {
         #[arg(long)]
         config: String,
+    },
+    /// Every path, compared with a bridge, plain VXLAN, DNAT and masquerade
+    Kernel {
+        /// Run only this part
+        part: Option<kernel::Part>,
     },
     /// The load balancer per packet, connection and update, compared with peers in the same run
     Lb {
@@ -175,6 +181,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::Http => http::run(options.quick)?,
         Bench::HttpProxy { config } if http::serve(&config) == ExitCode::SUCCESS => return Ok(()),
         Bench::HttpProxy { .. } => bail!("the proxy has failed"),
+        Bench::Kernel { part } => kernel::run(part, options.quick)?,
         Bench::Lb { part } => lb::run(part, options.quick)?,
         Bench::Mesh { part } => mesh::run(part, options.quick)?,
         Bench::MeshTask { slot, delay_ms } => {

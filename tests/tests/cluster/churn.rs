@@ -1,0 +1,12 @@
+//! Many short connections on every path. `cargo xtask bench kernel syns` makes a million on each.
+
+use shoal_tests::{Cluster, Paths};
+
+#[test]
+fn no_connection_needs_a_second_syn() {
+    let cluster = Cluster::builder().nodes(2).clients(2).swarm().start().unwrap();
+    let paths = Paths::on(&cluster).unwrap();
+    for (name, path) in paths.tracked() {
+        assert_eq!(path.repeated_syns(6_000).unwrap(), 0, "{name}");
+    }
+}
