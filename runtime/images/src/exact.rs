@@ -76,10 +76,12 @@ pub fn unpack_exactly(
         }
         extractor.entry(&entry, &mut archive)?;
     };
+    // The reader also stops where a tar is cut off behind an extended header.
+    let is_marked = archive.source().zeros >= BLOCK;
     // A compressed tar has its own checksum at its very end.
     io::copy(archive.source(), &mut io::sink()).map_err(ExtractError::Read)?;
     let marks = archive.source().bytes.saturating_sub(end.next_multiple_of(BLOCK));
-    if awaits_checksum || marks < BLOCK {
+    if awaits_checksum || !is_marked || marks < BLOCK {
         return damaged("it ends too early");
     }
     extractor.unpacker.set_directory_times().map_err(ExtractError::Read)
@@ -157,15 +159,19 @@ struct Summed<T> {
     inner: T,
     crc: Hasher,
     bytes: u64,
+    /// How many of the last bytes were zero.
+    zeros: u64,
 }
 
 impl<T> Summed<T> {
     fn new(inner: T) -> Self {
-        Summed { inner, crc: Hasher::new(), bytes: 0 }
+        Summed { inner, crc: Hasher::new(), bytes: 0, zeros: 0 }
     }
 
     fn add(&mut self, bytes: &[u8]) -> usize {
         self.crc.update(bytes);
+        let zeros = bytes.iter().rev().take_while(|byte| **byte == 0).count();
+        self.zeros = zeros as u64 + if zeros == bytes.len() { self.zeros } else { 0 };
         self.bytes += bytes.len() as u64;
         bytes.len()
     }
