@@ -1,4 +1,4 @@
-use crate::{HealthReports, cluster_status, testing::World};
+use crate::{HealthReports, Revision, cluster_status, testing::World};
 use serde_json::{from_value, json};
 use shoal_model::{Change, ObjectKind, TaskState};
 
@@ -10,7 +10,8 @@ fn scheduled(mode: &str, labels: &[(&str, &str)]) -> World {
     let mut world = World::new();
     ["n1", "n2"].into_iter().for_each(|id| world.node(id));
     world.service("job", 0, &[], |spec| {
-        spec.mode = from_value(json!({ mode: { "Replicas": 0 } })).unwrap();
+        let options = if mode == "Replicated" { json!({ "Replicas": 0 }) } else { json!({}) };
+        spec.mode = from_value(json!({ mode: options })).unwrap();
         spec.labels =
             Some(labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect());
     });
@@ -44,7 +45,10 @@ fn each_time_gives_one_run_and_the_last_ones_stay() {
             let running = after(&mut world, minutes);
             assert_eq!(running.len(), tasks, "{mode}");
             running.iter().for_each(|task| world.end(task, TaskState::Complete));
-            world.update("job");
+            world.revise("job", Revision::Tasks, |spec| {
+                let container = &mut spec.task_template.get_or_insert_default().container_spec;
+                container.get_or_insert_default().env = Some(vec![format!("N={minutes}")]);
+            });
             assert!(after(&mut world, 0).is_empty(), "neither an update nor a missed time runs it");
         }
         world.node("n3");
