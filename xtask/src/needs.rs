@@ -99,8 +99,13 @@ const PROGRAMS: &[(&str, Get, Users)] = &[
     ("SHOAL_TRAEFIK", docker::traefik, &["tests: traefik::", "tests: http::import::"]),
 ];
 const DOCKER_CLIENT: Users = &[CLUSTERS, "control/api", "control/cli"];
-const REGISTRY: Users =
-    &["runtime/registry", "control/cli", "tests: exchange::", "tests: images::"];
+const REGISTRY: Users = &[
+    "runtime/registry",
+    "control/cli",
+    "tests: exchange::",
+    "tests: images::",
+    "tests: transcripts::",
+];
 
 /// The tests of a run.
 pub(crate) enum Selection {
