@@ -49,7 +49,11 @@ const PACKAGES: &[(&str, &str, Users)] = &[
     ("bzip2", "decompresses archives for containers", CONTAINERS),
     ("iproute2", "links and addresses of tests", LINKS),
     ("tcpdump", "captures what crosses the wire between nodes", &[CLUSTERS, OVERLAY]),
-    ("wireguard-go", "another WireGuard, for the overlay to talk to", &[OVERLAY, "tests: edge::"]),
+    (
+        "wireguard-go",
+        "another WireGuard, for the overlay to talk to",
+        &[OVERLAY, "tests: edge::", "tests: guests::"],
+    ),
     ("nftables", "firewalls and routers", &["tests: edge::", "tests: addresses::"]),
     ("wireguard-tools", "sets up the other WireGuard", &[CLUSTERS, OVERLAY]),
     ("tshark", "reads captures of the tunnel with the keys", &[OVERLAY]),
