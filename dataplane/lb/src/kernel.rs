@@ -16,6 +16,8 @@ use std::{
 const OBJ_GET: libc::c_long = 7;
 /// `BPF_OBJ_GET_INFO_BY_FD`.
 const OBJ_GET_INFO_BY_FD: libc::c_long = 15;
+/// `BPF_MAP_LOOKUP_AND_DELETE_ELEM`.
+const MAP_LOOKUP_AND_DELETE: libc::c_long = 21;
 /// `BPF_MAP_LOOKUP_BATCH`.
 const MAP_LOOKUP_BATCH: libc::c_long = 24;
 /// `BPF_MAP_UPDATE_BATCH`.
@@ -161,6 +163,23 @@ pub(crate) fn update<K: aya::Pod, V: aya::Pod>(
     };
     // SAFETY: the layout is this command's; there are `count` keys and values, of the map's sizes.
     unsafe { bpf(MAP_UPDATE_BATCH, &batch) }.map(drop)
+}
+
+/// Removes an entry of a hash map, and returns the value that it had at that moment.
+pub(crate) fn take<K: aya::Pod, V: aya::Pod + Default>(map: &OwnedFd, key: &K) -> io::Result<V> {
+    #[repr(C)]
+    struct Attr {
+        map: u32,
+        pad: u32,
+        key: u64,
+        value: u64,
+    }
+    let mut value = V::default();
+    let (map, key) = (map.as_raw_fd() as u32, std::ptr::from_ref(key) as u64);
+    let attr = Attr { map, pad: 0, key, value: (&raw mut value) as u64 };
+    // SAFETY: the layout is this command's; key and value are plain data of the map's sizes.
+    unsafe { bpf(MAP_LOOKUP_AND_DELETE, &attr) }?;
+    Ok(value)
 }
 
 /// Monotonic time, ns, as the programs read it.

@@ -338,16 +338,19 @@ impl Node {
         while !self.watch(QUIET, usize::MAX).is_empty() {}
     }
 
-    /// Sends a packet without watching for it.
-    pub fn send(&self, from: Port, frame: &Frame) {
-        let mut frame = frame.clone();
-        // As in the neighbour table: every container's gateway is its own veth.
-        frame.to = match from {
+    /// The address that frames from a port are sent to. Every container's gateway is its own veth.
+    pub fn mac_behind(&self, port: Port) -> [u8; 6] {
+        match port {
             Port::ContainerA => host_mac(self.a),
             Port::ContainerB => host_mac(self.b),
             Port::Outside => host_mac(system::ifindex("uplink")),
-            Port::Tunnel => frame.to,
-        };
+            Port::Tunnel => [0; 6],
+        }
+    }
+
+    /// Sends a packet without watching for it.
+    pub fn send(&self, from: Port, frame: &Frame) {
+        let frame = Frame { to: self.mac_behind(from), ..frame.clone() };
         let bytes = if from == Port::Tunnel { frame.ip() } else { frame.ethernet() };
         system::write(&self.sockets[from as usize], &bytes);
     }

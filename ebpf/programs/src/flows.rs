@@ -91,16 +91,22 @@ impl Entry {
         unexpired(FLOWS.get_ptr_mut(&self.key)?, Table::Flows)
     }
 
-    /// Looks up the flow in `HALF_OPEN` and marks it as used; `None` if it has expired.
+    /// Looks up a flow that was not in `FLOWS`, for a packet with these flags of TCP, and marks it
+    /// as used; `None` if it has expired. Another CPU may have promoted it since that look-up: the
+    /// end of a handshake and the first data often travel side by side.
     #[inline(always)]
-    pub(crate) fn find_half_open(&self) -> Option<&'static Flow> {
-        unexpired(HALF_OPEN.get_ptr_mut(&self.key)?, Table::HalfOpen)
+    pub(crate) fn find_half_open(&self, flags: u8) -> Option<&'static Flow> {
+        match HALF_OPEN.get_ptr_mut(&self.key) {
+            Some(slot) => unexpired(slot, Table::HalfOpen),
+            None if flags & TCP_SYN == 0 => self.find(),
+            None => None,
+        }
     }
 
     /// Looks up the flow in `FLOWS` and then in `HALF_OPEN`, and marks it as used.
     #[inline(always)]
     pub(crate) fn find_anywhere(&self) -> Option<&'static Flow> {
-        self.find().or_else(|| self.find_half_open())
+        self.find().or_else(|| self.find_half_open(0))
     }
 
     /// Looks up the flow of a packet and updates its state. Only packets with SYN or RST are also
@@ -123,7 +129,7 @@ impl Entry {
         &self,
         packet: &Packet<'_>,
     ) -> Result<Option<&'static Flow>, Refusal> {
-        let Some(flow) = self.find_half_open() else { return Ok(None) };
+        let Some(flow) = self.find_half_open(packet.flags) else { return Ok(None) };
         // If a task is its own backend, the flow of its answers has the same action as that of its
         // requests.
         if answers(flow) || packet.flags & (TCP_SYN | TCP_ACK) == TCP_SYN | TCP_ACK {
@@ -351,11 +357,12 @@ fn has_same_target(flow: &Flow, wanted: &Flow) -> bool {
 }
 
 /// Looks up a flow in both tables without marking it as used. An expired entry in one table may hide
-/// a newer one in the other.
+/// a newer one in the other. `HALF_OPEN` is read first, so that a promotion meanwhile hides nothing.
 #[inline(always)]
 fn holder(key: &FlowKey) -> Option<&'static Flow> {
     let live = |table| lookup(key, table).filter(|flow| !has_expired(flow, key.protocol));
-    Some(live(Table::Flows).or_else(|| live(Table::HalfOpen))?)
+    let half_open = live(Table::HalfOpen);
+    Some(live(Table::Flows).or(half_open)?)
 }
 
 /// Decodes a mask returned by a global function: 0 is `None`, others are the mask plus 1.
@@ -440,17 +447,14 @@ extern "C" fn shoal_flow_answered(sequence: u32, flags: u32) -> i32 {
     1
 }
 
-/// Moves a flow from `HALF_OPEN` to `FLOWS`, with its opposite direction.
+/// Moves a flow from `HALF_OPEN` to `FLOWS`. Its opposite direction goes first, so that a packet
+/// which another CPU finds open has its answer's flow.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn shoal_flow_promote(_: u32) -> i32 {
     let Some(entry) = scratch() else { return 0 };
     let Some(flow) = lookup(&entry.key, Table::HalfOpen) else { return 0 };
-    let other = lookup_reverse(entry, flow, Table::HalfOpen);
-    flow.state_flags |= state_flags::OPEN;
-    let _ = FLOWS.insert(&entry.key, flow, 0);
-    let _ = HALF_OPEN.remove(&entry.key);
-    if let Some(other) = other
+    if let Some(other) = lookup_reverse(entry, flow, Table::HalfOpen)
         && let Some(key) = SCRATCH_REVERSE.get_ptr_mut(0)
     {
         other.state_flags |= state_flags::OPEN;
@@ -459,6 +463,9 @@ extern "C" fn shoal_flow_promote(_: u32) -> i32 {
         let _ = FLOWS.insert(key, other, 0);
         let _ = HALF_OPEN.remove(key);
     }
+    flow.state_flags |= state_flags::OPEN;
+    let _ = FLOWS.insert(&entry.key, flow, 0);
+    let _ = HALF_OPEN.remove(&entry.key);
     1
 }
 
@@ -523,7 +530,7 @@ extern "C" fn shoal_flow_expect(flags: u32) -> i32 {
             return encoded_mask;
         }
         entry.remove();
-    } else if let Some(flow) = entry.find_half_open()
+    } else if let Some(flow) = entry.find_half_open(flags)
         && has_same_target(flow, &entry.flow)
         && !(opens && flow.state_flags & state_flags::ENDING != 0)
     {

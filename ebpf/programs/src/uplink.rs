@@ -115,7 +115,8 @@ fn assign(
 ) -> Result<Option<(u32, &'static IngressTask)>, Refusal> {
     let entry = Entry::of(packet)?;
     let opening = packet.opens();
-    let open = found.filter(|flow| flows::is(flow, FlowAction::MeshForward));
+    let is_forward = |flow: &&Flow| flows::is(flow, FlowAction::MeshForward);
+    let open = found.filter(is_forward);
     if let Some(flow) = open
         && !opening
         && let Some(task) = found!(INGRESS_TASKS, &flow.ingress_task)
@@ -123,7 +124,7 @@ fn assign(
         entry.update_state(flow, packet.flags, true);
         return Ok(Some((flow.ingress_task, task)));
     }
-    let known = open.or_else(|| entry.find_half_open());
+    let known = open.or_else(|| entry.find_half_open(packet.flags).filter(is_forward));
     // A retransmitted SYN keeps its task, unless the task has refused it or did not answer.
     if let Some(flow) = known
         && open.is_none()

@@ -14,6 +14,7 @@ use std::{
 };
 
 const UDP: u8 = 17;
+const BPF_NOEXIST: u64 = 1;
 /// Name of the map with the backends of unconnected UDP sockets.
 const UDP_FORWARD: &str = "UDP_FORWARD";
 /// A table is crowded if more than one of this many entries is in use.
@@ -128,13 +129,20 @@ fn sweep(
         return Ok(0);
     }
     let mut map = open(&path, name)?;
+    let raw =
+        kernel::pinned(&path).map_err(|source| LbError::Path { action: "open", path, source })?;
     let mut swept = 0;
     for key in expired {
         // Another connection may have begun with the same addresses and ports.
-        let is_old =
-            map.get(&key, 0).is_ok_and(|flow| idle(&flow) > limit(&key, &flow).min(ENDED_TIMEOUT));
-        if is_old && map.remove(&key).is_ok() {
-            swept += 1;
+        let is_old = |flow: &Flow| idle(flow) > limit(&key, flow).min(ENDED_TIMEOUT);
+        if !map.get(&key, 0).is_ok_and(|flow| is_old(&flow)) {
+            continue;
+        }
+        match kernel::take(&raw, &key) {
+            Ok(flow) if is_old(&flow) => swept += 1,
+            // It began while this thread had no CPU. This fails if a program has a newer entry.
+            Ok(flow) => drop(map.insert(key, flow, BPF_NOEXIST)),
+            Err(_) => {}
         }
     }
     Ok(swept)

@@ -1,5 +1,11 @@
 //! The connection table: how connections open, end, expire, and what a flood does to them.
-use std::net::SocketAddr;
+use std::{
+    hint::spin_loop,
+    net::SocketAddr,
+    sync::atomic::{AtomicUsize, Ordering},
+    thread,
+    time::Duration,
+};
 
 use shoal_maps::{ConnectionState as State, DropReason, state_flags};
 use shoal_packet_tests::{
@@ -117,6 +123,61 @@ fn live(f: Family, task: u32) {
     now(&mut node, State::SynSent);
     let counted = node.tables.stats(task.into()).expect("statistics").connections;
     assert_eq!(counted, 2, "the same port used again is a new connection");
+}
+
+/// Sends each packet on two CPUs at about the same moment, as a client does with the end of its
+/// handshake and its first data.
+fn send_twice(node: &Node, port: Port, frames: &[Frame]) {
+    let to = node.mac_behind(port);
+    let frames: Vec<_> = frames.iter().map(|f| Frame { to, ..f.clone() }.ethernet()).collect();
+    let arrivals = AtomicUsize::new(0);
+    let send = |delays: usize| {
+        for (number, frame) in frames.iter().enumerate() {
+            arrivals.fetch_add(1, Ordering::SeqCst);
+            // The wait is bounded, since the other thread may have no CPU.
+            (0..20_000).any(|_| arrivals.load(Ordering::SeqCst) >= 2 * (number + 1));
+            (0..number % delays).for_each(|_| spin_loop());
+            node.send_bytes(port, frame);
+        }
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| send(1));
+        send(32);
+    });
+}
+
+#[test]
+fn two_cpus_that_complete_one_handshake_leave_an_open_connection() {
+    isolated(|| {
+        let f = Family::V4;
+        let mut node = node(f, 2);
+        node.tables.vip(f.app(100), WEB, APP, &[(f.app(3), 3)]);
+        for (from, client, called, to, task) in [
+            (Port::ContainerA, f.app(2), (f.app(100), 80), Port::ContainerB, f.app(3)),
+            (Port::Outside, f.outside(9), (f.outside(1), 8_080), Port::ContainerA, f.ingress(2)),
+        ] {
+            // The tests' tables have room for a few hundred connections.
+            for round in 0..100 {
+                let acknowledgements = (10_000..10_100).map(|port| {
+                    let client = (client, port).into();
+                    node.send(from, &tcp(client, called.into(), SYN, [round, 0]));
+                    node.send(to, &tcp((task, 80).into(), client, SYN | ACK, [900, round + 1]));
+                    tcp(client, called.into(), ACK, [round + 1, 901])
+                });
+                let acknowledgements: Vec<_> = acknowledgements.collect();
+                send_twice(&node, from, &acknowledgements);
+                // A busy kernel leaves packets to a thread of its own.
+                if node.tables.entries("HALF_OPEN") > 0 {
+                    thread::sleep(Duration::from_secs(1));
+                }
+                assert_eq!(node.tables.entries("HALF_OPEN"), 0, "from {from:?}, round {round}");
+                for Frame { source, destination, .. } in acknowledgements {
+                    assert_eq!(node.tables.state(source, destination), Some(State::Established));
+                    node.send(from, &tcp(source, destination, RST, [round + 1, 0]));
+                }
+            }
+        }
+    });
 }
 
 in_both_families! {
