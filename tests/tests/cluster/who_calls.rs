@@ -60,8 +60,9 @@ fn any_manager_shows_the_slow_task_and_the_failing_pair_and_names_a_node_that_is
     cluster.load_image(&web_image().unwrap()).unwrap();
     let (follower, worker, empty) = (cluster.node(1), cluster.node(2), cluster.node(3));
     let mut scene = Scene::on(&cluster);
-    scene.docker(&["node", "promote", follower.name()]);
     scene.docker(&["node", "update", "--availability=drain", empty.name()]);
+    // Nothing else changes for the empty node, which has to learn of the new manager all the same.
+    scene.docker(&["node", "promote", follower.name()]);
     shop(&mut scene, "shop", worker);
     wait_for("the figures at a manager that does not lead", patiently(), || {
         let top = follower.shoal(&["top", "--delay", "0.1"])?.ok()?;

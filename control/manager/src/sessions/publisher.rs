@@ -194,6 +194,7 @@ impl AssignmentPublisher {
         let mut versions = self.store.watch();
         // When all nodes may be updated again, and whether they have to be.
         let (mut common_due, mut common_changed) = (Instant::now(), false);
+        let mut settings = self.common();
         loop {
             let next = Instant::now() + UPDATE_INTERVAL;
             versions.borrow_and_update();
@@ -201,7 +202,9 @@ impl AssignmentPublisher {
             self.send_released();
             self.version.send_replace(version);
             self.sessions.notify(&touched.affected_nodes);
-            common_changed |= touched.affects_all_nodes;
+            // A new manager changes no row of a node that shares no network with it.
+            let before = std::mem::replace(&mut settings, self.common());
+            common_changed |= touched.affects_all_nodes || !Arc::ptr_eq(&before, &settings);
             if common_changed && Instant::now() >= common_due {
                 let sessions = u32::try_from(self.sessions.count()).unwrap_or(u32::MAX);
                 common_due = Instant::now() + COMMON_INTERVAL_PER_NODE * sessions;
