@@ -52,6 +52,8 @@ pub(super) fn build(
         target.push(architecture.rust_target());
     }
     cargo.args(["--", "-L"]).arg(libraries(directory, architecture, linking)?);
+    // Optimised as a whole, the program has one copy of the generic code that many crates use.
+    cargo.arg("-Clto=fat");
     if architecture == Architecture::Amd64 {
         // Generic code often compiles to the same bytes for many types. Only LLVM's linker, which
         // Rust uses there, can keep one copy of them.
