@@ -1,6 +1,9 @@
 //! Finds the services that a new table changes, so that only their entries are computed and
 //! written. Pure.
-use crate::tables::{Endpoints, LocalEndpoint, NodeLinks, lb_table, segments};
+use crate::{
+    services::Names,
+    tables::{Endpoints, LocalEndpoint, NodeLinks, lb_table, segments},
+};
 use shoal_lb::LbTable;
 use shoal_model::{NodeTable, TablePeer, TableService, Transport};
 use std::{
@@ -23,8 +26,7 @@ impl LbInput {
     }
 
     /// Returns two tables of only the changed services, before and after the change. Returns `None`
-    /// if the complete table is needed, because something else has changed as well or services
-    /// affect each other.
+    /// if the complete table is needed, because something else has changed as well.
     pub(crate) fn difference(&self, next: &LbInput) -> Option<(LbTable, LbTable)> {
         let (old, new) = (&*self.table, &*next.table);
         if self.node != next.node
@@ -34,7 +36,8 @@ impl LbInput {
         {
             return None;
         }
-        let mut changed = changed_keys(&by_id(old), &by_id(new));
+        let (before, after) = (by_id(old), by_id(new));
+        let mut changed = changed_keys(&before, &after);
         let tasks = changed_keys(&by_task(&self.local), &by_task(&next.local));
         if !tasks.is_empty() {
             let all = old.services.iter().chain(&new.services);
@@ -46,22 +49,28 @@ impl LbInput {
             }
             changed.extend(found.iter().map(|service| service.id.as_str()));
         }
-        // A canary takes a share of another service's connections. A policy names other services.
-        let affects_others = |service: &TableService| {
-            let options = &service.options;
-            options.canary.is_some()
-                || options.allow_from.is_some()
-                || options.transport == Transport::Direct
-        };
-        let any_affects_others = old.services.iter().chain(&new.services).any(affects_others);
+        let all = || old.services.iter().chain(&new.services);
+        // Both name other services, so only changes of tasks leave the rest as it is.
+        if all().any(|service| has_policy(&service) || service.options.canary.is_some()) {
+            let pair = |id: &&str| before.get(*id).zip(after.get(*id));
+            let is_named_alike = |(a, b): (&&TableService, &&TableService)| {
+                a.name == b.name && a.options == b.options
+            };
+            if !changed.iter().all(|id| pair(id).is_some_and(is_named_alike)) {
+                return None;
+            }
+            next.add_related(&mut changed);
+        }
         // If most services have changed, the complete table costs less.
-        if any_affects_others || changed.len() * 2 > new.services.len() {
+        if changed.len() * 2 > new.services.len()
+            || all().any(|service| service.options.transport == Transport::Direct)
+        {
             return None;
         }
         // Both tables get the nodes and containers of the tasks in either version. A node without a
         // task is still a peer, and a container may still run after its task was removed from the
         // service.
-        let all = old.services.iter().chain(&new.services).filter(|s| changed.contains(&*s.id));
+        let all = all().filter(|s| changed.contains(&*s.id));
         let tasks: BTreeMap<&str, &str> = all
             .flat_map(|service| &service.tasks)
             .map(|task| (task.id.as_str(), task.node_id.as_str()))
@@ -72,6 +81,32 @@ impl LbInput {
             ..input.restricted_to(&changed, &tasks).lb_table()
         };
         Some((table(self), table(next)))
+    }
+
+    /// Adds the services without which the entries of these would differ from the complete table's.
+    fn add_related<'a>(&'a self, ids: &mut BTreeSet<&'a str>) {
+        let services = &self.table.services;
+        // Any policy makes all endpoints name their services, also the segments' members.
+        if let Some(guarded) = services.iter().filter(has_policy).min_by_key(|s| s.tasks.len()) {
+            let is_here =
+                |s: &&TableService| s.tasks.iter().any(|t| self.local.contains_key(&t.id));
+            ids.extend(services.iter().filter(is_here).chain([guarded]).map(|s| s.id.as_str()));
+        }
+        // A canary's tasks are backends of another service, which may have further canaries.
+        let names = Names::new(&self.table);
+        let pairs = services.iter().filter_map(|service| {
+            let of = names.find(service, &service.options.canary.as_ref()?.of)?;
+            Some([service.id.as_str(), of.id.as_str()])
+        });
+        let (pairs, mut known): (Vec<_>, _) = (pairs.collect(), 0);
+        while known < ids.len() {
+            known = ids.len();
+            for pair in &pairs {
+                if pair.iter().any(|id| ids.contains(id)) {
+                    ids.extend(pair);
+                }
+            }
+        }
     }
 
     /// The input for some services, with only the nodes and containers of `tasks` (node id by task
@@ -95,6 +130,10 @@ impl LbInput {
             }),
         }
     }
+}
+
+fn has_policy(service: &&TableService) -> bool {
+    service.options.allow_from.is_some()
 }
 
 /// Whether the peers are the same for the load balancer, which does not use their allowed IPs.
@@ -124,8 +163,8 @@ fn changed_keys<'a, T: PartialEq>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_lb::{Change, Contents, contents, plan};
-    use shoal_model::{NetAddresses, ServiceOptions, TableNetwork, TableTask};
+    use shoal_lb::{Change, Contents, contents, incremental, plan};
+    use shoal_model::{Canary, NetAddresses, ServiceOptions, TableNetwork, TableTask};
 
     fn at(network: &str, third: u8, host: u8) -> NetAddresses {
         let v4 = [10, 0, third, host].into();
@@ -236,6 +275,34 @@ mod tests {
         let [partial, full] = changes(&old, &new);
         assert!(!partial.is_empty());
         assert_eq!(partial, full);
+    }
+
+    #[test]
+    fn tasks_come_and_go_beside_policies_and_canaries_without_the_complete_table() {
+        let mut services: Vec<_> = (0..15).map(|number| service(number, 2)).collect();
+        for (guarded, from) in [(1, "s2"), (3, "s9"), (5, "outside")] {
+            services[guarded].options.allow_from = Some(vec![from.into()]);
+        }
+        for (canary, of) in [(4, "s3"), (5, "s3"), (6, "s5"), (7, "missing")] {
+            services[canary].options.canary =
+                Some(Canary { of: of.into(), weight: 10, header: None });
+        }
+        services[8].options.affinity = Some(60);
+        let mut old = input(services);
+        old.local.insert("t9.1".into(), endpoint(at("app", 1, 145)));
+        let present = contents(&old.lb_table(), &Contents::default()).unwrap();
+        for (number, tasks) in (0..15).flat_map(|number| [(number, 0), (number, 3)]) {
+            let mut new = old.clone();
+            Arc::make_mut(&mut new.table).services[usize::from(number)].tasks =
+                service(number, tasks).tasks;
+            let (before, after) = old.difference(&new).unwrap();
+            let (before, after) = incremental(&present, &before, &after).expect("it is enough");
+            let full = plan(&present, &contents(&new.lb_table(), &present).unwrap());
+            assert_eq!(plan(&before, &after), full, "{tasks} tasks of s{number}");
+        }
+        let mut renamed = old.clone();
+        Arc::make_mut(&mut renamed.table).services[2].name = "other".into();
+        assert!(old.difference(&renamed).is_none(), "a policy names it");
     }
 
     #[test]

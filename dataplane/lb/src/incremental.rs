@@ -13,18 +13,19 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The contents for the changed services, before and after the change. `current` is what the maps
 /// hold for all services. `None` when the whole table is needed. An invalid table is such a case:
 /// the update with the whole table then reports the error.
-pub(crate) fn incremental(
+pub fn incremental(
     current: &Contents,
     before: &LbTable,
     after: &LbTable,
 ) -> Option<(Contents, Contents)> {
-    let has_options =
-        |table: &LbTable| !table.services.is_empty() || !table.direct.ports.is_empty();
-    if current.config.has_policy != 0 || has_options(before) || has_options(after) {
+    if !before.direct.ports.is_empty() || !after.direct.ports.is_empty() {
         return None;
     }
     let (old, new) = (contents(before, current).ok()?, contents(after, current).ok()?);
     let alone = old.config == new.config
+        && old.config.has_policy == current.config.has_policy
+        // Policies name services that these tables may lack, so they must stay as they are.
+        && old.allowed == new.allowed
         && old.masquerade == new.masquerade
         // Segments are not by service: both tables have all of them.
         && old.segments == current.segments

@@ -61,6 +61,7 @@ pub use events::{Event, EventSource, Events, monotonic_now};
 pub use firewall::probe_firewall;
 pub use flows::{FlowSettings, FlowSweeper, FlowTimeout, FlowUsage, parse_flows};
 pub use host::{Hook, HostProbe, Problem, cgroup_root, check_host, probe_host, problems};
+pub use incremental::incremental;
 pub use lb::{Lb, LbConfig};
 pub use loopback::attach_to_loopback;
 pub use maps::Maps;
