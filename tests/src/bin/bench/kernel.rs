@@ -26,10 +26,12 @@ pub(crate) enum Part {
 }
 
 pub(crate) fn run(part: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
-    let cluster = Cluster::builder().nodes(2).clients(2).swarm().start()?;
-    let ours = Paths::on(&cluster)?;
+    // Each part has its own cluster, since it leaves sockets in TIME-WAIT and changes settings.
+    let start = || Cluster::builder().nodes(2).clients(2).swarm().start();
     let mut rows = Vec::new();
     if part != Some(Part::Rates) {
+        let cluster = start()?;
+        let ours = Paths::on(&cluster)?;
         let count = if quick { 30_000 } else { 1_000_000 };
         for (name, path) in ours.tracked() {
             let what = format!("{name}: repeated SYNs of {count} connections");
@@ -38,7 +40,8 @@ pub(crate) fn run(part: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
         }
     }
     if part != Some(Part::Syns) {
-        rows.extend(rates(&cluster, &ours, if quick { 1 } else { 5 })?);
+        let cluster = start()?;
+        rows.extend(rates(&cluster, &Paths::on(&cluster)?, if quick { 1 } else { 5 })?);
     }
     Ok(rows)
 }
