@@ -234,18 +234,17 @@ impl Cluster {
     }
 
     /// Returns the program file and one of another version: the program that `cargo xtask test
-    /// --earlier` provides, or else a copy that daemons treat as another version.
+    /// --earlier` provides, or else [`Cluster::next_version`].
     pub fn versions(&self) -> anyhow::Result<[PathBuf; 2]> {
-        let first = program::shoal()?;
-        let second = match env::var_os(program::EARLIER) {
-            Some(earlier) => earlier.into(),
-            None => {
-                let copy = self.new_file("shoal");
-                fs::copy(&first, &copy)?;
-                copy
-            }
-        };
-        Ok([first, second])
+        let earlier = env::var_os(program::EARLIER).map(PathBuf::from);
+        Ok([program::shoal()?, earlier.map_or_else(|| self.next_version(), Ok)?])
+    }
+
+    /// Returns a copy of the program, which daemons treat as another version with all its features.
+    pub fn next_version(&self) -> anyhow::Result<PathBuf> {
+        let copy = self.new_file("shoal");
+        fs::copy(program::shoal()?, &copy)?;
+        Ok(copy)
     }
 
     /// Starts recording the traffic on the wire.

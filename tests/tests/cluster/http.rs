@@ -239,7 +239,7 @@ fn no_request_is_lost_in_an_update_a_drain_a_restart_or_an_upgrade() {
         shoal(cluster, &format!("node update --availability active {name}"));
         moved.unwrap();
     });
-    let [_, other] = cluster.versions().unwrap();
+    let other = cluster.next_version().unwrap();
     during("an upgrade", &|| {
         cluster.node(1).upgrade_daemon(&other).unwrap();
         whole(cluster);

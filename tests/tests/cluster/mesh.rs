@@ -277,7 +277,7 @@ fn a_policy_holds_with_the_proxy_and_without_it_and_the_proxy_outlives_its_daemo
     }
 
     let node = cluster.node(1);
-    let [_, next] = cluster.versions().unwrap();
+    let next = cluster.next_version().unwrap();
     without_loss(cluster, &web, "api 8000", || {
         let first = proxy(cluster, 1);
         node.restart_daemon().unwrap();
