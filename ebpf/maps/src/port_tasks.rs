@@ -81,17 +81,25 @@ pub const fn port_candidates(subsets: &[PortSubset; MAX_SUBSETS], hash: u64) -> 
 /// Returns the candidate with the highest score, 0 if there is none. `tasks` is the entry of
 /// `PORT_TASKS` with the candidates.
 #[inline(always)]
-pub const fn best_port_task(tasks: &PortTasks, first: u32, count: u32, hash: u64) -> u32 {
-    let (mut best, mut at) = (0, 0);
-    while at < CANDIDATES && at < count {
-        let key = tasks.tasks[((first + at) % (2 * CANDIDATES)) as usize];
-        // The upper half is the score, the lower half the key. The comparison needs both only if
-        // two scores are equal.
-        let scored = port_task_score(hash, key) & !0xffff_ffff | key as u64;
-        if scored > best {
-            best = scored;
+pub fn best_port_task(tasks: &PortTasks, first: u32, count: u32, hash: u64) -> u32 {
+    // The upper half is the score, the lower half the key. The comparison needs both only if two
+    // scores are equal.
+    let scored = |key: u32| port_task_score(hash, key) & !0xffff_ffff | u64::from(key);
+    let first = (first % CANDIDATES) as usize;
+    let candidates = &tasks.tasks[first..first + CANDIDATES as usize];
+    let mut best = 0;
+    if count < CANDIDATES {
+        for key in candidates.iter().take(count as usize) {
+            best = best.max(scored(*key));
         }
-        at += 1;
+        return best as u32;
+    }
+    // Among many, few scores are as high as the best so far. The others cost only a comparison.
+    for four in candidates.as_chunks::<4>().0 {
+        let least = best & !0xffff_ffff;
+        if four.iter().any(|key| port_task_score(hash, *key) >= least) {
+            best = four.iter().fold(best, |best, key| best.max(scored(*key)));
+        }
     }
     best as u32
 }

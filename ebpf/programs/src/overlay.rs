@@ -29,7 +29,9 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     let sender = match found!(ENDPOINTS, &packet.source) {
         // An address of a task on this node cannot be the source of a packet from another node.
         Some(endpoint) if endpoint.ifindex == 0 => endpoint,
-        _ => return Err(DropReason::SpoofedSource.into()),
+        Some(_) => return Err(DropReason::SpoofedSource.into()),
+        // The tunnel learns of a task before the maps do.
+        None => return Err(DropReason::NoEndpoint.into()),
     };
     if packet.destination == deliver::config()?.overlay {
         return from_node(&mut packet, sender);

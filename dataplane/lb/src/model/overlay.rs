@@ -23,7 +23,7 @@ impl Run<'_> {
             }
             None => {
                 let why = format!("no task or node is known to have the address {source}");
-                return dropped(DropReason::SpoofedSource, why);
+                return dropped(DropReason::NoEndpoint, why);
             }
         };
         if packet.destination == self.contents.config.overlay {

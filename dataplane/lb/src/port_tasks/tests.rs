@@ -50,6 +50,15 @@ proptest! {
 }
 
 #[test]
+fn the_search_among_many_tasks_finds_what_that_among_few_does() {
+    let all: Vec<u32> = (1..=CANDIDATES).map(|number| number * 7).collect();
+    for hash in (0..5_000).map(mix) {
+        let winners: Vec<u32> = all.chunks(8).filter_map(|few| port_task(few, hash)).collect();
+        assert_eq!(port_task(&all, hash), port_task(&winners, hash));
+    }
+}
+
+#[test]
 fn of_hundreds_of_tasks_less_than_two_per_cent_of_the_others_flows_move() {
     const FLOWS: u64 = 5_000;
     for count in [65, 100, 300] {

@@ -115,9 +115,9 @@ in_both_families! {
         let sent = Frame::tcp((f.db(5), 4_000), (f.app(2), 80));
         node(f).expect_drop(Port::Tunnel, &sent, DropReason::OtherNetwork);
     }
-    fn an_unknown_source_from_the_tunnel_is_spoofed(f) {
+    fn an_unknown_source_from_the_tunnel_is_dropped_but_no_forgery(f) {
         let sent = Frame::tcp((f.app(99), 4_000), (f.app(2), 80));
-        node(f).expect_drop(Port::Tunnel, &sent, DropReason::SpoofedSource);
+        node(f).expect_drop(Port::Tunnel, &sent, DropReason::NoEndpoint);
     }
     fn a_local_containers_address_from_the_tunnel_is_spoofed(f) {
         let sent = Frame::tcp((f.app(3), 4_000), (f.app(2), 80));
