@@ -85,15 +85,16 @@ pub fn best_port_task(tasks: &PortTasks, first: u32, count: u32, hash: u64) -> u
     // The upper half is the score, the lower half the key. The comparison needs both only if two
     // scores are equal.
     let scored = |key: u32| port_task_score(hash, key) & !0xffff_ffff | u64::from(key);
-    let first = (first % CANDIDATES) as usize;
-    let candidates = &tasks.tasks[first..first + CANDIDATES as usize];
-    let mut best = 0;
-    if count < CANDIDATES {
-        for key in candidates.iter().take(count as usize) {
-            best = best.max(scored(*key));
+    let (mut best, mut at) = (0, 0);
+    // With `<` the compiler would drop the loop's first bound, which Linux 6.1's verifier needs.
+    if count != CANDIDATES {
+        while at < CANDIDATES && at < count {
+            best = best.max(scored(tasks.tasks[((first + at) % (2 * CANDIDATES)) as usize]));
+            at += 1;
         }
         return best as u32;
     }
+    let candidates = &tasks.tasks[(first % CANDIDATES) as usize..][..CANDIDATES as usize];
     // Among many, few scores are as high as the best so far. The others cost only a comparison.
     for four in candidates.as_chunks::<4>().0 {
         let least = best & !0xffff_ffff;

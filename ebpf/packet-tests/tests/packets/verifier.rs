@@ -1,5 +1,5 @@
 //! The verifier accepts every program.
-use aya::programs::{Program, SchedClassifier};
+use aya::programs::{Program, SchedClassifier, Xdp};
 
 /// Maximum number of instructions that the verifier may process for one program, over all its
 /// paths. The kernel's limit is a million (`BPF_COMPLEXITY_LIMIT_INSNS`), and a daemon waits for
@@ -72,4 +72,12 @@ fn the_program_that_answers_dns_queries_is_accepted_by_the_verifier() {
     program.load().unwrap_or_else(|error| panic!("{error}"));
     let looked_at = program.info().expect("it is loaded").verified_instruction_count().unwrap_or(0);
     assert!(looked_at < 10_000, "{looked_at}");
+}
+
+#[test]
+fn the_xdp_program_is_accepted_by_the_verifier() {
+    let mut object = shoal_packet_tests::load_xdp();
+    let program = object.program_mut("xdp_uplink").expect("a program");
+    let program: &mut Xdp = program.try_into().expect("an XDP program");
+    program.load().unwrap_or_else(|error| panic!("{error}"));
 }
