@@ -205,8 +205,11 @@ fn to_backend(packet: &mut Packet<'_>, address: &Address) -> Result<(), Refusal>
 #[inline(always)]
 fn usable(packet: &Packet<'_>, known: Option<&Flow>) -> Result<Option<Address>, Refusal> {
     let entry = Entry::of(packet)?;
-    let half_open =
-        if known.is_none() && packet.protocol == TCP { entry.find_half_open(packet.flags) } else { None };
+    let half_open = if known.is_none() && packet.protocol == TCP {
+        entry.find_half_open(packet.flags)
+    } else {
+        None
+    };
     let Some(flow) = known.or(half_open) else { return Ok(None) };
     let over =
         packet.opens() && flow.state_flags & (state_flags::CONFIRMED | state_flags::ENDING) != 0;
