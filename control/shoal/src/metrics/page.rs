@@ -172,7 +172,7 @@ const LB_REASONS: [(&str, &str); 19] = [
     ("no_backend", "To a service without a running task."),
     (
         "no_endpoint",
-        "To an address of the cluster that no task has any more. Clients should use names.",
+        "To an address of the cluster that no task has any more (use names), or from a task not known yet.",
     ),
     (
         "no_flow",
