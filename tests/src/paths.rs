@@ -15,8 +15,7 @@ pub struct Paths {
     pub vip: Churn,
     /// From outside to the node of the task.
     pub published: Churn,
-    /// From another client to the other node. One that changes nodes meets its own closed sockets at the
-    /// task, see "Known holes" in `docs/design/flows.md`.
+    /// From another client to the other node.
     pub mesh: Churn,
     /// From a container to the outside.
     pub outside: Churn,

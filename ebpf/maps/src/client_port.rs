@@ -4,6 +4,11 @@ use crate::{Address, Flow, FlowAction, client_hash, mix, state_flags};
 
 /// Ports that a connection may have at its task, the client's own included.
 const CANDIDATES: u32 = 6;
+/// The same for TCP, whose ended connections keep their ports. The further ones have the other parity,
+/// since Linux's clients take only even ports.
+const TCP_CANDIDATES: u32 = 32;
+/// The bit of a mask that changes the parity.
+const PARITY: u8 = 0x80;
 /// Ranks of a candidate. In TIME-WAIT the task may have a socket to which a new SYN looks old.
 const OWN: u32 = 0;
 const FREE: u32 = 1 << 16;
@@ -13,7 +18,7 @@ const TAKEN: u32 = 3 << 16;
 /// Masks a client's port, or unmasks it. With a mask of zero the port stays as it is.
 #[inline(always)]
 pub const fn masked_port(port: [u8; 2], mask: u8) -> [u8; 2] {
-    [port[0] ^ mask, port[1]]
+    [port[0] ^ (mask & !PARITY), port[1] ^ (mask / PARITY)]
 }
 
 /// The `nth` mask for a client's port; the first is zero. The others are hashes of the published
@@ -29,8 +34,9 @@ const fn port_mask(server: &Address, published: [u8; 2], client: [u8; 2], nth: u
     }
     let hash = mix(client_hash(server) ^ u16::from_be_bytes(published) as u64);
     let mask = ((hash % MASKS + (nth - 1) * STEP) % MASKS) as u8 + 1;
-    // The alternative is a valid mask, too: 1 to 126.
-    if client[1] == 0 && client[0] == mask { mask ^ 0x7f } else { mask }
+    let mask = if nth < CANDIDATES as u64 { mask } else { mask | PARITY };
+    // The alternative is a valid mask, too.
+    if u16::from_ne_bytes(masked_port(client, mask)) == 0 { mask ^ 0x7f } else { mask }
 }
 
 /// How well the `nth` candidate suits a connection: a rank, then `nth`, then its mask. The lowest
@@ -68,14 +74,23 @@ pub fn rank_mask<'a>(
 }
 
 /// Finds the mask that a connection has, or chooses one, by [`rank_mask`]. `None` if open connections
-/// have all candidates.
+/// have the first candidates, and no further one is free.
 #[inline(always)]
-pub fn choose_mask(mut rank: impl FnMut(u32) -> u32) -> Option<u8> {
+pub fn choose_mask(is_tcp: bool, opens: bool, mut rank: impl FnMut(u32) -> u32) -> Option<u8> {
     let mut best = TAKEN;
     for nth in 0..CANDIDATES {
         best = best.min(rank(nth));
         if best < FREE {
-            break;
+            return Some(best as u8);
+        }
+    }
+    let enough = if opens { TIME_WAIT } else { FREE };
+    if is_tcp && best >= enough {
+        for nth in CANDIDATES..TCP_CANDIDATES {
+            let found = rank(nth);
+            if found < enough {
+                return Some(found as u8);
+            }
         }
     }
     (best < TAKEN).then_some(best as u8)
@@ -88,7 +103,7 @@ mod tests {
     #[test]
     fn a_masked_port_is_another_one_in_the_same_half_and_comes_back() {
         for host in 1..=64_u8 {
-            let (address, nth) = (Address::v4([192, 0, 2, host]), 1 + u64::from(host) % 5);
+            let (address, nth) = (Address::v4([192, 0, 2, host]), 1 + u64::from(host) % 31);
             for port in 1..=u16::MAX {
                 let client = port.to_be_bytes();
                 let mask = port_mask(&address, [31, 144], client, nth);

@@ -475,7 +475,9 @@ extern "C" fn shoal_flow_promote(_: u32) -> i32 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn shoal_flow_port_mask(opens: u32) -> i32 {
-    let Some(mask) = choose_mask(|nth| shoal_flow_rank_mask(opens, nth)) else { return 0 };
+    let is_tcp = scratch().is_some_and(|entry| entry.key.protocol == TCP);
+    let rank = |nth| shoal_flow_rank_mask(opens, nth);
+    let Some(mask) = choose_mask(is_tcp, opens != 0, rank) else { return 0 };
     let Some(Entry { key, flow }) = scratch() else { return 0 };
     flow.established = mask;
     key.destination_port = masked_port(key.destination_port, mask);

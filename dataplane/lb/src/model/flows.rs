@@ -132,7 +132,9 @@ impl Run<'_> {
                 .iter()
                 .find_map(|table| table.get(&key).filter(is_live))
         };
-        choose_mask(|nth| rank_mask(wanted, key.destination_port, opens, nth, holder))
+        choose_mask(key.protocol == TCP, opens, |nth| {
+            rank_mask(wanted, key.destination_port, opens, nth, holder)
+        })
     }
 
     /// Makes sure that the answers to a client's packet have a flow. `key` is the key of the
