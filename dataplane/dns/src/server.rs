@@ -8,13 +8,13 @@ use crate::{
     query::{MIN_UDP, Query},
     relayed,
     response::{Explanation, Response},
-    table::{NameTable, TASK_TTL},
-    zone::PublicZone,
+    table::{NameChange, NameTable, TASK_TTL},
+    zone::{PublicZone, ZoneChange},
 };
 use aya::programs::tc::SchedClassifierLink;
 use hickory_proto::{op::ResponseCode, rr::RecordType};
 use hickory_server::{net::xfer::Protocol, server::Request};
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockWriteGuard};
 use std::{
     io,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, UdpSocket},
@@ -43,7 +43,7 @@ pub struct NameServerState {
     /// `None`: the name servers answer all queries themselves.
     kernel: Option<KernelAnswers>,
     pub(crate) listeners: Listeners,
-    zone: RwLock<Arc<PublicZone>>,
+    pub(crate) zone: RwLock<PublicZone>,
     forwarder: RwLock<Arc<Forwarder>>,
     /// Queries that the name servers answered without resolvers. Each query is in one of
     /// these counters, so that none of them ever decreases, nor their sum.
@@ -54,11 +54,11 @@ pub struct NameServerState {
 }
 
 /// The name table in force.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 struct CurrentTable {
     /// Counts the different tables.
     number: u64,
-    names: Arc<NameTable>,
+    names: NameTable,
 }
 
 /// Numbers of queries.
@@ -115,27 +115,34 @@ impl NameServerState {
 
     /// Replaces the whole name table. All later responses are from the new one.
     pub fn set(&self, table: NameTable) {
-        if *self.table.read().names == table {
-            // The answers in the kernel stay valid.
-            return;
+        // Otherwise the answers in the kernel stay valid.
+        if self.table.read().names != table {
+            // The old one is freed after the lock.
+            let _old = std::mem::replace(&mut self.next_table().names, table);
         }
-        let names = Arc::new(table);
+    }
+
+    /// Changes some names, for containers and for clients outside.
+    pub fn change(&self, names: NameChange, zone: ZoneChange) {
+        if names != NameChange::default() {
+            self.next_table().names.apply(names);
+        }
+        self.zone.write().apply(zone);
+    }
+
+    /// While this is locked, queries that the kernel no longer answers wait for the new table.
+    fn next_table(&self) -> RwLockWriteGuard<'_, CurrentTable> {
         let mut current = self.table.write();
-        let number = current.number + 1;
-        // While this is locked, queries that the kernel no longer answers wait for the new table.
+        current.number += 1;
         if let Some(kernel) = &self.kernel {
-            kernel.set_table(number);
+            kernel.set_table(current.number);
         }
-        *current = CurrentTable { number, names };
+        current
     }
 
     /// Replaces the names for clients outside the cluster.
     pub fn set_zone(&self, zone: PublicZone) {
-        *self.zone.write() = Arc::new(zone);
-    }
-
-    pub(crate) fn zone(&self) -> Arc<PublicZone> {
-        Arc::clone(&self.zone.read())
+        *self.zone.write() = zone;
     }
 
     /// Replaces the forwarder. Queries in progress complete with the old one.
@@ -288,13 +295,14 @@ impl Responder for NameServer {
                 return Outcome::Response(refusal);
             }
         };
-        let CurrentTable { number, names } = self.state.table.read().clone();
-        if let Some(found) = Found::look_up(&names, &self.networks, &query) {
+        let table = self.state.table.read();
+        if let Some(found) = Found::look_up(&table.names, &self.networks, &query) {
             self.state.answered.fetch_add(1, Relaxed);
             let response = found.write(&query, Response::new(&query));
-            self.store_in_kernel(number, &query, &found, &response);
+            self.store_in_kernel(table.number, &query, &found, &response);
             return Outcome::Response(response);
         }
+        drop(table);
         let forwarder = self.forwarder().filter(|forwarder| forwarder.has_resolver(&query));
         if let Some(forwarder) = forwarder {
             let Some(cached) = forwarder.cached(&query) else {

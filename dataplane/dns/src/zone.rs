@@ -161,7 +161,7 @@ impl Responder for PublicServer {
             Protocol::Udp => Response::new(&query).at_most(MAX_UDP_QUERY.into()),
             _ => Response::new(&query),
         };
-        Outcome::Response(self.state.zone().answer(self.own, &query, response))
+        Outcome::Response(self.state.zone.read().answer(self.own, &query, response))
     }
 
     /// Never called: all queries are answered at once.

@@ -3,6 +3,7 @@
 use crate::protocol::{NetEndpoint, NetPeer, NetTable};
 use serde::{Deserialize, Serialize};
 use shoal_dns::{NameChange, ZoneChange};
+use shoal_overlay::{AddressMove, decode_public_key};
 use std::{
     collections::{HashMap, HashSet},
     net::IpAddr,
@@ -11,12 +12,12 @@ use std::{
 /// The difference between two tables.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct TableChange {
-    generation: u64,
-    addresses: Vec<IpAddr>,
-    mtu: u32,
+    pub(crate) generation: u64,
+    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) mtu: u32,
     peers: ListChange<NetPeer>,
-    names: NameChange,
-    zone: ZoneChange,
+    pub(crate) names: NameChange,
+    pub(crate) zone: ZoneChange,
     endpoints: ListChange<NetEndpoint>,
 }
 
@@ -55,6 +56,37 @@ fn of_peer(peer: &NetPeer) -> &str {
 
 fn of_endpoint(endpoint: &NetEndpoint) -> &str {
     &endpoint.task
+}
+
+impl TableChange {
+    /// These peers after the change.
+    pub(crate) fn peers_after(&self, peers: &[NetPeer]) -> Vec<NetPeer> {
+        let mut peers = peers.to_vec();
+        self.peers.clone().apply(&mut peers, of_peer);
+        peers
+    }
+
+    /// The addresses that these peers lose, then those that they get. `None`: more than single
+    /// addresses change.
+    pub(crate) fn moves(&self, peers: &[NetPeer]) -> Option<Vec<AddressMove>> {
+        let addresses = |peer: &NetPeer| -> Option<HashSet<IpAddr>> {
+            peer.allowed_ips.iter().map(|net| (*net == net.ip().into()).then(|| net.ip())).collect()
+        };
+        let known: HashMap<&str, &NetPeer> =
+            peers.iter().map(|peer| (of_peer(peer), peer)).collect();
+        let (mut lost, mut got) = (Vec::new(), Vec::new());
+        for new in &self.peers.set {
+            let old = *known.get(of_peer(new))?;
+            if *old != (NetPeer { allowed_ips: old.allowed_ips.clone(), ..new.clone() }) {
+                return None;
+            }
+            let key = decode_public_key(&new.public_key).ok()?;
+            let (old, new) = (addresses(old)?, addresses(new)?);
+            lost.extend(old.difference(&new).map(|address| (*address, None)));
+            got.extend(new.difference(&old).map(|address| (*address, Some(key))));
+        }
+        self.peers.removed.is_empty().then(|| [lost, got].concat())
+    }
 }
 
 impl NetTable {

@@ -1,4 +1,5 @@
 //! The daemon's client of the control socket.
+use crate::change::TableChange;
 use crate::protocol::{NetStatus, NetTable, PeerReport, Reply, Request, codec};
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
@@ -98,18 +99,10 @@ impl NetClient {
 
     /// Replaces the table. Returns when the data plane uses it. Only the first table is sent whole.
     pub async fn apply(&mut self, table: NetTable) -> Result<(), NetClientError> {
-        if let Some(sent) = self.sent.take() {
-            let change = Request::Change(Box::new(sent.change_to(&table)));
-            match self.ask(change).await {
-                Ok(Reply::Done) => {
-                    self.sent = Some(table);
-                    return Ok(());
-                }
-                // The process has another table by now, cannot use this one, or is of an earlier
-                // version. The whole table follows. If it is refused too, the reason is known.
-                Ok(_) | Err(NetClientError::Refused(_) | NetClientError::Protocol) => {}
-                Err(error) => return Err(error),
-            }
+        if let Some(change) = self.sent.as_ref().map(|sent| sent.change_to(&table))
+            && self.change(change).await?
+        {
+            return Ok(());
         }
         match self.ask(Request::Apply(Box::new(table.clone()))).await? {
             Reply::Done => {
@@ -117,6 +110,30 @@ impl NetClient {
                 Ok(())
             }
             _ => Err(NetClientError::Protocol),
+        }
+    }
+
+    /// Replaces a part of the last table. Returns false if [`NetClient::apply`] is needed.
+    pub async fn apply_part(
+        &mut self,
+        before: &NetTable,
+        after: &NetTable,
+    ) -> Result<bool, NetClientError> {
+        self.change(before.change_to(after)).await
+    }
+
+    async fn change(&mut self, change: TableChange) -> Result<bool, NetClientError> {
+        let Some(mut sent) = self.sent.take() else { return Ok(false) };
+        match self.ask(Request::Change(Box::new(change.clone()))).await {
+            Ok(Reply::Done) => {
+                sent.change(change);
+                self.sent = Some(sent);
+                Ok(true)
+            }
+            // The process has another table by now, cannot use this one, or is of an earlier
+            // version. The whole table follows. If it is refused too, the reason is known.
+            Ok(_) | Err(NetClientError::Refused(_) | NetClientError::Protocol) => Ok(false),
+            Err(error) => Err(error),
         }
     }
 

@@ -152,6 +152,7 @@ pub(crate) struct Applied {
     /// Whether the table is on disk, and when one was last written.
     is_saved: bool,
     last_save: Option<Instant>,
+    journal: shoal_common::Journal,
     ifindex: u32,
     resolvers: Vec<SocketAddr>,
     pub(crate) servers: NameServers,

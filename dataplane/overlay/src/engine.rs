@@ -33,6 +33,9 @@ use std::{
     time::Instant,
 };
 
+/// An address, and the public key of the peer that gets it. `None`: its peer loses it.
+pub type AddressMove = (std::net::IpAddr, Option<[u8; 32]>);
+
 /// An implementation of WireGuard for the overlay device.
 pub trait Engine: Send + Sync {
     /// Replaces the whole set of peers. Sessions, counters and learned endpoints of peers that stay
@@ -40,6 +43,11 @@ pub trait Engine: Send + Sync {
     /// change takes effect at the latest one batch of packets after this function has returned. On
     /// an error nothing is changed.
     fn set_peers(&self, peers: Vec<Peer>) -> Result<(), OverlayError>;
+    /// Changes single allowed IPs, in this order. If it returns false, nothing is changed, and
+    /// [`Engine::set_peers`] is needed.
+    fn move_addresses(&self, _moves: &[AddressMove]) -> bool {
+        false
+    }
     /// The device has another MTU, in bytes: 1280 to 65000. Starts a measurement of all paths.
     fn set_mtu(&self, mtu: u32) -> Result<(), OverlayError>;
     /// Whether the engine still carries packets. An engine that has stopped does not start again:
@@ -325,6 +333,10 @@ impl Engine for UserspaceEngine {
     fn set_peers(&self, peers: Vec<Peer>) -> Result<(), OverlayError> {
         validation::check(&peers, &self.public_key)?;
         self.peers().set(peers).map_err(|WorkerEnded| OverlayError::Stopped(self.device().into()))
+    }
+
+    fn move_addresses(&self, moves: &[AddressMove]) -> bool {
+        self.peers().move_addresses(moves).is_some()
     }
 
     fn set_mtu(&self, mtu: u32) -> Result<(), OverlayError> {

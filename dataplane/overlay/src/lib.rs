@@ -49,7 +49,7 @@ mod peers;
 mod worker;
 
 pub use drops::DropReason;
-pub use engine::{Engine, EngineConfig, UserspaceEngine};
+pub use engine::{AddressMove, Engine, EngineConfig, UserspaceEngine};
 pub use error::{KeyError, OverlayError};
 pub use handover::{EngineState, HandoverState};
 pub use kernel::KernelEngine;

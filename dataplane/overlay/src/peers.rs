@@ -159,7 +159,11 @@ impl PeerTable {
             }
             self.sessions.insert(peer.number, session);
         }
-        self.routes = update.routes;
+        self.set_routes(update.routes);
+    }
+
+    pub(crate) fn set_routes(&mut self, routes: Arc<Routes>) {
+        self.routes = routes;
         self.last_routes = Default::default();
     }
 

@@ -243,6 +243,7 @@ impl Worker {
             any = true;
             match message {
                 WorkerMessage::SetPeers(update) => context.peers.apply(update),
+                WorkerMessage::SetRoutes(routes) => context.peers.set_routes(routes),
                 WorkerMessage::SetMtu(mtu) => {
                     context.device_mtu = mtu.into();
                     context.peers.set_device_mtu(mtu);

@@ -1,6 +1,7 @@
 //! The process's table: applying, saving and restoring it.
 use super::{Applied, NetError, Process};
 use crate::{change::TableChange, protocol::NetTable, resolvers};
+use shoal_common::Journal;
 use shoal_dns::Forwarder;
 use shoal_links::LinksError;
 use shoal_overlay::{Cipher, KeyError, OverlayAddresses, OverlayError, Peer, decode_public_key};
@@ -48,9 +49,7 @@ impl TableError {
 impl Process {
     /// Restores the last table, if there is one.
     pub(super) async fn resume(&self, mtu: u32) -> Result<(), NetError> {
-        let last = fs::read(&self.table_file).ok();
-        let table: Option<NetTable> = last.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        match table {
+        match read(&self.table_file) {
             Some(table) => {
                 if let Err(error) = self.apply(table).await {
                     tracing::warn!(
@@ -70,7 +69,12 @@ impl Process {
     /// Applies a table. Returns its number.
     pub(super) async fn apply(&self, table: NetTable) -> Result<u64, TableError> {
         let mut state = self.state.lock().await;
-        self.replace_table(&mut state, table).await
+        self.set_device(&mut state, table.generation, table.mtu, &table.addresses).await?;
+        self.set_peers(&table.peers, &table.addresses)?;
+        self.names.set(table.names.clone());
+        self.names.set_zone(table.zone.clone());
+        (state.table, state.is_saved) = (table, false);
+        Ok(self.complete(&mut state))
     }
 
     /// Applies the difference to the table with this number. Returns the new table's number.
@@ -83,36 +87,53 @@ impl Process {
         if number != Some(state.number) {
             return Err(TableError::OtherBase);
         }
-        let mut table = state.table.clone();
-        table.change(change);
-        self.replace_table(&mut state, table).await
+        self.set_device(&mut state, change.generation, change.mtu, &change.addresses).await?;
+        let moves =
+            change.moves(&state.table.peers).filter(|_| change.addresses == state.table.addresses);
+        if !moves.is_some_and(|moves| moves.is_empty() || self.engine.move_addresses(&moves)) {
+            self.set_peers(&change.peers_after(&state.table.peers), &change.addresses)?;
+        }
+        self.names.change(change.names.clone(), change.zone.clone());
+        state.is_saved = state.is_saved
+            && state.journal.has_room()
+            && serde_json::to_vec(&change).is_ok_and(|line| state.journal.append(&line));
+        state.table.change(change);
+        Ok(self.complete(&mut state))
     }
 
-    async fn replace_table(&self, state: &mut Applied, table: NetTable) -> Result<u64, TableError> {
-        let (given, in_force) = (table.generation, state.table.generation);
+    async fn set_device(
+        &self,
+        state: &mut Applied,
+        given: u64,
+        mtu: u32,
+        addresses: &[IpAddr],
+    ) -> Result<(), TableError> {
+        let in_force = state.table.generation;
         if given < in_force {
             return Err(TableError::Outdated { given, in_force });
         }
-        state.ifindex = self.links.set_up(&self.device, table.mtu, &table.addresses).await?;
-        self.engine.set_mtu(table.mtu)?;
-        let own = table.addresses.iter().find_map(|address| match address {
+        state.ifindex = self.links.set_up(&self.device, mtu, addresses).await?;
+        Ok(self.engine.set_mtu(mtu)?)
+    }
+
+    fn set_peers(&self, peers: &[crate::NetPeer], own: &[IpAddr]) -> Result<(), TableError> {
+        let own = own.iter().find_map(|address| match address {
             IpAddr::V4(v4) => Some(*v4),
             IpAddr::V6(_) => None,
         });
-        let peers = table.peers.iter().map(|p| peer(p, own, self.accepts_aes));
-        let peers: Result<Vec<Peer>, _> = peers.collect();
-        self.engine.set_peers(peers?)?;
-        self.names.set(table.names.clone());
-        self.names.set_zone(table.zone.clone());
+        let peers = peers.iter().map(|p| peer(p, own, self.accepts_aes));
+        Ok(self.engine.set_peers(peers.collect::<Result<_, _>>()?)?)
+    }
+
+    /// Serves the containers of the new table. Returns its number.
+    fn complete(&self, state: &mut Applied) -> u64 {
         self.follow_host(state);
-        state.servers.serve(&self.names, &table.endpoints, &self.listen);
-        state.table = table;
+        state.servers.serve(&self.names, &state.table.endpoints, &self.listen);
         state.number += 1;
-        state.is_saved = false;
         if state.last_save.is_none_or(|at| at.elapsed() > SAVE_INTERVAL) {
             self.save(state);
         }
-        Ok(state.number)
+        state.number
     }
 
     /// Starts the name servers again after another process has failed to take over.
@@ -130,10 +151,17 @@ impl Process {
         if state.is_saved {
             return;
         }
-        if let Err(error) = write(&state.table, &self.table_file) {
+        state.journal = write(&state.table, &self.table_file).unwrap_or_else(|error| {
             tracing::warn!(%error, file = %self.table_file.display(), "cannot save the table");
-        }
+            Journal::default()
+        });
         (state.is_saved, state.last_save) = (true, Some(Instant::now()));
+    }
+
+    /// Saves the table for a process that may be of an earlier version, which reads no journal.
+    pub(crate) fn save_whole(&self, state: &mut Applied) {
+        state.is_saved &= state.journal.path().is_none();
+        self.save(state);
     }
 
     /// Switches to the host's present resolvers. After a boot they may come later than the last
@@ -149,8 +177,16 @@ impl Process {
     }
 }
 
+fn read(file: &Path) -> Option<NetTable> {
+    let content = fs::read(file).ok()?;
+    let mut table: NetTable = serde_json::from_slice(&content).ok()?;
+    let lines = Journal::read(file, &content).into_iter();
+    lines.map_while(|line| serde_json::from_slice(&line).ok()).for_each(|c| table.change(c));
+    Some(table)
+}
+
 /// Replaces the file by a rename, so that the next process finds a whole table.
-fn write(table: &NetTable, file: &Path) -> io::Result<()> {
+fn write(table: &NetTable, file: &Path) -> io::Result<Journal> {
     // Always the same name, so that killed processes leave one such file at most.
     let open = |path: &Path| {
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
@@ -158,9 +194,10 @@ fn write(table: &NetTable, file: &Path) -> io::Result<()> {
     let directory = file.parent().unwrap_or(file);
     let mut new =
         tempfile::Builder::new().prefix("table.json.new").rand_bytes(0).make_in(directory, open)?;
-    new.write_all(&serde_json::to_vec(table)?)?;
+    let content = serde_json::to_vec(table)?;
+    new.write_all(&content)?;
     new.persist(file)?;
-    Ok(())
+    Ok(Journal::begin(file, &content))
 }
 
 /// `own`: this node's overlay address. `accepts_aes`: whether this node accepts AES-256-GCM.
@@ -287,7 +324,11 @@ mod tests {
         let test = async || {
             let dir = tempfile::tempdir().unwrap();
             let process = start(dir.path());
+            // So large that its changes go to a journal.
+            let mut names = shoal_dns::NameTable::default();
+            names.add_network("n", &"n".repeat(300_000), Vec::new(), []);
             let tables = [1, 2, 3].map(|generation| NetTable {
+                names: names.clone(),
                 generation,
                 mtu: MTU,
                 ..NetTable::default()
@@ -301,7 +342,9 @@ mod tests {
             assert!(process.apply_change(Some(number), change()).await.is_err(), "it is outdated");
             process.apply_change(Some(next), second.change_to(third)).await.unwrap();
             let mut state = process.state.lock().await;
-            process.save(&mut state);
+            assert!(state.journal.path().is_some());
+            assert!(read(&process.table_file).unwrap() == *third);
+            process.save_whole(&mut state);
             let saved: NetTable =
                 serde_json::from_slice(&fs::read(&process.table_file).unwrap()).unwrap();
             assert_eq!(saved, *third);

@@ -2,28 +2,55 @@
 
 use ip_network_table_deps_treebitmap::IpLookupTable;
 use ipnetwork::IpNetwork;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+};
+
+/// Moved addresses after which the prefixes are built again. Each move copies the earlier ones.
+const MAX_MOVED: usize = 512;
 
 /// Longest-prefix match from an address to a peer's number.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Routes {
+    prefixes: Arc<Prefixes>,
+    /// Single addresses that have got or lost a peer since the prefixes were built.
+    moved: BTreeMap<IpAddr, Option<u32>>,
+}
+
+#[derive(Default)]
+struct Prefixes {
     v4: IpLookupTable<Ipv4Addr, u32>,
     v6: IpLookupTable<Ipv6Addr, u32>,
 }
 
 impl Routes {
+    /// Call it before the routes are cloned.
     pub(crate) fn insert(&mut self, net: IpNetwork, peer: u32) {
+        let Prefixes { v4, v6 } =
+            Arc::get_mut(&mut self.prefixes).expect("they are not shared yet");
         match net {
-            IpNetwork::V4(net) => self.v4.insert(net.network(), net.prefix().into(), peer),
-            IpNetwork::V6(net) => self.v6.insert(net.network(), net.prefix().into(), peer),
+            IpNetwork::V4(net) => v4.insert(net.network(), net.prefix().into(), peer),
+            IpNetwork::V6(net) => v6.insert(net.network(), net.prefix().into(), peer),
         };
     }
 
+    /// Gives a free address to a peer, or frees one. `None`: it is not free, or too many have moved.
+    pub(crate) fn move_address(&mut self, address: IpAddr, to: Option<u32>) -> Option<()> {
+        let count = self.prefixes.v4.len() + self.prefixes.v6.len() + self.moved.len();
+        let has_room = self.moved.len() < MAX_MOVED && count < crate::MAX_ALLOWED_IPS;
+        (has_room && to.and(self.peer_of(address)).is_none()).then(|| {
+            self.moved.insert(address, to);
+        })
+    }
+
     pub(crate) fn peer_of(&self, address: IpAddr) -> Option<u32> {
-        match address {
-            IpAddr::V4(address) => self.v4.longest_match(address).map(|(_, _, peer)| *peer),
-            IpAddr::V6(address) => self.v6.longest_match(address).map(|(_, _, peer)| *peer),
-        }
+        let Prefixes { v4, v6 } = &*self.prefixes;
+        self.moved.get(&address).copied().unwrap_or_else(|| match address {
+            IpAddr::V4(address) => v4.longest_match(address).map(|(_, _, peer)| *peer),
+            IpAddr::V6(address) => v6.longest_match(address).map(|(_, _, peer)| *peer),
+        })
     }
 }
 
@@ -71,6 +98,20 @@ pub(crate) fn source(bytes: &[u8]) -> Option<(usize, IpAddr)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_moves_only_after_its_peer_has_lost_it() {
+        let (mut first, address) = (Routes::default(), IpAddr::from([10, 0, 0, 5]));
+        first.insert(address.into(), 1);
+        let mut routes = first.clone();
+        assert_eq!(routes.move_address(address, Some(2)), None);
+        for to in [None, Some(2)] {
+            routes.move_address(address, to).unwrap();
+            assert_eq!((first.peer_of(address), routes.peer_of(address)), (Some(1), to));
+        }
+        let more = (0..).map_while(|n| routes.move_address(Ipv4Addr::from_bits(n).into(), Some(1)));
+        assert_eq!(more.count(), MAX_MOVED - 1);
+    }
 
     #[test]
     fn the_longest_prefix_wins_and_host_bits_do_not_matter() {

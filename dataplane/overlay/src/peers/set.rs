@@ -2,7 +2,7 @@
 //! into messages to this node's workers.
 
 use crate::{
-    Peer, PeerStatus,
+    AddressMove, Peer, PeerStatus,
     address::OuterHeader,
     handover::{PeerState, relay::Relay},
     peers::{
@@ -27,6 +27,8 @@ const MAX_NUMBERS: u32 = 1 << 20;
 pub(crate) enum WorkerMessage {
     /// The set of peers has changed.
     SetPeers(PeerTableUpdate),
+    /// The same peers have other addresses.
+    SetRoutes(Arc<Routes>),
     /// The device has another MTU.
     SetMtu(u16),
     /// Whether a peer has a worker with the receiver's number. This ends the present session with
@@ -75,6 +77,7 @@ pub(crate) struct WorkerEnded;
 
 pub(crate) struct PeerSet {
     workers: Vec<WorkerHandle>,
+    routes: Arc<Routes>,
     /// By public key.
     peers: BTreeMap<[u8; 32], PeerEntry>,
     /// The peer's number and its worker's, by the worker's public key.
@@ -116,6 +119,7 @@ impl PeerSet {
     ) -> PeerSet {
         PeerSet {
             workers,
+            routes: Arc::default(),
             peers: BTreeMap::new(),
             worker_keys: HashMap::new(),
             numbers: HashMap::new(),
@@ -174,6 +178,7 @@ impl PeerSet {
             self.worker_keys.extend(all.map(|(worker, key)| (*key, (*number, worker))));
         }
         let (peers, routes) = (Arc::from(updates), Arc::new(routes));
+        self.routes = Arc::clone(&routes);
         for worker in &self.workers {
             let update = PeerTableUpdate {
                 new_sessions: std::mem::take(&mut new_sessions),
@@ -185,6 +190,21 @@ impl PeerSet {
             }
         }
         if self.inherited.is_empty() { Ok(()) } else { self.replace_inherited_sessions() }
+    }
+
+    /// See [`crate::Engine::move_addresses`].
+    pub(crate) fn move_addresses(&mut self, moves: &[AddressMove]) -> Option<()> {
+        let mut routes = Routes::clone(&self.routes);
+        for (address, to) in moves {
+            let to = match to {
+                Some(key) => Some(self.peers.get(key)?.number),
+                None => None,
+            };
+            routes.move_address(*address, to)?;
+        }
+        let routes = Arc::new(routes);
+        self.routes = Arc::clone(&routes);
+        self.broadcast(|| WorkerMessage::SetRoutes(Arc::clone(&routes))).ok()
     }
 
     /// Begins the sessions that peers had with the engine that this one replaces.
