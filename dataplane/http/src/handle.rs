@@ -4,10 +4,16 @@ mod link;
 use crate::protocol::{Config, Reply, Request, first_socket};
 use link::Link;
 use parking_lot::Mutex;
-use shoal_routes::{Backends, Caller, Entries, Mesh, Traffic};
+use shoal_routes::{Backends, Caller, Entries, Mesh, MeshService, ServiceTasks, Traffic};
 use std::{
-    collections::BTreeSet, ffi::OsString, fs, io, net::SocketAddr, os::fd::OwnedFd, path::PathBuf,
-    sync::Arc, time::Duration,
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
+    fs, io,
+    net::SocketAddr,
+    os::fd::OwnedFd,
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
 };
 use tokio::{
     sync::{broadcast, watch},
@@ -61,13 +67,20 @@ pub struct Status {
     pub error: Option<String>,
 }
 
+/// Successive states share the services that are the same.
+type ByService<T> = Arc<BTreeMap<String, Arc<T>>>;
+
+fn extend<T>(all: &mut ByService<T>, some: BTreeMap<String, T>) {
+    Arc::make_mut(all).extend(some.into_iter().map(|(id, value)| (id, Arc::new(value))));
+}
+
 /// What the process is to have. `None` has not been given yet.
 #[derive(Clone, Default)]
 struct State {
     version: u64,
     entries: Option<Arc<Entries>>,
-    backends: Option<Arc<Backends>>,
-    mesh: Option<Arc<Mesh>>,
+    backends: Option<ByService<ServiceTasks>>,
+    mesh: Option<ByService<MeshService>>,
     callers: Option<Arc<BTreeSet<String>>>,
 }
 
@@ -149,12 +162,26 @@ impl Proxy {
     /// request goes to a removed task, idle connections to it are closed, and busy ones close after
     /// their responses.
     pub async fn set_backends(&self, backends: Backends) {
-        self.set(|state| state.backends = Some(Arc::new(backends))).await;
+        self.set(|state| extend(state.backends.insert(Arc::default()), backends)).await;
     }
 
     /// Replaces the services with HTTP ports, and returns like [`Proxy::set_backends`].
     pub async fn set_mesh(&self, mesh: Mesh) {
-        self.set(|state| state.mesh = Some(Arc::new(mesh))).await;
+        self.set(|state| extend(state.mesh.insert(Arc::default()), mesh)).await;
+    }
+
+    /// Replaces the tasks of only these services, after [`Proxy::set_backends`].
+    pub async fn change_backends(&self, some: Backends) {
+        if !some.is_empty() {
+            self.set(|state| extend(state.backends.get_or_insert_default(), some)).await;
+        }
+    }
+
+    /// Replaces only these services, after [`Proxy::set_mesh`].
+    pub async fn change_mesh(&self, some: Mesh) {
+        if !some.is_empty() {
+            self.set(|state| extend(state.mesh.get_or_insert_default(), some)).await;
+        }
     }
 
     /// Gives the present process a caller's listener and network namespace. No copy stays here, so

@@ -119,6 +119,13 @@ impl<T: Clone + PartialEq> Change<T> {
     }
 }
 
+impl<T: Clone> Change<Arc<T>> {
+    pub(crate) fn unshared(self) -> Change<T> {
+        let values = self.values.into_iter().map(|(key, v)| (key, v.map(Arc::unwrap_or_clone)));
+        Change { is_whole: self.is_whole, values: values.collect() }
+    }
+}
+
 /// A buffer that leaves no copy of a key behind when it grows.
 #[derive(Default)]
 struct Secret(Zeroizing<Vec<u8>>);

@@ -104,10 +104,13 @@ impl Link {
             let entries =
                 entries.and_then(|new| Change::between(self.sent.entries.as_deref(), new));
             let backends = state.backends.as_ref();
-            let backends =
-                backends.and_then(|new| Change::between(self.sent.backends.as_deref(), new));
+            let backends = backends
+                .and_then(|new| Change::between(self.sent.backends.as_deref(), new))
+                .map(Change::unshared);
             let mesh = state.mesh.as_ref();
-            let mesh = mesh.and_then(|new| Change::between(self.sent.mesh.as_deref(), new));
+            let mesh = mesh
+                .and_then(|new| Change::between(self.sent.mesh.as_deref(), new))
+                .map(Change::unshared);
             let callers = state.callers.clone().filter(|_| state.callers != self.sent.callers);
             match self.ask(&Request::Apply { entries, backends, mesh, callers }).await? {
                 Reply::Applied { ports, error } => {
@@ -120,7 +123,9 @@ impl Link {
         }
         // A process that does not understand newer entries still has to follow the tasks.
         let backends = state.backends.as_ref().filter(|_| self.refusal.is_some());
-        let backends = backends.and_then(|new| Change::between(self.sent.backends.as_deref(), new));
+        let backends = backends
+            .and_then(|new| Change::between(self.sent.backends.as_deref(), new))
+            .map(Change::unshared);
         let Reply::Applied { ports, error } = self
             .ask(&Request::Apply { entries: None, backends, mesh: None, callers: None })
             .await?

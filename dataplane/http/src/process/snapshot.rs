@@ -18,7 +18,7 @@ use shoal_routes::{
     RouteTable, Router, Scheme, Server, ServiceTasks, Settings, Share, TcpRouter, TcpTls,
 };
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::Arc,
 };
 
@@ -175,6 +175,7 @@ impl Builder {
         mesh: Option<Change<MeshService>>,
     ) {
         let (old, before) = (self.snapshot(), self.entries.clone());
+        let changed = backends.as_ref().filter(|_| entries.is_none()).and_then(Change::keys);
         if let Some(change) = entries {
             change.apply(&mut self.entries);
         }
@@ -196,7 +197,7 @@ impl Builder {
             } else {
                 Arc::new(routes(settings, table, &mut self.steps))
             };
-        let pools = self.pools(settings, table);
+        let pools = self.pools(settings, table, changed.as_ref());
         let destinations = match mesh {
             Some(change) => destinations::apply(&mut self.mesh, change, &old),
             None => old.destinations.clone(),
@@ -210,10 +211,27 @@ impl Builder {
             Arc::new(Snapshot { routes, certificates, pools, destinations, targets, services });
     }
 
-    /// Those of the table in its order, and then those of canaries.
-    fn pools(&self, settings: &Settings, table: &RouteTable) -> Vec<Arc<PoolPlan>> {
+    /// Those of the table in its order, and then those of canaries. `changed` has the services with other
+    /// tasks, if nothing else has changed.
+    fn pools(
+        &self,
+        settings: &Settings,
+        table: &RouteTable,
+        changed: Option<&BTreeSet<String>>,
+    ) -> Vec<Arc<PoolPlan>> {
         let (mut pools, mut of_canaries) = (Vec::new(), Vec::new());
         for (name, pool) in &table.pools {
+            let is_same = |server: &Server| match server {
+                Server::Tasks { service, .. } => changed.is_some_and(|ids| !ids.contains(service)),
+                Server::Outside { .. } => true,
+            };
+            if let Some(old) = changed.and(self.snapshot.pools.get(pools.len()))
+                && old.canaries.is_empty()
+                && pool.servers.iter().all(is_same)
+            {
+                pools.push(Arc::clone(old));
+                continue;
+            }
             let mut plan = self.plan(name, pool, settings, table);
             if let [Server::Tasks { service, port }] = &pool.servers[..] {
                 let tasks = self.backends.as_ref().and_then(|backends| backends.get(service));
