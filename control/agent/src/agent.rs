@@ -7,7 +7,7 @@
 use crate::{
     bans,
     container::task_of,
-    dispatch::{dispatch, load_assignment},
+    dispatch::dispatch,
     health::{HealthMonitor, HealthSources},
     http::{self, HttpCopy},
     images::Images,
@@ -17,6 +17,7 @@ use crate::{
     pulse::Pulse,
     reports::Reports,
     runner::RunnerContext,
+    saved::load_assignment,
     session::{DesiredTls, Farewell, Session, SessionConfig, SessionState, notify_leave},
 };
 use anyhow::{Context, Result, bail};

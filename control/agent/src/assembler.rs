@@ -111,7 +111,7 @@ mod tests {
         let Some(AssignmentUpdate::Assignment(all)) = update else {
             panic!("no assignment: {update:?}")
         };
-        all.table.peers.into_iter().map(|p| p.node_id).collect()
+        all.table.peers.iter().map(|p| p.node_id.clone()).collect()
     }
 
     #[test]

@@ -3,36 +3,15 @@
 use crate::{
     container::task_of,
     runner::{Order, RunnerContext, run},
+    saved::SavedAssignment,
 };
-use anyhow::Result;
-use shoal_common::{Durability, replace_file, sync_file};
 use shoal_model::NodeAssignment;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::Arc,
-    time::Duration,
 };
-use tokio::{
-    sync::watch,
-    task::{JoinSet, spawn_blocking},
-    time::{Instant, sleep_until},
-};
-
-/// How long a change of only the table may wait until it is saved. In a large cluster the table is
-/// large and changes often. Changes of tasks are saved before they are applied, and they survive a
-/// power cut after this time. No task waits for the disk.
-const SAVE_DELAY: Duration = Duration::from_secs(1);
-
-/// Pause after a failed attempt to save. The disk may be full for long.
-const SAVE_RETRY: Duration = Duration::from_secs(10);
-
-/// Loads the assignment that was saved last. So the node knows its tasks before a manager answers.
-pub(crate) fn load_assignment(file: &Path) -> Option<Arc<NodeAssignment>> {
-    let bytes = fs::read(file).ok()?;
-    serde_json::from_slice(&bytes).ok().map(Arc::new)
-}
+use tokio::{sync::watch, task::JoinSet};
 
 /// The order for each task: for the assigned tasks, and for tasks that have left a container or a
 /// veth pair on this node.
@@ -56,7 +35,7 @@ pub(crate) async fn dispatch(
 ) {
     let mut runners: BTreeMap<String, watch::Sender<Order>> = BTreeMap::new();
     let mut running = JoinSet::new();
-    let mut saved = SavedAssignment { file, assignment: None, due: None };
+    let mut saved = SavedAssignment::new(file);
     loop {
         while running.try_join_next().is_some() {}
         // A runner that is still removing its task stays in the map, so that no second one is
@@ -103,65 +82,6 @@ fn leftovers(context: &RunnerContext) -> BTreeSet<String> {
     let containers = context.runtime.list();
     let tasks = containers.iter().filter_map(task_of).map(str::to_owned);
     tasks.chain(context.plane.attached_tasks()).collect()
-}
-
-/// The file with the saved assignment.
-struct SavedAssignment {
-    file: PathBuf,
-    assignment: Option<Arc<NodeAssignment>>,
-    due: Option<Instant>,
-}
-
-impl SavedAssignment {
-    /// Saves an assignment: at once if its tasks have changed, else after [`SAVE_DELAY`].
-    fn update(&mut self, assignment: &Arc<NodeAssignment>) {
-        let saved = self.assignment.as_deref();
-        if !saved.is_some_and(|saved| saved.tasks == assignment.tasks) {
-            self.write(assignment);
-        }
-        // After a failed write, `due` is the time of the next attempt.
-        self.due.get_or_insert_with(|| Instant::now() + SAVE_DELAY);
-    }
-
-    /// Saves the newest assignment if it is not saved yet, and flushes the file to the disk.
-    fn sync(&mut self, newest: &Arc<NodeAssignment>) {
-        self.due = None;
-        if !self.assignment.as_ref().is_some_and(|saved| Arc::ptr_eq(saved, newest)) {
-            self.write(newest);
-        }
-        let is_written = self.due.is_none();
-        if is_written {
-            let file = self.file.clone();
-            spawn_blocking(move || {
-                if let Err(error) = sync_file(&file) {
-                    tracing::warn!(%error, "cannot sync {}", file.display());
-                }
-            });
-        }
-    }
-
-    fn write(&mut self, assignment: &Arc<NodeAssignment>) {
-        self.due = None;
-        match write(&self.file, assignment) {
-            Ok(()) => self.assignment = Some(Arc::clone(assignment)),
-            Err(error) => {
-                let file = self.file.display();
-                tracing::warn!(%error, "cannot save the node's assignment to {file}");
-                self.due = Some(Instant::now() + SAVE_RETRY);
-            }
-        }
-    }
-
-    async fn due(&self) {
-        match self.due {
-            Some(due) => sleep_until(due).await,
-            None => std::future::pending().await,
-        }
-    }
-}
-
-fn write(file: &Path, assignment: &NodeAssignment) -> Result<()> {
-    Ok(replace_file(file, &serde_json::to_vec(assignment)?, Durability::ProcessEnd)?)
 }
 
 #[cfg(test)]

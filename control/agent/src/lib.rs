@@ -32,6 +32,7 @@ mod pulse;
 mod reports;
 mod requests;
 mod runner;
+mod saved;
 mod session;
 mod traffic;
 

@@ -43,9 +43,9 @@ pub fn assignment(state: &State, node_id: &str) -> NodeAssignment {
     let table = NodeTable {
         overlay: node.overlay.address,
         data_path_port: data_path_port(state, node),
-        networks: networks(state, &joined),
-        peers: peers(state, node_id, &joined, uses_routing_mesh),
-        services: services(state, &joined),
+        networks: networks(state, &joined).into(),
+        peers: peers(state, node_id, &joined, uses_routing_mesh).into(),
+        services: services(state, &joined).into(),
     };
     let needed: BTreeSet<(DependencyKind, &str)> = own.iter().flat_map(|t| needs(t)).collect();
     let dependencies = needed.into_iter().filter_map(|(kind, id)| payload(state, kind, id));

@@ -3,6 +3,7 @@ use crate::{
     dependency::{Content, Payload},
     objects::{NetAddresses, Network},
     options::ServiceOptions,
+    table_list::TableList,
     task::{PublishedPort, Task},
 };
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
@@ -74,11 +75,11 @@ pub struct NodeTable {
     /// UDP port of the overlay on this node.
     pub data_path_port: u16,
     /// Networks with a task on this node, and the ingress network.
-    pub networks: Vec<TableNetwork>,
+    pub networks: TableList<TableNetwork>,
     /// The other nodes.
-    pub peers: Vec<TablePeer>,
+    pub peers: TableList<TablePeer>,
     /// Services with a VIP or a task on one of these networks, and all with published ports.
-    pub services: Vec<TableService>,
+    pub services: TableList<TableService>,
 }
 
 /// A network.

@@ -43,6 +43,7 @@ mod rows;
 mod scaling;
 mod shared;
 mod state;
+mod table_list;
 mod task;
 mod templates;
 mod time;
@@ -121,6 +122,7 @@ pub use scaling::{
 };
 pub use shared::{Services, SharedMap, Tasks};
 pub use state::{ApplyError, Change, MAX_NAMED_SERVICES, Object, ObjectKind, State, StateSnapshot};
+pub use table_list::{TableEntry, TableList};
 pub use task::{
     ContainerStatus, HostPort, MadeBy, PublishedPort, Task, TaskState, TaskStatus, TaskTimes,
 };

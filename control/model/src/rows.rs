@@ -4,23 +4,20 @@
 //! section is a network (services and tasks there, and their nodes) or the list of all nodes. The
 //! manager keeps the rows of a section once for all nodes that get them. A node builds its
 //! [`NodeAssignment`] from its rows.
+mod table;
 mod wire;
 
 use crate::{
-    assignment::{
-        AssignedTask, NodeAssignment, NodeTable, TableNetwork, TablePeer, TableService, TableTask,
-    },
+    assignment::{AssignedTask, NodeAssignment, TableNetwork},
     dependency::{DependencyKind, Payload},
     objects::NetAddresses,
-    options::ServiceOptions,
     task::PublishedPort,
 };
-use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hasher as _},
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr},
     sync::Arc,
 };
 pub use wire::UnreadableRow;
@@ -222,7 +219,8 @@ pub struct WrongBase {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Rows {
     generation: u64,
-    rows: BTreeMap<RowKey, Row>,
+    rows: BTreeMap<Arc<RowKey>, Row>,
+    builder: table::TableBuilder,
 }
 
 impl Rows {
@@ -234,24 +232,36 @@ impl Rows {
     pub fn apply(&mut self, difference: Difference) -> Result<(), WrongBase> {
         let kept: BTreeSet<&str> = difference.kept.iter().map(String::as_str).collect();
         match difference.base {
-            None => self.rows.retain(|key, _| key.section().is_some_and(|s| kept.contains(s))),
+            None => self.retain(|key| key.section().is_some_and(|s| kept.contains(s))),
             Some(base) if base == self.generation => {}
             Some(base) => return Err(WrongBase { base, present: self.generation }),
         }
         self.generation = difference.generation;
         for key in difference.gone {
-            self.remove(&key);
+            match &key {
+                RowKey::Network(gone) => self.retain(|key| key.section() != Some(gone)),
+                _ => self.remove(&key),
+            }
         }
         for row in difference.rows {
-            self.rows.insert(row.key(), row);
+            let key = Arc::new(row.key());
+            self.remove(&key);
+            self.builder.add(&key, &row);
+            self.rows.insert(key, row);
         }
+        self.builder.update(&self.rows);
         Ok(())
     }
 
     fn remove(&mut self, key: &RowKey) {
-        self.rows.remove(key);
-        if let RowKey::Network(gone) = key {
-            self.rows.retain(|key, _| key.section() != Some(gone));
+        if let Some(row) = self.rows.remove(key) {
+            self.builder.remove(key, &row);
+        }
+    }
+
+    fn retain(&mut self, stays: impl Fn(&RowKey) -> bool) {
+        for (key, row) in self.rows.extract_if(.., |key, _| !stays(key)) {
+            self.builder.remove(&key, &row);
         }
     }
 
@@ -278,90 +288,19 @@ impl Rows {
         self.rows.is_empty()
     }
 
-    /// Builds the assignment, everything in order of ids.
+    /// The assignment, everything in order of ids.
     pub fn assignment(&self) -> NodeAssignment {
-        let mut table = NodeTable::default();
         let (mut tasks, mut dependencies) = (Vec::new(), Vec::new());
-        let mut services: BTreeMap<&str, TableService> = BTreeMap::new();
-        let mut members: BTreeMap<&str, (&str, TableTask)> = BTreeMap::new();
-        let mut peers: BTreeMap<&str, TablePeer> = BTreeMap::new();
-        for row in self.rows.values() {
+        for (_, row) in self.rows.range(RowKey::Task(String::new())..) {
             match row {
-                Row::Node { overlay, data_path_port } => {
-                    table.overlay = *overlay;
-                    table.data_path_port = *data_path_port;
-                }
-                Row::Peer(peer) => {
-                    peers.entry(&peer.node_id).or_insert_with(|| of_peer(peer));
-                }
-                Row::Network(network) => table.networks.push(network.clone()),
-                Row::Service(row) => {
-                    let service = services.entry(&row.id).or_insert_with(|| TableService {
-                        id: row.id.clone(),
-                        name: row.name.clone(),
-                        vips: Vec::new(),
-                        ports: row.ports.clone(),
-                        options: ServiceOptions::from_accepted_labels(&row.options),
-                        tasks: Vec::new(),
-                    });
-                    service.vips.extend(row.vip.clone());
-                }
-                Row::Member(row) => {
-                    let member = members.entry(&row.id).or_insert_with(|| {
-                        let task = TableTask {
-                            id: row.id.clone(),
-                            name: row.name.clone(),
-                            host_names: row.host_names.clone(),
-                            slot: row.slot,
-                            node_id: row.node_id.clone(),
-                            serving: row.serving,
-                            ended: row.ended,
-                            networks: Vec::new(),
-                        };
-                        (&row.service_id, task)
-                    });
-                    member.1.networks.push(row.at.clone());
-                }
                 Row::Task(task) => tasks.push((**task).clone()),
                 Row::Dependency(payload) => dependencies.push(Arc::clone(payload)),
+                _ => {}
             }
         }
-        peers.retain(|_, peer| Some(peer.overlay) != table.overlay); // the node itself
-        let node_local = table.networks.iter().filter(|network| network.is_node_local());
-        let node_local: BTreeSet<&str> = node_local.map(|network| network.id.as_str()).collect();
-        for (service, task) in members.into_values() {
-            if let Some(peer) = peers.get_mut(task.node_id.as_str()) {
-                // Others are reached without the tunnel.
-                let by_tunnel = |at: &&NetAddresses| !node_local.contains(at.network_id.as_str());
-                peer.allowed_ips.extend(task.networks.iter().filter(by_tunnel).flat_map(sources));
-            }
-            // Of a removed service only the peers' addresses are left, for answers from its tasks.
-            if let Some(service) = services.get_mut(service) {
-                service.tasks.push(task);
-            }
-        }
-        table.services = services.into_values().collect();
-        table.peers = peers.into_values().collect();
+        let table = self.builder.table.clone();
         NodeAssignment { generation: self.generation, tasks, dependencies, table }
     }
-}
-
-fn of_peer(peer: &PeerRow) -> TablePeer {
-    TablePeer {
-        node_id: peer.node_id.clone(),
-        hostname: peer.hostname.clone(),
-        public_key: peer.public_key.clone(),
-        endpoint: peer.endpoint,
-        overlay: peer.overlay,
-        accepts_aes: peer.accepts_aes,
-        allowed_ips: vec![IpNetwork::from(IpAddr::from(peer.overlay))],
-    }
-}
-
-/// Addresses of a task, as allowed IPs of its node.
-fn sources(at: &NetAddresses) -> impl Iterator<Item = IpNetwork> + use<> {
-    let v4 = IpNetwork::from(IpAddr::from(at.v4));
-    std::iter::once(v4).chain(at.v6.map(|v6| IpNetwork::from(IpAddr::from(v6))))
 }
 
 #[cfg(test)]

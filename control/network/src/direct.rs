@@ -68,8 +68,9 @@ mod tests {
                 service("direct", 2, direct.clone()),
                 service("closed", 3, with(&["api"])),
                 service("open", 4, with(&["api", OUTSIDE])),
-            ],
-            peers: vec![peer(3, "192.0.2.3:51820"), peer(4, "[2001:db8::4]:51820")],
+            ]
+            .into(),
+            peers: vec![peer(3, "192.0.2.3:51820"), peer(4, "[2001:db8::4]:51820")].into(),
             ..NodeTable::default()
         };
         let made = super::direct(&table);

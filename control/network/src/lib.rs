@@ -20,6 +20,7 @@ mod error;
 mod guests;
 mod host_gateway;
 mod incremental;
+mod input;
 mod inspect;
 mod names;
 mod networks;

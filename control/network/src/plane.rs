@@ -19,6 +19,7 @@ mod requests;
 mod single;
 mod sweeping;
 mod unresponsive;
+mod update;
 mod veths;
 mod witness;
 
@@ -29,14 +30,12 @@ pub(crate) use proxy::launch;
 
 use crate::{Bans, Configuration};
 use crate::{
-    incremental::LbInput,
+    incremental::Index,
+    input::Input,
     inspect::Flows,
     ports::HostPorts,
     supervisor::NetSupervisor,
-    tables::{
-        BRIDGE_SUBNET, Endpoints, NodeLinks, Proxies, net_table, public_zone, with_containers,
-        with_own_networks, without_lost, without_node_local, without_unresponsive,
-    },
+    tables::{BRIDGE_SUBNET, Endpoints, NodeLinks, Proxies, with_containers, with_own_networks},
 };
 use anyhow::{Context, Result, bail};
 use ipnetwork::{IpNetwork, Ipv4Network};
@@ -44,8 +43,8 @@ use parking_lot::Mutex;
 use shoal_common::RepeatedErrors;
 use shoal_lb::{Counters, FlowUsage, Lb, LbConfig, LbError};
 use shoal_links::Links;
-use shoal_model::{ClientPolicy, NetAddresses, NodeTable, PortKey};
-use shoal_net::{NetStatus, NetTable};
+use shoal_model::{ClientPolicy, NetAddresses, NodeTable, PortKey, is_proxy};
+use shoal_net::NetStatus;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -98,8 +97,9 @@ pub struct Plane {
     /// Where the daemon serves, by IP protocol number.
     pub(crate) daemon_ports: Vec<(u8, std::net::SocketAddr)>,
     desired: Mutex<DesiredState>,
-    /// The input of the load balancer's present table. `None` at first and after an error.
-    applied_input: Mutex<Option<LbInput>>,
+    /// The input of the load balancer's present table. `None` at first.
+    applied_input: Mutex<Option<Input>>,
+    index: Mutex<Index>,
     /// Ended tasks in the load balancer's present table.
     ended: watch::Sender<BTreeSet<String>>,
     /// Number of the last requested update, and of the last applied one.
@@ -232,6 +232,7 @@ impl Plane {
                 task_clients: BTreeMap::new(),
             }),
             applied_input: Mutex::default(),
+            index: Mutex::default(),
             ended: watch::Sender::default(),
             paths,
             edge,
@@ -305,8 +306,10 @@ impl Plane {
             self.applied.send_replace(generation);
             return;
         }
+        if desired.table.services.changed(&table.services).into_iter().any(is_proxy) {
+            desired.node.proxies = Proxies::of(table);
+        }
         desired.table = Arc::new(table.clone());
-        desired.node.proxies = Proxies::of(table);
         drop(desired);
         self.request_update();
     }
@@ -451,7 +454,7 @@ impl Plane {
                     if ticks % HOST_CHECK_EVERY == 0 {
                         host.follow(&self, host_events::Change::Network).await;
                         if self.requests_error().is_some() {
-                            self.balance_requests().await;
+                            self.balance_requests(None).await;
                         }
                     }
                     self.bans.remove_ended();
@@ -464,65 +467,6 @@ impl Plane {
                 }
             }
         }
-    }
-
-    async fn apply_desired(&self) -> Result<u64> {
-        self.update_host_links().await?;
-        self.update_mtus().await;
-        let (generation, lb, net, clients) = {
-            let desired = self.desired.lock();
-            let DesiredState { generation, table, node, local, unresponsive, .. } = &*desired;
-            let table = match unresponsive.is_empty() {
-                true => Arc::clone(table),
-                false => {
-                    let table = without_lost(NodeTable::clone(table), &desired.lost_nodes());
-                    Arc::new(without_unresponsive(table, unresponsive, node, local))
-                }
-            };
-            let table = with_own_networks(&table, local);
-            let named = with_containers(&table, local, &node.node_id);
-            let own = desired.public_address.or_else(|| desired.host_address());
-            let net = NetTable {
-                zone: public_zone(&table, node, own, local),
-                ..net_table(*generation, &named, node.overlay_mtu, local)
-            };
-            let table = without_node_local(&table);
-            let lb = LbInput { table, node: node.clone(), local: local.clone() };
-            (*generation, lb, net, desired.client_rules())
-        };
-        // The peers are set first, because the tunnel must reach every endpoint in the maps.
-        self.net.apply(net).await.context("shoal net")?;
-        self.with_lb(|lb| lb.add_client_rules(&clients)).context("lists of clients")?;
-        tokio::task::block_in_place(|| self.balance(lb)).context("load balancer")?;
-        // A restarted daemon knows the ports of its tasks before it knows their lists.
-        if generation != 0 {
-            self.with_lb(|lb| lb.retain_client_rules(&clients)).context("lists of clients")?;
-        }
-        self.route_to_proxies().await;
-        // A stopping task waits for this table, so the proxy must have it, too.
-        self.give_backends().await;
-        if generation != 0 {
-            self.balance_requests().await;
-        }
-        tokio::task::block_in_place(|| self.close_sockets());
-        Ok(generation)
-    }
-
-    /// Writes the load balancer's maps. If possible, only the entries of changed services are
-    /// computed and written.
-    fn balance(&self, next: LbInput) -> Result<()> {
-        let difference = self.applied_input.lock().take().and_then(|last| last.difference(&next));
-        self.with_lb(|lb| {
-            if let Some((before, after)) = &difference
-                && lb.apply_incremental(before, after)?.is_some()
-            {
-                return Ok(());
-            }
-            lb.apply(&next.lb_table()).map(drop)
-        })?;
-        self.set_ended(&next);
-        *self.applied_input.lock() = Some(next);
-        Ok(())
     }
 
     /// MTU of the overlay device, bytes. Containers have the same, or less.

@@ -118,7 +118,7 @@ mod tests {
     }
 
     fn table(services: Vec<TableService>) -> NodeTable {
-        NodeTable { services, ..NodeTable::default() }
+        NodeTable { services: services.into(), ..NodeTable::default() }
     }
 
     #[test]

@@ -77,6 +77,20 @@ impl NetSupervisor {
         self.ask(|client| client.apply(table.clone()).boxed()).await
     }
 
+    /// Replaces a part of the last table. Returns false if the whole table is needed.
+    pub(crate) async fn apply_part(
+        &self,
+        before: NetTable,
+        after: NetTable,
+    ) -> Result<bool, NetClientError> {
+        let both = std::sync::Arc::new((before, after));
+        self.ask(|client| {
+            let both = both.clone();
+            async move { client.apply_part(&both.0, &both.1).await }.boxed()
+        })
+        .await
+    }
+
     /// The process's status. Starts the process if it does not run; it then loads its last table
     /// from disk.
     pub(crate) async fn status(&self) -> Result<NetStatus, NetClientError> {

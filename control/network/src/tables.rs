@@ -16,7 +16,7 @@ pub(crate) use closed::closed_networks;
 pub(crate) use mesh::ingress_of;
 pub(crate) use node_local::{task_children, task_veth_ifname, without_node_local};
 pub(crate) use proxies::{Proxies, backends};
-pub(crate) use requests::{Requests, requests};
+pub(crate) use requests::{Requests, callers, requests};
 pub(crate) use segments::segments;
 pub(crate) use single::{
     CONTAINER_IFNAME, ChildInterface, SingleContainer, assign, describe, gateways, is_bridge,
@@ -475,7 +475,7 @@ pub(crate) fn net_table(
 }
 
 /// The links of a container, each with the id of its network. Only single containers have any.
-fn links(endpoint: &LocalEndpoint) -> impl Iterator<Item = &(String, ContainerLink)> {
+pub(crate) fn links(endpoint: &LocalEndpoint) -> impl Iterator<Item = &(String, ContainerLink)> {
     endpoint.container.iter().flat_map(|container| &container.links)
 }
 

@@ -64,7 +64,7 @@ fn a_task_serves_only_while_it_runs_is_well_and_is_to_run() {
     let mut world = world();
     let serving = |world: &World| {
         let table = assignment(&world.state, "n1").table;
-        let web = table.services.into_iter().find(|s| s.name == "web").unwrap();
+        let web = table.services.iter().find(|s| s.name == "web").cloned().unwrap();
         web.tasks.iter().filter(|t| t.serving).count()
     };
     assert_eq!(serving(&world), 2);

@@ -39,9 +39,9 @@ fn kept(world: &World) -> Vec<&'static str> {
 
 /// Services with a backend on n2, in the table of n1.
 fn backends(world: &World) -> Vec<String> {
-    let services = assignment(&world.state, "n1").table.services.into_iter();
-    let serve = services.filter(|s| s.tasks.iter().any(|t| t.serving && t.node_id == "n2"));
-    serve.map(|service| service.name).collect()
+    let services = assignment(&world.state, "n1").table.services;
+    let serve = services.iter().filter(|s| s.tasks.iter().any(|t| t.serving && t.node_id == "n2"));
+    serve.map(|service| service.name.clone()).collect()
 }
 
 #[test]

@@ -685,6 +685,7 @@ fn nodes_know_the_names_on_a_node_local_network_and_reach_them_without_the_tunne
 
     world.end(&tasks[1].id, TaskState::Failed);
     receive(&world, &mut tables, &mut agents);
-    let cam = table(&agents).services.into_iter().find(|service| service.name == "cam").unwrap();
+    let cam =
+        table(&agents).services.iter().find(|service| service.name == "cam").cloned().unwrap();
     assert_eq!(cam.tasks.len(), 1, "it has no address any more");
 }

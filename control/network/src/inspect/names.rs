@@ -188,7 +188,7 @@ mod tests {
             ports: vec![PublishedPort { protocol: 6, published: 8080, target: 80 }],
             tasks: vec![task("a", 3)],
         };
-        let table = NodeTable { services: vec![service], ..NodeTable::default() };
+        let table = NodeTable { services: vec![service].into(), ..NodeTable::default() };
         let node = NodeLinks {
             node_id: "here".into(),
             addresses: vec!["192.0.2.1".parse().unwrap()],

@@ -528,7 +528,8 @@ mod tests {
                 network("app", "10.0.1.0/24"),
                 network("db", "10.0.2.0/24"),
                 network("ingress", "10.0.0.0/24"),
-            ],
+            ]
+            .into(),
             peers: vec![TablePeer {
                 node_id: "b".into(),
                 hostname: "beta".into(),
@@ -537,8 +538,9 @@ mod tests {
                 overlay: [10, 0, 0, 3].into(),
                 accepts_aes: true,
                 allowed_ips: vec![],
-            }],
-            services: vec![web, probe, service("db", at("db", 2, 2), vec![])],
+            }]
+            .into(),
+            services: vec![web, probe, service("db", at("db", 2, 2), vec![])].into(),
         };
         let node = NodeLinks {
             node_id: "a".into(),

@@ -63,8 +63,8 @@ fn node_table() -> NodeTable {
         }],
     };
     NodeTable {
-        networks: vec![network("a", "app"), network("b", "back"), network("i", "ingress")],
-        services: vec![web, rr],
+        networks: vec![network("a", "app"), network("b", "back"), network("i", "ingress")].into(),
+        services: vec![web, rr].into(),
         ..NodeTable::default()
     }
 }
@@ -127,7 +127,7 @@ fn an_alias_of_two_services_has_the_addresses_of_both() {
 
 #[test]
 fn ports_are_named_by_label_and_by_number_and_clients_outside_get_the_published_ones() {
-    let mut web = node_table().services.remove(0);
+    let mut web = node_table().services[0].clone();
     web.options.ports.push(PortName { name: "metrics".into(), protocol: 6, port: 9100 });
     web.options.networks = vec!["app".into()];
     let port = |name: &str, port| NamedPort { name: name.into(), protocol: 6, port };

@@ -3,6 +3,7 @@
 use super::{Plane, veths::NewEndpoint};
 use crate::{
     PortBinding,
+    incremental::Part,
     ports::{InUse, TCP},
     tables::{LocalEndpoint, backends, gateway},
 };
@@ -13,7 +14,7 @@ use shoal_dns::NAME_SERVER;
 use shoal_http::{Launch, Proxy};
 use shoal_links::{Attachment, Links, NetNs, Reach};
 use shoal_model::{NetAddresses, TableNetwork, proxy_id};
-use shoal_routes::{Entries, Entry, Traffic};
+use shoal_routes::{Entries, Entry, RouteTable, Settings, Traffic};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ffi::OsString,
@@ -91,22 +92,11 @@ pub(crate) fn launch(exec_root: &Path, program: Option<&OsString>) -> Launch {
     }
 }
 
-/// What the entries say of the node.
-#[derive(Default)]
-struct Routed {
-    networks: BTreeMap<String, String>,
-    replaces: Option<String>,
-}
-
-fn routed(entries: &Entries) -> Routed {
-    let found = entries.values().find_map(|entry| match &**entry {
-        Entry::Routes(routes) => Some(Routed {
-            networks: routes.1.networks.clone(),
-            replaces: routes.0.replaces.clone(),
-        }),
+fn routes(entries: &Entries) -> Option<&(Settings, RouteTable)> {
+    entries.values().find_map(|entry| match &**entry {
+        Entry::Routes(routes) => Some(&**routes),
         _ => None,
-    });
-    found.unwrap_or_default()
+    })
 }
 
 impl Plane {
@@ -171,24 +161,22 @@ impl Plane {
         }
     }
 
-    /// Gives the proxy the tasks of the applied table.
-    pub(super) async fn give_backends(&self) {
+    /// Gives the proxy the tasks of the applied table, or of its changed part.
+    pub(super) async fn give_backends(&self, part: Option<&Part>) {
         let Some(proxy) = self.proxy.handle.lock().clone() else { return };
-        if let Some(entries) = &*self.proxy.entries.lock().await {
-            self.tell_tasks(&proxy, entries).await;
-        }
+        let Some(entries) = &*self.proxy.entries.lock().await else { return };
+        let Some((part, (_, routes))) = part.zip(routes(entries)) else {
+            return self.tell_tasks(&proxy, entries).await;
+        };
+        let (networks, input) = (part.routed(&routes.networks), &part.after);
+        proxy.change_backends(backends(&networks, &part.balanced, &input.node, &input.local)).await;
     }
 
     async fn tell_tasks(&self, proxy: &Proxy, entries: &Entries) {
-        let networks = routed(entries).networks;
-        let tasks = self
-            .applied_input
-            .lock()
-            .as_ref()
-            .map(|applied| backends(&networks, &applied.table, &applied.node, &applied.local));
-        if let Some(tasks) = tasks {
-            proxy.set_backends(tasks).await;
-        }
+        let Some(input) = self.applied_input.lock().clone() else { return };
+        let none = BTreeMap::new();
+        let networks = routes(entries).map_or(&none, |(_, routes)| &routes.networks);
+        proxy.set_backends(backends(networks, &input.balanced(), &input.node, &input.local)).await;
     }
 
     /// Tasks on internal networks have no default route, by which others answer the proxies.
@@ -277,9 +265,9 @@ impl Plane {
 
     fn proxy_address(&self) -> Option<(TableNetwork, NetAddresses)> {
         let (id, table) = (self.proxy_id(), Arc::clone(&self.desired.lock().table));
-        let proxy = table.services.iter().find(|service| service.id == id)?;
+        let proxy = table.services.get(&id)?;
         let at = proxy.tasks.first()?.networks.first()?;
-        let ingress = table.networks.iter().find(|network| network.id == at.network_id)?;
+        let ingress = table.networks.get(&at.network_id)?;
         Some((ingress.clone(), NetAddresses { v6: at.v6.or(Some(OWN_V6)), ..at.clone() }))
     }
 
@@ -339,8 +327,13 @@ impl Plane {
             self.ports.lock().release(id);
             sleep(RELEASE).await;
         }
-        let replaces =
-            self.proxy.entries.lock().await.as_ref().and_then(|all| routed(all).replaces);
+        let replaces = self
+            .proxy
+            .entries
+            .lock()
+            .await
+            .as_ref()
+            .and_then(|all| routes(all)?.0.replaces.clone());
         match self.reserve_ports(id, &ports, true) {
             Ok(_) => reserved.clone_from(&ports),
             Err(error)

@@ -1,8 +1,10 @@
 //! This node's proxy for requests between services. It runs while a container can reach an HTTP port.
 use super::Plane;
 use crate::{
+    incremental::Part,
+    input::Input,
     services::http_ports,
-    tables::{Endpoints, Requests, requests},
+    tables::{Endpoints, Requests, callers, requests},
 };
 use anyhow::{Context as _, Result};
 use ipnetwork::Ipv6Network;
@@ -11,7 +13,7 @@ use shoal_lb::{HttpPorts, cgroup_root};
 use shoal_links::{NetNs, window_scales};
 use shoal_routes::{Caller, DESTINATION_NUMBERS, local_address};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     net::IpAddr,
     os::{fd::AsFd as _, unix::fs::MetadataExt as _},
@@ -47,6 +49,15 @@ struct Running {
     pid: Option<u32>,
     /// The cookies of their namespaces, and whether they listen for IPv6, by their ids.
     callers: BTreeMap<String, (u64, bool)>,
+    /// The HTTP ports of the whole table, and their networks.
+    ports: HttpPorts,
+    networks: BTreeSet<String>,
+}
+
+impl Running {
+    fn has_same_process(&self) -> bool {
+        self.pid.is_some() && self.pid == self.proxy.status().borrow().pid
+    }
 }
 
 impl RequestState {
@@ -58,8 +69,9 @@ impl RequestState {
 
 impl Plane {
     /// Gives the proxy the applied table and its callers, and sends their connections to it.
-    pub(super) async fn balance_requests(&self) {
-        let error = self.try_to_balance_requests().await.err().map(|error| format!("{error:#}"));
+    pub(super) async fn balance_requests(&self, part: Option<&Part>) {
+        let error =
+            self.try_to_balance_requests(part).await.err().map(|error| format!("{error:#}"));
         match &error {
             Some(error) if self.errors.is_new("requests", error) => {
                 tracing::error!(
@@ -101,19 +113,24 @@ impl Plane {
         })
     }
 
-    async fn try_to_balance_requests(&self) -> Result<()> {
+    async fn try_to_balance_requests(&self, part: Option<&Part>) -> Result<()> {
         let Some(launch) = self.mesh_launch() else { return Ok(()) };
         let mut running = self.requests.running.lock().await;
+        let Some(input) = self.applied_input.lock().clone() else { return Ok(()) };
+        let Input { node, local, .. } = &input;
+        match (part.filter(|_| self.requests_error().is_none()), &mut *running) {
+            (Some(part), None) if part.before.local == *local => return Ok(()),
+            (Some(part), Some(running)) if running.has_same_process() => {
+                let changed = requests(&part.balanced, node, local, &running.ports);
+                running.proxy.change_mesh(changed.mesh).await;
+                let callers = callers(&part.balanced, local, &running.networks);
+                return self.set_callers(running, callers, local, false).await;
+            }
+            _ => {}
+        }
         let present = self.with_lb(|lb| lb.requests().ports())?;
-        let (wanted, local) = {
-            let applied = self.applied_input.lock();
-            let Some(applied) = &*applied else { return Ok(()) };
-            let wanted = requests(&applied.table, &applied.node, &applied.local, &present);
-            let local =
-                if wanted.mesh.is_empty() { Endpoints::new() } else { applied.local.clone() };
-            (wanted, local)
-        };
-        let Requests { mesh, ports, callers } = wanted;
+        let Requests { mesh, ports, networks, callers } =
+            requests(&input.balanced(), node, local, &present);
         let kept = present.iter().filter(|(at, _)| ports.contains_key(at));
         let kept: HttpPorts = kept.map(|(at, local)| (*at, *local)).collect();
         self.with_lb(|lb| lb.requests().set_ports(&kept))?;
@@ -149,6 +166,17 @@ impl Plane {
             running.callers.clear();
         }
         self.with_lb(|lb| lb.requests().set_ports(&ports))?;
+        (running.ports, running.networks) = (ports, networks);
+        self.set_callers(running, callers, local, is_new).await
+    }
+
+    async fn set_callers(
+        &self,
+        running: &mut Running,
+        callers: Vec<Caller>,
+        local: &Endpoints,
+        is_new: bool,
+    ) -> Result<()> {
         let (count, alive) =
             (running.callers.len(), |id: &String| local.get(id).is_some_and(|e| e.serving));
         running.callers.retain(|id, _| alive(id));
@@ -161,7 +189,7 @@ impl Plane {
         let mut outcome = Ok(());
         for caller in callers {
             let name = format!("listen in a container of {}", caller.name);
-            outcome = outcome.and(self.add_caller(running, caller, &local).await.context(name));
+            outcome = outcome.and(self.add_caller(running, caller, local).await.context(name));
         }
         outcome
     }
@@ -178,7 +206,13 @@ impl Plane {
         });
         *self.requests.tasks.lock() = tasks;
         *self.requests.handle.lock() = Some(Arc::clone(&proxy));
-        Running { proxy, pid: None, callers: BTreeMap::new() }
+        Running {
+            proxy,
+            pid: None,
+            callers: BTreeMap::new(),
+            ports: HttpPorts::new(),
+            networks: BTreeSet::new(),
+        }
     }
 
     async fn add_caller(

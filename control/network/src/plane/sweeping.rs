@@ -1,7 +1,6 @@
 //! Keeps the load balancer's tables free of ended connections, and of UDP flows to ended tasks.
 
 use super::Plane;
-use crate::incremental::LbInput;
 use shoal_lb::{FlowSweeper, LbError};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, interval, sleep};
@@ -21,14 +20,6 @@ impl Plane {
             _ = self.remove_flows_to_ended_tasks() => {}
             () = self.age_loads() => {}
         }
-    }
-
-    /// Call it after a table was applied: only then these tasks cannot be chosen again.
-    pub(super) fn set_ended(&self, applied: &LbInput) {
-        let tasks = applied.table.services.iter().flat_map(|service| &service.tasks);
-        let by_manager = tasks.filter(|task| task.ended).map(|task| &task.id);
-        let here = applied.local.iter().filter(|(_, endpoint)| !endpoint.serving);
-        self.ended.send_replace(by_manager.chain(here.map(|(task, _)| task)).cloned().collect());
     }
 
     async fn remove_ended_connections(&self) -> Option<()> {

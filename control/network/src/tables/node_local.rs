@@ -55,7 +55,7 @@ pub(crate) fn without_node_local(table: &Arc<NodeTable>) -> Arc<NodeTable> {
     let stays = |at: &NetAddresses| !node_local.contains(at.network_id.as_str());
     let mut balanced = NodeTable::clone(table);
     balanced.networks.retain(|network| !network.is_node_local());
-    for service in &mut balanced.services {
+    for service in balanced.services.iter_mut() {
         service.tasks.iter_mut().for_each(|task| task.networks.retain(stays));
         service.tasks.retain(|task| !task.networks.is_empty());
     }

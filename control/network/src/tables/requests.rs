@@ -17,6 +17,8 @@ use std::{
 pub(crate) struct Requests {
     pub(crate) mesh: Mesh,
     pub(crate) ports: HttpPorts,
+    /// The networks with such a port.
+    pub(crate) networks: BTreeSet<String>,
     /// The running containers on a network with such a port.
     pub(crate) callers: Vec<Caller>,
 }
@@ -38,7 +40,6 @@ pub(crate) fn requests(
     // On `ingress` services do not reach each other.
     let ingress = table.networks.iter().find(|network| network.ingress).map(|n| n.id.as_str());
     let mut used = present.values().filter_map(|at| destination_number(*at)).collect();
-    let mut networks = BTreeSet::new();
     for service in balanced {
         let (ports, mut destinations) = (http_ports(service), Vec::new());
         for vip in service.vips.iter().filter(|vip| Some(&*vip.network_id) != ingress) {
@@ -48,7 +49,7 @@ pub(crate) fn requests(
                 let known = present.get(&at).copied().and_then(destination_number);
                 let Some(number) = known.or_else(|| free_number(at, &mut used)) else { continue };
                 all.ports.insert(at, local_address(number, at.is_ipv6()));
-                networks.insert(vip.network_id.as_str());
+                all.networks.insert(vip.network_id.clone());
                 let tasks = key(&vip.network_id, at.ip());
                 destinations.push(Destination { number, vip: at.ip(), port: at.port(), tasks });
             }
@@ -67,12 +68,23 @@ pub(crate) fn requests(
                 .or_insert_with(|| describe(service, &names, node, local));
         }
     }
+    all.callers = callers(table, local, &all.networks);
+    all
+}
+
+/// The running containers on these networks.
+pub(crate) fn callers(
+    table: &NodeTable,
+    local: &Endpoints,
+    networks: &BTreeSet<String>,
+) -> Vec<Caller> {
+    let mut all = Vec::new();
     for service in &table.services {
         let here = service.tasks.iter().filter(|task| {
             let running = local.get(&task.id).filter(|endpoint| endpoint.serving);
             running.is_some_and(|e| e.networks.iter().any(|at| networks.contains(&*at.network_id)))
         });
-        all.callers.extend(here.map(|task| Caller {
+        all.extend(here.map(|task| Caller {
             id: task.id.clone(),
             service: service.id.clone(),
             name: service.name.clone(),

@@ -34,7 +34,7 @@ pub(super) fn table(tasks: Vec<TableTask>) -> NodeTable {
     NodeTable {
         overlay: Some([10, 0, 0, 2].into()),
         data_path_port: 51820,
-        networks: vec![network("app", "10.0.1.0/24"), network("ing", "10.0.0.0/24")],
+        networks: vec![network("app", "10.0.1.0/24"), network("ing", "10.0.0.0/24")].into(),
         peers: vec![TablePeer {
             node_id: "n2".into(),
             hostname: "node2".into(),
@@ -43,7 +43,8 @@ pub(super) fn table(tasks: Vec<TableTask>) -> NodeTable {
             overlay: [10, 0, 0, 3].into(),
             accepts_aes: true,
             allowed_ips: vec![],
-        }],
+        }]
+        .into(),
         services: vec![TableService {
             id: "s".into(),
             name: "web".into(),
@@ -51,7 +52,8 @@ pub(super) fn table(tasks: Vec<TableTask>) -> NodeTable {
             ports: vec![PublishedPort { protocol: 6, published: 8080, target: 80 }],
             options: ServiceOptions::default(),
             tasks,
-        }],
+        }]
+        .into(),
     }
 }
 
@@ -219,7 +221,7 @@ fn a_container_leaves_by_networks_that_are_not_internal() {
     table.networks.push(open);
     let both = [&own[..], &[at("open", [10, 0, 2, 11])]].concat();
     assert_eq!(out(&table, &both), ["ing", "open"]);
-    table.networks.clear();
+    table.networks = Default::default();
     assert!(out(&table, &own[..1]).is_empty(), "its network was removed");
 }
 

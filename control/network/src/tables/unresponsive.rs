@@ -1,6 +1,6 @@
 //! Leaves tasks on nodes that do not answer out of the tables. Pure.
 use super::{Endpoints, NodeLinks, addresses, serves};
-use shoal_model::{NodeTable, TablePeer, TableService, TableTask};
+use shoal_model::{NodeTable, TableList, TablePeer, TableService, TableTask};
 use std::{collections::BTreeSet, net::IpAddr};
 
 /// Returns the table without backends on unresponsive nodes, whose public keys are given. A service
@@ -12,7 +12,7 @@ pub(crate) fn without_unresponsive(
     local: &Endpoints,
 ) -> NodeTable {
     let nodes = node_ids(&table.peers, unresponsive);
-    for service in &mut table.services {
+    for service in table.services.iter_mut() {
         let answers = |task: &TableTask| !nodes.contains(task.node_id.as_str());
         if service.tasks.iter().any(|task| answers(task) && serves(task, node, local)) {
             service.tasks.iter_mut().for_each(|task| task.serving &= answers(task));
@@ -56,7 +56,7 @@ fn is_lost(task: &TableTask, unresponsive: &BTreeSet<&str>) -> bool {
 }
 
 /// Ids of the nodes with these public keys.
-fn node_ids<'a>(peers: &'a [TablePeer], keys: &BTreeSet<String>) -> BTreeSet<&'a str> {
+fn node_ids<'a>(peers: &'a TableList<TablePeer>, keys: &BTreeSet<String>) -> BTreeSet<&'a str> {
     let peers = peers.iter().filter(|peer| keys.contains(&peer.public_key));
     peers.map(|peer| peer.node_id.as_str()).collect()
 }

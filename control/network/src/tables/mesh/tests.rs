@@ -18,7 +18,7 @@ fn on_ingress(host: u8) -> NetAddresses {
 /// VIP 20 and tasks at 21 (here) and 22.
 fn two_services() -> (NodeTable, Endpoints) {
     let (mut table, mut local) = (table(vec![]), Endpoints::new());
-    let plain = table.services.remove(0);
+    let plain = std::mem::take(&mut table.services)[0].clone();
     for (name, vip) in [("web", 10), ("shop", 20)] {
         let tasks = [("n1", vip + 1), ("n2", vip + 2)].map(|(node, host)| {
             let mut task = task(&format!("t{host}"), node, true, host);
@@ -66,7 +66,7 @@ fn the_nodes_own_ports_are_in_no_map_whatever_the_managers_send() {
     let port = |protocol, published| PublishedPort { protocol, published, target: 80 };
     table.services[0].ports = vec![port(17, 51_820), port(6, 51_820)];
     table.services[0].options.transport = Transport::Direct;
-    table.services.truncate(1);
+    table.services = vec![table.services[0].clone()].into();
     let binding = crate::PortBinding { protocol: 6, published: 2_377, target: 80, host_ip: None };
     local.get_mut("t11").unwrap().ports = vec![binding];
     let counts = |own_ports| {

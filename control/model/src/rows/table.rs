@@ -1,0 +1,154 @@
+//! Keeps a node's table equal to its rows. Only services and peers with changed rows are built again.
+use super::{MemberRow, PeerRow, Row, RowKey};
+use crate::{
+    NetAddresses, NodeTable, ServiceOptions, TableNetwork, TablePeer, TableService, TableTask,
+};
+use ipnetwork::IpNetwork;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    net::IpAddr,
+    sync::Arc,
+};
+
+type AllRows = BTreeMap<Arc<RowKey>, Row>;
+
+/// Tell it of each row that comes or goes, then call `update`.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct TableBuilder {
+    pub(super) table: NodeTable,
+    services: Groups,
+    peers: Groups,
+}
+
+/// The rows of each service, or of each node.
+#[derive(Clone, PartialEq, Debug, Default)]
+struct Groups {
+    keys: BTreeMap<String, BTreeSet<Arc<RowKey>>>,
+    changed: BTreeSet<String>,
+}
+
+impl Groups {
+    fn change(&mut self, id: &str, change: &impl Fn(&mut BTreeSet<Arc<RowKey>>) -> bool) {
+        let keys = self.keys.entry(id.to_owned()).or_default();
+        change(keys);
+        if keys.is_empty() {
+            self.keys.remove(id);
+        }
+        self.changed.insert(id.to_owned());
+    }
+
+    /// Those of the service or node itself come before those of its tasks.
+    fn rows<'a>(&self, id: &str, all: &'a AllRows) -> Vec<&'a Row> {
+        self.keys.get(id).into_iter().flatten().map(|key| &all[key]).collect()
+    }
+}
+
+impl TableBuilder {
+    pub(super) fn add(&mut self, key: &Arc<RowKey>, row: &Row) {
+        self.change(row, |keys| keys.insert(Arc::clone(key)));
+        if let Row::Network(network) = row {
+            self.table.networks.set(&network.id, Some(network.clone()));
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &RowKey, row: &Row) {
+        self.change(row, |keys| keys.remove(key));
+        if let Row::Network(network) = row {
+            self.table.networks.set(&network.id, None);
+        }
+    }
+
+    fn change(&mut self, row: &Row, change: impl Fn(&mut BTreeSet<Arc<RowKey>>) -> bool) {
+        match row {
+            Row::Peer(peer) => self.peers.change(&peer.node_id, &change),
+            Row::Service(service) => self.services.change(&service.id, &change),
+            Row::Member(task) => {
+                self.services.change(&task.service_id, &change);
+                self.peers.change(&task.node_id, &change);
+            }
+            Row::Network(network) if !network.is_node_local() => {}
+            Row::Node { .. } | Row::Network(_) => {
+                self.peers.changed.extend(self.peers.keys.keys().cloned());
+            }
+            Row::Task(_) | Row::Dependency(_) => {}
+        }
+    }
+
+    pub(super) fn update(&mut self, all: &AllRows) {
+        let table = &mut self.table;
+        (table.overlay, table.data_path_port) = match all.get(&RowKey::Node) {
+            Some(Row::Node { overlay, data_path_port }) => (*overlay, *data_path_port),
+            _ => (None, 0),
+        };
+        for id in mem::take(&mut self.services.changed) {
+            table.services.set(&id, service(&self.services.rows(&id, all)));
+        }
+        for id in mem::take(&mut self.peers.changed) {
+            let peer = peer(&self.peers.rows(&id, all), table);
+            table.peers.set(&id, peer);
+        }
+    }
+}
+
+/// The rows of tasks, by task and then by network.
+fn members<'a>(rows: &[&'a Row]) -> Vec<&'a MemberRow> {
+    let member = |row: &&'a Row| if let Row::Member(row) = row { Some(row) } else { None };
+    let mut members: Vec<&MemberRow> = rows.iter().filter_map(member).collect();
+    members.sort_by_key(|row| &row.id);
+    members
+}
+
+/// Of a removed service only the peers' addresses are left, for answers from its tasks.
+fn service(rows: &[&Row]) -> Option<TableService> {
+    let Row::Service(first) = rows.first()? else { return None };
+    let vip = |row: &&Row| if let Row::Service(row) = row { row.vip.clone() } else { None };
+    let task = |rows: &[&MemberRow]| TableTask {
+        id: rows[0].id.clone(),
+        name: rows[0].name.clone(),
+        host_names: rows[0].host_names.clone(),
+        slot: rows[0].slot,
+        node_id: rows[0].node_id.clone(),
+        serving: rows[0].serving,
+        ended: rows[0].ended,
+        networks: rows.iter().map(|row| row.at.clone()).collect(),
+    };
+    Some(TableService {
+        id: first.id.clone(),
+        name: first.name.clone(),
+        vips: rows.iter().filter_map(vip).collect(),
+        ports: first.ports.clone(),
+        options: ServiceOptions::from_accepted_labels(&first.options),
+        tasks: members(rows).chunk_by(|a, b| a.id == b.id).map(task).collect(),
+    })
+}
+
+/// The node itself is none.
+fn peer(rows: &[&Row], table: &NodeTable) -> Option<TablePeer> {
+    let Row::Peer(first) = rows.first()? else { return None };
+    let mut peer = (Some(first.overlay) != table.overlay).then(|| of_peer(first))?;
+    let by_tunnel = |at: &&NetAddresses| {
+        !table.networks.get(&at.network_id).is_some_and(TableNetwork::is_node_local)
+    };
+    let addresses = members(rows).into_iter().map(|row| &row.at);
+    peer.allowed_ips.extend(addresses.filter(by_tunnel).flat_map(sources));
+    Some(peer)
+}
+
+fn of_peer(peer: &PeerRow) -> TablePeer {
+    TablePeer {
+        node_id: peer.node_id.clone(),
+        hostname: peer.hostname.clone(),
+        public_key: peer.public_key.clone(),
+        endpoint: peer.endpoint,
+        overlay: peer.overlay,
+        accepts_aes: peer.accepts_aes,
+        allowed_ips: vec![IpNetwork::from(IpAddr::from(peer.overlay))],
+    }
+}
+
+/// Addresses of a task, as allowed IPs of its node.
+fn sources(at: &NetAddresses) -> impl Iterator<Item = IpNetwork> + use<> {
+    let v4 = IpNetwork::from(IpAddr::from(at.v4));
+    std::iter::once(v4).chain(at.v6.map(|v6| IpNetwork::from(IpAddr::from(v6))))
+}

@@ -1,0 +1,61 @@
+//! What all tables of a data plane are built from. Pure.
+use crate::tables::{
+    Endpoints, NodeLinks, lb_table, net_table, public_zone, with_containers, with_own_networks,
+    without_lost, without_node_local, without_unresponsive,
+};
+use shoal_lb::LbTable;
+use shoal_model::NodeTable;
+use shoal_net::NetTable;
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+/// The desired state at one moment.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Input {
+    pub(crate) generation: u64,
+    /// The manager's table.
+    pub(crate) table: Arc<NodeTable>,
+    pub(crate) node: Arc<NodeLinks>,
+    pub(crate) local: Arc<Endpoints>,
+    /// Public keys of the unresponsive nodes, and of the lost ones among them.
+    pub(crate) unresponsive: BTreeSet<String>,
+    pub(crate) lost: BTreeSet<String>,
+    /// The node's address for clients outside.
+    pub(crate) address: Option<IpAddr>,
+}
+
+impl Input {
+    /// The manager's table with what only this node knows.
+    fn corrected(&self) -> Arc<NodeTable> {
+        let mut table = NodeTable::clone(&self.table);
+        if !self.unresponsive.is_empty() {
+            table = without_lost(table, &self.lost);
+            table = without_unresponsive(table, &self.unresponsive, &self.node, &self.local);
+        }
+        with_own_networks(&Arc::new(table), &self.local)
+    }
+
+    /// The table as the load balancer and the proxies see it.
+    pub(crate) fn balanced(&self) -> Arc<NodeTable> {
+        without_node_local(&self.corrected())
+    }
+
+    pub(crate) fn lb_table(&self) -> LbTable {
+        lb_table(&self.balanced(), &self.node, &self.local)
+    }
+
+    pub(crate) fn net_table(&self) -> NetTable {
+        let (table, Input { node, local, .. }) = (self.corrected(), self);
+        let named = with_containers(&table, local, &node.node_id);
+        NetTable {
+            zone: public_zone(&table, node, self.address, local),
+            ..net_table(self.generation, &named, node.overlay_mtu, local)
+        }
+    }
+
+    /// Ids of the tasks and containers that have ended.
+    pub(crate) fn ended(&self) -> impl Iterator<Item = &String> {
+        let tasks = self.table.services.iter().flat_map(|service| &service.tasks);
+        let here = self.local.iter().filter(|(_, endpoint)| !endpoint.serving);
+        tasks.filter(|task| task.ended).map(|task| &task.id).chain(here.map(|(task, _)| task))
+    }
+}

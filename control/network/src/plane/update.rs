@@ -1,0 +1,85 @@
+//! One update of the data plane. It builds only the part of the tables that has changed, if it can.
+use super::{DesiredState, Plane};
+use crate::{incremental::Part, input::Input};
+use anyhow::{Context as _, Result};
+use std::sync::Arc;
+use tokio::task::block_in_place;
+
+impl DesiredState {
+    fn input(&self) -> Input {
+        Input {
+            generation: self.generation,
+            table: Arc::clone(&self.table),
+            node: Arc::new(self.node.clone()),
+            local: Arc::new(self.local.clone()),
+            unresponsive: self.unresponsive.clone(),
+            lost: self.lost_nodes(),
+            address: self.public_address.or_else(|| self.host_address()),
+        }
+    }
+}
+
+impl Plane {
+    /// Returns the generation that is in force.
+    pub(super) async fn apply_desired(&self) -> Result<u64> {
+        self.update_host_links().await?;
+        self.update_mtus().await;
+        let (next, clients) = {
+            let desired = self.desired.lock();
+            (desired.input(), desired.client_rules())
+        };
+        let generation = next.generation;
+        // An update that failed may have changed some of the tables.
+        let has_failed = self.last_error.lock().is_some();
+        let last = self.applied_input.lock().clone().filter(|_| !has_failed);
+        let part = block_in_place(|| Part::between(&last?, &next, &mut self.index.lock()));
+        let of_tasks = part.as_ref().filter(|part| part.is_of_tasks);
+        // The peers are set first, because the tunnel must reach every endpoint in the maps.
+        self.update_net(&next, of_tasks).await.context("shoal net")?;
+        self.with_lb(|lb| lb.add_client_rules(&clients)).context("lists of clients")?;
+        block_in_place(|| self.balance(next, part.as_ref())).context("load balancer")?;
+        // A restarted daemon knows the ports of its tasks before it knows their lists.
+        if generation != 0 {
+            self.with_lb(|lb| lb.retain_client_rules(&clients)).context("lists of clients")?;
+        }
+        self.route_to_proxies().await;
+        // A stopping task waits for this table, so the proxy must have it, too.
+        self.give_backends(of_tasks).await;
+        if generation != 0 {
+            self.balance_requests(of_tasks).await;
+        }
+        block_in_place(|| self.close_sockets());
+        Ok(generation)
+    }
+
+    async fn update_net(&self, next: &Input, part: Option<&Part>) -> Result<()> {
+        if let Some(Part { before, after, .. }) = part
+            && self.net.apply_part(before.net_table(), after.net_table()).await?
+        {
+            return Ok(());
+        }
+        Ok(self.net.apply(block_in_place(|| next.net_table())).await?)
+    }
+
+    /// Writes the load balancer's maps.
+    fn balance(&self, next: Input, part: Option<&Part>) -> Result<()> {
+        self.with_lb(|lb| {
+            if let Some(Part { lb: [before, after], .. }) = part
+                && lb.apply_incremental(before, after)?.is_some()
+            {
+                return Ok(());
+            }
+            lb.apply(&next.lb_table()).map(drop)
+        })?;
+        // Only now the ended tasks cannot be chosen again.
+        self.ended.send_modify(|ended| {
+            match part {
+                Some(part) => part.before.ended().for_each(|task| _ = ended.remove(task)),
+                None => ended.clear(),
+            }
+            ended.extend(part.map_or(&next, |part| &part.after).ended().cloned());
+        });
+        *self.applied_input.lock() = Some(next);
+        Ok(())
+    }
+}
