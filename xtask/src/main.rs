@@ -116,7 +116,8 @@ enum Task {
         /// WireGuards, `control` measures the control plane on real clusters, `scale` the load of
         /// many simulated nodes on real managers, `placement` the scheduler in memory, `runtime`
         /// images and containers, `dns` the name server of a container, `http` the HTTP proxy, `mesh`
-        /// requests between services, `kernel` compares every path with the kernel's own
+        /// requests between services, `kernel` compares every path with the kernel's own, `change`
+        /// measures what one more task costs a node
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`

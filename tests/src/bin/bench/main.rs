@@ -112,6 +112,8 @@ enum Bench {
         #[arg(long)]
         managers: Option<usize>,
     },
+    /// What one more task costs a node that knows 5,000 services, compared with 50
+    Change,
     /// The scheduler's placement in memory
     Placement,
     /// Place tasks once and print the results; runs as a separate process to measure its memory
@@ -201,6 +203,7 @@ fn run(options: Options) -> anyhow::Result<()> {
                 scale::Size { nodes: given(nodes, size.nodes), tasks: given(tasks, size.tasks) };
             scale::run(size, managers)?
         }
+        Bench::Change => scale::change::run(options.quick)?,
         Bench::Placement => placement::rows(options.quick)?,
         Bench::Place { nodes, services, tasks } => return placement::place(nodes, services, tasks),
         Bench::Accept { port } => return traffic::accept(port),

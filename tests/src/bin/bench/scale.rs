@@ -1,6 +1,7 @@
 //! Load of many nodes and tasks on real managers. Each manager is a real daemon with a real disk on
 //! its own host. `shoal-agents` simulates the nodes on another host.
 
+pub(crate) mod change;
 mod load;
 mod process;
 
@@ -61,9 +62,8 @@ const CPU_PER_TASK_AIM_MS: f64 = 1.0;
 /// Share of a core for 1,000 heartbeats per second.
 const IDLE_AIM: f64 = 0.2;
 const WRITE_AIM_S: f64 = 1.0;
-/// Reconnecting may take an agent's longest pause between two attempts, and one second for 5,000
-/// nodes.
-const BACK_AIM_S: f64 = 10.0;
+/// Twice as much for more nodes than those of [`DEFAULT`].
+const BACK_AIM_S: f64 = 5.0;
 
 /// Measures with one manager and with three, or with the given number.
 pub(crate) fn run(size: Size, managers: Option<usize>) -> anyhow::Result<Vec<Row>> {
@@ -228,7 +228,8 @@ fn lose_leader(
     let back = agents.wait("all nodes to be back", TIMEOUT, |p| p.sessions == nodes)?;
     let taken = start.elapsed().as_secs_f64();
     say(&format!("all back: {back:?}"));
-    rows.add("leader killed → all nodes have sessions", "s", taken, Aim::AtMost(BACK_AIM_S));
+    let aim = if size.nodes > DEFAULT.nodes { 2.0 * BACK_AIM_S } else { BACK_AIM_S };
+    rows.add("leader killed → all nodes have sessions", "s", taken, Aim::AtMost(aim));
     thread::sleep(AFTERMATH);
     let after = agents.progress();
     if after.sessions != nodes {

@@ -31,28 +31,35 @@ impl Load {
     /// Creates all services one after another, as fast as the tasks start.
     pub(super) fn create(&self, cluster: &Cluster, agents: &Agents) -> anyhow::Result<()> {
         for index in 0..self.services {
-            let requested = (index * REPLICAS) as u64;
-            let room = || match requested.saturating_sub(agents.progress().running) {
-                waiting if waiting <= MAX_PENDING_TASKS => Ok(()),
-                waiting => bail!("{waiting} of {requested} do not run"),
-            };
-            wait_for("tasks to run", patiently(), room)?;
+            make_room(agents, index * REPLICAS)?;
             let number = index / ON_A_NETWORK;
-            let network = format!("net{number}");
             if index % ON_A_NETWORK == 0 {
-                // These subnets follow the routing mesh's subnet.
-                let subnet = format!("10.{}.{}.0/24", 1 + number / 256, number % 256);
-                let spec = json!({
-                    "Name": network, "Driver": "overlay",
-                    "IPAM": { "Config": [{ "Subnet": subnet }] },
-                });
-                post(cluster, 0, "/networks/create", &spec)?;
+                network(cluster, number)?;
             }
-            let spec = service(&format!("s{index}"), REPLICAS, Some(&network));
+            let spec = service(&format!("s{index}"), REPLICAS, Some(&format!("net{number}")));
             post(cluster, 0, "/services/create", &spec)?;
         }
         Ok(())
     }
+}
+
+/// Waits until few enough of the requested tasks are still starting.
+pub(super) fn make_room(agents: &Agents, requested: usize) -> anyhow::Result<()> {
+    let room = || match (requested as u64).saturating_sub(agents.progress().running) {
+        waiting if waiting <= MAX_PENDING_TASKS => Ok(()),
+        waiting => bail!("{waiting} of {requested} do not run"),
+    };
+    wait_for("tasks to run", patiently(), room)
+}
+
+/// Creates the overlay with this number. The subnets follow the routing mesh's.
+pub(super) fn network(cluster: &Cluster, number: usize) -> anyhow::Result<()> {
+    let subnet = format!("10.{}.{}.0/24", 1 + number / 256, number % 256);
+    let spec = json!({
+        "Name": format!("net{number}"), "Driver": "overlay",
+        "IPAM": { "Config": [{ "Subnet": subnet }] },
+    });
+    post(cluster, 0, "/networks/create", &spec)
 }
 
 /// Returns a typical service specification, with a command and settings.

@@ -1,0 +1,127 @@
+//! What one more task costs a real node, in a large cluster and in a small one. The node has the HTTP
+//! proxy and every network has routes, so its table has all tasks.
+
+use super::{
+    PORT, QUIET, TIMEOUT,
+    load::{make_room, network, post, service},
+    say,
+};
+use crate::{
+    report::{Aim, Row, middle},
+    usage::Threads,
+};
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+use shoal_tests::{Agents, Cluster, Node, metric_sum, patiently, wait_for};
+use std::{
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+const NODES: usize = 200;
+const REPLICAS: usize = 10;
+const ON_A_NETWORK: usize = 10;
+/// Tasks that are added in a turn, and the time that each one gets to start and reach the node.
+const TURN: (u32, Duration) = (4, Duration::from_millis(500));
+
+pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
+    let (services, runs) = if quick { (500, 1) } else { (5_000, 5) };
+    let both = [Fleet::start(services)?, Fleet::start(50)?];
+    sleep(QUIET);
+    let kinds = [
+        ("with a policy, elsewhere", "s1"),
+        ("with a route, elsewhere", "s0"),
+        ("on the node", "own"),
+    ];
+    let row = |(kind, name)| {
+        say(&format!("adding tasks {kind}"));
+        let run = |_| Ok([both[0].cost(name)?, both[1].cost(name)?]);
+        let [ours, peer] = middle((0..runs).map(run).collect::<anyhow::Result<_>>()?)?;
+        let what = format!("a node's CPU time for a task {kind}: {services} services / 50");
+        Ok(Row { what, unit: "ms", ours, aim: Aim::RatioAtMost { peer, most: 2.0 } })
+    };
+    kinds.into_iter().map(row).collect()
+}
+
+struct Fleet {
+    _agents: Agents,
+    cluster: Cluster,
+}
+
+/// Of ten services one has a route and one a policy.
+fn spec(index: usize) -> Value {
+    let name = format!("s{index}");
+    let mut spec = service(&name, REPLICAS, Some(&format!("net{}", index / ON_A_NETWORK)));
+    let next = format!("s{}", index + 1);
+    spec["TaskTemplate"]["Placement"] = json!({ "Constraints": ["node.labels.real!=yes"] });
+    spec["Labels"] = match index % ON_A_NETWORK {
+        0 => json!({
+            "traefik.enable": "true",
+            format!("traefik.http.routers.{name}.rule"): format!("Host(`{name}.example`)"),
+            format!("traefik.http.services.{name}.loadbalancer.server.port"): "80",
+        }),
+        1 => json!({ "shoal.policy.allow-from": next }),
+        _ => json!({}),
+    };
+    spec
+}
+
+impl Fleet {
+    fn start(services: usize) -> anyhow::Result<Fleet> {
+        let cluster = Cluster::builder().nodes(2).clients(1).swarm().start()?;
+        let (manager, node) = (cluster.node(0), cluster.node(1));
+        manager.docker(&["node", "update", "--availability", "drain", manager.name()])?.ok()?;
+        manager.docker(&["node", "update", "--label-add", "real=yes", node.name()])?.ok()?;
+        let token = manager.docker(&["swarm", "join-token", "-q", "worker"])?.ok()?;
+        let mut agents =
+            Agents::start(cluster.client(0), &[(manager.addr(), PORT).into()], &token, NODES)?;
+        agents.wait("all nodes to join", TIMEOUT, |p| p.sessions == NODES as u64)?;
+        for index in 0..services {
+            make_room(&agents, index * REPLICAS)?;
+            if index % ON_A_NETWORK == 0 {
+                network(&cluster, index / ON_A_NETWORK)?;
+            }
+            post(&cluster, 0, "/services/create", &spec(index))?;
+        }
+        let tasks = services * REPLICAS;
+        agents.wait("all tasks to run", TIMEOUT, |p| p.running >= tasks as u64)?;
+        say(&format!("{tasks} tasks run"));
+        let mut own = service("own", 1, Some("net0"));
+        own["TaskTemplate"]["Placement"] = json!({ "Constraints": ["node.labels.real==yes"] });
+        post(&cluster, 0, "/services/create", &own)?;
+        manager.shoal(&["http", "enable", "--ca", "own", "--node-label", "real=yes"])?.ok()?;
+        wait_for("the node to know all tasks", patiently(), || {
+            let known = endpoints(node)?;
+            ensure!(known > tasks as f64, "it knows {known}");
+            Ok(())
+        })?;
+        Ok(Fleet { _agents: agents, cluster })
+    }
+
+    /// Milliseconds for each task, of the processes that ran before, beyond what they use when idle.
+    fn cost(&self, name: &str) -> anyhow::Result<f64> {
+        let (node, (tasks, pause)) = (self.cluster.node(1), TURN);
+        let (known, pids) = (endpoints(node)?, node.processes()?);
+        let (start, before) = (Instant::now(), Threads::of(&pids));
+        for _ in 0..tasks {
+            let mut service = self.cluster.object(&format!("/services/{name}"))?;
+            let path = format!("/services/{name}/update?version={}", service["Version"]["Index"]);
+            let replicas = &mut service["Spec"]["Mode"]["Replicated"]["Replicas"];
+            *replicas = json!(replicas.as_u64().context("it has no replicas")? + 1);
+            post(&self.cluster, 0, &path, &service["Spec"])?;
+            sleep(pause);
+        }
+        // The node saves its table within this time.
+        sleep(Duration::from_secs(1));
+        let (length, after) = (start.elapsed(), Threads::of(&pids));
+        sleep(length);
+        let idle = Threads::of(&pids).cpu_seconds_since(&after);
+        ensure!(endpoints(node)? >= known + f64::from(tasks), "the node lacks new tasks of {name}");
+        Ok((after.cpu_seconds_since(&before) - idle) * 1e3 / f64::from(tasks))
+    }
+}
+
+/// Entries of a node's map of endpoints.
+fn endpoints(node: &Node) -> anyhow::Result<f64> {
+    metric_sum(&node.metrics()?, "shoal_lb_table_entries", &[("table", "ENDPOINTS")])
+}
