@@ -489,11 +489,14 @@ extern "C" fn shoal_flow_port_mask(opens: u32) -> i32 {
 #[inline(never)]
 extern "C" fn shoal_flow_rank_mask(opens: u32, nth: u32) -> u32 {
     let Some(Entry { key, flow }) = scratch() else { return u32::MAX };
-    let rank = rank_mask(flow, key.destination_port, opens != 0, nth, |candidate| {
+    let own = key.destination_port;
+    let rank = rank_mask(flow, own, opens != 0, nth, |candidate| {
         key.destination_port = candidate;
         holder(key)
     });
-    key.destination_port = masked_port(key.destination_port, rank as u8);
+    // SAFETY: it is a local variable. Read in this way it takes 2 bytes of the stack instead of 16,
+    // which Linux 6.1 does not have here.
+    key.destination_port = unsafe { (&raw const own).read_volatile() };
     rank
 }
 
