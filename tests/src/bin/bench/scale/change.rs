@@ -12,7 +12,7 @@ use crate::{
 };
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use shoal_tests::{Agents, Cluster, Node, metric_sum, patiently, wait_for};
+use shoal_tests::{Agents, Cluster, Node, metric_sum, patiently, wait_for, web_image};
 use std::{
     thread::sleep,
     time::{Duration, Instant},
@@ -69,6 +69,7 @@ fn spec(index: usize) -> Value {
 impl Fleet {
     fn start(services: usize) -> anyhow::Result<Fleet> {
         let cluster = Cluster::builder().nodes(2).clients(1).swarm().start()?;
+        cluster.load_image(&web_image()?)?;
         let (manager, node) = (cluster.node(0), cluster.node(1));
         manager.docker(&["node", "update", "--availability", "drain", manager.name()])?.ok()?;
         manager.docker(&["node", "update", "--label-add", "real=yes", node.name()])?.ok()?;
