@@ -54,18 +54,39 @@ pub(crate) struct Heartbeats {
     tunnels: Mutex<BTreeMap<String, Option<Timestamp>>>,
     /// Nodes have until this time to connect to a new leader.
     return_deadline: Timestamp,
+    returns: Mutex<Returns>,
+}
+
+/// The nodes that a new leader waits for. A slow leader turns them away for longer than any estimate,
+/// and each one that it marks as down gives it more work. So none is silent while others still arrive.
+#[derive(Default)]
+struct Returns {
+    /// Nodes that have sent nothing in this term, and are not down.
+    awaited: BTreeSet<String>,
+    /// Nodes that have lost their session meanwhile. Their return gives nobody more time, or one
+    /// unsteady node could hide the loss of another for ever.
+    again: BTreeSet<String>,
+    /// When one of `awaited` last arrived.
+    latest: Option<Timestamp>,
 }
 
 impl Heartbeats {
     /// Creates the table for a term in which nodes have this long to connect.
     pub(crate) fn new(uptime: Uptime, time_to_return: Duration) -> Heartbeats {
         let return_deadline = uptime.now().after(time_to_return);
-        Heartbeats { uptime, last: Mutex::default(), tunnels: Mutex::default(), return_deadline }
+        let (last, tunnels, returns) = Default::default();
+        Heartbeats { uptime, last, tunnels, return_deadline, returns }
     }
 
     /// Records that the node has sent a message.
     pub(crate) fn received(&self, node: &str) {
-        self.set(node, self.uptime.now());
+        let now = self.uptime.now();
+        self.set(node, now);
+        let mut returns = self.returns.lock();
+        returns.again.remove(node);
+        if returns.awaited.remove(node) {
+            returns.latest = Some(now);
+        }
     }
 
     /// Records that the node has received its first certificate, and will connect.
@@ -76,12 +97,14 @@ impl Heartbeats {
     /// Records how long the node has been unresponsive, as seen by the connections between
     /// managers.
     pub(crate) fn set_unresponsive_for(&self, node: &str, time: Duration) {
+        self.returns.lock().awaited.remove(node);
         self.set(node, earlier(self.uptime.now(), time));
     }
 
     /// Records that the node will connect to this manager, which has just become the leader.
     /// A node that is far away has this much `more` time.
     pub(crate) fn expect_return(&self, node: &str, more: Duration) {
+        self.returns.lock().awaited.insert(node.to_owned());
         self.set(node, self.return_deadline.after(more));
     }
 
@@ -91,6 +114,7 @@ impl Heartbeats {
         if self.uptime.now() < self.return_deadline {
             self.set(node, self.return_deadline);
         }
+        self.returns.lock().again.insert(node.to_owned());
     }
 
     /// Records that the tunnels of these nodes have answered. Nodes that were not asked about are
@@ -109,6 +133,15 @@ impl Heartbeats {
         let (clocks, now) = (Clocks::of(state), earlier(self.uptime.now(), allowance));
         let (mut last, mut tunnels) = (self.last.lock(), self.tunnels.lock());
         last.retain(|id, _| state.nodes.contains_key(id));
+        let Returns { awaited, again, latest } = &mut *self.returns.lock();
+        for nodes in [awaited, again] {
+            nodes.retain(|id| state.nodes.get(id).is_some_and(|n| n.status.state != NodeState::Down));
+            for id in &*nodes {
+                if let (Some(at), Some(latest)) = (last.get_mut(id), *latest) {
+                    *at = latest.max(*at);
+                }
+            }
+        }
         let before = std::mem::take(&mut *tunnels);
         let silent = last.iter().filter_map(|(id, at)| {
             let (node, daemon) = (state.nodes.get(id)?, now.since(*at));
@@ -297,6 +330,35 @@ mod tests {
             assert!(state.nodes.values().all(|node| node.status.state == NodeState::Down));
             assert_eq!(state.version, before + 1);
         });
+    }
+
+    #[tokio::test]
+    async fn a_new_leader_marks_no_node_down_while_others_still_arrive() {
+        let (_dir, store) = new_store().await;
+        let nodes = ["arrives", "old leader", "thrown out", "waits"];
+        let put = nodes.map(|id| Change::Put(Object::Node(Box::new(testing::node(id)))));
+        store.propose(put.into()).await.unwrap();
+        let heartbeats = watchdog(&store).heartbeats;
+        let silent = || -> Vec<String> {
+            let id = |(node, _): (&Node, Silence)| node.id.clone();
+            store.read(|state| heartbeats.silent(state, Duration::ZERO).into_iter().map(id).collect())
+        };
+        let a_minute_passes = || {
+            let age = |at: &mut Timestamp| *at = earlier(*at, Duration::from_secs(60));
+            heartbeats.last.lock().values_mut().for_each(age);
+            heartbeats.returns.lock().latest.iter_mut().for_each(age);
+        };
+        nodes.iter().for_each(|node| heartbeats.expect_return(node, Duration::ZERO));
+        heartbeats.set_unresponsive_for("old leader", Duration::ZERO);
+        heartbeats.received("thrown out");
+        heartbeats.session_ended("thrown out");
+        a_minute_passes();
+        heartbeats.received("arrives");
+        assert_eq!(silent(), ["old leader"]);
+        a_minute_passes();
+        heartbeats.received("arrives");
+        heartbeats.received("thrown out");
+        assert_eq!(silent(), ["old leader", "waits"], "only a first arrival counts");
     }
 
     #[tokio::test]
