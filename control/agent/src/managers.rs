@@ -60,6 +60,8 @@ pub(crate) struct ManagerSelector {
     busy_attempts: usize,
     /// The round trip to the manager that this node connected to last.
     pub(crate) round_trip: Duration,
+    /// The network's part of it, without the time that the manager took.
+    pub(crate) distance: Duration,
 }
 
 impl ManagerSelector {
@@ -80,6 +82,7 @@ impl ManagerSelector {
             failed_attempts: 0,
             busy_attempts: 0,
             round_trip: Duration::ZERO,
+            distance: Duration::ZERO,
         }
     }
 

@@ -3,12 +3,13 @@
 mod acceptor;
 mod authorized;
 mod client;
+mod round_trip;
 mod server;
 
 pub use acceptor::MAX_CONNECTIONS;
 pub use client::{
-    CLIENT_KEEPALIVE_TIMEOUT, connect, connect_for_bulk, connect_for_streams, connect_within,
-    fetch_clock_offset, fetch_root,
+    CLIENT_KEEPALIVE_TIMEOUT, connect, connect_for_bulk, connect_for_streams, connect_measured,
+    connect_within, fetch_clock_offset, fetch_root,
 };
 pub use server::{RaftListener, serve};
 

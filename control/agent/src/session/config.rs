@@ -4,7 +4,7 @@ use crate::managers::{self, Attempt, ManagerSelector};
 use anyhow::{Context, Result, bail};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
-use shoal_identity::{NodeCertificate, client_config, connect_within};
+use shoal_identity::{NodeCertificate, client_config, connect_measured};
 use shoal_model::{NodeDescription, Role};
 use shoal_rpc::{
     Announcement, LeaveRequest, ManagersInfo, announcement::News,
@@ -184,14 +184,16 @@ impl SessionConfig {
         let manager = own.map_or(manager, |(_, local)| local);
         let limit = CONNECT_TIMEOUT.max(max_retry_delay / 4);
         let began = Instant::now();
-        let channel = connect_within(limit, None, manager, tls).await?;
+        let (channel, distance) = connect_measured(limit, manager, tls).await?;
+        self.selector().distance = distance.min(MAX_ROUND_TRIP);
         self.selector().round_trip = (began.elapsed() / CONNECT_ROUND_TRIPS).min(MAX_ROUND_TRIP);
         Ok(channel)
     }
 
-    /// Notes the last connection's round trip in the description, for the next leader.
+    /// Notes the last connection's round trip in the description, for the next leader. If the wait for
+    /// a busy leader counted, it would have to store every node anew when it can least afford to.
     pub(super) fn describe_round_trip(&self) {
-        let measured = u32::try_from(self.selector().round_trip.as_millis()).unwrap_or(u32::MAX);
+        let measured = u32::try_from(self.selector().distance.as_millis()).unwrap_or(u32::MAX);
         let rounded = measured - measured % ROUND_TRIP_STEP_MS;
         self.description.send_modify(|description| description.round_trip_ms = rounded);
     }

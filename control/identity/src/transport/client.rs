@@ -1,6 +1,6 @@
 //! Connections to managers.
 
-use super::{CONNECT_TIMEOUT, CONNECTION_WINDOW, STREAM_WINDOW, chain};
+use super::{CONNECT_TIMEOUT, CONNECTION_WINDOW, STREAM_WINDOW, chain, round_trip::round_trip};
 use crate::{IdentityError, RootCertificate, RootDigest, tls::unverified_client_config};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, pki_types::ServerName};
@@ -73,7 +73,16 @@ pub async fn connect_within(
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, IdentityError> {
     let endpoint = Endpoint::from_static(PLACEHOLDER_URL);
-    dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr, tls).await
+    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr, tls).await?.0)
+}
+
+/// Like [`connect_within`] without pings. Also returns the network's round trip to the manager.
+pub async fn connect_measured(
+    limit: Duration,
+    addr: SocketAddr,
+    tls: Arc<ClientConfig>,
+) -> Result<(Channel, Duration), IdentityError> {
+    dial(Endpoint::from_static(PLACEHOLDER_URL), limit, None, NO_BUFFER, addr, tls).await
 }
 
 /// Like [`connect_within`], for answers that may be read slowly or not at all: up to
@@ -87,7 +96,7 @@ pub async fn connect_for_streams(
     let endpoint = Endpoint::from_static(PLACEHOLDER_URL)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
-    dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr, tls).await
+    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr, tls).await?.0)
 }
 
 /// Connects to a node for large transfers.
@@ -100,10 +109,10 @@ pub async fn connect_for_bulk(
         .initial_stream_window_size(stream)
         .initial_connection_window_size(connection)
         .max_frame_size(BULK_FRAME);
-    dial(endpoint, CONNECT_TIMEOUT, None, BULK_READ, addr, tls).await
+    Ok(dial(endpoint, CONNECT_TIMEOUT, None, BULK_READ, addr, tls).await?.0)
 }
 
-/// `read_buffer`: bytes that are read from the socket at once.
+/// `read_buffer`: bytes that are read from the socket at once. Also returns the round trip.
 async fn dial(
     mut endpoint: Endpoint,
     limit: Duration,
@@ -111,7 +120,7 @@ async fn dial(
     read_buffer: usize,
     addr: SocketAddr,
     tls: Arc<ClientConfig>,
-) -> Result<Channel, IdentityError> {
+) -> Result<(Channel, Duration), IdentityError> {
     let connector = TlsConnector::from(tls);
     let (first, spare) = open(&connector, addr, limit, read_buffer).await.map_err(|error| {
         let reason = chain(&error);
@@ -126,6 +135,7 @@ async fn dial(
             .keep_alive_timeout(keepalive_timeout + spare)
             .keep_alive_while_idle(true);
     }
+    let round_trip = round_trip(first.get_ref().0.get_ref()).unwrap_or(spare / SPARE_ROUND_TRIPS);
     let mut first = Some(first);
     endpoint
         .connect_with_connector(service_fn(move |_: Uri| {
@@ -139,6 +149,7 @@ async fn dial(
             }
         }))
         .await
+        .map(|channel| (channel, round_trip))
         .map_err(|e| IdentityError::Connect { addr, reason: chain(&e) })
 }
 

@@ -135,7 +135,9 @@ impl Heartbeats {
         last.retain(|id, _| state.nodes.contains_key(id));
         let Returns { awaited, again, latest } = &mut *self.returns.lock();
         for nodes in [awaited, again] {
-            nodes.retain(|id| state.nodes.get(id).is_some_and(|n| n.status.state != NodeState::Down));
+            nodes.retain(|id| {
+                state.nodes.get(id).is_some_and(|n| n.status.state != NodeState::Down)
+            });
             for id in &*nodes {
                 if let (Some(at), Some(latest)) = (last.get_mut(id), *latest) {
                     *at = latest.max(*at);
@@ -341,7 +343,9 @@ mod tests {
         let heartbeats = watchdog(&store).heartbeats;
         let silent = || -> Vec<String> {
             let id = |(node, _): (&Node, Silence)| node.id.clone();
-            store.read(|state| heartbeats.silent(state, Duration::ZERO).into_iter().map(id).collect())
+            store.read(|state| {
+                heartbeats.silent(state, Duration::ZERO).into_iter().map(id).collect()
+            })
         };
         let a_minute_passes = || {
             let age = |at: &mut Timestamp| *at = earlier(*at, Duration::from_secs(60));
