@@ -17,9 +17,6 @@ use std::{
 /// Interval of progress messages while waiting.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// About how many nodes assemble their complete tables.
-const WHOLE_TABLES: usize = 10;
-
 /// Progress of all simulated nodes together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
@@ -103,12 +100,14 @@ pub struct Agents {
 }
 
 impl Agents {
-    /// Starts `count` simulated nodes, which join the managers with the token.
+    /// Starts `count` simulated nodes, which join the managers with the token. About `whole_tables` of
+    /// them assemble and check their complete tables.
     pub fn start(
         host: &Host,
         managers: &[SocketAddr],
         token: &str,
         count: usize,
+        whole_tables: usize,
     ) -> anyhow::Result<Agents> {
         // Simulated nodes have their own CPUs. Busy managers must not delay the nodes, nor busy
         // nodes the managers.
@@ -122,7 +121,7 @@ impl Agents {
         };
         // On real machines each node assembles its table itself. Here only a sample of the nodes
         // does.
-        let every = (count / WHOLE_TABLES).max(1).to_string();
+        let every = count.checked_div(whole_tables).map_or(0, |every| every.max(1)).to_string();
         command.args(["--token", token, "--count", &count.to_string(), "--whole-every", &every]);
         for manager in managers {
             command.args(["--manager", &manager.to_string()]);

@@ -23,7 +23,8 @@ fn fifty_nodes_run_a_thousand_tasks_and_keep_them_while_the_manager_restarts() {
     let token = docker(&["swarm", "join-token", "-q", "worker"]);
     let port = SocketAddr::new(manager.addr(), 2377);
     let mut agents =
-        Agents::start(cluster.client(0), &[port], &token, usize::try_from(NODES).unwrap()).unwrap();
+        Agents::start(cluster.client(0), &[port], &token, usize::try_from(NODES).unwrap(), 10)
+            .unwrap();
     agents.wait("all nodes to join", patiently(), |p| p.sessions == NODES).unwrap();
 
     for index in 0..SERVICES {

@@ -66,7 +66,7 @@ struct Options {
     /// How many nodes join at a time
     #[arg(long, default_value_t = 32)]
     at_once: usize,
-    /// One in so many nodes assembles its complete table
+    /// One in so many nodes assembles its complete table; 0: none
     #[arg(long, default_value_t = 100)]
     whole_every: usize,
 }
@@ -122,7 +122,7 @@ impl Nodes {
         let managers = &self.options.managers;
         let config =
             SessionConfig::new(certificate, managers, description(index), STANDARD.encode(key));
-        let whole = index.is_multiple_of(self.options.whole_every.max(1));
+        let whole = index.checked_rem(self.options.whole_every) == Some(0);
         let (state, seen) = watch::channel(SessionState::default());
         self.states.lock().push(seen);
         let body = Simulated::new(Arc::clone(&self.counters), whole);

@@ -35,6 +35,8 @@ pub(crate) const QUICK: Size = Size { nodes: 200, tasks: 5_000 };
 pub(crate) const DEFAULT: Size = Size { nodes: 1_000, tasks: 50_000 };
 pub(crate) const FULL: Size = Size { nodes: 10_000, tasks: 1_000_000 };
 
+/// Simulated nodes that assemble their complete tables.
+const WHOLE_TABLES: usize = 10;
 /// Port of the nodes' gRPC, the same as Docker's.
 const PORT: u16 = 2377;
 /// Timeout for each phase of the benchmark.
@@ -181,7 +183,7 @@ fn join(cluster: &Cluster, size: Size, rows: &mut Rows) -> anyhow::Result<Agents
     let all: Vec<SocketAddr> =
         cluster.nodes().iter().map(|node| SocketAddr::new(node.addr(), PORT)).collect();
     let start = Instant::now();
-    let mut agents = Agents::start(cluster.client(0), &all, &token, size.nodes)?;
+    let mut agents = Agents::start(cluster.client(0), &all, &token, size.nodes, WHOLE_TABLES)?;
     let nodes = size.nodes as u64;
     let here = |p: &shoal_tests::Progress| p.joined == nodes && p.sessions == nodes;
     let progress = agents.wait("all nodes to join", TIMEOUT, here)?;

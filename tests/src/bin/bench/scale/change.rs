@@ -74,8 +74,9 @@ impl Fleet {
         manager.docker(&["node", "update", "--availability", "drain", manager.name()])?.ok()?;
         manager.docker(&["node", "update", "--label-add", "real=yes", node.name()])?.ok()?;
         let token = manager.docker(&["swarm", "join-token", "-q", "worker"])?.ok()?;
+        // Checks of whole tables of this size would delay the heartbeats of all simulated nodes.
         let mut agents =
-            Agents::start(cluster.client(0), &[(manager.addr(), PORT).into()], &token, NODES)?;
+            Agents::start(cluster.client(0), &[(manager.addr(), PORT).into()], &token, NODES, 0)?;
         agents.wait("all nodes to join", TIMEOUT, |p| p.sessions == NODES as u64)?;
         for index in 0..services {
             make_room(&agents, index * REPLICAS)?;
@@ -86,7 +87,7 @@ impl Fleet {
         }
         let tasks = services * REPLICAS;
         agents.wait("all tasks to run", TIMEOUT, |p| p.running >= tasks as u64)?;
-        say(&format!("{tasks} tasks run"));
+        say(&format!("{tasks} tasks run: {:?}", agents.progress()));
         let mut own = service("own", 1, Some("net0"));
         own["TaskTemplate"]["Placement"] = json!({ "Constraints": ["node.labels.real==yes"] });
         post(&cluster, 0, "/services/create", &own)?;
