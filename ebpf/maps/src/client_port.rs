@@ -74,13 +74,20 @@ pub fn rank_mask<'a>(
 }
 
 /// Finds the mask that a connection has, or chooses one, by [`rank_mask`]. `None` if open connections
-/// have the first candidates, and no further one is free.
+/// have the first candidates, and no further one is free. `any_masked` is whether any connection has got
+/// a mask. If none has, a SYN cannot be one of theirs, and takes the first free candidate at once.
 #[inline(always)]
-pub fn choose_mask(is_tcp: bool, opens: bool, mut rank: impl FnMut(u32) -> u32) -> Option<u8> {
+pub fn choose_mask(
+    is_tcp: bool,
+    opens: bool,
+    any_masked: bool,
+    mut rank: impl FnMut(u32) -> u32,
+) -> Option<u8> {
+    let certain = if opens && !any_masked { TIME_WAIT } else { FREE };
     let mut best = TAKEN;
     for nth in 0..CANDIDATES {
         best = best.min(rank(nth));
-        if best < FREE {
+        if best < certain {
             return Some(best as u8);
         }
     }

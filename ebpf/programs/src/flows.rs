@@ -14,7 +14,7 @@ use aya_ebpf::{
     bindings::{__sk_buff, BPF_NOEXIST},
     helpers::generated::{bpf_ktime_get_coarse_ns, bpf_skb_load_bytes},
     macros::map,
-    maps::PerCpuArray,
+    maps::{Array, PerCpuArray},
 };
 use shoal_maps::{
     DropReason, Flow, FlowAction, FlowKey, TCP_ACK, TCP_EVENTS, TCP_RST, TCP_SYN, choose_mask,
@@ -45,6 +45,10 @@ static SCRATCH: PerCpuArray<Entry> = PerCpuArray::with_max_entries(1, 0);
 /// Key of the opposite direction's entry.
 #[map]
 static SCRATCH_REVERSE: PerCpuArray<FlowKey> = PerCpuArray::with_max_entries(1, 0);
+/// Whether these programs have masked a client's port. Until then a SYN saves ten look-ups, each of
+/// which misses the CPU's caches.
+#[map]
+static ANY_MASKED: Array<u32> = Array::with_max_entries(1, 0);
 
 /// An entry of the tables, to be looked up or inserted.
 #[repr(C)]
@@ -477,11 +481,25 @@ extern "C" fn shoal_flow_promote(_: u32) -> i32 {
 extern "C" fn shoal_flow_port_mask(opens: u32) -> i32 {
     let is_tcp = scratch().is_some_and(|entry| entry.key.protocol == TCP);
     let rank = |nth| shoal_flow_rank_mask(opens, nth);
-    let Some(mask) = choose_mask(is_tcp, opens != 0, rank) else { return 0 };
+    let Some(mask) = choose_mask(is_tcp, opens != 0, note_mask(0), rank) else { return 0 };
+    note_mask(mask);
     let Some(Entry { key, flow }) = scratch() else { return 0 };
     flow.established = mask;
     key.destination_port = masked_port(key.destination_port, mask);
     i32::from(mask) + 1
+}
+
+/// Records that a packet has got this mask. Returns whether any has got one other than zero.
+#[inline(always)]
+fn note_mask(mask: u8) -> bool {
+    let Some(any) = ANY_MASKED.get_ptr_mut(0) else { return true };
+    // SAFETY: a plain integer, to which all CPUs write the same value.
+    unsafe {
+        if mask != 0 && *any == 0 {
+            *any = 1;
+        }
+        *any != 0
+    }
 }
 
 /// Calls [`rank_mask`] for the current entry.

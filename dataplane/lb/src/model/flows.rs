@@ -132,7 +132,7 @@ impl Run<'_> {
                 .iter()
                 .find_map(|table| table.get(&key).filter(is_live))
         };
-        choose_mask(key.protocol == TCP, opens, |nth| {
+        choose_mask(key.protocol == TCP, opens, true, |nth| {
             rank_mask(wanted, key.destination_port, opens, nth, holder)
         })
     }
