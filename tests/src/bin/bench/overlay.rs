@@ -32,10 +32,9 @@ const STREAMS: [usize; 3] = [1, 4, 8];
 /// Minimum ratios to other implementations: TCP with 1, 4 and 8 streams, and the datagram flood.
 const AIMS: [(Carrier, [f64; STREAMS.len()], Option<f64>); 3] = [
     (Carrier::Boringtun, [8.0, 8.0, 8.0], Some(3.0)),
-    (Carrier::WireguardGo, WIREGUARD_GO_AIMS, Some(4.5)),
+    (Carrier::WireguardGo, [2.6, 2.9, 3.2], Some(4.5)),
     (Carrier::Gotatun, [5.0, 5.0, 5.0], None),
 ];
-const WIREGUARD_GO_AIMS: [f64; STREAMS.len()] = [2.6, 2.9, 3.2];
 /// The same for TCP with jumbo frames, and without offloads.
 const LINK_AIMS: [(Carrier, f64); 3] =
     [(Carrier::Boringtun, 8.0), (Carrier::WireguardGo, 2.5), (Carrier::Gotatun, 5.0)];
@@ -44,6 +43,7 @@ const LINK_AIMS: [(Carrier, f64); 3] =
 const OURS: Carrier = Carrier::Shoal(None);
 /// Minimum ratio of TCP with AES-256-GCM to the same with ChaCha20-Poly1305.
 const AES_AIM: f64 = 1.35;
+const AES_TO_WIREGUARD_GO_AIM: f64 = 3.0;
 /// Maximum ratio of a request's time to boringtun-cli's.
 const REQUEST_AIM: f64 = 0.9;
 /// Numbers of workers whose cost is compared.
@@ -124,7 +124,7 @@ fn throughput(runs: usize, seconds: u64) -> anyhow::Result<Vec<Row>> {
             what: format!("TCP, {count} streams, AES-256-GCM, against {}", peer.name()),
             unit: "Gbit/s",
             ours: of(Carrier::ShoalAes, &figure)?,
-            aim: Aim::Ratio { peer: of(peer, &figure)?, least: WIREGUARD_GO_AIMS[position] },
+            aim: Aim::Ratio { peer: of(peer, &figure)?, least: AES_TO_WIREGUARD_GO_AIM },
         });
         rows.push(Row {
             what: format!("TCP, {count} streams, AES-256-GCM against ChaCha20-Poly1305"),
