@@ -1,21 +1,11 @@
-//! Task statuses for the manager. A task's latest one is sent at least once, and again in each new session.
+//! Task statuses for the manager. Each status is sent at least once, and again in each new session.
 use parking_lot::Mutex;
 use shoal_model::{TaskState, TaskStatus};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
-use tokio::{
-    sync::Notify,
-    time::{Instant, timeout_at},
-};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::Notify;
 
 /// Maximum number of statuses in one message. The others follow in the next.
 const MAX_PER_MESSAGE: usize = 500;
-
-/// How long a status that nobody acts on waits for the next one, which replaces it. Each status that is
-/// sent costs all managers a write.
-const LINGER: Duration = Duration::from_millis(200);
 
 /// Statuses of this node's tasks. Bounded by the number of assigned tasks.
 #[derive(Debug, Default)]
@@ -28,21 +18,6 @@ pub struct Reports {
 struct Inner {
     statuses: BTreeMap<String, TaskStatus>,
     unsent: BTreeSet<String>,
-    /// When `unsent` is sent at the latest.
-    due: Option<Instant>,
-}
-
-impl Inner {
-    /// Until when the unsent statuses can wait, if they can.
-    fn lingers(&mut self, now: Instant) -> Option<Instant> {
-        let is_passing = |task: &String| {
-            let state = self.statuses.get(task).map(|status| status.state);
-            matches!(state, Some(TaskState::Accepted | TaskState::Preparing | TaskState::Starting))
-        };
-        let may_wait = !self.unsent.is_empty() && self.unsent.iter().all(is_passing);
-        self.due = self.due.or(Some(now + LINGER)).filter(|due| may_wait && now < *due);
-        self.due
-    }
 }
 
 impl Reports {
@@ -95,11 +70,6 @@ impl Reports {
     /// Waits for statuses to send and takes as many as one message holds.
     pub(crate) async fn take(&self) -> Vec<(String, TaskStatus)> {
         loop {
-            let due = self.lock().lingers(Instant::now());
-            if let Some(due) = due {
-                timeout_at(due, self.changed.notified()).await.ok();
-                continue;
-            }
             let taken = {
                 let mut inner = self.lock();
                 let mut unsent = std::mem::take(&mut inner.unsent);
@@ -162,20 +132,6 @@ mod tests {
         assert_eq!(reports.take().await, sent);
         reports.forget("t");
         assert_eq!(reports.get("t"), None);
-    }
-
-    #[tokio::test]
-    async fn only_a_passing_state_waits_for_the_next_one_and_not_for_long() {
-        let (reports, now) = (Reports::default(), Instant::now());
-        let lingers = |state, after| {
-            reports.report("t", status(state));
-            reports.lock().lingers(now + after)
-        };
-        assert_eq!(lingers(TaskState::Accepted, Duration::ZERO), Some(now + LINGER));
-        assert_eq!(lingers(TaskState::Preparing, LINGER / 2), Some(now + LINGER));
-        assert_eq!(reports.take().await, [("t".to_owned(), status(TaskState::Preparing))]);
-        assert!(now.elapsed() >= LINGER);
-        assert_eq!(lingers(TaskState::Ready, LINGER), None, "the updater waits for it");
     }
 
     #[tokio::test]
