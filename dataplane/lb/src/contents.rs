@@ -240,7 +240,8 @@ fn add_vip<'a>(
         if backend.address.is_ipv4() != vip.address.is_ipv4() {
             return Err(TableError::OtherFamily { vip: vip.address, backend: backend.address });
         }
-        let task = ids.task(&backend.task)?;
+        // The id was checked for collisions with the task's endpoint.
+        let task = id(&backend.task);
         let address = backend.address.into();
         let endpoint = c.endpoints.get(&address);
         let Some(endpoint) = endpoint.filter(|e| e.network == network && e.task == task) else {

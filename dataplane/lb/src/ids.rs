@@ -37,6 +37,8 @@ impl fmt::Display for Claimant<'_> {
 /// Ids and addresses of a table so far.
 pub(crate) struct Ids<'a> {
     names: HashMap<(Kind, u64), Cow<'a, str>>,
+    /// Most entries are on the network of the entry before them.
+    last_network: Option<(&'a str, u64)>,
     addresses: HashMap<IpAddr, Claimant<'a>>,
     /// Service and network of the VIPs.
     pub(crate) vips: HashSet<(u64, u64)>,
@@ -48,13 +50,19 @@ impl<'a> Ids<'a> {
         let (endpoints, vips) = (table.endpoints.len(), table.vips.len());
         Ids {
             names: HashMap::with_capacity(endpoints + vips),
+            last_network: None,
             addresses: HashMap::with_capacity(endpoints + vips),
             vips: HashSet::with_capacity(vips),
         }
     }
 
     pub(crate) fn network(&mut self, object: &'a str) -> Result<u64, TableError> {
-        self.of(Kind::Network, object.into())
+        let hash = match self.last_network {
+            Some((last, hash)) if last == object => hash,
+            _ => self.of(Kind::Network, object.into())?,
+        };
+        self.last_network = Some((object, hash));
+        Ok(hash)
     }
 
     pub(crate) fn task(&mut self, object: &'a str) -> Result<u64, TableError> {

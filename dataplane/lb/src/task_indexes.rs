@@ -1,11 +1,11 @@
 //! The index of each task in `BACKEND_STATS`. Pure.
 use shoal_maps::MAX_BACKENDS;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Tasks and their indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TaskIndexes {
-    indexes: BTreeMap<u64, u32>,
+    indexes: HashMap<u64, u32>,
     tasks: BTreeMap<u32, u64>,
 }
 
