@@ -51,7 +51,7 @@ struct Outcome {
 }
 
 pub(crate) fn rows(quick: bool) -> anyhow::Result<Vec<Row>> {
-    let (runs, part) = if quick { (1, 10) } else { (3, 1) };
+    let (runs, part) = if quick { (1, 10) } else { (5, 1) };
     let (many, some) = (MANY / part, SOME / part);
     let mut one = Vec::new();
     let (mut few, mut services) = (Vec::new(), Vec::new());

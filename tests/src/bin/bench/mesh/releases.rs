@@ -15,7 +15,7 @@ pub(super) fn rows(quick: bool) -> anyhow::Result<Vec<Row>> {
     let cluster = Cluster::builder().nodes(3).swarm().start()?;
     cluster.load_image(&web_image()?)?;
     let (mut verified, mut plain) = (Vec::new(), Vec::new());
-    for _ in 0..if quick { 1 } else { 3 } {
+    for _ in 0..if quick { 1 } else { 5 } {
         verified.push(failed_requests(&cluster, true)?);
         plain.push(failed_requests(&cluster, false)?);
     }
