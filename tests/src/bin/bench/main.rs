@@ -176,6 +176,8 @@ fn run(options: Options) -> anyhow::Result<()> {
     if options.full && !matches!(options.bench, Bench::Scale { .. }) {
         bail!("--full is of `scale` alone");
     }
+    // Afterwards the load would be the benchmark's own. Parts that run in containers do not need it.
+    let machine = report::machine();
     let rows = match options.bench {
         Bench::Vip => vip::run(options.quick)?,
         Bench::Control { part } => control::run(part, options.quick)?,
@@ -219,9 +221,10 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::Bundle { runner, cgroup } => return runtime::run_bundle(runner, &cgroup),
         Bench::Ask { seconds, bytes, to, turn } => return traffic::ask(seconds, bytes, &to, turn),
     };
-    report::print(&rows)?;
+    let machine = machine?;
+    report::print(&machine, &rows);
     if let Some(path) = options.json {
-        std::fs::write(path, report::json(&rows)?)?;
+        std::fs::write(path, report::json(&machine, &rows)?)?;
     }
     match rows.iter().filter(|row| !row.holds()).count() {
         missed if options.check && missed > 0 => bail!("{missed} of {} aims missed", rows.len()),

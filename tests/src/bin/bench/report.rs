@@ -142,8 +142,8 @@ pub(crate) fn middle(runs: Vec<[f64; 2]>) -> anyhow::Result<[Measured; 2]> {
     }))
 }
 
-pub(crate) fn print(rows: &[Row]) -> anyhow::Result<()> {
-    println!("{}", machine()?);
+pub(crate) fn print(machine: &str, rows: &[Row]) {
+    println!("{machine}");
     println!("| what | ours | peer | ratio | spread | aim | |\n|---|---|---|---|---|---|---|");
     for row in rows {
         let dash = || "–".to_owned();
@@ -163,10 +163,9 @@ pub(crate) fn print(rows: &[Row]) -> anyhow::Result<()> {
             row.verdict()
         );
     }
-    Ok(())
 }
 
-pub(crate) fn json(rows: &[Row]) -> anyhow::Result<String> {
+pub(crate) fn json(machine: &str, rows: &[Row]) -> anyhow::Result<String> {
     let rows: Vec<_> = rows
         .iter()
         .map(|row| {
@@ -188,12 +187,12 @@ pub(crate) fn json(rows: &[Row]) -> anyhow::Result<String> {
             })
         })
         .collect();
-    let report = serde_json::json!({ "machine": machine()?, "rows": rows });
+    let report = serde_json::json!({ "machine": machine, "rows": rows });
     Ok(serde_json::to_string_pretty(&report)?)
 }
 
 /// Returns cores and load, which readers need to judge the results.
-fn machine() -> anyhow::Result<String> {
+pub(crate) fn machine() -> anyhow::Result<String> {
     let load = fs::read_to_string("/proc/loadavg")?;
     let load = load.split(' ').next().context("/proc/loadavg is empty")?;
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease")?;
