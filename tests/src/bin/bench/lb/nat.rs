@@ -21,6 +21,10 @@ pub(super) fn rows(runs: usize, quick: bool) -> anyhow::Result<Vec<Row>> {
     let cluster = Cluster::builder().nodes(1).clients(1).without_daemons().start()?;
     let me = env::current_exe()?;
     let server = cluster.node(0);
+    // To the server, translated and direct connections have the same addresses, but their timestamps and
+    // sequence numbers are unrelated. A socket of one kind in TIME_WAIT would delay the other.
+    let no_time_wait = "echo 0 > /proc/sys/net/ipv4/tcp_max_tw_buckets";
+    Outcome::of(server.command("sh").args(["-c", no_time_wait]))?.ok()?;
     let mut accept = server.command(&me);
     accept.args(["accept", &ACCEPT_PORT.to_string()]).stdin(Stdio::null()).spawn()?;
     let mut sink = server.command("iperf3");
