@@ -4,8 +4,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::{server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use shoal_routes::Scheme;
-use std::{collections::BTreeSet, convert::Infallible};
-use tokio::task::JoinSet;
+use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use tokio::{task::JoinSet, time::sleep};
 use tonic::{Code, Request, Response, Status, Streaming, client, server, transport::Endpoint};
 use tonic_prost::ProstCodec;
 
@@ -13,6 +13,11 @@ pub(crate) type Texts = ProstCodec<String, String>;
 
 /// Answers each message with itself and the task's address, and `fail` and `break` with errors.
 pub(crate) async fn serve(task: &Task, servers: &mut JoinSet<()>) {
+    serve_after(Duration::ZERO, task, servers).await;
+}
+
+/// Like [`serve`], with a delay before each response.
+pub(crate) async fn serve_after(delay: Duration, task: &Task, servers: &mut JoinSet<()>) {
     let (listener, address) = (task.bind().await, task.address);
     let answer = move |text: String| match text.as_str() {
         "fail" => Err(Status::resource_exhausted("no more")),
@@ -20,6 +25,9 @@ pub(crate) async fn serve(task: &Task, servers: &mut JoinSet<()>) {
         _ => Ok(format!("{text} {address}")),
     };
     let method = tower::service_fn(move |call: Request<Streaming<String>>| async move {
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
         Ok(Response::new(call.into_inner().map(move |text| answer(text?))))
     });
     let service = service_fn(move |request| async move {

@@ -1,6 +1,6 @@
 //! gRPC, with a real client and real servers.
 use super::*;
-use crate::grpc::{Texts, serve};
+use crate::grpc::{Texts, serve, serve_after};
 use futures_util::{TryStreamExt as _, stream};
 use std::collections::BTreeMap;
 use tokio::{sync::mpsc, task::JoinSet, time::sleep};
@@ -39,7 +39,8 @@ async fn the_calls_of_one_channel_spread_evenly_over_four_tasks_and_then_over_ei
     let (mut f, []) = Between::new().await;
     let (tasks, mut servers) = ([(); 8].map(|()| Task::deaf()), JoinSet::new());
     for task in &tasks {
-        serve(task, &mut servers).await;
+        // Without a delay, waits for a CPU make some tasks many times slower, and the proxy avoids them.
+        serve_after(20 * MS, task, &mut servers).await;
     }
     let mut channel = channel(f.at).await;
     for count in [4, 8] {
