@@ -8,6 +8,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, poll};
@@ -24,6 +25,8 @@ const MAX_EXECS: usize = 256;
 /// Maximum number of concurrent connections. It is higher than the limits of execs and attached
 /// clients, so that signals are served even if all of these hang.
 const MAX_CONNECTIONS: usize = MAX_EXECS + MAX_CLIENTS + 256;
+/// Time limit for the last output of execs. A client that does not read delays a restart so long.
+const LAST_OUTPUT: Duration = Duration::from_secs(2);
 
 /// The container's first process.
 pub(super) struct Process {
@@ -61,6 +64,18 @@ impl Shared {
             spawning: Mutex::new(()),
         }
     }
+
+    /// Waits until the execs that have ended with the container have sent their output and exit
+    /// codes, with a time limit.
+    pub(super) fn finish_execs(&self) {
+        let until = Instant::now() + LAST_OUTPUT;
+        while self.execs.load(Ordering::Relaxed) > 0 {
+            if Instant::now() >= until {
+                return note("exec", "a client has not received all output");
+            }
+            thread::sleep(Duration::from_millis(2));
+        }
+    }
 }
 
 /// Starts accepting connections.
@@ -72,7 +87,7 @@ pub(super) fn start(listener: UnixListener, shared: Arc<Shared>) -> io::Result<(
                 Err(e) => {
                     note("accept", e);
                     // Probably out of file descriptors. The pause avoids a busy loop.
-                    thread::sleep(std::time::Duration::from_millis(100));
+                    thread::sleep(Duration::from_millis(100));
                 }
             }
         }

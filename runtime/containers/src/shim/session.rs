@@ -119,6 +119,7 @@ struct Session {
     running: Running,
     outputs: Outputs,
     clients: Arc<Clients>,
+    shared: Arc<Shared>,
     /// The write end of a pipe. Closing it ends the daemon's connections that wait for the end.
     end: OwnedFd,
     init: Pid,
@@ -154,8 +155,8 @@ fn start(config: &ShimConfig, cgroups: &Hierarchies, dirs: &Dirs) -> Result<Sess
     let (ended, end) = pipe_with(PipeFlags::CLOEXEC).map_err(|e| failure_of(&e))?;
     let process = Process { init: pidfd, terminal, ended };
     let shared = Arc::new(Shared::new(config.clone(), process, Arc::clone(&clients)));
-    control::start(listener, shared).map_err(|e| failure_of(&e))?;
-    Ok(Session { running, outputs, clients, end, init })
+    control::start(listener, Arc::clone(&shared)).map_err(|e| failure_of(&e))?;
+    Ok(Session { running, outputs, clients, shared, end, init })
 }
 
 impl Session {
@@ -176,6 +177,7 @@ impl Session {
         }
         drop(self.running);
         self.outputs.finish();
+        self.shared.finish_execs();
         end(config, dirs, &status);
         container::delete(config, cgroups);
         drop(self.end);

@@ -172,6 +172,25 @@ async fn an_exec_has_a_standard_input_or_a_terminal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_exec_that_ends_with_its_container_delivers_its_exit_code() {
+    let home = Home::new();
+    let runtime = home.runtime().await;
+    let id = run(&runtime, script("target", "exec sleep 100")).await;
+    // Output that is not read keeps the shim from sending the exit code at once.
+    let session = runtime.exec(&id, shell("exec cat /dev/zero")).await.unwrap();
+    let pause = Duration::from_millis(300);
+    tokio::time::sleep(pause).await;
+    let late = async {
+        tokio::time::sleep(pause).await;
+        finish(session).await.0
+    };
+    let (killed, code) = tokio::join!(runtime.signal(&id, 9), late);
+    killed.unwrap();
+    assert_eq!(code, 137);
+    runtime.remove(&id, true).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_terminal_has_its_size_before_the_process_starts_and_can_be_resized_later() {
     let home = Home::new();
     let runtime = home.runtime().await;
