@@ -92,9 +92,7 @@ fn a_service_s_log_goes_on_through_scaling_updates_and_restarts_on_any_node() {
     scene.docker(&["service", "update", "-d", "--force", "--update-parallelism", "0", "log-talk"]);
     follower.has_received(6);
     let task = cluster.running_tasks("log-talk").unwrap().remove(0);
-    let kill = cluster.exec(&task, "kill -TERM 1").unwrap();
-    // The kernel kills the shell if the container's first process ends before it.
-    assert!(matches!(kill.status.code(), Some(0 | 137)), "{kill:?}");
+    cluster.exec(&task, "kill -TERM 1").unwrap().ok().unwrap();
     follower.has_received(7);
     assert!(follower.client.try_wait().unwrap().is_none(), "it has ended by itself");
     // Without -f the command ends after printing the whole log.
