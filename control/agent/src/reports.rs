@@ -1,4 +1,4 @@
-//! Task statuses for the manager. Each status is sent at least once, and again in each new session.
+//! Task statuses for the manager. A task's latest one is sent at least once, and again in each new session.
 use parking_lot::Mutex;
 use shoal_model::{TaskState, TaskStatus};
 use std::collections::{BTreeMap, BTreeSet};
