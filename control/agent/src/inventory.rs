@@ -3,9 +3,12 @@
 //!
 //! The agent reports a new volume to the managers at once, so that a restarted task is placed where
 //! its data is. A node without volumes and plugins sends nothing after its first message.
-use shoal_model::{DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, NodeDescription, Plugin, PluginKind};
+use shoal_model::{
+    CopyMark, CopyStanding, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, NodeDescription, Plugin,
+    PluginKind,
+};
 use shoal_network::{NodePlane, Plane};
-use shoal_volumes::Volumes;
+use shoal_volumes::{Mark, Standing, Volumes};
 use std::{fs, path::Path, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
@@ -52,6 +55,7 @@ pub(crate) fn describe_volumes(volumes: &Volumes, description: &mut NodeDescript
     let binds = held.iter().any(|volume| volume.directory.is_some());
     let mounts = binds.then(|| fs::read_to_string("/proc/self/mountinfo").ok()).flatten();
     let (mut names, mut disposable) = (Vec::new(), Vec::new());
+    let marks = held.iter().map(|volume| reported(volume.mark)).collect();
     for volume in held {
         let label = volume.labels.get(DISPOSABLE_LABEL);
         let shared = mounts.as_deref().zip(volume.directory.as_deref());
@@ -65,6 +69,16 @@ pub(crate) fn describe_volumes(volumes: &Volumes, description: &mut NodeDescript
     }
     replace(&mut description.volumes, names)
         | replace(&mut description.disposable_volumes, disposable)
+        | replace(&mut description.volume_marks, Some(marks))
+}
+
+fn reported(Mark { generation, superseded, copied, standing }: Mark) -> CopyMark {
+    let standing = standing.map(|standing| match standing {
+        Standing::Current => CopyStanding::Current,
+        Standing::Superseded => CopyStanding::Superseded,
+        Standing::Disputed => CopyStanding::Disputed,
+    });
+    CopyMark { generation, superseded, copied, standing }
 }
 
 /// Whether a directory is on a file system that hosts share. It reads the table of mounts (proc(5)),

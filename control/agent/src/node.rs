@@ -33,6 +33,7 @@ impl SessionHandler for Node {
     type AssignmentAssembler = AssignmentAssembler;
 
     fn begin(&self, assembler: &mut AssignmentAssembler) -> Vec<Section> {
+        self.context.runtime.volumes().forget_standings();
         assembler.begin()
     }
 

@@ -224,6 +224,7 @@ impl RunnerContext {
                 self.report(task, TaskState::Ready, "prepared", None, None);
                 self.wait_for_start(orders).await?;
                 self.wait_for_writers(&assigned, orders).await?;
+                self.wait_for_current_copies(&assigned, orders).await?;
                 // Clients look into a container that is not healthy yet.
                 let created = self.status_of(task, &id).await;
                 self.report(task, TaskState::Starting, "starting", None, created);
@@ -386,6 +387,27 @@ impl RunnerContext {
         };
         let _ = orders.wait_for(wanted).await;
         check_stop(orders)
+    }
+
+    /// Waits while another node has a later generation of one of the task's own volumes. The
+    /// assignment may be from a state that was turned back.
+    async fn wait_for_current_copies(
+        &self,
+        assigned: &AssignedTask,
+        orders: &mut watch::Receiver<Order>,
+    ) -> Result<(), Stop> {
+        let volumes = self.runtime.volumes();
+        let mut changes = volumes.changes();
+        while let Some(name) = assigned.own_volumes.iter().find(|v| volumes.mark(v).superseded) {
+            let message = format!("waiting until this node's copy of {name} is the current one");
+            self.report(&assigned.task.id, TaskState::Ready, &message, None, None);
+            tokio::select! {
+                () = stop_requested(orders) => return Err(Stop::Requested),
+                // Cannot fail: `volumes` holds the sender.
+                _ = changes.changed() => {}
+            }
+        }
+        Ok(())
     }
 
     /// Waits until no task that is to stop has one of this task's own volumes open for writing. The

@@ -70,6 +70,7 @@ pub fn cluster_status(state: &State, health: &HealthReports, now: Timestamp) -> 
     }
     findings.extend(nodes::findings(state, &stopped, now));
     findings.extend(volumes::failed_moves(state));
+    findings.extend(volumes::disputes(state, &volumes));
     findings.extend(versions::findings(state));
     let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
     let ready = state.nodes.values().filter(|node| node.status.state == NodeState::Ready);

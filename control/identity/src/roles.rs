@@ -68,6 +68,7 @@ pub const METHODS: &[(&str, Caller)] = &[
     ("/shoal.v1.Volumes/Offer", Caller::Manager),
     ("/shoal.v1.Volumes/Receive", Caller::Manager),
     ("/shoal.v1.Volumes/Discard", Caller::Manager),
+    ("/shoal.v1.Volumes/Mark", Caller::Manager),
     ("/shoal.v1.Volumes/Fetch", Caller::AnyNode),
 ];
 
@@ -219,6 +220,7 @@ mod tests {
             ("/shoal.v1.Volumes/Offer", managers),
             ("/shoal.v1.Volumes/Receive", managers),
             ("/shoal.v1.Volumes/Discard", managers),
+            ("/shoal.v1.Volumes/Mark", managers),
             ("/shoal.v1.Volumes/Fetch", nodes),
             ("/shoal.v1.Dispatcher/session", [false; 5]),
             ("/shoal.v1.Dispatcher/Session/", [false; 5]),

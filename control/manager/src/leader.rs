@@ -15,6 +15,7 @@
 //! | `raft_members` | removes demoted managers from the Raft cluster |
 //! | `scaler` | makes replicas follow the load |
 //! | `moves` | directs the moves of volumes |
+//! | `marks` | tells nodes the generations of their volumes |
 //! | `rotation` | rotates the root CA |
 //!
 //! The assignment publisher and the nodes' sessions are in [`crate::sessions`], and the tasks for the HTTP
@@ -230,6 +231,7 @@ async fn start(
     supervisor.start("scaling", scaler.clone(), ScalerTask::run);
     let moves = Moves::new(store.clone(), shared.credentials.subscribe());
     supervisor.start("moves", moves.clone(), Moves::run);
+    supervisor.start("marks", moves.clone(), Moves::keep_marks);
     tasks.spawn(update_limiter.clone().adapt(stop.clone()));
 
     let session_context = SessionContext {

@@ -96,6 +96,8 @@ pub enum Fault {
     MoveFailed,
     /// Tasks use different copies of one volume.
     VolumeSplit,
+    /// A copy of a volume is newer than the cluster's state knows.
+    VolumeDisputed,
     /// No node may take a task, for other reasons.
     NoSuitableNode,
     /// Tasks fail their health check.

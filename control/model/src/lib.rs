@@ -129,7 +129,10 @@ pub use task::{
 pub use time::Timestamp;
 pub use trace::{FlowTrace, TraceProtocol, TraceRequest, TraceStage};
 pub use verification::{Tolerance, VERIFY_LABEL, Verification};
-pub use volumes::{CurrentVolume, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, VolumeClaim, VolumeCopy};
+pub use volumes::{
+    CopyMark, CopyStanding, CurrentVolume, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, VolumeClaim,
+    VolumeCopy,
+};
 
 /// The Engine API's own types, for specifications and answers.
 pub use bollard_stubs::models as docker;

@@ -9,7 +9,7 @@ use crate::{
     progress::{JobStatus, UpdateStatus},
     task::PublishedPort,
     time::Timestamp,
-    volumes::VolumeClaim,
+    volumes::{CopyMark, VolumeClaim},
 };
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use serde::{Deserialize, Serialize};
@@ -199,6 +199,9 @@ pub struct NodeDescription {
     /// Those of them that do not tie tasks to this node, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disposable_volumes: Vec<String>,
+    /// The marks of `volumes`, in the same order. `None`: an earlier version, which has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_marks: Option<Vec<CopyMark>>,
     /// Address at which it listens for other nodes. `None`: an earlier version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_addr: Option<SocketAddr>,

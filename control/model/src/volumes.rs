@@ -25,6 +25,43 @@ pub struct VolumeClaim {
     /// Host name of the node, once that was removed from the cluster.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub removed_node: String,
+    /// It rises with each move or choice, and the copies keep it on their disks. 0 before the first.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub generation: u64,
+}
+
+/// What a node reports of its copy of a volume.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CopyMark {
+    /// The highest generation that it was told; 0 for none.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub generation: u64,
+    /// Whether that generation is another node's.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub superseded: bool,
+    /// When a move has read or written it, if no container has had it since: ms since the epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copied: Option<u64>,
+    /// What it was told in the node's present session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standing: Option<CopyStanding>,
+}
+
+/// What the managers take a copy for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CopyStanding {
+    /// Tasks use it.
+    Current,
+    /// Tasks use another one.
+    Superseded,
+    /// They cannot tell, and an operator has to choose.
+    Disputed,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl VolumeClaim {
@@ -42,6 +79,20 @@ impl Node {
         self.description
             .as_ref()
             .is_some_and(|d| lists(&d.volumes) && !lists(&d.disposable_volumes))
+    }
+
+    /// Whether its copies have marks, and as a manager it keeps their generations.
+    pub fn knows_marks(&self) -> bool {
+        self.description.as_ref().is_some_and(|said| said.volume_marks.is_some())
+    }
+
+    /// The mark of its copy of a volume; an empty one if it reports none.
+    pub fn mark_of(&self, name: &str) -> CopyMark {
+        let mark = self.description.as_ref().and_then(|said| {
+            let at = said.volumes.binary_search_by(|n| n.as_str().cmp(name)).ok()?;
+            said.volume_marks.as_ref()?.get(at)
+        });
+        mark.copied().unwrap_or_default()
     }
 
     /// Whether the node has volumes that it does not report.
@@ -78,7 +129,7 @@ pub struct VolumeCopy {
     /// Id of the node.
     #[serde(rename = "NodeID")]
     pub node_id: String,
-    /// `current`, `old`, or `local` if each node has one of its own.
+    /// `current`, `old`, `disputed`, or `local` if each node has one of its own.
     pub state: String,
     /// The services that use this copy.
     pub services: Vec<String>,

@@ -71,6 +71,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         generic_resources: daemon.generic_resources.clone(),
         volumes: Vec::new(), // the agent fills them in
         disposable_volumes: Vec::new(),
+        volume_marks: Some(Vec::new()),
         control_addr: None, // depends on the membership
         listen_port: None,
         knows_bans: true,

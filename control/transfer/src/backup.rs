@@ -162,5 +162,5 @@ pub fn restore(
     runtime.volumes().check_replaceable(name)?;
     let mut incoming = runtime.volumes().temporary(name)?;
     unpack_exactly(&incoming.data(), tar)?;
-    Ok(runtime.volumes().install(&mut incoming)?)
+    Ok(runtime.volumes().install(&mut incoming, None)?)
 }

@@ -14,10 +14,13 @@ use shoal_identity::{NodeCertificate, Peer};
 use shoal_model::AssignedTask;
 use shoal_peer::{KnownManagers, check_caller};
 use shoal_rpc::{
-    FetchOrder, ReceiveOrder, ReceiveReport, VolumeAck, VolumeDiscard, VolumeOffer, VolumePiece,
+    FetchOrder, ReceiveOrder, ReceiveReport, VolumeAck, VolumeDiscard, VolumeMark, VolumeOffer,
+    VolumePiece,
     fetch_order::Kind,
+    volume_mark,
     volumes_server::{Volumes, VolumesServer},
 };
+use shoal_volumes::Standing;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{OwnedMutexGuard, mpsc},
@@ -106,6 +109,9 @@ impl Volumes for Transfers {
         let (offer, runtime) = (request.into_inner(), self.runtime.clone());
         runtime.volumes().content(&offer.volume).map_err(refused)?;
         let volume = offer.volume.clone();
+        if runtime.volumes().mark(&volume).superseded {
+            return Err(Status::unavailable(format!("the source's copy of {volume} is outdated")));
+        }
         for writer in spawn_blocking(move || writers(&runtime, &volume)).await.map_err(refused)? {
             if service_of(&writer).is_none_or(|service| !offer.services.contains(service)) {
                 let (name, volume) = (writer.name, offer.volume);
@@ -144,6 +150,9 @@ impl Volumes for Transfers {
         self.check_manager(&request)?;
         let VolumeDiscard { volume, unfinished } = request.into_inner();
         let (turn, volumes) = (self.take_turn(&volume).await, self.runtime.volumes().clone());
+        if !unfinished && volumes.mark(&volume).is_current() {
+            return Err(refused("its node knows of no newer copy"));
+        }
         // The containers of ended tasks are kept as history, and would keep the volume.
         for container in self.runtime.list().iter().filter(|_| !unfinished) {
             if service_of(container).is_some()
@@ -159,6 +168,20 @@ impl Volumes for Transfers {
             if unfinished { Ok(()) } else { volumes.remove(&volume, true) }
         });
         removed.await.map_err(refused)?.map_err(refused)?;
+        Ok(Response::new(VolumeAck {}))
+    }
+
+    async fn mark(&self, request: Request<VolumeMark>) -> Result<Response<VolumeAck>, Status> {
+        self.check_manager(&request)?;
+        let (mark, volumes) = (request.into_inner(), self.runtime.volumes().clone());
+        let standing = match mark.standing() {
+            volume_mark::Standing::Current => Standing::Current,
+            volume_mark::Standing::Superseded => Standing::Superseded,
+            volume_mark::Standing::Disputed => Standing::Disputed,
+        };
+        let marked =
+            spawn_blocking(move || volumes.set_mark(&mark.volume, standing, mark.generation));
+        marked.await.map_err(refused)?.map_err(refused)?;
         Ok(Response::new(VolumeAck {}))
     }
 

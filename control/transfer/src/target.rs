@@ -107,7 +107,8 @@ impl Target {
         if self.wait(link.next())?.is_some() {
             return Err(Status::internal("the source goes on after its last pass"));
         }
-        if let Some(kept) = volumes.install(&mut incoming).map_err(refused)? {
+        let source = (first.generation > 0).then_some(first.generation);
+        if let Some(kept) = volumes.install(&mut incoming, source).map_err(refused)? {
             tracing::warn!(name, kept, "a volume has moved here; the earlier content is kept");
         }
         volumes.note_handover(name);

@@ -11,6 +11,7 @@ use chrono::Utc;
 use rustix::fs::{CWD, RenameFlags, renameat_with, syncfs};
 
 use crate::error::{IoContext, VolumeError};
+use crate::marks::{Mark, Standing};
 use crate::name::{anonymous_name, check_name};
 use crate::record::{self, DATA, MAKING, REMOVING, Record};
 use crate::volume::Volume;
@@ -18,8 +19,6 @@ use crate::volumes::{LOCAL, Volumes};
 
 /// The directory with the unfinished copies of moves, which outlast the daemon.
 pub(crate) const INCOMING: &str = ".incoming";
-/// A file beside a volume's content: another node has got the same, and no container has had it since.
-const HANDED_OVER: &str = "handed-over";
 
 /// A volume that is being filled.
 #[derive(Debug)]
@@ -142,14 +141,23 @@ impl Volumes {
 
     /// Makes the new content the volume's, also through a power cut. Content that exists nowhere else
     /// becomes a volume of its own, whose name is returned. Other content is deleted when `incoming`
-    /// is dropped.
+    /// is dropped. With the generation of a move's `source`, the copy counts as superseded by that
+    /// until the managers say otherwise: the move may still fail.
     ///
     /// # Errors
-    /// As [`Volumes::check_replaceable`], or if the disk fails.
-    pub fn install(&self, incoming: &mut Incoming) -> Result<Option<String>, VolumeError> {
+    /// As [`Volumes::check_replaceable`], if the present copy is newer, or if the disk fails.
+    pub fn install(
+        &self,
+        incoming: &mut Incoming,
+        source: Option<u64>,
+    ) -> Result<Option<String>, VolumeError> {
         let (root, name) = (&self.shared.root, &incoming.name.clone());
         File::open(root).and_then(|root| Ok(syncfs(root)?)).at("sync", root)?;
         let Some(volume) = self.known(name) else {
+            if let Some(generation) = source {
+                Mark { generation, superseded: true, ..Mark::default() }
+                    .write(&incoming.directory)?;
+            }
             return self.add(name, &incoming.directory).map(|()| None);
         };
         let content = self.content(name)?;
@@ -157,10 +165,13 @@ impl Volumes {
         if let Some(container) = state.mounted_for.keys().next() {
             return Err(in_use(name, container));
         }
+        if let Some(generation) = source {
+            self.set_mark(name, Standing::Superseded, generation)?;
+        }
         let is_empty = fs::read_dir(&content).at("list", &content)?.next().is_none();
         // A move brings a later state of what was handed over, but an archive may have anything.
-        let is_spare =
-            is_empty || !incoming.is_temporary && self.directory(name).join(HANDED_OVER).exists();
+        let is_move = !incoming.is_temporary;
+        let is_spare = is_empty || is_move && self.mark(name).copied.is_some();
         let time = Utc::now().format("%Y%m%d-%H%M%S%.3f");
         let kept = (!is_spare).then(|| format!("{name:.200}.replaced-{time}"));
         self.forget_handover(name)?;
@@ -176,13 +187,17 @@ impl Volumes {
         renameat_with(CWD, other.join(DATA), CWD, &content, RenameFlags::EXCHANGE)
             .at("replace", &content)?;
         sync_directory(&other).and_then(|()| sync_directory(&self.directory(name)))?;
+        if source.is_none() && is_move {
+            self.clear_mark(name)?;
+        }
         Ok(kept)
     }
 
     /// Makes a complete directory a volume.
     fn add(&self, name: &str, directory: &Path) -> Result<(), VolumeError> {
         let record = record::read(directory)?.ok_or_else(|| refusal(name, "the copy is gone"))?;
-        let (volume, to) = (Volume::new(name.to_owned(), record), self.directory(name));
+        let (volume, to) =
+            (Volume::new(name.to_owned(), record, Mark::read(directory)), self.directory(name));
         {
             let mut table = self.shared.table.lock();
             if table.contains_key(name) {
@@ -195,28 +210,9 @@ impl Volumes {
         self.publish(&volume, "create", None);
         sync_directory(&self.shared.root)
     }
-
-    /// Notes that another node has the same content, so that a later move here may replace it. A
-    /// note that is lost only leaves one copy more.
-    pub fn note_handover(&self, name: &str) {
-        let Some(volume) = self.known(name) else { return };
-        let state = volume.state.lock();
-        if state.mounted_for.is_empty() {
-            drop(File::create(self.directory(name).join(HANDED_OVER)));
-        }
-    }
-
-    pub(crate) fn forget_handover(&self, name: &str) -> Result<(), VolumeError> {
-        let note = self.directory(name).join(HANDED_OVER);
-        if !note.exists() {
-            return Ok(());
-        }
-        fs::remove_file(&note).at("delete", &note)?;
-        sync_directory(&self.directory(name))
-    }
 }
 
-fn sync_directory(path: &Path) -> Result<(), VolumeError> {
+pub(crate) fn sync_directory(path: &Path) -> Result<(), VolumeError> {
     File::open(path).and_then(|directory| directory.sync_all()).at("sync", path)
 }
 
@@ -229,7 +225,7 @@ fn discard(directory: &Path) {
     }
 }
 
-fn refusal(name: &str, reason: &str) -> VolumeError {
+pub(crate) fn refusal(name: &str, reason: &str) -> VolumeError {
     VolumeError::Invalid { action: "volume", name: name.to_owned(), reason: reason.to_owned() }
 }
 

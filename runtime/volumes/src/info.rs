@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use chrono::{DateTime, Utc};
 use serde_json::Value;
 
+use crate::marks::Mark;
+
 /// A volume to create.
 #[derive(Clone, Default)]
 pub struct NewVolume {
@@ -60,4 +62,6 @@ pub struct HeldVolume {
     pub labels: BTreeMap<String, String>,
     /// The host's directory that it is bound to, if it is. That may be on a file server.
     pub directory: Option<PathBuf>,
+    /// Its place among the copies on other nodes.
+    pub mark: Mark,
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::error::VolumeError;
 use crate::first_copy::Writers;
+use crate::marks::Mark;
 use crate::options::Device;
 use crate::record::Record;
 use crate::volumes::LOCAL;
@@ -21,6 +22,10 @@ pub(crate) struct Volume {
     pub(crate) remote: Mutex<PathBuf>,
     /// Held while the volume is created, mounted, filled, unmounted or removed.
     pub(crate) state: Mutex<Mounts>,
+    /// Never held while the disk works.
+    pub(crate) mark: Mutex<Mark>,
+    /// Held while the files of the mark change. Locked after `state`.
+    pub(crate) marking: Mutex<()>,
 }
 
 /// The containers that a volume is mounted for.
@@ -38,9 +43,17 @@ pub(crate) struct Mounts {
 }
 
 impl Volume {
-    pub(crate) fn new(name: String, record: Record) -> Arc<Volume> {
-        let (containers, remote, state) = Default::default();
-        Arc::new(Volume { name, record, containers, remote, state })
+    pub(crate) fn new(name: String, record: Record, mark: Mark) -> Arc<Volume> {
+        let (containers, remote, state, marking) = Default::default();
+        Arc::new(Volume {
+            name,
+            record,
+            containers,
+            remote,
+            state,
+            mark: Mutex::new(mark),
+            marking,
+        })
     }
 
     pub(crate) fn is_local(&self) -> bool {

@@ -14,6 +14,7 @@ use tokio::sync::{broadcast, watch};
 use crate::error::VolumeError;
 use crate::events::{MAX_QUEUED, VolumeEvent};
 use crate::info::{HeldVolume, Listing, NewVolume, VolumeInfo};
+use crate::marks::Mark;
 use crate::name::{ANONYMOUS_LABEL, anonymous_name, check_name, check_plugin_name, directory_of};
 use crate::options::{check_options, masked};
 use crate::plugins::{Plugin, PluginDirectories, Plugins, RemoteVolume};
@@ -48,7 +49,7 @@ pub(crate) struct Shared {
     plugins: Plugins,
     pub(crate) table: Mutex<BTreeMap<String, Arc<Volume>>>,
     pruning: Mutex<()>,
-    /// Counts volumes that were created or removed.
+    /// Counts volumes that were created, marked or removed.
     pub(crate) changes: watch::Sender<u64>,
     pub(crate) events: broadcast::Sender<Arc<VolumeEvent>>,
 }
@@ -60,9 +61,12 @@ impl Volumes {
     /// When their directory cannot be read.
     pub fn open(config: VolumesConfig) -> Result<Volumes, VolumeError> {
         let found = record::load(&config.root)?;
-        let table = found.into_iter().map(|(name, r)| (name.clone(), Volume::new(name, r)));
+        let table = found.into_iter().map(|(name, r)| {
+            let mark = Mark::read(&config.root.join(directory_of(&name)));
+            (name.clone(), Volume::new(name, r, mark))
+        });
         let shared = Shared {
-            root: config.root,
+            root: config.root.clone(),
             plugins: Plugins::new(config.plugins),
             table: Mutex::new(table.collect()),
             pruning: Mutex::default(),
@@ -72,7 +76,7 @@ impl Volumes {
         Ok(Volumes { shared: Arc::new(shared) })
     }
 
-    /// Changes whenever a volume is created or removed.
+    /// Changes whenever a volume is created, marked or removed.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.shared.changes.subscribe()
     }
@@ -135,7 +139,8 @@ impl Volumes {
                 check_plugin_name(&new.name)?;
             }
             let NewVolume { name, options, labels, .. } = new.clone();
-            let volume = Volume::new(name, Record { driver, options, labels, created: Utc::now() });
+            let record = Record { driver, options, labels, created: Utc::now() };
+            let volume = Volume::new(name, record, Mark::default());
             let mut state = volume.state.lock();
             {
                 let mut table = self.shared.table.lock();
@@ -304,6 +309,7 @@ impl Volumes {
                 name: volume.name.clone(),
                 labels: volume.record.labels.clone(),
                 directory: device.filter(|d| d.bind.is_some()).map(|d| d.source.into()),
+                mark: *volume.mark.lock(),
             })
         });
         held.collect()
@@ -347,6 +353,7 @@ impl Volumes {
                 other => other?,
             }
         }
+        let _marking = volume.marking.lock();
         record::delete(&self.shared.root, name)?;
         state.gone = true;
         self.shared.table.lock().remove(name);
@@ -373,6 +380,13 @@ impl Volumes {
             let info = self.info(&volume, None);
             let plain = volume.is_local() && volume.record.options.is_empty();
             if !plain || info.containers > 0 || !wanted(&info) {
+                continue;
+            }
+            if volume.mark.lock().is_kept() {
+                tracing::warn!(
+                    name,
+                    "a volume is not pruned, as it may be the newest of its copies"
+                );
                 continue;
             }
             let bytes = size(&info.mountpoint);

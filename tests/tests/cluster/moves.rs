@@ -163,3 +163,38 @@ fn a_backup_is_of_one_moment_and_a_bad_archive_changes_nothing() {
     assert!(sh(one, "gzip -1 <b.tar | shoal volume restore data").contains("data.replaced-"));
     assert_eq!(sh(two, "wc -c <volumes/data/_data/a"), sh(one, "tar xOf b.tar ./a | wc -c"));
 }
+
+#[test]
+fn a_state_from_before_a_move_starts_no_task_on_the_former_copy_and_prunes_nothing() {
+    let cluster = own_swarm(2);
+    let [one, two] = [0, 1].map(|index| cluster.node(index));
+    sh(one, "shoal volume create data");
+    sh_until(one, COPIES, "data node1");
+    sh(
+        one,
+        "shoal service create -d --name app --restart-delay 0s --mount src=data,dst=/d shoal-web:1",
+    );
+    sh_until(one, COPIES, "data node1 current app;");
+    sh(one, "shoal swarm backup state; shoal volume move data node2");
+    assert_eq!(home_of(&cluster, "app"), 1);
+    sh(two, "echo later >volumes/data/_data/row");
+
+    two.stop_daemon().and_then(|()| one.stop_daemon()).unwrap();
+    sh(one, "shoal swarm restore state --data-root .");
+    one.start_daemon().unwrap();
+    sh_until(
+        one,
+        "shoal service ps --no-trunc app",
+        "another node has a newer copy of volume data",
+    );
+    assert_eq!(sh(one, "shoal ps -q"), "");
+    two.start_daemon().unwrap();
+    sh_until(one, "shoal status", "node2 has a newer copy");
+    sh_until(two, "shoal ps -aq | wc -l", "0");
+    sh(one, "shoal volume prune --old -f");
+    sh(two, "shoal volume prune -af");
+
+    sh(one, "shoal volume use data node2");
+    assert_eq!((home_of(&cluster, "app"), &*sh(two, "cat volumes/data/_data/row")), (1, "later"));
+    sh_until(one, "shoal volume prune --old -f", "Deleted data on node1");
+}

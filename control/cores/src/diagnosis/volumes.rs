@@ -1,6 +1,6 @@
 //! Tasks that wait for a volume, and tasks that run on another copy than the current one.
 use super::{finding, plural, services::is_stopped};
-use crate::volumes::{Volumes, mounts_volumes};
+use crate::volumes::{Volumes, generations, mounts_volumes};
 use shoal_model::{Fault, Finding, MovePhase, Service, ServiceTaskCounts, Severity, State, Task};
 
 /// A task waits for the node of its volume.
@@ -41,6 +41,15 @@ pub(super) fn split(state: &State, volumes: &Volumes<'_>, service: &Service) -> 
     let object = format!("service {}", service.name());
     let found = finding(Severity::Warning, Fault::VolumeSplit, &object, what, remedy);
     Some(Finding { since: Some(task.meta.created), ..found })
+}
+
+/// Also without a task that waits: the service may be scaled to 0, or run on.
+pub(super) fn disputes(state: &State, volumes: &Volumes<'_>) -> Vec<Finding> {
+    let found = generations::claimed_volumes(state).into_iter().filter_map(|name| {
+        let (wait, object) = (volumes.compare(name).dispute()?.wait, format!("volume {name}"));
+        Some(finding(Severity::Warning, Fault::VolumeDisputed, &object, wait.what, wait.remedy))
+    });
+    found.collect()
 }
 
 pub(super) fn failed_moves(state: &State) -> impl Iterator<Item = Finding> {

@@ -1,8 +1,8 @@
 //! An operator's choice of the current copy of a volume, and the list of current copies.
 use super::{
     claims::{self, ClaimEdits},
-    mounts,
-    placement::{Home, Volumes},
+    generations, mounts,
+    placement::{Constraints, Home, Volumes},
 };
 use crate::scheduler::candidates;
 use shoal_model::{
@@ -73,7 +73,12 @@ pub fn choose_copy<'a>(
         task.awaits_scheduling() && volumes.wait(task).is_some_and(|wait| !wait.remedy.is_empty())
     };
     let owns = |service, task| mounts::own_volumes(service, task).iter().any(|name| name == volume);
-    let waiting = users.iter().filter(waits).min_by_key(|(service, task)| !owns(service, task));
+    let suits = |service| node.is_none_or(|node| Constraints::of(service).admit(node));
+    let waiting = users
+        .iter()
+        .filter(waits)
+        .min_by_key(|(service, task)| (!owns(service, task), !suits(service)));
+    let copies = volumes.compare(volume);
     let chosen = match (node, waiting) {
         (Some(node), _) if node.has_volume(volume) || node.has_unreported_volumes() => node,
         (Some(node), _) => {
@@ -86,7 +91,11 @@ pub fn choose_copy<'a>(
     // The id of a node, or the host name of a removed one.
     let awaited = waiting.and_then(|(service, task)| {
         let mounted = *mounts::of_slot(service, &task.spec, task.slot).get(volume)?;
-        match volumes.home(service, task, volume, mounted)? {
+        let Some(home) = volumes.home(service, task, volume, mounted) else {
+            // It has no claim yet, and other services keep theirs.
+            return copies.dispute_of(chosen).map(|_| chosen.id.as_str());
+        };
+        match home {
             Home::At(node) | Home::MissingOn(node) => Some(node.id.as_str()),
             Home::Stranded(host) => Some(host),
             Home::Undecided(_) => None,
@@ -102,8 +111,17 @@ pub fn choose_copy<'a>(
         services.insert("");
     }
     let mut edits = ClaimEdits::default();
-    if !services.iter().all(|service| edits.claim(state, chosen, volume, service)) {
+    if !services
+        .iter()
+        .all(|service| edits.claim(state, chosen, volume, service, copies.chosen(now)))
+    {
         return Err(VolumeError::Full(chosen.hostname().to_owned()));
+    }
+    // A restored state may have a move that has long ended.
+    for from in state.nodes.values().filter(|from| from.move_of(volume).is_some()) {
+        if copies.dispute_of(from).is_some() {
+            edits.node(from).volume_moves.retain(|one| !one.has(volume));
+        }
     }
     let mut changes = edits.into_changes();
     changes
@@ -193,6 +211,8 @@ pub fn current_volumes(state: &State) -> Vec<CurrentVolume> {
         }
         let old =
             volumes.copies(name).iter().filter(|n| !places.contains_key(&(n.hostname(), &n.id)));
+        let is_disputed = volumes.compare(name).dispute().is_some();
+        let old = old.filter(|_| !is_disputed);
         let old: Vec<String> = old.map(|node| node.hostname().to_owned()).collect();
         list.extend(places.into_iter().map(|((node, node_id), services)| CurrentVolume {
             name: name.to_owned(),
@@ -207,7 +227,9 @@ pub fn current_volumes(state: &State) -> Vec<CurrentVolume> {
 
 /// Every node's named local volumes, by name and node.
 pub fn volume_copies(state: &State) -> Vec<VolumeCopy> {
-    let mut list = Vec::new();
+    let (volumes, mut list) = (Volumes::of(state), Vec::new());
+    let mut disputed = generations::claimed_volumes(state);
+    disputed.retain(|name| volumes.compare(name).dispute().is_some());
     for node in state.nodes.values() {
         let mut users: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
         for task in state.tasks_of_node(&node.id).filter(|task| task.is_wanted()) {
@@ -225,6 +247,7 @@ pub fn volume_copies(state: &State) -> Vec<VolumeCopy> {
                 own.iter().filter_map(|c| state.service_named(&c.service)).map(Service::name),
             );
             let kind = match own {
+                _ if disputed.contains(name.as_str()) => "disputed",
                 [] if !services.is_empty() || claims::current(state, name).is_empty() => "local",
                 [] => "old",
                 _ => "current",

@@ -1,5 +1,8 @@
 //! Claims follow from where the owners of volumes run. So a cluster that had none gets them, too.
-use super::mounts::{self, mounts_volumes, own_volumes};
+use super::{
+    generations::{self, Copies},
+    mounts::{self, mounts_volumes, own_volumes},
+};
 use shoal_model::{Change, Node, NodeState, Object, Service, State, Task, TaskState, VolumeClaim};
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -73,7 +76,7 @@ pub(super) struct Use<'a> {
     pub(super) made: bool,
 }
 
-fn is_live(task: &Task) -> bool {
+pub(super) fn is_live(task: &Task) -> bool {
     task.desired <= TaskState::Running && !task.status.state.is_terminal()
 }
 
@@ -159,9 +162,20 @@ impl ClaimEdits {
                     false => is_live(used.task),
                 }
             });
-            if is_due {
-                self.claim(state, node, &volume, service.name());
+            if !is_due {
+                continue;
             }
+            let mut generation = 0;
+            if of_service(state, service, &volume)
+                .is_some_and(|(_, at)| at.is_none_or(|at| at.id != node.id))
+            {
+                let copies = Copies::of(state, &volume);
+                // Only an operator may end a dispute, or go back to a copy that was superseded.
+                if copies.dispute().is_none() && !node.mark_of(&volume).superseded {
+                    generation = copies.next();
+                }
+            }
+            self.claim(state, node, &volume, service.name(), generation);
         }
     }
 
@@ -180,13 +194,15 @@ impl ClaimEdits {
         }
     }
 
-    /// Makes the node's copy the current one for the service. Returns whether there is room.
+    /// Makes the node's copy the current one for the service, with at least this generation. Returns
+    /// whether there is room.
     pub(super) fn claim(
         &mut self,
         state: &State,
         node: &Node,
         volume: &str,
         service: &str,
+        generation: u64,
     ) -> bool {
         let present = &self.nodes.get(&node.id).unwrap_or(node).volume_claims;
         let size = |claim: &VolumeClaim| claim.volume.len() + claim.service.len() + CLAIM_OVERHEAD;
@@ -204,6 +220,7 @@ impl ClaimEdits {
             since: state.version,
             seen: node.has_volume(volume) || node.has_unreported_volumes(),
             removed_node: String::new(),
+            generation: generation.max(generations::of_claims(node, volume)),
         };
         let claims = self.of(node);
         if let Err(at) = claims.binary_search(&claim) {

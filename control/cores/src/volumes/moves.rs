@@ -9,6 +9,7 @@
 use super::{
     choice::users,
     claims::{self, ClaimEdits},
+    generations::{Copies, FIRST},
     mounts::{self, local_volumes},
 };
 use crate::filters::{Filters, takes_tasks};
@@ -48,6 +49,7 @@ pub fn begin(state: &State, request: &MoveRequest, now: Timestamp) -> Result<Vec
     }
     state.managers().chain([from]).try_for_each(check_version)?;
     let volumes = companions(state, from, volume);
+    check_source(state, from, &volumes)?;
     let to = match to {
         Some(to) => state.nodes.get(to).ok_or("there is no such node")?,
         None => best_target(state, from, &volumes)?,
@@ -57,8 +59,12 @@ pub fn begin(state: &State, request: &MoveRequest, now: Timestamp) -> Result<Vec
     let new = VolumeMove { volumes, to, bandwidth, began: now, phase };
     let mut edits = ClaimEdits::default();
     // Without a claim, a new service could take the target's copy before it is the current one.
-    if !is_claimed(from, volume) && !edits.claim(state, from, volume, "") {
+    if !is_claimed(from, volume) && !edits.claim(state, from, volume, "", FIRST) {
         return Err(too_many(from));
+    }
+    // A claim with a generation is not put in doubt by the note that a broken move leaves.
+    for claim in edits.node(from).volume_claims.iter_mut().filter(|claim| new.has(&claim.volume)) {
+        claim.generation = claim.generation.max(FIRST);
     }
     put(edits.node(from), new);
     Ok(edits.into_changes())
@@ -126,7 +132,8 @@ pub fn complete(state: &State, from: &Node, one: &VolumeMove) -> Result<Vec<Chan
         return Err("a task has used it during the last pass".to_owned());
     }
     for claim in from.volume_claims.iter().filter(|claim| one.has(&claim.volume)) {
-        if !edits.claim(state, to, &claim.volume, &claim.service) {
+        let generation = Copies::of(state, &claim.volume).next();
+        if !edits.claim(state, to, &claim.volume, &claim.service, generation) {
             return Err(too_many(to));
         }
     }
@@ -175,6 +182,7 @@ pub fn is_old_copy(state: &State, node: &Node, volume: &str) -> bool {
     };
     let claims = claims::current(state, volume);
     !claims.is_empty()
+        && Copies::of(state, volume).dispute().is_none()
         && claims.iter().all(|(_, at)| at.is_some_and(is_safe))
         && !state.tasks_of_node(&node.id).any(uses)
 }
@@ -219,7 +227,18 @@ fn target<'a>(state: &'a State, from: &Node, one: &VolumeMove) -> Result<&'a Nod
     if !one.volumes.iter().all(|name| is_claimed(from, name)) {
         return Err("another copy has become the current one".to_owned());
     }
+    check_source(state, from, &one.volumes)?;
     state.nodes.get(&one.to).ok_or_else(|| "the node that was to get it is removed".to_owned())
+}
+
+/// Checks that a move would not give outdated content a new generation.
+///
+/// # Errors
+/// If one of the volumes is disputed.
+pub fn check_source(state: &State, from: &Node, volumes: &[String]) -> Result<(), Refusal> {
+    let mut all = volumes.iter().map(|name| Copies::of(state, name));
+    let dispute = all.find_map(|copies| copies.dispute_of(from).or_else(|| copies.dispute()));
+    dispute.map_or(Ok(()), |dispute| Err(dispute.wait.to_string()))
 }
 
 /// The tasks that will follow the source's copy of a volume.

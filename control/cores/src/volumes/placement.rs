@@ -1,6 +1,7 @@
 //! Where its volumes let a task run, and why it waits if it cannot.
 use super::{
     claims::{self, Use, has_lapsed, has_owner, is_missing},
+    generations::Copies,
     mounts::{self, Mounted, mounts_volumes},
 };
 use crate::{
@@ -69,16 +70,16 @@ struct Users<'a> {
 }
 
 /// The constraints of a service.
-struct Constraints(Vec<Constraint>);
+pub(super) struct Constraints(Vec<Constraint>);
 
 impl Constraints {
-    fn of(service: &Service) -> Constraints {
+    pub(super) fn of(service: &Service) -> Constraints {
         let placement = service.spec.task_template.iter().flat_map(|t| &t.placement);
         let texts = placement.flat_map(|placement| placement.constraints.iter().flatten());
         Constraints(texts.filter_map(|text| Constraint::parse(text).ok()).collect())
     }
 
-    fn admit(&self, node: &Node) -> bool {
+    pub(super) fn admit(&self, node: &Node) -> bool {
         self.0.iter().all(|constraint| constraint.admits(node))
     }
 }
@@ -105,7 +106,13 @@ impl<'a> Volumes<'a> {
         let (mut at, mut unclaimed) = (Vec::<(String, &Node)>::new(), Vec::new());
         let mut lost: Vec<(String, String)> = Vec::new();
         for (name, volume) in mounts::of_slot(service, &task.spec, task.slot) {
-            match self.home(service, task, &name, volume) {
+            let home = self.home(service, task, &name, volume);
+            if let Some(Home::At(node) | Home::MissingOn(node)) = home
+                && let Some(dispute) = self.compare(&name).dispute_of(node)
+            {
+                return Placement::Waits(dispute.wait);
+            }
+            match home {
                 Some(Home::At(node)) if super::moves::is_switching(node, &name) => {
                     let what = format!("volume {name} is being moved");
                     return Placement::Waits(Wait { what, remedy: String::new() });
@@ -306,6 +313,17 @@ impl<'a> Volumes<'a> {
                 holders.entry(&node.id).or_insert((0, node)).0 += 1;
             }
         }
+        let (compared, mut dispute) =
+            (Vec::from_iter(volumes.iter().map(|name| self.compare(name))), None);
+        holders.retain(|_, (_, node)| {
+            let found = compared.iter().find_map(|copies| copies.dispute_of(node));
+            let is_sound = found.is_none();
+            dispute = dispute.take().or(found);
+            is_sound
+        });
+        if let Some(dispute) = dispute.filter(|_| holders.is_empty()) {
+            return Placement::Waits(dispute.wait);
+        }
         if let Some(most) = holders.values().map(|(copies, _)| *copies).max() {
             let nodes = holders.into_values().filter(|(copies, _)| *copies == most);
             let nodes: Vec<&Node> = nodes.map(|(_, node)| node).collect();
@@ -320,6 +338,11 @@ impl<'a> Volumes<'a> {
         }
         let suits_all = |node: &&Node| others.iter().all(|other| other.admit(node));
         Placement::Preferably(self.state.nodes.values().filter(suits_all).collect())
+    }
+
+    /// The claims on a volume, with its copies.
+    pub(crate) fn compare(&self, volume: &str) -> Copies<'a> {
+        Copies::on(self.state, volume, self.copies(volume).to_vec())
     }
 
     /// The nodes that have a volume of this name.

@@ -1,3 +1,5 @@
+mod restored;
+
 use super::*;
 use crate::{
     HealthReports, Revision, cluster_status, explain_service,

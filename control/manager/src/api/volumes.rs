@@ -25,6 +25,9 @@ impl Manager {
             chosen.ok().map(|(changes, _)| changes)
         });
         changed.await.map_err(from_store)?;
+        if let (Ok(_), Ok(term)) = (&outcome, self.term()) {
+            term.moves.mark(&[name.to_owned()]).await;
+        }
         outcome.inspect(|node| tracing::warn!(name, node, "another copy of a volume was chosen"))
     }
 }

@@ -3,6 +3,7 @@
 //! One tokio task follows the state, and has another one for each move that is under way. All that a
 //! move needs is in the state and on the target's disk, so the next leader goes on with it.
 mod attempt;
+mod marks;
 
 use crate::{
     clock, edit,
@@ -167,8 +168,11 @@ impl Moves {
             state.nodes.get(node).is_some_and(|n| moves::is_old_copy(state, n, volume))
         };
         if !self.store.read(is_old) {
-            return Err(failed("it is in use, or the current copy is moving or out of reach"));
+            return Err(failed(
+                "it is in use, or the current copy is moving, disputed or out of reach",
+            ));
         }
+        self.mark(&[volume.to_owned()]).await;
         let request = VolumeDiscard { volume: volume.to_owned(), unfinished: false };
         client.discard(request).await.map(drop).map_err(|status| failed(status.message()))
     }

@@ -205,6 +205,7 @@ fn description(index: usize) -> NodeDescription {
         generic_resources: Vec::new(),
         volumes: Vec::new(),
         disposable_volumes: Vec::new(),
+        volume_marks: None,
         control_addr: None,
         listen_port: None,
         round_trip_ms: 0,

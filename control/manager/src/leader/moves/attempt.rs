@@ -1,7 +1,7 @@
 //! Carries out one move, and tries again after a break.
 use super::{Key, Moves, key};
 use crate::clock;
-use shoal_cores::moves;
+use shoal_cores::{generations, moves};
 use shoal_model::{
     AssignedTask, Change, ErrorKind, MovePhase, MoveStatus, Node, NodeState, State, VolumeMove,
 };
@@ -105,10 +105,17 @@ impl Mover {
         });
         let late = |_| Status::unavailable("the target does not report its new volume");
         timeout(REPORT_TIMEOUT, reported).await.map_err(late)??;
-        self.step(moves::complete).await
+        self.step(moves::complete).await?;
+        // This tokio task may be aborted from now on, and the service's task waits for the marks.
+        let (moves, volumes) = (Arc::clone(&self.moves), one.volumes.clone());
+        tokio::spawn(async move { moves.mark(&volumes).await });
+        Ok(())
     }
 
     async fn open(&mut self, one: &VolumeMove) -> Result<Vec<Transfer>, Status> {
+        self.read(|state, from, one| moves::check_source(state, from, &one.volumes))?
+            .map_err(Status::failed_precondition)?;
+        self.moves.mark(&one.volumes).await;
         let (mut source, addr) = self.moves.connect(&self.key.0).await?;
         let (mut target, _) = self.moves.connect(&one.to).await?;
         let mut transfers = Vec::new();
@@ -119,7 +126,15 @@ impl Mover {
                 .offer(VolumeOffer { volume: volume.clone(), node_id, bandwidth, services })
                 .await?;
             let (node_id, addr) = (self.key.0.clone(), addr.to_string());
-            let first = ReceiveOrder { volume: volume.clone(), node_id, addr, tasks, last: false };
+            let generation = self.read(|state, _, _| generations::of_arrival(state, volume))?;
+            let first = ReceiveOrder {
+                volume: volume.clone(),
+                node_id,
+                addr,
+                tasks,
+                last: false,
+                generation,
+            };
             let (orders, queued) = mpsc::channel(1);
             orders.send(first).await.map_err(broken)?;
             let mut reports = target.receive(ReceiverStream::new(queued)).await?.into_inner();
