@@ -61,6 +61,7 @@ pub fn unpack_exactly(
     let root = Root::open(directory).map_err(ExtractError::Read)?;
     let mut unpacker = Unpacker::new(root, "archive", None, &Cancel::default());
     unpacker.is_exact = true;
+    unpacker.disinherit().map_err(ExtractError::Read)?;
     let mut extractor = Extractor { unpacker, directory: Path::new(""), keep_kinds: false };
     let mut archive =
         TarReader::new(Summed::new(any_decompressed(tar).map_err(ExtractError::Read)?));
@@ -84,7 +85,7 @@ pub fn unpack_exactly(
     if awaits_checksum || !is_marked || marks < BLOCK {
         return damaged("it ends too early");
     }
-    extractor.unpacker.set_directory_times().map_err(ExtractError::Read)
+    extractor.unpacker.finish_directories().map_err(ExtractError::Read)
 }
 
 /// The records of a file's extended header: its time, and its extended attributes.

@@ -82,7 +82,7 @@ pub(crate) fn extract(
     while let Some(entry) = archive.next_entry().map_err(ExtractError::Read)? {
         extractor.entry(&entry, &mut archive)?;
     }
-    let set = extractor.unpacker.set_directory_times();
+    let set = extractor.unpacker.finish_directories();
     set.map_err(|source| ExtractError::Io { entry: directory.to_owned(), source })
 }
 

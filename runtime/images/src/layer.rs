@@ -78,6 +78,7 @@ pub(crate) fn unpack(
     let mut reader = HashingReader::new(recorded, MAX_LAYER, cancel);
     let root = Root::open(into.diff).map_err(failed)?;
     let unpacker = Unpacker::new(root, "layer", None, cancel);
+    unpacker.disinherit().map_err(failed)?;
     let whiteouts = HashSet::new();
     let mut unpacking = Unpacking { unpacker, size: 0, recorder, replaced: false, whiteouts };
     let mut tar = TarReader::new(&mut reader);
@@ -91,7 +92,7 @@ pub(crate) fn unpack(
         let done = unpacking.entry(&entry, &mut tar);
         done.map_err(|problem| named(problem, what, &entry.path))?;
     }
-    unpacking.unpacker.set_directory_times().map_err(failed)?;
+    unpacking.unpacker.finish_directories().map_err(failed)?;
     // The bytes after the last entry are part of the digest and of the record.
     let diff_id = reader.finish().map_err(failed)?;
     let Unpacking { recorder, replaced, size, .. } = unpacking;

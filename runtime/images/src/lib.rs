@@ -23,6 +23,7 @@
 //! | `snapshots/<container>/` | a container's `diff`, `work` and mount point `merged` |
 //! | `tmp/` | unfinished files |
 
+mod acl;
 mod archive;
 mod blobs;
 mod cancel;

@@ -11,6 +11,7 @@ use rustix::fs::{Mode, OFlags, getxattr, major, minor, openat, readlinkat};
 use rustix::io::Errno;
 use tar::{Builder, EntryType, Header};
 
+use crate::acl::{ACCESS, Acl};
 use crate::cancel::Cancel;
 use crate::confine::descriptor_path;
 use crate::exact;
@@ -90,7 +91,8 @@ impl<W: Write> Packer<W> {
         name: Vec<u8>,
     ) -> io::Result<()> {
         let mut header = Header::new_ustar();
-        header.set_mode(metadata.mode() & 0o7777);
+        let mode = metadata.mode() & 0o7777;
+        header.set_mode(if self.is_exact { mode } else { without_acl(file, mode) });
         header.set_uid(metadata.uid().into());
         header.set_gid(metadata.gid().into());
         header.set_mtime(u64::try_from(metadata.mtime()).unwrap_or(0));
@@ -160,6 +162,13 @@ impl<W: Write> Packer<W> {
             None => self.tar.append(&header, io::empty()),
         }
     }
+}
+
+/// The mode for a tar that does not have the file's ACL.
+fn without_acl(file: &File, mode: u32) -> u32 {
+    // Links and many file systems answer with an error, and have none.
+    let list = xattr::get_deref(descriptor_path(file), ACCESS).ok().flatten();
+    list.and_then(|list| Acl::from_attribute(&list)).map_or(mode, |list| list.narrow(mode))
 }
 
 /// The capabilities of a program, as the kernel stores them.

@@ -52,6 +52,11 @@ pub(crate) struct Entry {
     pub(crate) device: (u32, u32),
     /// Extended attributes.
     pub(crate) attributes: Vec<(OsString, Vec<u8>)>,
+    /// Its own ACL and its default ACL, as `tar --acls` writes them.
+    pub(crate) access_acl: Option<String>,
+    pub(crate) default_acl: Option<String>,
+    /// Whether it has an ACL of NFSv4, which the file systems of Linux cannot keep.
+    pub(crate) has_foreign_acl: bool,
 }
 
 /// Reads a tar from its beginning to its end. Reading from this value itself returns the content of
@@ -235,6 +240,9 @@ impl<R: Read> TarReader<R> {
             is_sparse,
             device: (device(MAJOR)?, device(MINOR)?),
             attributes: extension.attributes(),
+            access_acl: text("SCHILY.acl.access"),
+            default_acl: text("SCHILY.acl.default"),
+            has_foreign_acl: extension.value("SCHILY.acl.ace").is_some(),
         })
     }
 }

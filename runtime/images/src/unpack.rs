@@ -16,12 +16,19 @@ use rustix::fs::{
 use rustix::io::Errno;
 use tar::EntryType;
 
+use crate::acl::{self, ACCESS, Acl, DEFAULT};
 use crate::archive::confined;
 use crate::cancel::Cancel;
 use crate::confine::{Root, clear, descriptor_path, is_directory};
 use crate::error::{REMEDY_BUILD, REMEDY_COPY};
 use crate::space::Copier;
 use crate::tar_reader::Entry;
+
+/// Maximum size of the default ACLs of one tar, bytes: those of some million directories.
+const MAX_DEFAULT_ACLS: usize = 256 << 20;
+
+/// Extended attributes, by name.
+type Attributes = Vec<(OsString, Vec<u8>)>;
 
 /// What is wrong with one entry.
 pub(crate) enum Problem {
@@ -50,6 +57,9 @@ pub(crate) struct Unpacker {
     /// Directories in the tar's order, with their times. The times are set last, because every file
     /// created in a directory changes its time.
     directories: Vec<(PathBuf, Timespec)>,
+    /// Their default ACLs. These are set last, too, or the tar's files would inherit them.
+    default_acls: Vec<(PathBuf, Vec<u8>)>,
+    default_acl_bytes: usize,
 }
 
 impl Unpacker {
@@ -66,7 +76,15 @@ impl Unpacker {
             is_exact: false,
             copier: Copier::new(cancel),
             directories: Vec::new(),
+            default_acls: Vec::new(),
+            default_acl_bytes: 0,
         }
+    }
+
+    /// Removes the ACLs that the top directory has inherited from the host's.
+    pub(crate) fn disinherit(&self) -> io::Result<()> {
+        let top = self.root.directory(Path::new(""))?;
+        acl::remove(&top, ACCESS).and_then(|()| acl::remove(&top, DEFAULT))
     }
 
     /// Creates a directory, or sets the attributes of an existing one. Returns whether another kind
@@ -83,6 +101,14 @@ impl Unpacker {
             }
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             self.set_attributes_fd(entry, &openat(&parent, name, flags, Mode::empty())?)?;
+        }
+        if let Some(list) = self.acl(entry, DEFAULT, entry.default_acl.as_deref())? {
+            self.default_acl_bytes += list.len();
+            if self.default_acl_bytes > MAX_DEFAULT_ACLS {
+                return Err(Problem::Refused("too many default ACLs".to_owned(), REMEDY_BUILD));
+            }
+            acl::remove(self.root.directory(&path)?, DEFAULT)?;
+            self.default_acls.push((path.clone(), list));
         }
         self.directories.push((path, time_of(entry, self.is_exact)));
         Ok(replaced)
@@ -174,8 +200,12 @@ impl Unpacker {
         self.set_attributes(entry, parent, name, true)
     }
 
-    /// Sets the times of all directories, after the last entry.
-    pub(crate) fn set_directory_times(&self) -> io::Result<()> {
+    /// Sets the default ACLs and the times of all directories, after the last entry.
+    pub(crate) fn finish_directories(&self) -> io::Result<()> {
+        for (path, list) in &self.default_acls {
+            let Ok(directory) = self.root.directory(path) else { continue };
+            ignore_refused(fsetxattr(&directory, DEFAULT, list, XattrFlags::empty()))?;
+        }
         for (path, time) in self.directories.iter().rev() {
             // A later entry may have replaced the directory by another kind of file: skip it.
             let Ok(directory) = self.root.directory(path) else { continue };
@@ -194,13 +224,14 @@ impl Unpacker {
     ) -> Result<(), Problem> {
         let (uid, gid) = self.owner_of(entry)?;
         chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
+        let (mode, attributes) = self.mode_and_attributes(entry)?;
         if has_mode {
             // By name, this would follow a link that a container has put in the file's place.
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             let made = openat(parent, name, flags, Mode::empty())?;
-            chmodat(CWD, descriptor_path(&made), mode(entry), AtFlags::empty())?;
+            chmodat(CWD, descriptor_path(&made), mode, AtFlags::empty())?;
         }
-        for (key, value) in xattrs(entry, self.is_exact)? {
+        for (key, value) in &attributes {
             let path = descriptor_path(parent).join(name);
             ignore_refused(lsetxattr(&path, key, value, XattrFlags::empty()))?;
         }
@@ -212,11 +243,45 @@ impl Unpacker {
     fn set_attributes_fd(&self, entry: &Entry, fd: &OwnedFd) -> Result<(), Problem> {
         let (uid, gid) = self.owner_of(entry)?;
         rustix::fs::fchown(fd, Some(uid), Some(gid))?;
-        fchmod(fd, mode(entry))?;
-        for (key, value) in xattrs(entry, self.is_exact)? {
+        let (mode, attributes) = self.mode_and_attributes(entry)?;
+        fchmod(fd, mode)?;
+        for (key, value) in &attributes {
             ignore_refused(fsetxattr(fd, key, value, XattrFlags::empty()))?;
         }
         Ok(())
+    }
+
+    /// The mode is safe on a file system that refuses the ACL. Elsewhere the ACL sets the real one.
+    fn mode_and_attributes(&self, entry: &Entry) -> Result<(Mode, Attributes), Problem> {
+        let (mut mode, mut attributes) = (entry.mode, xattrs(entry, self.is_exact)?.to_vec());
+        attributes.retain(|(key, _)| key != ACCESS && key != DEFAULT);
+        if let Some(list) = self.acl(entry, ACCESS, entry.access_acl.as_deref())? {
+            mode = Acl::from_attribute(&list).map_or(mode, |list| list.narrow(mode));
+            attributes.push((ACCESS.into(), list));
+        }
+        Ok((Mode::from_raw_mode(mode), attributes))
+    }
+
+    /// One of the entry's ACLs in the kernel's form. A volume gets all of it, or is refused.
+    fn acl(
+        &self,
+        entry: &Entry,
+        key: &str,
+        text: Option<&str>,
+    ) -> Result<Option<Vec<u8>>, Problem> {
+        let refuse = |reason: &str| Err(Problem::Refused(reason.to_owned(), REMEDY_BUILD));
+        if self.is_exact && entry.has_foreign_acl {
+            return refuse("its ACL is of NFSv4, which a volume cannot keep: pack it without ACLs");
+        }
+        if let Some((_, list)) = entry.attributes.iter().rfind(|(name, _)| name == key) {
+            return Ok(Some(list.clone()));
+        }
+        let Some(text) = text else { return Ok(None) };
+        let Some(mut list) = Acl::from_text(text) else { return refuse("its ACL is not valid") };
+        if list.drop_names() && self.is_exact {
+            return refuse("its ACL has a name without a number: pack it with `tar --xattrs`");
+        }
+        Ok(Some(list.attribute()))
     }
 
     fn owner_of(&self, entry: &Entry) -> Result<(Uid, Gid), Problem> {
@@ -234,7 +299,7 @@ impl Unpacker {
 
 /// Accepts that the file system or kernel does not support an extended attribute, or not for this
 /// kind of file: links and devices have no `user.*`. Docker does the same.
-fn ignore_refused(result: Result<(), Errno>) -> Result<(), Problem> {
+fn ignore_refused(result: Result<(), Errno>) -> io::Result<()> {
     match result {
         Ok(()) | Err(Errno::NOTSUP | Errno::PERM) => Ok(()),
         Err(e) => Err(e.into()),
@@ -249,10 +314,6 @@ fn xattrs(entry: &Entry, is_exact: bool) -> Result<&[(OsString, Vec<u8>)], Probl
         return Err(Problem::Refused(reason, REMEDY_BUILD));
     }
     Ok(&entry.attributes)
-}
-
-fn mode(entry: &Entry) -> Mode {
-    Mode::from_raw_mode(entry.mode)
 }
 
 fn time_of(entry: &Entry, is_exact: bool) -> Timespec {

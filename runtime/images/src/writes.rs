@@ -14,6 +14,7 @@ use rustix::fs::{Mode, OFlags, getxattr, listxattr, major, minor, openat, readli
 use rustix::io::Errno;
 use tar::{Builder, EntryType, Header};
 
+use crate::acl::{ACCESS, DEFAULT};
 use crate::confine::Root;
 use crate::layer::{OPAQUE, WHITEOUT};
 
@@ -167,6 +168,7 @@ impl<W: Write> Layer<W> {
                          module with redirect_dir=off and metacopy=off, and create the container again",
                     ));
                 }
+                ACCESS | DEFAULT => true,
                 other => other == "security.capability" || other.starts_with("user."),
             };
             if keep {
