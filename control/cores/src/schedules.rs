@@ -120,6 +120,11 @@ impl Times {
                 .map(Times::Every)
                 .ok_or_else(|| "want a time from 1s to a year, such as 1h30m".to_owned());
         }
+        // For swarm-cronjob such a day is no restriction, so that the other day field alone decides.
+        let is_any =
+            |field: &str| field.split(',').any(|part| ["*", "?", "*/1", "?/1"].contains(&part));
+        let fields = text.split_whitespace().map(|field| if is_any(field) { "*" } else { field });
+        let text = Vec::from_iter(fields).join(" ");
         let cron = CronParser::builder()
             .sloppy_ranges(true)
             .build()
@@ -201,6 +206,9 @@ mod tests {
         for (text, first) in [
             ("0 0/20 * * * ?", "01T00:20"),
             ("CRON_TZ=Asia/Tokyo 0 12 * * mon", "04T03:00"),
+            ("0 3 */1 * 1", "04T02:00"),
+            ("0 0 3 9 * */1", "09T02:00"),
+            ("0 3 2,* * 1", "04T02:00"),
             ("@every 1h30m", "01T01:30"),
             ("@midnight", "01T23:00"),
         ] {
