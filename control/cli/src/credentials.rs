@@ -1,5 +1,5 @@
 //! Registry credentials, stored where `docker` stores them, so that a login counts for both: in
-//! `config.json`, or with the helper program that it names.
+//! `config.json`, or with the helper program that it names. Those in `DOCKER_AUTH_CONFIG` come first.
 use crate::{
     error::{CliError, CliResult},
     reference::is_registry,
@@ -8,6 +8,7 @@ use crate::{
 use base64::{Engine, prelude::BASE64_STANDARD, prelude::BASE64_URL_SAFE};
 use serde_json::{Value, json};
 use std::{
+    env,
     io::{self, Write},
     process::{Command, Stdio},
 };
@@ -16,6 +17,8 @@ use std::{
 pub(crate) const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 /// The user name that marks the secret as a token.
 const TOKEN_USER: &str = "<token>";
+/// A variable with the content of such a file, which CI systems set.
+const VARIABLE: &str = "DOCKER_AUTH_CONFIG";
 
 /// The credentials in the client's settings.
 pub(crate) struct Credentials(Settings);
@@ -28,7 +31,9 @@ impl Credentials {
     /// The `X-Registry-Auth` header for an image, if there are credentials for its registry.
     pub(crate) fn header_for(&self, image: &str) -> CliResult<Option<String>> {
         let server = server_of(image);
+        let given = in_variable(&env::var(VARIABLE).unwrap_or_default(), &server);
         let found = match self.helper(&server) {
+            _ if given.is_some() => given,
             Some(helper) => helper_get(&helper, &server)?,
             None => self.stored(&server),
         };
@@ -50,7 +55,7 @@ impl Credentials {
 
     /// Removes a registry's credentials. Returns whether there were any.
     pub(crate) fn erase(&mut self, server: &str) -> CliResult<bool> {
-        if self.0.get("auths").get(server).is_none() {
+        if entries(self.0.get("auths"), server).next().is_none() {
             return Ok(false);
         }
         if let Some(helper) = self.helper(server) {
@@ -58,21 +63,14 @@ impl Credentials {
         }
         self.0.change(|content| {
             if let Some(auths) = content["auths"].as_object_mut() {
-                auths.remove(server);
+                auths.retain(|key, _| !is_key_of(key, server));
             }
         })?;
         Ok(true)
     }
 
     fn stored(&self, server: &str) -> Option<Value> {
-        let entry = self.0.get("auths").get(server)?;
-        if let Some(token) = entry["identitytoken"].as_str().filter(|t| !t.is_empty()) {
-            return Some(json!({ "identitytoken": token, "serveraddress": server }));
-        }
-        let auth = BASE64_STANDARD.decode(entry["auth"].as_str()?).ok()?;
-        let auth = String::from_utf8(auth).ok()?;
-        let (user, password) = auth.split_once(':')?;
-        Some(json!({ "username": user, "password": password, "serveraddress": server }))
+        find(self.0.get("auths"), server)
     }
 
     /// The helper program with a registry's credentials.
@@ -81,6 +79,52 @@ impl Credentials {
         let name = own.or(self.0.text("credsStore")).filter(|name| !name.is_empty())?;
         Some(format!("docker-credential-{name}"))
     }
+}
+
+/// Earlier clients and other programs write a registry's URL as the key.
+fn is_key_of(key: &str, server: &str) -> bool {
+    !key.is_empty() && server_name(Some(key)) == server
+}
+
+/// A registry's entries, the one with its very name first.
+fn entries<'a>(auths: &'a Value, server: &str) -> impl Iterator<Item = &'a Value> {
+    let alike =
+        auths.as_object().into_iter().flatten().filter(move |(key, _)| is_key_of(key, server));
+    auths.get(server).into_iter().chain(alike.map(|(_, entry)| entry))
+}
+
+fn find(auths: &Value, server: &str) -> Option<Value> {
+    entries(auths, server).find_map(|entry| {
+        // Go reads the keys in any case of letters.
+        let text = |key: &str| {
+            let (_, value) =
+                entry.as_object()?.iter().find(|(own, _)| own.eq_ignore_ascii_case(key))?;
+            value.as_str().filter(|text| !text.is_empty())
+        };
+        for kind in ["identitytoken", "registrytoken"] {
+            if let Some(token) = text(kind) {
+                return Some(json!({ kind: token, "serveraddress": server }));
+            }
+        }
+        let pair = match text("auth") {
+            // base64(1) breaks long lines.
+            Some(auth) => {
+                String::from_utf8(BASE64_STANDARD.decode(auth.replace(['\r', '\n'], "")).ok()?)
+                    .ok()?
+            }
+            None => format!("{}:{}", text("username")?, text("password").unwrap_or_default()),
+        };
+        let (user, password) = pair.split_once(':')?;
+        Some(json!({ "username": user, "password": password, "serveraddress": server }))
+    })
+}
+
+fn in_variable(text: &str, server: &str) -> Option<Value> {
+    let content = serde_json::from_str::<Value>(text);
+    if content.is_err() && !text.trim().is_empty() {
+        eprintln!("WARNING: {VARIABLE} is not valid JSON, and is ignored");
+    }
+    find(&content.ok()?["auths"], server)
 }
 
 /// The name of a registry in the file, from what the user typed.
@@ -161,5 +205,24 @@ mod tests {
         assert!(credentials.erase("r.example").unwrap());
         assert!(!credentials.erase("r.example").unwrap());
         assert!(credentials.header_for("r.example/web").unwrap().is_none());
+    }
+
+    #[test]
+    fn all_forms_that_docker_reads_are_found_for_their_registry_alone() {
+        let wanted = json!({ "username": "me", "password": "pw", "serveraddress": "r.example" });
+        for auths in [
+            json!({ "https://r.example/v1/": { "auth": "bWU6cHc=" } }),
+            json!({ "r.example": { "Username": "me", "password": "pw", "auth": "" } }),
+            json!({ "http://r.example": { "auth": "eDp5" }, "r.example": { "auth": "bWU6\ncHc=" } }),
+        ] {
+            let (dir, text) = (tempfile::tempdir().unwrap(), json!({ "auths": auths }).to_string());
+            std::fs::write(dir.path().join("config.json"), &text).unwrap();
+            let mut credentials = Credentials::new(&Settings::read(Some(dir.path().to_owned())));
+            assert_eq!(credentials.stored("r.example").as_ref(), Some(&wanted), "{text}");
+            assert_eq!(in_variable(&text, "r.example").as_ref(), Some(&wanted), "{text}");
+            assert_eq!(credentials.stored("r.example:5000"), None);
+            assert!(credentials.erase("r.example").unwrap());
+            assert_eq!(credentials.stored("r.example"), None);
+        }
     }
 }
