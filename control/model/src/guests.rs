@@ -44,6 +44,11 @@ pub struct Guest {
     pub address: Ipv4Network,
     /// Its name server.
     pub name_server: Ipv4Addr,
+    /// The network's search domain. `None` from an earlier version, which knows only its name.
+    pub search_domain: Option<String>,
+    /// Whether the network is internal, so that the name server answers for no name outside.
+    #[serde(default)]
+    pub internal: bool,
     /// Its public key, base64.
     pub public_key: String,
     /// When its invitation ends.

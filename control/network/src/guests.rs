@@ -109,6 +109,8 @@ impl Guests {
             network: network.name.clone(),
             address: network.subnet,
             name_server: network.gateway(),
+            search_domain: Some(shoal_dns::search_domain(&network.name)),
+            internal: network.internal,
             public_key,
             expires: (duration > 0).then(|| now().after(Duration::from_nanos(duration))),
             endpoint: None,

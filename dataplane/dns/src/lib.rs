@@ -31,6 +31,7 @@ mod zone;
 pub use forward::{
     DomainResolver, Forwarder, MAX_CONTAINER_QUERIES, MAX_FORWARDED_QUERIES, SocketFactory,
 };
+pub use name::search_domain;
 pub use ports::NamedPort;
 pub use server::{
     NAME_SERVER, NameServer, NameServerError, NameServerHandle, NameServerState, QueryCounts,

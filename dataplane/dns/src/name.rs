@@ -17,6 +17,23 @@ pub(crate) fn to_text(name: &Name) -> Option<String> {
     Some(labels.join(".").to_ascii_lowercase())
 }
 
+/// A network's name as a host's name (RFC 1123, 2.1): `shop-default` for `shop_default`. Some
+/// clients take no other as a search domain.
+pub fn search_domain(network: &str) -> String {
+    const MAX_LABEL: usize = 63;
+    let dashed =
+        network.to_ascii_lowercase().replace(|c: char| c != '.' && !c.is_ascii_alphanumeric(), "-");
+    let labels =
+        dashed.split('.').map(|label| label[..label.len().min(MAX_LABEL)].trim_matches('-'));
+    let domain = Vec::from_iter(labels.filter(|label| !label.is_empty())).join(".");
+    // Digits and dots alone are taken for an address.
+    if domain.chars().all(|c| c == '.' || c.is_ascii_digit()) {
+        format!("net{domain}")
+    } else {
+        domain
+    }
+}
+
 /// The address in a name under `in-addr.arpa` or `ip6.arpa`.
 pub(crate) fn address_in(name: &Name) -> Option<IpAddr> {
     let network = name.parse_arpa_name().ok()?;

@@ -4,7 +4,7 @@ mod change;
 pub use change::NameChange;
 
 use crate::{
-    name::from_text,
+    name::{from_text, search_domain},
     ports::{NamedPort, PortRanges},
 };
 use hickory_proto::rr::Name;
@@ -195,9 +195,10 @@ pub(crate) fn split_service(name: &str) -> Option<(&str, u8, &str)> {
 }
 
 impl NetworkNames {
-    /// What is before the network's own name: `web` of `web.app`.
+    /// What is before the network's name or search domain: `web` of `web.app`.
     fn local_part<'n>(&self, name: &'n str) -> Option<&'n str> {
-        name.strip_suffix(self.name.as_str())?.strip_suffix('.')
+        let before = |domain: &str| name.strip_suffix(domain)?.strip_suffix('.');
+        before(&self.name).or_else(|| before(&search_domain(&self.name)))
     }
 
     fn add_service(&mut self, service: ServiceNames<'_>) {

@@ -7,6 +7,8 @@ use zeroize::Zeroizing;
 
 /// Keeps the mapping of a NAT, so that services can reach the guest, seconds.
 const KEEPALIVE: u16 = 25;
+/// Begins a line that other clients take for a comment.
+const OWN_LINE: &str = "#shoal:";
 
 /// All that a guest needs.
 #[derive(Clone, PartialEq, Eq)]
@@ -36,12 +38,14 @@ impl Invitation {
         Invitation { private_key, address, dns, mtu, peer, endpoint, subnets, keepalive }
     }
 
-    /// The file.
-    pub fn text(&self) -> Zeroizing<String> {
+    /// The file. The name server of an internal network is hidden from other clients: they would ask
+    /// it for all names.
+    pub fn text(&self, is_internal: bool) -> Zeroizing<String> {
+        let hidden = if is_internal { OWN_LINE } else { "" };
         let Invitation { address, mtu, endpoint, keepalive, .. } = self;
         let subnets = Vec::from_iter(self.subnets.iter().map(Ipv4Network::to_string)).join(", ");
         Zeroizing::new(format!(
-            "[Interface]\nPrivateKey = {}\nAddress = {address}/32\nDNS = {}\nMTU = {mtu}\n\n\
+            "[Interface]\nPrivateKey = {}\nAddress = {address}/32\n{hidden}DNS = {}\nMTU = {mtu}\n\n\
              [Peer]\nPublicKey = {}\nEndpoint = {endpoint}\nAllowedIPs = {subnets}\n\
              PersistentKeepalive = {keepalive}\n",
             *self.private_key.text(),
@@ -82,6 +86,7 @@ impl Settings<'_> {
     fn read(text: &str) -> Result<Settings<'_>> {
         let mut all: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']) {
+            let line = line.trim_start().strip_prefix(OWN_LINE).unwrap_or(line);
             let line = line.split('#').next().unwrap_or_default().trim();
             if !line.is_empty() && !line.starts_with('[') {
                 let (key, values) = line.split_once('=').context("a line is not KEY = VALUE")?;
@@ -119,12 +124,19 @@ mod tests {
     #[test]
     fn a_file_is_read_as_editors_save_it_and_runs_no_commands() {
         let (invitation, read) = (sample(), str::parse::<Invitation>);
-        let text = invitation.text();
+        let text = invitation.text(false);
         let saved =
             format!("\u{feff}{}", text.replace('\n', " # remark\r\n").replace("MTU = ", "mtu="));
         assert!(read(&saved).unwrap() == invitation);
         let refusal = read(&format!("{}PostUp = reboot", *text)).err().unwrap().to_string();
         assert!(refusal.contains("postup is not supported"), "{refusal}");
+    }
+
+    #[test]
+    fn only_this_client_reads_the_name_server_of_an_internal_network() {
+        let invitation = sample();
+        let text = invitation.text(true);
+        assert!(!text.contains("\nDNS") && text.parse::<Invitation>().unwrap() == invitation);
     }
 
     proptest! {
@@ -133,7 +145,7 @@ mod tests {
         #[test]
         fn no_refusal_of_a_damaged_file_shows_the_private_key(at in 0..200_usize, noise in "[=,#\n\\[a-z0-9é ]{1,4}") {
             let invitation = sample();
-            let mut text = invitation.text();
+            let mut text = invitation.text(false);
             text.insert_str(at, &noise);
             let refusal = text.parse::<Invitation>().err().map(|error| format!("{error:#}").to_lowercase());
             prop_assert!(!refusal.unwrap_or_default().contains(&invitation.private_key.text()[..30].to_lowercase()));

@@ -44,8 +44,16 @@ pub(super) async fn invite(
     );
     let peer = at(&answer, "/NodeKey").parse().map_err(CliError::bad_response)?;
     // Many systems ask for a name without a dot only within a search domain.
-    let dns = vec![guest.name_server.to_string(), network.clone()];
-    print!("{}", *Invitation::new(key, guest.address, dns, peer, endpoint).text());
+    let domain = guest.search_domain.as_ref().unwrap_or(network);
+    let dns = vec![guest.name_server.to_string(), domain.clone()];
+    if guest.internal {
+        eprintln!(
+            "{network} is internal, so only `shoal connect` uses its name server, {}: with other \
+             clients it would be the only one, and it knows no name outside.",
+            guest.name_server
+        );
+    }
+    print!("{}", *Invitation::new(key, guest.address, dns, peer, endpoint).text(guest.internal));
     Ok(())
 }
 

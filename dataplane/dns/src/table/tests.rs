@@ -83,3 +83,19 @@ fn names_without_a_dot_and_below_a_network_may_appear_later() {
         assert_eq!(table.may_have(&networks, name), may, "{name}");
     }
 }
+
+#[test]
+fn a_network_is_also_known_by_a_name_that_is_a_hosts() {
+    for (network, domain) in [("Shop_default", "shop-default"), ("a_.b_", "a.b"), ("12", "net12")] {
+        let vips = vec![[10, 0, 1, 9].into()];
+        let mut table = NameTable::default();
+        table.add_network(
+            "a",
+            network,
+            Vec::new(),
+            [ServiceNames { name: "db", vips, ..ServiceNames::default() }],
+        );
+        assert_eq!(search_domain(network), domain);
+        assert!(table.find(&["a".to_owned()], &format!("db.{domain}")).is_some(), "{network}");
+    }
+}
