@@ -115,9 +115,14 @@ impl Judge {
             }
         }
         trial.shown = now;
-        let Tally { count, errors, classes, .. } = history.sum();
-        let next =
-            Verification { old_count: count, old_errors: errors, old_classes: classes, ..next };
+        let Tally { count, errors, rejected, classes, .. } = history.sum();
+        let next = Verification {
+            old_count: count,
+            old_errors: errors,
+            old_rejected: rejected,
+            old_classes: classes,
+            ..next
+        };
         let mut status = status.clone();
         (status.message, status.verification) = (message, Some(next));
         Some(Service { update_status: Some(status), ..service.clone() })

@@ -129,6 +129,8 @@ pub struct Verification {
     pub old_count: u64,
     /// How many of them failed.
     pub old_errors: u64,
+    /// How many got a status from 400 to 499.
+    pub old_rejected: u64,
     /// How many had each class of latency.
     pub old_classes: Vec<u64>,
     /// The figures of the present step, or of the last one.

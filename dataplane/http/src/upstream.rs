@@ -148,6 +148,7 @@ pub(crate) async fn forward(
         let grpc = is_grpc.then(|| grpc::status(response.headers())).flatten();
         let is_error = status.is_server_error() || grpc.is_some_and(grpc::blames_server);
         lease.attempt.is_grpc = is_grpc && grpc.is_none() && status == StatusCode::OK;
+        lease.attempt.is_rejected = status.is_client_error() || grpc.is_some_and(|code| code != 0);
         lease.attempt.handle_head(worker.now(), is_error);
         let ending = Ending::Answer(status, grpc);
         if has_retries && body.is_whole() && search.handle_ending(&lease, &head.method, ending) {

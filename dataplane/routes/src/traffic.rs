@@ -49,6 +49,8 @@ pub struct Tally {
     pub errors: u64,
     /// Those errors that are attempts without a connection. A task that has just started may not listen yet.
     pub refused: u64,
+    /// Attempts that are no errors, but got a status from 400 to 499, or one of gRPC that blames the caller.
+    pub rejected: u64,
     /// The sum of their times to the head of the response, microseconds.
     pub micros: u64,
     /// How many had each class of that time. Zeros at the end are left out.
@@ -82,6 +84,8 @@ impl Tally {
         self.errors = self.errors.saturating_add(other.errors.min(other.count));
         self.refused =
             self.refused.saturating_add(other.refused.min(other.errors).min(other.count));
+        let answers = other.count.saturating_sub(other.errors);
+        self.rejected = self.rejected.saturating_add(other.rejected.min(answers));
         self.micros = self.micros.saturating_add(other.micros);
         self.classes.resize(self.classes.len().max(other.classes.len().min(LATENCY_CLASSES)), 0);
         for (ours, theirs) in self.classes.iter_mut().zip(&other.classes) {

@@ -69,6 +69,7 @@ fn resumed(paused: &UpdateStatus, now: Timestamp) -> UpdateStatus {
         version: earlier.version,
         old_count: earlier.old_count,
         old_errors: earlier.old_errors,
+        old_rejected: earlier.old_rejected,
         old_classes: earlier.old_classes.clone(),
         ..Verification::default()
     });

@@ -1,4 +1,4 @@
-//! Sequential tests of whether new tasks fail more often, or answer more slowly, than is tolerated.
+//! Sequential tests of whether new tasks fail or reject requests more often, or answer more slowly, than is tolerated.
 //!
 //! Each is Page's cumulative sum ("Continuous inspection schemes", 1954) of the logarithms of likelihood ratios. If
 //! the share of hits is within the limit, the ratio is a supermartingale. So the sum that begins in any one period
@@ -23,6 +23,9 @@ pub(super) const QUANTILES: [f64; 2] = [0.5, 0.9];
 const FAST: Duration = Duration::from_millis(10);
 /// Without other tasks to compare with, errors must go on for this many periods.
 const PERSISTENCE: f64 = 4.0;
+/// At least this share may be rejected beyond that of the old tasks. It depends on what clients ask for, and after
+/// a release some ask for the files of the last one.
+const REJECTIONS: f64 = 0.1;
 
 /// What one period of the new tasks is compared with.
 pub(super) struct Reference<'a> {
@@ -43,6 +46,7 @@ pub(super) struct Reference<'a> {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Evidence {
     errors: Sums,
+    rejections: Sums,
     slowness: [Sums; QUANTILES.len()],
 }
 
@@ -55,6 +59,9 @@ impl Evidence {
         };
         let limit = reference.worst(errors) + care * reference.errors;
         self.errors.add(errors(new), limit, gain, PROOF + SURPLUS);
+        // A release that answers 400 where the last one crashed is no worse.
+        let limit = reference.worst(unserved) + care * reference.errors.max(REJECTIONS);
+        self.rejections.add(rejections(new), limit, gain, PROOF + SURPLUS);
         let Some(factor) = reference.latency else {
             return self.slowness = Default::default();
         };
@@ -76,12 +83,19 @@ impl Evidence {
         self.errors.highest() >= PROOF
     }
 
+    pub(super) fn proves_rejections(&self) -> bool {
+        self.rejections.highest() >= PROOF
+    }
+
     pub(super) fn proves_slowness(&self) -> bool {
         self.slowness.iter().any(|sums| sums.highest() >= PROOF)
     }
 
     pub(super) fn raises_doubt(&self) -> bool {
-        self.slowness.iter().chain([&self.errors]).any(|sums| sums.highest() >= DOUBT)
+        self.slowness
+            .iter()
+            .chain([&self.errors, &self.rejections])
+            .any(|sums| sums.highest() >= DOUBT)
     }
 }
 
@@ -108,6 +122,15 @@ struct Hits {
 
 fn errors(tally: &Tally) -> Hits {
     Hits { hits: tally.errors as f64, of: tally.count as f64 }
+}
+
+fn rejections(tally: &Tally) -> Hits {
+    Hits { hits: tally.rejected as f64, of: tally.count as f64 }
+}
+
+fn unserved(tally: &Tally) -> Hits {
+    let hits = tally.errors.saturating_add(tally.rejected).min(tally.count);
+    Hits { hits: hits as f64, of: tally.count as f64 }
 }
 
 /// The attempts in higher classes of latency.

@@ -9,6 +9,13 @@ pub(super) fn errors(new: &Tally, old: &Tally) -> String {
     )
 }
 
+pub(super) fn rejections(new: &Tally, old: &Tally) -> String {
+    format!(
+        "{} of {} requests got a status 4xx, against {} of {} at the old tasks",
+        new.rejected, new.count, old.rejected, old.count
+    )
+}
+
 pub(super) fn slowness(new: &Tally, old: &Tally) -> String {
     let ([median, tail], [old_median, old_tail]) = (times(new), times(old));
     format!("median {median}, p90 {tail}, against {old_median} and {old_tail} at the old tasks")
@@ -24,7 +31,11 @@ pub(super) fn refusals(count: u64) -> String {
 pub(super) fn both(new: &Tally, old: &Tally) -> String {
     let side = |tally: &Tally| match tally.count {
         0 => "no request".to_owned(),
-        count => format!("{} of {count} requests failed, median {}", tally.errors, times(tally)[0]),
+        count => {
+            let rejected = (tally.rejected > 0).then(|| format!(", {} got 4xx", tally.rejected));
+            let (rejected, [median, _]) = (rejected.unwrap_or_default(), times(tally));
+            format!("{} of {count} requests failed{rejected}, median {median}", tally.errors)
+        }
     };
     match (new.count, old.count) {
         (0, 0) => "no request came through a proxy".to_owned(),

@@ -15,17 +15,27 @@ const NONE: Attempts = (0, 0);
 struct Court {
     world: World,
     judge: Judge,
+    /// Answers with a status 4xx among those of an old task, and of a new one.
+    rejected: [u64; 2],
 }
 
 impl Court {
     /// When the first new task runs.
     fn new(replicas: i64, edit: impl FnOnce(&mut ServiceSpecUpdateConfig)) -> Court {
+        Court::rejecting([0, 0], replicas, edit)
+    }
+
+    fn rejecting(
+        rejected: [u64; 2],
+        replicas: i64,
+        edit: impl FnOnce(&mut ServiceSpecUpdateConfig),
+    ) -> Court {
         let mut world = World::new();
         world.node("n1");
         world
             .service("web", replicas, &[], |spec| edit(spec.update_config.get_or_insert_default()));
         world.run();
-        let mut court = Court { world, judge: Judge::default() };
+        let mut court = Court { world, judge: Judge::default(), rejected };
         court.pass(10, WELL, NONE);
         court.world.revise("web", Revision::Tasks, |spec| {
             let labels = [(VERIFY_LABEL, "true"), ("shoal.http.ports", "80")];
@@ -44,6 +54,7 @@ impl Court {
                 let (count, errors) = if task.spec_version == 1 { old } else { new };
                 let mut tally = Tally::default();
                 (0..count).for_each(|n| tally.record(Duration::from_millis(20), n < errors));
+                tally.rejected = self.rejected[usize::from(task.spec_version != 1)];
                 (task.id.clone(), tally)
             };
             self.report(self.world.running("web").iter().map(tally).collect());
@@ -148,7 +159,8 @@ fn numbers_that_are_lies_end_nothing_but_the_update() {
     let mut court = Court::new(2, |_| {});
     let most = u64::MAX;
     for (count, errors, refused) in [(most, most, 0), (0, most, most), (most, 0, most), (1, 9, 5)] {
-        let lie = Tally { count, errors, refused, micros: most, classes: vec![most; 99] };
+        let lie =
+            Tally { count, errors, refused, rejected: most, micros: most, classes: vec![most; 99] };
         let tasks = court.world.tasks("web").into_iter().map(|task| (task.id.clone(), lie.clone()));
         let tasks = tasks.collect();
         court.world.pass(3_000);
@@ -156,4 +168,25 @@ fn numbers_that_are_lies_end_nothing_but_the_update() {
     }
     court.pass(200, WELL, WELL);
     assert_ne!(court.status().0, UpdateState::Updating);
+}
+
+#[test]
+fn a_release_that_turns_good_answers_into_4xx_is_worse() {
+    for (replicas, rejected) in [(1, [0, 100]), (1, [30, 100]), (3, [0, 100]), (3, [5, 40])] {
+        let mut court = Court::rejecting(rejected, replicas, |_| {});
+        court.pass(8, WELL, WELL);
+        let (state, message) = court.status();
+        assert_eq!(state, UpdateState::Paused, "{replicas} {rejected:?}");
+        assert!(message.contains("got a status 4xx, against"), "{message}");
+    }
+}
+
+#[test]
+fn a_release_with_the_old_share_of_4xx_passes_also_under_a_new_leader() {
+    for (replicas, rejected) in [(1, [60, 60]), (1, [100, 100]), (3, [30, 35])] {
+        let mut court = Court::rejecting(rejected, replicas, |_| {});
+        court.judge = Judge::default();
+        court.pass(60, WELL, WELL);
+        assert!(court.status().1.contains("completed and verified"), "{:?}", court.status());
+    }
 }

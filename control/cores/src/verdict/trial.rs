@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, mem};
 /// Good answers that the tasks of a step must have given. A version with a tenth of errors rarely gets so far without
 /// raising doubt.
 const ENOUGH: u64 = 50;
-/// Attempts at old tasks without which they are no measure: then only a step without errors passes.
+/// Attempts at old tasks without which they are no measure: then only a step without errors and rejections passes.
 const MEASURE: u64 = 20;
 /// Failed connections in a row that condemn a task at the end of the wait.
 const REFUSALS: u64 = 5;
@@ -38,6 +38,7 @@ pub(super) enum Outcome {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Charge {
     Errors(Group),
+    Rejections(Group),
     Slowness(Group),
     Refusals(u64),
 }
@@ -134,8 +135,8 @@ impl Trial {
     pub(super) fn new(service: &Service, history: &mut History, now: Timestamp) -> Trial {
         if let Some(stored) = service.verification().filter(|_| history.sum().count == 0) {
             let (count, errors) = (stored.old_count, stored.old_errors);
-            let classes = stored.old_classes.clone();
-            history.add(&Tally { count, errors, classes, ..Tally::default() });
+            let (rejected, classes) = (stored.old_rejected, stored.old_classes.clone());
+            history.add(&Tally { count, errors, rejected, classes, ..Tally::default() });
         }
         history.close(now);
         let old = history.periods().next().cloned().unwrap_or_default();
@@ -211,6 +212,9 @@ impl Trial {
         if let Some(group) = self.proven(Evidence::proves_errors) {
             return Outcome::Worse(Charge::Errors(group));
         }
+        if let Some(group) = self.proven(Evidence::proves_rejections) {
+            return Outcome::Worse(Charge::Rejections(group));
+        }
         let Some(lasted) = lasted else { return Outcome::Waiting };
         let refusals = self.refusals.values().copied().max().unwrap_or(0);
         let past = history.sum();
@@ -239,6 +243,7 @@ impl Trial {
         let old = history.sum();
         match outcome {
             Outcome::Worse(Charge::Errors(group)) => figures::errors(attempts(group), &old),
+            Outcome::Worse(Charge::Rejections(group)) => figures::rejections(attempts(group), &old),
             Outcome::Worse(Charge::Slowness(group)) => figures::slowness(attempts(group), &old),
             Outcome::Worse(Charge::Refusals(count)) => figures::refusals(count),
             _ => figures::both(&self.all.attempts, &old),
@@ -315,8 +320,9 @@ impl Trial {
     }
 
     fn is_no_worse(&self, past: &Tally) -> bool {
+        let Tally { errors, rejected, .. } = self.step.attempts;
         self.answers >= ENOUGH
-            && (past.count >= MEASURE || self.step.attempts.errors == 0)
+            && (past.count >= MEASURE || errors == 0 && rejected == 0)
             && !self.last.is_disturbed
             && !self.is_in_doubt()
     }

@@ -13,6 +13,8 @@ pub(crate) struct Attempt {
     stage: Stage,
     /// Whether the trailers must have a status.
     pub(super) is_grpc: bool,
+    /// Whether the answer blames the client. That says nothing of one server, but may of a release.
+    pub(super) is_rejected: bool,
     /// The request, if this attempt's response is the one that its client gets.
     pub(crate) call: Option<Call>,
 }
@@ -29,7 +31,15 @@ enum Stage {
 impl Attempt {
     pub(super) fn new(worker: &'static Worker, server: Rc<Server>, now: Duration) -> Attempt {
         server.standing.borrow_mut().handle_chosen(now);
-        Attempt { worker, server, time: now, stage: Stage::Unsent, is_grpc: false, call: None }
+        Attempt {
+            worker,
+            server,
+            time: now,
+            stage: Stage::Unsent,
+            is_grpc: false,
+            is_rejected: false,
+            call: None,
+        }
     }
 
     pub(super) fn handle_unreachable(&mut self, now: Duration) {
@@ -79,7 +89,9 @@ impl Attempt {
 
     fn count(&self, took: Duration, is_error: bool) {
         if let Some(attempts) = &self.server.attempts {
-            attempts.borrow_mut().record(took, is_error);
+            let mut attempts = attempts.borrow_mut();
+            attempts.record(took, is_error);
+            attempts.rejected += u64::from(self.is_rejected && !is_error);
         }
     }
 }
