@@ -9,7 +9,7 @@ use tokio::{
 };
 
 const LABEL: &str = "shoal.http.drain";
-/// WebSockets and long downloads use it up.
+/// Long downloads use it up, and so do WebSockets while other tasks serve.
 pub(crate) const DEFAULT_LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// As in `/proc/net/tcp`.

@@ -55,7 +55,14 @@ impl Body {
                 Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes)))))
             }
             Body::Whole(_) | Body::Switched(..) => Poll::Ready(None),
-            Body::Task(lease) => lease.poll_body(context),
+            Body::Task(lease) => match lease.poll_body(context) {
+                Poll::Pending if lease.must_give_way() => {
+                    let last = lease.farewell();
+                    *self = Body::EMPTY;
+                    Poll::Ready(last.map(Ok))
+                }
+                polled => polled,
+            },
             Body::Other(body) => Pin::new(&mut **body).poll_frame(context),
         }
     }

@@ -33,6 +33,10 @@ pub struct Tuning {
     pub hold: Duration,
     /// The same, if the request makes a task start.
     pub wake: Duration,
+    /// The same while its service's tasks stop and start, from the time at which the last one served.
+    pub succession: Duration,
+    /// For a stream or a long poll to end by itself, when its task is to stop and no other one serves.
+    pub give_way: Duration,
     /// For an idle connection of a replaced process to send its last request.
     pub farewell: Duration,
     /// For all connections of a replaced process to end.
@@ -53,6 +57,8 @@ impl Default for Tuning {
             tunnel_silence: Duration::from_secs(24 * 3600),
             hold: Duration::from_secs(8),
             wake: Duration::from_secs(60),
+            succession: Duration::from_secs(120),
+            give_way: Duration::from_secs(5),
             farewell: Duration::from_secs(10),
             finish: Duration::from_secs(15 * 60),
         }

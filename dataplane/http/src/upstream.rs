@@ -1,6 +1,7 @@
 //! The way of a request to a task: choice, connection, further attempts.
 mod attempt;
 mod canaries;
+mod departure;
 mod dialer;
 mod http1;
 mod http2;
@@ -10,6 +11,7 @@ mod replay;
 mod search;
 mod unverified;
 
+pub(crate) use departure::{Departure, Departures};
 pub(crate) use dialer::{Dialer, Host, Io, Sender, Target};
 pub(crate) use peer::{Lease, Peer};
 pub(crate) use pool::{Peers, Pool, Server};
@@ -48,6 +50,8 @@ pub(crate) enum Failure {
     Address(#[source] http::Error),
     #[error("the service's time limit has passed")]
     Timeout,
+    #[error("the task is to stop, and its successor can answer")]
+    Superseded,
     #[error("the response has a protocol or a transfer coding that was not asked for")]
     Unasked,
 }
@@ -128,7 +132,12 @@ pub(crate) async fn forward(
             upgrade: sending.upgrade.as_ref(),
         };
         let sent = match options.and_then(|options| options.timeout_ms) {
-            None => lease.send(&request, reader).await,
+            None => {
+                let is_safe = is_repeatable && head.method.is_safe();
+                let server = is_safe.then(|| lease.peer.server.clone());
+                let sent = std::pin::pin!(lease.send(&request, reader));
+                departure::unless_superseded(server, worker.shared.tuning.give_way, sent).await
+            }
             Some(ms) => {
                 let sent = lease.send(&request, reader);
                 Box::pin(within(Duration::from_millis(ms), &body, sent)).await
@@ -148,6 +157,9 @@ pub(crate) async fn forward(
         let grpc = is_grpc.then(|| grpc::status(response.headers())).flatten();
         let is_error = status.is_server_error() || grpc.is_some_and(grpc::blames_server);
         lease.attempt.is_grpc = is_grpc && grpc.is_none() && status == StatusCode::OK;
+        lease.attempt.is_stream = is_repeatable
+            && lease.size_hint().exact().is_none()
+            && departure::is_stream(response.headers());
         lease.attempt.is_rejected = status.is_client_error() || grpc.is_some_and(|code| code != 0);
         lease.attempt.handle_head(worker.now(), is_error);
         let ending = Ending::Answer(status, grpc);
@@ -203,7 +215,7 @@ fn after_failure(
         return Some(status);
     }
     tracing::debug!(server = %lease.peer.target, ?failure, "a request has failed");
-    let is_refused = matches!(failure, Failure::Refused(_));
+    let is_refused = matches!(failure, Failure::Refused(_) | Failure::Superseded);
     if is_refused {
         lease.abandon_connection();
     }

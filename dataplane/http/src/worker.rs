@@ -15,7 +15,7 @@ use crate::{
         snapshot::{Member, PoolPlan, Snapshot},
     },
     serving,
-    upstream::{Dialer, Peers, Pool, Server, Target},
+    upstream::{Departure, Departures, Dialer, Peers, Pool, Server, Target},
 };
 use http::HeaderValue;
 use parking_lot::Mutex;
@@ -96,6 +96,7 @@ pub(crate) struct Worker {
     pub(crate) ledger: Ledger,
     /// Wakes the requests that wait: there is a new view, or a server accepts connections again.
     pub(crate) changed: Notify,
+    pub(crate) departures: Departures,
     view: RefCell<Rc<View>>,
     generation: Cell<u64>,
     servers: RefCell<HashMap<Arc<Target>, Rc<Server>>>,
@@ -153,6 +154,7 @@ impl Worker {
                 ledger: Ledger::default(),
                 changed: Notify::new(),
                 servers: RefCell::default(),
+                departures: Departures::default(),
                 peers: Peers::default(),
                 visitors: Visitors::default(),
                 meters: RefCell::default(),
@@ -205,7 +207,7 @@ impl Worker {
         if Arc::ptr_eq(&old.snapshot, &snapshot) {
             return;
         }
-        self.servers.borrow_mut().retain(|target, _| snapshot.targets.contains(target));
+        self.departures.follow(&mut self.servers.borrow_mut(), &snapshot);
         self.peers.retain(|target| snapshot.targets.contains(target));
         if !Arc::ptr_eq(&old.snapshot.routes, &snapshot.routes) {
             self.meters.borrow_mut().retain(|names, _| snapshot.routes.names.contains(names));
@@ -253,6 +255,7 @@ impl Worker {
                     standing: Standing::new(now).into(),
                     attempts,
                     is_reported: Cell::new(false),
+                    departure: Departure::new(service.clone()),
                 })
             };
             self.servers.borrow_mut().entry(target.clone()).or_insert_with(new).clone()

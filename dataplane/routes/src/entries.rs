@@ -66,6 +66,8 @@ pub struct ServiceTasks {
     pub serving: BTreeMap<String, IpAddr>,
     /// Whether it has others, which start or stop. Then a request is worth holding while none serves.
     pub is_changing: bool,
+    /// Whether none serves, and a task waits until another one has stopped.
+    pub has_successor: bool,
     /// Whether a request makes the leader start a task if there is none: `shoal.scale.min=0`.
     pub wakes: bool,
     /// The services that get a share of the requests of its routes. They are among the [`Backends`], too.

@@ -71,6 +71,7 @@ pub(crate) fn backends(
         let wakes = service.options.wakes;
         ServiceTasks {
             name: service.name.clone(),
+            has_successor: serving.is_empty() && has_successor(service),
             serving,
             is_changing,
             wakes,
@@ -92,6 +93,13 @@ pub(crate) fn backends(
         all.entry(of.id.clone()).or_default().canaries.push(share);
     }
     all
+}
+
+/// Whether a slot has two tasks that have not ended. The slots of a global service are its nodes.
+pub(super) fn has_successor(service: &TableService) -> bool {
+    let mut slots = BTreeSet::new();
+    let mut living = service.tasks.iter().filter(|task| !task.ended);
+    living.any(|task| !slots.insert((task.slot, (task.slot == 0).then_some(&task.node_id))))
 }
 
 #[cfg(test)]

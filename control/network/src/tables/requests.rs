@@ -130,6 +130,7 @@ fn describe(
     let none = ServiceTasks {
         name: name.clone(),
         is_changing,
+        has_successor: serving.is_empty() && super::proxies::has_successor(service),
         wakes: options.wakes,
         ..ServiceTasks::default()
     };

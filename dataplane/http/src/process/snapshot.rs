@@ -20,6 +20,7 @@ use shoal_routes::{
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::Arc,
+    time::Instant,
 };
 
 pub(crate) struct Snapshot {
@@ -31,6 +32,15 @@ pub(crate) struct Snapshot {
     pub(crate) targets: HashSet<Arc<Target>>,
     /// The ids of their services.
     pub(crate) services: HashSet<String>,
+    /// By the ids of the services that have one.
+    pub(crate) gaps: HashMap<String, Gap>,
+}
+
+/// A time in which a service has tasks, but all of them stop or start.
+pub(crate) struct Gap {
+    pub(crate) since: Instant,
+    /// See [`ServiceTasks::has_successor`].
+    pub(crate) has_successor: bool,
 }
 
 impl Snapshot {
@@ -156,6 +166,7 @@ impl Builder {
             destinations: Destinations::new(),
             targets: HashSet::new(),
             services: HashSet::new(),
+            gaps: HashMap::new(),
         });
         Ok(Builder { entries, backends: None, mesh: Mesh::new(), keyring, steps, snapshot })
     }
@@ -207,8 +218,33 @@ impl Builder {
         let targets =
             all.clone().flat_map(|pool| &pool.members).map(|m| m.target.clone()).collect();
         let services = all.flat_map(|pool| &pool.service).map(|own| own.id.clone()).collect();
-        self.snapshot =
-            Arc::new(Snapshot { routes, certificates, pools, destinations, targets, services });
+        self.snapshot = Arc::new(Snapshot {
+            routes,
+            certificates,
+            pools,
+            destinations,
+            targets,
+            services,
+            gaps: self.gaps(),
+        });
+    }
+
+    fn gaps(&self) -> HashMap<String, Gap> {
+        let unserved = self
+            .mesh
+            .iter()
+            .filter(|(_, own)| own.tasks.values().all(|tasks| tasks.serving.is_empty()));
+        let of_mesh = unserved.filter_map(|(id, own)| Some((id, own.tasks.values().next()?)));
+        let all = self.backends.iter().flatten().chain(of_mesh);
+        // A service without a name is not in the node's table, so nothing is known of its tasks.
+        let all = all.filter(|(_, tasks)| {
+            tasks.is_changing && tasks.serving.is_empty() && !tasks.name.is_empty()
+        });
+        let gaps = all.map(|(id, tasks)| {
+            let since = self.snapshot.gaps.get(id).map_or_else(Instant::now, |gap| gap.since);
+            (id.clone(), Gap { since, has_successor: tasks.has_successor })
+        });
+        gaps.collect()
     }
 
     /// Those of the table in its order, and then those of canaries. `changed` has the services with other

@@ -94,7 +94,7 @@ async fn converse(client: &Rc<Client>, wire: Wire) -> Option<Wire> {
     let is_malformed = end.as_ref().is_err_and(hyper::Error::is_parse);
     if let (Ok(()), Some(mut lease)) = (end, client.switched.take()) {
         let (server, early) = lease.take_stream()?;
-        Box::pin(tunnel::join(worker, wire, Wire::new(server, early))).await;
+        Box::pin(tunnel::switch(worker, wire, Wire::new(server, early), &lease)).await;
     } else if is_malformed || progress.has_unread.get() {
         if is_malformed {
             client.refuse(Refusal::Malformed);

@@ -151,7 +151,10 @@ impl Streams {
             stream.progress.look(after);
             stream.is_stuck = stream.progress.is_stuck(&self.state.client);
         }
-        if running.iter().any(|stream| stream.is_stuck) {
+        // A new set polls all its streams, so that they see whether they must give way.
+        if running.iter().any(|stream| stream.is_stuck)
+            || self.state.client.worker.departures.is_urgent()
+        {
             *running = mem::take(&mut *running).into_iter().filter(|s| !s.is_stuck).collect();
         }
     }

@@ -29,6 +29,8 @@ pub(super) struct Progress {
     pub(super) has_unsent: Cell<bool>,
     /// A request's body was dropped before its end, so the client may still be sending it.
     pub(super) has_unread: Cell<bool>,
+    /// Bytes that a tunnel has written since this was cleared.
+    pub(super) written: Cell<usize>,
     quiet: Cell<Duration>,
     unread: Cell<Option<Permit>>,
 }

@@ -88,7 +88,11 @@ impl AsyncWrite for Wire {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         ready!(self.stream.poll_sent(context))?;
-        self.noted(Pin::new(&mut *self.stream.io()).poll_write(context, bytes))
+        let written = self.noted(Pin::new(&mut *self.stream.io()).poll_write(context, bytes));
+        if let Poll::Ready(Ok(count)) = written {
+            self.progress.written.update(|sum| sum.saturating_add(count));
+        }
+        written
     }
 
     /// Only hyper's server of HTTP/1 writes so. It flushes whenever it is woken, as a post demands.

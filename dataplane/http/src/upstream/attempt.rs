@@ -15,6 +15,8 @@ pub(crate) struct Attempt {
     pub(super) is_grpc: bool,
     /// Whether the answer blames the client. That says nothing of one server, but may of a release.
     pub(super) is_rejected: bool,
+    /// Whether the response has no end, and its client can ask again.
+    pub(super) is_stream: bool,
     /// The request, if this attempt's response is the one that its client gets.
     pub(crate) call: Option<Call>,
 }
@@ -38,6 +40,7 @@ impl Attempt {
             stage: Stage::Unsent,
             is_grpc: false,
             is_rejected: false,
+            is_stream: false,
             call: None,
         }
     }

@@ -1,5 +1,5 @@
 //! The servers that share requests, as one worker knows them for the outside or for one caller.
-use super::{Peer, Target};
+use super::{Departure, Peer, Target};
 use crate::{
     caller::Caller,
     cores::{choice::Choice, standing::Standing},
@@ -23,6 +23,7 @@ pub(crate) struct Server {
     pub(crate) attempts: Option<Rc<RefCell<Tally>>>,
     /// Whether the log says already that it cannot be reached.
     pub(crate) is_reported: Cell<bool>,
+    pub(crate) departure: Departure,
 }
 
 /// The connections to all servers, from the proxy's own namespace or from a caller's.

@@ -15,6 +15,8 @@ use tokio::time::timeout;
 
 /// Requests of one worker that wait for a task. Further ones get 503.
 const MAX_HELD: usize = 4096;
+/// Beyond so many of them, further ones wait only for the usual time.
+const MAX_HELD_LONG: usize = MAX_HELD / 4 * 3;
 /// First and longest pause of such a request between attempts to connect.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(25));
 /// With many requests the pause is longer, by this for each, so that together they make few attempts.
@@ -121,6 +123,9 @@ impl<'a> Search<'a> {
                 }
                 _ => {}
             }
+            if self.pool.peers.is_empty() {
+                self.await_successor(now);
+            }
             let is_late = self.deadline.is_some_and(|deadline| now >= deadline);
             let may_try = !is_late || self.has_attempts() || self.owed_attempt.is_some();
             if may_try && let Some(index) = self.choose(sticky, now) {
@@ -210,6 +215,17 @@ impl<'a> Search<'a> {
         *self.deadline.get_or_insert(now + time)
     }
 
+    /// Moves the deadline while the service's tasks stop and start. One that never comes back holds requests
+    /// only at first, and leaves room for those of others.
+    fn await_successor(&mut self, now: Duration) {
+        let (shared, view) = (self.worker.shared, self.worker.view());
+        let gap = self.pool.plan.service.as_ref().and_then(|own| view.snapshot.gaps.get(&own.id));
+        if let Some(gap) = gap.filter(|_| Rc::strong_count(&self.worker.held) < MAX_HELD_LONG) {
+            let end = gap.since.duration_since(shared.started) + shared.tuning.succession;
+            self.deadline = Some(self.deadline(now).max(end));
+        }
+    }
+
     /// Counts the request as one that waits, within the bounds for those.
     async fn hold<T>(&self, wait: impl Future<Output = T>) -> Result<T, StatusCode> {
         let (held, busy) = (self.worker.held.clone(), StatusCode::SERVICE_UNAVAILABLE);
@@ -235,7 +251,7 @@ impl<'a> Search<'a> {
         self.pool.plan.service.as_ref().is_some_and(|service| service.wakes)
     }
 
-    /// A task without a health check counts as serving before it listens.
+    /// A task may count as serving before it listens, as at a port that only a config names.
     fn may_get_better(&self) -> bool {
         let plan = &self.pool.plan;
         let is_misconfigured = self.failure == Some(StatusCode::INTERNAL_SERVER_ERROR);

@@ -10,4 +10,5 @@ mod life;
 mod middlewares;
 mod options;
 mod protocols;
+mod succession;
 mod tasks;

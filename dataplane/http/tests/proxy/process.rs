@@ -15,6 +15,8 @@ fn main() -> ExitCode {
         head: short,
         stall: short,
         hold: short,
+        succession: short * 3,
+        give_way: short / 4,
         farewell: short,
         ..Tuning::default()
     };
