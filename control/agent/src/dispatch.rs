@@ -114,6 +114,7 @@ pub(crate) mod tests {
             networks: vec![],
             made_by: MadeBy::Scale,
             restarts: 0,
+            expectation: None,
             job_iteration: None,
             times: TaskTimes::default(),
             assigned_generic_resources: vec![],

@@ -29,6 +29,7 @@ mod node;
 mod oom_kills;
 mod paths;
 mod pulse;
+mod readiness;
 mod reports;
 mod requests;
 mod runner;

@@ -3,13 +3,15 @@
 //! ```text
 //! Accepted → Preparing → Ready → Starting → Running → Complete | Failed
 //!                │            │  until it  │
-//!                │            │ is healthy  └─ ordered to stop ──→ Shutdown
+//!                │            │  can serve └─ ordered to stop ──→ Shutdown
 //!                └─ Rejected ─┘
 //! ```
 //! A container that becomes unhealthy is stopped, and its task is `Failed`.
 //!
 //! The runner is cancelled when the daemon ends. Its container keeps running, and the next daemon's
 //! runner adopts it.
+mod serving;
+
 use crate::{
     container::{NodeContext, container_spec, node_network_of, task_of},
     failure::Failure,
@@ -240,9 +242,16 @@ impl RunnerContext {
         if before < TaskState::Running {
             self.wait_for_health(task, &id, orders, HealthStatus::Healthy).await?;
         }
-        self.report(task, TaskState::Running, "started", None, self.status_of(task, &id).await);
-        self.wait_for_health(task, &id, orders, HealthStatus::Unhealthy).await?;
-        Err(Stop::Unhealthy)
+        let ports = self.follow_ports(task, &id, orders.clone(), before == TaskState::Running);
+        let failure = tokio::select! {
+            biased;
+            failure = ports => failure,
+            health = self.wait_for_health(task, &id, orders, HealthStatus::Unhealthy) => {
+                return health.and(Err(Stop::Unhealthy));
+            }
+        };
+        self.stop(Some(&id)).await;
+        Err(Stop::Failed(failure))
     }
 
     /// Waits until a container has the health `wanted`. Without a health check it is always
@@ -544,12 +553,14 @@ impl RunnerContext {
         };
         let is_told = |name: &String| exit_code.is_none() && name != short_id(&info.id);
         let hostname = info.spec.hostname.clone().filter(is_told).unwrap_or_default();
+        let known = self.reports.get(task).and_then(|status| status.container);
         Some(ContainerStatus {
             id: info.id,
             hostname,
             pid,
             exit_code,
             unhealthy: false,
+            served: known.map(|container| container.served).unwrap_or_default(),
             ports,
             networks,
         })

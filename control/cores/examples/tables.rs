@@ -85,6 +85,7 @@ fn task(n: usize, nodes: usize, networks: usize) -> Task {
         }],
         made_by: MadeBy::Scale,
         restarts: 0,
+        expectation: None,
         job_iteration: None,
         times: TaskTimes::default(),
         assigned_generic_resources: vec![],

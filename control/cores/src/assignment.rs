@@ -173,6 +173,8 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
         status,
         networks,
         made_by,
+        // It never changes.
+        expectation: _,
         restarts: _,
         job_iteration,
         times: _,

@@ -30,6 +30,7 @@ pub fn accept(state: &State, batch: &[Report]) -> Vec<Change> {
         let Some(present) = present.filter(|task| may_accept(task, report)) else { continue };
         let mut status = truncate_texts(report.status.clone());
         check_addresses(state, present, &mut status);
+        keep_served(present, &mut status);
         // Nodes repeat their reports in each session, and a restarted daemon does so with a new time.
         if status.state == present.status.state {
             status.since = present.status.since;
@@ -64,6 +65,15 @@ fn check_addresses(state: &State, task: &Task, status: &mut TaskStatus) {
         Some(NetAddresses { aliases: aliases.to_vec(), ..at.clone() })
     });
     container.networks = valid.collect();
+}
+
+/// A restarted daemon does not know what an ended task has served, and its successor is to inherit that.
+fn keep_served(task: &Task, status: &mut TaskStatus) {
+    let Some(container) = &mut status.container else { return };
+    container.served.truncate(shoal_model::MAX_AWAITED_PORTS);
+    if let Some(known) = task.status.container.as_ref().filter(|_| container.served.is_empty()) {
+        container.served.clone_from(&known.served);
+    }
 }
 
 fn truncate_texts(mut status: TaskStatus) -> TaskStatus {

@@ -265,6 +265,7 @@ impl<'a> Call<'a> {
         let (node, load) = self.entries.get(node_index);
         let task = Task {
             id: task.id.clone(),
+            expectation: task.expectation.clone(),
             service_id: task.service_id.clone(),
             node_id: Some(node.id.clone()),
             spec: task.spec.clone(),

@@ -19,6 +19,8 @@ pub enum FailureCause {
     PortInUse,
     /// Its health check has failed.
     Unhealthy,
+    /// It does not serve a port. A task that has not ended may have this cause, too.
+    NotServing,
     /// The kernel has killed it for lack of memory.
     OutOfMemory,
     /// Its process has ended with a code other than 0.

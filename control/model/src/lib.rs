@@ -38,6 +38,7 @@ mod overlay;
 mod port_ranges;
 mod privileges;
 mod progress;
+mod readiness;
 mod reconnect;
 mod rows;
 mod scaling;
@@ -111,6 +112,7 @@ pub use privileges::{Gpus, PRIVILEGE_LABELS, Privileges, parse_allowance};
 pub use progress::{
     JobStatus, Mode, ScheduleStatus, ServiceTaskCounts, UpdateFailure, UpdateState, UpdateStatus,
 };
+pub use readiness::{Expectation, MAX_AWAITED_PORTS, START_TIMEOUT_LABEL, start_timeout};
 pub use reconnect::{manager_timeout, max_reconnect_interval, reconnect_spread};
 pub use rows::{
     ALL_NODES, Difference, MemberRow, PeerRow, Row, RowKey, Rows, ServiceRow, UnreadableRow,

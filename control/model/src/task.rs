@@ -124,6 +124,9 @@ pub struct ContainerStatus {
     /// Its health check has failed finally: it still runs, but is being stopped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unhealthy: bool,
+    /// Those of its routed and published ports at which it has been seen to serve.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub served: Vec<u16>,
     /// Ports of its node that lead to it while it runs (publish mode `host`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(with = "crate::port_ranges::list")]
@@ -228,6 +231,9 @@ pub struct Task {
     /// Why it was made.
     #[serde(default)]
     pub made_by: MadeBy,
+    /// `None` if its predecessors have served no port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expectation: Option<Box<crate::Expectation>>,
     /// Restarts of the same specification in its slot so far, this one included.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub restarts: u64,

@@ -23,5 +23,5 @@ mod worker;
 
 pub use handle::{Launch, Proxy, Status};
 pub use meters::{MESH_METRICS, METRICS};
-pub use process::{serve, serve_with};
+pub use process::{health::check_once, serve, serve_with};
 pub use tuning::Tuning;

@@ -104,6 +104,42 @@ pub fn window_scales() -> Result<Vec<(u16, u8)>, LinksError> {
     Ok(found)
 }
 
+/// A TCP socket that listens.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Listener {
+    /// Where. One that takes both families at all addresses has 0.0.0.0.
+    pub at: SocketAddr,
+    /// The index of the interface to which it is bound, or 0.
+    pub interface: u32,
+}
+
+/// Those of the calling thread's network namespace. Unlike `/proc/net/tcp`, this does not walk through
+/// the connections of the whole host.
+///
+/// # Errors
+/// When the kernel refuses.
+pub fn listeners() -> Result<Vec<Listener>, LinksError> {
+    let failed = |source| LinksError::Sockets { source };
+    let (socket, mut found) = (open().map_err(failed)?, Vec::new());
+    for (family, socket_id) in [(AF_INET, SocketId::new_v4()), (AF_INET6, SocketId::new_v6())] {
+        let (extensions, states) = (ExtensionFlags::empty(), StateFlags::LISTEN);
+        let request = InetRequest { family, protocol: IPPROTO_TCP, extensions, states, socket_id };
+        let each = |listed: InetResponse| {
+            let id = &listed.header.socket_id;
+            let is_any =
+                id.source_address.is_unspecified() && !listed.nlas.contains(&Nla::SkV6Only(true));
+            let address =
+                if is_any { IpAddr::from([0; 4]) } else { id.source_address.to_canonical() };
+            found.push(Listener {
+                at: SocketAddr::new(address, id.source_port),
+                interface: id.interface_id,
+            });
+        };
+        dump(&socket, SockDiagMessage::InetRequest(request), each).map_err(failed)?;
+    }
+    Ok(found)
+}
+
 fn open() -> io::Result<Socket> {
     let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
     socket.bind_auto()?;
@@ -138,10 +174,18 @@ fn list(
     family: u8,
     transport: Transport,
     extensions: ExtensionFlags,
-    mut each: impl FnMut(InetResponse),
+    each: impl FnMut(InetResponse),
 ) -> io::Result<()> {
     let none = if family == AF_INET { SocketId::new_v4() } else { SocketId::new_v6() };
-    send(socket, NLM_F_REQUEST | NLM_F_DUMP, request(family, transport, none, extensions))?;
+    dump(socket, request(family, transport, none, extensions), each)
+}
+
+fn dump(
+    socket: &Socket,
+    request: SockDiagMessage,
+    mut each: impl FnMut(InetResponse),
+) -> io::Result<()> {
+    send(socket, NLM_F_REQUEST | NLM_F_DUMP, request)?;
     let mut answer = Vec::with_capacity(ANSWER);
     loop {
         answer.clear();

@@ -12,11 +12,13 @@ mod headers;
 mod middlewares;
 mod own;
 mod pools;
+mod ports;
 mod routers;
 mod services;
 mod source;
 
 pub use own::check_own_labels;
+pub use ports::{TaskPort, task_ports};
 pub use services::{ServiceLabels, ServiceNetwork};
 
 use crate::{RouteTable, Settings, constraints::Constraints};

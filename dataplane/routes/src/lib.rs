@@ -19,6 +19,7 @@ mod traffic;
 mod values;
 
 pub use compile::{ServiceLabels, ServiceNetwork, check_own_labels, compile};
+pub use compile::{TaskPort, task_ports};
 pub use entries::*;
 pub use explanation::*;
 pub use figures::*;

@@ -173,6 +173,13 @@ pub struct HealthCheck {
     pub timeout_ms: u64,
 }
 
+impl HealthCheck {
+    /// Whether an answer with this status passes.
+    pub fn accepts(&self, status: u16) -> bool {
+        self.status.map_or((200..400).contains(&status), |wanted| wanted == status)
+    }
+}
+
 /// A step between a router and its pool. Each does what Traefik's of that name does.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

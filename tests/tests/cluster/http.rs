@@ -7,6 +7,7 @@ mod certificates;
 mod clients;
 mod import;
 mod pebble;
+mod readiness;
 
 use crate::fixture::{Scene, Shared};
 use anyhow::ensure;

@@ -222,6 +222,7 @@ fn next_task(state: &State, service: &Service, now: Timestamp) -> Task {
         networks: present.map(|task| task.networks.clone()).unwrap_or_default(),
         made_by: MadeBy::Scale,
         restarts: 0,
+        expectation: None,
         job_iteration: service.iteration(),
         times: TaskTimes::default(),
         assigned_generic_resources: Vec::new(),

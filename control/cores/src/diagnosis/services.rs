@@ -11,8 +11,8 @@ use crate::{
 };
 use shoal_model::{
     Availability, FailureCause, Fault, Finding, Load, Mode, Node, NodeNetwork, NodeState, Service,
-    ServiceTaskCounts, Severity, State, Task, TaskState, Timestamp, attachments, docker,
-    uses_routing_mesh,
+    ServiceTaskCounts, Severity, State, Task, TaskState, TaskStatus, Timestamp, attachments,
+    docker, uses_routing_mesh,
 };
 use slots::Slots;
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
@@ -48,7 +48,7 @@ pub(super) fn findings(
     let causes = [case.not_allocated(), unplaced, ended];
     let mut found: Vec<Finding> = causes.into_iter().flatten().collect();
     if found.is_empty() {
-        found.extend(case.slow().or_else(|| case.incomplete()));
+        found.extend(case.not_serving().or_else(|| case.slow()).or_else(|| case.incomplete()));
     }
     found.extend(volumes::split(state, copies, service));
     found.extend(case.paused_update().or_else(|| case.rolled_back_update()));
@@ -288,6 +288,11 @@ impl<'a> Case<'a> {
         let name = self.service.name();
         match fault {
             _ if task.status.failure() == FailureCause::OutOfMemory => self.more_memory(task),
+            _ if task.status.failure() == FailureCause::NotServing => format!(
+                "see `shoal service logs {name}`; let it listen on 0.0.0.0, at the port that its labels \
+                 name; if it is only slow, wait, and give it time by the label {}",
+                shoal_model::START_TIMEOUT_LABEL
+            ),
             Fault::ImageMissing => format!(
                 "check the image's name with `shoal pull`, log in with `shoal login` and update the \
                  service with `--with-registry-auth`, or load the image on a manager; then `shoal \
@@ -326,6 +331,17 @@ impl<'a> Case<'a> {
                  needs (`{update} --reserve-memory SIZE`), and limit the other services there"
             ),
         }
+    }
+
+    /// A task's program runs, but does not serve a port.
+    fn not_serving(self) -> Option<Finding> {
+        let silent = self.live().filter(|task| task.status.cause == Some(FailureCause::NotServing));
+        let task = silent.min_by_key(|task| task.status.since)?;
+        let TaskStatus { state, err, since, .. } = &task.status;
+        let what = format!("its task {} is {}, but {err}", task.name, state.as_str());
+        let fault =
+            if *state == TaskState::Running { Fault::BackendEjected } else { Fault::TasksMissing };
+        Some(self.finding(fault, Some(*since), what, self.remedy(fault, task)))
     }
 
     /// A task takes long to start.

@@ -48,6 +48,27 @@ pub(super) struct NewTask<'a> {
     pub(super) restarts: u64,
     /// See [`TaskTimes::failing_since`].
     pub(super) failing_since: Option<Timestamp>,
+    pub(super) expectation: Option<Box<shoal_model::Expectation>>,
+}
+
+impl NewTask<'_> {
+    /// Has it wait for the ports that these tasks have served. One that has never run passes on what it inherited.
+    pub(super) fn succeeding<'t>(
+        self,
+        earlier: impl IntoIterator<Item = &'t Task>,
+        is_binding: bool,
+    ) -> Self {
+        let mut ports = BTreeSet::<u16>::new();
+        for task in earlier {
+            ports.extend(task.status.container.iter().flat_map(|container| &container.served));
+            let inherited = task.expectation.iter().filter(|_| task.times.running.is_none());
+            ports.extend(inherited.flat_map(|expectation| &expectation.ports));
+        }
+        let ports = Vec::from_iter(ports.into_iter().take(shoal_model::MAX_AWAITED_PORTS));
+        let expectation =
+            (!ports.is_empty()).then(|| Box::new(shoal_model::Expectation { ports, is_binding }));
+        NewTask { expectation, ..self }
+    }
 }
 
 pub(super) struct Plan<'a> {
@@ -157,6 +178,7 @@ impl<'a> Plan<'a> {
             host_ports: Vec::new(),
             made_by: new.made_by,
             restarts: new.restarts,
+            expectation: new.expectation,
             job_iteration: service.iteration(),
             times: TaskTimes { failing_since: new.failing_since, ..TaskTimes::default() },
         };
@@ -173,6 +195,7 @@ impl<'a> Plan<'a> {
             made_by: MadeBy::Scale,
             restarts: 0,
             failing_since: None,
+            expectation: None,
         };
         self.create(service, first);
     }

@@ -121,7 +121,8 @@ fn restart_ended<'a>(
         || restart::should_restart(plan, service, last, slot) && !bugs::active(Bug::LoseTask)
     {
         let not_before = if by_rollback { plan.now } else { restart_at(plan, last) };
-        plan.create(service, restart::successor(service, last, slot_id, not_before));
+        let new = restart::successor(service, last, slot_id, not_before);
+        plan.create(service, new.succeeding([*last], false));
         return None;
     }
     // The slot is given up until its specification changes.
@@ -149,7 +150,11 @@ fn restart<'a>(
         let at = restart_at(plan, task);
         let not_before =
             restart_after_failed_successor(plan, service, slot).map_or(at, |after| after.max(at));
-        plan.create(service, restart::successor(service, task, slot_id, not_before));
+        // After a crash a server may need long to recover, so it is hurried only if it would displace another.
+        let displaces = slots::live(slot)
+            .any(|other| other.id != task.id && other.status.state == TaskState::Running);
+        let new = restart::successor(service, task, slot_id, not_before);
+        plan.create(service, new.succeeding(slots::live(slot), displaces));
     }
 }
 
@@ -212,6 +217,7 @@ pub(super) fn waiting_task(
         made_by,
         restarts: 0,
         failing_since: None,
+        expectation: None,
     }
 }
 

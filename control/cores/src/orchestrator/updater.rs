@@ -291,6 +291,10 @@ fn replace<'a>(
     let new = waiting_task(outdated.slot_id, plan.now, MadeBy::Update);
     // Two tasks at once would both write the slot's volume.
     let has_data = |task: &Task| !crate::volumes::own_claims(plan.state, service, task).is_empty();
+    // A lone task with data may be migrating them. To stop it helps only if the old release then comes back.
+    let is_spared =
+        settings.action != Action::Rollback && service.is_single() && live(slot).any(has_data);
+    let new = new.succeeding(live(slot), !is_spared);
     if settings.start_first && !live(slot).any(has_data) {
         // Tasks that do not run yet can stop at once.
         live(slot).filter(|t| t.status.state < TaskState::Running).for_each(|t| plan.retire(t));

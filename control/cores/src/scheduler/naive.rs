@@ -347,6 +347,7 @@ fn task(id: String, service: &Service, version: u64, slot: u64) -> Task {
         host_ports: Vec::new(),
         made_by: Default::default(),
         restarts: 0,
+        expectation: None,
         job_iteration: None,
         times: Default::default(),
     }

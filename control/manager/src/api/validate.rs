@@ -69,6 +69,11 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     shoal_model::Scaling::parse(spec).map_err(invalid)?;
     shoal_model::Tolerance::of(spec).map_err(invalid)?;
     shoal_cores::check_failover(spec).map_err(invalid)?;
+    if let Some(time) =
+        spec.labels.as_ref().and_then(|all| all.get(shoal_model::START_TIMEOUT_LABEL))
+    {
+        shoal_model::start_timeout(time).map_err(invalid)?;
+    }
     if let Some(update) = &spec.update_config {
         self::update(update)?;
     }

@@ -116,6 +116,7 @@ mod tests {
             networks: vec![],
             made_by: MadeBy::Scale,
             restarts: 0,
+            expectation: None,
             job_iteration: None,
             times: TaskTimes::default(),
             assigned_generic_resources: vec![],

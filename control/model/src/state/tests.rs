@@ -33,6 +33,7 @@ fn task(id: &str, spec_version: u64, image: &str) -> Task {
         host_ports: Vec::new(),
         made_by: Default::default(),
         restarts: 0,
+        expectation: None,
         job_iteration: None,
         times: Default::default(),
     }

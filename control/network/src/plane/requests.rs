@@ -113,6 +113,13 @@ impl Plane {
         })
     }
 
+    /// The ports that a service publishes on all nodes.
+    pub fn published_by(&self, service: &str) -> Vec<shoal_model::PublishedPort> {
+        let table = Arc::clone(&self.desired.lock().table);
+        let own = table.services.iter().find(|own| own.id == service);
+        own.map(|own| own.ports.clone()).unwrap_or_default()
+    }
+
     async fn try_to_balance_requests(&self, part: Option<&Part>) -> Result<()> {
         let Some(launch) = self.mesh_launch() else { return Ok(()) };
         let mut running = self.requests.running.lock().await;

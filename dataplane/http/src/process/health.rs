@@ -3,13 +3,14 @@ use super::snapshot::Snapshot;
 use crate::{
     body::Body,
     cores::{requests::Head, urls},
-    upstream::{Dialer, Sender, Target},
+    upstream::{Dialer, Host, Sender, Target},
     worker::Shared,
 };
 use http::{HeaderName, HeaderValue, Request, header};
-use shoal_routes::HealthCheck;
+use shoal_routes::{HealthCheck, Scheme};
 use std::{
     collections::HashMap,
+    net::SocketAddr,
     rc::Rc,
     sync::{
         Arc,
@@ -18,6 +19,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
+    runtime::{Builder, LocalOptions},
     task::{AbortHandle, spawn_local},
     time::{Instant, sleep, timeout},
 };
@@ -27,6 +29,8 @@ use tokio::{
 const START: Duration = Duration::from_secs(60);
 /// That interval, and the shortest of all.
 const OFTEN: Duration = Duration::from_millis(250);
+/// The longest time for which [`check_once`] keeps its thread.
+const MAX_ONCE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Health {
@@ -61,10 +65,8 @@ impl Check {
         loop {
             let status =
                 timeout(Duration::from_millis(self.wanted.timeout_ms), self.ask(&dialer)).await;
-            let is_right =
-                |status| self.wanted.status.map_or((200..400).contains(&status), |s| s == status);
             let health = match status.ok().flatten() {
-                Some(status) if is_right(status) => Health::Good,
+                Some(status) if self.wanted.accepts(status) => Health::Good,
                 None if self.health() == Health::Unknown && started.elapsed() < hold => {
                     Health::Unknown
                 }
@@ -114,6 +116,20 @@ impl Check {
         };
         Some(status.as_u16())
     }
+}
+
+/// Checks a task once, as the proxy would, from the network namespace of this thread. Returns the status of its
+/// answer. It blocks, and needs a thread without a runtime.
+pub fn check_once(wanted: &HealthCheck, scheme: Scheme, at: SocketAddr) -> Option<u16> {
+    let host = Host::Task(String::new(), at.ip());
+    let target = Target { host, port: at.port(), scheme, skips_verification: true };
+    let check = Check::new(wanted.clone(), &target);
+    // No name is looked up, and whether the certificate is trusted is for the proxy to say.
+    let dialer = Dialer::with(at, Arc::new(rustls::RootCertStore::empty()));
+    let runtime =
+        Builder::new_current_thread().enable_all().build_local(LocalOptions::default()).ok()?;
+    let limit = Duration::from_millis(wanted.timeout_ms).min(MAX_ONCE);
+    runtime.block_on(async { timeout(limit, check.ask(&dialer)).await.ok()? })
 }
 
 /// The running checks.

@@ -121,7 +121,8 @@ impl<F: Future + 'static> hyper::rt::Executor<F> for Local {
 
 /// Opens connections for one thread.
 pub(crate) struct Dialer {
-    shared: &'static Shared,
+    name_server: SocketAddr,
+    roots: Arc<rustls::RootCertStore>,
     resolver: OnceCell<Option<TokioResolver>>,
     /// By whether it skips verification, and whether it offers only HTTP/1.1.
     tls: [[OnceCell<TlsConnector>; 2]; 2],
@@ -129,7 +130,11 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     pub(crate) fn new(shared: &'static Shared) -> Dialer {
-        Dialer { shared, resolver: OnceCell::new(), tls: Default::default() }
+        Dialer::with(shared.name_server, shared.roots.clone())
+    }
+
+    pub(crate) fn with(name_server: SocketAddr, roots: Arc<rustls::RootCertStore>) -> Dialer {
+        Dialer { name_server, roots, resolver: OnceCell::new(), tls: Default::default() }
     }
 
     /// With a caller, the connection comes from its namespace. The error `QuotaExceeded` then means that
@@ -207,7 +212,7 @@ impl Dialer {
 
     async fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>> {
         let resolver = self.resolver.get_or_init(|| {
-            let address = self.shared.name_server;
+            let address = self.name_server;
             let mut server = NameServerConfig::udp_and_tcp(address.ip());
             server.connections.iter_mut().for_each(|way| way.port = address.port());
             let config = ResolverConfig::from_parts(None, vec![], vec![server]);
@@ -239,7 +244,7 @@ impl Dialer {
                 let verifier = Unverified(provider.signature_verification_algorithms);
                 builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
             } else {
-                builder.with_root_certificates(self.shared.roots.clone())
+                builder.with_root_certificates(self.roots.clone())
             };
             let mut config = builder.with_no_client_auth();
             let protocols = [b"h2".to_vec(), b"http/1.1".to_vec()];

@@ -194,7 +194,7 @@ fn cookie(fields: &Fields, kind: &str) -> Option<Cookie> {
     Some(Cookie { name: name.unwrap_or_else(usual), attributes })
 }
 
-fn health_check(fields: &Fields, scheme: Scheme) -> Option<HealthCheck> {
+pub(super) fn health_check(fields: &Fields, scheme: Scheme) -> Option<HealthCheck> {
     let key = |name: &str| format!("loadbalancer.healthcheck.{name}");
     if !fields.is_on("loadbalancer.healthcheck") {
         return None;

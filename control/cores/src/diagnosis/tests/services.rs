@@ -311,3 +311,16 @@ fn an_update_that_went_on_without_a_good_verdict_is_told() {
         assert!(found.what.ends_with(": 9 of 9 requests failed"), "{found:?}");
     }
 }
+
+#[test]
+fn a_running_task_that_does_not_serve_is_named_with_its_reason() {
+    let mut scene = Scene::healthy();
+    scene.world.service("deaf", 1, &[], |_| {});
+    scene.world.run();
+    let mut task = scene.newest("deaf");
+    task.status.cause = Some(shoal_model::FailureCause::NotServing);
+    scene.set_status(task, TaskState::Running, "nothing listens at port 80");
+    let found = scene.only();
+    assert!(found.what.ends_with("is running, but nothing listens at port 80"), "{found:?}");
+    assert!(found.remedy.contains("0.0.0.0"), "{found:?}");
+}

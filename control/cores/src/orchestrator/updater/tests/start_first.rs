@@ -221,3 +221,27 @@ fn where_the_new_task_failed_and_the_old_one_is_lost_the_next_one_waits_for_its_
     assert_eq!(next.made_by, MadeBy::Restart);
     assert_eq!(next.not_before.since(ended).as_secs(), 20);
 }
+
+#[test]
+fn a_successor_inherits_the_served_ports_and_is_bound_by_them_while_it_would_displace_a_task() {
+    use shoal_model::{ContainerStatus, Expectation, Object};
+    for order in [Order::START_FIRST, Order::STOP_FIRST] {
+        let mut world = World::new();
+        world.node("n1");
+        world.service("web", 1, &[], |spec| {
+            spec.update_config.get_or_insert_default().order = Some(order)
+        });
+        world.run();
+        let mut old = world.running("web")[0].clone();
+        assert_eq!(old.expectation, None);
+        old.status.container = Some(ContainerStatus { served: vec![80], ..Default::default() });
+        world.put(Object::Task(old.into()));
+        world.update("web");
+        let expected = |is_binding| Some(Box::new(Expectation { ports: vec![80], is_binding }));
+        let new = world.run_until("web", |task| task.made_by == MadeBy::Update);
+        assert_eq!(new.expectation, expected(true));
+        world.end(&new.id, TaskState::Failed);
+        let again = world.run_until("web", |task| task.made_by == MadeBy::Restart);
+        assert_eq!(again.expectation, expected(order == Order::START_FIRST));
+    }
+}

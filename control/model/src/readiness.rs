@@ -1,0 +1,33 @@
+//! What a task has to serve before it counts as started.
+use crate::options::seconds;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The label that says how long a task may take until it serves.
+pub const START_TIMEOUT_LABEL: &str = "shoal.start.timeout";
+/// Ports of a task that are looked at. Further ones are not waited for.
+pub const MAX_AWAITED_PORTS: usize = 32;
+
+/// What a task inherits from the earlier tasks of its slot.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Expectation {
+    /// The ports that they have served.
+    pub ports: Vec<u16>,
+    /// Whether it fails if it does not serve in time. Otherwise it then counts as started.
+    pub is_binding: bool,
+}
+
+/// Reads the value of [`START_TIMEOUT_LABEL`].
+///
+/// # Errors
+///
+/// With the text for the user, if it is no time.
+pub fn start_timeout(value: &str) -> Result<Duration, String> {
+    match value.trim().to_ascii_lowercase().as_str() {
+        "0" | "0s" => Ok(Duration::ZERO),
+        time => seconds(time).map(|time| Duration::from_secs(time.into())).ok_or_else(|| {
+            format!("label {START_TIMEOUT_LABEL}: {value:?} is not allowed; give a time such as 10m, or 0s")
+        }),
+    }
+}

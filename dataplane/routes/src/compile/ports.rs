@@ -1,0 +1,88 @@
+//! The ports at which a service's tasks are called, as far as its own labels tell. Its nodes know no more: only
+//! those with the proxy have the routes.
+use super::{
+    own::OwnLabels,
+    pools,
+    source::{Kind, Source, without_provider},
+};
+use crate::{HealthCheck, RequestOptions, Scheme, ServiceLabels, values};
+
+/// A port of a service's tasks.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TaskPort {
+    /// Its number.
+    pub port: u16,
+    /// Whether a proxy of the cluster sends requests there. Many other ports are named and never used.
+    pub is_routed: bool,
+    /// Traefik's check, and what the port speaks.
+    pub check: Option<(HealthCheck, Scheme)>,
+}
+
+/// Each port once, the routed ones first. `has_proxy`: whether the proxy for routes is on.
+pub fn task_ports(service: &ServiceLabels<'_>, has_proxy: bool) -> Vec<TaskPort> {
+    let labels = || service.labels.iter().copied();
+    let plain = |port, is_routed| TaskPort { port, is_routed, check: None };
+    let mut all = of_traefik(service, has_proxy);
+    let (own, published) = (OwnLabels::read(labels()), &service.target_ports);
+    if !own.hosts.is_empty() {
+        let only = published.first().filter(|first| published.iter().all(|port| port == *first));
+        all.push(plain(own.port.or(only.copied()).unwrap_or(80), has_proxy));
+    }
+    let of_mesh = RequestOptions::read(labels()).unwrap_or_default().ports;
+    all.extend(of_mesh.into_iter().map(|port| plain(port, true)));
+    all.extend(published.iter().map(|port| plain(*port, false)));
+    all.sort_by_key(|one| (one.port, !one.is_routed, one.check.is_none()));
+    all.dedup_by_key(|one| one.port);
+    all.sort_by_key(|one| !one.is_routed);
+    all
+}
+
+fn of_traefik(service: &ServiceLabels<'_>, has_proxy: bool) -> Vec<TaskPort> {
+    let (source, mut all) = (Source::of_service(service, Some(true)), Vec::new());
+    // Traefik demands a port also of a service that only defines middlewares, and makes up a router for it.
+    let has_routers =
+        service.labels.iter().any(|(key, _)| key.to_ascii_lowercase().contains(".routers."));
+    for (routers, kind) in [(Kind::Router, Kind::Pool), (Kind::TcpRouter, Kind::TcpPool)] {
+        for pool in source.all(kind) {
+            let Some(port) = pool.get("loadbalancer.server.port", values::port) else { continue };
+            let is_named = |name| without_provider(name).eq_ignore_ascii_case(&pool.name);
+            let is_used =
+                source.all(routers).any(|router| router.text("service").is_none_or(is_named));
+            let scheme = pool.get("loadbalancer.server.scheme", values::scheme).unwrap_or_default();
+            let check = pools::health_check(pool, scheme).filter(|_| kind == Kind::Pool);
+            let check = check.map(|check| (check, scheme));
+            all.push(TaskPort { port, is_routed: has_proxy && has_routers && is_used, check });
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_routed_only_if_a_proxy_sends_requests_there() {
+        let ports = |labels: &[(&str, &str)], has_proxy| {
+            let service = ServiceLabels {
+                name: "web",
+                labels: labels.to_vec(),
+                target_ports: vec![22],
+                ..ServiceLabels::default()
+            };
+            let all = task_ports(&service, has_proxy).into_iter();
+            Vec::from_iter(
+                all.filter(|one| one.is_routed).map(|one| (one.port, one.check.is_some())),
+            )
+        };
+        let port = ("traefik.http.services.a.loadBalancer.server.port", "81");
+        let check = ("traefik.http.services.a.loadbalancer.healthcheck.path", "/up");
+        let to = |pool| ("traefik.http.routers.a.service", pool);
+        assert_eq!(ports(&[port, check, to("a@swarm")], true), [(81, true)]);
+        assert_eq!(ports(&[port, to("a")], false), []);
+        assert_eq!(ports(&[port, to("api@internal")], true), []);
+        assert_eq!(ports(&[port], true), []);
+        assert_eq!(ports(&[("shoal.http.host", "a.test")], true), [(22, false)]);
+        assert_eq!(ports(&[("shoal.http.ports", "9,8")], false), [(8, false), (9, false)]);
+    }
+}
