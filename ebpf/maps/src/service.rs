@@ -168,7 +168,7 @@ pub struct PublishedPort {
     /// 1: the service's policy allows no connections from outside.
     pub closed: u8,
     /// 1: the port is published on single addresses, each with an entry of its own. Then the other
-    /// fields mean nothing.
+    /// fields count only in the routing mesh, for the packets that other nodes pass on.
     pub by_address: u8,
     /// Zero.
     pub pad: [u8; 3],

@@ -10,7 +10,9 @@
 //! All other ICMP is forwarded like other packets. These are separate programs. The interfaces'
 //! programs make tail calls to them after they have checked the source.
 use aya_ebpf::programs::TcContext;
-use shoal_maps::{Address, DropReason, Endpoint, Flow, FlowAction, NO_ENDPOINT, masked_port};
+use shoal_maps::{
+    Address, DropReason, Endpoint, Flow, FlowAction, NO_ENDPOINT, PortKey, masked_port,
+};
 
 use crate::{
     Refusal,
@@ -150,7 +152,11 @@ fn to_task(packet: &mut Packet<'_>, quoted: &mut Packet<'_>, vni: u32) -> Result
         Some(task) if task.node == Address::NONE => task,
         _ => return Err(DropReason::BadEncapsulation.into()),
     };
-    let port = ports::published(&quoted.source, quoted.source_port, quoted.protocol);
+    let port = match found!(PORTS, &PortKey::new(quoted.source_port, quoted.protocol)) {
+        // In the routing mesh the address may be another node's.
+        Some(port) if port.host_task == 0 => Some(port),
+        _ => ports::published(&quoted.source, quoted.source_port, quoted.protocol),
+    };
     let Some(port) = port else {
         return Err(DropReason::BadEncapsulation.into());
     };

@@ -120,8 +120,8 @@ pub(crate) fn to_task(packet: &mut Packet<'_>, node: &Address, vni: u32) -> Resu
     };
     let key = PortKey::new(packet.destination_port, packet.protocol);
     let port = match found!(PORTS, &key) {
-        // Ports on single addresses do not belong to the routing mesh.
-        Some(port) if port.by_address == 0 => port,
+        // The node that the client has called has checked the address, which is one of its own.
+        Some(port) if port.by_address == 0 || port.host_task == 0 => port,
         _ => return Err(DropReason::BadEncapsulation.into()),
     };
     clients::check_forwarded(packet, port)?;

@@ -116,7 +116,8 @@ impl Run<'_> {
             }
         };
         let key = PortKey::new(packet.destination_port, packet.protocol);
-        let published = self.contents.ports.get(&key).filter(|port| port.by_address == 0);
+        let published = self.contents.ports.get(&key);
+        let published = published.filter(|port| port.by_address == 0 || port.host_task == 0);
         let Some(published) = published else {
             let why = format!("port {} is not published", port(key.port));
             return dropped(DropReason::BadEncapsulation, why);
