@@ -32,11 +32,10 @@ use shoal_lb::{Counters, FlowUsage};
 use shoal_links::{Links, LinksError};
 use shoal_model::{
     AssignedTask, Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace,
-    NodeAssignment, NodeDescription, NodeHealth, Overlay, PublishedPort, Role, TaskState,
-    TraceRequest,
+    NodeAssignment, NodeDescription, NodeHealth, Overlay, Role, TaskState, TraceRequest,
 };
 use shoal_net::NetStatus;
-use shoal_network::{ClusterSettings, FIRST_MTU, NodePlane, Plane};
+use shoal_network::{ClusterSettings, FIRST_MTU, NodePlane, Plane, PortBinding};
 use shoal_peer::PeerServer;
 use shoal_registry::Puller;
 use std::{
@@ -373,8 +372,8 @@ impl Agent {
     }
 
     /// Ports published on this node alone that lead to `task`.
-    pub fn host_ports(&self, task: &str) -> Vec<PublishedPort> {
-        self.context.plane.ports_of(task)
+    pub fn host_ports(&self, task: &str) -> Vec<PortBinding> {
+        self.context.plane.bindings_of(task)
     }
 
     /// What this node reports of its own health.

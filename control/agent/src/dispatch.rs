@@ -119,6 +119,7 @@ pub(crate) mod tests {
             times: TaskTimes::default(),
             assigned_generic_resources: vec![],
             host_ports: vec![],
+            host_addresses: None,
         };
         AssignedTask {
             registry_auth: None,

@@ -3,9 +3,9 @@
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use shoal_model::{
-    Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, PublishedPort,
-    TraceRequest,
+    Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, TraceRequest,
 };
+use shoal_network::PortBinding;
 use std::sync::Arc;
 
 /// A node's load balancer, as the API uses it. Errors have the text that users read.
@@ -23,7 +23,7 @@ pub trait Balancing: Send + Sync + 'static {
 
     /// Returns the ports of this node that are published for one of its tasks (publish mode
     /// `host`).
-    fn host_ports(&self, task: &str) -> Vec<PublishedPort>;
+    fn host_ports(&self, task: &str) -> Vec<PortBinding>;
 
     /// Returns the bans that hold on this node. May wait for a change in progress.
     fn bans(&self) -> Vec<ListedBan>;

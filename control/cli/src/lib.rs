@@ -21,6 +21,7 @@ mod error;
 mod lines;
 mod moment;
 mod paths;
+mod publishing;
 mod reference;
 mod session;
 mod settings;

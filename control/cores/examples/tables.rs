@@ -90,6 +90,7 @@ fn task(n: usize, nodes: usize, networks: usize) -> Task {
         times: TaskTimes::default(),
         assigned_generic_resources: vec![],
         host_ports: vec![],
+        host_addresses: None,
     }
 }
 

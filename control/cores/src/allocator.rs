@@ -7,8 +7,8 @@ use crate::{
 };
 use shoal_model::{
     AttachmentRequest, Change, ContainerAttachment, EndpointState, NetAddresses, Network, Node,
-    NodeNetwork, NodeState, Object, ObjectKind, Service, State, Task, TaskState, Timestamp,
-    attachments, docker, publishes_ports, uses_routing_mesh, uses_vip,
+    NodeNetwork, NodeState, Object, ObjectKind, PortAddresses, Service, State, Task, TaskState,
+    Timestamp, attachments, docker, publishes_ports, uses_routing_mesh, uses_vip,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -213,6 +213,9 @@ fn endpoint<'a>(
             given.err = format!("{error}: publish another port, or remove that service");
         }
         Err(error) => given.err = error.to_string(),
+    }
+    if let Err(error) = PortAddresses::of(&service.spec) {
+        given.err = format!("its ports are closed, because {error}");
     }
     if state.ingress().is_none() && publishes_ports(&service.spec) {
         given.err = format!("no port can be published: {NO_INGRESS}");

@@ -5,9 +5,10 @@
 use crate::{liveness::serves, spec::node_local_networks, volumes::own_volumes};
 use ipnetwork::IpNetwork;
 use shoal_model::{
-    AssignedTask, ContainerAttachment, Content, DependencyKind, Meta, NetAddresses, NodeAssignment,
-    NodeTable, Payload, Service, ServiceOptions, State, TableNetwork, TablePeer, TableService,
-    TableTask, Task, TaskState, TaskStatus, TaskTimes, Timestamp,
+    AssignedTask, ContainerAttachment, Content, DependencyKind, MeshPorts, Meta, NetAddresses,
+    NodeAssignment, NodeTable, Payload, PublishedPort, Service, ServiceOptions, State,
+    TableNetwork, TablePeer, TableService, TableTask, Task, TaskState, TaskStatus, TaskTimes,
+    Timestamp,
     bugs::{self, Bug},
     needs, node_options,
 };
@@ -180,6 +181,7 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
         times: _,
         assigned_generic_resources,
         host_ports,
+        host_addresses,
     } = task;
     let service = state.services.get(service_id);
     let labels = service.and_then(|s| s.spec.labels.as_ref());
@@ -189,7 +191,7 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
     let on = on.chain(node_local_networks(state, task).map(|(network, _)| network));
     let on: Vec<(&str, u64)> = on.map(|n| (n.id.as_str(), n.meta.version)).collect();
     let of_task = (service_id, slot, node_id, spec_version, name, desired, known, networks);
-    let of_job = (made_by, job_iteration, assigned_generic_resources, host_ports);
+    let of_job = (made_by, job_iteration, assigned_generic_resources, host_ports, host_addresses);
     let image = service.and_then(|service| service.image_id.as_ref());
     let of_others = (service_name(service, name), labels, on, registry_auth(service, task), image);
     let volumes = service.map(|service| own_volumes(service, task));
@@ -307,12 +309,13 @@ fn services(state: &State, joined: &BTreeSet<&str>) -> Vec<TableService> {
         let vips = addresses_on(&endpoint.vips, joined);
         let tasks = tasks.remove(s.id.as_str()).unwrap_or_default();
         let concerns = !vips.is_empty() || !tasks.is_empty() || !endpoint.ports.is_empty();
+        let (ports, options) = ports_and_options(state, s);
         concerns.then(|| TableService {
             id: s.id.clone(),
             name: s.name().to_owned(),
             vips,
-            ports: endpoint.ports,
-            options: ServiceOptions::from_accepted_labels(&options(state, s)),
+            ports,
+            options: ServiceOptions::from_accepted_labels(&options),
             tasks,
         })
     };
@@ -354,14 +357,21 @@ fn service_of(
     }
 }
 
-/// Network options of a service. If it publishes ports, they have the names of its networks, by
-/// which clients outside find it.
-pub(crate) fn options(state: &State, service: &Service) -> BTreeMap<String, String> {
+/// The ports of a service at all addresses, and its network options. These have its other ports, and
+/// if it publishes any, the names of its networks, by which clients outside find it.
+pub(crate) fn ports_and_options(
+    state: &State,
+    service: &Service,
+) -> (Vec<PublishedPort>, BTreeMap<String, String>) {
+    let given = service.endpoint.as_ref().map(|endpoint| endpoint.ports.as_slice());
+    let ports = MeshPorts::of(&service.spec, given.unwrap_or_default());
     let endpoint = service.endpoint.iter().filter(|endpoint| !endpoint.ports.is_empty());
     let vips = endpoint.flat_map(|endpoint| &endpoint.vips);
     let networks = vips.filter_map(|vip| state.network_of_tasks(&vip.network_id));
     let networks: Vec<&str> = networks.map(|network| network.name()).collect();
-    node_options(&service.spec, &networks)
+    let mut options = node_options(&service.spec, &networks);
+    options.extend(ports.option());
+    (ports.open, options)
 }
 
 #[cfg(test)]

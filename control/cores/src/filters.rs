@@ -5,8 +5,8 @@ use crate::{
     spec::node_local_networks,
 };
 use shoal_model::{
-    Availability, Load, Node, NodeState, Plugin, PluginKind, Privileges, PublishedPort, State,
-    Task,
+    Availability, Load, Node, NodeState, Plugin, PluginKind, PortAddresses, Privileges,
+    PublishedPort, State, Task,
     bugs::{self, Bug},
     docker, host_mode_ports,
 };
@@ -21,6 +21,7 @@ pub(crate) struct Filters {
     pub(crate) generic: Generic,
     pub(crate) requirements: Arc<NodeRequirements>,
     pub(crate) host_ports: Vec<PublishedPort>,
+    pub(crate) host_addresses: Option<Box<str>>,
     max_replicas: Option<u64>,
 }
 
@@ -29,6 +30,7 @@ pub(crate) struct Filters {
 pub(crate) struct NodeRequirements {
     plugins: Vec<Plugin>,
     privileges: Privileges,
+    has_port_addresses: bool,
     /// `None` if one is invalid; then no node satisfies them.
     constraints: Option<Vec<Constraint>>,
     /// Operating system and machine; `None` matches any.
@@ -44,6 +46,7 @@ pub(crate) enum Refusal {
     Constraint,
     Platform,
     Privilege,
+    PortAddresses,
     HostPort,
     MaxReplicas,
 }
@@ -62,12 +65,15 @@ impl Filters {
             requirements: Arc::new(NodeRequirements {
                 plugins: plugins(state, task),
                 privileges: Privileges::of(&task.spec).unwrap_or_default(),
+                has_port_addresses: service
+                    .is_some_and(|s| PortAddresses::label(&s.spec).is_some()),
                 constraints: constraints.iter().map(|c| Constraint::parse(c).ok()).collect(),
                 platforms: placement
                     .and_then(|p| p.platforms.as_deref())
                     .map_or_else(Vec::new, platforms),
             }),
             host_ports: service.map(|s| host_mode_ports(&s.spec)).unwrap_or_default(),
+            host_addresses: service.and_then(|s| PortAddresses::for_tasks(&s.spec)).map(Box::from),
             max_replicas: max_replicas
                 .and_then(|max| u64::try_from(max).ok())
                 .filter(|_| !bugs::active(Bug::ForgetMaxReplicas)),
@@ -154,6 +160,10 @@ impl NodeRequirements {
             Some(Refusal::Platform)
         } else if self.privileges.missing_on(node).is_some() {
             Some(Refusal::Privilege)
+        } else if self.has_port_addresses
+            && !node.description.as_ref().is_some_and(|d| d.knows_port_addresses)
+        {
+            Some(Refusal::PortAddresses)
         } else {
             None
         }
@@ -267,13 +277,14 @@ impl fmt::Display for Refusals {
 }
 
 impl Refusal {
-    const ALL: [Refusal; 8] = [
+    const ALL: [Refusal; 9] = [
         Refusal::NotReady,
         Refusal::Resources,
         Refusal::Plugin,
         Refusal::Constraint,
         Refusal::Platform,
         Refusal::Privilege,
+        Refusal::PortAddresses,
         Refusal::HostPort,
         Refusal::MaxReplicas,
     ];
@@ -288,6 +299,9 @@ impl Refusal {
             Refusal::Constraint => format!("scheduling constraints not satisfied on {nodes}"),
             Refusal::Platform => format!("unsupported platform on {nodes}"),
             Refusal::Privilege => format!("device or privilege missing or not allowed on {nodes}"),
+            Refusal::PortAddresses => {
+                format!("version too old for a port at one address on {nodes}")
+            }
             Refusal::HostPort => format!("host-mode port already in use on {nodes}"),
             Refusal::MaxReplicas => "max replicas per node limit exceed".to_owned(),
         }

@@ -1,12 +1,17 @@
 //! Published ports. A port is the same on every node and belongs to one service.
+mod addresses;
+
+pub use addresses::{changed_addresses, check_port_addresses};
+
 use crate::{
     own_ports::{OwnPort, OwnPorts, UDP},
     spec::host_ports,
 };
+use addresses::MAX_BOUND_PORTS;
 use shoal_maps::GENEVE_PORT;
 use shoal_model::{
-    HostPort, MAX_LISTED_PORTS, PortKey, PortRequest, PublishedPort, Service, ServiceOptions,
-    State, Transport,
+    HostPort, MAX_LISTED_PORTS, PortAddressError, PortKey, PortRequest, PublishedPort, Service,
+    ServiceOptions, State, Transport,
     bugs::{self, Bug},
     docker, is_in_range, option_labels, requested_ports,
 };
@@ -76,6 +81,24 @@ pub enum PortError {
         /// Host name of the node.
         node: String,
     },
+    /// The label with the ports' addresses is refused.
+    #[error(transparent)]
+    Addresses(#[from] PortAddressError),
+    /// A node of an earlier version does not know that label.
+    #[error(
+        "node {node} has a version that cannot publish a port at one address: upgrade or remove that \
+         node first"
+    )]
+    AddressesUnknown {
+        /// Host name of the node.
+        node: String,
+    },
+    /// The nodes have no room for so many addresses.
+    #[error(
+        "a cluster has at most {MAX_BOUND_PORTS} ports at single addresses, each counted once for \
+         each address: publish fewer"
+    )]
+    TooManyAddresses,
     /// No free port is left in the range.
     #[error(
         "no port left to publish target port {target} on: all of {}-{} are in use; name a published port",
@@ -99,6 +122,7 @@ pub fn check_ports(
     let requests = requested_ports(spec);
     let (mesh, host) = fixed_ports(spec);
     let present = service.and_then(|id| state.services.get(id));
+    check_port_addresses(state, present, spec)?;
     let ports = Ports::of(state);
     if !mesh.is_empty() || !host.is_empty() {
         let (had_mesh, had_host) = present.map(|s| fixed_ports(&s.spec)).unwrap_or_default();

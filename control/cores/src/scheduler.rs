@@ -281,6 +281,7 @@ impl<'a> Call<'a> {
             networks: task.networks.clone(),
             assigned_generic_resources: filters.generic.claim(node, load),
             host_ports: filters.host_ports.clone(),
+            host_addresses: filters.host_addresses.clone(),
             ..*task
         };
         self.entries.add(node_index, service, &task);

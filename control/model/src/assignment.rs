@@ -143,7 +143,7 @@ pub struct TableService {
     pub name: String,
     /// Virtual addresses on the node's networks (with aliases); empty with `dnsrr`.
     pub vips: Vec<NetAddresses>,
-    /// Published ports.
+    /// Ports that are published at all addresses. [`TableService::all_ports`] has the others, too.
     #[serde(with = "crate::port_ranges::list")]
     pub ports: Vec<PublishedPort>,
     /// Network options from its labels.

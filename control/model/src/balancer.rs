@@ -212,6 +212,9 @@ pub struct BalancedPort {
     pub published: u16,
     /// Port in the containers.
     pub target: u16,
+    /// The addresses and prefixes at which alone it is published. Empty: all addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<String>,
     /// Share of new clients by task name. The shares add up to 1; without tasks the map is empty.
     pub shares: BTreeMap<String, f64>,
 }

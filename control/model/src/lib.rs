@@ -35,6 +35,7 @@ mod objects;
 mod oom_kills;
 mod options;
 mod overlay;
+mod port_addresses;
 mod port_ranges;
 mod privileges;
 mod progress;
@@ -107,6 +108,10 @@ pub use options::{
     PortName, ServiceOptions, Transport, node_options, option_labels,
 };
 pub use overlay::{Overlay, OverlayPeer};
+pub use port_addresses::{
+    BoundPorts, MeshPorts, PUBLISH_ADDRESSES_LABEL, PortAddressError, PortAddresses,
+    address_before_port, all_requests, single_address,
+};
 pub use port_ranges::{MAX_LISTED_PORTS, is_in_range, packed_spec, sort_ports};
 pub use privileges::{Gpus, PRIVILEGE_LABELS, Privileges, parse_allowance};
 pub use progress::{

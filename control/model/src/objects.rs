@@ -229,6 +229,9 @@ pub struct NodeDescription {
     /// Whether it takes all ports of TCP and UDP, and reads long lists of them as runs.
     #[serde(default)]
     pub takes_all_ports: bool,
+    /// Whether it publishes ports of services at single addresses.
+    #[serde(default)]
+    pub knows_port_addresses: bool,
     /// What its host reaches outside the cluster.
     #[serde(default, skip_serializing_if = "HostNetworks::is_empty")]
     pub host_networks: HostNetworks,

@@ -191,6 +191,9 @@ pub struct ServiceOptions {
     /// Which clients its published ports admit.
     #[serde(skip_serializing_if = "ClientPolicy::is_open")]
     pub clients: ClientPolicy,
+    /// Its ports at single addresses. Only nodes have them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bound: Vec<crate::BoundPorts>,
     /// Names of its ports.
     pub ports: Vec<PortName>,
     /// Names of its networks. Only nodes have them, and only of services with published ports.
@@ -286,6 +289,8 @@ impl ServiceOptions {
             let _ = options.set(label, value);
         }
         options.canary = options.canary.filter(|canary| !canary.of.is_empty());
+        let bound = labels.get(crate::port_addresses::BOUND_OPTION);
+        options.bound = bound.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
         options
     }
 

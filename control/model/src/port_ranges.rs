@@ -159,6 +159,14 @@ pub(crate) mod list {
         if ports.len() <= MAX_LISTED_PORTS {
             return ports.serialize(to);
         }
+        as_runs(ports, to)
+    }
+
+    /// For lists that no earlier version reads.
+    pub(crate) fn as_runs<S: Serializer>(
+        ports: &[PublishedPort],
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
         to.collect_seq(runs(ports).into_iter().map(|(first, run)| {
             let PublishedPort { protocol, published, target } = first;
             Written { protocol, published, target, run: (run.more > 0).then_some(run) }

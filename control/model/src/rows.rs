@@ -114,7 +114,7 @@ pub struct ServiceRow {
     pub id: String,
     /// Name.
     pub name: String,
-    /// Published ports, the same on every network.
+    /// Ports that are published at all addresses, the same on every network.
     pub ports: Vec<PublishedPort>,
     /// Its virtual address on this network, if it has one.
     pub vip: Option<NetAddresses>,

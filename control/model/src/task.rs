@@ -250,6 +250,10 @@ pub struct Task {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(with = "crate::port_ranges::list")]
     pub host_ports: Vec<PublishedPort>,
+    /// The addresses of these ports, as a text of [`crate::PortAddresses`]. The service may have other
+    /// ports and another label by the time that the task starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_addresses: Option<Box<str>>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]

@@ -59,7 +59,7 @@ impl Part {
         let peers: Ids<'_> = tasks().map(|task| &*task.node_id).chain(peers).collect();
         let containers: Ids<'_> = tasks().map(|task| &*task.id).chain(containers).collect();
         let (networks, stand_ins) = (change.networks(&ids), change.stand_ins(&ids));
-        let node = NodeLinks { addresses: vec![], masquerade: None, ..NodeLinks::clone(&new.node) };
+        let node = NodeLinks { masquerade: None, ..NodeLinks::clone(&new.node) };
         let [(before, lb_before, _), (after, lb_after, balanced)] = [old, new].map(|whole| {
             let mut table = NodeTable {
                 networks: whole.table.networks.select(networks.iter().copied()),

@@ -1,7 +1,7 @@
 //! Builds the DNS names of services from the node's table. Pure.
 use ipnetwork::IpNetwork;
 use shoal_dns::{NameTable, NamedPort, PublicZone, ServiceNames};
-use shoal_model::{NetAddresses, NodeTable, TableService};
+use shoal_model::{NetAddresses, NodeTable, PublishedPort, TableService};
 use std::{collections::HashMap, net::IpAddr};
 
 /// The names for containers. The ingress network has none, as it carries only the routing mesh.
@@ -38,11 +38,20 @@ fn host_names(table: &NodeTable, network: &str) -> HashMap<String, (bool, Vec<Ip
     names
 }
 
+/// The ports that other hosts may reach: all but those at loopback addresses alone.
+pub(crate) fn public_ports(
+    service: &TableService,
+) -> impl DoubleEndedIterator<Item = &PublishedPort> {
+    let bound = service.options.bound.iter();
+    let bound = bound.filter(|bound| bound.addresses.iter().any(|at| !at.ip().is_loopback()));
+    service.ports.iter().chain(bound.flat_map(|bound| &bound.ports))
+}
+
 /// Adds a service with published ports to the names for clients outside, on all its networks.
 /// `nodes` are addresses of the nodes where its tasks serve.
 pub(crate) fn publish(zone: &mut PublicZone, service: &TableService, nodes: &[IpAddr]) {
     // If several ports lead to one target, the first counts.
-    let published = service.ports.iter().rev().map(|p| ((p.protocol, p.target), p.published));
+    let published = public_ports(service).rev().map(|p| ((p.protocol, p.target), p.published));
     let published: HashMap<(u8, u16), u16> = published.collect();
     let ports = named_ports(service).filter_map(|named| {
         Some(NamedPort { port: *published.get(&(named.protocol, named.port))?, ..named })
@@ -75,7 +84,7 @@ fn names_on<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames
 /// as a name.
 fn named_ports(service: &TableService) -> impl Iterator<Item = NamedPort> {
     let named = service.options.ports.iter().map(|p| (p.name.clone(), p.protocol, p.port));
-    let published = service.ports.iter().map(|p| (p.target.to_string(), p.protocol, p.target));
+    let published = service.all_ports().map(|p| (p.target.to_string(), p.protocol, p.target));
     named.chain(published).map(|(name, protocol, port)| NamedPort { name, protocol, port })
 }
 

@@ -7,23 +7,28 @@
 //!
 //! A large range would need more sockets than the daemon may have, and would leave the host no ports
 //! for its own connections. So only a part of it has sockets, and only servers stand in its way.
+mod addresses;
 mod own;
 mod relay;
 mod servers;
 
+pub(crate) use addresses::{answers_at, on_node, task_bindings};
 pub(crate) use own::OwnPorts;
 pub(crate) use relay::stand_in;
 
 use crate::PortBinding;
 use anyhow::{Error, Result, bail};
-use rustix::process::{Resource, getrlimit};
+use rustix::{
+    net::sockopt::set_ip_freebind,
+    process::{Resource, getrlimit},
+};
 use servers::PortSet;
 use shoal_lb::MAX_HOST_PORTS;
 use shoal_links::has_ipv6;
 use shoal_model::PortKey;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     io::ErrorKind,
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -127,7 +132,19 @@ impl HostPorts {
             let servers = servers::of_host(&[self.net_pid, std::process::id()]);
             (most.min(MAX_RESERVED).saturating_sub(reserved), Some(servers))
         };
-        for port in ports {
+        for (index, port) in ports.iter().enumerate() {
+            // A port at several addresses gets one number for all of them, if that is free.
+            let is_same = |last: &PortBinding| {
+                (last.protocol, last.published, last.target) == (port.protocol, 0, port.target)
+                    && port.published == 0
+            };
+            let chosen = owned.ports.last().filter(|last| {
+                let again = PortBinding { published: last.published, ..port.clone() };
+                ports[..index].last().is_some_and(is_same)
+                    && !self.all.has((last.protocol, last.published), port.host_ip)
+                    && reserve(&again, with_v6, |_| false).is_ok()
+            });
+            let port = &PortBinding { published: chosen.unwrap_or(port).published, ..port.clone() };
             let key = (port.protocol, port.published);
             let in_use = || Error::msg(InUse::of(port));
             if self.all.has(key, port.host_ip) {
@@ -177,6 +194,18 @@ fn check_files(ports: usize, with_v6: bool, limit: Option<u64>) -> Result<()> {
     Ok(())
 }
 
+/// Refuses ports at an address that the host does not have, as Docker does for single containers.
+pub(crate) fn check_addresses(ports: &[PortBinding]) -> Result<()> {
+    for address in BTreeSet::from_iter(ports.iter().filter_map(|port| port.host_ip)) {
+        if let Err(error) = std::net::UdpSocket::bind((address, 0))
+            && error.kind() == ErrorKind::AddrNotAvailable
+        {
+            return Err(Error::new(error).context(format!("{address} is no address of this node")));
+        }
+    }
+    Ok(())
+}
+
 fn reserve(
     port: &PortBinding,
     with_v6: bool,
@@ -200,6 +229,8 @@ fn reserve(
         if address.is_ipv6() {
             socket.set_only_v6(true)?;
         }
+        // A task's node may get the address later.
+        set_ip_freebind(&socket, true)?;
         socket.bind(&address.into())?;
         let number = socket.local_addr()?.as_socket().map_or(0, |address| address.port());
         if port.published == 0 && avoid((port.protocol, number)) {
@@ -226,7 +257,6 @@ fn reserve(
     }
     bound.map_err(|error| {
         let why = match (error.kind(), port.published) {
-            (ErrorKind::AddrNotAvailable, _) => format!("{address} is no address of this node"),
             (ErrorKind::AddrInUse, 0) => {
                 format!("no port is left to publish target port {}/{name} on", port.target)
             }
@@ -370,5 +400,7 @@ mod tests {
         ports.take("b", &[on("127.0.0.2", number)], |_| false).unwrap();
         assert!(ports.take("c", &[on("127.0.0.2", number)], |_| false).is_err());
         assert!(ports.take("c", &[port(TCP, number)], |_| false).is_err(), "all addresses");
+        let both = ports.take("d", &[on("127.0.0.3", 0), on("127.0.0.4", 0)], |_| false).unwrap();
+        assert_eq!(both[0].published, both[1].published, "one port at two addresses");
     }
 }

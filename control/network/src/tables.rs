@@ -27,8 +27,9 @@ pub(crate) use unresponsive::{lost_addresses, without_lost, without_unresponsive
 use crate::{ContainerLink, NetworkDefinition, PortBinding};
 use crate::{
     direct::direct,
-    names::{name_table, publish},
+    names::{name_table, public_ports, publish},
     own_networks::subnets,
+    ports::on_node,
     services::service_entries,
 };
 use ipnetwork::{IpNetwork, Ipv4Network};
@@ -376,7 +377,7 @@ fn published(
     local: &Endpoints,
 ) -> Vec<u32> {
     let mut keys = Vec::new();
-    if service.ports.is_empty() && service.options.canary.is_none() {
+    if !service.has_ports() && service.options.canary.is_none() {
         return keys;
     }
     for task in &service.tasks {
@@ -414,15 +415,21 @@ fn published(
         }
     }
     let tasks: Arc<[u32]> = keys.as_slice().into();
-    lb.ports.extend(service.ports.iter().filter_map(|port| {
-        Some(PortEntry {
-            protocol: protocol(port.protocol)?,
-            published: port.published,
-            target: port.target,
-            service: service.id.clone(),
-            tasks: Arc::clone(&tasks),
-        })
-    }));
+    let bound = service.options.bound.iter();
+    let bound =
+        bound.map(|at| (&at.ports, Some(Arc::from(on_node(&at.addresses, &node.addresses)))));
+    for (ports, addresses) in std::iter::once((&service.ports, None)).chain(bound) {
+        lb.ports.extend(ports.iter().filter_map(|port| {
+            Some(PortEntry {
+                protocol: protocol(port.protocol)?,
+                published: port.published,
+                target: port.target,
+                service: service.id.clone(),
+                tasks: Arc::clone(&tasks),
+                addresses: addresses.clone(),
+            })
+        }));
+    }
     keys
 }
 
@@ -490,7 +497,7 @@ pub(crate) fn public_zone(
     let mut zone = PublicZone::default();
     let peers: BTreeMap<&str, IpAddr> =
         table.peers.iter().map(|peer| (peer.node_id.as_str(), peer.endpoint.ip())).collect();
-    for service in table.services.iter().filter(|service| !service.ports.is_empty()) {
+    for service in table.services.iter().filter(|service| public_ports(service).next().is_some()) {
         let serving = service.tasks.iter().filter(|task| serves(task, node, local));
         let nodes = serving.filter_map(|task| match task.node_id == node.node_id {
             true => own,

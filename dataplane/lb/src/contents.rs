@@ -16,9 +16,9 @@ use shoal_maps::{
     ANY_V4, ANY_V6, Address, AllowedKey, BACKEND_GROUP, Backend, BackendGroup, BackendKey, Caller,
     CallerKey, EgressInterface, EgressInterfaceKey, Endpoint, FIRST_HOST_PORT, FROM_TASK,
     HOST_ROUTE, IngressTask, MAX_ALLOWED_PAIRS, MAX_BACKENDS, MAX_CALLERS, MAX_ENDPOINTS,
-    MAX_HOST_PORTS, MAX_NODE_ADDRESSES, MAX_PORT_TASKS, MAX_ROUTES, MAX_VIPS, Masquerade,
-    NodeConfig, OUTBOUND, PortKey, PortTasks, PortTasksKey, PublishedPort, SlotKey, Vip,
-    backend_seal, id, port_address,
+    MAX_HOST_PORTS, MAX_NODE_ADDRESSES, MAX_PORT_ENTRIES, MAX_PORT_TASKS, MAX_ROUTES, MAX_VIPS,
+    Masquerade, NodeConfig, OUTBOUND, PortKey, PortTasks, PortTasksKey, PublishedPort, SlotKey,
+    Vip, backend_seal, id, port_address,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -170,6 +170,7 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
     add_ports(&mut c, &mut ids, &table.ports, &services)?;
     add_host_ports(&mut c, &mut ids, &table.host_ports)?;
     proxies::add(&mut c, &mut ids, table)?;
+    add_port_addresses(&mut c, &table.ports);
     edge::add(&mut c, table);
     check_bounds(&c)?;
     Ok(c)
@@ -302,12 +303,13 @@ fn add_ports<'a>(
             });
         }
     }
-    // All ports of a service have the same tasks, so their entries differ only in the target.
+    // All ports of a service have the same tasks, so their entries are nearly the same.
     let mut published: BTreeMap<&str, PublishedPort> = BTreeMap::new();
     for (key, port) in owners {
         let target_port = port.target.to_be_bytes();
+        let by_address = u8::from(port.addresses.is_some());
         if let Some(first) = published.get(port.service.as_str()) {
-            c.ports.insert(key, PublishedPort { target_port, ..*first });
+            c.ports.insert(key, PublishedPort { target_port, by_address, ..*first });
             continue;
         }
         let shares = services.published(port);
@@ -330,6 +332,7 @@ fn add_ports<'a>(
             target_port,
             affinity: u8::from(options.is_some_and(|service| service.affinity != 0)),
             closed: u8::from(policy.is_some_and(|policy| !policy.outside)),
+            by_address,
             subsets: port_tasks::subsets(&shares),
             ..PublishedPort::default()
         };
@@ -342,6 +345,22 @@ fn add_ports<'a>(
         }
     }
     Ok(())
+}
+
+/// Adds an entry for each address of the routing mesh's ports that are published on single ones. If
+/// the map is full, the rest stay closed: to refuse the table would stop all other changes, too.
+fn add_port_addresses(c: &mut Contents, ports: &[PortEntry]) {
+    for port in ports {
+        let Some(addresses) = &port.addresses else { continue };
+        let key = PortKey::new(port.published.to_be_bytes(), port.protocol.number());
+        // The HTTP proxy may have taken the port over.
+        let Some(&of_all) = c.ports.get(&key).filter(|port| port.by_address != 0) else { continue };
+        let room = (MAX_PORT_ENTRIES as usize).saturating_sub(c.ports.len());
+        for address in addresses.iter().take(room) {
+            let key = PortKey { address: port_address(&(*address).into()), ..key };
+            c.ports.insert(key, PublishedPort { by_address: 0, ..of_all });
+        }
+    }
 }
 
 /// Adds the ports published on this node only. Each gets an ingress task with a key of its own. A

@@ -145,6 +145,7 @@ mod tests {
             if *published {
                 table.ports.push(PortEntry {
                     protocol: Protocol::Tcp,
+                    addresses: None,
                     published: 8_000 + u16::from(number),
                     target: 80,
                     service: id,

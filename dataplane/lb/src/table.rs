@@ -220,6 +220,9 @@ pub struct PortEntry {
     pub service: String,
     /// Keys of the ingress tasks that serve, the same for all ports of a service.
     pub tasks: Arc<[u32]>,
+    /// The addresses on which alone it is published; an unspecified one stands for its family.
+    /// `None`: all of the node's addresses.
+    pub addresses: Option<Arc<[IpAddr]>>,
 }
 
 /// A port published on this node only, for one of its tasks or single containers.

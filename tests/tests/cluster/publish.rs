@@ -47,6 +47,30 @@ fn every_node_answers_and_the_page_sees_the_clients_own_address() {
 }
 
 #[test]
+fn a_port_at_one_address_answers_there_alone_wherever_its_task_runs() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    let second = cluster.node(1).addr();
+    let label = format!("shoal.publish.addresses=8271-8272=127.0.0.1,8271={second}");
+    let on_host = "mode=host,target=80,published=8272";
+    let flags = ["-p", "8271:80", "-p", on_host, "--label", &label];
+    let task = scene.service("pub-bound", 1, &flags, &[]).remove(0);
+    for (index, node) in cluster.nodes()[..MEMBERS].iter().enumerate() {
+        wait_for("a page", patiently(), || node.http_get("http://127.0.0.1:8271/")).unwrap();
+        assert_eq!(node.http_get("http://127.0.0.1:8272/").is_ok(), index == task.node);
+        let is_open = |address, port| {
+            cluster
+                .client(0)
+                .http_get(&format!("http://{}/", SocketAddr::new(address, port)))
+                .is_ok()
+        };
+        let open =
+            [is_open(node.addr(), 8271), is_open(node.addr6(), 8271), is_open(node.addr(), 8272)];
+        assert_eq!(open, [index == 1, false, false], "{}", node.name());
+    }
+}
+
+#[test]
 fn a_published_port_answers_on_an_address_that_a_node_gets_later() {
     /// An address that no host of the nodes' segment has. Programs such as keepalived move one
     /// between nodes.

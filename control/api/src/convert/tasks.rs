@@ -2,7 +2,10 @@
 use super::{generic_resources, networks, services, value, version};
 use crate::times::rfc3339;
 use serde_json::{Value, json};
-use shoal_model::{NetAddresses, Network, State, Task, TaskState, TaskStatus, Timestamp, docker};
+use shoal_model::{
+    NetAddresses, Network, PUBLISH_ADDRESSES_LABEL, PortAddresses, PublishedPort, State, Task,
+    TaskState, TaskStatus, Timestamp, docker,
+};
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,
@@ -46,9 +49,23 @@ impl TaskViews {
             if let Some(figures) = self.verdicts.get(&task.id) {
                 json["Status"]["Err"] = figures.as_str().into();
             }
+            if let Some(addresses) = addresses(task) {
+                json["Labels"][PUBLISH_ADDRESSES_LABEL] = addresses.to_string().into();
+            }
             json
         })
     }
+}
+
+/// The addresses of a task's ports in mode `host`, by the numbers that they have on its node.
+fn addresses(task: &Task) -> Option<PortAddresses> {
+    let label: PortAddresses = task.host_addresses.as_deref()?.parse().ok()?;
+    let pairs = task.status.container.as_ref()?.ports.iter().flat_map(|port| {
+        let is_named = task.host_ports.binary_search(port).is_ok();
+        let request = if is_named { *port } else { PublishedPort { published: 0, ..*port } };
+        label.at(request).into_iter().flatten().map(|at| (*port, at))
+    });
+    Some(PortAddresses::from_iter(pairs)).filter(|addresses| !addresses.is_empty())
 }
 
 fn task(networks: &BTreeMap<String, Network>, task: &Task) -> Value {

@@ -10,6 +10,7 @@ use shoal_model::{
     Balancer, BanOutcome, BanRequest, ControlError, Flow, FlowEnd, FlowLine, FlowTrace, ListedBan,
     PublishedPort, Timestamp, TraceRequest, TraceStage, Verdict,
 };
+use shoal_network::PortBinding;
 use std::{collections::BTreeMap, sync::Arc};
 
 #[async_trait::async_trait]
@@ -76,6 +77,7 @@ impl Balancing for MemorySwarm {
                 address: [10, 0, 1, 2].into(),
             }],
             ports: vec![BalancedPort {
+                addresses: Vec::new(),
                 protocol: "tcp".to_owned(),
                 published: 8080,
                 target: 80,
@@ -91,11 +93,14 @@ impl Balancing for MemorySwarm {
         })
     }
 
-    fn host_ports(&self, task: &str) -> Vec<PublishedPort> {
+    fn host_ports(&self, task: &str) -> Vec<PortBinding> {
         let inner = self.inner();
         let task = inner.state.tasks.get(task);
         let container = task.and_then(|task| task.status.container.as_ref());
-        container.map(|container| container.ports.clone()).unwrap_or_default()
+        let binding = |&PublishedPort { protocol, published, target }: &PublishedPort| {
+            PortBinding { protocol, published, target, host_ip: None }
+        };
+        container.into_iter().flat_map(|container| &container.ports).map(binding).collect()
     }
 
     fn trace(&self, question: &TraceRequest) -> Result<FlowTrace, ControlError> {

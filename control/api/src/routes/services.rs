@@ -18,7 +18,7 @@ use axum::{
     routing::{get, post},
 };
 use serde_json::json;
-use shoal_cores::ports_left_out;
+use shoal_cores::{changed_addresses, check_port_addresses, ports_left_out};
 use shoal_images::Reference;
 use shoal_model::{
     ControlCall, HTTP_HOST_LABEL, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service,
@@ -74,6 +74,7 @@ async fn create(
     warnings.extend(ctx.read(|state| ports_left_out(state, &spec))?);
     warnings.extend(ctx.read(|state| not_granted(state, &spec))?);
     warnings.extend(scaling_warnings(None, &spec));
+    check_addresses(&ctx, None, &spec)?;
     let id = ctx.swarm.call(ControlCall::CreateService { spec: Box::new(spec), auth }).await?;
     Ok(created(json!({ "ID": id, "Warnings": unless_empty(warnings) })))
 }
@@ -217,10 +218,28 @@ async fn update(
     let (id, present) = align(&ctx, cluster, &reference, &mut spec).await?;
     if !rollback {
         warnings.extend(scaling_warnings(Some(&present), &spec));
+        check_addresses(&ctx, Some(&id), &spec)?;
+        warnings.extend(changed_addresses(&present, &spec));
+    } else if let Some(previous) =
+        ctx.read(|state| state.services.get(&id)?.previous_spec.clone())?
+    {
+        warnings.extend(changed_addresses(&present, &previous));
     }
     let spec = Box::new(spec);
     ctx.swarm.call(ControlCall::UpdateService { id, version, spec, rollback, auth }).await?;
     Ok(ok(json!({ "Warnings": unless_empty(warnings) })))
+}
+
+/// The leader checks the addresses of ports, too, unless it has an earlier version.
+fn check_addresses(
+    ctx: &ApiContext,
+    id: Option<&str>,
+    spec: &docker::ServiceSpec,
+) -> Result<(), ApiError> {
+    let checked = ctx.read(|state| {
+        check_port_addresses(state, id.and_then(|id| state.services.get(id)), spec)
+    })?;
+    checked.map_err(|error| ApiError::bad(error.to_string()))
 }
 
 /// Takes over from a service what `spec` only spells differently. Returns the service's id and its

@@ -52,7 +52,7 @@ pub struct ContainerFlags {
     /// Connect to a network (NAME, or name=NAME,alias=ALIAS,…)
     #[arg(long, alias = "net")]
     pub network: Vec<String>,
-    /// Publish a port ([PUBLISHED:]TARGET[/PROTOCOL])
+    /// Publish a port ([[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL])
     #[arg(short, long)]
     pub publish: Vec<String>,
     /// Sysctl options

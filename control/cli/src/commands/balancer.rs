@@ -84,7 +84,9 @@ fn text(service: &BalancedService, all: bool) -> String {
     }
     for port in &service.ports {
         let (published, target) = (port.published, port.target);
-        out.push_str(&format!("Published port: {published} -> {target}/{}\n", port.protocol));
+        let only = if port.addresses.is_empty() { "" } else { ", only at " };
+        let (protocol, at) = (&port.protocol, port.addresses.join(", "));
+        out.push_str(&format!("Published port: {published} -> {target}/{protocol}{only}{at}\n"));
         for (task, share) in &port.shares {
             out.push_str(&format!(" {:5.1} % {}\n", share * 100.0, task_name(task)));
         }

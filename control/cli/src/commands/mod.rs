@@ -39,6 +39,7 @@ mod pretty;
 mod processes;
 mod progress;
 mod prune;
+mod published;
 mod references;
 mod registry;
 mod requests;

@@ -1,6 +1,6 @@
 //! `service create|ls|ps|inspect|scale|update|rollback|rm`.
 use super::{
-    each, exec, explain, filters, format_of, inspect, pin, pretty, progress, references,
+    each, exec, explain, filters, format_of, inspect, pin, pretty, progress, published, references,
     service_logs::{LineFormat, logs},
     service_spec, stats, task,
 };
@@ -93,6 +93,7 @@ async fn create(client: &Client, create: ServiceCreate) -> CliResult<()> {
     references::create(client, &mut spec, &create).await?;
     let login = registry_login(client, create.settings.with_registry_auth, create.image.image())?;
     let mut spec = json!(spec);
+    published::check_daemon(client, &spec).await?;
     pin::image(client, &mut spec, !create.settings.no_resolve_image, login.as_deref()).await;
     let answer = client.post_with("/services/create", &spec, login.as_deref()).await?;
     warn(&answer);
@@ -133,6 +134,7 @@ async fn change(
     let image = container.and_then(|c| c.image.clone()).unwrap_or_default();
     let login = registry_login(client, with_login, &image)?;
     let mut spec = json!(spec);
+    published::check_daemon(client, &spec).await?;
     if resolve {
         pin::image(client, &mut spec, true, login.as_deref()).await;
     }
@@ -253,7 +255,7 @@ pub(super) fn show_list(client: &Client, services: &[Value], listing: &Listing) 
             mode.to_owned(),
             replicas,
             image(at(s, "/Spec/TaskTemplate/ContainerSpec/Image")).to_owned(),
-            ports(s),
+            published::of_service(s),
         ]);
     }
     table.print_as(format_of(client, &listing.format, "servicesFormat"))
@@ -274,24 +276,4 @@ fn replicas(service: &Value, mode: &str) -> String {
         "replicated" if max > 0 => format!("{replicas} (max {max} per node)"),
         _ => replicas,
     }
-}
-
-/// `*:8080->80/tcp, *:100-200->100-200/udp`.
-fn ports(service: &Value) -> String {
-    // Ports in host mode are shown with their tasks.
-    let of_mesh = |p: &&Value| at(p, "/PublishMode") != "host";
-    let mut ports: Vec<(&str, i64, i64)> = list(service, "/Endpoint/Ports")
-        .iter()
-        .filter(of_mesh)
-        .map(|p| (at(p, "/Protocol"), number(p, "/PublishedPort"), number(p, "/TargetPort")))
-        .collect();
-    ports.sort_unstable();
-    let ranges = ports.chunk_by(|a, b| (a.0, a.1 + 1, a.2 + 1) == *b);
-    let texts = ranges.map(|range| match (range[0], range[range.len() - 1]) {
-        ((protocol, p, t), _) if range.len() == 1 => format!("*:{p}->{t}/{protocol}"),
-        ((protocol, p, t), (_, last_p, last_t)) => {
-            format!("*:{p}-{last_p}->{t}-{last_t}/{protocol}")
-        }
-    });
-    texts.collect::<Vec<_>>().join(", ")
 }

@@ -12,11 +12,12 @@ use super::{
 };
 use crate::{
     args::{ContainerSettings, ServiceCreate, ServiceSettings, ServiceUpdate},
+    publishing,
     shell::words,
 };
 use forms::{network, ports, preference};
 use policies::{generic_resources, log_driver, resources, restart, rollback_config, update_config};
-use shoal_model::docker;
+use shoal_model::{PUBLISH_ADDRESSES_LABEL, PortAddresses, docker};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The specification that `service create` sends.
@@ -43,10 +44,9 @@ pub(crate) fn from_create(create: &ServiceCreate) -> Parsed<docker::ServiceSpec>
         ..Default::default()
     };
     if !create.container.publish.is_empty() {
-        let endpoint = spec.endpoint_spec.get_or_insert_default();
         let ports =
             create.container.publish.iter().map(|p| ports(p)).collect::<Parsed<Vec<_>>>()?;
-        endpoint.ports = Some(ports.concat());
+        publishing::add(&mut spec, ports.concat())?;
     }
     if !create.constraint.is_empty() {
         placement(&mut spec).constraints = Some(create.constraint.clone());
@@ -206,17 +206,32 @@ fn update_ports(spec: &mut docker::ServiceSpec, update: &ServiceUpdate) -> Parse
     let target =
         |port: &docker::EndpointPortConfig| (port.target_port, port.protocol, port.publish_mode);
     for removed in &update.publish_rm {
-        let removed: BTreeSet<_> = ports(removed)?.iter().map(target).collect();
+        let removed: BTreeSet<_> = ports(removed)?.iter().map(|(port, _)| target(port)).collect();
         present.retain(|port| !removed.contains(&target(port)));
     }
     // A target port may have several published ones.
     let key =
         |port: &docker::EndpointPortConfig| (target(port), port.published_port, port.name.clone());
     let mut known: BTreeSet<_> = present.iter().map(key).collect();
-    for added in &update.publish_add {
-        present.extend(ports(added)?.into_iter().filter(|port| known.insert(key(port))));
+    // A label that this command sets is the user's own, and the daemon checks it.
+    let sets_label = pairs(&update.label_add).contains_key(PUBLISH_ADDRESSES_LABEL);
+    if !update.publish_rm.is_empty() && !sets_label {
+        publishing::forget_removed(spec);
     }
-    Ok(())
+    let mut added =
+        update.publish_add.iter().map(|p| ports(p)).collect::<Parsed<Vec<_>>>()?.concat();
+    let label = PortAddresses::of(spec).ok().filter(|_| !sets_label).unwrap_or_default();
+    let mut open =
+        added.iter().filter(|(_, at)| at.is_none()).map(|(port, _)| publishing::numbers(port));
+    if let Some(port) = open.find(|port| label.at(*port).is_some()) {
+        return Err(format!(
+            "target port {} is published at single addresses: to open it at all, also remove it by \
+             --publish-rm",
+            port.target
+        ));
+    }
+    added.retain(|(port, at)| known.insert(key(port)) || at.is_some());
+    publishing::add(spec, added)
 }
 
 /// Applies the flags that both commands have.

@@ -5,7 +5,7 @@ use crate::{
     client::Client,
     error::{CliError, CliResult},
     table::Table,
-    text::{self, ago, at, ellipsis, id, image, natural, number, title},
+    text::{ago, at, ellipsis, id, image, natural, number, title},
 };
 use chrono::Utc;
 use serde_json::{Value, json};
@@ -108,20 +108,10 @@ pub(crate) async fn show(client: &Client, tasks: &[Value], listing: &TaskListing
             title(at(task, "/DesiredState")),
             format!("{} {since}", title(at(task, "/Status/State"))),
             error,
-            ports(task),
+            super::published::of_task(task),
         ]);
     }
     table.print_as(format)
-}
-
-/// Ports of the task's node that are published for it: `*:8080->80/tcp,…`.
-fn ports(task: &Value) -> String {
-    let shown = |p: &Value| {
-        let (published, target) = (number(p, "/PublishedPort"), number(p, "/TargetPort"));
-        format!("*:{published}->{target}/{}", at(p, "/Protocol"))
-    };
-    let ports = text::list(task, "/Status/PortStatus/Ports").iter().map(shown);
-    ports.collect::<Vec<_>>().join(",")
 }
 
 /// Names of services and nodes by id.

@@ -1,7 +1,7 @@
 //! Lays one file or service over another, by the rules of the Compose Specification.
 
 use super::{
-    ports::ports,
+    ports,
     values::{host_entries, pairs, scalar},
     yaml,
 };
@@ -120,11 +120,7 @@ fn identity(key: &str, entry: &Value) -> String {
         "tmpfs" => text.split(':').next().unwrap_or_default().into(),
         "secrets" => target.unwrap_or(source).trim_start_matches("/run/secrets/").into(),
         "configs" => target.unwrap_or(source).trim_start_matches('/').into(),
-        "ports" => {
-            let one =
-                |p: &Value| format!("{}:{}{}", p["PublishedPort"], p["TargetPort"], p["Protocol"]);
-            ports(entry).map_or(text, |all| all.iter().map(one).collect())
-        }
+        "ports" => ports::identity(entry).unwrap_or(text),
         _ => text,
     }
 }

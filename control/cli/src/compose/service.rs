@@ -8,8 +8,7 @@ use super::{
     },
     mounts::{mount, tmpfs},
     objects::Objects,
-    ports::{address, ports},
-    privileges,
+    ports, privileges,
     values::{
         check_keys, command, duration, entries, flag, host_entries, integer, map, pairs, put,
         scalar, texts,
@@ -153,12 +152,7 @@ impl Context<'_> {
             template["RestartPolicy"] = policy;
         }
         put(template, "LogDriver", &service["logging"], logging)?;
-        let addresses = entries(service, "ports")?.iter().filter_map(address);
-        let ignored_address = |at| format!("services.{}.ports: the address {at}", self.name);
-        ignored.extend(addresses.map(ignored_address));
-        let published = entries(service, "ports")?.iter().map(ports);
-        let published: Vec<Vec<Value>> = published.collect::<Result<_, _>>()?;
-        spec["EndpointSpec"] = json!({ "Ports": published.concat() });
+        ports::publish(&mut spec, entries(service, "ports")?, self.name, ignored)?;
         put(&mut spec["EndpointSpec"], "Mode", &deploy["endpoint_mode"], scalar)?;
         Ok(spec)
     }

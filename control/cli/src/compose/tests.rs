@@ -192,7 +192,7 @@ networks: { unused: {} }
 volumes: { old: { external: true } }
 "#;
     let (stack, ignored) = read_all(text).unwrap();
-    assert_eq!(ignored, ["services.web.ports: the address 127.0.0.1"]);
+    assert!(ignored.is_empty(), "{ignored:?}");
     let stack = stack.named("shop");
     assert_eq!(stack.networks.keys().collect::<Vec<_>>(), ["default"]);
     let template = &stack.services["web"]["TaskTemplate"];

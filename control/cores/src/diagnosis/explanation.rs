@@ -7,9 +7,10 @@ use super::{
 };
 use crate::{liveness::serves, scheduler::candidates, volumes::Volumes};
 use shoal_model::{
-    ExplainedNode, ExplainedTask, MadeBy, Meta, Node, NodeState, Service, ServiceExplanation,
-    ServiceOptions, ServiceTaskCounts, State, Task, TaskState, TaskStatus, TaskTimes, Timestamp,
-    UpdateStatus, cluster_attachments, host_mode_ports, option_labels, requested_ports,
+    ExplainedNode, ExplainedTask, MadeBy, Meta, Node, NodeState, PUBLISH_ADDRESSES_LABEL,
+    PortAddresses, Service, ServiceExplanation, ServiceOptions, ServiceTaskCounts, State, Task,
+    TaskState, TaskStatus, TaskTimes, Timestamp, UpdateStatus, cluster_attachments,
+    host_mode_ports, option_labels, requested_ports,
 };
 use std::{cell::Cell, sync::Arc};
 
@@ -134,6 +135,9 @@ fn access(service: &Service) -> Vec<String> {
     let labels = option_labels(service.spec.labels.iter().flatten());
     let options = ServiceOptions::from_accepted_labels(&labels);
     let mut access = Vec::new();
+    if let Some(label) = PortAddresses::label(&service.spec) {
+        access.push(format!("ports answer only at {label} (label {PUBLISH_ADDRESSES_LABEL})"));
+    }
     if let Some(allowed) = options.policy() {
         access.push(format!(
             "only these may connect to it: {} (label shoal.policy.allow-from)",
@@ -227,5 +231,6 @@ fn next_task(state: &State, service: &Service, now: Timestamp) -> Task {
         times: TaskTimes::default(),
         assigned_generic_resources: Vec::new(),
         host_ports: Vec::new(),
+        host_addresses: None,
     }
 }

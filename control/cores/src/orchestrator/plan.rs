@@ -176,6 +176,7 @@ impl<'a> Plan<'a> {
             networks: Vec::new(),
             assigned_generic_resources: Vec::new(),
             host_ports: Vec::new(),
+            host_addresses: None,
             made_by: new.made_by,
             restarts: new.restarts,
             expectation: new.expectation,

@@ -197,3 +197,62 @@ fn the_work_grows_with_the_number_of_ports_and_not_with_its_square() {
     let (few, many) = (took(100), took(10_000));
     assert!(many < few * 1_000, "100 ports: {few:?}; 10,000 ports: {many:?}");
 }
+
+fn publish_at(spec: &mut docker::ServiceSpec, label: &str, mode: Mode) {
+    publish(spec, 5_432..=5_432, false, mode);
+    let name = shoal_model::PUBLISH_ADDRESSES_LABEL.to_owned();
+    spec.labels.get_or_insert_default().insert(name, label.to_owned());
+}
+
+fn upgrade(world: &mut World, node: &str) {
+    world.set_node(node, |node| node.description.as_mut().unwrap().knows_port_addresses = true);
+}
+
+#[test]
+fn an_address_is_refused_while_a_node_would_ignore_it_and_a_change_is_said() {
+    let (mut world, mut spec) = (cluster(), docker::ServiceSpec::default());
+    publish_at(&mut spec, "5432=127.0.0.1", Mode::INGRESS);
+    let node = "host-n1".to_owned();
+    assert_eq!(check_ports(&world.state, None, &spec), Err(PortError::AddressesUnknown { node }));
+    upgrade(&mut world, "n1");
+    assert_eq!(check_ports(&world.state, None, &spec), Ok(()));
+    let open = docker::ServiceSpec { labels: None, ..spec.clone() };
+    assert!(changed_addresses(&open, &spec)[0].ends_with("only at 5432/tcp=127.0.0.1"));
+    assert!(changed_addresses(&spec, &open)[0].contains("now open at all addresses"));
+}
+
+#[test]
+fn a_port_at_one_address_is_never_among_the_open_ones_also_while_it_is_removed() {
+    let mut world = cluster();
+    world.service("db", 1, &[], |spec| publish_at(spec, "5432=127.0.0.1", Mode::INGRESS));
+    world.settle();
+    let open_and_all = |world: &World| {
+        let table = crate::assignment(&world.state, "n1").table;
+        let service = table.services.get("svc-db").unwrap();
+        (service.ports.len(), service.all_ports().count())
+    };
+    assert_eq!(open_and_all(&world), (0, 1));
+    world.set_service("db", |db| (db.spec.labels, db.spec.endpoint_spec) = (None, None));
+    assert_eq!(published(&world, "db"), [5_432], "the allocator has not run yet");
+    assert_eq!(open_and_all(&world), (0, 0));
+}
+
+#[test]
+fn a_stored_label_that_cannot_be_read_is_an_error_of_the_service() {
+    let mut world = cluster();
+    world.service("db", 1, &[], |spec| publish_at(spec, "5432=localhost", Mode::INGRESS));
+    world.settle();
+    let err = &world.of("db").endpoint.as_ref().unwrap().err;
+    assert!(err.starts_with("its ports are closed, because label"), "{err}");
+}
+
+#[test]
+fn a_task_takes_its_addresses_along_and_only_to_a_node_that_knows_them() {
+    let mut world = cluster();
+    world.service("db", 1, &[], |spec| publish_at(spec, "5432=127.0.0.1", Mode::HOST));
+    world.settle();
+    assert_eq!(world.tasks("db")[0].node_id, None);
+    upgrade(&mut world, "n1");
+    world.settle();
+    assert_eq!(world.tasks("db")[0].host_addresses.as_deref(), Some("5432=127.0.0.1"));
+}

@@ -165,6 +165,7 @@ impl<'a> Naive<'a> {
         task.assigned_generic_resources =
             filters.generic.claim(&self.state.nodes[node], &self.load(node));
         task.host_ports = filters.host_ports;
+        task.host_addresses = filters.host_addresses;
         task.node_id = Some(node.to_owned());
         task.status = TaskStatus {
             state: TaskState::Assigned,
@@ -345,6 +346,7 @@ fn task(id: String, service: &Service, version: u64, slot: u64) -> Task {
         networks: Vec::new(),
         assigned_generic_resources: Vec::new(),
         host_ports: Vec::new(),
+        host_addresses: None,
         made_by: Default::default(),
         restarts: 0,
         expectation: None,

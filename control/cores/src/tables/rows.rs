@@ -2,7 +2,7 @@
 use super::{OwnRow, Tables, TaskEntry, decrement, versioned_rows::write};
 use crate::assignment::{
     data_path_port, digest, host_names, is_announced, is_backend, may_have_container, network,
-    options,
+    ports_and_options,
 };
 use shoal_model::{
     ALL_NODES, ContainerAttachment, MemberRow, NetAddresses, NodeState, PeerRow, Row, RowKey,
@@ -251,13 +251,14 @@ impl Tables {
         let before = known.networks.clone();
         for network in before.union(&on) {
             let row = present.filter(|_| on.contains(network)).map(|service| {
+                let (ports, options) = ports_and_options(state, service);
                 Row::Service(ServiceRow {
                     network_id: network.clone(),
                     id: id.to_owned(),
                     name: service.name().to_owned(),
-                    ports: ports.to_vec(),
+                    ports,
                     vip: vips.iter().find(|vip| vip.network_id == *network).cloned(),
-                    options: options(state, service),
+                    options,
                 })
             });
             let key = RowKey::Service { network: network.clone(), service: id.to_owned() };

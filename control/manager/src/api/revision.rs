@@ -1,7 +1,7 @@
 //! Compares two specifications of a service, to decide whether its tasks have to be replaced.
 use serde_json::Value;
 use shoal_cores::{Revision, uses_routing_mesh};
-use shoal_model::{Service, State, TaskState, comparable, docker};
+use shoal_model::{PortAddresses, Service, State, TaskState, comparable, docker};
 use std::{
     collections::BTreeSet,
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -72,7 +72,11 @@ fn essence(spec: &docker::ServiceSpec) -> [Value; 4] {
         of(serde_json::to_value(&spec.networks)),
         of(serde_json::to_value(&spec.endpoint_spec)),
         // A canary's tasks have an address in the ingress network.
-        Value::Bool(uses_routing_mesh(spec)),
+        match PortAddresses::for_tasks(spec) {
+            None => Value::Bool(uses_routing_mesh(spec)),
+            // Ports in mode `host` get their addresses when a task starts.
+            Some(addresses) => serde_json::json!([uses_routing_mesh(spec), addresses]),
+        },
     ]
 }
 

@@ -121,6 +121,7 @@ mod tests {
             times: TaskTimes::default(),
             assigned_generic_resources: vec![],
             host_ports: vec![],
+            host_addresses: None,
         }
     }
 

@@ -31,6 +31,7 @@ fn task(id: &str, spec_version: u64, image: &str) -> Task {
         networks: Vec::new(),
         assigned_generic_resources: Vec::new(),
         host_ports: Vec::new(),
+        host_addresses: None,
         made_by: Default::default(),
         restarts: 0,
         expectation: None,

@@ -52,7 +52,7 @@ impl Names {
                 let end = FlowEnd { service: Some(service.name.clone()), ..FlowEnd::default() };
                 names.add(vip, &end);
             }
-            for port in &service.ports {
+            for port in service.all_ports() {
                 names.ports.insert((port.protocol, port.published), service.name.clone());
             }
             for task in &service.tasks {

@@ -4,7 +4,7 @@ use shoal_lb::{Counters, PortShares, Protocol, TcpSide, id};
 use shoal_model::{
     BackendState, BalancedPort, BalancedService, BalancedTask, BalancedTraffic, BalancedVip,
     Balancer, NetAddresses, NodeTable, ServiceOptions, TableService, TableTask, Timestamp,
-    Transport,
+    Transport, address_before_port,
 };
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -52,7 +52,7 @@ fn service(input: &StatusInput<'_>, service: &TableService) -> BalancedService {
     let names: BTreeMap<u64, &str> =
         service.tasks.iter().map(|task| (id(&task.id), task.name.as_str())).collect();
     let with_shares = MAX_SHARES.div_ceil(service.tasks.len().max(1));
-    let ports = service.ports.iter().enumerate().filter_map(|(index, port)| {
+    let ports = service.all_ports().enumerate().filter_map(|(index, port)| {
         let protocol = match port.protocol {
             6 => Protocol::Tcp,
             17 => Protocol::Udp,
@@ -60,10 +60,12 @@ fn service(input: &StatusInput<'_>, service: &TableService) -> BalancedService {
         };
         let shares = input.shares.get(&(protocol, port.published)).filter(|_| index < with_shares);
         let shares = shares.into_iter().flat_map(|shares| shares.iter());
+        let addresses = service.addresses_of(port).into_iter().flatten();
         Some(BalancedPort {
             protocol: protocol.to_string(),
             published: port.published,
             target: port.target,
+            addresses: addresses.copied().map(address_before_port).collect(),
             shares: shares.filter_map(|(t, s)| Some((names.get(t)?.to_string(), *s))).collect(),
         })
     });

@@ -2,6 +2,7 @@
 //! maps, with names instead of ids. Pure; changes no map.
 use crate::{
     inspect::Names,
+    ports::{answers_at, on_node},
     tables::{Endpoints, LocalEndpoint, NodeLinks},
 };
 use ipnetwork::IpNetwork;
@@ -182,10 +183,8 @@ impl Tracer<'_> {
             Origin::Host => (Program::FromHost, 1),
             Origin::Outside => {
                 let udp = question.protocol == TraceProtocol::Udp;
-                let key = (target.port().to_be_bytes(), if udp { 17 } else { 6 });
-                let mut ports = self.input.contents.ports.keys();
-                let is_published = ports.any(|port| (port.port, port.protocol) == key);
-                if is_published
+                let (port, protocol) = (target.port().to_be_bytes(), if udp { 17 } else { 6 });
+                if self.input.contents.published(target.ip().into(), port, protocol).is_some()
                     && !question.established
                     && let Some(command) = (self.input.firewall)(udp, [source, target])
                 {
@@ -393,7 +392,7 @@ fn published(
     port: Option<u16>,
 ) -> Result<(Vec<IpAddr>, Option<u16>), String> {
     let number = if protocol == TraceProtocol::Udp { 17 } else { 6 };
-    let mut ports = service.ports.iter().filter(|published| published.protocol == number);
+    let mut ports = service.all_ports().filter(|published| published.protocol == number);
     let meant = |published: &&shoal_model::PublishedPort| {
         port.is_none_or(|port| published.published == port || published.target == port)
     };
@@ -406,6 +405,11 @@ fn published(
     let mut addresses = node.addresses.clone();
     if matches!(origin, Origin::Host) {
         addresses.extend([IpAddr::V4(Ipv4Addr::LOCALHOST), std::net::Ipv6Addr::LOCALHOST.into()]);
+    }
+    if let Some(named) = service.addresses_of(published) {
+        // If the client can reach none of these, the trace shows that another address is closed.
+        let bound = on_node(named, &node.addresses);
+        addresses.sort_by_key(|address| !bound.iter().any(|at| answers_at(*at, *address)));
     }
     Ok((addresses, Some(published.published)))
 }

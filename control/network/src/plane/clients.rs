@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 impl DesiredState {
     pub(super) fn client_rules(&self) -> ClientRules {
-        let in_mesh = self.table.services.iter().filter(|service| !service.ports.is_empty());
+        let in_mesh = self.table.services.iter().filter(|service| service.has_ports());
         let in_mesh = in_mesh.map(|service| (&service.id, &service.options.clients));
         let with_ports = self.local.iter().filter(|(_, endpoint)| !endpoint.ports.is_empty());
         let local = with_ports.filter_map(|(id, endpoint)| match &endpoint.container {

@@ -1,5 +1,6 @@
 //! The host's firewall: keeps Shoal's rules in it, and finds the published ports that it closes.
 use super::{HostFirewall, Plane};
+use crate::ports::{answers_at, on_node};
 use crate::{direct::direct, tables::NodeLinks};
 use ipnetwork::IpNetwork;
 use shoal_lb::{
@@ -108,6 +109,11 @@ impl Plane {
                 return Vec::new();
             };
             let of_mesh = desired.table.services.iter().flat_map(|service| &service.ports);
+            let bound = desired.table.services.iter().flat_map(|service| &service.options.bound);
+            let bound = bound.filter(|bound| {
+                on_node(&bound.addresses, &[address]).iter().any(|at| answers_at(*at, address))
+            });
+            let of_mesh = of_mesh.chain(bound.flat_map(|bound| &bound.ports));
             let own =
                 desired.local.values().filter(|local| local.serving).flat_map(|local| &local.ports);
             let own = own

@@ -1,9 +1,9 @@
 //! Reserves the ports of a new container, and says who has one that is taken.
 use super::{DesiredState, Plane};
 use crate::PortBinding;
-use crate::ports::{InUse, OwnPorts, UDP};
+use crate::ports::{InUse, OwnPorts, UDP, check_addresses};
 use anyhow::Result;
-use shoal_model::{PortKey, is_proxy};
+use shoal_model::{PortKey, TableService, is_proxy};
 use std::collections::BTreeSet;
 
 impl Plane {
@@ -18,9 +18,12 @@ impl Plane {
         if ports.is_empty() {
             return Ok(Vec::new());
         }
+        if !is_task {
+            check_addresses(ports)?;
+        }
         let (own, of_mesh) = {
             let desired = self.desired.lock();
-            let of_mesh = desired.table.services.iter().flat_map(|service| &service.ports);
+            let of_mesh = desired.table.services.iter().flat_map(TableService::all_ports);
             let of_mesh: BTreeSet<PortKey> = of_mesh.map(|p| (p.protocol, p.published)).collect();
             (desired.node.own_ports.clone(), of_mesh)
         };
@@ -52,6 +55,11 @@ impl Plane {
         })
     }
 
+    /// The ports of a task on this node alone, each with its address.
+    pub fn bindings_of(&self, task: &str) -> Vec<PortBinding> {
+        self.desired.lock().local.get(task).map(|local| local.ports.clone()).unwrap_or_default()
+    }
+
     /// The ports at which this node listens for other nodes.
     pub(crate) fn own_ports(&self) -> Vec<PortKey> {
         self.desired.lock().node.own_ports.clone()
@@ -71,7 +79,7 @@ impl DesiredState {
             return Some(format!("the cluster, as its {what} port"));
         }
         let mut services = self.table.services.iter();
-        let service = services.find(|s| s.ports.iter().any(|p| (p.protocol, p.published) == key));
+        let service = services.find(|s| s.all_ports().any(|p| (p.protocol, p.published) == key));
         let service = service.map(|service| format!("service {}", service.name));
         service.or_else(|| self.container_with_port(key, true))
     }

@@ -7,7 +7,10 @@ use crate::tables::{
     BRIDGE, ChildInterface, LocalEndpoint, NodeLinks, SingleContainer, attachments,
     bridge_attachment, on_bridge, task_children, task_veth_ifname, usable_mtu, veth_mtu,
 };
-use crate::{NetworkDefinition, NetworkRequest, PortBinding, host_gateway::host_gateway};
+use crate::{
+    NetworkDefinition, NetworkRequest, PortBinding, host_gateway::host_gateway,
+    ports::task_bindings,
+};
 use anyhow::{Context, Result};
 use shoal_common::{Durability, replace_file};
 use shoal_dns::NAME_SERVER;
@@ -15,8 +18,8 @@ use shoal_links::{
     Attachment, HOST_VETH_ADDRESSES, NetNs, VETH_PREFIX, VethSpec, announce, has_ipv6, host_ifname,
     namespaces,
 };
-use shoal_model::docker;
 use shoal_model::{AssignedTask, NetAddresses, Network, NodeNetwork, PublishedPort, is_proxy};
+use shoal_model::{PUBLISH_ADDRESSES_LABEL, docker};
 use std::{collections::BTreeSet, fs, net::IpAddr, path::PathBuf};
 
 /// A container to attach.
@@ -116,7 +119,7 @@ impl Plane {
             (networks, attached)
         };
         // As in Docker, such a task is reached at its own addresses.
-        let host_ports = task.host_ports.iter().filter(|_| has_veth);
+        let host_ports = if has_veth { task.host_ports.as_slice() } else { &[] };
         // Clients of published ports get their answers by the veth pair.
         let publishes = has_veth && !task.host_ports.is_empty()
             || assigned.networks.iter().any(|network| network.ingress);
@@ -131,17 +134,15 @@ impl Plane {
             let family = usize::from(a.address.is_ipv6());
             a.default_route &= !children.iter().any(|child| child.default_routes[family]);
         }
-        let ports = host_ports.map(|port| PortBinding {
-            protocol: port.protocol,
-            target: port.target,
-            host_ip: None,
-            published: port.published,
-        });
+        // A manager of an earlier version does not keep the task's copy of the label.
+        let of_service = assigned.service_labels.get(PUBLISH_ADDRESSES_LABEL).map(String::as_str);
+        let label = task.host_addresses.as_deref().or(of_service);
+        let ports = task_bindings(host_ports, label, &self.desired.lock().node.addresses)?;
         Ok(NewEndpoint {
             mac: None,
             networks,
             attachments,
-            ports: ports.collect(),
+            ports,
             max_mtu: assigned.networks.iter().filter_map(Network::mtu).min(),
             resolvers: resolvers(task.spec.container_spec.as_ref()),
             container: None,
@@ -329,7 +330,10 @@ impl Plane {
             published: port.published,
             target: port.target,
         };
-        ports.map(port).collect()
+        let mut ports: Vec<PublishedPort> = ports.map(port).collect();
+        // A port may have several addresses.
+        ports.dedup();
+        ports
     }
 
     /// Marks a task's container as ended. It gets no new connections, and its host ports are freed.

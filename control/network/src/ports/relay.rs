@@ -7,7 +7,7 @@
 //!
 //! One tokio task per port waits for clients, and has one for each of them. All end with the set
 //! that [`start`] returns: when the port is freed, or with the daemon.
-use rustix::net::sockopt::set_socket_reuseport;
+use rustix::net::sockopt::{set_ip_freebind, set_socket_reuseport};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     collections::BTreeMap,
@@ -55,6 +55,7 @@ pub(super) fn start(
     socket.set_only_v6(true)?;
     // The port's last relay may still be ending.
     set_socket_reuseport(&socket, true)?;
+    set_ip_freebind(&socket, true)?;
     socket.bind(&SocketAddr::from((on.unwrap_or(Ipv6Addr::UNSPECIFIED), port)).into())?;
     socket.set_nonblocking(true)?;
     let mut tasks = JoinSet::new();

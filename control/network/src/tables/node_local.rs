@@ -60,7 +60,7 @@ pub(crate) fn without_node_local(table: &Arc<NodeTable>) -> Arc<NodeTable> {
         service.tasks.retain(|task| !task.networks.is_empty());
     }
     balanced.services.retain(|service| {
-        !service.tasks.is_empty() || !service.vips.is_empty() || !service.ports.is_empty()
+        !service.tasks.is_empty() || !service.vips.is_empty() || service.has_ports()
     });
     Arc::new(balanced)
 }

@@ -7,9 +7,9 @@ use async_trait::async_trait;
 use futures_util::{StreamExt, stream::BoxStream};
 use shoal_api::Balancing;
 use shoal_model::{
-    Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, PublishedPort,
-    TraceRequest,
+    Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, TraceRequest,
 };
+use shoal_network::PortBinding;
 use std::sync::Arc;
 
 #[async_trait]
@@ -29,7 +29,7 @@ impl Balancing for Membership {
         self.with_agent(|agent| agent.trace(question)).ok_or_else(|| unavailable(NO_MEMBER))?
     }
 
-    fn host_ports(&self, task: &str) -> Vec<PublishedPort> {
+    fn host_ports(&self, task: &str) -> Vec<PortBinding> {
         self.with_agent(|agent| agent.host_ports(task)).unwrap_or_default()
     }
 

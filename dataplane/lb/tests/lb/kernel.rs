@@ -86,6 +86,7 @@ fn web(tasks: &[u8], callers: &[u64]) -> LbTable {
         }],
         ports: vec![shoal_lb::PortEntry {
             protocol: shoal_lb::Protocol::Tcp,
+            addresses: None,
             published: 8_080,
             target: 80,
             service: "web".into(),

@@ -63,6 +63,7 @@ fn node_with(web: &[(&str, u8)]) -> (Contents, Names) {
         }],
         ports: vec![PortEntry {
             protocol: Protocol::Tcp,
+            addresses: None,
             published: 8_080,
             target: 80,
             service: "web".into(),

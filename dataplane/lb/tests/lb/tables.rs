@@ -80,6 +80,7 @@ fn web(tasks: &[u8]) -> LbTable {
 fn port(published: u16, tasks: &[u8]) -> PortEntry {
     PortEntry {
         protocol: Protocol::Tcp,
+        addresses: None,
         published,
         target: 80,
         service: "web".into(),

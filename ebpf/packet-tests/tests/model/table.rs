@@ -223,6 +223,8 @@ impl RandomTable {
             table.ports.push(PortEntry {
                 protocol: *protocol,
                 published: *published,
+                // Every other port answers at one address, and over IPv6 only for other nodes.
+                addresses: (tasks.len() % 2 == 1).then(|| [Family::V4.outside(1)].into()),
                 target: *target,
                 service: (*service).into(),
                 tasks: serving.map(|task| u32::from(*task)).collect(),

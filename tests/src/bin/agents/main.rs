@@ -210,6 +210,7 @@ fn description(index: usize) -> NodeDescription {
         listen_port: None,
         round_trip_ms: 0,
         takes_all_ports: true,
+        knows_port_addresses: true,
         host_networks: Default::default(),
         accepts_aes: true,
         knows_bans: true,

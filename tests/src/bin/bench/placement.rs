@@ -332,6 +332,7 @@ fn task(service: usize, slot: usize, service_id: &str, spec: &Arc<docker::TaskSp
         times: TaskTimes::default(),
         assigned_generic_resources: Vec::new(),
         host_ports: Vec::new(),
+        host_addresses: None,
     }
 }
 

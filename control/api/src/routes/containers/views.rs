@@ -9,7 +9,6 @@ use crate::{
 };
 use serde_json::Value;
 use shoal_containers::{ContainerInfo, ContainerState};
-use shoal_model::PublishedPort;
 use shoal_network::{Endpoint, PortBinding};
 use shoal_standalone::link_leads_to;
 use std::{
@@ -92,14 +91,7 @@ fn published(
     let task = container.labels.get(TASK_LABEL);
     let task = task.filter(|_| container.state == ContainerState::Running);
     let Some(task) = task.filter(|_| container.spec.request.is_none()) else { return Vec::new() };
-    let ports = ctx.balancing.host_ports(task).into_iter();
-    let binding = |port: PublishedPort| PortBinding {
-        protocol: port.protocol,
-        target: port.target,
-        host_ip: None,
-        published: port.published,
-    };
-    ports.map(binding).collect()
+    ctx.balancing.host_ports(task)
 }
 
 /// As in Docker, a port on all addresses is shown for each address family.

@@ -32,6 +32,7 @@ fn stopping(container: serde_json::Value) -> Task {
         times: TaskTimes::default(),
         assigned_generic_resources: Vec::new(),
         host_ports: Vec::new(),
+        host_addresses: None,
     }
 }
 

@@ -164,6 +164,7 @@ pub(crate) async fn complete(
     with_login: bool,
     resolve: Option<ResolveImage>,
 ) -> CliResult<Option<String>> {
+    crate::commands::published::check_daemon(client, spec).await?;
     let mut asks_registry = resolve != Some(ResolveImage::Never);
     if let Some(service) = present {
         let before = &service["Spec"];

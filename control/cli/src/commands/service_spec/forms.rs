@@ -1,7 +1,10 @@
 //! Parsers for the values of flags.
 
 use super::Parsed;
-use crate::commands::values::Attachment;
+use crate::{
+    commands::values::Attachment,
+    publishing::{self, PortAt},
+};
 use shoal_model::docker;
 
 /// `app` or `name=app,alias=a,alias=b,driver-opt=x=y`.
@@ -19,11 +22,12 @@ pub(super) fn network(text: &str) -> Parsed<docker::NetworkAttachmentConfig> {
     })
 }
 
-/// `8080:80/tcp`, `80`, `8000-8010:80-90/udp`, or `published=8080,target=80,protocol=tcp,mode=ingress`.
-pub(super) fn ports(text: &str) -> Parsed<Vec<docker::EndpointPortConfig>> {
+/// `8080:80/tcp`, `80`, `127.0.0.1:8000-8010:80-90/udp`, or
+/// `published=8080,target=80,protocol=tcp,mode=ingress,host_ip=127.0.0.1`.
+pub(super) fn ports(text: &str) -> Parsed<Vec<PortAt>> {
     let bad = || {
         format!(
-            "invalid port {text:?}: give [PUBLISHED:]TARGET[/tcp|udp] or published=…,target=…,protocol=…,mode=…"
+            "invalid port {text:?}: give [[ADDRESS:]PUBLISHED:]TARGET[/tcp|udp] or published=…,target=…,protocol=…,mode=…,host_ip=…"
         )
     };
     // A port, or a range of ports.
@@ -36,9 +40,11 @@ pub(super) fn ports(text: &str) -> Parsed<Vec<docker::EndpointPortConfig>> {
         }
     };
     let (mut published, mut targets, mut protocol, mut mode) = (None, Vec::new(), "tcp", "ingress");
+    let mut address = "";
     if text.contains('=') {
         for field in text.split(',') {
             match field.split_once('=') {
+                Some(("host_ip", at)) => address = at,
                 Some(("published", n)) => published = Some(range(n)?),
                 Some(("target", n)) => targets = range(n)?,
                 Some(("protocol", p)) => protocol = p,
@@ -49,11 +55,11 @@ pub(super) fn ports(text: &str) -> Parsed<Vec<docker::EndpointPortConfig>> {
     } else {
         let (numbers, named) = text.split_once('/').unwrap_or((text, "tcp"));
         protocol = named;
-        match numbers.split_once(':') {
-            Some((p, t)) => (published, targets) = (Some(range(p)?), range(t)?),
-            None => targets = range(numbers)?,
-        }
+        let [at, number, target] = publishing::parts(numbers);
+        published = Some(number).filter(|number| !number.is_empty()).map(range).transpose()?;
+        (address, targets) = (at, range(target)?);
     }
+    let address = publishing::address(address).map_err(|why| format!("port {text:?}: {why}"))?;
     let protocol = match protocol.to_ascii_lowercase().as_str() {
         "tcp" => docker::EndpointPortConfigProtocolEnum::TCP,
         "udp" => docker::EndpointPortConfigProtocolEnum::UDP,
@@ -68,12 +74,15 @@ pub(super) fn ports(text: &str) -> Parsed<Vec<docker::EndpointPortConfig>> {
     if targets.first().is_none_or(|first| *first == 0) {
         return Err(bad());
     }
-    let one = |target: i64, published: Option<i64>| docker::EndpointPortConfig {
-        name: None,
-        protocol: Some(protocol),
-        target_port: Some(target),
-        published_port: published,
-        publish_mode: Some(publish_mode),
+    let one = |target: i64, published: Option<i64>| {
+        let port = docker::EndpointPortConfig {
+            name: None,
+            protocol: Some(protocol),
+            target_port: Some(target),
+            published_port: published,
+            publish_mode: Some(publish_mode),
+        };
+        (port, address)
     };
     match (published, targets.as_slice()) {
         (None, targets) => Ok(targets.iter().map(|target| one(*target, None)).collect()),

@@ -78,8 +78,25 @@ fn networks_are_removed_by_name_and_ports_added_beside_those_that_exist() {
 }
 
 #[test]
+fn the_label_follows_the_addresses_of_ports_that_are_added_and_removed() {
+    let flags = Create::try_parse_from(["x", "-p", "127.0.0.1:80-81:80-81", "image"]).ok().unwrap();
+    let mut spec = from_create(&flags.create).unwrap();
+    let mut change = |flags: &[&str]| {
+        let flags = Update::try_parse_from([&["x"], flags, &["web"]].concat()).ok().unwrap();
+        update(&mut spec, &flags.update, &BTreeMap::new())?;
+        let label = shoal_model::PortAddresses::of(&spec).unwrap();
+        Parsed::Ok(format!("{} {label}", shoal_model::all_requests(&spec).len()))
+    };
+    let second = change(&["--publish-add", "published=81,target=81,host_ip=::1"]);
+    assert_eq!(second.unwrap(), "2 80-81/tcp=127.0.0.1,81/tcp=::1");
+    assert_eq!(change(&["--publish-rm", "81"]).unwrap(), "1 80/tcp=127.0.0.1");
+    assert!(change(&["--publish-add", "80:80"]).unwrap_err().contains("--publish-rm"));
+    assert_eq!(change(&["--publish-rm", "80", "--publish-add", "80:80"]).unwrap(), "1 ");
+}
+
+#[test]
 fn ports_are_read_in_both_forms() {
-    let port = |text| ports(text).map(|mut all| all.remove(0));
+    let port = |text| ports(text).map(|mut all| all.remove(0).0);
     let short = port("8080:80/UDP").unwrap();
     assert_eq!((short.published_port, short.target_port), (Some(8080), Some(80)));
     assert_eq!(short.protocol, Some(docker::EndpointPortConfigProtocolEnum::UDP));
@@ -90,7 +107,7 @@ fn ports_are_read_in_both_forms() {
     }
     let several = |text| {
         let all = ports(text).unwrap().into_iter();
-        all.map(|p| (p.published_port, p.target_port.unwrap())).collect::<Vec<_>>()
+        all.map(|(p, _)| (p.published_port, p.target_port.unwrap())).collect::<Vec<_>>()
     };
     assert_eq!(several("8000-8001:80-81"), [(Some(8000), 80), (Some(8001), 81)]);
     assert_eq!(several("8000-8001:80"), [(Some(8000), 80), (Some(8001), 80)]);
