@@ -21,6 +21,10 @@ use std::{
 };
 use zeroize::Zeroizing;
 
+/// The longest pause, in seconds, that an answer without an error can ask for. ZeroSSL names a day
+/// while it is at work, and is done within minutes.
+const LONGEST_AT_WORK: i64 = 20;
+
 /// The seconds of `Retry-After` in the CA's last answer, which instant-acme does not hand on.
 #[derive(Clone, Default)]
 pub(crate) struct Asked(Arc<AtomicI64>);
@@ -49,7 +53,9 @@ impl HttpClient for Transport {
             let request = client.request(head.method, head.uri.to_string()).headers(head.headers);
             let answer = web::send(request.body(body.to_bytes())).await;
             let (parts, body) = answer.map_err(|error| Error::Other(error.into()))?.into_parts();
-            asked.0.store(web::retry_after(&parts.headers).unwrap_or(0), Ordering::Relaxed);
+            let longest = if parts.status.is_success() { LONGEST_AT_WORK } else { i64::MAX };
+            let pause = web::retry_after(&parts.headers).unwrap_or(0).min(longest);
+            asked.0.store(pause, Ordering::Relaxed);
             if !parts.status.is_success() {
                 // instant-acme would report the page of a gateway as wrong JSON, without the status.
                 match serde_json::from_slice::<Problem>(&body).ok().filter(|p| p.r#type.is_some()) {
@@ -159,4 +165,27 @@ pub(crate) async fn open(
     };
     store.put(&record_key, Some(&Stored::Account(record))).await;
     Ok(account)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::{Router, routing::get};
+
+    #[tokio::test]
+    async fn a_long_pause_is_obeyed_only_in_the_answer_of_an_error() {
+        let day = [("retry-after", "86400")];
+        let router = Router::new()
+            .route("/pending", get((day, "{}")))
+            .route("/limited", get((http::StatusCode::TOO_MANY_REQUESTS, day, "{}")));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(async { axum::serve(listener, router).await });
+        let ca = Transport { client: web::client(&url, None).unwrap(), asked: Asked::default() };
+        for (path, pause) in [("pending", 20), ("limited", 86_400)] {
+            let request = http::Request::get(format!("{url}/{path}")).body(BodyWrapper::default());
+            assert_eq!(ca.request(request.unwrap()).await.is_ok(), path == "pending");
+            assert_eq!(ca.asked.get(), Some(pause));
+        }
+    }
 }
