@@ -15,6 +15,9 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 /// The time between two look-ups of a name, and the same while something is wrong with it.
 const LOOK_UP: i64 = HOUR;
 const LOOK_UP_AGAIN: i64 = 5 * MINUTE;
+/// The longest pause of a failing order after a name has got other addresses that are not known to
+/// be right. Some names change at each look-up, and Let's Encrypt allows five failures an hour.
+const AFTER_A_CHANGE: i64 = 15 * MINUTE;
 /// The time between two questions for a window, unless the CA names one between these bounds.
 const ASK: i64 = 6 * HOUR;
 const ASK_BOUNDS: (i64, i64) = (HOUR, DAY);
@@ -178,18 +181,67 @@ pub(crate) async fn note_fronts(store: &Store, need: &Need, inputs: &Inputs) {
 }
 
 fn note_leads(record: &mut Managed, leads: &Leads<'_>, nodes: &[IpAddr], now: i64) {
-    let is_ours = |address| nodes.contains(address) || record.fronts.contains(address);
-    let hint = leads.iter().find_map(|(name, addresses)| {
-        if addresses.is_empty() {
-            return Some(format!("{name} has no address in the DNS"));
-        }
-        let shown: Vec<_> = addresses.iter().take(MAX_ADDRESSES).map(IpAddr::to_string).collect();
-        (!nodes.is_empty() && !addresses.iter().any(is_ours))
-            .then(|| format!("{name} leads to {}, and to no node with the proxy", shown.join(", ")))
-    });
+    let hint = leads.iter().find_map(|(name, addresses)| hint(record, name, addresses, nodes));
     // The user has mended the name, and should not wait for hours.
-    if let (Some(_), None, Some(failure)) = (&record.points_elsewhere, &hint, &mut record.failure) {
-        failure.retry_at = failure.retry_at.min(now.max(failure.not_before));
+    if let Some(failure) = &mut record.failure
+        && record.points_elsewhere.is_some()
+        && record.points_elsewhere != hint
+    {
+        let soon = if hint.is_none() { now } else { now + AFTER_A_CHANGE };
+        failure.retry_at = failure.retry_at.min(soon.max(failure.not_before));
     }
     record.points_elsewhere = hint;
+}
+
+/// What may be wrong with the addresses of a name.
+fn hint(record: &Managed, name: &str, addresses: &[IpAddr], nodes: &[IpAddr]) -> Option<String> {
+    if addresses.is_empty() {
+        return Some(format!("{name} has no address in the DNS"));
+    }
+    let shown = |all: &[IpAddr]| {
+        Vec::from_iter(all.iter().take(MAX_ADDRESSES).map(IpAddr::to_string)).join(", ")
+    };
+    // A CA passes over an address at which nothing answers, so beside a node's a front proves nothing.
+    let is_direct = addresses.iter().any(|address| nodes.contains(address));
+    let ours = if is_direct { nodes } else { &record.fronts };
+    let others = Vec::from_iter(addresses.iter().copied().filter(|a| !ours.contains(a)));
+    let stray = others.last().filter(|_| !nodes.is_empty())?;
+    if others.len() == addresses.len() {
+        return Some(format!("{name} leads to {}, and to no node with the proxy", shown(&others)));
+    }
+    // Nodes have addresses that the managers do not know, so these are doubted only after a failure.
+    record.failure.as_ref()?;
+    let (kind, why) = match stray.is_ipv6() {
+        true => ("AAAA", "CAs try IPv6 first"),
+        false => ("A", "a CA may try any address"),
+    };
+    Some(format!(
+        "the {kind} record of {name} leads to {stray}, which is not known as a node with the proxy; {why}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::Failure;
+
+    #[test]
+    fn a_stale_aaaa_record_is_named_while_orders_fail_and_its_repair_hurries_the_next() {
+        let [node, stale, new]: [IpAddr; 3] =
+            ["192.0.2.1", "2001:db8::1", "2001:db8::2"].map(|text| text.parse().unwrap());
+        let see = |record: &mut Managed, addresses: &[IpAddr]| {
+            note_leads(record, &vec![("a.test", addresses.to_vec())], &[node], 0);
+            record.failure.as_ref().map(|failure| failure.retry_at)
+        };
+        let mut record = Managed { fronts: vec![stale], ..Managed::default() };
+        see(&mut record, &[node, stale]);
+        assert_eq!(record.points_elsewhere, None);
+        record.failure = Some(Failure { retry_at: 6 * HOUR, not_before: 9, ..Failure::default() });
+        assert_eq!(see(&mut record, &[node, stale]), Some(6 * HOUR));
+        let said = record.points_elsewhere.clone().unwrap();
+        assert!(said.starts_with("the AAAA record of a.test leads to 2001:db8::1,"), "{said}");
+        assert_eq!(see(&mut record, &[node, stale]), Some(6 * HOUR));
+        assert_eq!(see(&mut record, &[node, new]), Some(15 * MINUTE));
+        assert_eq!(see(&mut record, &[node]), Some(9));
+    }
 }
