@@ -46,10 +46,9 @@ impl Input {
     pub(crate) fn net_table(&self) -> NetTable {
         let (table, Input { node, local, .. }) = (self.corrected(), self);
         let named = with_containers(&table, local, &node.node_id);
-        NetTable {
-            zone: public_zone(&table, node, self.address, local),
-            ..net_table(self.generation, &named, node.overlay_mtu, local)
-        }
+        let mut net = net_table(self.generation, &named, node.overlay_mtu, local);
+        node.proxies.names.add_to(&mut net.names, self);
+        NetTable { zone: public_zone(&table, node, self.address, local), ..net }
     }
 
     /// Ids of the tasks and containers that have ended.

@@ -306,7 +306,9 @@ impl Plane {
             self.applied.send_replace(generation);
             return;
         }
-        if desired.table.services.changed(&table.services).into_iter().any(is_proxy) {
+        if desired.table.services.changed(&table.services).into_iter().any(is_proxy)
+            || desired.node.proxies.names.have_moved(table)
+        {
             desired.node.proxies = Proxies::of(table);
         }
         desired.table = Arc::new(table.clone());

@@ -4,6 +4,7 @@ mod closed;
 mod mesh;
 mod node_local;
 mod proxies;
+mod proxy_names;
 mod requests;
 mod segments;
 mod single;

@@ -15,7 +15,7 @@ pub enum Entry {
     Routes(Box<(Settings, RouteTable)>),
     /// A certificate. Of several for one name, that with the highest rank is served.
     Certificate {
-        /// Its names in lower case, with `*.` before wildcards.
+        /// Its names in lower case, with `*.` before wildcards. The default certificate has none.
         names: Vec<String>,
         /// Its rank.
         rank: i64,
@@ -74,3 +74,7 @@ pub struct ServiceTasks {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub canaries: Vec<Share>,
 }
+
+/// Stands between an alias of the proxy and the name of its network. In this form the aliases are
+/// those of the proxies' addresses on `ingress`, which every node knows, and which has no names.
+pub const ALIAS_ON: char = '@';

@@ -268,7 +268,9 @@ impl Plane {
         let proxy = table.services.get(&id)?;
         let at = proxy.tasks.first()?.networks.first()?;
         let ingress = table.networks.get(&at.network_id)?;
-        Some((ingress.clone(), NetAddresses { v6: at.v6.or(Some(OWN_V6)), ..at.clone() }))
+        // Other aliases are no reason to replace the process.
+        let (v6, aliases) = (at.v6.or(Some(OWN_V6)), Vec::new());
+        Some((ingress.clone(), NetAddresses { v6, aliases, ..at.clone() }))
     }
 
     /// Makes what is missing of namespace, process and published ports.

@@ -1,5 +1,5 @@
 //! The HTTP proxies in a node's tables: whom they reach, and which tasks this node's proxy has. Pure.
-use super::{Endpoints, NodeLinks, requests::share, serves};
+use super::{Endpoints, NodeLinks, proxy_names::ProxyNames, requests::share, serves};
 use crate::services::Names;
 use shoal_lb::LbTable;
 use shoal_model::{NodeTable, OUTSIDE, TableService, is_proxy};
@@ -17,6 +17,7 @@ pub(crate) struct Proxies {
     pub(crate) addresses: Vec<IpAddr>,
     /// Ids of the networks that they reach.
     pub(crate) networks: BTreeSet<String>,
+    pub(crate) names: ProxyNames,
 }
 
 impl Proxies {
@@ -26,6 +27,7 @@ impl Proxies {
         Proxies {
             addresses: addresses.map(|at| at.v4.into()).collect(),
             networks: all().flat_map(|proxy| proxy.options.reaches.iter().cloned()).collect(),
+            names: ProxyNames::of(table),
         }
     }
 }
@@ -107,6 +109,7 @@ mod tests {
     use super::*;
     use crate::{
         PortBinding,
+        input::Input,
         tables::{
             lb_table,
             tests::{attached_endpoint, node, table, task},
@@ -152,6 +155,34 @@ mod tests {
             table.services[0].options.allow_from = Some(vec![allowed.into()]);
             assert_eq!(flags(&table, [10, 0, 1, 12]), expected, "{allowed}");
         }
+    }
+
+    #[test]
+    fn its_aliases_lead_to_this_node_or_else_to_others_with_a_proxy_and_yield_to_services() {
+        let (mut table, node, _) = with_proxy();
+        let own = IpAddr::from([192, 0, 2, 77]);
+        let network = table.networks.get("app").unwrap().name.clone();
+        let aliases =
+            [format!("Login.test@{network}"), format!("web@{network}"), "far@other".into()];
+        table.services[1].tasks[0].networks[0].aliases = aliases.into();
+        let found = |table: &NodeTable, name: &str| {
+            let node =
+                NodeLinks { proxies: Proxies::of(table), addresses: vec![own], ..node.clone() };
+            let input =
+                Input { table: table.clone().into(), node: node.into(), ..Input::default() };
+            input.net_table().names.find(&["app".into()], name).map(|(all, _)| all.to_vec())
+        };
+        assert_eq!(found(&table, "login.test"), Some(vec![own]));
+        assert_eq!(found(&table, "tasks.login.test"), Some(vec![own]));
+        assert_eq!(found(&table, "far"), None);
+        assert!(!found(&table, "web").unwrap().contains(&own));
+        table.services[1].tasks[0].node_id = "n2".into();
+        let other = table.peers.get("n2").unwrap().endpoint.ip();
+        assert_eq!(found(&table, "login.test"), Some(vec![other]));
+        let names = Proxies::of(&table).names;
+        assert!(!names.have_moved(&table));
+        table.peers.iter_mut().for_each(|peer| peer.endpoint.set_ip(own));
+        assert!(names.have_moved(&table));
     }
 
     #[test]
