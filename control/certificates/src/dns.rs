@@ -1,8 +1,8 @@
 //! The DNS: questions, and the providers that set the TXT records of challenges.
-mod cloudflare;
-mod command;
+pub(crate) mod cloudflare;
+pub(crate) mod command;
 mod lookup;
-mod rfc2136;
+pub(crate) mod rfc2136;
 mod wire;
 
 pub(crate) use lookup::Lookup;
@@ -34,9 +34,11 @@ pub(crate) async fn change(
             let signer = rfc2136::signer(key, algorithm, &store.secret_key(secret)?)?;
             rfc2136::update(server, &signer, change, name, value).await
         }
-        Challenge::Cloudflare { secret, api } => {
+        Challenge::Cloudflare { secret, api, zone_secret } => {
+            let of_zones = store.secret(zone_secret.as_ref().unwrap_or(secret))?;
+            let zone = cloudflare::Api::new(api.as_deref(), &of_zones)?.zone(name).await?;
             let api = cloudflare::Api::new(api.as_deref(), &store.secret(secret)?)?;
-            api.change(change, name, value).await
+            api.change(&zone, change, name, value).await
         }
         Challenge::Command { program, secret } => {
             let lines = secret.as_ref().map(|name| store.secret(name)).transpose()?;

@@ -2,14 +2,16 @@
 //! secrets. `docs/design/certificates.md` has the rules.
 //!
 //! All state is in [`Records`], which the cluster stores. The leader calls [`run`], which keeps a
-//! tokio task for each open order and one for look-ups; they end when it is dropped. The other
-//! functions are pure, and so are the modules `needs`, `covers`, `plan`, `retry` and `status`.
+//! tokio task for each open order and one for look-ups; they end when it is dropped. Pure are the
+//! other functions but [`check_resolver`], and the modules `needs`, `covers`, `plan`, `retry`
+//! and `status`.
 #![forbid(unsafe_code)]
 
 mod account;
 mod authority;
 mod covers;
 mod dns;
+mod fitness;
 mod names;
 mod needs;
 mod order;
@@ -24,6 +26,7 @@ mod survey;
 mod task;
 mod web;
 
+pub use fitness::{Unfit, check_resolver, default_entry};
 pub use records::{entries, imported, own_root};
 pub use status::statuses;
 pub use task::run;

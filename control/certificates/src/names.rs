@@ -33,15 +33,26 @@ const PRIVATE_DOMAINS: [&str; 23] = [
 const PUBLIC_CAS: [&str; 5] =
     ["letsencrypt.org", "zerossl.com", "pki.goog", "buypass.com", "buypass.no"];
 
+/// Those of them that make no account without an external one.
+const BINDING_CAS: [&str; 2] = ["zerossl.com", "pki.goog"];
+
 fn is_within(name: &str, domain: &str) -> bool {
     name.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 /// Whether this is the directory of a well-known public CA.
 pub(crate) fn is_public_ca(directory: &str) -> bool {
+    is_at(directory, &PUBLIC_CAS)
+}
+
+pub(crate) fn needs_external_account(directory: &str) -> bool {
+    is_at(directory, &BINDING_CAS)
+}
+
+fn is_at(directory: &str, domains: &[&str]) -> bool {
     let uri = directory.parse::<http::Uri>().unwrap_or_default();
     let host = clean(uri.host().unwrap_or_default());
-    PUBLIC_CAS.iter().any(|domain| is_within(&host, domain))
+    domains.iter().any(|domain| is_within(&host, domain))
 }
 
 /// Whether a public CA could sign this name.

@@ -50,6 +50,11 @@ pub(crate) fn read_pair(chain: &str, key: &str) -> Result<Certificate, Unusable>
 
 /// Reads certificates and one key in any order, and writes them as servers need them.
 pub(crate) fn read(bytes: &[u8]) -> Result<Certificate, Unusable> {
+    Some(read_default(bytes)?).filter(|read| !read.names.is_empty()).ok_or(Unusable::NoNames)
+}
+
+/// The same for the default certificate, which needs no names.
+pub(crate) fn read_default(bytes: &[u8]) -> Result<Certificate, Unusable> {
     if bytes.len() > MAX_BYTES {
         return Err(Unusable::TooLong);
     }
@@ -154,8 +159,7 @@ fn names(leaf: &X509Certificate<'_>) -> Result<Vec<String>, Unusable> {
         }
         _ => None,
     });
-    let names: Vec<_> = names.filter(|name| name.bytes().all(|b| b.is_ascii_graphic())).collect();
-    if names.is_empty() { Err(Unusable::NoNames) } else { Ok(names) }
+    Ok(names.filter(|name| name.bytes().all(|b| b.is_ascii_graphic())).collect())
 }
 
 #[cfg(test)]

@@ -55,14 +55,17 @@ pub(crate) async fn prove(
         }
         is_first = false;
 
+        let delay = Duration::from_secs(need.settings.delay_seconds.unwrap_or(0).into());
         let mut doubt = None;
         if kind(&open.challenge) == ChallengeType::Dns01 {
             if !open.are_set {
                 set_in_dns(store, &need.key, &open).await?;
             }
+            tokio::time::sleep(delay).await;
             doubt = lookup.await_spread(&in_dns(&open)).await.err();
         } else {
             store.cluster.published().await;
+            tokio::time::sleep(delay).await;
         }
         match (validate(order, &open, asked).await, doubt) {
             (Err(Setback::Refused(reason)), Some(doubt)) => {

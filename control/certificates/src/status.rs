@@ -3,6 +3,7 @@ use crate::{
     Inputs, Records,
     covers::Covers,
     needs::{self, Known},
+    pem,
     records::{Certificate, Issuer, Managed, Stored},
 };
 use shoal_routes::CertificateStatus;
@@ -54,15 +55,23 @@ pub fn statuses(records: &Records, inputs: &Inputs) -> Vec<CertificateStatus> {
     }
     for (key, stored) in &known {
         if let Stored::Secret(secret) = stored
-            && inputs.own.contains_key(&secret.name)
+            && let Some(content) = inputs.own.get(&secret.name)
         {
-            let status = CertificateStatus {
+            let mut status = CertificateStatus {
                 names: secret.certificate.as_ref().map(|c| c.names.clone()).unwrap_or_default(),
                 source: format!("secret {}", secret.name),
                 valid: valid(&secret.certificate),
                 error: secret.error.clone(),
                 ..CertificateStatus::default()
             };
+            if inputs.settings.default_certificate.as_ref() == Some(&secret.name) {
+                status.source.push_str(" (default)");
+                if secret.certificate.is_none()
+                    && let Ok(nameless) = pem::read_default(content)
+                {
+                    (status.valid, status.error) = (valid(&Some(nameless)), None);
+                }
+            }
             all.insert(key, status);
         }
     }

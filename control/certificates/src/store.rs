@@ -1,6 +1,6 @@
 //! The tasks' way to the cluster: records, secrets and the clock.
 use crate::{
-    Cluster,
+    Cluster, Record,
     needs::Need,
     records::{Managed, Stored},
 };
@@ -83,28 +83,34 @@ impl Store {
         }
     }
 
-    /// The text of a secret, without what editors and `echo` put around it.
     pub(crate) fn secret(&self, name: &str) -> Result<Zeroizing<String>, String> {
-        let bytes =
-            self.cluster.secret(name).ok_or_else(|| format!("there is no secret {name}"))?;
-        let text = str::from_utf8(&bytes).map_err(|_| format!("secret {name} is not UTF-8"))?;
-        Ok(Zeroizing::new(text.trim_start_matches('\u{feff}').trim().to_owned()))
+        text_of(name, self.cluster.secret(name))
     }
 
-    /// The key that a secret has in base64, of either alphabet.
     pub(crate) fn secret_key(&self, name: &str) -> Result<Zeroizing<Vec<u8>>, String> {
-        use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
-        let text = self.secret(name)?;
-        let mut plain = Zeroizing::new(Vec::with_capacity(text.len()));
-        plain.extend(unquoted(&text).bytes().filter_map(|byte| match byte {
-            b'-' => Some(b'+'),
-            b'_' => Some(b'/'),
-            b'=' | b' ' | b'\r' | b'\n' => None,
-            other => Some(other),
-        }));
-        let key = BASE64_STANDARD_NO_PAD.decode(&*plain).ok().filter(|key| !key.is_empty());
-        key.map(Zeroizing::new).ok_or_else(|| format!("secret {name} is not a key in base64"))
+        key_of(name, &self.secret(name)?)
     }
+}
+
+/// The text of a secret, without what editors and `echo` put around it.
+pub(crate) fn text_of(name: &str, content: Option<Record>) -> Result<Zeroizing<String>, String> {
+    let bytes = content.ok_or_else(|| format!("there is no secret {name}"))?;
+    let text = str::from_utf8(&bytes).map_err(|_| format!("secret {name} is not UTF-8"))?;
+    Ok(Zeroizing::new(text.trim_start_matches('\u{feff}').trim().to_owned()))
+}
+
+/// The key that a secret has in base64, of either alphabet.
+pub(crate) fn key_of(name: &str, text: &str) -> Result<Zeroizing<Vec<u8>>, String> {
+    use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
+    let mut plain = Zeroizing::new(Vec::with_capacity(text.len()));
+    plain.extend(unquoted(text).bytes().filter_map(|byte| match byte {
+        b'-' => Some(b'+'),
+        b'_' => Some(b'/'),
+        b'=' | b' ' | b'\r' | b'\n' => None,
+        other => Some(other),
+    }));
+    let key = BASE64_STANDARD_NO_PAD.decode(&*plain).ok().filter(|key| !key.is_empty());
+    key.map(Zeroizing::new).ok_or_else(|| format!("secret {name} is not a key in base64"))
 }
 
 /// The text without a pair of quotes around it.

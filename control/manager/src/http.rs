@@ -9,10 +9,12 @@
 //! | `services` | what routes are made from |
 //! | `placement` | which nodes run the proxy, and which networks it reaches |
 //! | `calls` | what users ask |
+//! | `fitness` | whether new settings can work on these nodes, and with these secrets |
 //! | `findings` | what `status` says |
 mod calls;
 pub(crate) mod certificates;
 mod findings;
+mod fitness;
 mod placement;
 pub(crate) mod publisher;
 mod services;

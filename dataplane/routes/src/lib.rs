@@ -3,6 +3,7 @@
 mod access;
 mod compile;
 mod constraints;
+mod encoded;
 mod entries;
 mod explanation;
 mod figures;
@@ -20,6 +21,7 @@ mod values;
 
 pub use compile::{ServiceLabels, ServiceNetwork, check_own_labels, compile};
 pub use compile::{TaskPort, task_ports};
+pub use encoded::find_encoded;
 pub use entries::*;
 pub use explanation::*;
 pub use figures::*;

@@ -14,6 +14,11 @@ pub struct Settings {
     pub entry_points: BTreeMap<String, EntryPoint>,
     /// Where certificates come from, by name. `shoal.http.host` uses [`DEFAULT_RESOLVER`].
     pub resolvers: BTreeMap<String, Resolver>,
+    /// Name of the secret with the certificate for clients that ask for no name, or an unknown one.
+    pub default_certificate: Option<String>,
+    /// The names by which containers find the proxy, by the names of their networks.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub aliases: BTreeMap<String, Vec<String>>,
     /// Whether services count that lack the label `traefik.enable`.
     pub exposed_by_default: bool,
     /// Name of the network on which tasks are reached, if their service is on it and names no other.
@@ -33,11 +38,19 @@ pub struct Settings {
 /// Name of the resolver for `shoal.http.host`.
 pub const DEFAULT_RESOLVER: &str = "default";
 
+/// In the secret of a DNS program: a value with this beginning becomes the path of a file, whose
+/// content is the rest in base64.
+pub const FILE_CONTENT: &str = "file:base64,";
+
 /// The ACME directory of Let's Encrypt.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// Entry points of a cluster. More are refused.
 const MAX_ENTRY_POINTS: usize = 64;
+/// Aliases on all networks together. Each node's table has them once for each proxy.
+const MAX_ALIASES: usize = 256;
+/// Seconds of a resolver's waits. An order holds one of few places meanwhile.
+const MAX_WAIT: u32 = 6 * 3600;
 
 impl Settings {
     /// `web` at port 80, `websecure` at 443, and certificates from Let's Encrypt by HTTP-01.
@@ -68,11 +81,23 @@ impl Settings {
             let checked = check_name(name).and_then(|()| resolver.check());
             checked.map_err(|cause| format!("resolver {name:?}: {cause}"))?;
         }
+        self.check_aliases()?;
         if self.node_label.as_ref().is_some_and(|label| label.split('=').next() == Some("")) {
             return Err("the label of the nodes has no key".to_owned());
         }
         let constraints = Constraints::parse(self.constraints.as_deref().unwrap_or_default());
         constraints.map(drop).map_err(|cause| format!("constraints: {cause}"))
+    }
+
+    fn check_aliases(&self) -> Result<(), String> {
+        let mut all = self.aliases.values().flatten();
+        if all.clone().count() > MAX_ALIASES {
+            return Err(format!("the proxy can have {MAX_ALIASES} aliases at most"));
+        }
+        match all.find(|name| !is_alias(name)) {
+            Some(name) => Err(format!("the alias {name:?} is no name of the DNS")),
+            None => Ok(()),
+        }
     }
 
     fn check_entry_point(&self, name: &str, point: &EntryPoint) -> Result<(), String> {
@@ -86,6 +111,16 @@ impl Settings {
         if let Some(resolver) = point.resolver.as_ref().filter(|r| !self.resolvers.contains_key(*r))
         {
             return Err(format!("there is no resolver {resolver:?}"));
+        }
+        if !point
+            .refuse_encoded
+            .iter()
+            .flat_map(|all| all.chars())
+            .all(|c| c.is_ascii_punctuation())
+        {
+            return Err(
+                "refuse-encoded takes the characters themselves, such as \"/;%\"".to_owned()
+            );
         }
         let mut last = point;
         for _ in 0..self.entry_points.len() {
@@ -110,6 +145,9 @@ impl Resolver {
         let given = |text: &str, what: &str| {
             if text.is_empty() { Err(format!("it lacks {what}")) } else { Ok(()) }
         };
+        if self.delay_seconds.max(self.propagation_seconds) > Some(MAX_WAIT) {
+            return Err(format!("it can wait {MAX_WAIT} seconds at most"));
+        }
         self.directory.iter().try_for_each(url)?;
         self.name_servers.iter().try_for_each(server)?;
         if let Some(email) = self.email.as_ref().filter(|email| !email.contains('@')) {
@@ -130,7 +168,7 @@ impl Resolver {
                 given(algorithm, "the algorithm of its TSIG key")?;
                 given(secret, "the secret with its TSIG key")
             }
-            Challenge::Cloudflare { secret, api } => {
+            Challenge::Cloudflare { secret, api, .. } => {
                 api.iter().try_for_each(url)?;
                 given(secret, "the secret with its token")
             }
@@ -138,6 +176,11 @@ impl Resolver {
             Challenge::Command { program, .. } => Err(format!("{program:?} is no absolute path")),
         }
     }
+}
+
+/// Whether the proxy can have this name on a network.
+pub fn is_alias(name: &str) -> bool {
+    name.len() <= 253 && name.split('.').all(|part| part.len() < 64 && check_name(part).is_ok())
 }
 
 /// Labels list these names with commas between them, and logs and metrics show them.
@@ -162,6 +205,8 @@ pub struct EntryPoint {
     pub tls: bool,
     /// The resolver of those routers.
     pub resolver: Option<String>,
+    /// Characters that a path must not have in encoded form, such as `/` for `%2F`.
+    pub refuse_encoded: Option<String>,
     /// Middlewares that come before those of each of its routers.
     pub middlewares: Vec<String>,
     /// Clients whose forwarding headers are believed.
@@ -184,6 +229,12 @@ pub struct Resolver {
     pub challenge: Challenge,
     /// `ADDRESS:PORT` of the name servers that are asked whether a record has spread. Empty: the zone's own.
     pub name_servers: Vec<String>,
+    /// The pause after proofs are set, before name servers are asked or the CA is told.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delay_seconds: Option<u32>,
+    /// How long records may take to spread after that. With 0 no name server is asked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub propagation_seconds: Option<u32>,
 }
 
 /// How a name is proved.
@@ -212,6 +263,9 @@ pub enum Challenge {
         secret: String,
         /// URL of the API, if it is not the usual one.
         api: Option<String>,
+        /// Name of the secret with another token, which reads the zones.
+        #[serde(default, rename = "zone-secret", skip_serializing_if = "Option::is_none")]
+        zone_secret: Option<String>,
     },
     /// By a record that a program on the managers sets: `PROGRAM present|cleanup NAME. VALUE`.
     Command {

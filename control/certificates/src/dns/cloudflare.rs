@@ -17,20 +17,18 @@ pub(super) struct Api {
 impl Api {
     pub(super) fn new(url: Option<&str>, token: &str) -> Result<Self, String> {
         let url = url.unwrap_or(USUAL_URL).trim_end_matches('/').to_owned();
-        let header = Zeroizing::new(["Bearer ", unquoted(token)].concat());
-        let mut authorization = HeaderValue::from_str(&header)
-            .map_err(|_| "the secret must hold Cloudflare's token and nothing else".to_owned())?;
-        authorization.set_sensitive(true);
+        let authorization = authorization(token)?;
         Ok(Self { client: web::client(&url, None)?, url, authorization })
     }
 
     pub(super) async fn change(
         &self,
+        zone: &str,
         change: Change,
         name: &str,
         value: &str,
     ) -> Result<(), String> {
-        let path = format!("zones/{}/dns_records", self.zone(name).await?);
+        let path = format!("zones/{zone}/dns_records");
         let list = self.request(Method::GET, &path).query(&[("type", "TXT"), ("name", name)]);
         let all = call(list).await?;
         let is_it = |record: &&Value| record["content"].as_str().map(unquoted) == Some(value);
@@ -48,7 +46,7 @@ impl Api {
     }
 
     /// The id of the nearest zone above the name.
-    async fn zone(&self, name: &str) -> Result<String, String> {
+    pub(super) async fn zone(&self, name: &str) -> Result<String, String> {
         let above = std::iter::successors(Some(name), |name| Some(name.split_once('.')?.1));
         let candidates: Vec<_> = above.filter(|z| z.contains('.') && !z.starts_with('_')).collect();
         for zone in candidates {
@@ -64,6 +62,14 @@ impl Api {
         let request = self.client.request(method, format!("{}/{path}", self.url));
         request.header(AUTHORIZATION, self.authorization.clone())
     }
+}
+
+pub(crate) fn authorization(token: &str) -> Result<HeaderValue, String> {
+    let header = Zeroizing::new(["Bearer ", unquoted(token)].concat());
+    let mut authorization = HeaderValue::from_str(&header)
+        .map_err(|_| "the secret must hold Cloudflare's token and nothing else".to_owned())?;
+    authorization.set_sensitive(true);
+    Ok(authorization)
 }
 
 /// The result of a request.

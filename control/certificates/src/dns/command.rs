@@ -1,13 +1,25 @@
 //! A user's program that sets records, called as lego's provider `exec` calls one.
 use super::Change;
 use crate::store::unquoted;
-use rustix::process::{Pid, Signal, kill_process_group};
-use std::{io, os::fd::OwnedFd, process::Stdio, time::Duration};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use rustix::{
+    fs::{MemfdFlags, memfd_create},
+    process::{Pid, Signal, kill_process_group},
+};
+use shoal_routes::FILE_CONTENT;
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    os::fd::{AsRawFd, OwnedFd},
+    process::Stdio,
+    time::Duration,
+};
 use tokio::{io::AsyncReadExt, net::unix::pipe, process::Command, time::timeout};
 use zeroize::Zeroizing;
 
-/// Time for one call. Then the program is killed, with all that it has started.
-const TIMEOUT: Duration = Duration::from_secs(300);
+/// Time for one call, in which a program may wait for a slow provider. Then it is killed, with all
+/// that it has started.
+const TIMEOUT: Duration = Duration::from_secs(1800);
 /// Time for the rest of its output, whose pipe a process that it has left behind may keep open.
 const LAST_OUTPUT: Duration = Duration::from_millis(100);
 /// Bytes from the end of its output that are kept, and characters of those that an error shows.
@@ -43,10 +55,20 @@ async fn call(
     variables: &[(&str, &str)],
     limit: Duration,
 ) -> Result<(), String> {
-    let start = || {
+    let files = variables.iter().filter_map(|(name, value)| Some((*name, content(value)?)));
+    let (files, mut open) = (Vec::from_iter(files), Vec::new());
+    let mut start = || {
         let (reader, writer) = io::pipe()?;
         let mut command = Command::new(program);
         command.args(arguments).envs(variables.iter().copied()).process_group(0);
+        for (name, content) in &files {
+            // It is on no disk, and no other child inherits it.
+            let mut file = File::from(memfd_create("secret", MemfdFlags::CLOEXEC)?);
+            file.write_all(content)?;
+            let own = fs::canonicalize("/proc/self/fd")?;
+            command.env(name, own.join(file.as_raw_fd().to_string()));
+            open.push(file);
+        }
         command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
         io::Result::Ok((pipe::Receiver::from_owned_fd(OwnedFd::from(reader))?, command.spawn()?))
     };
@@ -70,11 +92,18 @@ async fn call(
     }
     timeout(LAST_OUTPUT, drain(&mut pipe, &mut output)).await.ok();
     let mut text = Zeroizing::new(String::from_utf8_lossy(&output).trim().to_owned());
-    for (_, secret) in variables.iter().filter(|(_, value)| value.len() >= SHORTEST_SECRET) {
+    let texts = files.iter().filter_map(|(_, content)| str::from_utf8(content).ok());
+    let secrets = variables.iter().map(|(_, value)| *value).chain(texts.flat_map(str::lines));
+    for secret in secrets.filter(|value| value.len() >= SHORTEST_SECRET) {
         text = Zeroizing::new(text.replace(secret, "***"));
     }
     let end: String = text.chars().skip(text.chars().count().saturating_sub(SHOWN)).collect();
     Err(format!("{program} has failed ({status}): {end}"))
+}
+
+/// The content of the file that a value stands for.
+fn content(value: &str) -> Option<Zeroizing<Vec<u8>>> {
+    BASE64_STANDARD.decode(value.strip_prefix(FILE_CONTENT)?).ok().map(Zeroizing::new)
 }
 
 /// Reads to the end, and keeps the last bytes.
@@ -85,7 +114,7 @@ async fn drain(pipe: &mut pipe::Receiver, output: &mut Vec<u8>) {
 }
 
 /// Reads lines `NAME=VALUE`, as files for a shell or for Compose have them.
-fn variables(lines: &str) -> Result<Vec<(&str, &str)>, String> {
+pub(crate) fn variables(lines: &str) -> Result<Vec<(&str, &str)>, String> {
     let lines = lines.lines().map(str::trim).zip(1..);
     let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
     let read = lines.map(|(line, number): (&str, usize)| {
@@ -119,15 +148,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_variable_with_a_content_names_a_file_whose_lines_no_error_shows() {
+        let value = format!("{FILE_CONTENT}{}", BASE64_STANDARD.encode("id\nhunter22\n"));
+        let arguments = ["-c", "cat $KEY_FILE $KEY_FILE; exit 1"];
+        let error = call("sh", &arguments, &[("KEY_FILE", &value)], TIMEOUT).await.unwrap_err();
+        assert!(error.ends_with(": id\n***\nid\n***"), "{error}");
+    }
+
+    #[tokio::test]
     async fn a_program_that_hangs_is_killed_with_its_children() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let arguments = ["-c", "sleep 60 & echo $! > $0; wait", file.path().to_str().unwrap()];
         let failed = call("sh", &arguments, &[], Duration::from_secs(2)).await;
         assert_eq!(failed.unwrap_err(), "sh has not ended in 2 s");
-        let child = std::fs::read_to_string(file.path()).unwrap();
+        let child = fs::read_to_string(file.path()).unwrap();
         let path = format!("/proc/{}/cmdline", child.trim().parse::<u32>().unwrap());
         let gone = async {
-            while std::fs::read(&path).is_ok_and(|line| !line.is_empty()) {
+            while fs::read(&path).is_ok_and(|line| !line.is_empty()) {
                 tokio::time::sleep(LAST_OUTPUT).await;
             }
         };

@@ -16,8 +16,9 @@ const HOSTS_RESOLVERS: &str = "/etc/resolv.conf";
 /// Most aliases that are followed, and most name servers of a zone that are asked.
 const MAX_ALIASES: usize = 8;
 const MAX_SERVERS: usize = 8;
-/// For so long records may take to spread. Then the CA is told even so, as it may see another DNS.
-const SPREAD_TIMEOUT: Duration = Duration::from_secs(300);
+/// For so long records may take to spread, unless the resolver says otherwise. Then the CA is told
+/// even so, as it may see another DNS.
+const SPREAD_SECONDS: u32 = 300;
 /// The same if no name server answers.
 const BLIND_WAIT: Duration = Duration::from_secs(60);
 const FIRST_POLL: Duration = Duration::from_millis(250);
@@ -28,6 +29,7 @@ pub(crate) struct Lookup {
     servers: Vec<SocketAddr>,
     /// Whether the user has named them.
     are_given: bool,
+    spread_timeout: Duration,
 }
 
 impl Lookup {
@@ -48,7 +50,8 @@ impl Lookup {
                 Some(SocketAddr::new(address.parse().ok()?, wire::PORT))
             }));
         }
-        Ok(Self { servers, are_given })
+        let seconds = resolver.propagation_seconds.unwrap_or(SPREAD_SECONDS);
+        Ok(Self { servers, are_given, spread_timeout: Duration::from_secs(seconds.into()) })
     }
 
     /// The answer of the first server that has one.
@@ -127,6 +130,9 @@ impl Lookup {
     /// Waits until the name servers have these values of TXT records. The error says which is
     /// missing at the end.
     pub(crate) async fn await_spread(&self, records: &[(&str, &str)]) -> Result<(), String> {
+        if self.spread_timeout.is_zero() {
+            return Ok(());
+        }
         let began = Instant::now();
         for (text, value) in records {
             let name = wire::name(text)?;
@@ -143,12 +149,13 @@ impl Lookup {
                 }
                 match seen {
                     Some(true) => break,
-                    Some(false) if began.elapsed() > SPREAD_TIMEOUT => {
+                    Some(false) if began.elapsed() > self.spread_timeout => {
                         return Err(format!(
-                            "the TXT record {text} has not reached all name servers"
+                            "the TXT record {text} has not reached all name servers; a slow \
+                             provider needs a longer --propagation-timeout"
                         ));
                     }
-                    None if began.elapsed() > BLIND_WAIT => {
+                    None if began.elapsed() > BLIND_WAIT.min(self.spread_timeout) => {
                         return Err(format!("no name server has answered for {text}"));
                     }
                     _ => sleep(pause).await,

@@ -16,12 +16,17 @@ use std::net::SocketAddr;
 /// Seconds by which the clocks may differ (RFC 8945, 10).
 const FUDGE: u16 = 300;
 
-pub(super) fn signer(key: &str, algorithm: &str, secret: &[u8]) -> Result<TSigner, String> {
+pub(crate) fn signer(key: &str, algorithm: &str, secret: &[u8]) -> Result<TSigner, String> {
     let algorithm = match names::clean(algorithm).as_str() {
         "hmac-sha256" => TsigAlgorithm::HmacSha256,
         "hmac-sha384" => TsigAlgorithm::HmacSha384,
         "hmac-sha512" => TsigAlgorithm::HmacSha512,
-        other => return Err(format!("{other} is none of hmac-sha256, hmac-sha384, hmac-sha512")),
+        other => {
+            return Err(format!(
+                "the algorithm {other} is none of hmac-sha256, hmac-sha384, hmac-sha512: give the \
+                 name server a key with one of these"
+            ));
+        }
     };
     TSigner::new(secret.to_vec(), algorithm, wire::name(&names::clean(key))?, FUDGE)
         .map_err(|error| error.to_string())

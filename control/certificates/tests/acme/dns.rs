@@ -75,6 +75,29 @@ async fn a_program_that_holds_one_value_proves_a_wildcard_and_its_base() {
     assert_eq!(fs::read_to_string(calls).unwrap(), round.repeat(2));
 }
 
+#[tokio::test]
+async fn a_slow_provider_gets_the_resolvers_delay_and_no_more_than_its_limit() {
+    let names = Names::start().await;
+    let pebble = Pebble::start(names.port).await;
+    let directory = tempfile::tempdir().unwrap();
+    let text = r#"[ "$1 $2" = "present _acme-challenge.slow.test." ] || exit 0
+        record="{\"host\": \"$2\", \"value\": \"$3\"}"
+        (sleep 1; curl -qs --noproxy '*' -d "$record" "$API/set-txt") >/dev/null 2>&1 &"#;
+    let program = script(&directory.path().join("set"), text);
+    let order = |name, delay, limit| {
+        let (program, secret) = (program.clone(), Some("env".to_owned()));
+        let mut resolver = pebble.resolver(Challenge::Command { program, secret });
+        (resolver.delay_seconds, resolver.propagation_seconds) = (delay, Some(limit));
+        let cluster = Cluster::new(&pebble.proxy, resolver, &[name]);
+        cluster.add_secret("env", &format!("API={}", names.api));
+        cluster.lead();
+        cluster
+    };
+    let (slow, never) = (order("slow.test", Some(5), 0), order("never.test", None, 1));
+    never.fails_with("has not reached all name servers").await;
+    slow.has(&["slow.test"]).await;
+}
+
 type Parameters = Query<BTreeMap<String, String>>;
 
 /// Cloudflare's API for the zone `shop.test`. A record reaches the name server after a second.
@@ -105,7 +128,9 @@ fn cloudflare(names: Arc<Names>, records: &Arc<Mutex<Vec<Value>>>) -> Router {
         success(json!({"id": id}))
     };
     let guard = |request: Request, next: Next| async move {
-        if request.headers()["authorization"] == "Bearer right" {
+        let is_of_zones = request.uri().path() == "/v4/zones";
+        let token = if is_of_zones { "Bearer reader" } else { "Bearer right" };
+        if request.headers()["authorization"] == token {
             return next.run(request).await;
         }
         let error = json!({"success": false, "errors": [{"message": "Invalid access token"}]});
@@ -125,10 +150,14 @@ async fn the_ca_is_told_when_cloudflares_records_have_spread() {
     let other = json!({"id": "0", "name": "_acme-challenge.eu.shop.test", "content": "other"});
     let records = Arc::new(Mutex::new(vec![other.clone()]));
     let api = format!("http://127.0.0.1:{}/v4/", serve(cloudflare(names, &records)).await);
-    let challenge =
-        |secret: &str| Challenge::Cloudflare { secret: secret.into(), api: Some(api.clone()) };
+    let challenge = |secret: &str| Challenge::Cloudflare {
+        secret: secret.into(),
+        api: Some(api.clone()),
+        zone_secret: Some("zones".into()),
+    };
     let wanted = "*.eu.shop.test eu.shop.test";
     let cluster = Cluster::new(&pebble.proxy, pebble.resolver(challenge("old")), &[wanted]);
+    cluster.add_secret("zones", "reader");
     cluster.add_secret("old", "wrong");
     cluster.add_secret("new", "right\n");
     cluster.lead();

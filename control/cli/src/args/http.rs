@@ -8,7 +8,7 @@ use std::{net::IpAddr, path::PathBuf};
 #[derive(Subcommand, Clone, Debug)]
 pub enum HttpCommand {
     /// Turn the proxy on, or change the settings that the flags name
-    Enable(HttpEnable),
+    Enable(Box<HttpEnable>),
     /// Turn the proxy off on all nodes
     Disable {
         /// Also forget the certificates, the accounts and the cluster's own CA
@@ -65,6 +65,15 @@ pub struct HttpEnable {
     /// All configs that define what labels call NAME@file; "" for none
     #[arg(long = "config", value_name = "NAME", value_delimiter = ',')]
     pub configs: Option<Vec<String>>,
+    /// Secret with the certificate for clients that ask for no name, or an unknown one; "" for none
+    #[arg(long, value_name = "SECRET")]
+    pub default_certificate: Option<String>,
+    /// Add a name by which containers on a network find the proxy
+    #[arg(long, value_name = "NETWORK=NAME", value_parser = alias)]
+    pub alias: Vec<(String, String)>,
+    /// Remove such a name from all networks
+    #[arg(long, value_name = "NAME")]
+    pub alias_rm: Vec<String>,
     /// Log each request as a line of JSON on its node
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub access_log: Option<bool>,
@@ -163,12 +172,31 @@ pub struct ResolverAdd {
     /// Secret with the TSIG key in base64, Cloudflare's token, or lines NAME=VALUE for the program
     #[arg(long, value_name = "NAME", requires = "proof", conflicts_with = "challenge")]
     pub secret: Option<String>,
+    /// Secret with a second token of Cloudflare, which reads the zones
+    #[arg(long, value_name = "NAME", requires = "cloudflare")]
+    pub zone_secret: Option<String>,
+    /// Pause after a proof is set, before it is checked (s|m|h)
+    #[arg(long, value_name = "DURATION", value_parser = ResolverAdd::seconds)]
+    pub delay: Option<u32>,
+    /// Time for a record to reach the name servers; 0 does not ask them (s|m|h) [at first: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = ResolverAdd::seconds)]
+    pub propagation_timeout: Option<u32>,
     /// All name servers that are asked whether a record has spread; "" for the zone's own
     #[arg(long = "name-server", value_name = "ADDRESS[:PORT]", value_delimiter = ',')]
     pub name_servers: Option<Vec<String>>,
     /// The wait.
     #[command(flatten)]
     pub wait: NodesWait,
+}
+
+impl ResolverAdd {
+    /// A duration, rounded up. A number alone is seconds, as for Traefik.
+    pub(crate) fn seconds(text: &str) -> Result<u32, String> {
+        text.parse().or_else(|_| {
+            let seconds = crate::durations::parse(text)?.unsigned_abs().div_ceil(1_000_000_000);
+            u32::try_from(seconds).map_err(|_| format!("{text} is too long"))
+        })
+    }
 }
 
 /// `http trace`.
@@ -221,6 +249,12 @@ fn entry_point(text: &str) -> Result<(String, u16), String> {
         Ok(port @ 1..) if !name.is_empty() => Ok((name.to_owned(), port)),
         _ => Err("give a name and a port from 1 to 65535, such as web=80".to_owned()),
     }
+}
+
+fn alias(text: &str) -> Result<(String, String), String> {
+    let (network, name) =
+        text.rsplit_once('=').ok_or("give a network and a name, such as public=login.example")?;
+    Ok((network.to_owned(), name.trim_end_matches('.').to_ascii_lowercase()))
 }
 
 fn external_account(text: &str) -> Result<(String, String), String> {

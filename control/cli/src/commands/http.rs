@@ -20,7 +20,7 @@ use crate::{
     text::pretty,
 };
 use serde_json::{Value, json};
-use shoal_routes::{NodeStatus, Overview, Settings};
+use shoal_routes::{Challenge, NodeStatus, Overview, Settings};
 use shoal_template::Format;
 use std::{
     collections::BTreeSet,
@@ -106,6 +106,12 @@ async fn apply(
     for directory in directories(Some(settings)).difference(&directories(before)) {
         println!("By ordering certificates at {directory} you agree to the terms of that CA.");
     }
+    for (name, port) in unreached(Some(settings)).difference(&unreached(before)) {
+        eprintln!(
+            "WARNING: resolver {name} cannot order unless something in front leads port {port} to \
+             an entry point"
+        );
+    }
     lists::warn_of_problems(&answer.table);
     let Ok(limit @ 1..) = u64::try_from(wait.timeout) else {
         println!("The settings are stored.");
@@ -138,6 +144,18 @@ async fn apply(
 fn directories(settings: Option<&Settings>) -> BTreeSet<&str> {
     let resolvers = settings.into_iter().flat_map(|settings| settings.resolvers.values());
     resolvers.filter_map(|resolver| resolver.directory.as_deref()).collect()
+}
+
+/// The resolvers whose CA calls at a port that is no entry point's, each with that port.
+fn unreached(settings: Option<&Settings>) -> BTreeSet<(&str, u16)> {
+    let Some(Settings { resolvers, entry_points, .. }) = settings else { return BTreeSet::new() };
+    let ordering = resolvers.iter().filter(|(_, resolver)| resolver.directory.is_some());
+    let called = ordering.filter_map(|(name, resolver)| match resolver.challenge {
+        Challenge::Http => Some((name.as_str(), 80)),
+        Challenge::TlsAlpn => Some((name.as_str(), 443)),
+        _ => None,
+    });
+    called.filter(|(_, port)| entry_points.values().all(|point| point.port != *port)).collect()
 }
 
 fn is_done(node: &NodeStatus) -> bool {

@@ -37,6 +37,7 @@ impl Http {
             HttpCall::Set { settings, dry_run } => {
                 let settings = read(&settings)?;
                 self.store.read(|state| check(state, &settings))?;
+                self.check_fitness(&settings, dry_run)?;
                 if dry_run {
                     let sources = self.store.read(|state| Sources::of(state, settings));
                     let (table, settings) = (sources.routes(), Some(sources.settings));
@@ -167,7 +168,8 @@ pub(crate) fn check_unused(
     let is_used = match kind {
         DependencyKind::Config => settings.configs.contains(&one.name),
         DependencyKind::Secret => {
-            settings.resolvers.values().flat_map(secrets).any(|s| *s == one.name)
+            let of_resolvers = settings.resolvers.values().flat_map(secrets);
+            of_resolvers.chain(&settings.default_certificate).any(|s| *s == one.name)
         }
     };
     match is_used {
@@ -184,7 +186,11 @@ fn secrets(resolver: &Resolver) -> impl Iterator<Item = &String> {
         Challenge::Rfc2136 { secret, .. } | Challenge::Cloudflare { secret, .. } => Some(secret),
         Challenge::Command { secret, .. } => secret.as_ref(),
     };
-    resolver.external_account.iter().map(|(_, secret)| secret).chain(of_challenge)
+    let of_zones = match &resolver.challenge {
+        Challenge::Cloudflare { zone_secret, .. } => zone_secret.as_ref(),
+        _ => None,
+    };
+    resolver.external_account.iter().map(|(_, secret)| secret).chain(of_challenge).chain(of_zones)
 }
 
 fn shared_port(settings: &Settings, id: Option<&str>, spec: &docker::ServiceSpec) -> Option<u16> {

@@ -3,7 +3,7 @@
 use shoal_model::{
     AttachmentRequest, Change, ContainerAttachment, Node, Object, State, is_proxy, proxy_id,
 };
-use shoal_routes::Settings;
+use shoal_routes::{ALIAS_ON, Settings};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
@@ -66,6 +66,10 @@ impl Reached {
 
     /// The changes of nodes by which they run the proxy as the settings say.
     pub(super) fn changes(&self, state: &State, settings: Option<&Settings>) -> Vec<Change> {
+        let by_network = settings.into_iter().flat_map(|settings| &settings.aliases);
+        let aliases = Vec::from_iter(by_network.flat_map(|(network, names)| {
+            names.iter().map(move |name| format!("{name}{ALIAS_ON}{network}"))
+        }));
         let changed = state.nodes.values().filter_map(|node| {
             let can = node.description.as_ref().is_some_and(|description| description.knows_http);
             let is_selected = can && settings.is_some_and(|settings| selects(settings, node));
@@ -77,6 +81,7 @@ impl Reached {
                     name: NAME.to_owned(),
                     requests: vec![AttachmentRequest {
                         network_id,
+                        aliases: aliases.clone(),
                         ..AttachmentRequest::default()
                     }],
                     reaches: self.0.keys().cloned().collect(),

@@ -20,6 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Key of the entry with settings and routes. The keys of other entries have a number.
 const ROUTES: &str = "routes";
+/// Stands for the default certificate among the keys of records.
+const DEFAULT: &str = "default";
 /// Pause after a refused change of nodes.
 const RETRY: Duration = Duration::from_millis(200);
 
@@ -160,6 +162,14 @@ impl Publisher {
             {
                 own.insert(secret.name.clone(), copy(secret, self.own.get(&secret.name)));
             }
+        }
+        if let Some(name) = stored::settings(state).and_then(|all| all.default_certificate)
+            && let Some(secret) = state.dependency_named(shoal_model::DependencyKind::Secret, &name)
+        {
+            let content = copy(secret, self.own.get(&name));
+            let entry = shoal_certificates::default_entry(&content);
+            entries.insert(DEFAULT.to_owned(), entry.iter().map(json).collect());
+            own.insert(name, content);
         }
         (self.next.records, self.entries, self.own) = (Arc::new(records), entries, own);
     }

@@ -150,6 +150,29 @@ async fn a_port_is_the_proxys_or_a_services_unless_it_replaces_that_one() {
 }
 
 #[tokio::test]
+async fn settings_that_cannot_work_or_that_a_node_would_ignore_are_refused() {
+    let leader = Leader::start().await;
+    let challenge = json!({ "cloudflare": { "secret": "gone" } });
+    let zone = json!({ "directory": "https://ca.test/", "challenge": challenge });
+    for (settings, cause) in [
+        (json!({ "resolvers": { "zone": zone } }), "zone cannot order: there is no secret gone"),
+        (json!({ "default-certificate": "gone" }), "secret gone not found"),
+        (json!({ "aliases": { "ingress": ["edge"] } }), "is called ingress"),
+    ] {
+        let error = leader.set(settings).await.unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+    let engine_version = "0.3.0-dev".to_owned();
+    let description =
+        Some(NodeDescription { knows_http: true, engine_version, ..Default::default() });
+    let old = shoal_model::Node { description, ..node("old") };
+    leader.change(Change::Put(Object::Node(Box::new(old)))).await;
+    let guarded = json!({ "entry-points": { "web": { "port": 80, "refuse-encoded": "/" } } });
+    assert!(leader.set(guarded).await.unwrap_err().contains("no key refuse-encoded: upgrade"));
+    leader.set(json!({})).await.unwrap();
+}
+
+#[tokio::test]
 async fn settings_name_only_what_exists_and_keep_it() {
     let leader = Leader::start().await;
     let misspelt = json!({ "entry-points": { "web": { "port": 80, "midlewares": ["lock"] } } });

@@ -102,6 +102,7 @@ impl Keyring {
         self.parsed.retain(|id, (old, _)| entries.get(id).is_some_and(|new| Arc::ptr_eq(old, new)));
         let mut ranked = HashMap::<String, (i64, Arc<CertifiedKey>)>::new();
         let (mut challenges, mut answers) = (HashMap::new(), HashMap::new());
+        let mut default = self.default.clone();
         for (id, entry) in entries {
             let mut key = |pem| {
                 let new = || {
@@ -114,6 +115,9 @@ impl Keyring {
             match &**entry {
                 Entry::Certificate { names, rank, pem } => {
                     let Some(key) = key(pem) else { continue };
+                    if names.is_empty() {
+                        default = key.clone();
+                    }
                     for name in names.iter().map(|name| name.trim_start_matches('*')) {
                         let name = if name.parse::<IpAddr>().is_ok() { "" } else { name };
                         if ranked.get(name).is_none_or(|(other, _)| other < rank) {
@@ -130,7 +134,7 @@ impl Keyring {
                 Entry::Routes(_) => {}
             }
         }
-        let by_name = Arc::new(ByName { ranked, default: self.default.clone() });
+        let by_name = Arc::new(ByName { ranked, default });
         let http = [rustls::DEFAULT_VERSIONS, &[&rustls::version::TLS13]].map(|versions| {
             let mut http = ServerConfig::builder_with_provider(self.provider.clone())
                 .with_protocol_versions(versions)

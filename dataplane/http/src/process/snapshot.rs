@@ -86,6 +86,7 @@ pub(crate) struct EntryPoint {
     pub(crate) trusted: Vec<IpNetwork>,
     pub(crate) is_tcp_only: bool,
     pub(crate) has_tcp_with_tls: bool,
+    pub(crate) refuse_encoded: Option<String>,
 }
 
 pub(crate) struct Route {
@@ -388,6 +389,7 @@ fn routes(settings: &Settings, table: &RouteTable, steps: &mut Steps) -> Routes 
             trusted: own.trusted.clone(),
             is_tcp_only: matcher.is_tcp_only(name),
             has_tcp_with_tls: table.tcp_routers.iter().any(has_tls),
+            refuse_encoded: own.refuse_encoded.clone(),
         };
         (own.port, Arc::new(entry_point))
     });

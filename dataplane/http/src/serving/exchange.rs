@@ -143,6 +143,10 @@ fn route(
         record.line =
             Some(Box::new(Line::new(client.address, &entry_point.name, client.is_tls, head)));
     }
+    if shoal_routes::find_encoded(entry_point.refuse_encoded.as_deref(), head.uri.path()).is_some()
+    {
+        return Err(malformed(StatusCode::BAD_REQUEST));
+    }
     if head.method == Method::CONNECT {
         return Err(malformed(StatusCode::METHOD_NOT_ALLOWED));
     }

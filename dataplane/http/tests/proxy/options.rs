@@ -174,6 +174,30 @@ async fn a_client_without_a_name_gets_the_best_certificate_for_an_address() {
 }
 
 #[tokio::test]
+async fn a_certificate_without_names_is_shown_where_no_other_fits() {
+    let mut f = Fixture::new(&[]).await;
+    let (default, own) = (certificate("default.test"), certificate("app.test"));
+    for (key, names, pem) in [("a", vec![], &default), ("b", texts(&["app.test"]), &own)] {
+        let entry = Entry::Certificate { names, rank: 0, pem: pem.clone() };
+        f.others.insert(key.into(), Arc::new(entry));
+    }
+    f.send().await;
+    for (name, pem) in [("192.0.2.1", &default), ("other.test", &default), ("app.test", &own)] {
+        assert!(shows(&tls(tcp(f.at).await, name, "h2").await, pem), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_path_with_a_refused_encoded_character_reaches_no_task() {
+    let (task, mut f, mut client) = with(Vec::new()).await;
+    f.settings.entry_points.get_mut("web").unwrap().refuse_encoded = Some("/".into());
+    f.send().await;
+    assert_eq!(client.ask("GET app/a%3Bb?c=%2F", &[]).await.status, 200);
+    assert_eq!(client.ask("GET app/a%2fb", &[]).await.status, 400);
+    assert_eq!(task.requests(), 1);
+}
+
+#[tokio::test]
 async fn a_pool_s_host_and_the_headers_of_its_health_check_reach_the_task() {
     let (_task, mut f, mut client) = with(Vec::new()).await;
     let pool = f.pool("app");

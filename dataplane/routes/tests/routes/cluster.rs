@@ -5,7 +5,7 @@ use shoal_routes::*;
 /// The usual settings, with Let's Encrypt's wildcards at the resolver `zone`.
 pub(crate) fn settings() -> Settings {
     let mut settings = Settings::usual();
-    let challenge = Challenge::Cloudflare { secret: "token".into(), api: None };
+    let challenge = Challenge::Cloudflare { secret: "token".into(), api: None, zone_secret: None };
     let zone = Resolver { challenge, ..settings.resolvers["default"].clone() };
     settings.resolvers.insert("zone".into(), zone);
     settings

@@ -11,7 +11,7 @@ fn settings_that_cannot_work_are_refused_with_the_cause() {
     }
     type Change = fn(&mut Settings);
     assert_eq!(settings().check(), Ok(()));
-    let cases: [(Change, &str); 10] = [
+    let cases: [(Change, &str); _] = [
         (|s| s.entry_points.clear(), "1 to 64 entry points"),
         (|s| web(s).port = 443, "has port 443 too"),
         (|s| web(s).redirect_to = Some("web".into()), "in a circle"),
@@ -20,6 +20,9 @@ fn settings_that_cannot_work_are_refused_with_the_cause() {
         (|s| drop(s.resolvers.insert("a,b".into(), Resolver::default())), "a name has"),
         (|s| zone(s).directory = Some("ca.example".into()), "no URL"),
         (|s| zone(s).name_servers = vec!["192.0.2.1".into()], "ADDRESS:PORT"),
+        (|s| zone(s).delay_seconds = Some(86_400), "seconds at most"),
+        (|s| web(s).refuse_encoded = Some("%2F".into()), "the characters themselves"),
+        (|s| s.aliases = [("app".into(), vec!["a@b".into()])].into(), "no name of the DNS"),
         (|s| s.node_label = Some("=edge".into()), "no key"),
         (|s| s.constraints = Some("Tag(`a`)".into()), "constraints: Tag(`a`)"),
     ];

@@ -66,7 +66,7 @@ fn traefiks_ports_certificates_and_middlewares_are_taken_over_without_a_failed_r
         Ok(())
     })
     .unwrap();
-    scene.service("behind", 1, &LABELS, &SERVER);
+    let behind = scene.service("behind", 1, &LABELS, &SERVER);
     served(cluster, NAME, &pebble.root);
 
     let asked = attempt(cluster, "http import edge").message().unwrap();
@@ -96,4 +96,11 @@ fn traefiks_ports_certificates_and_middlewares_are_taken_over_without_a_failed_r
     let answer = Outcome::of(curl.args(["-i", &format!("https://{NAME}/")])).unwrap().ok().unwrap();
     assert!(answer.contains("x-filed: yes") && answer.contains("x-shared: yes"), "{answer}");
     assert_eq!(pebble.orders(), 1);
+    wait_for("the proxy by Traefik's name", patiently(), || {
+        let said =
+            cluster.exec(&behind[0], "timeout 3 wget -qO- http://edge/api/version 2>&1")?.stdout;
+        ensure!(said.contains("404"), "{said}");
+        Ok(())
+    })
+    .unwrap();
 }

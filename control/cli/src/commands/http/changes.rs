@@ -30,6 +30,10 @@ pub(super) fn enabled(present: Option<Settings>, flags: &HttpEnable) -> Parsed<S
         settings.node_label = filled(label);
     }
     set_entry_points(&mut settings, flags)?;
+    set_aliases(&mut settings, flags)?;
+    if let Some(secret) = &flags.default_certificate {
+        settings.default_certificate = filled(secret);
+    }
     if let Some(configs) = &flags.configs {
         settings.configs = configs.iter().filter_map(|name| filled(name)).collect();
     }
@@ -55,6 +59,8 @@ pub(super) fn with_resolver(present: &Settings, flags: &ResolverAdd) -> Parsed<S
         let servers = servers.iter().filter_map(|server| filled(server));
         resolver.name_servers = servers.map(|server| name_server(&server)).collect();
     }
+    resolver.delay_seconds = flags.delay.or(resolver.delay_seconds).filter(|delay| *delay > 0);
+    resolver.propagation_seconds = flags.propagation_timeout.or(resolver.propagation_seconds);
     let secret = flags.secret.clone();
     if let Some(server) = &flags.rfc2136 {
         resolver.challenge = Challenge::Rfc2136 {
@@ -64,8 +70,9 @@ pub(super) fn with_resolver(present: &Settings, flags: &ResolverAdd) -> Parsed<S
             secret: secret.unwrap_or_default(),
         };
     } else if flags.cloudflare {
-        let api = flags.cloudflare_api.clone();
-        resolver.challenge = Challenge::Cloudflare { secret: secret.unwrap_or_default(), api };
+        let (api, zone_secret) = (flags.cloudflare_api.clone(), flags.zone_secret.clone());
+        resolver.challenge =
+            Challenge::Cloudflare { secret: secret.unwrap_or_default(), api, zone_secret };
     } else if let Some(program) = flags.dns_command.clone() {
         resolver.challenge = Challenge::Command { program, secret };
     }
@@ -131,6 +138,24 @@ fn set_authority(resolver: &mut Resolver, flags: &AuthorityFlags) -> Parsed<()> 
     Ok(())
 }
 
+fn set_aliases(settings: &mut Settings, flags: &HttpEnable) -> Parsed<()> {
+    for name in &flags.alias_rm {
+        let all = settings.aliases.values_mut();
+        let removed = all.flat_map(|names| names.extract_if(.., |n| n.eq_ignore_ascii_case(name)));
+        if removed.count() == 0 {
+            return Err(format!("there is no alias {name}: see `shoal http inspect`"));
+        }
+    }
+    for (network, name) in &flags.alias {
+        let names = settings.aliases.entry(network.clone()).or_default();
+        if !names.contains(name) {
+            names.push(name.clone());
+        }
+    }
+    settings.aliases.retain(|_, names| !names.is_empty());
+    Ok(())
+}
+
 fn set_entry_points(settings: &mut Settings, flags: &HttpEnable) -> Parsed<()> {
     let points = &mut settings.entry_points;
     for name in &flags.entry_point_rm {
@@ -183,6 +208,8 @@ fn known_keys(given: &Value, understood: &Value, path: &str) -> Parsed<()> {
     };
     given.iter().try_for_each(|(key, value)| match understood.get(key) {
         Some(known) => known_keys(value, known, &format!("{path}{key}.")),
+        // Some keys are not written while they are empty.
+        None if [Value::Null, json!([]), json!({})].contains(value) => Ok(()),
         None => {
             let keys: Vec<&str> = understood.keys().map(String::as_str).collect();
             Err(format!("unknown key {path}{key}: the keys there are {}", keys.join(", ")))
@@ -235,6 +262,22 @@ mod tests {
         let line = "enable --email '' --access-log=false --trusted '' --config '' --node-label '' \
                     --entry-point web=80 --entry-point-rm db";
         assert_eq!(after(&first, line).unwrap(), Settings::usual());
+    }
+
+    #[test]
+    fn aliases_the_default_certificate_and_waits_are_set_and_removed() {
+        let line = "enable --alias a=Login.test --alias a=login.test. --default-certificate c";
+        let set = after(&Settings::usual(), line).unwrap();
+        assert_eq!(
+            json!([set.aliases, set.default_certificate]),
+            json!([{ "a": ["login.test"] }, "c"])
+        );
+        let undo = "enable --alias-rm login.test --default-certificate ''";
+        assert_eq!(after(&set, undo).unwrap(), Settings::usual());
+        assert!(after(&Settings::usual(), undo).unwrap_err().contains("no alias"));
+        let slow = after(&set, "resolver add z --delay 90 --propagation-timeout 15m").unwrap();
+        let slow = &after(&slow, "resolver add z").unwrap().resolvers["z"];
+        assert_eq!((slow.delay_seconds, slow.propagation_seconds), (Some(90), Some(900)));
     }
 
     #[test]

@@ -4,18 +4,23 @@
 //! |---|---|
 //! | `files` | reads Traefik's files from configs and from a task |
 //! | `options` | its static configuration as flat keys; pure |
-//! | `plan`, `entry_points`, `file_provider`, `resolvers` | what becomes of them; pure |
+//! | `plan`, `entry_points`, `file_provider`, `resolvers`, `dns_providers` | what becomes of them; pure |
+//! | `service` | what else its service has: names, ports, guards, placement; pure |
+//! | `neighbours` | what other services rely on; pure |
 //! | `preview` | the routes that the proxy would have |
 //!
 //! The ports change hands in the last step, and each step may be repeated.
 
+mod dns_providers;
 mod entry_points;
 mod file_provider;
 mod files;
+mod neighbours;
 mod options;
 mod plan;
 mod preview;
 mod resolvers;
+mod service;
 
 use super::{PATH, apply, overview};
 use crate::{
@@ -26,6 +31,7 @@ use crate::{
     text::{at, escape, number},
 };
 use files::{Files, Source};
+use neighbours::Cluster;
 use plan::{Plan, Stored};
 use serde_json::Value;
 use shoal_model::DependencySpec;
@@ -42,10 +48,17 @@ pub(super) async fn run(client: &Client, flags: HttpImport) -> CliResult<()> {
     let name = at(&service, "/Spec/Name");
     let mut plan = read(client, &service, &flags).await?;
     plan.settings.node_label.clone_from(&flags.node_label);
+    let cluster = Cluster {
+        services: client.get("/services").await?,
+        networks: client.get("/networks").await?,
+        configs: client.get("/configs").await?,
+    };
+    service::take_over(&mut plan, &service, &cluster);
     if before.as_ref().is_some_and(|before| *before != plan.settings) {
         plan.notes.push("the proxy is on already, and all its settings are replaced".to_owned());
     }
-    let table = preview::routes(client, &plan).await?;
+    let table = preview::routes(client, &mut plan, &cluster).await?;
+    neighbours::judge(&mut plan, &service, &cluster, &table);
     judge(&mut plan, &table, name);
     for line in description(&plan, &table, name) {
         println!("{}", printable(&line));
@@ -118,6 +131,12 @@ fn description(plan: &Plan, table: &RouteTable, name: &str) -> Vec<String> {
         let nodes = plan.settings.node_label.as_ref().map(|label| format!(" with {label}"));
         let (to, nodes) = (to.unwrap_or_default(), nodes.unwrap_or_default());
         steps.push(format!("listen at {} as {name} on all nodes{nodes}{to}", point.port));
+        if let Some(refused) = &point.refuse_encoded {
+            steps.push(format!("refuse paths at {name} with these encodedCharacters: {refused}"));
+        }
+    }
+    for (network, names) in &plan.settings.aliases {
+        steps.push(format!("have the aliases {} on the network {network}", names.join(", ")));
     }
     let http = table.routers.iter().filter(|router| router.closed.is_none()).map(|r| &r.name);
     let tcp = table.tcp_routers.iter().filter(|router| router.pool.is_some()).map(|r| &r.name);
@@ -132,10 +151,18 @@ fn description(plan: &Plan, table: &RouteTable, name: &str) -> Vec<String> {
         };
         steps
             .push(format!("order at {directory} by {proof} as {name}; certificates kept: {count}"));
+        steps
+            .extend(resolver.delay_seconds.map(|s| format!("delay each proof of {name} by {s} s")));
+        let limit = resolver.propagation_seconds;
+        steps.extend(
+            limit.map(|s| format!("give the records of {name} {s} s for their propagation")),
+        );
     }
     for Stored { kind, name, origin, .. } in &plan.stored {
         steps.push(format!("store {origin} as the {kind} {name}"));
     }
+    let default = plan.settings.default_certificate.as_ref();
+    steps.extend(default.map(|name| format!("show the secret {name} as the default certificate")));
     steps.extend(plan.settings.configs.iter().map(|name| format!("read @file from config {name}")));
     if let Some(keeper) = &plan.keeper {
         let keeper = at(keeper, "/Name");

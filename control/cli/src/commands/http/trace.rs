@@ -96,6 +96,11 @@ fn route(settings: &Settings, table: &RouteTable, flags: &HttpTrace) -> Parsed<T
         Ok(path) => path,
         Err(why) => return Ok(Trace { refusal: Some(format!("400, since {why}")), ..trace }),
     };
+    let refused = settings.entry_points[name].refuse_encoded.as_deref();
+    if let Some(found) = shoal_routes::find_encoded(refused, url.path()) {
+        let refusal = Some(format!("400, since the entry point refuses an encoded {found}"));
+        return Ok(Trace { refusal, ..trace });
+    }
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).map(clean_host);
     let request = Request {
         method: &flags.method.to_ascii_uppercase(),

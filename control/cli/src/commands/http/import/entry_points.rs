@@ -6,10 +6,20 @@ use crate::{
 };
 use serde_json::Value;
 use shoal_routes::EntryPoint;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::SocketAddr};
 
 /// The entry point of Traefik's own pages, which no router uses unless it says so.
 const INTERNAL: &str = "traefik";
+
+/// The ends of the keys `allowEncoded…`, with their characters.
+const ENCODED: [(&str, char); 6] = [
+    ("slash", '/'),
+    ("backslash", '\\'),
+    ("semicolon", ';'),
+    ("percent", '%'),
+    ("questionmark", '?'),
+    ("hash", '#'),
+];
 
 impl Reading<'_> {
     pub(super) fn entry_points(&mut self) -> Parsed<()> {
@@ -32,7 +42,11 @@ impl Reading<'_> {
             }
         }
         if points.is_empty() {
-            return Err("it publishes the port of none of its entry points".to_owned());
+            return Err(
+                "it publishes the port of none of its entry points, and the proxy has only \
+                        ports of the nodes: publish them first"
+                    .to_owned(),
+            );
         }
         self.resolve_redirections(&mut points);
         let is_wider = |(name, point): (&String, &EntryPoint)| {
@@ -69,6 +83,13 @@ impl Reading<'_> {
         ports.dedup();
         match ports[..] {
             _ if name == INTERNAL => return Ok(None),
+            [_, ..]
+                if place.parse().is_ok_and(|at: SocketAddr| at.ip().is_loopback())
+                    || place.starts_with("localhost:") =>
+            {
+                self.note(format!("entry point {name} is left out: no client reaches {place}"));
+                return Ok(None);
+            }
             [] => self.note(format!("entry point {name} is left out: {target} is not published")),
             _ if !protocol.eq_ignore_ascii_case("tcp") => {
                 self.stop(format!(
@@ -80,6 +101,9 @@ impl Reading<'_> {
             [first, second, ..] => {
                 self.stop(format!("entry point {name} gets only port {first}, and not {second}"));
             }
+        }
+        if ports.first() != Some(&target) && protocol.eq_ignore_ascii_case("tcp") {
+            self.plan.moved_ports.push((name.to_owned(), target, ports.first().copied()));
         }
         Ok(ports.first().copied())
     }
@@ -100,6 +124,13 @@ impl Reading<'_> {
                 "entry point {name} has tls.domains: to renew a wildcard, name it at a router"
             ));
         }
+        let options = self.options.text(&key("http.tls.options"));
+        if let Some(options) = options.filter(|own| own.split('@').next() != Some("default")) {
+            self.stop(format!(
+                "entry point {name} has tls.options {options}: call them default, or name them at \
+                 each router"
+            ));
+        }
         if self.options.discard(&key("http3")) {
             self.note(format!("entry point {name} speaks no HTTP/3; clients use HTTP/2"));
         }
@@ -115,9 +146,20 @@ impl Reading<'_> {
             redirect_to: self.options.text(&redirection("to")),
             tls,
             resolver: self.options.text(&key("http.tls.certresolver")),
+            refuse_encoded: self.refused_characters(&key("http.encodedcharacters.allowencoded")),
             middlewares: self.options.list(&key("http.middlewares")),
             trusted: subnets(&trusted).map_err(|why| format!("entry point {name}: {why}"))?,
         })
+    }
+
+    fn refused_characters(&mut self, keys: &str) -> Option<String> {
+        if self.options.switch(&format!("{keys}nullcharacter")) == Some(true) {
+            self.note("allowEncodedNullCharacter: a path with %00 always gets 400");
+        }
+        let refused = ENCODED
+            .iter()
+            .filter(|(end, _)| self.options.switch(&format!("{keys}{end}")) == Some(false));
+        Some(String::from_iter(refused.map(|(_, one)| one))).filter(|all| !all.is_empty())
     }
 
     /// Traefik also takes a port such as `:443` for the target, which is one as clients see it.

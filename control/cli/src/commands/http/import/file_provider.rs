@@ -11,6 +11,11 @@ use zeroize::Zeroizing;
 /// Marks a secret as a certificate for the proxy.
 const CERTIFICATE_LABEL: &str = "shoal.http.certificate";
 
+/// What is said of Traefik's `defaultGeneratedCert`.
+pub(super) const GENERATED_DEFAULT: &str = "defaultGeneratedCert serves only its own names, and is \
+    renewed only if it is among the kept certificates; the default certificate comes from a \
+    secret: `shoal http enable --default-certificate`";
+
 impl Reading<'_> {
     pub(super) fn file_provider(&mut self) {
         let directory = self.options.text("providers.file.directory");
@@ -30,6 +35,11 @@ impl Reading<'_> {
                 // Another content gets another name, since configs never change.
                 let base = file.path.rsplit('/').next().unwrap_or_default();
                 let name = self.name(&format!("{base}-{}", sum(&file.content)));
+                self.note(format!(
+                    "later changes of {} have no effect: make a config of it, for `shoal http \
+                     enable --config`",
+                    file.path
+                ));
                 self.store(DependencyKind::Config, &name, &file.path, file.content);
                 name
             });
@@ -54,19 +64,31 @@ impl Reading<'_> {
             if content.discard(&format!("tls.options.{name}.clientauth")) {
                 self.stop(format!("{path}: the TLS options {name} ask for clients' certificates"));
             }
+            for key in ["sniStrict", "cipherSuites", "curvePreferences"] {
+                if content.discard(&format!("tls.options.{name}.{key}")) {
+                    self.note(format!("{path}: {key} of the TLS options {name} has no effect"));
+                }
+            }
         }
-        for key in ["tls.certificates", "tls.stores.default.defaultcertificate"] {
+        if content.discard("tls.stores.default.defaultgeneratedcert") {
+            self.note(GENERATED_DEFAULT);
+        }
+        for (key, is_default) in
+            [("tls.certificates", false), ("tls.stores.default.defaultcertificate", true)]
+        {
             let keys = content.list(&format!("{key}.keyfile"));
             for (chain, key) in content.list(&format!("{key}.certfile")).iter().zip(&keys) {
-                if let Err(why) = self.own_certificate(path, chain, key) {
-                    self.stop(format!("a certificate of {path}: {why}"));
+                match self.own_certificate(path, chain, key) {
+                    Ok(name) if is_default => self.plan.settings.default_certificate = Some(name),
+                    Ok(_) => {}
+                    Err(why) => self.stop(format!("a certificate of {path}: {why}")),
                 }
             }
         }
     }
 
-    /// Chain and key are each a path, or the PEM itself.
-    fn own_certificate(&mut self, named_in: &str, chain: &str, key: &str) -> Parsed<()> {
+    /// Chain and key are each a path, or the PEM itself. Returns the secret's name.
+    fn own_certificate(&mut self, named_in: &str, chain: &str, key: &str) -> Parsed<String> {
         let mut pem = |given: &str| match given.contains("-----BEGIN ") {
             true => Ok(Zeroizing::new(given.to_owned())),
             false => self.text(given),
@@ -74,15 +96,18 @@ impl Reading<'_> {
         let (chain, key) = (pem(chain)?, pem(key)?);
         let name = self.name(&format!("certificate-{}", sum(chain.as_bytes())));
         if self.plan.stored.iter().all(|stored| stored.name != name) {
+            self.note(format!(
+                "the secret {name} is a copy: a renewed certificate needs a new one"
+            ));
             self.plan.stored.push(Stored {
                 kind: DependencyKind::Secret,
-                name,
+                name: name.clone(),
                 label: Some(CERTIFICATE_LABEL),
                 origin: format!("a certificate of {named_in}"),
                 content: [chain.as_bytes(), b"\n", key.as_bytes()].concat().into(),
             });
         }
-        Ok(())
+        Ok(name)
     }
 }
 

@@ -3,6 +3,31 @@
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+/// The last parts of keys that are `false` unless given. Any other `false` may mean something.
+const USUALLY_OFF: [&str; 21] = [
+    "abortonpluginfailure",
+    "allowacmebypass",
+    "casystemcertpool",
+    "cnameflattening",
+    "debug",
+    "disableanschecks",
+    "disablecommonname",
+    "dnschallenge",
+    "encodequerysemicolons",
+    "fastproxy",
+    "hostresolver",
+    "http3",
+    "insecure",
+    "insecureskipverify",
+    "notappendxforwardedfor",
+    "ocsp",
+    "propagation",
+    "requireallrns",
+    "reuseport",
+    "tracing",
+    "usebindportip",
+];
+
 /// Values by their keys, which match in any case.
 #[derive(Default)]
 pub(super) struct Options(BTreeMap<String, Given>);
@@ -97,9 +122,12 @@ impl Options {
         names.into_values().collect()
     }
 
-    /// The keys that were not taken, without those that only turn something off.
+    /// The keys that were not taken, without those that turn off what is off anyway.
     pub(super) fn rest(&self) -> impl Iterator<Item = &str> {
-        let is_off = |given: &Given| given.values.iter().all(|value| value == "false");
+        let is_off = |given: &Given| {
+            let last = given.key.rsplit('.').next().unwrap_or_default().to_ascii_lowercase();
+            USUALLY_OFF.contains(&&*last) && given.values.iter().all(|value| is_false(value))
+        };
         self.0.values().filter(move |given| !is_off(given)).map(|given| given.key.as_str())
     }
 

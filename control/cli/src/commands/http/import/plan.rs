@@ -17,9 +17,10 @@ use zeroize::Zeroizing;
 /// Characters of the name of a service, config or secret.
 const MAX_NAME: usize = 63;
 /// Sections that only concern Traefik's own process, or that make no difference here.
-const IRRELEVANT: [&str; 6] = [
+const IRRELEVANT: [&str; 7] = [
     "configfile",
-    "global",
+    "global.checknewversion",
+    "global.sendanonymoususage",
     "log",
     "pilot",
     "core.defaultrulesyntax",
@@ -47,6 +48,8 @@ pub(super) struct Plan {
     pub(super) certificates: Vec<Certificate>,
     /// A service without tasks, which keeps the labels of Traefik's own service.
     pub(super) keeper: Option<Value>,
+    /// Entry points whose port in Traefik's tasks is not the proxy's: name, that port, the proxy's.
+    pub(super) moved_ports: Vec<(String, u16, Option<u16>)>,
     /// What will be different.
     pub(super) notes: Vec<String>,
     /// Protections and routes that would be lost.
@@ -153,7 +156,10 @@ impl Reading<'_> {
         let is_program =
             |word: &String| word.ends_with("traefik") || word.ends_with("entrypoint.sh");
         let start = words.iter().rposition(|word| !word.starts_with('-') && is_program(word));
-        words.drain(..start.unwrap_or(0));
+        let sets = |word: String| word.contains('=') || [".", "source"].contains(&&*word);
+        if words.drain(..start.unwrap_or(0)).any(sets) {
+            self.note("a shell sets variables for Traefik, which are not taken over");
+        }
         if words.iter().any(|word| word.contains('$')) {
             self.stop("a shell fills in Traefik's flags, whose values are not known here");
         }
@@ -203,6 +209,7 @@ impl Reading<'_> {
         internal.retain(|name| !ordering.contains(name));
         labels.retain(|key, _| {
             !key.starts_with("com.docker.stack.")
+                && key != shoal_model::PUBLISH_ADDRESSES_LABEL
                 && router(key).is_none_or(|r| !internal.contains(&r))
         });
         let defines = |key: &String| {
@@ -229,7 +236,23 @@ impl Reading<'_> {
     fn rest(&mut self) {
         let skips = self.options.switch("serverstransport.insecureskipverify");
         self.plan.settings.insecure_skip_verify = skips == Some(true);
-        if self.options.discard("accesslog") {
+        if skips != Some(true) && self.options.discard("serverstransport.rootcas") {
+            self.stop(
+                "serversTransport.rootCAs: tasks with certificates of these CAs would not be \
+                 trusted; add the CAs to those of the nodes",
+            );
+        }
+        let parts = ["filePath", "filters", "fields"].map(|part| format!("accessLog.{part}"));
+        let is_logged = self.options.section("accesslog");
+        let parts = Vec::from_iter(parts.into_iter().filter(|part| self.options.discard(part)));
+        if is_logged && !parts.is_empty() {
+            let parts = parts.join(", ");
+            self.note(format!(
+                "{parts}: the access log has its own place and fields, and all requests"
+            ));
+        }
+        self.options.discard("accesslog");
+        if is_logged {
             self.plan.settings.access_log = true;
             self.note("the access log is JSON in /run/shoal/http-access.log on each node");
         }

@@ -1,5 +1,5 @@
 //! The routes that the proxy would have after an import.
-use super::plan::Plan;
+use super::{neighbours::Cluster, plan::Plan};
 use crate::{
     client::Client,
     commands::http::{PATH, typed},
@@ -12,26 +12,48 @@ use serde_json::Value;
 use shoal_routes::{Challenge, RouteTable, ServiceLabels, ServiceNetwork, compile};
 
 /// Asks the leader, which also refuses settings that it would not take. It does not have the configs
-/// and secrets that are yet to be stored, so it is asked without them, and with such configs the
-/// routes are made here.
-pub(super) async fn routes(client: &Client, plan: &Plan) -> CliResult<RouteTable> {
-    let planned = |name: &str| plan.stored.iter().find(|stored| stored.name == name);
-    let mut asked = plan.settings.clone();
-    asked.configs.retain(|name| planned(name).is_none());
-    for resolver in asked.resolvers.values_mut() {
-        resolver.external_account.take_if(|(_, secret)| planned(secret).is_some());
-        if let Challenge::Rfc2136 { secret, .. } | Challenge::Cloudflare { secret, .. } =
-            &resolver.challenge
-            && planned(secret).is_some()
-        {
-            // For the routes, one proof by DNS is like another.
-            resolver.challenge = Challenge::Command { program: "/".to_owned(), secret: None };
+/// that are yet to be stored, so it is asked without them, and with such the routes are made here.
+pub(super) async fn routes(
+    client: &Client,
+    plan: &mut Plan,
+    cluster: &Cluster,
+) -> CliResult<RouteTable> {
+    // Each further round has one setting less.
+    loop {
+        let mut asked = plan.settings.clone();
+        asked.configs.retain(|name| plan.stored.iter().all(|stored| stored.name != *name));
+        match client.post_json(&format!("{PATH}?dry-run=true"), &asked).await {
+            Err(CliError::Daemon { message, .. }) if give_up(plan, &message) => {}
+            Err(error) => return Err(error),
+            Ok(answer) if asked.configs == plan.settings.configs => return Ok(typed(answer)?.table),
+            Ok(_) => return compiled(client, plan, cluster).await,
         }
     }
-    let answer = client.post_json(&format!("{PATH}?dry-run=true"), &asked).await?;
-    if asked.configs == plan.settings.configs {
-        return Ok(typed(answer)?.table);
+}
+
+/// Takes out of the plan what the leader has refused, if an import can do without it.
+pub(super) fn give_up(plan: &mut Plan, refusal: &str) -> bool {
+    if refusal.contains("no key aliases") && !plan.settings.aliases.is_empty() {
+        let aliases = std::mem::take(&mut plan.settings.aliases);
+        let flags = aliases
+            .iter()
+            .flat_map(|(on, names)| names.iter().map(move |name| format!(" --alias {on}={name}")));
+        plan.notes.push(format!("Traefik's names end with its service. When all nodes are upgraded: `shoal http enable{}`", String::from_iter(flags)));
+        return true;
     }
+    let refused = refusal.strip_prefix("resolver ").and_then(|r| r.split_once(" cannot order: "));
+    let Some((name, why)) = refused else { return false };
+    let resolver = plan.settings.resolvers.get_mut(name);
+    let had_other =
+        resolver.is_some_and(|one| std::mem::take(&mut one.challenge) != Challenge::Http);
+    if had_other {
+        plan.lose_provider(name, why);
+    }
+    had_other
+}
+
+async fn compiled(client: &Client, plan: &Plan, cluster: &Cluster) -> CliResult<RouteTable> {
+    let planned = |name: &str| plan.stored.iter().find(|stored| stored.name == name);
     let mut contents = Vec::new();
     for name in &plan.settings.configs {
         contents.push(match planned(name) {
@@ -44,9 +66,8 @@ pub(super) async fn routes(client: &Client, plan: &Plan) -> CliResult<RouteTable
     }
     let configs = plan.settings.configs.iter().zip(&contents);
     let configs: Vec<_> = configs.map(|(name, data)| (&**name, Some(&**data))).collect();
-    let services: Vec<Value> = client.get("/services").await?;
-    let networks: Vec<Value> = client.get("/networks").await?;
-    let services: Vec<_> = services.iter().map(|service| labels(service, &networks)).collect();
+    let Cluster { services, networks, .. } = cluster;
+    let services: Vec<_> = services.iter().map(|service| labels(service, networks)).collect();
     Ok(compile(&plan.settings, &services, &configs))
 }
 

@@ -1,24 +1,20 @@
-//! Traefik's resolvers, with the tokens of their DNS providers and their certificates. Pure.
-use super::{
-    files::secret_path,
-    plan::{Certificate, Reading},
-};
+//! Traefik's resolvers, with their certificates. Pure.
+use super::plan::{Certificate, Plan, Reading};
 use crate::{
+    args::ResolverAdd,
     commands::{
         Parsed,
         http::changes::{name_server, usual_resolver},
     },
-    text::{at, list},
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde::Deserialize;
 use shoal_routes::{Challenge, DEFAULT_RESOLVER, Resolver};
-use std::{collections::BTreeMap, path::Path};
+use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
-/// Keys that only tune how Traefik orders.
-const TUNING: [&str; 5] =
-    ["keytype", "certificatesduration", "httpchallenge", "tlschallenge", "dnschallenge"];
+/// Seconds that Traefik waits for a record even if it asks no name server.
+const UNCHECKED_DELAY: u32 = 2;
 
 /// What `acme.json` has for one resolver.
 #[derive(Deserialize)]
@@ -34,6 +30,15 @@ struct Kept {
     certificate: String,
     #[serde(alias = "Key")]
     key: Zeroizing<String>,
+}
+
+impl Plan {
+    pub(super) fn lose_provider(&mut self, name: &str, why: &str) {
+        self.stops.push(format!(
+            "resolver {name} would use HTTP-01, which renews no wildcard or private name: {why}; \
+             change it afterwards with `shoal http resolver add {name}`"
+        ));
+    }
 }
 
 impl Reading<'_> {
@@ -79,81 +84,83 @@ impl Reading<'_> {
         if let Some((id, secret)) = account.zip(self.options.text(&key("eab.hmacencoded"))) {
             let secret = self.secret(&format!("{name}-eab"), "eab.hmacEncoded", secret.as_bytes());
             resolver.external_account = Some((id, secret));
+            self.note(format!("resolver {name} makes a new account: if its key was good for one use, give another \
+                 by `shoal http resolver add {name} --external-account`"));
         }
-        if let Some(provider) = self.options.text(&key("dnschallenge.provider")) {
-            let servers = self.options.list(&key("dnschallenge.resolvers"));
-            resolver.name_servers = servers.iter().map(|server| name_server(server)).collect();
-            match self.provider(name, &provider) {
-                Ok(challenge) => resolver.challenge = challenge,
-                Err(why) => self.stop(format!(
-                    "resolver {name} would use HTTP-01, which renews no wildcard or private name: \
-                     {why}; change it afterwards with `shoal http resolver add {name}`"
-                )),
-            }
-        } else if self.options.section(&key("tlschallenge")) {
+        if self
+            .options
+            .text(&key("keytype"))
+            .is_some_and(|kind| !kind.eq_ignore_ascii_case("EC256"))
+        {
+            self.note(format!("keyType of resolver {name}: renewed certificates have EC256"));
+        }
+        if let Some(server) = self.options.text(&key("caservername")) {
+            self.stop(format!(
+                "caServerName: the CA of resolver {name} needs a certificate for the host of its \
+                 URL, not only for {server}"
+            ));
+        }
+        let [by_dns, by_tls, by_http] =
+            ["dns", "tls", "http"].map(|kind| key(&format!("{kind}challenge")));
+        if let Some(provider) = self.options.text(&format!("{by_dns}.provider")) {
+            self.dns_challenge(name, &by_dns, &provider, &mut resolver);
+        } else if self.options.section(&by_tls) {
             resolver.challenge = Challenge::TlsAlpn;
+            resolver.delay_seconds = self.delay(&format!("{by_tls}.delay"));
+        } else {
+            resolver.delay_seconds = self.delay(&format!("{by_http}.delay"));
+            let named = self.options.text(&format!("{by_http}.entrypoint")).unwrap_or_default();
+            // A router in front may lead port 80 to the one that is named.
+            let mut points = self.plan.settings.entry_points.iter();
+            if !points.any(|(name, point)| point.port == 80 || name.eq_ignore_ascii_case(&named)) {
+                self.stop(format!("resolver {name} cannot order by HTTP-01: publish port 80"));
+            }
         }
-        for rest in TUNING {
-            self.options.discard(&key(rest));
+        // The time of a renewal follows from each certificate's own life.
+        for settled in [by_tls, by_http, key("certificatesduration")] {
+            self.options.discard(&settled);
         }
         resolver
     }
 
-    fn provider(&mut self, resolver: &str, provider: &str) -> Parsed<Challenge> {
-        match provider {
-            "cloudflare" => Ok(Challenge::Cloudflare {
-                secret: self.token(resolver, &["CF_DNS_API_TOKEN", "CLOUDFLARE_DNS_API_TOKEN"])?,
-                api: self.variable(&["CLOUDFLARE_BASE_URL", "CF_BASE_URL"]).ok(),
-            }),
-            "rfc2136" | "dnsupdate" => {
-                let server = self.variable(&["RFC2136_NAMESERVER", "DNSUPDATE_NAMESERVER"])?;
-                let algorithm =
-                    self.variable(&["RFC2136_TSIG_ALGORITHM", "DNSUPDATE_TSIG_ALGORITHM"]);
-                let algorithm = algorithm.as_deref().unwrap_or("hmac-sha1");
-                Ok(Challenge::Rfc2136 {
-                    server: name_server(&server),
-                    algorithm: algorithm.trim_end_matches('.').to_owned(),
-                    key: self.variable(&["RFC2136_TSIG_KEY", "DNSUPDATE_TSIG_KEY"])?,
-                    secret: self
-                        .token(resolver, &["RFC2136_TSIG_SECRET", "DNSUPDATE_TSIG_SECRET"])?,
-                })
+    fn dns_challenge(
+        &mut self,
+        name: &str,
+        section: &str,
+        provider: &str,
+        resolver: &mut Resolver,
+    ) {
+        let key = |rest: &str| format!("{section}.{rest}");
+        self.options.section(section);
+        self.options.section(&key("propagation"));
+        let servers = self.options.list(&key("resolvers"));
+        resolver.name_servers = servers.iter().map(|server| name_server(server)).collect();
+        let delays =
+            ["propagation.delayBeforeChecks", "delayBeforeCheck"].map(|k| self.delay(&key(k)));
+        resolver.delay_seconds = delays[0].or(delays[1]);
+        resolver.propagation_seconds = self.propagation_timeout(provider);
+        let unchecked = ["propagation.disablechecks", "disablepropagationcheck"];
+        if unchecked.map(|rest| self.options.switch(&key(rest))).contains(&Some(true)) {
+            resolver.propagation_seconds = Some(0);
+            resolver.delay_seconds.get_or_insert(UNCHECKED_DELAY);
+        }
+        match self.provider(name, provider) {
+            Ok(challenge) => {
+                resolver.challenge = challenge;
+                self.note_other_variables(name, provider);
             }
-            "exec" if self.variables.get("EXEC_MODE") != Some(&"RAW") => {
-                let program = self.variable(&["EXEC_PATH"])?;
-                self.note(format!(
-                    "resolver {resolver} needs {program} on the host of each manager"
-                ));
-                Ok(Challenge::Command { program, secret: None })
-            }
-            _ => {
-                Err(format!("the DNS provider {provider} needs a program of yours (--dns-command)"))
-            }
+            Err(why) => self.plan.lose_provider(name, &why),
         }
     }
 
-    /// The first of these variables that is set, itself or as `NAME_FILE`.
-    fn variable(&mut self, names: &[&str]) -> Parsed<String> {
-        for name in names {
-            if let Some(value) = self.variables.get(name).filter(|value| !value.is_empty()) {
-                return Ok((*value).to_owned());
-            }
-            if let Some(path) = self.variables.get(&*format!("{name}_FILE")).copied() {
-                return Ok(self.text(path)?.trim().to_owned());
-            }
-        }
-        Err(format!("{} is not set", names[0]))
+    fn delay(&mut self, key: &str) -> Option<u32> {
+        let given = self.options.text(key)?;
+        self.seconds(key, Ok(given)).filter(|seconds| *seconds > 0)
     }
 
-    /// The name of a secret with such a variable. One of the service's own is used as it is.
-    fn token(&mut self, resolver: &str, names: &[&str]) -> Parsed<String> {
-        let file = names.iter().find_map(|name| self.variables.get(&*format!("{name}_FILE")));
-        let secrets = list(self.service, "/Spec/TaskTemplate/ContainerSpec/Secrets");
-        let is_it = |secret: &&_| file.is_some_and(|file| secret_path(secret) == Path::new(file));
-        if let Some(secret) = secrets.iter().find(is_it) {
-            return Ok(at(secret, "/SecretName").to_owned());
-        }
-        let token = Zeroizing::new(self.variable(names)?);
-        Ok(self.secret(&format!("{resolver}-dns"), names[0], token.as_bytes()))
+    pub(super) fn seconds(&mut self, what: &str, given: Parsed<String>) -> Option<u32> {
+        let seconds = given.and_then(|text| ResolverAdd::seconds(text.trim()));
+        seconds.map_err(|why| self.stop(format!("{what}: {why}"))).ok()
     }
 
     fn roots(&mut self, key: &str) -> Parsed<Option<String>> {

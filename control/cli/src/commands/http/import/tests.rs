@@ -1,3 +1,5 @@
+mod reliance;
+
 use super::{
     files::{File, Files},
     plan::{Plan, plan},
@@ -177,7 +179,10 @@ fn certificates_tokens_and_files_are_stored() {
     with_secret["Spec"]["TaskTemplate"]["ContainerSpec"]["Secrets"] =
         json!([{ "SecretName": "edge_cf", "File": { "Name": "cf" } }]);
     let challenge = &planned(&with_secret, &files).unwrap().settings.resolvers["Zone"].challenge;
-    assert_eq!(*challenge, Challenge::Cloudflare { secret: "edge_cf".into(), api: None });
+    assert_eq!(
+        *challenge,
+        Challenge::Cloudflare { secret: "edge_cf".into(), api: None, zone_secret: None }
+    );
 }
 
 #[test]
@@ -211,6 +216,7 @@ fn certificates_in_files_become_secrets() {
         (secret.label, &**secret.content),
         (Some("shoal.http.certificate"), &b"chain\nkey"[..])
     );
+    assert_eq!(plan.settings.default_certificate.as_ref(), Some(&secret.name));
     let stops = planned(&service, &files[..2]).unwrap().stops;
     assert_eq!(stops[0], "a certificate of /d/tls.yml: /c/a.key does not exist");
 }
