@@ -1,7 +1,7 @@
 //! Verifying the certificates of servers where rustls has no verifier for it.
 use rustls::{
-    Error,
-    client::danger::{ServerCertVerified, ServerCertVerifier},
+    DigitallySignedStruct, Error, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::CryptoProvider,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
@@ -38,10 +38,13 @@ macro_rules! verify_signatures_by_provider {
     };
 }
 
-/// Accepts any server that has the key of its certificate.
+/// Accepts any server, and so says nothing about who has the certificate that it shows.
+///
+/// The signature of the handshake is not checked either. Anybody could make one with a certificate of
+/// their own, and the check would refuse old servers: those with X.509 version 1, or with short keys.
 #[derive(Debug)]
 pub struct AnyServer {
-    /// Verifies signatures.
+    /// Its kinds of signatures are asked for first.
     pub provider: Arc<CryptoProvider>,
 }
 
@@ -57,5 +60,28 @@ impl ServerCertVerifier for AnyServer {
         Ok(ServerCertVerified::assertion())
     }
 
-    verify_signatures_by_provider!();
+    fn verify_tls12_signature(
+        &self,
+        _message: &[u8],
+        _certificate: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _message: &[u8],
+        _certificate: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        use SignatureScheme::{ECDSA_NISTP521_SHA512, ECDSA_SHA1_Legacy, ED448, RSA_PKCS1_SHA1};
+        let mut schemes = self.provider.signature_verification_algorithms.supported_schemes();
+        schemes.extend([ECDSA_NISTP521_SHA512, ED448, RSA_PKCS1_SHA1, ECDSA_SHA1_Legacy]);
+        schemes
+    }
 }

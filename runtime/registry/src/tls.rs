@@ -9,16 +9,20 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
+use shoal_common::tls::AnyServer;
 
 use crate::certificates::Certificates;
 
 /// The configuration for a registry. `check` is whether its certificate is verified.
 pub(crate) fn config(certificates: Certificates, check: bool) -> Result<ClientConfig, Error> {
     let provider = Arc::new(ring::default_provider());
-    let verifier = Verifier::new(&certificates, check, &provider)?;
+    let verifier: Arc<dyn ServerCertVerifier> = match check {
+        true => Arc::new(Verifier::new(&certificates, &provider)?),
+        false => Arc::new(AnyServer { provider: provider.clone() }),
+    };
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     match certificates.own {
         Some((chain, key)) => builder.with_client_auth_cert(chain, key),
         None => Ok(builder.with_no_client_auth()),
@@ -47,9 +51,8 @@ fn system_roots() -> &'static RootCertStore {
 
 #[derive(Debug)]
 struct Verifier {
-    /// `None` if the certificate is not verified, or no CA certificate is known.
+    /// `None` if no CA certificate is known.
     inner: Option<Arc<WebPkiServerVerifier>>,
-    check: bool,
     /// Certificates that are trusted themselves: a registry's self-signed certificate is stored
     /// where its CA's would be.
     trusted: Vec<CertificateDer<'static>>,
@@ -57,14 +60,10 @@ struct Verifier {
 }
 
 impl Verifier {
-    fn new(
-        certificates: &Certificates,
-        check: bool,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<Verifier, Error> {
+    fn new(certificates: &Certificates, provider: &Arc<CryptoProvider>) -> Result<Verifier, Error> {
         let mut roots = system_roots().clone();
         roots.add_parsable_certificates(certificates.authorities.iter().cloned());
-        let inner = match check && !roots.is_empty() {
+        let inner = match !roots.is_empty() {
             true => {
                 let roots = Arc::new(roots);
                 let builder = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
@@ -73,7 +72,7 @@ impl Verifier {
             false => None,
         };
         let trusted = certificates.authorities.clone();
-        Ok(Verifier { inner, check, trusted, provider: provider.clone() })
+        Ok(Verifier { inner, trusted, provider: provider.clone() })
     }
 }
 
@@ -86,9 +85,6 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if !self.check {
-            return Ok(ServerCertVerified::assertion());
-        }
         if self.trusted.iter().any(|one| one == end_entity) {
             verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
             return check_validity(end_entity, now).map(|()| ServerCertVerified::assertion());

@@ -114,3 +114,19 @@ fn a_registry_that_wants_to_know_the_node_is_shown_its_certificate() {
     let without = config(certificates(None), true).unwrap();
     assert!(handshake(without, server(signed(&ca, NAME), Some(&ca))).is_err());
 }
+
+#[test]
+fn an_insecure_registry_may_have_a_certificate_of_version_1() {
+    let (chain, key) = signed(&authority(), NAME);
+    let mut old = chain[0].to_vec();
+    let version = old.windows(5).position(|field| field == [0xa0, 3, 2, 1, 2]).unwrap();
+    old[version + 4] = 0;
+    let signer = ring::sign::any_supported_type(&key).unwrap();
+    let shown = rustls::sign::CertifiedKey::new(vec![old.into()], signer);
+    let mut server = server((chain, key), None);
+    server.cert_resolver = Arc::new(rustls::sign::SingleCertAndKey::from(shown));
+    for check in [false, true] {
+        let done = handshake(config(Certificates::default(), check).unwrap(), server.clone());
+        assert_eq!(done.is_err(), check, "{done:?}");
+    }
+}
