@@ -15,6 +15,7 @@ type Users = &'static [&'static str];
 const CLUSTERS: &str = "tests:";
 const RESOLVERS: Users = &["tests: resolvers::"];
 const OVERLAY: &str = "dataplane/overlay";
+const PROXY: &str = "dataplane/http";
 const CERTIFICATES: &str = "control/certificates";
 const PLUGINS: Users = &["runtime/volumes", "tests: plugins::"];
 /// Crates whose tests run containers or busybox.
@@ -63,7 +64,7 @@ const PACKAGES: &[(&str, &str, Users)] = &[
     ("fuse3", "mounts volumes for rclone", PLUGINS),
     ("bind9-dnsutils", "queries name servers", &[CLUSTERS, CERTIFICATES]),
     ("pebble", "a CA that speaks ACME", &[CLUSTERS, CERTIFICATES]),
-    ("openssl", "makes and checks certificates", &[CLUSTERS, CERTIFICATES]),
+    ("openssl", "makes and checks certificates", &[CLUSTERS, CERTIFICATES, PROXY]),
     ("curl", "an HTTP client", &[CLUSTERS, CERTIFICATES]),
     ("nghttp2-client", "load over HTTP/2", &["tests: http::clients::"]),
     ("python3-yaml", "reads the cases of Traefik's labels", &["tests: http::cases::"]),
@@ -100,7 +101,7 @@ const PROGRAMS: &[(&str, Get, Users)] = &[
     ("SHOAL_POSTGRES", docker::postgres, &["tests: databases::", "tests: moves::"]),
     ("SHOAL_PROMETHEUS", docker::prometheus, &["tests: monitoring::", "tests: docker_sd::"]),
     ("SHOAL_RESOLVED", docker::resolved, RESOLVERS),
-    ("SHOAL_TRAEFIK", docker::traefik, &["tests: traefik::", "tests: http::import::"]),
+    ("SHOAL_TRAEFIK", docker::traefik, &[PROXY, "tests: traefik::", "tests: http::import::"]),
 ];
 const DOCKER_CLIENT: Users = &[CLUSTERS, "control/api", "control/cli"];
 const REGISTRY: Users = &[

@@ -268,7 +268,9 @@ impl NodePlane {
         let own_ports = vec![(UDP, to.data_path_port), (TCP, bound), (TCP, known)];
         let node = PlaneNode::Member { node_id, data_path_addr, own_ports };
         let plane = self.open(command, node).await?;
-        plane.set_proxy_launch(launch(&self.config.exec_root, self.config.net_program.first()));
+        let mut proxy = launch(&self.config.exec_root, self.config.net_program.first());
+        proxy.spool = Some(self.config.data_root.join("http-bodies"));
+        plane.set_proxy_launch(proxy);
         if !served {
             // The programs are loaded now if none are attached. So a join fails at once if the host
             // lacks a requirement. If an earlier daemon's programs are attached, they stay in use

@@ -27,6 +27,8 @@ pub(crate) enum BodyError {
     TooLarge,
     #[error("the body has gone to another task")]
     Moved,
+    #[error("cannot keep the body on the disk")]
+    Spool(#[source] std::io::Error),
     #[error("cannot compress the body")]
     Compression(#[from] std::io::Error),
 }

@@ -45,6 +45,8 @@ pub struct Launch {
     pub log: PathBuf,
     /// The access log. When it is full, its content is copied to the file with `.1` added.
     pub access_log: PathBuf,
+    /// The directory for long bodies that the middleware `buffering` reads. Without one they get 507.
+    pub spool: Option<PathBuf>,
     /// Resolves the names of servers outside the cluster.
     pub name_server: SocketAddr,
     /// Whether it serves the requests between services, and no routes. It then makes an empty network
@@ -101,6 +103,7 @@ impl Launch {
             netns: self.netns.clone(),
             socket: self.socket.clone(),
             access_log: self.access_log.clone(),
+            spool: self.spool.clone().filter(|_| !self.is_mesh),
             name_server: self.name_server,
             is_mesh: self.is_mesh,
             wants_spans: self.wants_spans,

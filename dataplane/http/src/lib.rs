@@ -16,6 +16,7 @@ mod outbox;
 mod process;
 mod protocol;
 mod serving;
+mod spool;
 mod steps;
 mod tuning;
 mod upstream;

@@ -17,6 +17,7 @@ use crate::{
     cores::admission::Admission,
     meters::Counts,
     protocol::{self, Config, Reply, Request},
+    spool::Spool,
     worker::{Order, Shared, Worker},
 };
 use access_log::AccessLog;
@@ -111,6 +112,12 @@ fn run(config: &str, mut tuning: Tuning) -> Result<(), StartError> {
         log = Some(AccessLog::open(&config.access_log).map_err(to("open the access log"))?);
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     }
+    // A full disk must not keep the proxy from serving all else.
+    let spool = config.spool.as_ref().and_then(|path| {
+        let warn =
+            |error: &io::Error| tracing::warn!(?path, %error, "long bodies cannot be buffered");
+        confinement::own_directory(path).inspect_err(warn).ok().map(Spool::new)
+    });
     let hostname = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     confinement::drop_privileges(CapabilitySet::empty())
         .map_err(to("give up root's privileges"))?;
@@ -124,6 +131,7 @@ fn run(config: &str, mut tuning: Tuning) -> Result<(), StartError> {
         roots: Arc::new(roots),
         admission: Admission::new(connections, tuning.workers).into(),
         access_log: log.map(AccessLog::start).transpose().map_err(to("start the access log"))?,
+        spool,
         hashing: Semaphore::new(tuning.workers.div_ceil(2)),
         finishing: CancellationToken::new(),
         wants_spans: config.wants_spans,

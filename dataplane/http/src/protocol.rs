@@ -30,6 +30,7 @@ pub(crate) struct Config {
     pub(crate) netns: Option<PathBuf>,
     pub(crate) socket: PathBuf,
     pub(crate) access_log: PathBuf,
+    pub(crate) spool: Option<PathBuf>,
     pub(crate) name_server: SocketAddr,
     #[serde(default)]
     pub(crate) is_mesh: bool,

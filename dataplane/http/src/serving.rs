@@ -2,6 +2,7 @@
 //! and one more for each stream of HTTP/2.
 mod between;
 mod exchange;
+mod gate;
 mod http1;
 mod http2;
 mod progress;
@@ -15,7 +16,7 @@ use crate::{
     mesh::Link,
     meters::Refusal,
     process::{certificates::ACME_PROTOCOL, snapshot::EntryPoint},
-    upstream::{Io, Lease},
+    upstream::{Io, Lease, Session},
     worker::{Seat, Worker},
 };
 use bytes::Bytes;
@@ -47,6 +48,7 @@ pub(crate) struct Client {
     link: Option<Rc<Link>>,
     /// The task's connection, after a response that switches protocols.
     switched: Cell<Option<Lease>>,
+    pub(crate) session: Session,
 }
 
 impl Client {
@@ -108,6 +110,7 @@ pub(crate) async fn serve(
             port: seat.1.port,
             link: None,
             switched,
+            session: Session::default(),
         })
     };
     match kind {

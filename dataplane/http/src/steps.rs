@@ -316,9 +316,12 @@ impl<'a> Passage<'a> {
                 later.extend(compress.coding(head).map(|coding| Later::Compress(compress, coding)));
             }
             Step::Buffering { max_request, max_response } => {
-                match buffering::limit(&mut self.body, *max_request).await {
+                let (body, sending) = (&mut self.body, &mut self.sending);
+                match buffering::measure(client.worker, head, body, sending, *max_request).await {
                     Ok(()) => later.push(Later::Limit(*max_response)),
-                    Err(status @ StatusCode::PAYLOAD_TOO_LARGE) => {
+                    Err(
+                        status @ (StatusCode::PAYLOAD_TOO_LARGE | StatusCode::INSUFFICIENT_STORAGE),
+                    ) => {
                         return refused(Refusal::Size, status);
                     }
                     Err(status) => return refused(Refusal::Malformed, status),
@@ -381,8 +384,9 @@ async fn error_page(
     let target = urls::as_url(&format!("/{}", query.trim_start_matches('/')));
     let (mut head, ()) = Request::get(target).body(()).ok()?.into_parts();
     // These are about another resource, and might leave the page empty.
-    let is_foreign =
-        |name: &str| name.starts_with("if-") || ["range", "content-length"].contains(&name);
+    let is_foreign = |name: &str| {
+        name.starts_with("if-") || ["range", "content-length", "expect"].contains(&name)
+    };
     headers::remove_where(&mut headers, is_foreign);
     headers::add_client(&mut headers, &client.address_text);
     head.headers = headers;

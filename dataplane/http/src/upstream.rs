@@ -1,6 +1,7 @@
 //! The way of a request to a task: choice, connection, further attempts.
 mod attempt;
 mod canaries;
+mod cbc;
 mod departure;
 mod dialer;
 mod http1;
@@ -9,17 +10,18 @@ mod peer;
 mod pool;
 mod replay;
 mod search;
-mod unverified;
+mod session;
 
 pub(crate) use departure::{Departure, Departures};
 pub(crate) use dialer::{Dialer, Host, Io, Sender, Target};
 pub(crate) use peer::{Lease, Peer};
 pub(crate) use pool::{Peers, Pool, Server};
 pub(crate) use search::{Retry, Search, Source};
+pub(crate) use session::Session;
 
 use crate::{
     body::{Body, BodyError, plain},
-    cores::{grpc, headers, requests::Head, responses::Malformed, retries::Ending},
+    cores::{grpc, headers, requests::Head, responses::Malformed, retries::Ending, targets},
     ledger::Call,
     mesh::Link,
     meters::Refusal,
@@ -28,12 +30,15 @@ use crate::{
 use attempt::Attempt;
 use http::{
     HeaderValue, Response, StatusCode, Version,
-    header::{CONNECTION, HOST, SET_COOKIE, UPGRADE},
+    header::{AUTHORIZATION, CONNECTION, HOST, SET_COOKIE, UPGRADE, WWW_AUTHENTICATE},
     request::Parts,
 };
 use hyper::body::Body as _;
 use replay::Replay;
 use std::{borrow::Cow, io, rc::Rc, time::Duration};
+
+/// A body with `Expect` is sent after this time, if the server says nothing.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Why a request that had a connection got no response.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +73,28 @@ pub(crate) struct Sending<'a> {
     pub(crate) link: Option<&'a Link>,
     /// Whether `Host` stays whatever the pool says.
     pub(crate) keeps_host: bool,
+    /// Without one, a connection with a login serves only this request.
+    pub(crate) session: Option<&'a Session>,
+    /// Whether the client has sent all of the body already.
+    pub(crate) has_read_body: bool,
+}
+
+impl Sending<'_> {
+    /// The client's own connections to a server, if it logs in there now or has done so.
+    fn own(&self, pool: &Rc<Pool>, peer: &Rc<Peer>, logs_in: bool) -> Option<Rc<Peer>> {
+        match self.session {
+            Some(session) if logs_in => Some(session.log_in(pool, peer)),
+            Some(session) => session.own(peer),
+            None => logs_in.then(|| peer.for_one_client()),
+        }
+    }
+
+    /// For how long the body waits until the server asks for it. A server that never asks must have
+    /// some of its time limit left.
+    fn patience(&self, head: &Parts, body: &Replay, limit_ms: Option<u64>) -> Option<Duration> {
+        (!body.is_empty() && !self.has_read_body && headers::expects_continue(&head.headers))
+            .then(|| limit_ms.map_or(PATIENCE, |ms| PATIENCE.min(Duration::from_millis(ms / 2))))
+    }
 }
 
 /// Begins to count a request to this pool, unless its servers are no tasks.
@@ -85,6 +112,8 @@ pub(crate) async fn forward(
 ) -> Response<Body> {
     let is_shared = !pool.plan.canaries.is_empty();
     let pool = if is_shared { canaries::choose(worker, pool, &head.headers) } else { pool };
+    let login = sending.session.and_then(|session| session.resume(&pool, sending.link, head));
+    let (pool, logged_in) = login.map_or((pool, None), |(pool, peer)| (pool, Some(peer)));
     let mut call = call(worker, &pool);
     if let Some(call) = call.as_mut().filter(|_| worker.shared.wants_spans) {
         call.trace(head);
@@ -98,11 +127,18 @@ pub(crate) async fn forward(
     let source =
         sending.link.map_or(Source::Outside(sending.meter), |link| Source::Caller(link, head));
     let mut search = Search::new(worker, pool, call, source, sending.retry);
+    search.logged_in = logged_in;
+    let logs_in = headers::has_connection_login(&head.headers, AUTHORIZATION);
+    let spelling = sending.session.and_then(Session::spelling);
     let status = loop {
         let (member, mut lease) = match search.next(sticky).await {
             Ok(found) => found,
             Err(status) => break status,
         };
+        lease.own = sending.own(&search.pool, &lease.peer, logs_in);
+        // Servers that offer both versions take such a login only in HTTP/1.1.
+        let needs_http1 = needs_http1
+            || (lease.own.is_some() && lease.peer.target.is_tls() && !grpc::is_call(head));
         let is_reused = !search.has_resent() && lease.reuse(needs_http1, is_repeatable);
         if !is_reused && let Err(error) = Box::pin(lease.connect(worker, needs_http1)).await {
             if error.kind() == io::ErrorKind::QuotaExceeded {
@@ -123,15 +159,22 @@ pub(crate) async fn forward(
         let options = plan.service.as_ref().map(|service| &service.options);
         let has_retries = options.is_some_and(|options| options.retries > 0);
         let reader = body.reader(lease.is_http2() || has_retries);
+        let limit_ms = options.and_then(|options| options.timeout_ms);
+        let path = match lease.is_http2() {
+            true => targets::encoded(head).as_bytes().into(),
+            false => targets::as_sent(head),
+        };
         let request = Head {
             method: &head.method,
-            path: head.uri.path_and_query().map_or("/", |path| path.as_str()),
+            path: &path,
             host: &host,
             headers: &head.headers,
+            spelling: spelling.as_deref(),
+            patience: sending.patience(head, &body, limit_ms),
             length: reader.size_hint().exact(),
             upgrade: sending.upgrade.as_ref(),
         };
-        let sent = match options.and_then(|options| options.timeout_ms) {
+        let sent = match limit_ms {
             None => {
                 let is_safe = is_repeatable && head.method.is_safe();
                 let server = is_safe.then(|| lease.peer.server.clone());
@@ -154,6 +197,15 @@ pub(crate) async fn forward(
             }
         };
         let (status, is_grpc) = (response.status(), lease.is_http2() && grpc::is_call(head));
+        if status == StatusCode::UNAUTHORIZED
+            && headers::has_connection_login(response.headers(), WWW_AUTHENTICATE)
+        {
+            lease.own = sending.own(&search.pool, &lease.peer, true);
+        }
+        if lease.has_withheld_body() && head.version < Version::HTTP_2 {
+            // Nobody could tell whether the client's next bytes are that body or a request.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
         let grpc = is_grpc.then(|| grpc::status(response.headers())).flatten();
         let is_error = status.is_server_error() || grpc.is_some_and(grpc::blames_server);
         lease.attempt.is_grpc = is_grpc && grpc.is_none() && status == StatusCode::OK;
@@ -265,7 +317,8 @@ fn passed_on(
     match (asked, protocol) {
         _ if is_clear && !has_switched => {}
         (Some(asked), Some(protocol))
-            if asked.as_bytes().eq_ignore_ascii_case(protocol.as_ref()) =>
+            if asked.as_bytes().eq_ignore_ascii_case(protocol.as_ref())
+                || protocol.to_str().is_ok_and(|one| headers::has_entry(asked.as_bytes(), one)) =>
         {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
             response.headers_mut().insert(UPGRADE, protocol);

@@ -15,6 +15,7 @@ use crate::{
         snapshot::{Member, PoolPlan, Snapshot},
     },
     serving,
+    spool::Spool,
     upstream::{Departure, Departures, Dialer, Peers, Pool, Server, Target},
 };
 use http::HeaderValue;
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) roots: Arc<rustls::RootCertStore>,
     pub(crate) admission: Mutex<Admission>,
     pub(crate) access_log: Option<SyncSender<Vec<u8>>>,
+    pub(crate) spool: Option<Spool>,
     /// A permit for each password that is being hashed.
     pub(crate) hashing: Semaphore,
     /// Cancelled when the process accepts no more connections.

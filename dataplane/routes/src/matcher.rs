@@ -1,4 +1,6 @@
 //! Finds the router of a request or a connection.
+mod as_sent;
+
 use crate::{
     Middleware, Request, RouteTable, Router, TcpTls, clean_host,
     request::{other_readings, routing_path},

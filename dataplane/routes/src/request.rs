@@ -55,7 +55,7 @@ pub fn clean_host(raw: &str) -> Cow<'_, str> {
     }
 }
 
-/// The path by which a request is routed, and which its task gets.
+/// The path by which a request is routed, and which its task gets behind Traefik's labels.
 ///
 /// It has no empty segments, and none that are `.` or `..`. Letters, digits and `-._~` are decoded.
 /// What a URL may not contain is encoded, and all that is encoded has its digits in upper case.

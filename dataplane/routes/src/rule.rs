@@ -92,6 +92,11 @@ impl Rule {
         self.tree.leaves().into_iter().filter(|(_, not)| !not).filter_map(|(test, _)| test.host())
     }
 
+    /// Whether it looks at the path.
+    pub(crate) fn tests_paths(&self) -> bool {
+        self.tree.leaves().iter().any(|(test, _)| matches!(test, Test::Path(_)))
+    }
+
     /// Whether it is ``HostSNI(`*`)`` and nothing else.
     pub(crate) fn is_catch_all(&self) -> bool {
         matches!(self.tree, Tree::Leaf(Test::AnyHost))

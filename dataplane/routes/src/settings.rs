@@ -207,6 +207,8 @@ pub struct EntryPoint {
     pub resolver: Option<String>,
     /// Characters that a path must not have in encoded form, such as `/` for `%2F`.
     pub refuse_encoded: Option<String>,
+    /// Whether tasks get paths as they were sent, as with Traefik's `sanitizePath: false`.
+    pub raw_paths: bool,
     /// Middlewares that come before those of each of its routers.
     pub middlewares: Vec<String>,
     /// Clients whose forwarding headers are believed.

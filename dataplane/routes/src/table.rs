@@ -51,6 +51,30 @@ pub struct Router {
     pub closed: Option<String>,
 }
 
+impl Router {
+    /// Whether it comes from Shoal's own labels, and not from Traefik's.
+    pub fn is_own(&self) -> bool {
+        self.name.ends_with("@shoal")
+    }
+
+    /// Whether its tasks get paths as they were sent, at any entry point. A server that is asked for
+    /// permission may have rules for paths, which need them clean.
+    pub fn has_raw_paths(&self) -> bool {
+        let asks = |(_, step): &(_, Middleware)| matches!(step, Middleware::ForwardAuth { .. });
+        self.is_own() && !self.middlewares.iter().any(asks)
+    }
+
+    /// The names of the headers that its middlewares set in a request.
+    pub fn set_headers(&self) -> impl Iterator<Item = &String> {
+        self.middlewares.iter().flat_map(|(_, step)| match step {
+            Middleware::Headers { request, .. } => request.iter().map(|(name, _)| name).collect(),
+            Middleware::BasicAuth { user_header, .. } => user_header.iter().collect(),
+            Middleware::ForwardAuth { response_headers, .. } => response_headers.iter().collect(),
+            _ => Vec::new(),
+        })
+    }
+}
+
 /// A router for TCP.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -85,6 +85,7 @@ pub(crate) fn launch(exec_root: &Path, program: Option<&OsString>) -> Launch {
         socket: exec_root.join("http.sock"),
         log: exec_root.join("http.log"),
         access_log: exec_root.join("http-access.log"),
+        spool: None,
         name_server: NAME_SERVER,
         is_mesh: false,
         wants_spans: false,

@@ -155,7 +155,7 @@ pub(crate) fn admit(
     let port = if port.is_empty() { None } else { Some(port.try_into().map_err(|_| bad)?) };
 
     let mut upgrade = None;
-    let is_special = |name: &str| is_hop_by_hop(name) || name == "expect" || is_forwarding(name);
+    let is_special = |name: &str| is_hop_by_hop(name) || is_forwarding(name);
     if headers.keys().any(|name| is_special(name.as_str())) {
         upgrade = end_hop(headers, request.version)?;
         remove_where(headers, |name| {
@@ -199,7 +199,7 @@ pub(crate) fn admit_from_caller(request: &mut Parts) -> Result<Option<HeaderValu
     let (mut hosts, mut has_special) = (0, false);
     for (name, _) in headers.iter() {
         hosts += usize::from(name == HOST);
-        has_special |= is_hop_by_hop(name.as_str()) || name == EXPECT;
+        has_special |= is_hop_by_hop(name.as_str());
     }
     if hosts > 1 {
         return Err(bad);
@@ -228,8 +228,6 @@ fn end_hop(headers: &mut HeaderMap, version: Version) -> Result<Option<HeaderVal
     if takes_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
-    // hyper answers it when the body is asked for.
-    headers.remove(EXPECT);
     Ok(upgrade)
 }
 
@@ -258,6 +256,38 @@ pub(crate) fn client(headers: &HeaderMap, who: &ClientAddress, peer: IpAddr) -> 
             .find(|entry| !entry.is_some_and(|a| proxies.iter().any(|own| own.contains(a))))?,
     }
 }
+
+/// Whether the client waits for a sign before it sends its body.
+pub(crate) fn expects_continue(headers: &HeaderMap) -> bool {
+    lists(headers, EXPECT, "100-continue")
+}
+
+/// Whether `Authorization` or `WWW-Authenticate` has a scheme by which servers log in a connection.
+pub(crate) fn has_connection_login(headers: &HeaderMap, name: HeaderName) -> bool {
+    let is_login = |entry: &[u8]| {
+        ["ntlm", "nego", "kerberos"].iter().any(|scheme| {
+            let start = entry.trim_ascii_start().get(..scheme.len());
+            start.is_some_and(|start| start.eq_ignore_ascii_case(scheme.as_bytes()))
+        })
+    };
+    headers.get_all(name).iter().map(HeaderValue::as_bytes).any(|value| {
+        is_login(value) || memchr::memchr_iter(b',', value).any(|at| is_login(&value[at + 1..]))
+    })
+}
+
+/// Names the scheme of the page in place of that of its WebSocket, which fails checks of the origin.
+pub(crate) fn use_scheme_of_page(headers: &mut HeaderMap) {
+    let scheme = match text(headers, PROTO) {
+        "wss" => "https",
+        "ws" => "http",
+        _ => return,
+    };
+    headers.insert(PROTO, HeaderValue::from_static(scheme));
+}
+
+/// The headers that the proxy sets on the way through a route, whatever the client has sent.
+pub(crate) static SET_BY_PROXY: [HeaderName; 9] =
+    [FOR, PROTO, FORWARDED_HOST, PORT, METHOD, URI, PREFIX, NODE, REAL_IP];
 
 /// The name in a value of `Set-Cookie`.
 pub(crate) fn cookie_name(value: &HeaderValue) -> &[u8] {

@@ -1,15 +1,22 @@
 //! Requests as a server of HTTP/1.1 gets them (RFC 9112).
-use super::headers;
+use super::{
+    headers,
+    spelling::{self, Spelling},
+};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header::*};
+use std::time::Duration;
 
 /// The head of a request. What it says of the body and of the connection comes from the other
 /// fields, whatever `headers` has.
 pub(crate) struct Head<'a> {
     pub(crate) method: &'a Method,
     /// With the query.
-    pub(crate) path: &'a str,
+    pub(crate) path: &'a [u8],
     pub(crate) host: &'a HeaderValue,
     pub(crate) headers: &'a HeaderMap,
+    pub(crate) spelling: Option<&'a Spelling>,
+    /// For so long the body waits for the server's status 100.
+    pub(crate) patience: Option<Duration>,
     /// That by which the body is read here. `None`: it is sent in chunks.
     pub(crate) length: Option<u64>,
     /// The protocol to which it asks to switch.
@@ -21,10 +28,10 @@ impl Head<'_> {
     pub(crate) fn write(&self, bytes: &mut Vec<u8>) -> bool {
         bytes.extend_from_slice(self.method.as_str().as_bytes());
         bytes.push(b' ');
-        if self.path.is_empty() || self.path.starts_with('?') {
+        if self.path.is_empty() || self.path.starts_with(b"?") {
             bytes.push(b'/');
         }
-        bytes.extend_from_slice(self.path.as_bytes());
+        bytes.extend_from_slice(self.path);
         bytes.extend_from_slice(b" HTTP/1.1\r\n");
         line(bytes, b"Host: ", self.host.as_bytes());
         let mut says_length = has_content(self.method);
@@ -36,7 +43,7 @@ impl Head<'_> {
                 CONNECTION | UPGRADE if self.upgrade.is_some() => {}
                 _ => {
                     is_kept &= name != CONNECTION || !headers::has_entry(value.as_bytes(), "close");
-                    field(bytes, name, value);
+                    field(bytes, name, value, self.spelling);
                 }
             }
         }
@@ -82,17 +89,8 @@ fn line(bytes: &mut Vec<u8>, start: &[u8], value: &[u8]) {
     bytes.extend_from_slice(b"\r\n");
 }
 
-/// Some servers know a name only with capitals.
-fn field(bytes: &mut Vec<u8>, name: &HeaderName, value: &HeaderValue) {
-    let start = bytes.len();
-    bytes.extend_from_slice(name.as_str().as_bytes());
-    let mut begins_word = true;
-    for byte in &mut bytes[start..] {
-        if begins_word {
-            byte.make_ascii_uppercase();
-        }
-        begins_word = *byte == b'-';
-    }
+fn field(bytes: &mut Vec<u8>, name: &HeaderName, value: &HeaderValue, sent: Option<&Spelling>) {
+    spelling::write(bytes, name, sent);
     line(bytes, b": ", value.as_bytes());
 }
 
@@ -134,7 +132,7 @@ impl Framing {
                 bytes.extend_from_slice(b"0\r\n");
                 let all = trailers.into_iter().flatten();
                 for (name, value) in all.filter(|(name, _)| announced.contains(name)) {
-                    field(bytes, name, value);
+                    field(bytes, name, value, None);
                 }
                 bytes.extend_from_slice(b"\r\n");
             }
@@ -159,7 +157,16 @@ mod tests {
         parts: &[&str],
     ) -> Result<String, WrongLength> {
         let (host, headers) = (&HeaderValue::from_static("a"), &map(lines));
-        let head = Head { method: &method, path: "?q", host, headers, length, upgrade: None };
+        let head = Head {
+            method: &method,
+            path: b"?q",
+            host,
+            headers,
+            spelling: None,
+            patience: None,
+            length,
+            upgrade: None,
+        };
         let (mut bytes, mut framing) = (Vec::new(), head.framing());
         head.write(&mut bytes);
         parts.iter().try_for_each(|part| framing.data(part.as_bytes(), &mut bytes))?;

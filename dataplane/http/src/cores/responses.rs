@@ -11,8 +11,10 @@ use std::mem::MaybeUninit;
 
 /// Bytes of a head.
 pub(crate) const MAX_HEAD: usize = 64 << 10;
-/// Headers of a head, and trailers.
-const MAX_FIELDS: usize = 100;
+/// Headers of a head.
+pub(crate) const MAX_FIELDS: usize = 1024;
+/// Headers that are parsed without an allocation, here and in hyper. There may be no more trailers.
+pub(crate) const FIELDS_ON_STACK: usize = 100;
 /// Room for at least so many. hyper takes the map for the next request, which gets forwarding headers.
 const USUAL_FIELDS: usize = 12;
 /// Bytes of the trailers, and of the line that begins a chunk.
@@ -36,6 +38,8 @@ pub(crate) enum Malformed {
 pub(crate) struct Reader {
     next: Next,
     is_last: bool,
+    /// Whether the status 100 has come since this was cleared.
+    pub(crate) has_continue: bool,
     /// Bytes of the input that are known not to be enough.
     seen: usize,
 }
@@ -63,15 +67,19 @@ impl Reader {
         is_bodiless: bool,
     ) -> Result<Option<Response<()>>, Malformed> {
         while self.has_new_line(input, MAX_HEAD) {
-            let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
+            let mut fields = [const { MaybeUninit::uninit() }; FIELDS_ON_STACK];
+            let mut more;
             let mut parsed = httparse::Response::new(&mut []);
             let start = &input[..input.len().min(MAX_HEAD)];
-            let status = httparse::ParserConfig::default().parse_response_with_uninit_headers(
-                &mut parsed,
-                start,
-                &mut fields,
-            );
+            let config = httparse::ParserConfig::default();
+            let mut status =
+                config.parse_response_with_uninit_headers(&mut parsed, start, &mut fields);
+            if status == Err(httparse::Error::TooManyHeaders) {
+                more = vec![MaybeUninit::uninit(); MAX_FIELDS];
+                status = config.parse_response_with_uninit_headers(&mut parsed, start, &mut more);
+            }
             let httparse::Status::Complete(length) = status? else { break };
+            self.has_continue |= parsed.code == Some(100);
             let is_interim = matches!(parsed.code, Some(100 | 102..200));
             let response = (!is_interim).then(|| self.understand(&parsed, input, is_bodiless));
             self.take(input, length);
@@ -189,7 +197,7 @@ impl Reader {
     }
 
     fn trailers(&mut self, input: &mut Bytes) -> Result<Option<Frame<Bytes>>, Malformed> {
-        let mut fields = [httparse::EMPTY_HEADER; MAX_FIELDS];
+        let mut fields = [httparse::EMPTY_HEADER; FIELDS_ON_STACK];
         let start = &input[..input.len().min(MAX_TRAILERS)];
         if self.has_new_line(input, MAX_TRAILERS)
             && let httparse::Status::Complete((length, fields)) =

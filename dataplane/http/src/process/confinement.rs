@@ -57,6 +57,17 @@ pub(super) fn listen_for_root(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
+/// A directory in which the process can make files when it no longer may pass those above it.
+pub(super) fn own_directory(path: &Path) -> io::Result<File> {
+    fs::create_dir_all(path)?;
+    let directory = File::open(path)?;
+    rustix::fs::fchmod(&directory, Mode::RWXU)?;
+    if process::geteuid().is_root() {
+        std::os::unix::fs::fchown(&directory, Some(NOBODY), Some(NOBODY))?;
+    }
+    Ok(directory)
+}
+
 /// Keeps only these capabilities.
 pub(super) fn drop_privileges(kept: CapabilitySet) -> io::Result<()> {
     thread::set_no_new_privs(true)?;

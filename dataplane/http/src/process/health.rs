@@ -100,9 +100,11 @@ impl Check {
                 let request = request.uri(path).body(()).ok()?;
                 let head = Head {
                     method: request.method(),
-                    path: request.uri().path_and_query()?.as_str(),
+                    path: request.uri().path_and_query()?.as_str().as_bytes(),
                     host: &host.parse().ok()?,
                     headers: request.headers(),
+                    spelling: None,
+                    patience: None,
                     length: Some(0),
                     upgrade: None,
                 };

@@ -10,7 +10,7 @@ use crate::{
     steps::Step,
     upstream::{Host, Target},
 };
-use http::HeaderValue;
+use http::{HeaderName, HeaderValue};
 use ipnetwork::IpNetwork;
 use ring::digest::{SHA256, digest};
 use shoal_routes::{
@@ -87,6 +87,7 @@ pub(crate) struct EntryPoint {
     pub(crate) is_tcp_only: bool,
     pub(crate) has_tcp_with_tls: bool,
     pub(crate) refuse_encoded: Option<String>,
+    pub(crate) has_raw_paths: bool,
 }
 
 pub(crate) struct Route {
@@ -96,6 +97,11 @@ pub(crate) struct Route {
     pub(crate) steps: Option<Arc<[Arc<Step>]>>,
     pub(crate) pool: Option<usize>,
     pub(crate) is_closed: bool,
+    /// Whether it comes from Shoal's own labels, and so need not do as Traefik does.
+    pub(crate) is_own: bool,
+    pub(crate) has_raw_paths: bool,
+    /// The headers of a request that its middlewares set.
+    pub(crate) set_headers: Vec<HeaderName>,
 }
 
 #[derive(Default)]
@@ -376,6 +382,9 @@ fn routes(settings: &Settings, table: &RouteTable, steps: &mut Steps) -> Routes 
             is_closed: router.closed.is_some()
                 || own.is_none()
                 || pool.is_some() != router.pool.is_some(),
+            is_own: router.is_own(),
+            has_raw_paths: router.has_raw_paths(),
+            set_headers: router.set_headers().filter_map(|name| name.parse().ok()).collect(),
             steps: own.filter(|own| !own.is_empty()),
             pool,
         }
@@ -390,6 +399,7 @@ fn routes(settings: &Settings, table: &RouteTable, steps: &mut Steps) -> Routes 
             is_tcp_only: matcher.is_tcp_only(name),
             has_tcp_with_tls: table.tcp_routers.iter().any(has_tls),
             refuse_encoded: own.refuse_encoded.clone(),
+            has_raw_paths: own.raw_paths,
         };
         (own.port, Arc::new(entry_point))
     });

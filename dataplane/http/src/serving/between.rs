@@ -9,7 +9,7 @@ use crate::{
     cores::{grpc, headers},
     mesh::Link,
     meters::Refusal,
-    upstream::{self, Sending},
+    upstream::{self, Sending, Session},
     worker::{Seat, Worker},
 };
 use http::{HeaderValue, Method, Response, StatusCode, header::CONTENT_TYPE, request::Parts};
@@ -30,11 +30,13 @@ pub(crate) async fn serve_caller(
         }
         io::Result::Ok(start)
     };
-    let start = match timeout(worker.shared.tuning.head, first).await {
-        Ok(Ok(start)) => start,
-        Ok(Err(_)) => return,
-        Err(_) => return link.caller.refused.count(Refusal::Slow),
+    // Pools open connections before they need them, so this one is as any that is idle.
+    let start = tokio::select! {
+        biased;
+        start = timeout(worker.shared.tuning.keep_alive, first) => start,
+        () = http1::farewell(worker.shared) => return,
     };
+    let Ok(Ok(start)) = start else { return };
     let client = Rc::new(Client {
         worker,
         address: Ipv4Addr::LOCALHOST.into(),
@@ -43,6 +45,7 @@ pub(crate) async fn serve_caller(
         port: 0,
         link: Some(link),
         switched: Cell::new(None),
+        session: Session::default(),
     });
     let (is_http2, wire) = (start.starts_with(HTTP2_PREFACE), Wire::new(Box::new(stream), start));
     if is_http2 {
@@ -53,23 +56,28 @@ pub(crate) async fn serve_caller(
 }
 
 /// Checks a request. Returns how it is sent, or the status that takes its place.
-fn admit<'a>(link: &'a Link, head: &mut Parts, has_body: bool) -> Result<Sending<'a>, StatusCode> {
+fn admit<'a>(
+    link: &'a Link,
+    session: &'a Session,
+    head: &mut Parts,
+) -> Result<Sending<'a>, StatusCode> {
     let admitted = match head.method {
         Method::CONNECT => Err(StatusCode::METHOD_NOT_ALLOWED),
         _ => headers::admit_from_caller(head),
     };
     let upgrade = admitted.inspect_err(|_| link.caller.refused.count(Refusal::Malformed))?;
-    Ok(Sending { upgrade: upgrade.filter(|_| !has_body), link: Some(link), ..Sending::default() })
+    Ok(Sending { upgrade, session: Some(session), link: Some(link), ..Sending::default() })
 }
 
 pub(super) async fn respond(
     worker: &'static Worker,
     link: &Link,
+    session: &Session,
     head: &mut Parts,
     body: Body,
     has_room: bool,
 ) -> Response<Body> {
-    let way = admit(link, head, !hyper::body::Body::is_end_stream(&body)).and_then(|sending| {
+    let way = admit(link, session, head).and_then(|sending| {
         if !has_room {
             return Err(StatusCode::SERVICE_UNAVAILABLE);
         }

@@ -2,7 +2,10 @@
 use super::{Client, between, progress::Progress};
 use crate::{
     body::{Body, BodyError, Polled, empty, plain},
-    cores::headers::{self, Origin},
+    cores::{
+        headers::{self, Origin},
+        targets,
+    },
     ledger::CLIENT_LEFT,
     meters::Refusal,
     process::access_log::Line,
@@ -42,6 +45,7 @@ pub(super) fn begin(
 ) -> Responding {
     let (client, worker) = (client.clone(), client.worker);
     let (mut head, body) = request.into_parts();
+    targets::unmask(&mut head);
     let is_http1 = head.version < Version::HTTP_2;
     progress.begin();
     progress.has_request.set(true);
@@ -70,7 +74,8 @@ pub(super) fn begin(
     };
     if let Some(link) = client.link.clone() {
         return Box::pin(async move {
-            let response = between::respond(worker, &link, &mut head, body, has_room).await;
+            let response =
+                between::respond(worker, &link, &client.session, &mut head, body, has_room).await;
             Ok(outgoing(&client, response, record, is_http1))
         });
     }
@@ -84,9 +89,9 @@ pub(super) fn begin(
         let response = match way {
             Err(response) => *response,
             Ok(Way { steps, pool, upgrade }) => {
-                let upgrade = upgrade.filter(|_| body.is_end_stream());
+                let session = Some(&client.session);
                 let meter = record.meter.as_ref().map(|(meter, _)| &**meter);
-                let sending = Sending { upgrade, meter, ..Sending::default() };
+                let sending = Sending { upgrade, meter, session, ..Sending::default() };
                 match (steps, pool) {
                     (Some(steps), pool) => {
                         Box::pin(steps::run(&client, &steps, pool, head, body, sending)).await
@@ -161,12 +166,8 @@ fn route(
         return Err(Box::new(Response::new(Body::EMPTY)));
     }
     let path = clean_path(head.uri.path()).map_err(|_| malformed(StatusCode::BAD_REQUEST))?;
-    if path != head.uri.path() {
-        let path = path.into_owned();
-        steps::set_path(head, &path).map_err(malformed)?;
-    }
     // A token that is not the cluster's may be that of a task with a client of its own.
-    if let Some(token) = head.uri.path().strip_prefix(CHALLENGES)
+    if let Some(token) = path.strip_prefix(CHALLENGES)
         && let Some(answer) = view.snapshot.certificates.answer(token)
     {
         return Err(Box::new(plain(StatusCode::OK).map(|_| Body::Whole(answer))));
@@ -174,7 +175,7 @@ fn route(
     let request = shoal_routes::Request {
         method: head.method.as_str(),
         host: &clean_host(headers::text(&head.headers, header::HOST)),
-        path: head.uri.path(),
+        path: &path,
         query: head.uri.query().unwrap_or_default(),
         headers: &head.headers,
         client: client.address,
@@ -188,6 +189,19 @@ fn route(
     if router.is_closed {
         return Err(not_found());
     }
+    let (sent, is_raw) = (head.uri.path(), entry_point.has_raw_paths || router.has_raw_paths);
+    let is_safe =
+        || routes.matcher.allows_as_sent(&entry_point.name, client.is_tls, &request, sent);
+    if path != sent && !(is_raw && is_safe()) {
+        let path = path.into_owned();
+        steps::set_path(head, &path).map_err(malformed)?;
+    } else if !is_raw {
+        targets::forget_path(head);
+    }
+    if upgrade.is_some() && router.is_own {
+        headers::use_scheme_of_page(&mut head.headers);
+    }
+    client.session.forget_spelling(headers::SET_BY_PROXY.iter().chain(&router.set_headers));
     Ok(Way {
         steps: router.steps.clone(),
         pool: router.pool.map(|pool| worker.pool(pool)),

@@ -1,20 +1,29 @@
 //! A connection of HTTP/1. hyper has it only while requests come: its buffers are larger than all
 //! else that an idle connection needs.
 use super::{
-    Client, exchange, tunnel,
+    Client, exchange,
+    gate::Gate,
+    tunnel,
     wire::{Wire, read_some},
 };
-use crate::meters::Refusal;
-use hyper::{server::conn::http1::Builder, service::service_fn};
+use crate::{
+    cores::{preview::Heads, responses::MAX_HEAD},
+    meters::Refusal,
+    worker::Shared,
+};
+use hyper::{
+    Request,
+    body::{Body, Incoming},
+    server::conn::http1::Builder,
+    service::service_fn,
+};
 use hyper_util::rt::TokioIo;
-use std::{pin::pin, rc::Rc, time::Duration};
+use std::{cell::RefCell, pin::pin, rc::Rc, time::Duration};
 use tokio::{
     io::AsyncWriteExt,
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-/// Bytes of the head of a request. hyper allows 100 headers in it.
-pub(super) const MAX_HEAD: usize = 64 << 10;
 /// For so long the rest of a refused request is read. A close before that would be a reset, by which
 /// the client might lose the response.
 const LINGER: Duration = Duration::from_secs(2);
@@ -31,10 +40,6 @@ pub(super) async fn serve(client: Rc<Client>, mut wire: Wire) {
         }
         if !wire.has_unread() {
             let end = deadline.unwrap_or_else(|| Instant::now() + shared.tuning.keep_alive);
-            let farewell = async {
-                shared.finishing.cancelled().await;
-                sleep(shared.tuning.farewell).await;
-            };
             tokio::select! {
                 biased;
                 read = timeout_at(end, read_some(&mut wire)) => match read {
@@ -42,7 +47,7 @@ pub(super) async fn serve(client: Rc<Client>, mut wire: Wire) {
                     Ok(Err(_)) => return,
                     Err(_) => break,
                 },
-                () = farewell => break,
+                () = farewell(shared) => break,
             }
         }
         if Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + shared.tuning.head) {
@@ -52,10 +57,24 @@ pub(super) async fn serve(client: Rc<Client>, mut wire: Wire) {
     let _ = timeout(LINGER, wire.shutdown()).await;
 }
 
+/// Returns when an idle connection has had its time for a last request to a process that is replaced.
+pub(super) async fn farewell(shared: &Shared) {
+    shared.finishing.cancelled().await;
+    sleep(shared.tuning.farewell).await;
+}
+
 /// Serves requests. Gives the connection back when it is between two of them.
-async fn converse(client: &Rc<Client>, wire: Wire) -> Option<Wire> {
+async fn converse(client: &Rc<Client>, mut wire: Wire) -> Option<Wire> {
     let (worker, progress) = (client.worker, wire.progress.clone());
-    let service = service_fn(|request| exchange::begin(client, &progress, request, true));
+    let heads = Rc::new(RefCell::new(Heads::default()));
+    let preview = heads.clone();
+    wire.gate = Some(Gate::new(move |bytes| preview.borrow_mut().look(bytes)));
+    let service = service_fn(|mut request: Request<Incoming>| {
+        let (mut heads, length) = (heads.borrow_mut(), request.body().size_hint().exact());
+        heads.handle_request(request.headers_mut(), length);
+        client.session.set_spelling(&heads.spelling);
+        exchange::begin(client, &progress, request, true)
+    });
     let mut builder = Builder::new();
     builder.title_case_headers(true).max_buf_size(MAX_HEAD).header_read_timeout(None);
     builder.auto_date_header(client.link.is_none());
@@ -88,7 +107,9 @@ async fn converse(client: &Rc<Client>, wire: Wire) -> Option<Wire> {
     };
     let parts = connection.into_parts();
     let mut wire = parts.io.into_inner();
-    wire.put_back(&parts.read_buf);
+    if let Some(gate) = wire.gate.take() {
+        wire.put_back(&gate.rest(&parts.read_buf));
+    }
     drop(parts.read_buf);
     let Some(end) = end else { return Some(wire) };
     let is_malformed = end.as_ref().is_err_and(hyper::Error::is_parse);

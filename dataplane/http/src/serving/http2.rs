@@ -1,12 +1,13 @@
 //! A connection of HTTP/2. Its streams run in its own task, and end with it.
 use super::{
     Client, exchange,
-    http1::MAX_HEAD,
+    gate::Gate,
     progress::{LOOK, Progress, UNREAD},
     wire::Wire,
 };
 use crate::{
     caller::{Bound, Permit},
+    cores::{preview::Frames, responses::MAX_HEAD},
     meters::Refusal,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -46,12 +47,14 @@ const RESETS_REGAINED: Duration = Duration::from_secs(10);
 /// Bytes that are gathered for one write.
 const BATCH: usize = 32 << 10;
 
-pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
+pub(super) async fn serve(client: Rc<Client>, mut wire: Wire) {
     let (worker, tuning) = (client.worker, &client.worker.shared.tuning);
     let is_caller = client.link.is_some();
     let (max_streams, windows) =
         if is_caller { (CALLERS_STREAMS, CALLERS_WINDOWS) } else { (MAX_STREAMS, WINDOWS) };
     let max_resets = RESETS * max_streams;
+    let mut frames = Frames::new();
+    wire.gate = Some(Gate::new(move |bytes| frames.look(bytes)));
     let writes = wire.progress.clone();
     let batch = Batched(Rc::new(RefCell::new(Batch { wire, bytes: Vec::new(), sent: 0 })));
     let state = Rc::new(State {
@@ -103,7 +106,8 @@ pub(super) async fn serve(client: Rc<Client>, wire: Wire) {
         // Pings move bytes, but do not keep a connection without requests.
         let quiet = state.all.look(pause);
         let idle = if state.all.open.get() == 0 { quiet } else { Duration::ZERO };
-        let allowed = if state.all.has_request.get() { tuning.keep_alive } else { tuning.head };
+        let is_known = is_caller || state.all.has_request.get();
+        let allowed = if is_known { tuning.keep_alive } else { tuning.head };
         let silent = writes.look(pause);
         if (writes.has_unsent.get() && silent >= tuning.stall) || idle >= allowed + tuning.stall {
             return state.client.refuse(Refusal::Slow);

@@ -1,5 +1,5 @@
 //! A client's stream, with bytes that were read too early and a record of its writes.
-use super::progress::Progress;
+use super::{gate::Gate, progress::Progress};
 use crate::{
     outbox::{SHORT, Stream},
     upstream::Io,
@@ -18,12 +18,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub(super) struct Wire {
     stream: Stream,
     unread: Bytes,
+    /// While hyper reads.
+    pub(super) gate: Option<Box<Gate>>,
     pub(super) progress: Rc<Progress>,
 }
 
 impl Wire {
     pub(super) fn new(stream: Box<dyn Io>, unread: Bytes) -> Wire {
-        Wire { stream: Stream::new(stream), unread, progress: Rc::default() }
+        Wire { stream: Stream::new(stream), unread, gate: None, progress: Rc::default() }
     }
 
     /// These bytes are read next.
@@ -62,12 +64,19 @@ impl AsyncRead for Wire {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.unread.is_empty() {
-            return Pin::new(&mut *self.stream.io()).poll_read(context, buffer);
+        let Wire { stream, unread, gate, .. } = &mut *self;
+        let mut read = |buffer: &mut ReadBuf<'_>| {
+            if unread.is_empty() {
+                return Pin::new(&mut *stream.io()).poll_read(context, buffer);
+            }
+            let count = unread.len().min(buffer.remaining());
+            buffer.put_slice(&unread.split_to(count));
+            Poll::Ready(Ok(()))
+        };
+        match gate {
+            Some(gate) => gate.poll_read(buffer, read),
+            None => read(buffer),
         }
-        let count = self.unread.len().min(buffer.remaining());
-        buffer.put_slice(&self.unread.split_to(count));
-        Poll::Ready(Ok(()))
     }
 }
 

@@ -74,7 +74,8 @@ impl ForwardAuth {
         if self.keeps_method {
             question.method = head.method.clone();
         }
-        let sending = Sending { keeps_host: true, ..Sending::default() };
+        let session = Some(&client.session);
+        let sending = Sending { keeps_host: true, session, ..Sending::default() };
         let mut answer =
             upstream::forward(client.worker, pool, &mut question, Body::EMPTY, &sending).await;
         if !matches!(answer.body(), Body::Task(..)) {
@@ -110,7 +111,7 @@ impl ForwardAuth {
                 || (self.trusts_forwarded && is_forwarding(name))
         };
         headers::remove_where(&mut all, |name| {
-            !is_wanted(name) || ["content-length", "te", "trailer"].contains(&name)
+            !is_wanted(name) || ["content-length", "expect", "te", "trailer"].contains(&name)
         });
         let host = headers::text(&head.headers, HOST);
         let port = headers::split_host(host).map(|(_, port)| port).filter(|port| !port.is_empty());

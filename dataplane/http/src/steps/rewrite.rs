@@ -1,7 +1,7 @@
 //! The steps that change the path or redirect.
 use crate::{
     body::{Body, plain},
-    cores::{headers, urls},
+    cores::{headers, targets, urls},
 };
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use regex::Regex;
@@ -72,6 +72,7 @@ impl Rewrite {
 pub(crate) fn set_path(head: &mut Parts, path: &str) -> Result<(), StatusCode> {
     let query = head.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     head.uri = http::uri::PathAndQuery::try_from(format!("{path}{query}")).map_err(|_| BAD)?.into();
+    targets::forget_path(head);
     Ok(())
 }
 

@@ -1,5 +1,5 @@
 //! New connections to servers. One of HTTP/2 has a task, which ends with it.
-use super::{http1, unverified::Unverified};
+use super::{cbc, http1};
 use crate::{
     body::Body,
     caller::{Bound, Caller},
@@ -13,6 +13,7 @@ use hickory_resolver::{
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, crypto::ring::default_provider, pki_types::ServerName};
+use shoal_common::tls::AnyServer;
 use shoal_routes::Scheme;
 use socket2::{SockRef, TcpKeepalive};
 use std::{
@@ -188,7 +189,7 @@ impl Dialer {
                 Err(name) => ServerName::try_from(name.to_owned()).map_err(io::Error::other)?,
             };
             let connector = self.connector(target.skips_verification, needs_http1);
-            let stream = Box::pin(connector.connect(name, stream)).await?;
+            let stream = Box::pin(connector.connect(name, stream)).await.map_err(with_remedy)?;
             let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
             (Box::new(stream), is_http2)
         } else {
@@ -236,12 +237,16 @@ impl Dialer {
 
     fn connector(&self, skips_verification: bool, needs_http1: bool) -> &TlsConnector {
         self.tls[usize::from(skips_verification)][usize::from(needs_http1)].get_or_init(|| {
-            let provider = Arc::new(default_provider());
+            let mut provider = default_provider();
+            if skips_verification {
+                provider.cipher_suites.extend(cbc::suites());
+            }
+            let provider = Arc::new(provider);
             let builder = ClientConfig::builder_with_provider(provider.clone())
                 .with_safe_default_protocol_versions()
                 .expect("ring has ciphers for them");
             let builder = if skips_verification {
-                let verifier = Unverified(provider.signature_verification_algorithms);
+                let verifier = AnyServer { provider };
                 builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
             } else {
                 builder.with_root_certificates(self.roots.clone())
@@ -252,4 +257,18 @@ impl Dialer {
             Arc::new(config).into()
         })
     }
+}
+
+/// Adds to a failed handshake what an operator can do about it.
+fn with_remedy(error: io::Error) -> io::Error {
+    let remedy = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(_)) => {
+            "the setting insecure-skip-verify takes any certificate"
+        }
+        Some(rustls::Error::AlertReceived(_) | rustls::Error::PeerIncompatible(_)) => {
+            "the server must speak TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20"
+        }
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{error}: {remedy}"))
 }

@@ -13,7 +13,7 @@ use crate::{
 };
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
-use http::{Method, Response};
+use http::{Method, Response, StatusCode};
 use hyper::body::Body as _;
 use std::{
     future::poll_fn,
@@ -26,7 +26,7 @@ use std::{
 use tokio::{
     io::{AsyncReadExt, ReadBuf},
     task::{JoinHandle, spawn_local, unconstrained},
-    time::timeout,
+    time::{Sleep, sleep, timeout},
 };
 
 /// Bytes that are read onto the stack and copied, so that a connection that waits has no buffer.
@@ -48,6 +48,7 @@ pub(crate) struct Connection {
     is_flowing: bool,
     /// Whether the last request was written to its end, was answered, and allows another.
     is_clean: bool,
+    pub(super) has_withheld_body: bool,
     upload: Option<JoinHandle<Result<bool, BodyError>>>,
     /// It is told at the next poll, so that the client first gets what has come before it.
     error: Option<BodyError>,
@@ -62,6 +63,7 @@ impl Connection {
             input: Bytes::new(),
             is_flowing: false,
             is_clean: true,
+            has_withheld_body: false,
             upload: None,
             error: None,
             _permit: permit,
@@ -78,18 +80,36 @@ impl Connection {
         let mut bytes = Vec::with_capacity(HEAD);
         let (is_kept, is_bodiless) = (head.write(&mut bytes), head.method == Method::HEAD);
         let body = (head.length != Some(0)).then(|| (body, head.framing()));
-        let mut upload = Some(Upload { bytes, sent: 0, body, is_new: true });
-        let mut is_sent = false;
-        self.is_clean = false;
+        let hold = head.patience.map(|time| Box::pin(sleep(time)));
+        let mut upload = Some(Upload { bytes, sent: 0, body, is_new: true, hold });
+        let (mut is_sent, mut switch) = (false, None::<Box<Response<()>>>);
+        (self.is_clean, self.reader.has_continue) = (false, false);
         poll_fn(move |context| {
             if let Some(Poll::Ready(end)) = upload.as_mut().map(|u| u.poll(&self.stream, context)) {
                 upload = None;
                 is_sent = end.map_err(Failure::Request)?;
             }
-            let response = ready!(self.poll_head(context, is_bodiless))?;
-            if self.stream.is_posted() {
-                // The server has spoken before it was asked.
+            let response = match switch.take() {
+                Some(response) => Poll::Ready(*response),
+                None => self.poll_head(context, is_bodiless)?,
+            };
+            if let Some(held) = upload.as_mut().filter(|upload| upload.hold.is_some()) {
+                self.has_withheld_body = !self.reader.has_continue
+                    && matches!(&response, Poll::Ready(own) if own.status().as_u16() >= 300);
+                if self.reader.has_continue || response.is_ready() {
+                    held.hold = None;
+                    context.waker().wake_by_ref();
+                }
+            }
+            let response = ready!(response);
+            // While the request is posted, the server has spoken before it was asked.
+            if self.stream.is_posted() || self.has_withheld_body {
                 upload = None;
+            }
+            if upload.is_some() && response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                // The other protocol begins after the body.
+                switch = Some(Box::new(response));
+                return Poll::Pending;
             }
             self.is_clean = is_kept && (is_sent || upload.is_some());
             if let Some(mut rest) = upload.take() {
@@ -240,6 +260,8 @@ struct Upload {
     sent: usize,
     body: Option<(Body, Framing)>,
     is_new: bool,
+    /// Until it ends, the body waits for the server to ask for it.
+    hold: Option<Pin<Box<Sleep>>>,
 }
 
 impl Upload {
@@ -277,6 +299,10 @@ impl Upload {
 
     /// Adds what there is of the body, so that a short request takes one write.
     fn gather(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BodyError>> {
+        if let Some(hold) = &mut self.hold {
+            ready!(hold.as_mut().poll(context));
+            self.hold = None;
+        }
         while self.bytes.len() < GATHER
             && let Some((body, framing)) = &mut self.body
         {

@@ -20,7 +20,7 @@ use std::{
     error::Error,
     io,
     pin::Pin,
-    rc::Rc,
+    rc::{Rc, Weak},
     sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
@@ -30,6 +30,8 @@ use tokio::{sync::Mutex, time::timeout};
 /// Idle connections. Beyond it the oldest is closed.
 const MAX_IDLE: usize = 256;
 const IDLE_LIFE: Duration = Duration::from_secs(60);
+/// The same for those of one client, which stay as long as the client does.
+const MAX_OWN_IDLE: usize = 8;
 /// A request that cannot be repeated takes no connection that has been idle for longer. Some servers
 /// close theirs after two seconds, and the request might cross that.
 const FRESH: Duration = Duration::from_millis(900);
@@ -49,6 +51,10 @@ pub(crate) struct Peer {
     shared: RefCell<Vec<Rc<Multiplexed>>>,
     /// Held while a connection is opened that others can use too.
     opening: Mutex<()>,
+    /// Whether its connections are those of one client, which may have logged in on them.
+    is_own: bool,
+    /// The peers of such clients for the same server.
+    of_clients: RefCell<Vec<Weak<Peer>>>,
 }
 
 /// It has a reference for each stream.
@@ -71,7 +77,21 @@ impl Peer {
             idle: RefCell::default(),
             shared: RefCell::default(),
             opening: Mutex::new(()),
+            is_own: false,
+            of_clients: RefCell::default(),
         }
+    }
+
+    /// The same server, with connections that no other client gets.
+    pub(super) fn for_one_client(&self) -> Rc<Peer> {
+        let new = Peer::new(self.target.clone(), self.server.clone(), self.caller.clone());
+        let own = Rc::new(Peer { is_own: true, is_retired: self.is_retired.clone(), ..new });
+        let mut all = self.of_clients.borrow_mut();
+        if all.len() == all.capacity() {
+            all.retain(|other| other.strong_count() > 0);
+        }
+        all.push(Rc::downgrade(&own));
+        own
     }
 
     /// Closes idle connections now, and the others after their responses.
@@ -79,6 +99,7 @@ impl Peer {
         self.is_retired.set(true);
         self.idle.take();
         self.shared.take();
+        self.of_clients.take().iter().filter_map(Weak::upgrade).for_each(|own| own.retire());
     }
 
     pub(crate) fn is_retired(&self) -> bool {
@@ -92,12 +113,15 @@ impl Peer {
         let is_used =
             |c: &Rc<Multiplexed>| Rc::strong_count(c) > 1 || now < c.used.get() + IDLE_LIFE;
         self.shared.borrow_mut().retain(is_used);
+        for own in self.of_clients.borrow().iter().filter_map(Weak::upgrade) {
+            own.idle.borrow_mut().retain_mut(|(connection, _)| connection.is_quiet());
+        }
     }
 
     fn keep(&self, connection: Box<http1::Connection>, used: Duration) {
         let mut idle = self.idle.borrow_mut();
         if !self.is_retired() {
-            if idle.len() == MAX_IDLE {
+            if idle.len() == if self.is_own { MAX_OWN_IDLE } else { MAX_IDLE } {
                 idle.pop_front();
             }
             idle.push_back((connection, used));
@@ -115,6 +139,8 @@ impl Peer {
 pub(crate) struct Lease {
     pub(crate) peer: Rc<Peer>,
     pub(crate) attempt: Attempt,
+    /// If the client has a login: where the connection comes from and goes back to, in place of `peer`.
+    pub(super) own: Option<Rc<Peer>>,
     connection: Option<Connection>,
 }
 
@@ -126,17 +152,25 @@ enum Connection {
 
 impl Lease {
     pub(super) fn new(worker: &'static Worker, peer: Rc<Peer>, now: Duration) -> Lease {
-        Lease { attempt: Attempt::new(worker, peer.server.clone(), now), peer, connection: None }
+        Lease {
+            attempt: Attempt::new(worker, peer.server.clone(), now),
+            peer,
+            own: None,
+            connection: None,
+        }
     }
 
     /// Takes an open connection, if there is one.
     pub(super) fn reuse(&mut self, needs_http1: bool, is_repeatable: bool) -> bool {
-        if !needs_http1 && let Some(shared) = self.peer.free_stream() {
+        let peer = self.own.as_ref().unwrap_or(&self.peer);
+        if !needs_http1 && let Some(shared) = peer.free_stream() {
             self.connection = Some(Connection::Shared(shared, None));
         } else if needs_http1 || self.peer.target.scheme != Scheme::H2c {
-            let mut idle = self.peer.idle.borrow_mut();
+            let mut idle = peer.idle.borrow_mut();
+            // A new connection would not have the login.
+            let takes_any = is_repeatable || peer.is_own;
             let fits =
-                |(_, used): &mut (_, Duration)| is_repeatable || self.attempt.time < *used + FRESH;
+                |(_, used): &mut (_, Duration)| takes_any || self.attempt.time < *used + FRESH;
             let mut fitting = std::iter::from_fn(|| idle.pop_back_if(fits));
             self.connection =
                 fitting.find_map(|(mut own, _)| own.is_quiet().then_some(Connection::Own(own)));
@@ -145,7 +179,7 @@ impl Lease {
     }
 
     pub(super) async fn connect(&mut self, worker: &Worker, needs_http1: bool) -> io::Result<()> {
-        let peer = &self.peer;
+        let peer = self.own.as_ref().unwrap_or(&self.peer);
         let open = async {
             let mut _turn = None;
             if peer.target.scheme == Scheme::H2c && !needs_http1 {
@@ -177,6 +211,11 @@ impl Lease {
 
     pub(super) fn is_http2(&self) -> bool {
         matches!(self.connection, Some(Connection::Shared(..)))
+    }
+
+    /// Whether the server has refused the request before it asked for the body.
+    pub(super) fn has_withheld_body(&self) -> bool {
+        matches!(&self.connection, Some(Connection::Own(own)) if own.has_withheld_body)
     }
 
     /// Returns the head of the response. Its body is then read from the lease.
@@ -278,7 +317,8 @@ impl Lease {
     /// No further request goes to this connection.
     pub(super) fn abandon_connection(&mut self) {
         if let Some(Connection::Shared(ours, _)) = self.connection.take() {
-            self.peer.shared.borrow_mut().retain(|other| !Rc::ptr_eq(other, &ours));
+            let peer = self.own.as_ref().unwrap_or(&self.peer);
+            peer.shared.borrow_mut().retain(|other| !Rc::ptr_eq(other, &ours));
         }
     }
 }
@@ -288,7 +328,7 @@ impl Drop for Lease {
         if let Some(Connection::Own(mut own)) = self.connection.take()
             && own.finish()
         {
-            self.peer.keep(own, self.attempt.time);
+            self.own.as_ref().unwrap_or(&self.peer).keep(own, self.attempt.time);
         }
     }
 }

@@ -48,6 +48,8 @@ pub(crate) struct Search<'a> {
     pub(crate) pool: Rc<Pool>,
     /// `None` if the pool's servers are no tasks.
     pub(crate) call: Option<Call>,
+    /// The server at which the client has a login, and which is chosen if it can be.
+    pub(super) logged_in: Option<Rc<Peer>>,
     worker: &'static Worker,
     source: Source<'a>,
     retry: Retry,
@@ -89,6 +91,7 @@ impl<'a> Search<'a> {
             pool,
             begun: call.as_ref().map(|call| call.started),
             call,
+            logged_in: None,
             worker,
             source,
             retry,
@@ -179,7 +182,13 @@ impl<'a> Search<'a> {
                 && !self.tried.iter().any(|tried| Rc::ptr_eq(tried, &peers[index]))
         };
         let named = sticky.and_then(|v| plan.members.iter().position(|m| m.cookie.as_bytes() == v));
-        named.filter(|index| is_usable(*index)).or_else(|| self.pool.choose(now, is_usable))
+        let known = self.logged_in.as_ref();
+        let known = known.and_then(|own| peers.iter().position(|peer| Rc::ptr_eq(peer, own)));
+        named
+            .into_iter()
+            .chain(known)
+            .find(|index| is_usable(*index))
+            .or_else(|| self.pool.choose(now, is_usable))
     }
 
     fn begin_attempt(&mut self, index: usize, now: Duration) -> Lease {

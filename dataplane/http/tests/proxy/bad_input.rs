@@ -8,7 +8,7 @@ use tokio::{io::AsyncWriteExt, net::TcpSocket, time::sleep};
 async fn malformed_requests_are_refused_and_reach_no_task() {
     let task = Task::new().await;
     let f = Fixture::new(&[&task]).await;
-    let many: String = (0..101).map(|number| format!("H{number}: v\r\n")).collect();
+    let many: String = (0..1025).map(|number| format!("H{number}: v\r\n")).collect();
     for (headers, status) in [
         ("Content-Length: 1\r\nContent-Length: 2\r\n", 400),
         ("Content-Length: +1\r\n", 400),

@@ -5,7 +5,7 @@ mod bounds;
 mod calls;
 mod life;
 
-use crate::{clients::*, fixture::*};
+use crate::{as_sent, clients::*, echo::echoing, fixture::*, logins};
 use rustix::{
     process::Signal,
     thread::{LinkNameSpaceType, move_into_link_name_space},
@@ -186,6 +186,31 @@ async fn a_request_and_its_response_pass_unchanged_in_the_version_that_the_calle
     }
     assert_echoes(&mut websocket(f.at).await).await;
     assert_eq!(task.requests(), 3);
+}
+
+#[tokio::test]
+async fn targets_names_many_headers_and_a_switch_with_a_body_arrive_unchanged() {
+    let (mut f, []) = Between::new().await;
+    f.serve("app", &[&echoing().await]).await;
+    as_sent::assert_heads_arrive(f.at).await;
+}
+
+#[tokio::test]
+async fn a_login_stays_with_the_connection_of_the_caller() {
+    let (mut f, []) = Between::new().await;
+    let tasks = [echoing().await, echoing().await];
+    f.serve("app", &tasks.each_ref()).await;
+    logins::assert_logins_stay(f.at, &tasks, false).await;
+}
+
+#[tokio::test]
+async fn the_first_request_of_a_connection_may_come_later_than_a_head_may_take() {
+    let (f, [_task]) = Between::new().await;
+    let clients = [f.client(false).await, f.client(true).await];
+    tokio::time::sleep(3500 * MS).await;
+    for mut client in clients {
+        assert_eq!(client.ask("GET app/", &[]).await.status, 200);
+    }
 }
 
 #[tokio::test]

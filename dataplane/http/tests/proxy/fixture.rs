@@ -65,6 +65,7 @@ pub(crate) fn launch(directory: &Path, address: IpAddr) -> Launch {
         socket: directory.join("http.sock"),
         log: directory.join("http.log"),
         access_log: directory.join("access.log"),
+        spool: Some(directory.join("bodies")),
         name_server: SocketAddr::new(address, 18053),
         is_mesh: false,
         wants_spans: false,

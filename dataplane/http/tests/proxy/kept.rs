@@ -117,3 +117,44 @@ async fn bytes_that_come_with_a_switch_of_protocols_are_passed_on() {
     assert!(head(&mut client).await.starts_with("HTTP/1.1 101"));
     assert_eq!(hear(&mut client, 5).await, "hello");
 }
+
+const EXPECTS: &str = "Expect: 100-continue\r\nContent-Length: 2\r\n\r\n";
+
+#[tokio::test]
+async fn a_task_can_refuse_a_body_before_the_client_is_asked_for_it() {
+    let (_f, _, mut client, mut server) = begin(&format!("{POST}{EXPECTS}")).await;
+    say(&mut server, "HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n").await;
+    let got = rest(&mut client).await;
+    assert!(got.starts_with("HTTP/1.1 413") && got.contains("Connection: close"), "{got}");
+    assert_eq!(rest(&mut server).await, "");
+}
+
+#[tokio::test]
+async fn the_client_is_asked_for_its_body_whether_the_task_asks_or_is_silent() {
+    for said in ["HTTP/1.1 100 Continue\r\n\r\n", ""] {
+        let (_f, _, mut client, mut server) = begin(&format!("{POST}{EXPECTS}")).await;
+        say(&mut server, said).await;
+        assert!(head(&mut client).await.starts_with("HTTP/1.1 100"));
+        say(&mut client, "ab").await;
+        assert_eq!(hear(&mut server, 2).await, "ab");
+    }
+}
+
+#[tokio::test]
+async fn a_task_that_switches_protocols_before_the_body_gets_that_first() {
+    let switch = "Connection: Upgrade\r\nUpgrade: tcp\r\n\r\n";
+    let (_f, _, mut client, mut server) =
+        begin(&format!("{POST}Content-Length: 2\r\n{switch}")).await;
+    say(&mut server, &format!("HTTP/1.1 101 UPGRADED\r\n{switch}hello")).await;
+    sleep(100 * MS).await;
+    say(&mut client, "{}more").await;
+    assert!(head(&mut client).await.starts_with("HTTP/1.1 101"));
+    assert_eq!([hear(&mut client, 5).await, hear(&mut server, 6).await], ["hello", "{}more"]);
+}
+
+#[tokio::test]
+async fn a_response_may_have_hundreds_of_headers() {
+    let (_f, _, mut client, mut server) = begin(GET).await;
+    say(&mut server, &format!("{OK}{}\r\n", "Set-Cookie: a=b\r\n".repeat(300))).await;
+    assert_eq!(head(&mut client).await.matches("Set-Cookie").count(), 300);
+}

@@ -1,13 +1,17 @@
 //! The real process on loopback, between clients and tasks that the tests play.
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
+mod as_sent;
 mod bad_input;
 mod between;
 mod clients;
+mod echo;
 mod fixture;
 mod grpc;
 mod kept;
 mod life;
+mod logins;
 mod middlewares;
+mod old_tls;
 mod options;
 mod protocols;
 mod succession;

@@ -193,7 +193,7 @@ fn step(kind: &str, fields: &Fields, source: &Source<'_>) -> Option<Middleware> 
         },
         "compress" => compress(fields),
         "buffering" => {
-            // The proxy keeps no body on a disk, and always tries again what it could not send.
+            // The proxy has its own bound for memory, and always tries again what it could not send.
             count("memrequestbodybytes");
             count("memresponsebodybytes");
             fields.allow(&key("retryexpression"), |text| !text.contains("responsecode"));

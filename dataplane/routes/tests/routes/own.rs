@@ -54,6 +54,8 @@ fn a_path_counts_by_whole_segments_and_outranks_any_list_of_hosts() {
         ],
     );
     assert_eq!(table.pools["admin@shoal"].scheme, Scheme::Https);
+    let mut own = table.routers.iter().filter(|router| router.origin == "admin");
+    assert!(own.clone().count() > 0 && own.all(|router| router.has_raw_paths()));
     assert_problems(&table, &[]);
 }
 

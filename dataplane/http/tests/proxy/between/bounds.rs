@@ -39,7 +39,7 @@ async fn bytes_that_are_no_http_and_addresses_that_are_no_destination_end_the_co
     let (f, [task]) = Between::new().await;
     assert!(raw(f.at, "\x16\x03\x01\x02\0\x01").await.starts_with("HTTP/1.1 400 "));
     assert!(raw(f.at, "CONNECT a:1 HTTP/1.0\r\n\r\n").await.contains(" 405 "));
-    assert_eq!(raw(f.at, "").await, "");
+    assert_eq!(raw(f.at, "GET / HT").await, "");
     for address in [local_address(2, false), Ipv4Addr::LOCALHOST.into()] {
         assert_eq!(raw(SocketAddr::new(address, f.at.port()), "").await, "");
     }

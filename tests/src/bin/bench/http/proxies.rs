@@ -200,6 +200,7 @@ impl Ground {
             socket: here.join(format!("http{routes}.sock")),
             log: here.join(format!("http{routes}.log")),
             access_log: here.join("access.log"),
+            spool: None,
             name_server: (Ipv4Addr::LOCALHOST, 53).into(),
             is_mesh: false,
             wants_spans: false,

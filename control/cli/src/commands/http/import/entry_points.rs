@@ -147,6 +147,7 @@ impl Reading<'_> {
             tls,
             resolver: self.options.text(&key("http.tls.certresolver")),
             refuse_encoded: self.refused_characters(&key("http.encodedcharacters.allowencoded")),
+            raw_paths: self.options.switch(&key("http.sanitizepath")) == Some(false),
             middlewares: self.options.list(&key("http.middlewares")),
             trusted: subnets(&trusted).map_err(|why| format!("entry point {name}: {why}"))?,
         })

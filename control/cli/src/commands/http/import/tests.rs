@@ -143,6 +143,15 @@ fn what_protects_and_cannot_be_taken_over_stops_the_import() {
 }
 
 #[test]
+fn paths_that_traefik_did_not_sanitize_stay_raw() {
+    for sanitizes in [false, true] {
+        let flags = format!("{BASE} --entrypoints.web.http.sanitizePath={sanitizes}");
+        let plan = planned(&service(&flags, &[]), &[]).unwrap();
+        assert_eq!(plan.settings.entry_points["web"].raw_paths, !sanitizes);
+    }
+}
+
+#[test]
 fn what_has_no_counterpart_is_named_without_its_value() {
     let flags = format!("{BASE} --tracing.token=hush --entrypoints.inner.address=:9000 --api");
     let plan = planned(&service(&flags, &[]), &[]).unwrap();
