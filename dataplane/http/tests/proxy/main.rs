@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 mod as_sent;
 mod bad_input;
+mod beside_traefik;
 mod between;
 mod clients;
 mod echo;
