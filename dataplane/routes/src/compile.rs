@@ -13,6 +13,7 @@ mod middlewares;
 mod own;
 mod pools;
 mod ports;
+mod replicas;
 mod routers;
 mod services;
 mod source;
@@ -21,9 +22,10 @@ pub use own::check_own_labels;
 pub use ports::{TaskPort, task_ports};
 pub use services::{ServiceLabels, ServiceNetwork};
 
-use crate::{RouteTable, Settings, constraints::Constraints};
+use crate::{ContainerHost, RouteTable, Settings, constraints::Constraints};
 use builder::Builder;
 use definitions::Definitions;
+use replicas::{Group, Groups};
 use services::Directory;
 use source::Source;
 
@@ -37,24 +39,47 @@ pub fn compile(
     services: &[ServiceLabels<'_>],
     configs: &[(&str, Option<&[u8]>)],
 ) -> RouteTable {
+    compile_with(settings, services, configs, &[], "")
+}
+
+/// The same with the single containers of these nodes. `ingress` is the id of that network.
+pub fn compile_with(
+    settings: &Settings,
+    services: &[ServiceLabels<'_>],
+    configs: &[(&str, Option<&[u8]>)],
+    hosts: &[ContainerHost],
+    ingress: &str,
+) -> RouteTable {
+    let groups = Groups::new(hosts);
+    let containers = Vec::from_iter(groups.all.iter().map(Group::labels));
     let mut by_age: Vec<&ServiceLabels<'_>> = services.iter().collect();
     by_age.sort_by_key(|service| (service.created, service.id));
     let constraints = Constraints::parse(settings.constraints.as_deref().unwrap_or_default());
     let mut sources: Vec<Source<'_>> =
         configs.iter().map(|(name, content)| files::read(name, *content)).collect();
-    sources.extend(by_age.iter().map(|service| {
+    let by_default = |service: &ServiceLabels<'_>| {
         let is_admitted = constraints.as_ref().is_ok_and(|all| all.admit(&service.labels));
-        Source::of_service(service, is_admitted.then_some(settings.exposed_by_default))
-    }));
-    let directory = Directory::new(settings, services);
+        is_admitted.then_some(settings.exposed_by_default)
+    };
+    sources.extend(by_age.iter().map(|service| Source::of_service(service, by_default(service))));
+    let first_container = sources.len();
+    let labelled = groups.all.iter().zip(&containers);
+    sources.extend(labelled.map(|(group, labels)| group.source(labels, by_default(labels))));
+    let directory = Directory::new(settings, services, &groups);
     let definitions = Definitions::new(&sources, &directory);
     let mut builder = Builder::new(settings, &definitions, &directory);
     if let Err(cause) = &constraints {
         builder.note(builder::SETTINGS, format!("constraints: {cause}; no service counts"));
     }
     builder.add_redirections();
-    for source in &sources {
+    for (place, source) in sources.iter().enumerate() {
+        if place == first_container {
+            builder.reserve();
+        }
         builder.add_source(source);
     }
-    builder.finish(&by_age)
+    by_age.extend(&containers);
+    let mut table = builder.finish(&by_age);
+    groups.unfold(&mut table, settings, ingress);
+    table
 }

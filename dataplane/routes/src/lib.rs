@@ -3,6 +3,7 @@
 mod access;
 mod compile;
 mod constraints;
+mod containers;
 mod encoded;
 mod entries;
 mod explanation;
@@ -19,8 +20,9 @@ mod table;
 mod traffic;
 mod values;
 
-pub use compile::{ServiceLabels, ServiceNetwork, check_own_labels, compile};
+pub use compile::{ServiceLabels, ServiceNetwork, check_own_labels, compile, compile_with};
 pub use compile::{TaskPort, task_ports};
+pub use containers::*;
 pub use encoded::find_encoded;
 pub use entries::*;
 pub use explanation::*;

@@ -144,7 +144,7 @@ impl Matcher {
 }
 
 /// Whether a router keeps some requests from its tasks.
-fn is_guarded(router: &Router) -> bool {
+pub(crate) fn is_guarded(router: &Router) -> bool {
     use Middleware::{BasicAuth, ForwardAuth, IpAllowList, RateLimit};
     router.closed.is_some()
         || router.pool.is_none()

@@ -97,6 +97,14 @@ impl Rule {
         self.tree.leaves().iter().any(|(test, _)| matches!(test, Test::Path(_)))
     }
 
+    /// The patterns for hosts that it has and does not exclude.
+    pub(crate) fn host_patterns(&self) -> impl Iterator<Item = &Regex> {
+        self.tree.leaves().into_iter().filter_map(|leaf| match leaf {
+            (Test::HostLike(pattern), false) => Some(pattern),
+            _ => None,
+        })
+    }
+
     /// Whether it is ``HostSNI(`*`)`` and nothing else.
     pub(crate) fn is_catch_all(&self) -> bool {
         matches!(self.tree, Tree::Leaf(Test::AnyHost))

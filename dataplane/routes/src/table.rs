@@ -1,5 +1,5 @@
 //! The routes of the cluster, with all names resolved. What is in here has been checked.
-use crate::RequestOptions;
+use crate::{RequestOptions, RoutedContainer};
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,6 +19,9 @@ pub struct RouteTable {
     /// Retries and time limits of those of these services that have any, by their ids.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, RequestOptions>,
+    /// The single containers among those services, by the ids that they have in the nodes' tables.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub containers: BTreeMap<String, RoutedContainer>,
     /// The certificates that resolvers are to get.
     pub certificates: Vec<WantedCertificate>,
     /// Whether a handshake for a name must be of TLS 1.3. Keys may be wildcards; `*` is all others.

@@ -1,4 +1,5 @@
 //! Looks up what routers name, and puts them into the table.
+mod containers;
 mod tcp;
 mod weighted;
 
@@ -36,6 +37,7 @@ pub(super) struct Builder<'a> {
     /// The first router of each name, with its origin: for HTTP, and for TCP.
     names: [HashMap<String, (&'a str, Wish)>; 2],
     claims: [Claims<'a>; 2],
+    reserved: containers::Reserved,
 }
 
 /// What the own labels of a service give a router besides its wish.
@@ -51,8 +53,8 @@ impl<'a> Builder<'a> {
         definitions: &'a Definitions<'a>,
         directory: &'a Directory<'a>,
     ) -> Self {
-        let (table, names, claims) = Default::default();
-        Self { settings, definitions, directory, table, names, claims }
+        let (table, names, claims, reserved) = Default::default();
+        Self { settings, definitions, directory, table, names, claims, reserved }
     }
 
     pub(super) fn note(&mut self, origin: &str, what: String) {
@@ -198,6 +200,8 @@ impl<'a> Builder<'a> {
         hosts: &[String],
         extras: &Extras<'_>,
     ) {
+        let confined = self.confined(source, (wish, hosts), &extras.steps, Protocol::Http);
+        let Some((wish, hosts)) = &confined else { return };
         let mut groups: Vec<(bool, &[String], Vec<String>)> = Vec::new();
         for name in &wish.entry_points {
             let point = self.settings.entry_points.get(name);

@@ -4,7 +4,7 @@ use super::{
     middlewares::{self, Definition},
     pools::{self, Weighted},
     services::Directory,
-    source::{Kind, Source},
+    source::{Kind, OF_CONTAINERS, Source},
 };
 use crate::{Middleware, Pool, Problem};
 use ipnetwork::IpNetwork;
@@ -33,6 +33,8 @@ pub(super) struct Named<'a, T> {
     noun: &'static str,
     /// Which sections of its kind are its own.
     takes: fn(&Fields) -> bool,
+    /// Whether they are middlewares. Then a container means that of a service, if one has the name.
+    are_shared: bool,
     winners: BTreeMap<String, Winner<'a, T>>,
     /// By origin and name: why a younger service's own definition does not count.
     losers: BTreeMap<(&'a str, String), String>,
@@ -42,6 +44,9 @@ struct Winner<'a, T> {
     origin: &'a str,
     value: Result<T, String>,
     is_used: Cell<bool>,
+    /// Of a middleware of containers: the others that define the same, and one that differs.
+    agreeing: Vec<&'a str>,
+    differing: Option<&'a str>,
 }
 
 /// The middlewares of a router, and the pools that they need.
@@ -194,11 +199,22 @@ impl Named<'_, bool> {
 
 impl<'a, T> Named<'a, T> {
     fn new(noun: &'static str) -> Self {
-        Self { noun, takes: |_| true, winners: BTreeMap::new(), losers: BTreeMap::new() }
+        Self {
+            noun,
+            takes: |_| true,
+            are_shared: false,
+            winners: BTreeMap::new(),
+            losers: BTreeMap::new(),
+        }
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
         self.winners.contains_key(name)
+    }
+
+    fn key<'n>(&self, name: &'n str) -> &'n str {
+        let of_service = name.strip_suffix(OF_CONTAINERS);
+        of_service.filter(|name| self.are_shared && self.has(name)).unwrap_or(name)
     }
 
     fn read(
@@ -209,19 +225,30 @@ impl<'a, T> Named<'a, T> {
         read: impl Fn(&Fields, &Source<'a>) -> Result<T, String>,
     ) {
         let takes = self.takes;
+        self.are_shared = matches!(kind, Kind::Middleware | Kind::TcpMiddleware);
         for source in sources {
             for fields in source.all(kind).filter(|fields| takes(fields)) {
                 let (origin, value) = (source.origin, read(fields, source));
-                let mut older = match self.winners.entry(source.qualified(&fields.name)) {
+                let key = self.key(&source.qualified(&fields.name)).to_owned();
+                let is_of_containers = key.ends_with(OF_CONTAINERS);
+                let mut older = match self.winners.entry(key) {
                     Entry::Occupied(older) => older,
                     Entry::Vacant(place) => {
-                        place.insert(Winner { origin, value, is_used: Cell::new(false) });
+                        let (is_used, agreeing, differing) = Default::default();
+                        place.insert(Winner { origin, value, is_used, agreeing, differing });
                         continue;
                     }
                 };
                 let winner = older.get_mut();
-                let cause = match value.map(|v| winner.value.as_mut().is_ok_and(|w| merge(w, v))) {
-                    Ok(true) => continue,
+                // Unrelated applications on two hosts often have the same names.
+                let is_near = origin.split('/').next() == winner.origin.split('/').next();
+                let may_merge = !is_of_containers || self.are_shared || is_near;
+                let merged = |v| may_merge && winner.value.as_mut().is_ok_and(|w| merge(w, v));
+                let cause = match value.map(merged) {
+                    Ok(true) => {
+                        winner.agreeing.push(origin);
+                        continue;
+                    }
                     Ok(false) => {
                         format!(
                             "{} differs from that of {}, which is older",
@@ -230,6 +257,9 @@ impl<'a, T> Named<'a, T> {
                     }
                     Err(cause) => cause,
                 };
+                if is_of_containers && self.are_shared {
+                    winner.differing = Some(origin);
+                }
                 self.losers.insert((origin, older.key().clone()), cause);
             }
         }
@@ -238,18 +268,27 @@ impl<'a, T> Named<'a, T> {
     /// A definition with its name. A service whose own has lost does not get the other's instead,
     /// which may admit other users, or lead to other tasks.
     pub(super) fn get(&self, origin: &str, name: &str) -> Result<(&str, &T), String> {
+        let name = self.key(name);
         if let Some(cause) = self.losers.get(&(origin, name.to_owned())) {
             return Err(cause.clone());
         }
         let Some((key, winner)) = self.winners.get_key_value(name) else {
             let place = match name.split_once('@') {
                 None => "no enabled service",
+                Some((_, "docker")) => "no enabled container",
                 Some((_, "file")) => "no config of the proxy",
                 Some(_) => "Shoal has only @swarm, @docker and @file, so nothing",
             };
             return Err(format!("{place} defines the {} {name}", self.noun));
         };
         winner.is_used.set(true);
+        // Which of two containers comes first changes when one stops, and a guard must not.
+        if let Some(other) = winner.differing
+            && winner.origin != origin
+            && !winner.agreeing.contains(&origin)
+        {
+            return Err(format!("{} and {other} define {name} differently", winner.origin));
+        }
         match &winner.value {
             Ok(value) => Ok((key, value)),
             Err(cause) if winner.origin == origin => Err(cause.clone()),

@@ -59,7 +59,10 @@ fn server(
 /// The tasks of the service that has the labels.
 fn own_tasks(fields: &Fields, source: &Source<'_>, all: &Directory<'_>) -> Option<Server> {
     let (service, key) = (source.service?, "loadbalancer.server.port");
-    let port = fields.need(key, values::port);
+    let port = match service.target_ports.first().filter(|_| service.is_container()) {
+        Some(lowest) => fields.get(key, values::port).unwrap_or(*lowest),
+        None => fields.need(key, values::port),
+    };
     all.tasks(service, port).inspect_err(|cause| fields.refuse("", cause)).ok()
 }
 

@@ -124,7 +124,7 @@ fn pool(fields: &Fields, source: &Source<'_>, protocol: Protocol) -> String {
     let mut own = source.all(kind).filter(|_| source.service.is_some());
     match (fields.text("service"), own.next(), own.next()) {
         (Some(name), ..) => source.qualified(name),
-        (None, Some(only), None) => only.name.clone(),
+        (None, Some(only), None) => source.qualified(&only.name),
         (None, ..) => {
             fields.lack("service");
             String::new()

@@ -1,5 +1,9 @@
 //! The cluster's services: the network on which each is reached, and the names that lead to it.
-use crate::{Server, Settings};
+use super::replicas::Groups;
+use crate::{
+    Server, Settings,
+    containers::{PROJECT, SERVICE},
+};
 use std::collections::HashMap;
 
 /// A service of the cluster, as far as routes depend on it.
@@ -38,8 +42,23 @@ impl<'a> ServiceLabels<'a> {
         self.labels.iter().find(|(own, _)| own.eq_ignore_ascii_case(key)).map(|(_, value)| *value)
     }
 
+    /// Whether it stands for single containers. No service has a slash in its name.
+    pub(super) fn is_container(&self) -> bool {
+        self.name.contains('/')
+    }
+
+    /// What Traefik names a router and a pool after, if the labels do not.
+    pub(super) fn usual_name(&self) -> String {
+        match (self.name.rsplit_once('/'), self.label(SERVICE).zip(self.label(PROJECT))) {
+            (None, _) => self.name.to_owned(),
+            (Some(_), Some((service, project))) => format!("{service}-{project}"),
+            (Some((_, container)), None) => container.to_owned(),
+        }
+    }
+
     fn stack(&self) -> &'a str {
-        self.label("com.docker.stack.namespace").unwrap_or_default()
+        self.label(if self.is_container() { PROJECT } else { "com.docker.stack.namespace" })
+            .unwrap_or_default()
     }
 
     /// The label that names its network, and that name.
@@ -69,14 +88,20 @@ impl<'a> ServiceLabels<'a> {
 /// Finds the services that URLs name.
 pub(super) struct Directory<'a> {
     settings: &'a Settings,
+    pub groups: &'a Groups<'a>,
     by_name: HashMap<String, &'a ServiceLabels<'a>>,
     /// By network, stack and alias, of which the first two may be empty. `None`: several have it.
     by_alias: HashMap<(&'a str, &'a str, String), Option<&'a ServiceLabels<'a>>>,
 }
 
 impl<'a> Directory<'a> {
-    pub(super) fn new(settings: &'a Settings, services: &'a [ServiceLabels<'a>]) -> Self {
-        let mut directory = Self { settings, by_name: HashMap::new(), by_alias: HashMap::new() };
+    pub(super) fn new(
+        settings: &'a Settings,
+        services: &'a [ServiceLabels<'a>],
+        groups: &'a Groups<'a>,
+    ) -> Self {
+        let mut directory =
+            Self { settings, groups, by_name: HashMap::new(), by_alias: HashMap::new() };
         for service in services {
             directory.by_name.insert(service.name.to_ascii_lowercase(), service);
             let stack = service.stack();
@@ -97,6 +122,9 @@ impl<'a> Directory<'a> {
     pub(super) fn tasks(&self, service: &ServiceLabels<'_>, port: u16) -> Result<Server, String> {
         match service.network(self.settings) {
             Some(_) => Ok(Server::Tasks { service: service.id.to_owned(), port }),
+            None if service.is_container() => {
+                Err("the proxy reaches containers only on bridge and overlay networks".to_owned())
+            }
             None => Err(format!(
                 "the service {} is on no network on which the proxy could reach it",
                 service.name
@@ -112,6 +140,10 @@ impl<'a> Directory<'a> {
         port: u16,
         asker: Option<&ServiceLabels<'a>>,
     ) -> Result<Server, String> {
+        if let Some(near) = asker.and_then(|asker| self.groups.near(asker.id, host, port)) {
+            return Ok(near);
+        }
+        let outside = Server::Outside { host: host.to_owned(), port };
         let name = host.strip_prefix("tasks.").unwrap_or(host);
         let near =
             asker.and_then(|asker| Some((asker.network(self.settings)?.name, asker.stack())));
@@ -136,7 +168,8 @@ impl<'a> Directory<'a> {
         match self.by_name.get(name).map(|s| Some(*s)).or_else(by_alias).or_else(on_network) {
             Some(Some(service)) => self.tasks(service, port),
             Some(None) => Err(format!("several services have the alias {name}; give one's name")),
-            None => Ok(Server::Outside { host: host.to_owned(), port }),
+            None if asker.is_none() => Ok(self.groups.on_managers(host, port)?.unwrap_or(outside)),
+            None => Ok(outside),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What one service or config defines, sorted by kind and name, and how labels get there.
 use super::fields::{Fields, Value};
 use crate::{ServiceLabels, values};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What a group of keys defines.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -48,6 +48,9 @@ pub(super) struct Source<'a> {
     pub notes: Vec<String>,
 }
 
+/// Ends the names of what single containers define. Services and configs cannot name those.
+pub(super) const OF_CONTAINERS: &str = "@docker";
+
 /// The second words of the labels of Traefik 1.
 const VERSION_1: [&str; 6] = ["frontend", "backend", "port", "protocol", "weight", "domain"];
 
@@ -76,6 +79,13 @@ impl<'a> Source<'a> {
             source
                 .notes
                 .push(format!("{first} is a label of Traefik 1; such labels have no effect"));
+        }
+        // As in Traefik, an exposed port is enough for a container's pool.
+        let wants_pool =
+            source.count(Kind::Router) > 0 || source.sections.is_empty() && enable.is_some();
+        let has_port = service.is_container() && !service.target_ports.is_empty();
+        if wants_pool && has_port && source.count(Kind::Pool) == 0 && old.is_empty() {
+            source.add_pool(Kind::Pool, "http");
         }
         let is_silent = source.sections.is_empty() && source.notes.is_empty();
         if is_silent && source.broken.is_none() && enable.is_some() {
@@ -135,9 +145,31 @@ impl<'a> Source<'a> {
         }
     }
 
+    /// Makes the definitions wrong that have one of these labels.
+    pub(super) fn refuse(&self, labels: &BTreeSet<&str>, cause: &str) {
+        for label in labels.iter().map(|label| label.to_ascii_lowercase()) {
+            if let [_, protocol, group, name, key] = Vec::from_iter(label.splitn(5, '.'))[..]
+                && let Some(kind) = Kind::of(protocol, group)
+                && let Some(fields) = self.sections.get(&(kind, name.to_owned()))
+            {
+                fields.refuse(key, cause);
+            }
+        }
+    }
+
+    fn usual_name(&self) -> String {
+        let name = self.service.map(ServiceLabels::usual_name).unwrap_or_default();
+        let words = name.split(|c: char| !c.is_alphanumeric()).filter(|w| !w.is_empty());
+        words.collect::<Vec<_>>().join("-")
+    }
+
+    fn add_pool(&mut self, kind: Kind, protocol: &str) {
+        let name = self.usual_name();
+        self.section(kind, &name, &format!("traefik.{protocol}.services.{name}"));
+    }
+
     fn add_defaults(&mut self) {
-        let words = self.origin.split(|c: char| !c.is_alphanumeric()).filter(|w| !w.is_empty());
-        let name = words.collect::<Vec<_>>().join("-");
+        let name = self.usual_name();
         if self.count(Kind::Router) == 0 && self.count(Kind::Pool) == 1 {
             self.section(Kind::Router, &name, &format!("traefik.http.routers.{name}"));
         }
@@ -145,7 +177,7 @@ impl<'a> Source<'a> {
         for (router, pool, protocol) in pairs {
             let is_needed = self.all(router).any(|fields| fields.text("service").is_none());
             if is_needed && self.count(pool) == 0 {
-                self.section(pool, &name, &format!("traefik.{protocol}.services.{name}"));
+                self.add_pool(pool, protocol);
             }
         }
         for ((kind, _), fields) in &mut self.sections {
@@ -171,7 +203,10 @@ impl<'a> Source<'a> {
 
     /// The name in the whole cluster of what this source calls `name`.
     pub(super) fn qualified(&self, name: &str) -> String {
+        let is_container = self.service.is_some_and(ServiceLabels::is_container);
         match name.split_once('@') {
+            None if is_container => format!("{name}{OF_CONTAINERS}"),
+            Some(_) if is_container && name.ends_with(OF_CONTAINERS) => name.to_owned(),
             None if self.service.is_none() => format!("{name}@file"),
             _ => without_provider(name).to_owned(),
         }

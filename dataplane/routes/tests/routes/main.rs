@@ -2,6 +2,7 @@
 #![cfg(test)]
 mod cluster;
 mod conflicts;
+mod containers;
 mod files;
 mod fuzz;
 mod labels;

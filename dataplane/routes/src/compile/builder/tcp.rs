@@ -9,6 +9,8 @@ use std::collections::HashSet;
 
 impl<'a> Builder<'a> {
     pub(super) fn add_tcp(&mut self, source: &Source<'a>, wish: &Wish, hosts: &[String]) {
+        let confined = self.confined(source, (wish, hosts), &[], Protocol::Tcp);
+        let Some((wish, hosts)) = &confined else { return };
         let mut router = TcpRouter {
             name: wish.name.clone(),
             origin: source.service.map_or("file", |service| service.name).to_owned(),
