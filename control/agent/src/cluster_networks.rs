@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use async_trait::async_trait;
 use shoal_model::{ContainerAttachment, NetAddresses, Network};
 use shoal_network::ClusterNetworks;
-use shoal_rpc::{AttachRequest, FindNetworkRequest};
+use shoal_rpc::{AttachRequest, ContainerReport, FindNetworkRequest};
 use std::time::Duration;
 
 /// How long the managers may take to assign addresses.
@@ -25,6 +25,15 @@ impl ClusterNetworks for SessionConfig {
         let addresses = reply.await?.networks;
         serde_json::from_slice(&addresses)
             .context("cannot read the addresses that a manager has sent")
+    }
+
+    async fn report_containers(&self, all: &[shoal_routes::Container]) -> Result<()> {
+        let report = ContainerReport { containers: serde_json::to_vec(all)? };
+        let reply = call_leader(self, SHORT_TIMEOUT, |mut client| {
+            let report = report.clone();
+            async move { client.report_containers(report).await }
+        });
+        reply.await.map(drop)
     }
 
     async fn find(&self, name: &str) -> Result<Option<Network>> {

@@ -117,6 +117,13 @@ impl Dispatcher for Manager {
         Ok(Response::new(FindNetworkReply::default()))
     }
 
+    async fn report_containers(
+        &self,
+        _: Request<shoal_rpc::ContainerReport>,
+    ) -> Result<Response<shoal_rpc::ContainerReportAck>, Status> {
+        Ok(Response::new(shoal_rpc::ContainerReportAck {}))
+    }
+
     async fn change_bans(
         &self,
         _: Request<shoal_rpc::ChangeBansRequest>,

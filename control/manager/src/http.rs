@@ -7,12 +7,14 @@
 //! |---|---|
 //! | `stored` | settings and the certificates' records, which are hidden secrets |
 //! | `services` | what routes are made from |
+//! | `containers` | what nodes report of their single containers |
 //! | `placement` | which nodes run the proxy, and which networks it reaches |
 //! | `calls` | what users ask |
 //! | `fitness` | whether new settings can work on these nodes, and with these secrets |
 //! | `findings` | what `status` says |
 mod calls;
 pub(crate) mod certificates;
+mod containers;
 mod findings;
 mod fitness;
 mod placement;
@@ -163,7 +165,8 @@ impl Http {
         let (Some(routes), Some(inputs)) = (routes, inputs) else {
             return Overview { own_root, ..Overview::default() };
         };
-        let (settings, table) = Arc::unwrap_or_clone(routes);
+        let (settings, mut table) = Arc::unwrap_or_clone(routes);
+        table.problems.extend(self.store.read(containers::problems));
         Overview {
             nodes: self.store.read(|state| self.nodes(state, &settings, version)),
             certificates: shoal_certificates::statuses(&records, &inputs),

@@ -13,6 +13,9 @@ pub trait ClusterNetworks: Send + Sync + 'static {
     /// Connects a container to these networks of the cluster and no others. Returns its addresses.
     async fn attach(&self, wanted: &ContainerAttachment) -> Result<Vec<NetAddresses>>;
 
+    /// Replaces what they know of the node's containers with labels for the HTTP proxy.
+    async fn report_containers(&self, all: &[shoal_routes::Container]) -> Result<()>;
+
     /// Finds a network of the cluster by its name or id.
     async fn find(&self, name: &str) -> Result<Option<Network>>;
 }

@@ -60,6 +60,16 @@ pub trait DataPlane: Send + Sync + 'static {
     /// The addresses that `host-gateway` stands for. There may be none while no container is attached.
     fn host_gateway(&self) -> Vec<IpAddr>;
 
+    /// The node's id in its cluster, and whether the HTTP proxy is on there. `None` without a cluster.
+    fn proxy_outlook(&self) -> Option<(String, bool)> {
+        None
+    }
+
+    /// Tells the managers of all containers with labels for the HTTP proxy.
+    async fn report_containers(&self, _all: &[shoal_routes::Container]) -> anyhow::Result<()> {
+        anyhow::bail!("this node is not part of a swarm")
+    }
+
     /// Ids of the attached single containers.
     fn attached(&self) -> Vec<String>;
 

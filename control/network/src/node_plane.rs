@@ -618,6 +618,16 @@ impl DataPlane for NodePlane {
         present.as_ref().map_or_else(|| self.config.host_gateway.clone(), |p| p.host_gateway())
     }
 
+    fn proxy_outlook(&self) -> Option<(String, bool)> {
+        self.managers.read().as_ref()?;
+        self.present.read().as_ref()?.proxy_outlook()
+    }
+
+    async fn report_containers(&self, all: &[shoal_routes::Container]) -> Result<()> {
+        let managers = self.managers.read().clone();
+        managers.context("this node is not part of a swarm")?.report_containers(all).await
+    }
+
     fn attached(&self) -> Vec<String> {
         if let Some(plane) = self.present.read().as_ref() {
             return plane.attached_containers();

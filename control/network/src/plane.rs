@@ -16,6 +16,7 @@ mod overlay_paths;
 mod ports;
 mod proxy;
 mod requests;
+mod routed;
 mod single;
 mod sweeping;
 mod unresponsive;
@@ -93,6 +94,7 @@ pub struct Plane {
     net: NetSupervisor,
     pub(crate) proxy: proxy::ProxyState,
     requests: requests::RequestState,
+    routed: routed::Given,
     ports: Mutex<HostPorts>,
     /// Where the daemon serves, by IP protocol number.
     pub(crate) daemon_ports: Vec<(u8, std::net::SocketAddr)>,
@@ -210,6 +212,7 @@ impl Plane {
             net,
             proxy: proxy::ProxyState::default(),
             requests: requests::RequestState::default(),
+            routed: routed::Given::default(),
             ports: Mutex::new(ports),
             daemon_ports: Vec::new(),
             desired: Mutex::new(DesiredState {
@@ -306,10 +309,11 @@ impl Plane {
             self.applied.send_replace(generation);
             return;
         }
-        if desired.table.services.changed(&table.services).into_iter().any(is_proxy)
+        let is_for_proxies = |id| is_proxy(id) || shoal_routes::split_routed_id(id).is_some();
+        if desired.table.services.changed(&table.services).into_iter().any(is_for_proxies)
             || desired.node.proxies.names.have_moved(table)
         {
-            desired.node.proxies = Proxies::of(table);
+            desired.node.proxies = Proxies::of(table, &desired.node.node_id);
         }
         desired.table = Arc::new(table.clone());
         drop(desired);

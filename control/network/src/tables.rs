@@ -16,7 +16,7 @@ mod tests;
 pub(crate) use closed::closed_networks;
 pub(crate) use mesh::ingress_of;
 pub(crate) use node_local::{task_children, task_veth_ifname, without_node_local};
-pub(crate) use proxies::{Proxies, backends};
+pub(crate) use proxies::{Proxies, backends, own_containers};
 pub(crate) use requests::{Requests, callers, requests};
 pub(crate) use segments::segments;
 pub(crate) use single::{
@@ -217,7 +217,7 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
     }
     lb.services = service_entries(table, &ingress_tasks);
     lb.host_ports = host_ports(table, local);
-    proxies::add(&mut lb, &node.proxies);
+    proxies::add(&mut lb, &node.proxies, local);
     // The managers prevent such conflicts for tasks, but do not know the ports of single
     // containers. If there is one, the cluster's port wins.
     let of_mesh: BTreeSet<_> = lb.ports.iter().map(|p| (p.protocol, p.published)).collect();

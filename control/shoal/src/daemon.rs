@@ -210,6 +210,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         // A full disk does not keep the daemon from starting.
         tracing::warn!(%error, "cannot write {}", pidfile.display());
     }
+    chores.spawn(containers.clone().report_routes());
     // The API does not wait for containers that are started again.
     let restarted = containers.clone();
     let restarts = tokio::spawn(async move { restarted.resume().await });

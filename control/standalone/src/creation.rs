@@ -49,7 +49,7 @@ impl Standalone {
         request: docker::ContainerCreateBody,
         flat_read_only: bool,
     ) -> Result<Created, StandaloneError> {
-        let request = Request { flat_read_only, ..Request::new(request) };
+        let request = Request { flat_read_only, gives_routes: true, ..Request::new(request) };
         let name = name.filter(|name| !name.is_empty()).map(names::check).transpose()?;
         let (shared, name) = (Arc::clone(&self.shared), name.map(str::to_owned));
         to_completion(async move { shared.create(name, request).await }).await
@@ -81,6 +81,7 @@ impl Shared {
             let fixed = Vec::from_iter(fixed.map(|port| port.binding));
             warnings.extend(self.plane.ports_left_out(&fixed));
         }
+        warnings.extend(self.check_routes(&spec.labels, &request)?);
         spec.image = reference;
         spec.entrypoint = Some(request.config.entrypoint.clone().unwrap_or_default());
         spec.command = Some(request.config.cmd.clone().unwrap_or_default());

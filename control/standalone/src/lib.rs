@@ -11,6 +11,7 @@
 //! **Tasks.** One tokio task follows each container that runs or waits for its restart
 //! (`supervision`). Operations of clients run in tasks of their own, so that they are completed if
 //! the client disconnects. State that must outlive the daemon is in the container's specification.
+//! The daemon runs one more, which reports containers to the managers for the HTTP proxy (`routes`).
 
 // Requests in tests have more keys than `json!` takes by default.
 #![cfg_attr(test, recursion_limit = "512")]
@@ -34,6 +35,7 @@ mod policy;
 mod ports;
 mod request;
 mod resume;
+mod routes;
 mod slot;
 mod standalone;
 mod supervision;

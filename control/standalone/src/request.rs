@@ -29,6 +29,8 @@ pub(crate) struct Request {
     pub(crate) restart_count: u64,
     /// Whether it has ever run.
     pub(crate) started_before: bool,
+    /// Whether its labels count for the HTTP proxy. Those from before 0.4.0 were not meant for it.
+    pub(crate) gives_routes: bool,
     /// Whether mounts below read-only binds stay writable by default.
     #[serde(skip)]
     pub(crate) flat_read_only: bool,

@@ -9,7 +9,7 @@ use rtnetlink::packet_route::{
     address::AddressFlags,
     link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkInfo, LinkMessage},
     neighbour::NeighbourState,
-    route::{RouteAttribute, RouteMessage, RouteScope},
+    route::{RouteAttribute, RouteMessage, RouteScope, RouteType},
 };
 use rtnetlink::{LinkUnspec, RouteMessageBuilder};
 use std::{
@@ -192,6 +192,30 @@ impl Links {
     ) -> Result<(), LinksError> {
         let inside = netns.links()?;
         inside.add_route(inside.index(ifname).await?, by, (to.network(), to.prefix()), true).await
+    }
+
+    /// Makes a container take packets for an address that none of its interfaces has, or ends that.
+    ///
+    /// # Errors
+    /// When the namespace is gone, or the kernel refuses.
+    pub async fn set_local_route(
+        netns: &NetNs,
+        address: Ipv4Addr,
+        exists: bool,
+    ) -> Result<(), LinksError> {
+        let inside = netns.links()?;
+        let message = RouteMessageBuilder::<Ipv4Addr>::new()
+            .destination_prefix(address, 32)
+            .output_interface(inside.index("lo").await?)
+            .table_id(libc::RT_TABLE_LOCAL.into())
+            .scope(RouteScope::Host)
+            .kind(RouteType::Local)
+            .build();
+        let changed = match exists {
+            true => inside.handle.route().add(message).replace().execute().await,
+            false => gone_is_fine(inside.handle.route().del(message).execute().await),
+        };
+        changed.map_err(netlink("change local route", address))
     }
 
     /// Removes a veth pair. Succeeds if there is none.

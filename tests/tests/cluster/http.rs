@@ -5,6 +5,7 @@ mod asleep;
 mod cases;
 mod certificates;
 mod clients;
+mod containers;
 mod import;
 mod pebble;
 mod readiness;

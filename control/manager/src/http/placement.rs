@@ -3,7 +3,7 @@
 use shoal_model::{
     AttachmentRequest, Change, ContainerAttachment, Node, Object, State, is_proxy, proxy_id,
 };
-use shoal_routes::{ALIAS_ON, Settings};
+use shoal_routes::{ALIAS_ON, Settings, split_routed_id};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
@@ -101,13 +101,12 @@ impl Reached {
 
 /// The changes by which nodes ask again for an address that they did not get.
 pub(super) fn retries(state: &State) -> Vec<Change> {
-    let failed =
-        state.nodes.values().filter(|node| attachment(node).is_some_and(|at| !at.err.is_empty()));
+    let has_failed = |at: &ContainerAttachment| {
+        !at.err.is_empty() && (is_proxy(&at.container) || split_routed_id(&at.container).is_some())
+    };
+    let failed = state.nodes.values().filter(|node| node.attachments.iter().any(has_failed));
     let again = failed.cloned().map(|mut node| {
-        node.attachments
-            .iter_mut()
-            .filter(|at| is_proxy(&at.container))
-            .for_each(|at| at.err.clear());
+        node.attachments.iter_mut().filter(|at| has_failed(at)).for_each(|at| at.err.clear());
         Change::Put(Object::Node(Box::new(node)))
     });
     again.collect()

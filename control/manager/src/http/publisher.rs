@@ -1,7 +1,7 @@
 //! The task that follows the state: it makes the routes, reads the certificates' records, and gives nodes
 //! the proxy.
 use super::{
-    Http, Published,
+    Http, Published, containers,
     placement::{self, LINGER, Reached},
     services::Sources,
     stored,
@@ -122,6 +122,9 @@ impl Publisher {
                 }
             }
         }
+        if stale.secrets || stale.nodes {
+            stale.routes |= self.sources.as_ref().is_some_and(|s| !s.knows_containers(state));
+        }
         if stale.secrets {
             self.read_secrets(state, since);
         }
@@ -228,7 +231,9 @@ impl Publisher {
             self.http.reports.lock().retain(|id, _| has_proxy(id));
         });
         let settings = routes.as_ref().map(|routes| &routes.0);
+        let table = routes.as_ref().map(|routes| &routes.1);
         edit::all(store, |state| self.reached.changes(state, settings)).await.is_ok()
+            && edit::all(store, |state| containers::changes(state, table)).await.is_ok()
     }
 }
 

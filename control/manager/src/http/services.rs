@@ -1,10 +1,13 @@
 //! What routes are made from, copied from the state so that it need not be locked meanwhile. Pure.
+use super::containers;
 use shoal_cores::network_of;
 use shoal_model::{
     ALLOW_CLIENTS, DENY_CLIENTS, DependencyKind, Network, OUTSIDE, Service, ServiceOptions, State,
     attachments, docker, option_labels, uses_routing_mesh,
 };
-use shoal_routes::{Problem, RouteTable, ServiceLabels, ServiceNetwork, Settings, compile};
+use shoal_routes::{
+    ContainerHost, Problem, RouteTable, ServiceLabels, ServiceNetwork, Settings, compile_with,
+};
 use std::collections::BTreeMap;
 
 /// All that routes depend on.
@@ -13,6 +16,9 @@ pub(super) struct Sources {
     pub(super) settings: Settings,
     services: BTreeMap<String, Labelled>,
     configs: Vec<(String, Option<Vec<u8>>)>,
+    hosts: Vec<(ContainerHost, Vec<u8>)>,
+    /// Id of that network.
+    ingress: String,
 }
 
 /// What counts of a service.
@@ -35,6 +41,8 @@ impl Sources {
         Sources {
             services: state.services.values().map(|s| (s.id.clone(), labelled(state, s))).collect(),
             configs: settings.configs.iter().map(config).collect(),
+            hosts: containers::hosts(state),
+            ingress: state.ingress().map(|network| network.id.clone()).unwrap_or_default(),
             settings,
         }
     }
@@ -42,6 +50,11 @@ impl Sources {
     /// Whether a service is as it was.
     pub(super) fn knows(&self, state: &State, id: &str) -> bool {
         self.services.get(id) == state.services.get(id).map(|s| labelled(state, s)).as_ref()
+    }
+
+    /// Whether the single containers and their nodes are as they were.
+    pub(super) fn knows_containers(&self, state: &State) -> bool {
+        self.hosts == containers::hosts(state)
     }
 
     pub(super) fn routes(&self) -> RouteTable {
@@ -59,8 +72,12 @@ impl Sources {
             )),
         });
         let configs = self.configs.iter().map(|(name, content)| (&**name, content.as_deref()));
-        let mut table =
-            compile(&self.settings, &Vec::from_iter(services), &Vec::from_iter(configs));
+        let hosts = Vec::from_iter(self.hosts.iter().map(|(host, report)| ContainerHost {
+            containers: containers::parse(report),
+            ..host.clone()
+        }));
+        let (services, configs) = (Vec::from_iter(services), Vec::from_iter(configs));
+        let mut table = compile_with(&self.settings, &services, &configs, &hosts, &self.ingress);
         let routed = table.networks.keys().filter_map(|id| self.services.get(id));
         let problems: Vec<Problem> = routed.filter_map(policy_problem).collect();
         table.problems.extend(problems);

@@ -192,3 +192,35 @@ async fn settings_name_only_what_exists_and_keep_it() {
     let may_go = |kind| leader.http.store.read(|state| check_unused(state, &config, kind)).is_ok();
     assert_eq!([DependencyKind::Config, DependencyKind::Secret].map(may_go), [false, true]);
 }
+
+#[tokio::test]
+async fn a_reported_container_has_its_route_at_the_next_leader_and_until_its_node_goes() {
+    let leader = Leader::start().await;
+    leader.set(json!({})).await.unwrap();
+    let id = "a".repeat(64);
+    let one = |state: &str, name: &str| {
+        json!({
+            "endpoint": id, "name": name, "state": state, "labels": { "shoal.http.host": "a.test" },
+            "networks": [{ "name": "app", "overlay": "app", "address": "172.18.0.2" }],
+        })
+    };
+    let report = async |all: Value| {
+        leader.http.receive_containers("inner", all.to_string().as_bytes()).await
+    };
+    report(json!([one("serving", "web")])).await.unwrap();
+    // Its daemon was restarted, and has not checked its health yet.
+    report(json!([one("starting", "web")])).await.unwrap();
+    report(json!([one("serving", "edge/web")])).await.unwrap_err();
+    report(json!(vec![one("serving", "web"); shoal_routes::MAX_REPORTED + 1])).await.unwrap_err();
+
+    let (next, stop) = (Http::new(leader.http.store.clone()), CancellationToken::new());
+    tokio::spawn(publisher::run(next.clone(), stop.clone()));
+    next.catch_up().await;
+    let table = next.overview().table;
+    stop.cancel();
+    assert_eq!(table.pools["inner/web@shoal"].servers.len(), 1);
+    // It is not on the overlay that it claims.
+    assert_eq!(table.networks, [(shoal_routes::routed_id("inner", &id), "ingress".into())].into());
+    leader.change(Change::Delete(ObjectKind::Node, "inner".into())).await;
+    assert_eq!(leader.http.overview().table.routers, []);
+}

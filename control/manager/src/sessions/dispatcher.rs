@@ -31,12 +31,12 @@ use shoal_identity::{Peer, unknown_node};
 use shoal_model::{NodeDescription, NodeState, NodeTls, TaskStatus, Timestamp};
 use shoal_rpc::{
     AgentMessage, Announcement, AnnouncementAck, Assignment, AttachReply, AttachRequest, BanPart,
-    ChangeBansReply, ChangeBansRequest, FindNetworkReply, FindNetworkRequest, FollowHttpRequest,
-    HealthReport, HealthReportAck, HeartbeatAck, Hello, HttpEntries, LeaveReply, LeaveRequest,
-    LogAck, LogBatch, ManagerMessage, ManagersInfo, PathReport, PathReportAck, SessionSettings,
-    TaskStatuses, Tls, TrafficAck, TrafficReport, TrustedRoots, WatchBansRequest,
-    agent_message::Kind as FromAgent, announcement::News, dispatcher_server::Dispatcher,
-    manager_message::Kind,
+    ChangeBansReply, ChangeBansRequest, ContainerReport, ContainerReportAck, FindNetworkReply,
+    FindNetworkRequest, FollowHttpRequest, HealthReport, HealthReportAck, HeartbeatAck, Hello,
+    HttpEntries, LeaveReply, LeaveRequest, LogAck, LogBatch, ManagerMessage, ManagersInfo,
+    PathReport, PathReportAck, SessionSettings, TaskStatuses, Tls, TrafficAck, TrafficReport,
+    TrustedRoots, WatchBansRequest, agent_message::Kind as FromAgent, announcement::News,
+    dispatcher_server::Dispatcher, manager_message::Kind,
 };
 use shoal_store::Store;
 use std::{
@@ -175,6 +175,15 @@ impl Dispatcher for DispatcherService {
         let found = attachments::find(&self.0.store, &request.get_ref().name);
         let network = found.map(|network| json(&network)).transpose()?.unwrap_or_default();
         Ok(Response::new(FindNetworkReply { network }))
+    }
+
+    async fn report_containers(
+        &self,
+        request: Request<ContainerReport>,
+    ) -> Result<Response<ContainerReportAck>, Status> {
+        let (node, term) = (Peer::of(&request)?.node()?.node_id.clone(), self.0.term()?);
+        term.http.receive_containers(&node, &request.get_ref().containers).await?;
+        Ok(Response::new(ContainerReportAck {}))
     }
 
     async fn change_bans(

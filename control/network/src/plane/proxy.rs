@@ -5,7 +5,7 @@ use crate::{
     PortBinding,
     incremental::Part,
     ports::{InUse, TCP},
-    tables::{LocalEndpoint, backends, gateway},
+    tables::{LocalEndpoint, backends, gateway, own_containers},
 };
 use anyhow::{Context as _, Result, bail};
 use ipnetwork::{IpNetwork, Ipv6Network};
@@ -16,7 +16,7 @@ use shoal_links::{Attachment, Links, NetNs, Reach};
 use shoal_model::{NetAddresses, TableNetwork, proxy_id};
 use shoal_routes::{Entries, Entry, RouteTable, Settings, Traffic};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     ffi::OsString,
     net::{IpAddr, Ipv6Addr},
     path::Path,
@@ -170,14 +170,18 @@ impl Plane {
             return self.tell_tasks(&proxy, entries).await;
         };
         let (networks, input) = (part.routed(&routes.networks), &part.after);
-        proxy.change_backends(backends(&networks, &part.balanced, &input.node, &input.local)).await;
+        let mut changed = backends(&networks, &part.balanced, &input.node, &input.local);
+        own_containers(&mut changed, routes, &input.node, &input.local);
+        proxy.change_backends(changed).await;
     }
 
     async fn tell_tasks(&self, proxy: &Proxy, entries: &Entries) {
         let Some(input) = self.applied_input.lock().clone() else { return };
-        let none = BTreeMap::new();
-        let networks = routes(entries).map_or(&none, |(_, routes)| &routes.networks);
-        proxy.set_backends(backends(networks, &input.balanced(), &input.node, &input.local)).await;
+        let none = RouteTable::default();
+        let routes = routes(entries).map_or(&none, |(_, routes)| routes);
+        let mut all = backends(&routes.networks, &input.balanced(), &input.node, &input.local);
+        own_containers(&mut all, routes, &input.node, &input.local);
+        proxy.set_backends(all).await;
     }
 
     /// Tasks on internal networks have no default route, by which others answer the proxies.

@@ -273,7 +273,8 @@ impl Plane {
             .table
             .services
             .iter()
-            .filter(|service| service.is_container() && !service.is_proxy());
+            .filter(|service| service.is_container() && !service.is_proxy())
+            .filter(|service| shoal_routes::split_routed_id(&service.id).is_none());
         let tasks = containers.flat_map(|service| &service.tasks);
         let here = tasks.filter(|task| task.node_id == desired.node.node_id);
         here.filter(|t| !desired.local.contains_key(&t.id)).map(|task| task.id.clone()).collect()

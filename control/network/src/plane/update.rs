@@ -43,6 +43,7 @@ impl Plane {
             self.with_lb(|lb| lb.retain_client_rules(&clients)).context("lists of clients")?;
         }
         self.route_to_proxies().await;
+        self.address_routed_containers().await;
         // A stopping task waits for this table, so the proxy must have it, too.
         self.give_backends(of_tasks).await;
         if generation != 0 {

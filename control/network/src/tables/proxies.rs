@@ -1,9 +1,11 @@
 //! The HTTP proxies in a node's tables: whom they reach, and which tasks this node's proxy has. Pure.
-use super::{Endpoints, NodeLinks, proxy_names::ProxyNames, requests::share, serves};
+use super::{
+    Endpoints, LocalEndpoint, NodeLinks, proxy_names::ProxyNames, requests::share, serves,
+};
 use crate::services::Names;
-use shoal_lb::LbTable;
-use shoal_model::{NodeTable, OUTSIDE, TableService, is_proxy};
-use shoal_routes::{Backends, ServiceTasks};
+use shoal_lb::{EndpointEntry, LbTable, LocalVeth};
+use shoal_model::{NetAddresses, NodeTable, OUTSIDE, TableService, is_proxy};
+use shoal_routes::{Backends, RouteTable, ServiceTasks, routed_id, split_routed_id};
 use std::{
     cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
@@ -18,27 +20,53 @@ pub(crate) struct Proxies {
     /// Ids of the networks that they reach.
     pub(crate) networks: BTreeSet<String>,
     pub(crate) names: ProxyNames,
+    /// The addresses on `ingress` of the containers that they reach on this node's bridges, by their ids.
+    pub(crate) containers: BTreeMap<String, NetAddresses>,
 }
 
 impl Proxies {
-    pub(crate) fn of(table: &NodeTable) -> Proxies {
+    /// Those of [`Proxies::containers`] that run.
+    pub(crate) fn local_containers<'a>(
+        &'a self,
+        local: &'a Endpoints,
+    ) -> impl Iterator<Item = (&'a String, &'a NetAddresses, &'a LocalEndpoint)> {
+        self.containers.iter().filter_map(|(id, at)| Some((id, at, local.get(id)?)))
+    }
+
+    pub(crate) fn of(table: &NodeTable, node: &str) -> Proxies {
+        let containers = table.services.iter().filter_map(|service| {
+            let (_, id) = split_routed_id(&service.id).filter(|(of, _)| *of == node)?;
+            Some((id.to_owned(), service.tasks.first()?.networks.first()?.clone()))
+        });
         let all = || table.services.iter().filter(|service| service.is_proxy());
         let addresses = all().flat_map(|proxy| &proxy.tasks).flat_map(|task| &task.networks);
         Proxies {
             addresses: addresses.map(|at| at.v4.into()).collect(),
             networks: all().flat_map(|proxy| proxy.options.reaches.iter().cloned()).collect(),
             names: ProxyNames::of(table),
+            containers: containers.collect(),
         }
     }
 }
 
 /// Must be called while endpoints have their real networks, and before ports that are published twice are
 /// removed.
-pub(super) fn add(lb: &mut LbTable, proxies: &Proxies) {
+pub(super) fn add(lb: &mut LbTable, proxies: &Proxies, local: &Endpoints) {
+    lb.endpoints.extend(proxies.local_containers(local).map(|(id, at, endpoint)| {
+        let LocalEndpoint { ifindex, mac, host_mac, .. } = *endpoint;
+        EndpointEntry {
+            address: at.v4.into(),
+            network: at.network_id.clone(),
+            task: Some(id.clone()),
+            local: Some(LocalVeth { ifindex, mac, host_mac, outbound: false, host_route: false }),
+        }
+    }));
     let routed = lb.endpoints.iter().filter(|endpoint| {
         endpoint.address.is_ipv4()
-            && proxies.networks.contains(&endpoint.network)
-            && endpoint.task.as_deref().is_some_and(|task| !is_proxy(task))
+            && endpoint.task.as_deref().is_some_and(|task| {
+                proxies.networks.contains(&endpoint.network) && !is_proxy(task)
+                    || proxies.containers.contains_key(task)
+            })
     });
     lb.proxies.routed = routed.map(|endpoint| endpoint.address).collect();
     lb.proxies.addresses.clone_from(&proxies.addresses);
@@ -104,6 +132,25 @@ pub(super) fn has_successor(service: &TableService) -> bool {
     living.any(|task| !slots.insert((task.slot, (task.slot == 0).then_some(&task.node_id))))
 }
 
+/// Gives the containers on this node's bridges their own addresses, since a server may listen only there.
+pub(crate) fn own_containers(
+    all: &mut Backends,
+    routes: &RouteTable,
+    node: &NodeLinks,
+    local: &Endpoints,
+) {
+    for (id, _, endpoint) in node.proxies.local_containers(local) {
+        let key = routed_id(&node.node_id, id);
+        let Some((tasks, routed)) = all.get_mut(&key).zip(routes.containers.get(&key)) else {
+            continue;
+        };
+        // It may have been started again since its last report, and another may have that address now.
+        let at = endpoint.networks.iter().min_by_key(|at| at.v4 != routed.address);
+        tasks.serving = at.map(|at| (key, at.v4.into())).into_iter().collect();
+        tasks.is_changing = false;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,7 +185,7 @@ mod tests {
             options,
             tasks,
         });
-        let node = NodeLinks { proxies: Proxies::of(&table), ..node() };
+        let node = NodeLinks { proxies: Proxies::of(&table, "n1"), ..node() };
         (table, node, [(id, endpoint)].into())
     }
 
@@ -166,8 +213,11 @@ mod tests {
             [format!("Login.test@{network}"), format!("web@{network}"), "far@other".into()];
         table.services[1].tasks[0].networks[0].aliases = aliases.into();
         let found = |table: &NodeTable, name: &str| {
-            let node =
-                NodeLinks { proxies: Proxies::of(table), addresses: vec![own], ..node.clone() };
+            let node = NodeLinks {
+                proxies: Proxies::of(table, "n1"),
+                addresses: vec![own],
+                ..node.clone()
+            };
             let input =
                 Input { table: table.clone().into(), node: node.into(), ..Input::default() };
             input.net_table().names.find(&["app".into()], name).map(|(all, _)| all.to_vec())
@@ -179,7 +229,7 @@ mod tests {
         table.services[1].tasks[0].node_id = "n2".into();
         let other = table.peers.get("n2").unwrap().endpoint.ip();
         assert_eq!(found(&table, "login.test"), Some(vec![other]));
-        let names = Proxies::of(&table).names;
+        let names = Proxies::of(&table, "n1").names;
         assert!(!names.have_moved(&table));
         table.peers.iter_mut().for_each(|peer| peer.endpoint.set_ip(own));
         assert!(names.have_moved(&table));

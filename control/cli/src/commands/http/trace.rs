@@ -54,7 +54,8 @@ pub(super) async fn run(client: &Client, flags: HttpTrace) -> CliResult<()> {
             trace.servers.extend(targets(client, table, &nodes, server).await?);
         }
         if trace.servers.is_empty() {
-            trace.refusal = Some("503, since no task runs".to_owned());
+            let or = if pool.servers.is_empty() { ", and no container is healthy" } else { "" };
+            trace.refusal = Some(format!("503, since no task runs{or}"));
         }
     }
     match flags.output {
@@ -178,6 +179,14 @@ async fn targets(
             return Ok(vec![Target { name, node: "no node".to_owned(), address }]);
         }
     };
+    if let Some(container) = table.containers.get(service) {
+        let node = nodes.iter().find(|node| at(node, "/ID") == container.node);
+        return Ok(vec![Target {
+            name: container.name.clone(),
+            node: node.map_or("", |node| at(node, "/Description/Hostname")).to_owned(),
+            address: format!("{}:{port}", container.address),
+        }]);
+    }
     let described: Value = client.get(&format!("/services/{service}")).await?;
     let filter = query(&json!({ "service": [service], "desired-state": ["running"] }));
     let mut tasks: Vec<Value> = client.get(&format!("/tasks?{filter}")).await?;

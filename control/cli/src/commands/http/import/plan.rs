@@ -184,7 +184,7 @@ impl Reading<'_> {
             self.stop(format!("{provider}.defaultRule: give each router a rule of its own"));
         }
         if !is_old && self.options.discard("providers.docker") {
-            self.note("providers.docker: labels of single containers give no routes");
+            self.note("providers.docker: single containers get routes by the same settings as services; see `shoal http routes`");
         }
     }
 

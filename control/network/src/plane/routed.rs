@@ -1,0 +1,64 @@
+//! Single containers on this node's bridges that the HTTP proxies reach. Other nodes cannot send to a
+//! bridge, so such a container also takes packets for an address on `ingress`, which no interface shows.
+use super::Plane;
+use crate::tables::LocalEndpoint;
+use anyhow::Result;
+use ipnetwork::Ipv4Network;
+use parking_lot::Mutex;
+use shoal_links::{Links, NetNs};
+use std::{collections::BTreeMap, net::Ipv4Addr};
+
+/// The address that each container has got, by its id, and how the container was then.
+#[derive(Default)]
+pub(super) struct Given(Mutex<BTreeMap<String, (Ipv4Addr, LocalEndpoint)>>);
+
+impl Plane {
+    /// The node's id, and whether any node runs the proxy. `None` without a cluster.
+    pub(crate) fn proxy_outlook(&self) -> Option<(String, bool)> {
+        let node = &self.desired.lock().node;
+        (!node.node_id.is_empty())
+            .then(|| (node.node_id.clone(), !node.proxies.addresses.is_empty()))
+    }
+
+    /// Gives the containers the addresses that the table has for them, and takes others away.
+    pub(super) async fn address_routed_containers(&self) {
+        let (wanted, subnet) = {
+            let desired = self.desired.lock();
+            let Some(ingress) = desired.table.networks.iter().find(|n| n.ingress) else { return };
+            let all = desired.node.proxies.local_containers(&desired.local);
+            let all = all.map(|(id, at, endpoint)| (id.clone(), (at.v4, endpoint.clone())));
+            (BTreeMap::from_iter(all), ingress.subnet)
+        };
+        let mut given = std::mem::take(&mut *self.routed.0.lock());
+        for (id, (address, endpoint)) in &given {
+            if wanted.get(id).is_none_or(|(now, _)| now != address)
+                && let Ok(netns) = NetNs::open(&endpoint.netns)
+                && let Err(error) = Links::set_local_route(&netns, *address, false).await
+            {
+                tracing::debug!(%error, "a container keeps its address for the HTTP proxy");
+            }
+        }
+        given.retain(|id, before| wanted.get(id) == Some(before));
+        for (id, (address, endpoint)) in wanted {
+            if given.contains_key(&id) {
+                continue;
+            }
+            match give(&endpoint, address, subnet).await {
+                Ok(()) => drop(given.insert(id, (address, endpoint))),
+                Err(error) => tracing::warn!("a container cannot answer the HTTP proxy: {error:#}"),
+            }
+        }
+        *self.routed.0.lock() = given;
+    }
+}
+
+async fn give(endpoint: &LocalEndpoint, address: Ipv4Addr, ingress: Ipv4Network) -> Result<()> {
+    let netns = NetNs::open(&endpoint.netns)?;
+    Links::set_local_route(&netns, address, true).await?;
+    // It may have no default route, or one into a VPN.
+    let own = endpoint.container.as_ref().map(|one| one.veth_attachments(&endpoint.networks));
+    if let Some(by) = own.as_ref().and_then(|all| all.first()) {
+        Links::route_from(&netns, endpoint.veth_ifname(), by, ingress.into()).await?;
+    }
+    Ok(())
+}
