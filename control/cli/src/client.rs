@@ -133,6 +133,9 @@ impl Client {
         let response = self.send(request).await?;
         let status = response.status();
         if status.as_u16() < 400 {
+            for warning in response.headers().get_all("shoal-warning") {
+                eprintln!("{}", String::from_utf8_lossy(warning.as_bytes()));
+            }
             return Ok(response);
         }
         let bytes = read(response).await?;

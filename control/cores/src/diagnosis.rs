@@ -10,6 +10,7 @@
 //! | `paths` | which node is to blame when several paths have a problem |
 //! | `services` | services whose tasks do not run, and updates that have failed |
 //! | `schedules` | scheduled jobs whose runs fail or are left out |
+//! | `labels` | labels that are unknown or misplaced |
 //! | `ports` | published ports that a node uses itself |
 //! | `overlaps` | networks with addresses that the hosts use |
 //! | `volumes` | tasks that wait for a volume, or run on another copy of it |
@@ -20,6 +21,7 @@
 mod explanation;
 mod firewall;
 mod host;
+mod labels;
 mod nodes;
 mod oom_kills;
 mod overlaps;
@@ -58,6 +60,7 @@ pub type HealthReports = BTreeMap<String, Arc<NodeHealth>>;
 pub fn cluster_status(state: &State, health: &HealthReports, now: Timestamp) -> ClusterStatus {
     let mut findings = reports::findings(state, health, now);
     findings.extend(ports::findings(state, |_| true));
+    findings.extend(labels::findings(state));
     findings.extend(overlaps::findings(state));
     let comparisons = Cell::new(services::MAX_COMPARISONS);
     let volumes = Volumes::of(state);

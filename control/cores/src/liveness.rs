@@ -129,7 +129,8 @@ fn is_lost(node: &Node) -> bool {
 
 /// Whether the service's tasks on this node are replaced because the node is silent.
 pub(crate) fn has_lost(service: Option<&Service>, node: &Node) -> bool {
-    let is_fast = || service.is_some_and(|service| failover(&service.spec) == Some("fast"));
+    let is_fast =
+        || service.is_some_and(|service| failover(&service.spec).as_deref() == Some("fast"));
     node.status.state == NodeState::Down
         && node.grace.is_none_or(|grace| !grace.announced && is_fast())
 }
@@ -142,8 +143,8 @@ pub(crate) fn serves(service: Option<&Service>, node: &Node) -> bool {
     node.status.state != NodeState::Down || node.is_alive() && node.grace.is_some_and(is_needed)
 }
 
-fn failover(spec: &docker::ServiceSpec) -> Option<&str> {
-    spec.labels.as_ref()?.get(FAILOVER_LABEL).map(String::as_str)
+fn failover(spec: &docker::ServiceSpec) -> Option<String> {
+    spec.labels.as_ref()?.get(FAILOVER_LABEL).map(|value| shoal_labels::word(value))
 }
 
 /// Checks the label that chooses the clock.
@@ -151,7 +152,7 @@ fn failover(spec: &docker::ServiceSpec) -> Option<&str> {
 /// # Errors
 /// The message for the user, if its value is unknown.
 pub fn check_failover(spec: &docker::ServiceSpec) -> Result<(), String> {
-    match failover(spec) {
+    match failover(spec).as_deref() {
         None | Some("fast" | "default") => Ok(()),
         Some(value) => {
             Err(format!("label {FAILOVER_LABEL}: {value:?} is not allowed; give fast or default"))

@@ -148,30 +148,15 @@ impl Times {
 /// Checks the schedule of a service, if it has one.
 ///
 /// # Errors
-/// If it is not understood, is in the wrong place, or never comes.
+/// If it is not understood, or never comes.
 pub fn check_schedule(
     state: &State,
     spec: &docker::ServiceSpec,
     now: Timestamp,
 ) -> Result<(), String> {
-    let mut keys = spec.labels.iter().flatten().map(|(key, _)| key.as_str());
-    if let Some(key) =
-        keys.find(|key| key.starts_with(SCHEDULE) && ![SCHEDULE, TIME_ZONE, OVERLAP].contains(key))
-    {
-        return Err(format!(
-            "unknown label {key}: there are {SCHEDULE}, {TIME_ZONE} and {OVERLAP}"
-        ));
-    }
-    let of_containers =
-        spec.task_template.iter().filter_map(|t| t.container_spec.as_ref()?.labels.as_ref());
     match Schedule::of(state, spec)? {
         Some(schedule) if schedule.after(now).is_none() => {
             Err(format!("the schedule of {} never comes", spec.name.as_deref().unwrap_or_default()))
-        }
-        None if of_containers.into_iter().any(|labels| labels.contains_key(SCHEDULE)) => {
-            Err(format!(
-                "label {SCHEDULE} has no effect on containers: give it with --label or under deploy.labels"
-            ))
         }
         _ => Ok(()),
     }

@@ -142,12 +142,13 @@ impl ClientPolicy {
                 n => Err(refused(format!("{n} prefixes are more than {MAX_LABEL_PREFIXES}"))),
             }
         };
-        match label {
-            ALLOW_CLIENTS => self.allow = Some(read(ALLOW_CLIENTS)?),
-            DENY_CLIENTS => self.deny = read(DENY_CLIENTS)?,
-            _ => {}
-        }
-        Ok(())
+        let set = match label {
+            ALLOW_CLIENTS => read(ALLOW_CLIENTS).map(|prefixes| self.allow = Some(prefixes)),
+            DENY_CLIENTS => read(DENY_CLIENTS).map(|prefixes| self.deny = prefixes),
+            _ => Ok(()),
+        };
+        // A stored list that cannot be read admits nobody.
+        set.inspect_err(|_| self.allow = Some(Vec::new()))
     }
 
     /// Whether it admits all clients.

@@ -120,6 +120,10 @@ pub enum Fault {
     LoadUnknown,
     /// An update went on although its new tasks were worse than the old, or without a verdict.
     UpdateUnverified,
+    /// A label that was meant to protect something is misplaced or misspelt.
+    GuardIgnored,
+    /// Another label is unknown or misplaced.
+    LabelIgnored,
     /// A node's HTTP proxy does not work.
     ProxyDown,
     /// A label for the HTTP proxy is not understood, or two services claim one host.

@@ -53,7 +53,7 @@ impl Node {
     /// Whether it is drained, and its volumes are to leave with their tasks.
     pub fn drains_volumes(&self) -> bool {
         self.availability == Availability::Drain
-            && self.labels.get(DRAIN_MOVES_LABEL).is_some_and(|v| v.eq_ignore_ascii_case("true"))
+            && self.labels.get(DRAIN_MOVES_LABEL).is_some_and(|v| shoal_labels::is_true(v))
     }
 }
 

@@ -14,11 +14,11 @@ const MAX_RATE: u32 = 1_000_000;
 /// 0 if it does not ask for that.
 ///
 /// # Errors
-/// With the words for the user, if a label is unknown or has a wrong value.
+/// With the words for the user, if a label has a wrong value.
 pub fn multicast_rate(network: &docker::NetworkCreateRequest) -> Result<u32, String> {
     let (mut crosses, mut rate) = (None, None);
     for (key, value) in network.labels.iter().flatten() {
-        let word = value.trim().to_ascii_lowercase();
+        let word = shoal_labels::word(value);
         match key.as_str() {
             MULTICAST => {
                 // `--label shoal.multicast` has an empty value.
@@ -31,9 +31,6 @@ pub fn multicast_rate(network: &docker::NetworkCreateRequest) -> Result<u32, Str
                 rate = Some(asked.ok_or_else(|| {
                     format!("label {RATE} must be a number from 1 to {MAX_RATE}, not {value:?}")
                 })?);
-            }
-            _ if key.starts_with("shoal.multicast") => {
-                return Err(format!("unknown label {key}: there are {MULTICAST} and {RATE}"));
             }
             _ => {}
         }
@@ -75,7 +72,6 @@ mod tests {
             (json!({ MULTICAST: "on" }), "true or false, not \"on\""),
             (json!({ MULTICAST: "true", RATE: "0" }), "from 1 to"),
             (json!({ RATE: "5" }), "needs shoal.multicast=true"),
-            (json!({ "shoal.multicast-rate": "5" }), "unknown label shoal.multicast-rate"),
         ] {
             assert!(rate(&labels).unwrap_err().contains(words), "{labels}");
         }

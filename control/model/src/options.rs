@@ -4,7 +4,7 @@
 //! They are labels of the service, not of its containers. So `docker service update --label-add`
 //! changes them without replacing a task, and compose files have them under `deploy.labels`.
 //!
-//! A new option needs a constant, which is also listed in [`KNOWN`], a field of [`ServiceOptions`]
+//! A new option needs a row in the crate `shoal-labels`, a field of [`ServiceOptions`]
 //! and an arm of [`ServiceOptions::set`]. The agent passes it on to the load balancer
 //! (`control/network/src/services.rs`).
 mod limited;
@@ -19,11 +19,11 @@ use limited::is_limited;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, str::FromStr};
 
-/// Prefix of the options for balancing. Unknown labels with it are refused.
+/// Prefix of the options for balancing.
 const BALANCING_PREFIX: &str = "shoal.lb.";
-/// Prefix of the options for policy. Unknown labels with it are refused.
+/// Prefix of the options for policy.
 const POLICY_PREFIX: &str = "shoal.policy.";
-/// Prefix of the options for DNS. Unknown labels with it are refused.
+/// Prefix of the options for DNS.
 const DNS_PREFIX: &str = "shoal.dns.";
 
 const ALGORITHM: &str = "shoal.lb.algorithm";
@@ -43,21 +43,6 @@ const POLICY_ENTRIES: &str = "at most 64 names of services with commas between, 
 const PORTS: &str = "shoal.dns.ports";
 /// The names of a service's networks. No label: the managers add it for nodes ([`node_options`]).
 const NETWORKS: &str = "shoal.dns.networks";
-/// All options, listed when a label is unknown.
-const KNOWN: [&str; 12] = [
-    ALGORITHM,
-    AFFINITY,
-    AFFINITY_TIMEOUT,
-    PREFER_LOCAL,
-    CANARY_OF,
-    CANARY_WEIGHT,
-    CANARY_HEADER,
-    TRANSPORT,
-    ALLOW_FROM,
-    ALLOW_CLIENTS,
-    DENY_CLIENTS,
-    PORTS,
-];
 
 /// The ports whose requests are balanced one by one.
 pub const HTTP_PORTS_LABEL: &str = "shoal.http.ports";
@@ -214,9 +199,9 @@ pub struct ServiceOptions {
 /// Why a label is refused.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OptionError {
-    /// The option does not exist.
-    #[error("label {label}: no such option; there are {}", KNOWN.join(", "))]
-    Unknown {
+    /// The managers use the name for what they tell the nodes.
+    #[error("label {label}: no such option; the name is reserved")]
+    Reserved {
         /// Its name.
         label: String,
     },
@@ -262,7 +247,7 @@ impl ServiceOptions {
             labels.into_iter().map(|(label, value)| (label.as_str(), value.as_str())).collect();
         for (label, value) in &labels {
             if [NETWORKS, LIMITED].contains(label) {
-                return Err(OptionError::Unknown { label: (*label).to_owned() });
+                return Err(OptionError::Reserved { label: (*label).to_owned() });
             }
             options.set(label, value)?;
         }
@@ -299,15 +284,16 @@ impl ServiceOptions {
     fn set(&mut self, label: &str, value: &str) -> Result<(), OptionError> {
         let refused =
             |label, allowed| OptionError::Value { label, value: value.to_owned(), allowed };
+        let word = shoal_labels::word(value);
         match label {
             ALGORITHM => {
                 let allowed = "p2c (the default), round-robin, random or hash";
-                let value = if value == MAGLEV { Algorithm::Hash.as_str() } else { value };
+                let value = if word == MAGLEV { Algorithm::Hash.as_str() } else { &word };
                 let named = Algorithm::ALL.into_iter().find(|one| one.as_str() == value);
                 self.algorithm = named.ok_or_else(|| refused(ALGORITHM, allowed))?;
             }
             AFFINITY => {
-                self.affinity = match value {
+                self.affinity = match word.as_str() {
                     "client-ip" => Some(DEFAULT_AFFINITY),
                     "none" => None,
                     _ => return Err(refused(AFFINITY, "client-ip or none")),
@@ -320,11 +306,11 @@ impl ServiceOptions {
                 self.affinity = self.affinity.map(|_| time);
             }
             PREFER_LOCAL => {
-                let yes = bool::from_str(value);
+                let yes = bool::from_str(&word);
                 self.prefer_local = yes.map_err(|_| refused(PREFER_LOCAL, "true or false"))?;
             }
             TRANSPORT => {
-                self.transport = match value {
+                self.transport = match word.as_str() {
                     "tunnel" => Transport::Tunnel,
                     "direct" => Transport::Direct,
                     _ => return Err(refused(TRANSPORT, "tunnel (the default) or direct")),
@@ -376,7 +362,6 @@ impl ServiceOptions {
                 self.requests.insert(label.to_owned(), value.to_owned());
             }
             STACK => self.stack = Some(value.to_owned()),
-            _ if is_option(label) => return Err(OptionError::Unknown { label: label.to_owned() }),
             _ => {}
         }
         Ok(())

@@ -5,7 +5,6 @@ use crate::{
 };
 use std::time::Duration;
 
-const PREFIX: &str = "shoal.scale.";
 const MIN: &str = "shoal.scale.min";
 const MAX: &str = "shoal.scale.max";
 const REQUESTS: &str = "shoal.scale.requests";
@@ -48,7 +47,7 @@ fn refuse<T>(label: &str, reason: impl Into<String>) -> Result<T, ScalingError> 
 }
 
 fn is_ours(label: &&String) -> bool {
-    label.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX))
+    KNOWN.contains(&label.as_str())
 }
 
 impl Scaling {
@@ -64,17 +63,8 @@ impl Scaling {
     /// # Errors
     /// With the first label that is wrong, or that cannot work with this service.
     pub fn parse(spec: &docker::ServiceSpec) -> Result<Option<Scaling>, ScalingError> {
-        let ours = || spec.labels.iter().flatten().map(|(label, _)| label).filter(is_ours);
-        if let Some(label) = ours().filter(|label| !KNOWN.contains(&label.as_str())).min() {
-            return refuse(label, format!("no such option; there are {}", KNOWN.join(", ")));
-        }
-        let Some(first) = ours().min() else {
-            let container = spec.task_template.iter().flat_map(|task| &task.container_spec);
-            let misplaced = container.flat_map(|of| &of.labels).flat_map(|all| all.keys());
-            let reason = "it has no effect on the containers of a service: give it to the service, \
-                          with --label or under deploy.labels";
-            return misplaced.filter(is_ours).min().map_or(Ok(None), |one| refuse(one, reason));
-        };
+        let ours = spec.labels.iter().flatten().map(|(label, _)| label).filter(is_ours);
+        let Some(first) = ours.min() else { return Ok(None) };
         let mode = Mode::of(spec);
         if !matches!(mode, Mode::Replicated { .. }) {
             return refuse(first, format!("a {} service has no replicas to scale", mode.as_str()));
@@ -121,11 +111,9 @@ impl Scaling {
     }
 
     fn check_against(&self, spec: &docker::ServiceSpec) -> Result<(), ScalingError> {
-        let mut labels = spec.labels.iter().flatten().map(|(label, _)| label.to_ascii_lowercase());
-        let is_for_proxy = |label: String| {
-            [HTTP_PORTS_LABEL, HTTP_HOST_LABEL, "traefik.enable"].contains(&label.as_str())
-                || label.starts_with("traefik.http.")
-        };
+        let mut labels = spec.labels.iter().flatten().map(|(label, _)| label.as_str());
+        let is_for_proxy =
+            |label: &str| label == HTTP_PORTS_LABEL || shoal_labels::asks_for_route(label);
         if self.counts_requests() && !labels.any(is_for_proxy) {
             let (label, need) = match self.min {
                 0 => (MIN, "with 0, a request has to wait in a proxy while a task starts"),

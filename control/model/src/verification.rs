@@ -12,8 +12,6 @@ pub const VERIFY_LABEL: &str = "shoal.update.verify";
 const ERRORS: &str = "shoal.update.verify.errors";
 const LATENCY: &str = "shoal.update.verify.latency";
 const WAIT: &str = "shoal.update.verify.wait";
-/// Unknown labels with this prefix are refused.
-const PREFIX: &str = "shoal.update.";
 /// The longest wait of a step, seconds.
 const MAX_WAIT: u32 = 3_600;
 
@@ -42,7 +40,9 @@ impl Tolerance {
     /// With the text for the user, if a label is wrong or cannot work.
     pub fn of(spec: &docker::ServiceSpec) -> Result<Option<Tolerance>, String> {
         let labels = || spec.labels.iter().flatten();
-        let mut own: Vec<_> = labels().filter(|(label, _)| label.starts_with(PREFIX)).collect();
+        let mut own: Vec<_> = labels()
+            .filter(|(label, _)| [VERIFY_LABEL, ERRORS, LATENCY, WAIT].contains(&label.as_str()))
+            .collect();
         own.sort();
         let mut tolerance = Tolerance::default();
         for (label, value) in &own {
@@ -60,10 +60,7 @@ impl Tolerance {
             return Err(format!("label {VERIFY_LABEL}: a job is not updated in steps"));
         }
         let is_proxied = |label: &str| {
-            [HTTP_PORTS_LABEL, HTTP_HOST_LABEL, CANARY_OF].contains(&label)
-                || ["traefik.http.", "traefik.enable"]
-                    .iter()
-                    .any(|start| label.to_ascii_lowercase().starts_with(start))
+            [HTTP_PORTS_LABEL, CANARY_OF].contains(&label) || shoal_labels::asks_for_route(label)
         };
         match labels().any(|(label, _)| is_proxied(label)) {
             true => Ok(Some(tolerance)),
@@ -76,7 +73,7 @@ impl Tolerance {
 
     fn set(&mut self, label: &str, value: &str) -> Result<(), String> {
         let refused = |allowed| format!("label {label}: {value:?} is not allowed; give {allowed}");
-        let word = value.trim().to_ascii_lowercase();
+        let word = shoal_labels::word(value);
         let number = |text: &str| text.trim().parse::<f64>().ok();
         match label {
             VERIFY_LABEL => drop(word.parse::<bool>().map_err(|_| refused("true or false"))?),
@@ -98,11 +95,7 @@ impl Tolerance {
                 let time = time.ok_or_else(|| refused("a time from 1s to 1h, such as 1m30s"))?;
                 self.wait = Duration::from_secs(time.into());
             }
-            _ => {
-                return Err(format!(
-                    "label {label}: no such option; there are {VERIFY_LABEL}, {ERRORS}, {LATENCY}, {WAIT}"
-                ));
-            }
+            _ => {}
         }
         Ok(())
     }
@@ -110,7 +103,7 @@ impl Tolerance {
 
 fn is_wanted(spec: &docker::ServiceSpec) -> bool {
     let value = spec.labels.as_ref().and_then(|labels| labels.get(VERIFY_LABEL));
-    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    value.is_some_and(|value| shoal_labels::is_true(value))
 }
 
 /// What has been decided about an update's new tasks.
@@ -202,7 +195,6 @@ mod tests {
             (LATENCY, "1x"),
             (LATENCY, "200ms"),
             (WAIT, "2h"),
-            ("shoal.update.verfy", "true"),
         ] {
             let text = read(&[(HTTP_PORTS_LABEL, "80"), (VERIFY_LABEL, "true"), wrong]);
             assert!(text.unwrap_err().starts_with(&format!("label {}: ", wrong.0)), "{wrong:?}");

@@ -17,10 +17,12 @@ mod replicas;
 mod routers;
 mod services;
 mod source;
+mod warnings;
 
 pub use own::check_own_labels;
 pub use ports::{TaskPort, task_ports};
 pub use services::{ServiceLabels, ServiceNetwork};
+pub use warnings::label_warnings;
 
 use crate::{ContainerHost, RouteTable, Settings, constraints::Constraints};
 use builder::Builder;

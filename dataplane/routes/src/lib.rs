@@ -21,7 +21,7 @@ mod traffic;
 mod values;
 
 pub use compile::{ServiceLabels, ServiceNetwork, check_own_labels, compile, compile_with};
-pub use compile::{TaskPort, task_ports};
+pub use compile::{TaskPort, label_warnings, task_ports};
 pub use containers::*;
 pub use encoded::find_encoded;
 pub use entries::*;

@@ -1,6 +1,7 @@
 //! The labels that say how a service's requests are sent: ports, further attempts, and a time limit.
 use crate::values;
 use serde::{Deserialize, Serialize};
+use shoal_labels::{HTTP_PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT};
 
 /// Ports of one service. More are refused.
 pub const MAX_HTTP_PORTS: usize = 32;
@@ -58,8 +59,7 @@ pub struct RetryOn {
 }
 
 impl RequestOptions {
-    /// The labels' names after `shoal.http.`.
-    pub(crate) const KEYS: [&str; 4] = ["ports", "retries", "retry-on", "timeout"];
+    pub(crate) const LABELS: [&str; 4] = [HTTP_PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT];
 
     /// Reads the four labels among those of a service.
     ///
@@ -72,11 +72,11 @@ impl RequestOptions {
         let (mut options, mut retries, mut causes) = (RequestOptions::default(), None, None);
         for (label, value) in labels {
             let value = unquoted(value);
-            let read = match label.strip_prefix("shoal.http.") {
-                Some("ports") => ports(value).map(|ports| options.ports = ports),
-                Some("retries") => count(value).map(|count| retries = Some(count)),
-                Some("retry-on") => RetryOn::read(value).map(|read| causes = Some(read)),
-                Some("timeout") => {
+            let read = match label {
+                HTTP_PORTS => ports(value).map(|ports| options.ports = ports),
+                HTTP_RETRIES => count(value).map(|count| retries = Some(count)),
+                HTTP_RETRY_ON => RetryOn::read(value).map(|read| causes = Some(read)),
+                HTTP_TIMEOUT => {
                     values::duration(value).map(|ms| options.timeout_ms = (ms > 0).then_some(ms))
                 }
                 _ => Ok(()),
@@ -88,8 +88,7 @@ impl RequestOptions {
             options.retry_on = causes.map_or_else(|| RetryOn::read(DEFAULT_CAUSES), Ok)?;
         }
         if options.retry_on.timeout && options.timeout_ms.is_none() {
-            let cause = "timeout needs the label shoal.http.timeout";
-            return Err(format!("label shoal.http.retry-on: {cause}"));
+            return Err(format!("label {HTTP_RETRY_ON}: timeout needs the label {HTTP_TIMEOUT}"));
         }
         Ok(options)
     }

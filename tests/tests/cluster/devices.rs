@@ -41,7 +41,9 @@ fn tasks_run_where_the_device_is_and_the_daemon_allows_it() {
     let created = one.docker(&Vec::from_iter(create.split(' '))).unwrap();
     assert!(created.stderr.contains("--allow-tasks privileged"), "{created:?}");
     sh_until(one, "shoal service ps --no-trunc root", "not allowed on 2 nodes");
-    sh_fails(one, "shoal service create -d --label shoal.gpus=1 shoal-web:1", "--container-label");
+    let misplaced =
+        one.shoal(&["service", "update", "-d", "--label-add=shoal.gpus=1", "root"]).unwrap();
+    assert!(misplaced.stderr.contains("--container-label"), "{misplaced:?}");
     sh(one, STACK);
 
     sh(two, CDI);

@@ -205,8 +205,8 @@ fn one_label_gives_https_on_all_nodes() {
     let place = [cluster.node(task.node).name().to_owned(), format!("{}:80", task.addresses[0].1)];
     assert!(place.iter().all(|word| trace.contains(word)), "{trace}");
     assert!(attempt(cluster, "http trace other.internal").message().unwrap().contains("404"));
-    let wrong = attempt(cluster, "service update -d --label-add shoal.http.hots=a.internal shop");
-    assert!(wrong.message().unwrap().contains("shoal.http.hots"));
+    let wrong = attempt(cluster, "service update -d --label-add shoal.http.alow=192.0.2.1 shop");
+    assert!(wrong.message().unwrap().contains("write shoal.http.allow"));
 
     shoal(cluster, "http disable");
     wait_for("the port to close", patiently(), || {

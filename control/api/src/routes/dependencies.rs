@@ -1,5 +1,5 @@
 //! Secrets and configs. Only a config's content is returned.
-use super::{created, done, no_content, ok, ok_blocking};
+use super::{created, done, labels, no_content, ok, ok_blocking};
 use crate::{
     context::ApiContext,
     convert::dependencies::dependency,
@@ -15,7 +15,8 @@ use axum::{
     routing::{get, post},
 };
 use serde_json::json;
-use shoal_model::{ControlCall, Dependency, DependencyKind, DependencySpec};
+use shoal_labels::Place;
+use shoal_model::{ControlCall, Dependency, DependencyKind, DependencySpec, borrowed_labels};
 use std::sync::Arc;
 
 /// Docker has the filter `names` for secrets only.
@@ -68,8 +69,16 @@ fn matches(filters: &Filters, one: &Dependency) -> bool {
 
 async fn create(kind: DependencyKind, State(ctx): State<ApiContext>, body: Body) -> Answer {
     let spec: DependencySpec = params::json(body).await?;
+    let warnings = labels::checked(place(kind), &borrowed_labels(spec.labels.as_ref()), &[])?;
     let id = ctx.swarm.call(ControlCall::CreateDependency { kind, spec: Box::new(spec) }).await?;
-    Ok(created(json!({ "ID": id })))
+    Ok(labels::warned(created(json!({ "ID": id })), &warnings))
+}
+
+fn place(kind: DependencyKind) -> Place {
+    match kind {
+        DependencyKind::Secret => Place::Secret,
+        DependencyKind::Config => Place::Config,
+    }
 }
 
 /// The id of the object that `reference` names.
@@ -124,7 +133,14 @@ async fn update(
     let version = params.version(kind.as_str())?;
     let spec: DependencySpec = params::json(body).await?;
     let id = id_of(&ctx, kind, &reference)?;
+    let before = ctx.read(|state| {
+        shoal_labels::check(
+            place(kind),
+            &borrowed_labels(lookup::dependency(state, kind, &id).ok().map(|one| &one.labels)),
+        )
+    })?;
+    let warnings = labels::checked(place(kind), &borrowed_labels(spec.labels.as_ref()), &before)?;
     let spec = Box::new(spec);
     ctx.swarm.call(ControlCall::UpdateDependency { kind, id, version, spec }).await?;
-    Ok(done())
+    Ok(labels::warned(done(), &warnings))
 }

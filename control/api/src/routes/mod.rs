@@ -13,6 +13,7 @@ mod exec;
 mod guests;
 mod http;
 mod images;
+mod labels;
 mod networks;
 mod nodes;
 mod overlay;

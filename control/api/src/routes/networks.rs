@@ -3,7 +3,7 @@ mod node_local;
 mod overlay;
 mod prune;
 
-use super::{containers, created, done, no_content, ok};
+use super::{containers, created, done, labels, no_content, ok};
 use crate::{
     context::ApiContext,
     convert::{self, containers::ContainerView, node_networks},
@@ -22,7 +22,10 @@ use axum::{
 use serde_json::{Value, json};
 use shoal_containers::ContainerState;
 use shoal_cores::network_user;
-use shoal_model::{ControlCall, ErrorKind, Network, State as Cluster, docker, gojson::Parsed};
+use shoal_labels::Place;
+use shoal_model::{
+    ControlCall, ErrorKind, Network, State as Cluster, borrowed_labels, docker, gojson::Parsed,
+};
 
 const FILTERS: [&str; 7] = ["id", "name", "driver", "label", "scope", "type", "dangling"];
 
@@ -225,6 +228,9 @@ async fn create(State(ctx): State<ApiContext>, body: Body) -> Answer {
         return Err(ApiError::new(StatusCode::FORBIDDEN, text));
     }
     let mut warnings = params::warnings(&unknown, &[CHECK_DUPLICATE]);
+    let of_labels =
+        labels::checked(Place::Network, &borrowed_labels(request.labels.as_ref()), &[])?;
+    warnings.extend(of_labels.iter().cloned());
     let taken = || ApiError::conflict(format!("network with name {name} already exists"));
     let for_cluster = match request.driver.as_deref() {
         // The driver has no meaning then.
@@ -253,7 +259,7 @@ async fn create(State(ctx): State<ApiContext>, body: Body) -> Answer {
         warnings.extend(Some(warning).filter(|warning| !warning.is_empty()));
         id
     };
-    Ok(created(json!({ "Id": id, "Warning": warnings.join("; ") })))
+    Ok(labels::warned(created(json!({ "Id": id, "Warning": warnings.join("; ") })), &of_labels))
 }
 
 async fn remove(State(ctx): State<ApiContext>, Path(reference): Path<String>) -> Answer {

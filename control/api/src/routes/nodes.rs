@@ -1,5 +1,5 @@
 //! Nodes.
-use super::{done, ok, ok_blocking};
+use super::{done, labels, ok, ok_blocking};
 use crate::{
     cluster::Cluster,
     context::ApiContext,
@@ -16,7 +16,8 @@ use axum::{
     routing::{get, post},
 };
 use serde_json::{Value, json};
-use shoal_model::{ControlCall, Node, Role, docker};
+use shoal_labels::Place;
+use shoal_model::{ControlCall, Node, Role, borrowed_labels, docker};
 use std::collections::BTreeMap;
 
 const FILTERS: [&str; 6] = ["id", "name", "label", "node.label", "role", "membership"];
@@ -154,8 +155,15 @@ async fn update(
     let version = params.version("node")?;
     let spec: docker::NodeSpec = params::json(body).await?;
     let id = id(&ctx, &reference)?;
+    let before = ctx.read(|state| {
+        shoal_labels::check(
+            Place::Node,
+            &borrowed_labels(state.nodes.get(&id).map(|node| &node.labels)),
+        )
+    })?;
+    let warnings = labels::checked(Place::Node, &borrowed_labels(spec.labels.as_ref()), &before)?;
     ctx.swarm.call(ControlCall::UpdateNode { id, version, spec }).await?;
-    Ok(done())
+    Ok(labels::warned(done(), &warnings))
 }
 
 pub(super) fn id(ctx: &ApiContext, reference: &str) -> Result<String, ApiError> {

@@ -1,5 +1,5 @@
 //! Services.
-use super::{auth, created, done, networks, ok, ok_blocking, pull, tasks};
+use super::{auth, created, done, labels, networks, ok, ok_blocking, pull, tasks};
 use crate::{
     api_version::ApiVersion,
     cluster::Cluster,
@@ -21,8 +21,8 @@ use serde_json::json;
 use shoal_cores::{changed_addresses, check_port_addresses, ports_left_out};
 use shoal_images::Reference;
 use shoal_model::{
-    ControlCall, HTTP_HOST_LABEL, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service,
-    ServiceOptions, attachments, docker, gojson::Parsed, scaling_warnings,
+    ControlCall, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service, ServiceOptions,
+    attachments, docker, gojson::Parsed, scaling_warnings,
 };
 use std::collections::{BTreeSet, HashMap};
 
@@ -73,6 +73,7 @@ async fn create(
     warnings.extend(missing_services(&ctx, &spec)?);
     warnings.extend(ctx.read(|state| ports_left_out(state, &spec))?);
     warnings.extend(ctx.read(|state| not_granted(state, &spec))?);
+    warnings.extend(labels::of_service(&spec, None)?);
     warnings.extend(scaling_warnings(None, &spec));
     check_addresses(&ctx, None, &spec)?;
     let id = ctx.swarm.call(ControlCall::CreateService { spec: Box::new(spec), auth }).await?;
@@ -117,10 +118,9 @@ fn missing_services(ctx: &ApiContext, spec: &docker::ServiceSpec) -> Result<Vec<
             options.candidates(&canary.of).find_map(|name| state.service_named(&name))
         });
         let has_ports = |labels: &HashMap<String, String>| {
-            labels.keys().any(|label| {
-                [HTTP_PORTS_LABEL, HTTP_HOST_LABEL].contains(&&**label)
-                    || label.starts_with("traefik.http.")
-            })
+            labels
+                .keys()
+                .any(|label| label == HTTP_PORTS_LABEL || shoal_labels::asks_for_route(label))
         };
         let without_ports =
             of.filter(|of| !of.spec.labels.as_ref().is_some_and(has_ports)).map(|of| {
@@ -217,6 +217,7 @@ async fn update(
     }
     let (id, present) = align(&ctx, cluster, &reference, &mut spec).await?;
     if !rollback {
+        warnings.extend(labels::of_service(&spec, Some(&present))?);
         warnings.extend(scaling_warnings(Some(&present), &spec));
         check_addresses(&ctx, Some(&id), &spec)?;
         warnings.extend(changed_addresses(&present, &spec));

@@ -1,5 +1,5 @@
 //! Creating, joining, changing and leaving a cluster.
-use super::{done, ok};
+use super::{done, labels, ok};
 use crate::{
     context::ApiContext,
     convert,
@@ -16,8 +16,9 @@ use axum::{
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::json;
+use shoal_labels::Place;
 use shoal_model::{
-    Availability, ControlCall, ControlError, ErrorKind, Rotations,
+    Availability, ControlCall, ControlError, ErrorKind, Rotations, borrowed_labels,
     docker::{self, NodeSpecAvailabilityEnum as AvailabilityEnum},
 };
 
@@ -69,6 +70,7 @@ async fn init(State(ctx): State<ApiContext>, body: Body) -> Answer {
         request(body).await?;
     if let Some(spec) = &request.spec {
         check(spec)?;
+        labels::checked(Place::Cluster, &borrowed_labels(spec.labels.as_ref()), &[])?;
     }
     if locked {
         let spec = request.spec.get_or_insert_default();
@@ -98,9 +100,17 @@ async fn update(State(ctx): State<ApiContext>, params: Params, body: Body) -> An
         manager_token: params.flag("rotateManagerToken"),
         unlock_key: params.flag("rotateManagerUnlockKey"),
     };
+    let before = ctx.read(|state| {
+        shoal_labels::check(
+            Place::Cluster,
+            &borrowed_labels(state.cluster.as_ref().and_then(|one| one.spec.labels.as_ref())),
+        )
+    })?;
+    let warnings =
+        labels::checked(Place::Cluster, &borrowed_labels(spec.labels.as_ref()), &before)?;
     let spec = Box::new(spec);
     ctx.swarm.call(ControlCall::UpdateSwarm { version, spec, rotate }).await?;
-    Ok(done())
+    Ok(labels::warned(done(), &warnings))
 }
 
 fn is_set(text: &Option<String>) -> bool {

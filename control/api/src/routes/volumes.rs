@@ -1,5 +1,5 @@
 //! Volumes of this node.
-use super::{created, no_content, ok};
+use super::{created, labels, no_content, ok};
 use crate::{
     api_version::ApiVersion,
     context::ApiContext,
@@ -16,7 +16,8 @@ use axum::{
     routing::{get, post},
 };
 use serde_json::{Value, json};
-use shoal_model::{Timestamp, docker};
+use shoal_labels::Place;
+use shoal_model::{Timestamp, borrowed_labels, docker};
 use shoal_volumes::{ANONYMOUS_LABEL, NewVolume, VolumeError, VolumeInfo, Volumes};
 use std::collections::BTreeMap;
 use tokio::task::spawn_blocking;
@@ -88,6 +89,7 @@ async fn create(State(ctx): State<ApiContext>, body: Body) -> Answer {
     if request.cluster_volume_spec.is_some() {
         return Err(ApiError::unsupported("cluster volumes (ClusterVolumeSpec) are"));
     }
+    let warnings = labels::checked(Place::Volume, &borrowed_labels(request.labels.as_ref()), &[])?;
     let new = NewVolume {
         name: request.name.unwrap_or_default(),
         driver: request.driver.unwrap_or_default(),
@@ -95,7 +97,7 @@ async fn create(State(ctx): State<ApiContext>, body: Body) -> Answer {
         labels: request.labels.into_iter().flatten().collect(),
     };
     let new = blocking(&ctx, |volumes| volumes.create(new)).await??;
-    Ok(created(volume(&new)))
+    Ok(labels::warned(created(volume(&new)), &warnings))
 }
 
 async fn inspect(State(ctx): State<ApiContext>, Path(name): Path<String>) -> Answer {

@@ -542,6 +542,25 @@ fn options_for_the_ipam_driver_are_returned_with_the_one_that_docker_adds() {
 }
 
 #[test]
+fn every_kind_of_object_refuses_a_misspelt_guard_and_warns_of_another_label() {
+    let f = cluster();
+    let create = |kind: &str, label: &str| {
+        let template = json!({ "ContainerSpec": { "Image": "i:1" } });
+        let mut body = json!({ "Name": "a", "Labels": { label: "a" }, "Image": "i:1" });
+        (body["TaskTemplate"], body["Data"]) = (template, json!("YQ=="));
+        f.post(&format!("/{kind}/create"), body)
+    };
+    for kind in ["services", "containers", "networks", "volumes", "secrets", "configs"] {
+        let refused = create(kind, "shoal.polcy.allow-clients");
+        assert_eq!(refused.status, 400, "{kind}: {}", refused.text);
+        assert!(refused.text.contains("write shoal.policy.allow-clients"), "{}", refused.text);
+    }
+    let created = create("services", "shoal.lb.algorythm");
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert!(created.json()["Warnings"].to_string().contains("write shoal.lb.algorithm"));
+}
+
+#[test]
 fn options_of_an_attachment_that_docker_ignores_are_named_in_a_warning() {
     let f = cluster();
     f.post("/networks/create", json!({ "Name": "app", "Driver": "overlay" }));

@@ -1,6 +1,7 @@
 //! `stack`. The objects of a stack have its name as a label.
 
 mod deploy;
+mod label_check;
 mod logs;
 mod reading;
 mod rollout;

@@ -102,6 +102,26 @@ type Case = (&'static str, fn(&mut Scene), Severity, Fault, &'static str, &'stat
 
 const CASES: &[Case] = &[
     (
+        "a misspelt guard that an earlier version has stored",
+        |s| {
+            let labels = [("shoal.polcy.allow-from".to_owned(), "web".to_owned())];
+            s.world.service("db", 0, &[], |spec| spec.labels = Some(labels.into()));
+            s.world.run();
+        },
+        Severity::Warning,
+        Fault::GuardIgnored,
+        "service db",
+        "write shoal.policy.allow-from",
+    ),
+    (
+        "a misplaced label",
+        |s| s.world.set_node("b", |n| n.labels = [("shoal.gpus".into(), "1".into())].into()),
+        Severity::Warning,
+        Fault::LabelIgnored,
+        "node host-b",
+        "has no effect on a node",
+    ),
+    (
         "a full disk",
         |s| s.report("b", |h| h.disks.push(disk(100, true))),
         Severity::Critical,

@@ -39,7 +39,7 @@ const MIN_DIFFERENCE: usize = 2;
 /// Removes a single request for rebalancing from a specification. Returns whether there was one.
 pub fn take_rebalance_once(spec: &mut docker::ServiceSpec) -> bool {
     let Some(labels) = &mut spec.labels else { return false };
-    let once = labels.get(REBALANCE_LABEL).is_some_and(|value| value == "once");
+    let once = labels.get(REBALANCE_LABEL).is_some_and(|value| shoal_labels::word(value) == "once");
     if once {
         labels.remove(REBALANCE_LABEL);
     }
@@ -75,7 +75,7 @@ pub(super) fn rebalance(plan: &mut Plan<'_>, wanted: &BTreeSet<String>) {
 }
 
 fn is_on(labels: Option<&HashMap<String, String>>) -> bool {
-    labels.and_then(|l| l.get(REBALANCE_LABEL)).is_some_and(|value| value == "true")
+    labels.and_then(|l| l.get(REBALANCE_LABEL)).is_some_and(|value| shoal_labels::is_true(value))
 }
 
 fn is_under_way(task: &Task) -> bool {

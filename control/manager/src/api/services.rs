@@ -58,6 +58,7 @@ impl Manager {
         spec: docker::ServiceSpec,
         auth: RegistryAuth,
     ) -> Result<String, ControlError> {
+        shoal_model::admit_labels(&spec, None).map_err(invalid)?;
         validate::service(&spec)?;
         let spec = with_scaled_replicas(None, validate::filled(spec));
         let service = self.store().read(|state| {
@@ -154,6 +155,7 @@ impl Manager {
                 refuse(ErrorKind::FailedPrecondition, text)
             })?
         } else {
+            shoal_model::admit_labels(&spec, Some(&present.spec)).map_err(invalid)?;
             let mut spec = resolved(state, validate::filled(spec))?;
             let rebalance = take_rebalance_once(&mut spec) || present.rebalance;
             let revision = revision::revision(&present.spec, &spec);

@@ -64,8 +64,7 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     let labels = spec.labels.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
     shoal_routes::check_own_labels(labels).map_err(invalid)?;
     requests::requests(spec, &options)?;
-    client_lists(spec)?;
-    privileges::labels(spec, template)?;
+    privileges::labels(template)?;
     shoal_model::Scaling::parse(spec).map_err(invalid)?;
     shoal_model::Tolerance::of(spec).map_err(invalid)?;
     shoal_cores::check_failover(spec).map_err(invalid)?;
@@ -103,24 +102,6 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
         for alias in attachment.aliases.iter().flatten() {
             check(!alias.is_empty() && alias.len() <= 253, format!("invalid alias {alias:?}"))?;
         }
-    }
-    Ok(())
-}
-
-/// Refuses a list of clients that only the containers have: the ports would be open to all. The same
-/// holds for verification, without which a bad release would replace every task.
-fn client_lists(spec: &docker::ServiceSpec) -> Verdict {
-    let container = spec.task_template.as_ref().and_then(|task| task.container_spec.as_ref());
-    let of_containers = container.and_then(|container| container.labels.as_ref());
-    for label in [shoal_model::ALLOW_CLIENTS, shoal_model::DENY_CLIENTS, shoal_model::VERIFY_LABEL]
-    {
-        let misplaced = of_containers.is_some_and(|labels| labels.contains_key(label))
-            && spec.labels.as_ref().is_none_or(|labels| !labels.contains_key(label));
-        let text = format!(
-            "label {label} has no effect on the containers of a service: give it to the service, \
-             with --label or under deploy.labels"
-        );
-        check(!misplaced, text)?;
     }
     Ok(())
 }

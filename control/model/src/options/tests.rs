@@ -56,8 +56,6 @@ fn an_empty_policy_allows_no_caller() {
 #[test]
 fn a_refusal_names_the_label_and_what_is_allowed() {
     for (label, value, says) in [
-        ("shoal.lb.algorythm", "p2c", "shoal.lb.algorithm"),
-        ("shoal.policy.deny", "x", "shoal.policy.allow-from"),
         (ALGORITHM, "leastconn", "round-robin"),
         (AFFINITY, "cookie", "client-ip or none"),
         (AFFINITY_TIMEOUT, "25h", "1s to 24h"),
@@ -170,4 +168,18 @@ fn a_canarys_header_is_a_name_and_a_value() {
     }
     assert_eq!(["X-Canary", "X-Canary=", "=yes", "X y=1"].map(header), [None, None, None, None]);
     assert!(parse(&[(CANARY_HEADER, "a=b")]).is_err());
+}
+
+#[test]
+fn words_are_read_in_any_case() {
+    let options = parse(&[(PREFER_LOCAL, "True"), (ALGORITHM, " \"Random\"\r")]).unwrap();
+    assert_eq!((options.prefer_local, options.algorithm), (true, Algorithm::Random));
+}
+
+#[test]
+fn a_stored_list_of_clients_that_cannot_be_read_admits_nobody() {
+    for label in [ALLOW_CLIENTS, DENY_CLIENTS] {
+        let labels = BTreeMap::from([(label.to_owned(), "office".to_owned())]);
+        assert_eq!(ServiceOptions::from_accepted_labels(&labels).clients.allow, Some(Vec::new()));
+    }
 }

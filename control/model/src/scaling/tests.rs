@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 /// A service with labels such as `min=0,max=3`, and with these other fields.
 fn spec(labels: &str, mut fields: Value) -> docker::ServiceSpec {
     for (label, value) in labels.split(',').filter_map(|label| label.split_once('=')) {
-        let prefix = if label.contains('.') { "" } else { PREFIX };
+        let prefix = if label.contains('.') { "" } else { "shoal.scale." };
         fields["Labels"][format!("{prefix}{label}")] = value.into();
     }
     fields["Name"] = "web".into();
@@ -33,10 +33,7 @@ fn what_cannot_work_is_refused_with_its_reason() {
     let (none, sleeps) = (json!({}), "min=0,shoal.http.ports=80");
     let port = |mode| json!({"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishMode": mode}]}});
     let limit = json!({"TaskTemplate": {"Resources": {"Limits": {"NanoCPUs": 500_000_000}}}});
-    let container = json!({"TaskTemplate": {"ContainerSpec": {"Labels": {MAX: "2"}}}});
     for (labels, fields, expected) in [
-        ("maximum=2", &none, "maximum: no such option"),
-        ("Shoal.Scale.Max=2", &none, "Max: no such option"),
         ("min=-1", &none, "min: \"-1\" is not allowed"),
         ("max=0", &none, "max: \"0\" is not allowed"),
         ("max=10001,cpu=5%", &none, "max: \"10001\" is not allowed"),
@@ -55,7 +52,6 @@ fn what_cannot_work_is_refused_with_its_reason() {
         (sleeps, &json!({"Mode": {"Global": {}}}), "a global service has no replicas"),
         ("min=0,shoal.http.ports=80,shoal.lb.canary-of=api", &none, "a canary without a task"),
         ("max=2,cpu=50%", &limit, "give at most 42%"),
-        ("", &container, "under deploy.labels"),
     ] {
         let spec = spec(labels, fields.clone());
         let refusal = Scaling::parse(&spec).unwrap_err().to_string();

@@ -179,12 +179,15 @@ impl Fields {
         self.fields.keys().filter_map(|key| key.split('.').next()).collect()
     }
 
+    /// The first label that was not asked for.
+    pub(super) fn unknown(&self) -> Option<String> {
+        let (key, _) = self.fields.iter().find(|(_, field)| !field.is_known.get())?;
+        Some(self.label(key))
+    }
+
     /// Fails if a value was wrong, a key was not asked for, or one was missing.
     pub(super) fn finish(&self) -> Result<(), String> {
-        let unknown = || {
-            let (key, _) = self.fields.iter().find(|(_, field)| !field.is_known.get())?;
-            Some(format!("{} is not understood", self.label(key)))
-        };
+        let unknown = || Some(format!("{} is not understood", self.unknown()?));
         let error = self.error.get().cloned().or_else(unknown);
         error.or_else(|| self.missing.get().cloned()).map_or(Ok(()), Err)
     }

@@ -1,10 +1,15 @@
 //! Shoal's own labels, `shoal.http.`.
 use crate::{Middleware, RequestOptions, Scheme, clean_path, request::routing_path, values};
+use shoal_labels::{
+    HTTP_ALLOW, HTTP_DRAIN, HTTP_HOST, HTTP_PATH, HTTP_PORT, HTTP_PORTS, HTTP_RESOLVER,
+    HTTP_SCHEME, HTTP_USERS, resembles_guard,
+};
 use std::collections::BTreeSet;
 
 const PREFIX: &str = "shoal.http.";
-const KEYS: &str =
-    "host, port, path, scheme, users, allow, resolver, drain, ports, retries, retry-on and timeout";
+/// The labels that describe a route.
+const OF_ROUTE: [&str; 7] =
+    [HTTP_HOST, HTTP_PORT, HTTP_PATH, HTTP_SCHEME, HTTP_USERS, HTTP_ALLOW, HTTP_RESOLVER];
 /// Hosts of one service. More are refused.
 const MAX_HOSTS: usize = 100;
 
@@ -23,15 +28,15 @@ pub(super) struct OwnLabels {
     pub error: Option<String>,
 }
 
-/// Checks the labels `shoal.http.` among those of a service.
+/// Checks the values of the labels `shoal.http.` among those of a service.
 ///
 /// # Errors
 ///
-/// With a sentence that names the first label that is unknown or wrong.
+/// With a sentence that names the first label that is wrong.
 pub fn check_own_labels<'a>(
     labels: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(), String> {
-    let labels: Vec<_> = labels.collect();
+    let labels: Vec<_> = labels.filter(|(label, _)| !resembles_guard(label)).collect();
     let own = OwnLabels::read(labels.iter().copied());
     own.error.map_or(Ok(()), Err)?;
     let options = RequestOptions::read(labels.iter().copied())?;
@@ -41,12 +46,12 @@ pub fn check_own_labels<'a>(
         return Ok(());
     }
     names.find(|label| is_for_requests(label)).map_or(Ok(()), |label| {
-        Err(format!("label {label}: it needs the label {PREFIX}ports or a route"))
+        Err(format!("label {label}: it needs the label {HTTP_PORTS} or a route"))
     })
 }
 
 fn is_for_requests(label: &str) -> bool {
-    label.strip_prefix(PREFIX).is_some_and(|key| RequestOptions::KEYS.contains(&key))
+    RequestOptions::LABELS.contains(&label)
 }
 
 impl OwnLabels {
@@ -54,25 +59,25 @@ impl OwnLabels {
         let (mut own, mut needs_host) = (Self::default(), None);
         for (label, value) in labels {
             let start = label.get(..PREFIX.len()).unwrap_or_default();
-            if !start.eq_ignore_ascii_case(PREFIX) || is_for_requests(label) {
+            if !start.eq_ignore_ascii_case(PREFIX) {
                 continue;
             }
-            if let Err(cause) = own.set(label.strip_prefix(PREFIX).unwrap_or_default(), value) {
+            if let Err(cause) = own.set(label, value) {
                 own.error.get_or_insert(format!("label {label}: {cause}"));
             }
-            if label != "shoal.http.drain" {
+            if OF_ROUTE.contains(&label) {
                 needs_host.get_or_insert(label);
             }
         }
         if let Some(label) = needs_host.filter(|_| own.hosts.is_empty()) {
-            own.error.get_or_insert(format!("label {label}: it needs the label {PREFIX}host"));
+            own.error.get_or_insert(format!("label {label}: it needs the label {HTTP_HOST}"));
         }
         own
     }
 
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        match key {
-            "host" => {
+    fn set(&mut self, label: &str, value: &str) -> Result<(), String> {
+        match label {
+            HTTP_HOST => {
                 let (mut hosts, mut seen) = (list(value, values::host)?, BTreeSet::new());
                 hosts.retain(|host| seen.insert(host.clone()));
                 if hosts.len() > MAX_HOSTS {
@@ -80,15 +85,18 @@ impl OwnLabels {
                 }
                 self.hosts = hosts;
             }
-            "port" => self.port = Some(values::port(value)?),
-            "path" => self.path = path(value.trim())?,
-            "scheme" => self.scheme = values::scheme(value)?,
-            "users" => self.users = list(value, values::user)?,
-            "allow" => self.allowed = list(value, values::subnet)?,
-            "resolver" if value.trim().is_empty() => return Err("it is empty".to_owned()),
-            "resolver" => self.resolver = Some(value.trim().to_owned()),
-            "drain" => drop(values::go_duration(value.trim())?),
-            _ => return Err(format!("it is unknown; after {PREFIX} there are {KEYS}")),
+            HTTP_PORT => self.port = Some(values::port(value)?),
+            HTTP_PATH => self.path = path(value.trim())?,
+            HTTP_SCHEME => self.scheme = values::scheme(value)?,
+            HTTP_USERS => self.users = list(value, values::user)?,
+            HTTP_ALLOW => self.allowed = list(value, values::subnet)?,
+            HTTP_RESOLVER if value.trim().is_empty() => return Err("it is empty".to_owned()),
+            HTTP_RESOLVER => self.resolver = Some(value.trim().to_owned()),
+            HTTP_DRAIN => drop(values::go_duration(value.trim())?),
+            _ if resembles_guard(label) => {
+                return Err("it is unknown, and may be a guard".to_owned());
+            }
+            _ => {}
         }
         Ok(())
     }
@@ -118,9 +126,10 @@ impl OwnLabels {
             removes_header: true,
             user_header: None,
         };
-        let steps = [("allow", allow, self.allowed.len()), ("users", users, self.users.len())];
+        let steps =
+            [(HTTP_ALLOW, allow, self.allowed.len()), (HTTP_USERS, users, self.users.len())];
         let given = steps.into_iter().filter(|(.., entries)| *entries > 0);
-        given.map(|(key, step, _)| (format!("{PREFIX}{key}"), step)).collect()
+        given.map(|(key, step, _)| (key.to_owned(), step)).collect()
     }
 }
 

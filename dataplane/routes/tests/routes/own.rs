@@ -60,10 +60,18 @@ fn a_path_counts_by_whole_segments_and_outranks_any_list_of_hosts() {
 }
 
 #[test]
+fn a_stored_unknown_label_closes_the_route_only_if_it_may_be_a_guard() {
+    for (label, closes) in [("shoal.http.Users", true), ("shoal.http.hosts", false)] {
+        assert_eq!(check_own_labels([("shoal.http.host", "a"), (label, USER)].into_iter()), Ok(()));
+        let table = table(&format!("[app]\nshoal.http.host=a\n{label}={USER}"));
+        let router = table.routers.iter().find(|router| router.tls).unwrap();
+        assert_eq!(router.closed.is_some(), closes, "{label}");
+    }
+}
+
+#[test]
 fn a_wrong_label_is_refused_by_its_name_and_closes_the_route() {
     for (key, value, cause) in [
-        ("hosts", "a", "unknown"),
-        ("Users", USER, "unknown"),
         ("port", "0", "no port"),
         ("path", "api", "does not start with /"),
         ("path", "/a`) || Host(`b", "no plain prefix"),

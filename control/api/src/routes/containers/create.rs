@@ -5,10 +5,12 @@ use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
     params::{self, Params},
+    routes::labels,
 };
 use axum::{Extension, body::Body, extract::State};
 use serde_json::{Value, json};
-use shoal_model::{docker, gojson::Parsed};
+use shoal_labels::Place;
+use shoal_model::{borrowed_labels, docker, gojson::Parsed};
 use shoal_registry::Platform;
 use shoal_standalone::Created;
 
@@ -49,6 +51,11 @@ pub(super) async fn create(
     let is_known = |path: &String| path == MAC_ADDRESS || is_unset(&given, path);
     let unknown: Vec<String> = unknown.into_iter().filter(|path| !is_known(path)).collect();
     let mut warnings = params::warnings(&unknown, &[]);
+    warnings.extend(labels::checked(
+        Place::Container,
+        &borrowed_labels(request.labels.as_ref()),
+        &[],
+    )?);
     let flat_read_only = version < HAS_RECURSIVE_READ_ONLY;
     let creation = ctx.containers.create_with(params.get("name"), request, flat_read_only);
     let Created { id, warnings: more } = creation.await?;

@@ -33,6 +33,7 @@ pub(super) struct Plan {
 
 pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
     let mut plan = Plan::make(client, args).await?;
+    super::label_check::run(&plan)?;
     if plan.args.dry_run {
         return plan.show(client).await;
     }

@@ -26,18 +26,12 @@ pub(super) fn privileges(asked: &docker::TaskSpecContainerSpecPrivileges) -> Ver
     of("Privileges.Seccomp: ", verdict.map(drop))
 }
 
-/// Checks the labels for devices and privileges, and that they are those of the containers.
-pub(super) fn labels(spec: &docker::ServiceSpec, template: &docker::TaskSpec) -> Verdict {
+/// Checks the labels for devices and privileges.
+pub(super) fn labels(template: &docker::TaskSpec) -> Verdict {
     let asked = shoal_model::Privileges::of(template).map_err(crate::error::invalid)?;
     shoal_spec::give_privileges(&asked, &[], &mut Default::default())
         .map_err(crate::error::invalid)?;
-    spec.labels.iter().flatten().try_for_each(|(label, _)| {
-        let text = format_args!(
-            "label {label} has no effect on a service: give it to its containers, with \
-             --container-label or under labels"
-        );
-        check(!shoal_model::PRIVILEGE_LABELS.contains(&label.as_str()), text)
-    })
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,0 +1,224 @@
+//! All labels. `SHOAL_WRITE_DOCS=1 cargo test -p shoal-labels` writes the manual's tables from them.
+use crate::{
+    Label, Place,
+    Type::{self, Form, Words},
+};
+
+macro_rules! labels {
+    ($($topic:literal {
+        $($id:ident $name:literal [$($place:ident)*] $guards:ident $value:expr, $default:literal, $effect:literal;)*
+    })*) => {
+        $($(
+            #[doc = concat!("The name `", $name, "`.")]
+            pub const $id: &str = $name;
+        )*)*
+
+        /// The table.
+        pub const ALL: &[Label] = &[$($(Label {
+            name: $name,
+            topic: $topic,
+            places: &[$(Place::$place),*],
+            value: $value,
+            default: $default,
+            guards: $guards,
+            effect: $effect,
+        },)*)*];
+
+        /// The name of a label as a literal, for `concat!`.
+        #[macro_export]
+        macro_rules! name {
+            $($(($id) => { $name };)*)*
+        }
+    };
+}
+
+const GUARD: bool = true;
+const PLAIN: bool = false;
+const FLAG: Type = Words(&["true", "false"]);
+
+// A row has the constant, the name, the places, whether it guards, the type, the default and the effect.
+labels! {
+    "balancing" {
+        ALGORITHM "shoal.lb.algorithm" [Service] PLAIN Words(&["p2c", "round-robin", "random", "hash", "maglev"]), "`p2c`",
+            "which task gets a connection: the less loaded of two random ones, each in turn on each node, a random one, \
+             or one by a hash of the client's address and ports (`maglev` is the same)";
+        AFFINITY "shoal.lb.affinity" [Service] PLAIN Words(&["client-ip", "none"]), "`none`",
+            "a client stays with its task";
+        AFFINITY_TIMEOUT "shoal.lb.affinity-timeout" [Service] PLAIN Form("`1s` to `24h`"), "`3h`",
+            "how long it stays after its last new connection; needs `client-ip`";
+        PREFER_LOCAL "shoal.lb.prefer-local" [Service] PLAIN FLAG, "`false`",
+            "tasks on the client's node come first, while one of them is healthy";
+        CANARY_OF "shoal.lb.canary-of" [Service] PLAIN Form("a service"), "none",
+            "this service gets a [share of its connections](#canaries)";
+        CANARY_WEIGHT "shoal.lb.canary-weight" [Service] PLAIN Form("`0` to `100`"), "`0`",
+            "that share, per cent; needs `canary-of`";
+        CANARY_HEADER "shoal.lb.canary-header" [Service] PLAIN Form("such as `X-Canary=yes`"), "none",
+            "it also gets all requests with this header; needs `canary-of`, and [HTTP ports](mesh.md) or a route of that service";
+        TRANSPORT "shoal.lb.transport" [Service] PLAIN Words(&["tunnel", "direct"]), "`tunnel`",
+            "`direct`: published traffic between nodes is [not encrypted](networking.md#what-is-encrypted)";
+        ALLOW_FROM "shoal.policy.allow-from" [Service] GUARD
+            Form("up to 64 services, also with ports, methods and paths; `outside`"), "all on a common network",
+            "[who may connect](networking.md#who-may-connect)";
+        ALLOW_CLIENTS "shoal.policy.allow-clients" [Service Container] GUARD Form("up to 1,000 addresses or prefixes"), "all",
+            "the only [clients of its published ports](clients.md)";
+        DENY_CLIENTS "shoal.policy.deny-clients" [Service Container] GUARD Form("up to 1,000 addresses or prefixes"), "none",
+            "clients that its published ports refuse";
+        DNS_PORTS "shoal.dns.ports" [Service] PLAIN Form("such as `http=80,dns=53/udp`"), "none",
+            "names of up to 64 ports, for [SRV records](networking.md#names)";
+        FAILOVER "shoal.failover" [Service] PLAIN Words(&["fast", "default"]), "`default`",
+            "`fast`: tasks of a [silent node](databases.md#when-the-node-is-away) are replaced after 3 s, not 15 s";
+        REBALANCE "shoal.rebalance" [Service Cluster] PLAIN Words(&["true", "once", "false"]), "`false`",
+            "running tasks [move to emptier nodes](#rebalancing)";
+    }
+    "routes" {
+        HTTP_HOST "shoal.http.host" [Service Container] PLAIN Form("up to 100 names, such as `shop.example,*.shop.example`"), "none",
+            "requests for them go to the service's tasks";
+        HTTP_PORT "shoal.http.port" [Service Container] PLAIN Form("a port"),
+            "the target port, if the service publishes only one; else `80`",
+            "where the tasks listen";
+        HTTP_PATH "shoal.http.path" [Service Container] GUARD Form("such as `/api`"), "all",
+            "only this path and those below it, so not `/apiary`; tasks get the whole path";
+        HTTP_SCHEME "shoal.http.scheme" [Service Container] PLAIN Words(&["http", "https", "h2c"]), "`http`",
+            "what the tasks speak; gRPC without TLS is `h2c`";
+        HTTP_USERS "shoal.http.users" [Service Container] GUARD Form("lines of `htpasswd -nB NAME`, with commas between them"), "none",
+            "asks for a password, which tasks do not get. A stack file doubles each `$`";
+        HTTP_ALLOW "shoal.http.allow" [Service Container] GUARD Form("addresses or prefixes"), "all",
+            "other clients get 403";
+        HTTP_RESOLVER "shoal.http.resolver" [Service Container] PLAIN Form("a resolver"), "`default`",
+            "where the [certificates](certificates.md) come from";
+        HTTP_DRAIN "shoal.http.drain" [Service] PLAIN Form("such as `2m`"), "`30s`",
+            "how long a task's stop waits for its requests; also with [Traefik's labels](traefik.md)";
+    }
+    "requests" {
+        HTTP_PORTS "shoal.http.ports" [Service] PLAIN Form("up to 32 ports, such as `8080,50051`"), "none",
+            "each request to these ports of the VIP is balanced by itself: HTTP/1.1, HTTP/2 without TLS, gRPC";
+        HTTP_RETRIES "shoal.http.retries" [Service Container] PLAIN Form("`0` to `5`"), "`0`; `1` with `retry-on`",
+            "further attempts after a failure, within [a budget](design/requests.md#retries-and-time-limits)";
+        HTTP_RETRY_ON "shoal.http.retry-on" [Service Container] PLAIN Form("a list of the failures below"), "`502,503,504,reset,unavailable`",
+            "which failures";
+        HTTP_TIMEOUT "shoal.http.timeout" [Service Container] PLAIN Form("such as `2s`; `0` is none"), "none",
+            "for a task to begin its response in each attempt; then 504. It ends no stream";
+    }
+    "updates" {
+        VERIFY "shoal.update.verify" [Service] GUARD FLAG, "`false`",
+            "each step of an update needs a verdict";
+        VERIFY_ERRORS "shoal.update.verify.errors" [Service] PLAIN Form("`0%` to `100%`"), "`1%`",
+            "the share of requests that may fail beyond the old tasks' share";
+        VERIFY_LATENCY "shoal.update.verify.latency" [Service] PLAIN Form("`1.4x` to `100x`, `off`"), "`2x`",
+            "how much higher the median and the p90 may be; up to 10 ms is never slow";
+        VERIFY_WAIT "shoal.update.verify.wait" [Service] PLAIN Form("`1s` to `1h`"), "`30s`",
+            "how long a step waits for requests, and for its tasks to listen and warm up";
+    }
+    "scaling" {
+        SCALE_MIN "shoal.scale.min" [Service] PLAIN Form("`0` to `10000`"), "`1`",
+            "fewest replicas; with `0` the service [sleeps](scaling.md#a-minimum-of-0) while it is not used";
+        SCALE_MAX "shoal.scale.max" [Service] PLAIN Form("`1` to `10000`"), "needed; `1` with `min=0` and neither of the next two",
+            "most replicas";
+        SCALE_REQUESTS "shoal.scale.requests" [Service] PLAIN Form("such as `10` or `0.7`"), "none",
+            "requests that each task is to have in progress, on average";
+        SCALE_CPU "shoal.scale.cpu" [Service] PLAIN Form("such as `70%` or `150%`"), "none",
+            "what each task is to use of one CPU, as `docker stats` shows it";
+        SCALE_DOWN_AFTER "shoal.scale.down-after" [Service] PLAIN Form("`1s` to `24h`"), "`5m`",
+            "how long fewer replicas, or none, must have been enough";
+    }
+    "schedules" {
+        SCHEDULE "shoal.schedule" [Service] PLAIN
+            Form("cron's five fields; six with seconds first; `@daily` and the like; `@every 1h30m`"), "none",
+            "when the job runs";
+        SCHEDULE_TIME_ZONE "shoal.schedule.timezone" [Service] PLAIN
+            Form("a name of the IANA database, which is part of the program"), "`UTC`",
+            "the zone of those times";
+        SCHEDULE_OVERLAP "shoal.schedule.overlap" [Service] PLAIN Words(&["skip", "replace", "allow"]), "`skip`",
+            "if the last run has not ended: skip this one, replace that one, or allow up to 10";
+    }
+    "foreign" {
+        TRAEFIK_ENABLE "traefik.enable" [Service Container] PLAIN Form("`true`, `false`"), "the setting `exposed-by-default`",
+            "the proxy reads [Traefik's labels](traefik.md)";
+        TRAEFIK_SWARM_NETWORK "traefik.swarm.network" [Service Container] PLAIN Form("a network"),
+            "[chosen](traefik.md#services-that-count)",
+            "the network on which the proxy reaches the tasks";
+        TRAEFIK_DOCKER_NETWORK "traefik.docker.network" [Service Container] PLAIN Form("a network"), "the same",
+            "the same";
+        CRONJOB_ENABLE "swarm.cronjob.enable" [Service] PLAIN Form("`true`, `false`"), "`false`",
+            "Shoal reads [swarm-cronjob's labels](schedules.md#from-swarm-cronjob)";
+        CRONJOB_SCHEDULE "swarm.cronjob.schedule" [Service] PLAIN Form("a schedule, also with `CRON_TZ=`"), "needed",
+            "when the service runs";
+        CRONJOB_SKIP_RUNNING "swarm.cronjob.skip-running" [Service] PLAIN Form("`true`, `false`"), "`false`",
+            "a run is skipped while the last one goes on, and does not replace it";
+        CRONJOB_REPLICAS "swarm.cronjob.replicas" [Service] PLAIN Form("`1` to `10000`"), "`1`",
+            "the tasks of a run";
+    }
+    "privileges" {
+        DEVICES "shoal.devices" [Tasks] PLAIN Form("such as `/dev/a:/dev/b:rw,vendor.com/class=name`"), "none",
+            "devices of the host";
+        GPUS "shoal.gpus" [Tasks] PLAIN Form("`all`, a number, or `device=0,1`"), "none", "GPUs of the host";
+        PRIVILEGED "shoal.privileged" [Tasks] PLAIN FLAG, "`false`", "all capabilities and devices";
+        PID "shoal.pid" [Tasks] PLAIN Words(&["host", "private"]), "`private`", "the PID namespace";
+        IPC "shoal.ipc" [Tasks] PLAIN Words(&["host", "private"]), "`private`", "the IPC namespace";
+        SHM_SIZE "shoal.shm-size" [Tasks] PLAIN Form("such as `1g`"), "`64m`", "the size of `/dev/shm`";
+    }
+    "objects" {
+        DRAIN_MOVES "shoal.drain.move-volumes" [Node] PLAIN FLAG, "`false`",
+            "a drain [moves its volumes](databases.md#draining-and-rebooting-a-host)";
+        MULTICAST "shoal.multicast" [Network] PLAIN FLAG, "`false`",
+            "[multicast and broadcast](networking.md#multicast-and-broadcast) cross the nodes of an overlay";
+        MULTICAST_RATE "shoal.multicast.rate" [Network] PLAIN Form("`1` to `1000000`"), "`1000`",
+            "packets a second that each node sends to the others; needs `shoal.multicast`";
+        DISPOSABLE "shoal.volume.disposable" [Volume] PLAIN FLAG, "`false`",
+            "tasks [do not wait for the node](databases.md#which-tasks-stay) that has the volume";
+        CERTIFICATE "shoal.http.certificate" [Secret] PLAIN FLAG, "`false`",
+            "the proxy serves the [certificate and key](certificates.md) in it";
+    }
+    "set" {
+        NODE "shoal.node" [Container] PLAIN Form("the node's name"), "",
+            "marks containers and events at the [endpoint for all nodes](access.md#one-endpoint-for-all-nodes)";
+        VERSION_OF "shoal.version-of" [Secret Config] PLAIN Form("the name of the first version"), "",
+            "marks later versions of [a stack's secrets and configs](stacks.md)";
+        MIGRATE_FROM "shoal.migrate.from" [Service Volume] PLAIN Form("id of Docker's service or daemon"), "",
+            "[`shoal migrate`](moving-from-swarm.md) has made it";
+        MIGRATE_UNFINISHED "shoal.migrate.unfinished" [Service] PLAIN Form("`true`"), "", "its move is not finished";
+        MIGRATE_REPLICAS "shoal.migrate.replicas" [Service] PLAIN Form("its number of replicas"), "",
+            "marks a stopped service in Docker";
+        MIGRATE_TASKS "shoal.migrate.tasks" [Service] PLAIN Form("the nodes on which its tasks ran"), "", "the same";
+    }
+    // These travel to the nodes among a service's labels, so no user may give them.
+    "reserved" {
+        POLICY_LIMITED "shoal.policy.limited" [] PLAIN Form("entries"), "", "those of a policy that are more than names";
+        DNS_NETWORKS "shoal.dns.networks" [] PLAIN Form("names"), "", "the networks of a service";
+        PROXY_REACHES "shoal.proxy.reaches" [] PLAIN Form("ids"), "", "the networks whose tasks a proxy connects to";
+    }
+}
+
+/// Traefik's labels that contain a name of the user's choice: the two words before that name, the words
+/// that can follow it, and those of them that guard. This has all that Traefik knows, since a cluster may
+/// run Traefik itself. The crate `shoal-routes` reads them, and knows the keys below these.
+pub(crate) const TRAEFIK_GROUPS: [(&str, &str, &str); 8] = [
+    (
+        "http.routers",
+        "rule rulesyntax priority service tls observability parentrefs",
+        "middlewares entrypoints",
+    ),
+    (
+        "http.middlewares",
+        "addprefix buffering circuitbreaker compress contenttype encodedcharacters errors grpcweb \
+         headers inflightreq passtlsclientcert ratelimit redirectregex redirectscheme replacepath \
+         replacepathregex retry stripprefix stripprefixregex",
+        "basicauth digestauth forwardauth ipallowlist ipwhitelist chain plugin",
+    ),
+    ("http.services", "loadbalancer weighted mirroring failover", "middlewares"),
+    ("tcp.routers", "rule rulesyntax priority service tls", "middlewares entrypoints"),
+    ("tcp.middlewares", "inflightconn", "ipallowlist ipwhitelist"),
+    ("tcp.services", "loadbalancer weighted", ""),
+    ("udp.routers", "entrypoints service", ""),
+    ("udp.services", "loadbalancer weighted", ""),
+];
+
+/// Beginnings of Traefik's other labels, and the names that people commonly use in its constraints.
+pub(crate) const TRAEFIK_OTHERS: [&str; 6] = [
+    "docker.lbswarm",
+    "swarm.lbswarm",
+    "docker.allownonrunning",
+    "tls.stores.",
+    "constraint",
+    "tags",
+];
