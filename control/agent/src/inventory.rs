@@ -59,7 +59,7 @@ pub(crate) fn describe_volumes(volumes: &Volumes, description: &mut NodeDescript
     for volume in held {
         let label = volume.labels.get(DISPOSABLE_LABEL);
         let shared = mounts.as_deref().zip(volume.directory.as_deref());
-        let is_disposable = label.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        let is_disposable = label.is_some_and(|value| shoal_labels::is_true(value))
             || shared.is_some_and(|(mounts, directory)| is_shared(mounts, directory));
         if is_disposable && let Some(left) = room.checked_sub(volume.name.len()) {
             room = left;

@@ -31,6 +31,7 @@ pub use records::{entries, imported, own_root};
 pub use status::statuses;
 pub use task::run;
 
+pub use shoal_labels::CERTIFICATE as OWN_LABEL;
 use shoal_routes::{Settings, WantedCertificate};
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use zeroize::Zeroizing;
@@ -40,9 +41,6 @@ pub type Record = Zeroizing<Vec<u8>>;
 
 /// All records, by keys of at most 200 printable ASCII characters.
 pub type Records = BTreeMap<String, Arc<Record>>;
-
-/// The label of secrets that hold a chain and its key in PEM.
-pub const OWN_LABEL: &str = "shoal.http.certificate";
 
 /// What the cluster asks for.
 #[derive(Clone, PartialEq, Default)]

@@ -11,6 +11,7 @@
 //! A node that is down is in no load balancer, with the exceptions of [`serves`]. Only the tasks of
 //! a lost node are replaced. A registration makes the node `Ready` from any of these states.
 use crate::spec::nanos;
+use shoal_labels::FAILOVER as FAILOVER_LABEL;
 use shoal_model::{
     Grace, Node, NodeState, Service, State,
     bugs::{self, Bug},
@@ -34,9 +35,6 @@ const MIN_HEARTBEAT: Duration = Duration::from_millis(200);
 
 /// How long containers may go on without their daemon. It is enough for an upgrade on a slow disk.
 const DAEMON_GRACE: Duration = Duration::from_secs(120);
-
-/// Label of a service. With the value `fast` its tasks are replaced as soon as their node is down.
-const FAILOVER_LABEL: &str = "shoal.failover";
 
 /// Status message of a node that has missed its heartbeats. SwarmKit's text.
 const HEARTBEAT_FAILURE: &str = "heartbeat failure";

@@ -10,6 +10,7 @@ pub use load::RequestLoad;
 pub use sight::Sight;
 
 use load::{CpuUse, InProgress, REQUEST_HORIZON};
+use shoal_labels::name;
 use shoal_model::{
     Change, Fault, Finding, Object, ObjectKind, Scaling, Service, Severity, State, Task, TaskState,
     Timestamp, UpdateState, replicas_of, set_replicas,
@@ -166,7 +167,11 @@ impl Scaler {
             if let Some((since, need)) = scaled.overload {
                 let max = scaled.scaling.max;
                 let what = format!("its load needs {need} replicas, and its maximum is {max}");
-                let remedy = "raise its label shoal.scale.max, or find out what slows its tasks";
+                let remedy = concat!(
+                    "raise its label ",
+                    name!(SCALE_MAX),
+                    ", or find out what slows its tasks"
+                );
                 note(Fault::AtMaximum, since, what, remedy);
             }
             if let Some((since, gap)) = &scaled.gap {

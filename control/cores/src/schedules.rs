@@ -1,13 +1,13 @@
 //! When a job runs, by its labels: Shoal's own, or those of swarm-cronjob.
 use croner::{Cron, parser::CronParser};
 use jiff::{SignedDuration, tz::TimeZone};
+use shoal_labels::{
+    CRONJOB_ENABLE as CRONJOB, CRONJOB_REPLICAS, CRONJOB_SCHEDULE, CRONJOB_SKIP_RUNNING, SCHEDULE,
+    SCHEDULE_OVERLAP as OVERLAP, SCHEDULE_TIME_ZONE as TIME_ZONE,
+};
 use shoal_model::{MAX_REPLICAS, Mode, State, Timestamp, docker, row_digest};
 use std::time::Duration;
 
-const SCHEDULE: &str = "shoal.schedule";
-const TIME_ZONE: &str = "shoal.schedule.timezone";
-const OVERLAP: &str = "shoal.schedule.overlap";
-const CRONJOB: &str = "swarm.cronjob.enable";
 /// Bounds of `@every`.
 const INTERVALS: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(366 * 86_400);
@@ -72,10 +72,8 @@ impl Schedule {
                 return Err(wrong(SCHEDULE, "it needs the mode replicated-job or global-job"));
             }
             None if !is_cronjob(spec) || has_cronjob(state) => return Ok(None),
-            None if is_true(spec, "swarm.cronjob.skip-running") => {
-                ("swarm.cronjob.schedule", Overlap::Skip)
-            }
-            None => ("swarm.cronjob.schedule", Overlap::Replace),
+            None if is_true(spec, CRONJOB_SKIP_RUNNING) => (CRONJOB_SCHEDULE, Overlap::Skip),
+            None => (CRONJOB_SCHEDULE, Overlap::Replace),
         };
         let overlap = match label(spec, OVERLAP).map(str::to_ascii_lowercase).as_deref() {
             None => overlap,
@@ -84,10 +82,9 @@ impl Schedule {
             Some("allow") => Overlap::Allow,
             Some(_) => return Err(wrong(OVERLAP, "want skip, replace or allow")),
         };
-        let replicas = label(spec, "swarm.cronjob.replicas").map_or(Ok(1), str::parse).ok();
+        let replicas = label(spec, CRONJOB_REPLICAS).map_or(Ok(1), str::parse).ok();
         let replicas = replicas.filter(|count| (1..=MAX_REPLICAS).contains(count));
-        let replicas =
-            replicas.ok_or_else(|| wrong("swarm.cronjob.replicas", "want a number from 1"))?;
+        let replicas = replicas.ok_or_else(|| wrong(CRONJOB_REPLICAS, "want a number from 1"))?;
         let (text, zone) =
             (label(spec, key).unwrap_or_default(), label(spec, TIME_ZONE).unwrap_or("UTC"));
         let times = Times::parse(text, zone).map_err(|why| wrong(key, &why))?;

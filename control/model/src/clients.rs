@@ -2,16 +2,13 @@
 use crate::OptionError;
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
+pub use shoal_labels::{ALLOW_CLIENTS, DENY_CLIENTS};
 use std::{
     fmt,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     str::FromStr,
 };
 
-/// Label with the only clients that are admitted.
-pub const ALLOW_CLIENTS: &str = "shoal.policy.allow-clients";
-/// Label with clients that are refused.
-pub const DENY_CLIENTS: &str = "shoal.policy.deny-clients";
 /// Most prefixes in one label. Every node gets them with each change of the service.
 const MAX_LABEL_PREFIXES: usize = 1_000;
 /// Characters of a wrong text that a message repeats.

@@ -1,14 +1,12 @@
 //! What the cluster's state knows of the HTTP proxy. Its settings and routes are the crate `shoal-routes`'s.
 use crate::{ContainerAttachment, Content, Dependency, TableService};
 use serde::{Deserialize, Serialize};
+pub use shoal_labels::HTTP_HOST as HTTP_HOST_LABEL;
+pub(crate) use shoal_labels::PROXY_REACHES as REACHES;
 use std::collections::BTreeMap;
 
-/// The label by which a service gets a route.
-pub const HTTP_HOST_LABEL: &str = "shoal.http.host";
 /// Beginning of the names of secrets that the managers keep for themselves. No user's name has a slash.
 pub const HIDDEN_PREFIX: &str = "shoal/";
-/// The option that lists [`ContainerAttachment::reaches`] in a node's table. It is no label.
-pub(crate) const REACHES: &str = "shoal.proxy.reaches";
 const PROXY_PREFIX: &str = "proxy-";
 
 /// A user's call about the proxy. Each is answered by the JSON of its overview.

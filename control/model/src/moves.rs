@@ -1,9 +1,7 @@
 //! Moves of local volumes between nodes.
 use crate::{Availability, Node, Timestamp};
 use serde::{Deserialize, Serialize};
-
-/// Label of a node. With the value `true`, a drain moves its volumes before their tasks.
-pub const DRAIN_MOVES_LABEL: &str = "shoal.drain.move-volumes";
+pub use shoal_labels::DRAIN_MOVES as DRAIN_MOVES_LABEL;
 
 /// A move, as the node with the current copies has it. It ends when the claims pass to the other node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

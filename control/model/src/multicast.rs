@@ -1,10 +1,7 @@
 //! The labels by which an overlay network lets multicast and broadcast cross the nodes.
 use crate::docker;
+use shoal_labels::{MULTICAST, MULTICAST_RATE as RATE};
 
-/// Label of a network: `true` or `false`.
-const MULTICAST: &str = "shoal.multicast";
-/// Label of a network: packets a second that each node sends to the others.
-const RATE: &str = "shoal.multicast.rate";
 /// Enough for the discovery of members. At full size it is 11 Mbit/s to each node.
 const DEFAULT_RATE: u32 = 1_000;
 /// About what one worker of the tunnel encrypts.

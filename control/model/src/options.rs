@@ -17,6 +17,13 @@ use crate::{
 };
 use limited::is_limited;
 use serde::{Deserialize, Serialize};
+pub(crate) use shoal_labels::CANARY_OF;
+pub use shoal_labels::HTTP_PORTS as HTTP_PORTS_LABEL;
+use shoal_labels::{
+    AFFINITY, AFFINITY_TIMEOUT, ALGORITHM, ALLOW_FROM, CANARY_HEADER, CANARY_WEIGHT,
+    DNS_NETWORKS as NETWORKS, DNS_PORTS as PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT,
+    POLICY_LIMITED as LIMITED, PREFER_LOCAL, SCALE_MIN, TRANSPORT, name,
+};
 use std::{collections::BTreeMap, str::FromStr};
 
 /// Prefix of the options for balancing.
@@ -26,30 +33,11 @@ const POLICY_PREFIX: &str = "shoal.policy.";
 /// Prefix of the options for DNS.
 const DNS_PREFIX: &str = "shoal.dns.";
 
-const ALGORITHM: &str = "shoal.lb.algorithm";
-const AFFINITY: &str = "shoal.lb.affinity";
-const AFFINITY_TIMEOUT: &str = "shoal.lb.affinity-timeout";
-const PREFER_LOCAL: &str = "shoal.lb.prefer-local";
-pub(crate) const CANARY_OF: &str = "shoal.lb.canary-of";
-const CANARY_WEIGHT: &str = "shoal.lb.canary-weight";
-const CANARY_HEADER: &str = "shoal.lb.canary-header";
-const TRANSPORT: &str = "shoal.lb.transport";
-const ALLOW_FROM: &str = "shoal.policy.allow-from";
-/// The entries of a policy that are more than names. No label: the managers move them here for nodes.
-/// So a node of an earlier version, which cannot read them, refuses those callers and not none.
-const LIMITED: &str = "shoal.policy.limited";
 const POLICY_ENTRIES: &str = "at most 64 names of services with commas between, and outside for \
     clients of published ports; a name may be followed by :PORT, methods and paths";
-const PORTS: &str = "shoal.dns.ports";
-/// The names of a service's networks. No label: the managers add it for nodes ([`node_options`]).
-const NETWORKS: &str = "shoal.dns.networks";
 
-/// The ports whose requests are balanced one by one.
-pub const HTTP_PORTS_LABEL: &str = "shoal.http.ports";
 /// Labels that nodes need too. The crate `shoal-routes` checks them.
-const FOR_REQUESTS: [&str; 4] =
-    [HTTP_PORTS_LABEL, "shoal.http.retries", "shoal.http.retry-on", "shoal.http.timeout"];
-const SCALE_MIN: &str = "shoal.scale.min";
+const FOR_REQUESTS: [&str; 4] = [HTTP_PORTS_LABEL, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT];
 
 /// Label that `docker stack deploy` gives to the services of a stack. Their names begin with the
 /// stack's.
@@ -253,7 +241,7 @@ impl ServiceOptions {
         }
         let is_no_canary = options.canary.as_ref().is_none_or(|canary| canary.of.is_empty());
         let alone = [
-            (AFFINITY_TIMEOUT, "shoal.lb.affinity=client-ip", options.affinity.is_none()),
+            (AFFINITY_TIMEOUT, concat!(name!(AFFINITY), "=client-ip"), options.affinity.is_none()),
             (CANARY_WEIGHT, CANARY_OF, is_no_canary),
             (CANARY_HEADER, CANARY_OF, is_no_canary),
         ];
@@ -419,6 +407,8 @@ pub fn node_options(spec: &docker::ServiceSpec, networks: &[&str]) -> BTreeMap<S
     {
         MAGLEV.clone_into(algorithm);
     }
+    // Entries that are more than names travel apart. So a node of an earlier version, which cannot
+    // read them, refuses those callers and not none.
     if let Some(policy) = options.get_mut(ALLOW_FROM).filter(|all| all.split(',').any(is_limited)) {
         let (limited, names): (Vec<&str>, _) = policy.split(',').partition(|e| is_limited(e));
         let limited = limited.join(",");

@@ -1,10 +1,10 @@
 //! What tasks ask of their host beyond Docker's fields for services. It is in the labels of their
 //! containers, so that every client can say it, and a change replaces the tasks.
 use crate::{Node, docker};
+use shoal_labels::{DEVICES, GPUS, IPC, PID, PRIVILEGED, SHM_SIZE};
 
 /// The labels: devices, GPUs, all privileges, the host's processes, its IPC, the size of `/dev/shm`.
-pub const PRIVILEGE_LABELS: [&str; 6] =
-    ["shoal.devices", "shoal.gpus", "shoal.privileged", "shoal.pid", "shoal.ipc", "shoal.shm-size"];
+pub const PRIVILEGE_LABELS: [&str; 6] = [DEVICES, GPUS, PRIVILEGED, PID, IPC, SHM_SIZE];
 
 /// The grants that are no devices.
 const POWERS: [&str; 3] = ["privileged", "pid=host", "ipc=host"];

@@ -3,14 +3,12 @@ use crate::{
     HTTP_HOST_LABEL, HTTP_PORTS_LABEL, Mode, ServiceOptions, docker, host_mode_ports,
     option_labels, options::seconds, publishes_ports, uses_vip,
 };
+pub use shoal_labels::SCALE_CPU as SCALE_CPU_LABEL;
+use shoal_labels::{
+    SCALE_DOWN_AFTER as DOWN_AFTER, SCALE_MAX as MAX, SCALE_MIN as MIN, SCALE_REQUESTS as REQUESTS,
+};
 use std::time::Duration;
 
-const MIN: &str = "shoal.scale.min";
-const MAX: &str = "shoal.scale.max";
-const REQUESTS: &str = "shoal.scale.requests";
-/// The CPU use that each task is to have. Nodes measure the tasks of services with this label.
-pub const SCALE_CPU_LABEL: &str = "shoal.scale.cpu";
-const DOWN_AFTER: &str = "shoal.scale.down-after";
 const KNOWN: [&str; 5] = [MIN, MAX, REQUESTS, SCALE_CPU_LABEL, DOWN_AFTER];
 
 /// Maximum number of replicas of one service.

@@ -5,13 +5,10 @@ use crate::{
     options::{CANARY_OF, HTTP_PORTS_LABEL, seconds},
 };
 use serde::{Deserialize, Serialize};
+pub use shoal_labels::VERIFY as VERIFY_LABEL;
+use shoal_labels::{VERIFY_ERRORS as ERRORS, VERIFY_LATENCY as LATENCY, VERIFY_WAIT as WAIT};
 use std::time::Duration;
 
-/// The label that turns verification on.
-pub const VERIFY_LABEL: &str = "shoal.update.verify";
-const ERRORS: &str = "shoal.update.verify.errors";
-const LATENCY: &str = "shoal.update.verify.latency";
-const WAIT: &str = "shoal.update.verify.wait";
 /// The longest wait of a step, seconds.
 const MAX_WAIT: u32 = 3_600;
 

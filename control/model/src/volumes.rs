@@ -1,9 +1,7 @@
 //! Which node has the current copy of a local volume.
 use crate::objects::Node;
 use serde::{Deserialize, Serialize};
-
-/// Label of a volume. With the value `true` its content does not tie tasks to a node.
-pub const DISPOSABLE_LABEL: &str = "shoal.volume.disposable";
+pub use shoal_labels::DISPOSABLE as DISPOSABLE_LABEL;
 
 /// Maximum number of volumes in a node's description. With the longest names they have 1 MiB, and
 /// the managers accept 2.9 MiB for a change of a node.

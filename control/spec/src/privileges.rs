@@ -1,5 +1,6 @@
 //! Devices and privileges of a task's container.
 use shoal_containers::{ContainerSpec, Device, DeviceRequest, Namespace};
+use shoal_labels::{DEVICES, SHM_SIZE};
 use shoal_model::Privileges;
 use shoal_options::{parse_device, parse_size};
 
@@ -18,14 +19,13 @@ pub fn give_privileges(
     spec.privileged = asked.privileged;
     if let Some(size) = &asked.shm_size {
         let bytes = parse_size(size, 1024.0).and_then(|bytes| i64::try_from(bytes).ok());
-        spec.shm_size = Some(
-            bytes.ok_or(format!("invalid label shoal.shm-size={size}: want a size such as 1g"))?,
-        );
+        spec.shm_size =
+            Some(bytes.ok_or(format!("invalid label {SHM_SIZE}={size}: want a size such as 1g"))?);
     }
     for device in asked.devices.iter().chain(asked.gpus_among(grants).into_iter().flatten()) {
         if device.starts_with('/') {
-            let (host, container, access) = parse_device(device)
-                .map_err(|why| format!("invalid label shoal.devices: {why}"))?;
+            let (host, container, access) =
+                parse_device(device).map_err(|why| format!("invalid label {DEVICES}: {why}"))?;
             spec.devices.push(Device { host, container, access });
         } else {
             spec.device_requests.push(DeviceRequest::Named(device.clone()));

@@ -11,6 +11,7 @@ use aya::{
     Ebpf, Pod,
     maps::{Array, LpmTrie, Map, MapData, MapError},
 };
+use shoal_labels::name;
 use shoal_maps::{
     ADMITTED, BanEnd, ClientBits, ClientKey, HAS_BANS, HAS_CLIENT_RULES, MAX_CLIENT_RULES, REFUSED,
     id,
@@ -67,7 +68,8 @@ impl ClientMaps {
     /// Writes new and changed rules. Admissions come first, so that a client that both the old and
     /// the new list admit loses no packet.
     pub(crate) fn add(&mut self, ClientRules(wanted): &ClientRules) -> Result<(), LbError> {
-        let fewer = "give fewer prefixes in labels shoal.policy.allow-clients and deny-clients";
+        let fewer =
+            concat!("give fewer prefixes in labels ", name!(ALLOW_CLIENTS), " and deny-clients");
         check("prefixes in lists of clients", wanted.len(), MAX_CLIENT_RULES, fewer)?;
         let mut written = self.take_written()?;
         for kind in [ADMITTED, REFUSED] {

@@ -12,6 +12,7 @@ use crate::{
     services::Services,
     table::{EndpointEntry, HostPortEntry, LocalVeth, PortEntry, Protocol, VipEntry},
 };
+use shoal_labels::name;
 use shoal_maps::{
     ANY_V4, ANY_V6, Address, AllowedKey, BACKEND_GROUP, Backend, BackendGroup, BackendKey, Caller,
     CallerKey, EgressInterface, EgressInterfaceKey, Endpoint, FIRST_HOST_PORT, FROM_TASK,
@@ -483,7 +484,7 @@ fn check_bounds(c: &Contents) -> Result<(), TableError> {
         "pairs of services in policies",
         c.allowed.len(),
         MAX_ALLOWED_PAIRS,
-        "name fewer services in labels shoal.policy.allow-from",
+        concat!("name fewer services in labels ", name!(ALLOW_FROM)),
     )?;
     check("local tasks", c.traffic.len(), MAX_CALLERS, local)?;
     check(

@@ -179,7 +179,8 @@ labels! {
         MIGRATE_UNFINISHED "shoal.migrate.unfinished" [Service] PLAIN Form("`true`"), "", "its move is not finished";
         MIGRATE_REPLICAS "shoal.migrate.replicas" [Service] PLAIN Form("its number of replicas"), "",
             "marks a stopped service in Docker";
-        MIGRATE_TASKS "shoal.migrate.tasks" [Service] PLAIN Form("the nodes on which its tasks ran"), "", "the same";
+        MIGRATE_TASKS "shoal.migrate.tasks" [Service] PLAIN Form("its version and where its tasks ran, as in `17 1=node1 2=node2`"), "",
+            "the same; Docker deletes the tasks of a service without replicas";
     }
     // These travel to the nodes among a service's labels, so no user may give them.
     "reserved" {

@@ -10,11 +10,10 @@ use axum::{
 };
 use form_urlencoded::Serializer;
 use serde_json::{Map, Value, json};
+pub(super) use shoal_labels::NODE as NODE_LABEL;
 use shoal_model::Node;
 use std::cmp::Reverse;
 
-/// Label with the name of a container's node, for `docker ps --format`. Also an attribute of events.
-pub(super) const NODE_LABEL: &str = "shoal.node";
 /// Parameters that nodes get as they are.
 const PASSED: [&str; 5] = ["all", "size", "limit", "since", "before"];
 /// Maximum description of a container, bytes.

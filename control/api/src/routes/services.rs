@@ -20,6 +20,7 @@ use axum::{
 use serde_json::json;
 use shoal_cores::{changed_addresses, check_port_addresses, ports_left_out};
 use shoal_images::Reference;
+use shoal_labels::CANARY_HEADER;
 use shoal_model::{
     ControlCall, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service, ServiceOptions,
     attachments, docker, gojson::Parsed, scaling_warnings,
@@ -125,7 +126,7 @@ fn missing_services(ctx: &ApiContext, spec: &docker::ServiceSpec) -> Result<Vec<
         let without_ports =
             of.filter(|of| !of.spec.labels.as_ref().is_some_and(has_ports)).map(|of| {
                 format!(
-                    "label shoal.lb.canary-header has no effect until service {} has \
+                    "label {CANARY_HEADER} has no effect until service {} has \
                  a route or the label {HTTP_PORTS_LABEL}",
                     of.name()
                 )

@@ -64,9 +64,7 @@ pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> 
             client.post(&format!("/nodes/{id}/update?version={version}"), &spec).await?;
             println!("{node}");
             if drains
-                && !spec["Labels"][DRAIN_MOVES_LABEL]
-                    .as_str()
-                    .is_some_and(|v| v.eq_ignore_ascii_case("true"))
+                && !spec["Labels"][DRAIN_MOVES_LABEL].as_str().is_some_and(shoal_labels::is_true)
             {
                 current_volumes::warn_of_those_on(client, id).await;
             }

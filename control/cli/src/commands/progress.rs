@@ -6,6 +6,7 @@ use crate::{
     text::{at, number},
 };
 use serde_json::{Value, json};
+use shoal_labels::name;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
@@ -47,8 +48,8 @@ async fn wait_for(change: Change, client: &Client, id: &str, quiet: bool) -> Cli
 
 /// Whether a service has tasks only at the times of a schedule, so that none is to be waited for.
 pub(super) fn is_scheduled(service: &Value) -> bool {
-    !at(service, "/Spec/Labels/shoal.schedule").trim().is_empty()
-        || at(service, "/Spec/Labels/swarm.cronjob.enable").eq_ignore_ascii_case("true")
+    !at(service, concat!("/Spec/Labels/", name!(SCHEDULE))).trim().is_empty()
+        || at(service, concat!("/Spec/Labels/", name!(CRONJOB_ENABLE))).eq_ignore_ascii_case("true")
 }
 
 /// Prints progress, each change once.

@@ -14,6 +14,7 @@ use crate::{
 };
 use chrono::Utc;
 use serde_json::{Value, json};
+use shoal_labels::{SCALE_MAX, SCALE_MIN};
 use shoal_model::{docker, gojson};
 
 pub(crate) async fn run(client: &Client, command: ServiceCommand) -> CliResult<()> {
@@ -181,7 +182,7 @@ async fn scale(client: &Client, scales: &[String], detach: bool) -> CliResult<()
             if let Some(shoal_model::Scaling { min, max, .. }) = shoal_model::Scaling::of(spec) {
                 return Err(format!(
                     "its replicas follow its load, from {min} to {max}: change its labels \
-                     shoal.scale.min and shoal.scale.max"
+                     {SCALE_MIN} and {SCALE_MAX}"
                 ));
             }
             let mode = spec.mode.get_or_insert_default();

@@ -6,6 +6,7 @@ use super::{
     services,
 };
 use crate::{liveness::serves, scheduler::candidates, volumes::Volumes};
+use shoal_labels::{ALLOW_FROM, CANARY_WEIGHT};
 use shoal_model::{
     ExplainedNode, ExplainedTask, MadeBy, Meta, Node, NodeState, PUBLISH_ADDRESSES_LABEL,
     PortAddresses, Service, ServiceExplanation, ServiceOptions, ServiceTaskCounts, State, Task,
@@ -140,7 +141,7 @@ fn access(service: &Service) -> Vec<String> {
     }
     if let Some(allowed) = options.policy() {
         access.push(format!(
-            "only these may connect to it: {} (label shoal.policy.allow-from)",
+            "only these may connect to it: {} (label {ALLOW_FROM})",
             allowed.join(", ")
         ));
     }
@@ -149,7 +150,7 @@ fn access(service: &Service) -> Vec<String> {
     }
     if let Some(canary) = &options.canary {
         access.push(format!(
-            "it gets {} % of the connections to {} (label shoal.lb.canary-weight)",
+            "it gets {} % of the connections to {} (label {CANARY_WEIGHT})",
             canary.weight, canary.of
         ));
     }

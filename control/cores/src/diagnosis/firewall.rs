@@ -1,6 +1,7 @@
 //! The host's firewall and the published ports. An operator may have closed a port to the world on
 //! purpose, so that is only a notice.
 use super::finding;
+use shoal_labels::TRANSPORT;
 use shoal_model::{Fault, Finding, FirewallBypass, FirewallHealth, Severity};
 
 pub(super) fn findings(node: &str, health: &FirewallHealth) -> Vec<Finding> {
@@ -21,7 +22,7 @@ pub(super) fn findings(node: &str, health: &FirewallHealth) -> Vec<Finding> {
             ),
             FirewallBypass::Direct => (
                 Severity::Notice,
-                "those of services with shoal.lb.transport=direct are forwarded by XDP".to_owned(),
+                format!("those of services with {TRANSPORT}=direct are forwarded by XDP"),
                 "restrict their clients by a label or `shoal ban`, or start the daemon without --xdp",
             ),
             FirewallBypass::Failed(error) => (

@@ -1,6 +1,7 @@
 //! Scheduled jobs whose runs fail or are left out.
 use super::{finding, plural};
 use crate::schedules::Schedule;
+use shoal_labels::SCHEDULE_OVERLAP;
 use shoal_model::{Fault, Finding, Service, Severity, State, TaskState};
 
 pub(super) fn fault(state: &State, service: &Service) -> Option<Finding> {
@@ -42,7 +43,7 @@ pub(super) fn fault(state: &State, service: &Service) -> Option<Finding> {
         "a run has not ended, and has kept {} from starting",
         plural(status.skipped as usize, "other")
     );
-    let remedy = format!("see `shoal service ps {name}`, or set the label shoal.schedule.overlap");
+    let remedy = format!("see `shoal service ps {name}`, or set the label {SCHEDULE_OVERLAP}");
     warning(what, remedy, service.job_status.map(|job| job.last_execution))
         .filter(|_| status.skipped > 0)
 }

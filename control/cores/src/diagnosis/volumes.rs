@@ -1,6 +1,7 @@
 //! Tasks that wait for a volume, and tasks that run on another copy than the current one.
 use super::{finding, plural, services::is_stopped};
 use crate::volumes::{Volumes, generations, mounts_volumes};
+use shoal_labels::DISPOSABLE;
 use shoal_model::{Fault, Finding, MovePhase, Service, ServiceTaskCounts, Severity, State, Task};
 
 /// A task waits for the node of its volume.
@@ -36,7 +37,7 @@ pub(super) fn split(state: &State, volumes: &Volumes<'_>, service: &Service) -> 
     let remedy = format!(
         "choose the right copy, and all its tasks move there: `shoal volume use {volume} NODE`; if \
          each node is to have its own, give the volumes different names or the label \
-         shoal.volume.disposable=true"
+         {DISPOSABLE}=true"
     );
     let object = format!("service {}", service.name());
     let found = finding(Severity::Warning, Fault::VolumeSplit, &object, what, remedy);

@@ -10,6 +10,7 @@ use super::{
     slots::{self, Slots, live},
 };
 use crate::{filters, generic::Generic, spec::host_ports, volumes::is_tied};
+pub use shoal_labels::REBALANCE as REBALANCE_LABEL;
 use shoal_model::{
     Load, MadeBy, Mode, Node, NodeState, Service, State, Task, TaskState, UpdateStatus,
     bugs::{self, Bug},
@@ -19,10 +20,6 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     time::Duration,
 };
-
-/// Label of a service or the cluster that enables rebalancing (`true`). On a service `once`
-/// requests it a single time; the manager removes that label.
-pub const REBALANCE_LABEL: &str = "shoal.rebalance";
 
 /// Interval between the start of a moved task and the service's next move.
 const MOVE_INTERVAL: Duration = Duration::from_secs(5);

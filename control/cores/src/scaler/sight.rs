@@ -1,6 +1,7 @@
 //! Whether the leader sees all requests of a service. An idle node sends nothing, so silence alone does not
 //! tell.
 use crate::network_of;
+use shoal_labels::name;
 use shoal_model::{
     HTTP_PORTS_LABEL, Node, NodeState, Service, State, attachments, uses_routing_mesh,
 };
@@ -37,7 +38,10 @@ impl Gap {
         match self {
             Gap::NoProxy => (
                 "no proxy counts its requests".to_owned(),
-                "see that `shoal http routes` has its route, or add the label shoal.http.ports",
+                concat!(
+                    "see that `shoal http routes` has its route, or add the label ",
+                    name!(HTTP_PORTS)
+                ),
             ),
             Gap::EarlierVersion(node) => {
                 (format!("node {node} reports no requests"), "upgrade that node")

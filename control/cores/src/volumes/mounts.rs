@@ -39,7 +39,7 @@ fn is_exempt(mount: &docker::Mount) -> bool {
     let labels = mount.volume_options.as_ref().and_then(|options| options.labels.as_ref());
     let label = labels.and_then(|labels| labels.get(DISPOSABLE_LABEL));
     let kind = driver(mount).and_then(|driver| driver.options.as_ref()?.get("type"));
-    label.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    label.is_some_and(|value| shoal_labels::is_true(value))
         || kind.is_some_and(|kind| ["nfs", "nfs4", "cifs", "smb3", "tmpfs"].contains(&&**kind))
 }
 

@@ -1,5 +1,6 @@
 //! Checks whether a service may get a share of another's connections.
 use crate::error::invalid;
+use shoal_labels::{CANARY_OF, CANARY_WEIGHT};
 use shoal_model::{ControlError, ServiceOptions, State, docker, option_labels};
 
 /// Maximum number of canaries of one service. The nodes' eBPF programs divide its connections into
@@ -26,7 +27,7 @@ pub(crate) fn check_canary(
     let of = target(&own, &canary.of);
     if of == name {
         return Err(invalid(format!(
-            "label shoal.lb.canary-of: service {name} cannot be its own canary: name another service"
+            "label {CANARY_OF}: service {name} cannot be its own canary: name another service"
         )));
     }
     let others = state.services.values().filter(|service| Some(service.id.as_str()) != id);
@@ -39,7 +40,7 @@ pub(crate) fn check_canary(
     let names = || others.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
     if others.len() >= MAX_CANARIES {
         return Err(invalid(format!(
-            "label shoal.lb.canary-of: service {of} has {} canaries, which is the most it can have ({}): remove one",
+            "label {CANARY_OF}: service {of} has {} canaries, which is the most it can have ({}): remove one",
             others.len(),
             names()
         )));
@@ -47,7 +48,7 @@ pub(crate) fn check_canary(
     let taken: u32 = others.iter().map(|(_, weight)| u32::from(*weight)).sum();
     if taken + u32::from(canary.weight) > 100 {
         return Err(invalid(format!(
-            "label shoal.lb.canary-weight: {} % is more than is left of service {of}: {} has {taken} %",
+            "label {CANARY_WEIGHT}: {} % is more than is left of service {of}: {} has {taken} %",
             canary.weight,
             names()
         )));

@@ -6,6 +6,7 @@ use crate::{
 };
 use serde::Deserialize;
 use serde_json::Value;
+use shoal_labels::HTTP_HOST;
 use shoal_model::{
     Change, Content, ControlError, Dependency, DependencyKind, ErrorKind, HttpCall,
     MAX_SECRET_SIZE, NodeState, ObjectKind, State, docker, host_mode_ports, requested_ports,
@@ -152,7 +153,7 @@ pub(crate) fn check_service(
     match stored::settings(state).and_then(|settings| shared_port(&settings, id, spec)) {
         Some(port) => Err(invalid(format!(
             "port {port}/tcp is already in use by the cluster's HTTP proxy: give the service a route \
-             by the label shoal.http.host, or publish another port"
+             by the label {HTTP_HOST}, or publish another port"
         ))),
         None => Ok(()),
     }

@@ -161,7 +161,7 @@ impl Publisher {
             } else if secret
                 .labels
                 .get(OWN_LABEL)
-                .is_some_and(|on| !on.eq_ignore_ascii_case("false"))
+                .is_some_and(|on| shoal_labels::word(on) != "false")
             {
                 own.insert(secret.name.clone(), copy(secret, self.own.get(&secret.name)));
             }

@@ -1,6 +1,7 @@
 //! What routes are made from, copied from the state so that it need not be locked meanwhile. Pure.
 use super::containers;
 use shoal_cores::network_of;
+use shoal_labels::{ALLOW_FROM, HTTP_ALLOW};
 use shoal_model::{
     ALLOW_CLIENTS, DENY_CLIENTS, DependencyKind, Network, OUTSIDE, Service, ServiceOptions, State,
     attachments, docker, option_labels, uses_routing_mesh,
@@ -89,11 +90,11 @@ impl Sources {
 fn policy_problem(service: &Labelled) -> Option<Problem> {
     let options = ServiceOptions::from_accepted_labels(&option_labels(&service.labels));
     let what = if options.allow_from.is_some_and(|from| !from.iter().any(|name| name == OUTSIDE)) {
-        format!("its policy keeps the proxy out: add {OUTSIDE} to shoal.policy.allow-from")
+        format!("its policy keeps the proxy out: add {OUTSIDE} to {ALLOW_FROM}")
     } else if !options.clients.is_open() {
         format!(
             "{ALLOW_CLIENTS} and {DENY_CLIENTS} hold for its published ports, not for its routes: \
-             use shoal.http.allow there"
+             use {HTTP_ALLOW} there"
         )
     } else {
         return None;

@@ -1,5 +1,9 @@
 //! Status of the services that this node balances, from its table and counters. Pure.
 use crate::tables::{Endpoints, NodeLinks};
+use shoal_labels::{
+    AFFINITY, AFFINITY_TIMEOUT, ALLOW_FROM, CANARY_HEADER, CANARY_OF, CANARY_WEIGHT, PREFER_LOCAL,
+    TRANSPORT,
+};
 use shoal_lb::{Counters, PortShares, Protocol, TcpSide, id};
 use shoal_model::{
     BackendState, BalancedPort, BalancedService, BalancedTask, BalancedTraffic, BalancedVip,
@@ -90,24 +94,24 @@ fn options(options: &ServiceOptions) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
     let mut label = |name: &str, value: String| drop(labels.insert(name.to_owned(), value));
     if let Some(seconds) = options.affinity {
-        label("shoal.lb.affinity", "client-ip".to_owned());
-        label("shoal.lb.affinity-timeout", format!("{seconds}s"));
+        label(AFFINITY, "client-ip".to_owned());
+        label(AFFINITY_TIMEOUT, format!("{seconds}s"));
     }
     if options.prefer_local {
-        label("shoal.lb.prefer-local", "true".to_owned());
+        label(PREFER_LOCAL, "true".to_owned());
     }
     if options.transport == Transport::Direct {
-        label("shoal.lb.transport", "direct".to_owned());
+        label(TRANSPORT, "direct".to_owned());
     }
     if let Some(canary) = &options.canary {
-        label("shoal.lb.canary-of", canary.of.clone());
-        label("shoal.lb.canary-weight", canary.weight.to_string());
+        label(CANARY_OF, canary.of.clone());
+        label(CANARY_WEIGHT, canary.weight.to_string());
         if let Some((name, value)) = &canary.header {
-            label("shoal.lb.canary-header", format!("{name}={value}"));
+            label(CANARY_HEADER, format!("{name}={value}"));
         }
     }
     if let Some(allowed) = options.policy() {
-        label("shoal.policy.allow-from", allowed.join(","));
+        label(ALLOW_FROM, allowed.join(","));
     }
     options.requests.iter().for_each(|(name, value)| label(name, value.clone()));
     options.clients.labels().for_each(|(name, clients)| label(name, clients));

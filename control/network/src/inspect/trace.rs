@@ -6,6 +6,7 @@ use crate::{
     tables::{Endpoints, LocalEndpoint, NodeLinks},
 };
 use ipnetwork::IpNetwork;
+use shoal_labels::HTTP_PORTS;
 use shoal_lb::{
     Contents, HttpPorts,
     model::{
@@ -222,7 +223,7 @@ impl Tracer<'_> {
     /// Ends the trace of a connection to an HTTP port.
     fn proxied(&mut self, to: SocketAddr) {
         let steps = vec![
-            format!("port {} is among the service's shoal.http.ports", to.port()),
+            format!("port {} is among the service's {HTTP_PORTS}", to.port()),
             "if network and policy allow it, the socket goes to the proxy's listener in this container".to_owned(),
         ];
         let program = if to.is_ipv4() { "vip_connect4" } else { "vip_connect6" };

@@ -7,6 +7,7 @@ use super::{DesiredState, OVERLAY, Plane, overlay_mtu};
 use crate::direct::direct;
 use anyhow::Result;
 use ipnetwork::IpNetwork;
+use shoal_labels::TRANSPORT;
 use shoal_lb::{
     EgressInterfaceEntry, HOST_VETH_MACS, Hop, Lb, MasqueradeSettings, SourceEntry, XdpUplink,
 };
@@ -340,7 +341,7 @@ impl Plane {
         match confirmed.map_err(|error| format!("{error:#}")) {
             Ok(()) => self.errors.clear("next hops"),
             Err(error) if self.errors.is_new("next hops", &error) => tracing::warn!(
-                "cannot confirm the next hops to other nodes; shoal.lb.transport=direct uses the \
+                "cannot confirm the next hops to other nodes; {TRANSPORT}=direct uses the \
                  tunnel: {error}"
             ),
             Err(_) => {}

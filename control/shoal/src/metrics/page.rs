@@ -11,6 +11,7 @@ use super::{
 };
 use crate::manual::{cell, check};
 use prometheus::{core::Collector, proto::MetricType};
+use shoal_labels::name;
 use shoal_lb::DROP_REASONS;
 use shoal_net::DropReason;
 use std::{cell::RefCell, collections::BTreeMap, fmt::Write as _};
@@ -154,10 +155,14 @@ const LB_REASONS: [(&str, &str); 19] = [
     ("banned", "To a published port, from a client that `shoal ban ls` lists."),
     (
         "client_refused",
-        "To a published port, from a client that `shoal.policy.allow-clients` or `deny-clients` \
-         keeps out.",
+        concat!(
+            "To a published port, from a client that `",
+            name!(ALLOW_CLIENTS),
+            "` or `deny-clients` \
+         keeps out."
+        ),
     ),
-    ("denied", "The service's `shoal.policy.allow-from` does not name the sender."),
+    ("denied", concat!("The service's `", name!(ALLOW_FROM), "` does not name the sender.")),
     ("fragment", "A fragment whose ports are unknown, mostly because its first part is missing."),
     ("helper", "The kernel refused to change or redirect the packet."),
     (
@@ -167,7 +172,11 @@ const LB_REASONS: [(&str, &str); 19] = [
     ("malformed", "Too short, or with lengths that contradict each other."),
     (
         "multicast_rate",
-        "Multicast or broadcast above the network's `shoal.multicast.rate`. Other nodes did not get it.",
+        concat!(
+            "Multicast or broadcast above the network's `",
+            name!(MULTICAST_RATE),
+            "`. Other nodes did not get it."
+        ),
     ),
     ("no_backend", "To a service without a running task."),
     (

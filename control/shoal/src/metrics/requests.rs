@@ -1,6 +1,7 @@
 //! Requests by caller and service, as this node's proxies have reported them, and what became of their spans.
 use super::{Families, histogram::Histograms};
 use crate::spans::SpanCounts;
+use shoal_labels::name;
 use shoal_routes::{LATENCY_CLASSES, Tally, Traffic};
 use std::{
     collections::BTreeMap,
@@ -50,8 +51,12 @@ pub(super) fn of_pairs(
     const LABELS: &[&str] = &["caller", "service"];
     let requests = families.counter(
         "shoal_requests_total",
-        "HTTP requests of this node's containers to ports in `shoal.http.ports`, and those that came to \
-         it by a route.",
+        concat!(
+            "HTTP requests of this node's containers to ports in `",
+            name!(HTTP_PORTS),
+            "`, and those that came to \
+         it by a route."
+        ),
         LABELS,
     )?;
     let errors = families.counter(

@@ -1,5 +1,6 @@
 //! Bans, and the services' lists of clients.
 use super::{Packet, Refusal, names::ip, packet::dropped, run::Run};
+use shoal_labels::{ALLOW_CLIENTS, DENY_CLIENTS};
 use shoal_maps::{
     ANY_V4, Address, ClientKey, DropReason, HOST_TASK, MAX_NESTED_BANS, PortKey, PublishedPort,
     REFUSED,
@@ -76,9 +77,9 @@ impl Run<'_> {
         let client = ip(client);
         let why = match key.prefix() {
             (_, 0) => {
-                format!("label shoal.policy.allow-clients of {owner} does not admit {client}")
+                format!("label {ALLOW_CLIENTS} of {owner} does not admit {client}")
             }
-            _ => format!("label shoal.policy.deny-clients of {owner} refuses {}", prefix(key)),
+            _ => format!("label {DENY_CLIENTS} of {owner} refuses {}", prefix(key)),
         };
         dropped(DropReason::ClientRefused, why)
     }

@@ -5,6 +5,7 @@ use super::{
     packet::{ICMP_V6, dropped},
     run::Run,
 };
+use shoal_labels::name;
 use shoal_maps::{
     Address, AllowedKey, DropReason, Endpoint, GROUP_VNI, MemberKey, STATION, Segment,
 };
@@ -55,7 +56,10 @@ impl<'a> Run<'a> {
         let crosses = segment.interval != 0 && (packet.v6 || packet.protocol != IGMP);
         let nodes = segment.nodes.iter().take_while(|node| crosses && **node != [0; 4]).count();
         if segment.is_bridge == 0 && segment.interval == 0 {
-            self.step("it stays on this node: the network has no label shoal.multicast");
+            self.step(concat!(
+                "it stays on this node: the network has no label ",
+                name!(MULTICAST)
+            ));
         }
         Ok(Verdict::Copies { containers: self.flood(packet, segment, sender), nodes })
     }

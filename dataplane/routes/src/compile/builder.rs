@@ -18,6 +18,7 @@ use crate::{
     rule::{Host, Protocol, Rule},
     values,
 };
+use shoal_labels::{HTTP_HOST, name};
 use std::{
     cmp::Reverse,
     collections::{HashMap, HashSet},
@@ -122,7 +123,7 @@ impl<'a> Builder<'a> {
             points.iter().find(|(_, point)| point.port == port).or(points.get_key_value(name))
         };
         let Some((secure, secure_point)) = at(443, "websecure") else {
-            let what = "shoal.http.host: the proxy has no entry point at port 443";
+            let what = concat!(name!(HTTP_HOST), ": the proxy has no entry point at port 443");
             return self.note(source.origin, what.to_owned());
         };
         let plain = at(80, "web").filter(|(name, point)| {
@@ -138,8 +139,7 @@ impl<'a> Builder<'a> {
         let resolver = own.resolver.clone().unwrap_or_else(|| DEFAULT_RESOLVER.to_owned());
         for host in &own.hosts {
             let (rule, priority) = own.rule(host);
-            let base =
-                Wish { prefix: "shoal.http.host".to_owned(), rule, priority, ..Wish::default() };
+            let base = Wish { prefix: HTTP_HOST.to_owned(), rule, priority, ..Wish::default() };
             let wish = Wish {
                 name: format!("{}@shoal", service.name),
                 entry_points: vec![secure.clone()],

@@ -8,20 +8,27 @@ use crate::{
     text::escape,
 };
 use futures_util::future::join_all;
+use shoal_labels::name;
 use shoal_model::some_of;
 use std::{collections::BTreeSet, fmt::Write as _};
 
 /// Rules of one host that are shown. fail2ban may have added thousands.
 const MAX_SHOWN: usize = 20;
 
-const ADVICE: &str = "\
+const ADVICE: &str = concat!(
+    "\
 No packet of a port that Shoal publishes passes that chain. Replace each rule:
-  who may reach a service   its labels shoal.policy.allow-clients and shoal.policy.deny-clients; add them in Docker,
+  who may reach a service   its labels ",
+    name!(ALLOW_CLIENTS),
+    " and ",
+    name!(DENY_CLIENTS),
+    "; add them in Docker,
                             and they move with the service
   clients that are blocked  `shoal ban ADDRESS`; in fail2ban's jails `banaction = shoal`
   who may reach a host      input rules of its firewall, for the published port
   what may leave            an internal network
-Then repeat this command with --ignore-docker-user.";
+Then repeat this command with --ignore-docker-user."
+);
 
 /// Fails if a host of Shoal's swarm has such rules. Prints which of Docker's hosts cannot be asked.
 pub(super) async fn check(client: &Client, here: &Side, docker: &[Side]) -> CliResult<()> {

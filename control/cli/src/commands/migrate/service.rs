@@ -17,17 +17,12 @@
 use super::side::attachments;
 use crate::text::{at, list, number};
 use serde_json::{Value, json};
+pub(crate) use shoal_labels::MIGRATE_FROM as MOVED_FROM;
+use shoal_labels::{
+    MIGRATE_REPLICAS as REPLICAS, MIGRATE_TASKS as PLACES, MIGRATE_UNFINISHED as UNFINISHED,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Label of a service here: id of Docker's service.
-pub(crate) const MOVED_FROM: &str = "shoal.migrate.from";
-/// Label of a service here that is not settled.
-const UNFINISHED: &str = "shoal.migrate.unfinished";
-/// Label of a stopped service in Docker: its number of replicas.
-const REPLICAS: &str = "shoal.migrate.replicas";
-/// Label of a stopped service in Docker: its version before, and where its tasks ran, as in
-/// `17 1=node1 2=node2`. Docker deletes the tasks of a service without replicas.
-const PLACES: &str = "shoal.migrate.tasks";
 /// Constraint of a stopped global service in Docker. No node satisfies it.
 const NOWHERE: &str = "node.labels.shoal.migrate==nowhere";
 

@@ -10,10 +10,9 @@ use crate::{
     text::{at, number},
 };
 use serde_json::Value;
+use shoal_labels::VERSION_OF;
 use std::collections::BTreeSet;
 
-/// Label of a later version, with the name of the first.
-const VERSION_OF: &str = "shoal.version-of";
 /// Bytes of a name (SwarmKit's).
 const MAX_NAME: usize = 64;
 

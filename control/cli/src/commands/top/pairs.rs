@@ -4,13 +4,18 @@ use crate::{
     commands::requests::cells,
     text::{ellipsis, natural, task_name},
 };
+use shoal_labels::name;
 use shoal_routes::{Figures, RequestOverview};
 use std::cmp::Ordering;
 
 /// Width of all columns except the first, with the blanks before them.
 const COLUMNS: usize = 36;
 /// Said in place of an empty table.
-pub(super) const NONE: &str = "No requests in the last minutes. They are counted for services with shoal.http.ports or a route.";
+pub(super) const NONE: &str = concat!(
+    "No requests in the last minutes. They are counted for services with ",
+    name!(HTTP_PORTS),
+    " or a route."
+);
 
 /// Names and figures under a heading.
 pub(super) struct Table {

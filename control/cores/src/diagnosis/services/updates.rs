@@ -1,5 +1,6 @@
 //! Updates that a failure has paused or rolled back, and those that went on without a good verdict.
 use super::{Case, why_ended};
+use shoal_labels::name;
 use shoal_model::{Fault, Finding, Severity, Timestamp, UpdateStatus};
 
 impl Case<'_> {
@@ -49,8 +50,11 @@ impl Case<'_> {
             let what = format!("its update went on although the new tasks were worse: {figures}");
             (Severity::Warning, what, format!("to go back: `shoal service rollback {name}`"))
         } else if status.completed.is_some() && verdict.passed == 0 && verdict.undecided > 0 {
-            let remedy = "each step needs requests through a proxy: send some during an update, or \
-                          raise shoal.update.verify.wait";
+            let remedy = concat!(
+                "each step needs requests through a proxy: send some during an update, or \
+                          raise ",
+                name!(VERIFY_WAIT)
+            );
             (Severity::Notice, format!("its update was not verified: {figures}"), remedy.to_owned())
         } else {
             return None;

@@ -1,6 +1,7 @@
 //! Checks the labels for requests between services against the rest of a service.
 use super::{Verdict, check};
 use crate::error::invalid;
+use shoal_labels::ALLOW_FROM;
 use shoal_model::{HTTP_PORTS_LABEL, ServiceOptions, attachments, docker, uses_vip};
 use shoal_routes::RequestOptions;
 
@@ -18,7 +19,7 @@ pub(super) fn requests(spec: &docker::ServiceSpec, options: &ServiceOptions) -> 
         check(
             entry.port.map_or(!ports.is_empty(), |port| ports.contains(&port)),
             format_args!(
-                "label shoal.policy.allow-from: {:?}: methods and paths are known only at the \
+                "label {ALLOW_FROM}: {:?}: methods and paths are known only at the \
                  ports of label {HTTP_PORTS_LABEL}",
                 entry.to_string()
             ),
