@@ -65,7 +65,7 @@ pub(crate) struct Stack {
     /// Options that have an effect here, and that Docker's client drops in silence.
     #[serde(skip)]
     pub(crate) dropped_by_docker: Vec<String>,
-    /// The services' short names in the order of their first start, with what each waits for.
+    /// The services' short names in the order of their deployment, with what each waits for.
     #[serde(skip)]
     pub(crate) order: Vec<(String, Vec<Need>)>,
 }
@@ -104,8 +104,6 @@ pub(crate) fn convert(
             let is_known = services.contains_key(service);
             if !is_known && *is_required {
                 ignored.push(format!("{key}, which is no service of this stack"));
-            } else if values::flag(&definition["depends_on"][service]["restart"]) == Ok(true) {
-                ignored.push(format!("{key}.restart"));
             }
             is_known
         });
@@ -117,6 +115,12 @@ pub(crate) fn convert(
 }
 
 impl Stack {
+    /// Whether others wait for the end of a service.
+    pub(crate) fn has_to_end(&self, service: &str) -> bool {
+        let mut needs = self.order.iter().flat_map(|(_, needs)| needs);
+        needs.any(|need| need.service == service && need.condition == Condition::Completed)
+    }
+
     /// Puts the stack's name in front of its names, and labels what belongs to it.
     pub(crate) fn named(mut self, stack: &str) -> Stack {
         for (name, spec) in &mut self.services {

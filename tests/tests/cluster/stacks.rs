@@ -117,7 +117,16 @@ networks: { default: { driver: bridge } }
     assert!(mount.contains(" rw,nodev,noatime,size=1024k,mode=1750,uid=5,gid=6"), "{mount}");
     let app = cluster.object("/services/ordered_app").unwrap();
     assert_eq!(app["Spec"]["TaskTemplate"]["Resources"]["Limits"]["MemoryBytes"], 64 << 20);
-    stack.deploy(&["--prune"]).unwrap();
+
+    let release = stack.write("release.yml", "services: { app: { environment: [RELEASE=2] } }");
+    let version = || cluster.object("/services/ordered_app").unwrap()["Spec"].clone();
+    for flag in ["--detach=false", "--detach"] {
+        let refusal = stack.deploy(&["-c", &broken, "-c", &release, flag]).unwrap_err();
+        assert!(refusal.contains("ordered_app: not deployed, as it waits for"), "{refusal}");
+        assert_eq!(version(), app["Spec"], "a failed migration keeps the old release");
+    }
+    stack.deploy(&["--prune", "--detach", "-c", &release]).unwrap();
+    assert_eq!(version()["TaskTemplate"]["ContainerSpec"]["Env"][0], "RELEASE=2");
     assert!(stack.has("service").contains("ordered_debugger"), "other profiles are left alone");
 }
 

@@ -90,7 +90,7 @@ pub struct StackDeploy {
     /// Give up waiting when no further task has come up for this time (0: never)
     #[arg(long, default_value = "5m", value_parser = crate::durations::parse)]
     pub timeout: i64,
-    /// Exit immediately instead of waiting for the stack services to converge
+    /// Wait only for what depends_on asks, and not for the stack services to converge
     #[arg(short, long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", require_equals = true)]
     pub detach: bool,

@@ -4,13 +4,15 @@ use super::values::{check_keys, flag, texts};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a service waits for before its first start.
+/// What a service waits for before it is created or updated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Need {
     pub(crate) service: String,
     pub(crate) condition: Condition,
     /// If not, it also starts when the other has failed or is left out.
     pub(crate) is_required: bool,
+    /// Whether its tasks are replaced when a deployment replaces the other's.
+    pub(crate) restarts: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,7 +33,8 @@ pub(super) fn needs(service: &Value) -> Result<Vec<Need>, String> {
             other => return Err(format!("{what}: unknown condition {other:?}")),
         };
         let is_required = given["required"].is_null() || flag(&given["required"])?;
-        Ok(Need { service: service.clone(), condition, is_required })
+        let restarts = !given["restart"].is_null() && flag(&given["restart"])?;
+        Ok(Need { service: service.clone(), condition, is_required, restarts })
     };
     match &service["depends_on"] {
         Value::Object(all) => all.iter().map(|(name, given)| need(name, given)).collect(),

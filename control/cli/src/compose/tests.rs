@@ -79,7 +79,12 @@ secrets: { key: { file: ./key }, other: { external: true } }
 fn a_stack_file_becomes_requests_to_the_api() {
     let (stack, ignored) = read_all(SHOP).unwrap();
     assert_eq!(ignored, [""; 0]);
-    let db = Need { service: "db".to_owned(), condition: Condition::Started, is_required: true };
+    let db = Need {
+        service: "db".to_owned(),
+        condition: Condition::Started,
+        is_required: true,
+        restarts: false,
+    };
     assert_eq!(stack.order, [("db".to_owned(), vec![]), ("web".to_owned(), vec![db])]);
     let stack = stack.named("shop");
     let second = 1_000_000_000_u64;

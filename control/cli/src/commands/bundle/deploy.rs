@@ -178,7 +178,7 @@ pub(crate) async fn complete(
         }
         // Another number would replace all tasks.
         let forced = number(service, "/Spec/TaskTemplate/ForceUpdate");
-        if forced > 0 {
+        if forced > number(spec, "/TaskTemplate/ForceUpdate") {
             spec["TaskTemplate"]["ForceUpdate"] = forced.into();
         }
     }

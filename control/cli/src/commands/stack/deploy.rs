@@ -13,9 +13,9 @@ use crate::{
         progress::is_scheduled,
         task::{self, Names},
     },
-    compose::{Condition, Stack},
+    compose::Stack,
     error::{CliError, CliResult},
-    text::{at, escape, list},
+    text::{at, escape, list, number},
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -71,6 +71,7 @@ impl Plan {
         let mut plan = Plan { args, stack, present, pruned, versions };
         plan.set_ids(&ids)?;
         plan.make_jobs()?;
+        plan.add_restarts(client).await?;
         plan.check_networks(client).await?;
         Ok(plan)
     }
@@ -84,29 +85,41 @@ impl Plan {
 
     /// A service whose end others wait for is a job. Otherwise it would be started again and again.
     fn make_jobs(&mut self) -> CliResult<()> {
-        let needs = self.stack.order.iter().flat_map(|(_, needs)| needs);
-        let ends = needs.filter(|need| need.condition == Condition::Completed);
-        let awaited: Vec<&String> = ends.map(|need| &need.service).collect();
+        let names = self.stack.services.keys();
+        let awaited: Vec<String> = names.filter(|n| self.stack.has_to_end(n)).cloned().collect();
         for (name, spec) in &mut self.stack.services {
-            // The mode of a service cannot change.
-            let is_job = match self.present.get(at(spec, "/Name")) {
-                Some(present) => present["Spec"]["Mode"].get("ReplicatedJob").is_some(),
-                None => true,
-            };
-            let replicas = spec.pointer("/Mode/Replicated/Replicas").cloned();
-            if let Some(count) = replicas.filter(|_| is_job && awaited.contains(&name)) {
-                let job = json!({ "MaxConcurrent": count, "TotalCompletions": count });
-                spec["Mode"] = json!({ "ReplicatedJob": job });
-                // The daemon refuses these for a job, and files often share them among all services.
-                (spec["UpdateConfig"], spec["RollbackConfig"]) = (Value::Null, Value::Null);
-                if spec["TaskTemplate"]["RestartPolicy"].is_null() {
-                    spec["TaskTemplate"]["RestartPolicy"] = json!({ "Condition": "none" });
-                }
+            if awaited.contains(name) {
+                let present = self.present.get(at(spec, "/Name"));
+                run_once(spec, present);
             }
             let mode = |spec: &Value| spec["Mode"].as_object()?.keys().next().cloned();
             if self.present.get(at(spec, "/Name")).is_some_and(|p| mode(&p["Spec"]) != mode(spec)) {
                 let text = "service mode change is not allowed: remove the service first";
                 return Err(CliError::io(at(spec, "/Name"), text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the tasks of services that have `restart: true` for one that gets new tasks.
+    async fn add_restarts(&mut self, client: &Client) -> CliResult<()> {
+        for (short, needs) in &self.stack.order {
+            let name = at(&self.stack.services[short], "/Name");
+            // A job runs again anyway, or at its times.
+            let present = self.present.get(name).filter(|one| one.get("JobStatus").is_none());
+            let Some(present) = present else { continue };
+            for need in needs.iter().filter(|need| need.restarts) {
+                let other = &self.stack.services[&need.service];
+                let is_renewed = match self.present.get(at(other, "/Name")) {
+                    Some(old) => {
+                        self.preview(client, old, other.clone()).await?["Replaces"] == "all"
+                    }
+                    None => true,
+                };
+                if is_renewed && let Some(spec) = self.stack.services.get_mut(short) {
+                    force(spec, present);
+                    break;
+                }
             }
         }
         Ok(())
@@ -142,31 +155,38 @@ impl Plan {
             }
         }
         let names = Names::load(client).await?;
-        for (short, _) in &self.stack.order {
+        for (short, needs) in &self.stack.order {
             let spec = &self.stack.services[short];
             match self.present.get(at(spec, "/Name")) {
                 Some(present) => self.show_update(client, present, spec.clone(), &names).await?,
                 None => println!("Would create service {}", at(spec, "/Name")),
             }
+            needs.iter().for_each(|need| println!("  waits for {}", need.service));
         }
         Ok(())
+    }
+
+    /// What the daemon says that an update would change.
+    async fn preview(&self, client: &Client, present: &Value, mut spec: Value) -> CliResult<Value> {
+        let (id, name) = (at(present, "/ID"), name_of(present));
+        let (with_login, resolve) = (self.args.with_registry_auth, Some(self.args.resolve_image));
+        bundle::complete(client, &mut spec, Some(present), with_login, resolve).await?;
+        let preview = client.post_json(&format!("/shoal/services/{id}/preview"), &spec).await;
+        preview.map_err(|error| match error.is_not_found() {
+            true => CliError::usage("this daemon cannot preview an update: it needs Shoal 0.3"),
+            false => CliError::io(name, error),
+        })
     }
 
     async fn show_update(
         &self,
         client: &Client,
         present: &Value,
-        mut spec: Value,
+        spec: Value,
         names: &Names,
     ) -> CliResult<()> {
         let (id, name) = (at(present, "/ID"), name_of(present));
-        let (with_login, resolve) = (self.args.with_registry_auth, Some(self.args.resolve_image));
-        bundle::complete(client, &mut spec, Some(present), with_login, resolve).await?;
-        let preview = client.post_json(&format!("/shoal/services/{id}/preview"), &spec).await;
-        let preview: Value = preview.map_err(|error| match error.is_not_found() {
-            true => CliError::usage("this daemon cannot preview an update: it needs Shoal 0.3"),
-            false => CliError::io(name, error),
-        })?;
+        let preview = self.preview(client, present, spec.clone()).await?;
         let fields: Vec<&str> =
             list(&preview, "/Fields").iter().filter_map(Value::as_str).collect();
         match fields.is_empty() {
@@ -190,6 +210,42 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+/// Lets a service run to its end, once in each deployment.
+fn run_once(spec: &mut Value, present: Option<&Value>) {
+    let job = match spec.pointer("/Mode/Replicated/Replicas") {
+        Some(n) => json!({ "ReplicatedJob": { "MaxConcurrent": n, "TotalCompletions": n } }),
+        None if spec["Mode"].get("Global").is_some() => json!({ "GlobalJob": {} }),
+        None => return,
+    };
+    let policy = &mut spec["TaskTemplate"]["RestartPolicy"];
+    if policy.is_null() {
+        *policy = json!({ "Condition": "none" });
+    }
+    match present.filter(|present| present.get("JobStatus").is_none()) {
+        // Docker's client has made it, and the mode of a service cannot change.
+        Some(present) if !is_scheduled(present) => {
+            if policy["Condition"] != "none" {
+                policy["Condition"] = "on-failure".into();
+            }
+            // An update takes the early end of a task for a failure.
+            spec["UpdateConfig"] = json!({ "Parallelism": 0, "FailureAction": "continue" });
+            force(spec, present);
+        }
+        Some(_) => {}
+        None => {
+            spec["Mode"] = job;
+            // The daemon refuses these for a job, and files often share them among all services.
+            (spec["UpdateConfig"], spec["RollbackConfig"]) = (Value::Null, Value::Null);
+        }
+    }
+}
+
+/// Has all tasks replaced, even if nothing else changes.
+fn force(spec: &mut Value, present: &Value) {
+    let count = number(present, "/Spec/TaskTemplate/ForceUpdate");
+    spec["TaskTemplate"]["ForceUpdate"] = count.saturating_add(1).into();
 }
 
 async fn is_missing(client: &Client, network: &str) -> bool {

@@ -15,7 +15,7 @@ use crate::{
 };
 use serde_json::Value;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 use tokio::{signal::ctrl_c, time::sleep};
@@ -28,15 +28,13 @@ pub(super) async fn run(client: &Client, plan: &Plan) -> CliResult<()> {
     let state = |task: &Value| (at(task, "/ID").to_owned(), at(task, "/Status/State").to_owned());
     let earlier = earlier.iter().map(state).collect();
     let printer = Printer::new(plan.args.quiet);
-    let mut rollout = Rollout { client, plan, label, earlier, printer, sent: BTreeMap::new() };
-    if plan.args.detach {
-        return rollout.send_due().await;
-    }
+    let (sent, given_up) = Default::default();
+    let mut rollout = Rollout { client, plan, label, earlier, printer, sent, given_up };
     let end = tokio::select! {
         end = rollout.watch() => end?,
         _ = ctrl_c() => "the wait was interrupted, and what has begun goes on",
     };
-    rollout.result(end)
+    if rollout.may_detach() { Ok(()) } else { rollout.result(end) }
 }
 
 struct Rollout<'a> {
@@ -48,6 +46,8 @@ struct Rollout<'a> {
     printer: Printer,
     /// The services that were created or updated, by their short names.
     sent: BTreeMap<&'a str, Standing>,
+    /// Those that have not come up within the time limit.
+    given_up: BTreeSet<&'a str>,
 }
 
 impl Rollout<'_> {
@@ -57,14 +57,22 @@ impl Rollout<'_> {
         loop {
             self.send_due().await?;
             let is_stuck = |one: &Standing| one.is_settled() || one.stage == Stage::Looping;
-            if self.sent.values().all(is_stuck) {
+            if self.may_detach() || self.sent.values().all(is_stuck) {
                 return Ok("it has failed");
             }
             let score = self.sent.values().map(|one| 1 + one.good).sum();
             if score > best {
                 (best, progress_at) = (score, Instant::now());
             } else if self.patience().is_some_and(|limit| progress_at.elapsed() > limit) {
-                return Ok("no further task has come up within --timeout");
+                // Services that can do without the late ones still get their turn.
+                let late = self.sent.iter().filter(|(_, one)| !one.is_settled());
+                self.given_up.extend(late.map(|(short, _)| *short));
+                let count = self.sent.len();
+                self.send_due().await?;
+                if self.sent.len() == count {
+                    return Ok("no further task has come up within --timeout");
+                }
+                progress_at = Instant::now();
             }
             sleep(POLL_INTERVAL).await;
             match self.look().await {
@@ -88,28 +96,26 @@ impl Rollout<'_> {
         Some(Duration::from_nanos(timeout.saturating_add(pause).unsigned_abs()))
     }
 
-    /// Only a service's first start waits for others.
+    /// The cluster knows nothing of `depends_on`, so this program has to stay until all is sent.
+    fn may_detach(&self) -> bool {
+        self.plan.args.detach && self.sent.len() == self.plan.stack.order.len()
+    }
+
     async fn send_due(&mut self) -> CliResult<()> {
-        let Plan { args, stack, present, .. } = self.plan;
+        let Plan { args, stack, .. } = self.plan;
         for (short, needs) in &stack.order {
             if self.sent.contains_key(short.as_str()) {
                 continue;
             }
             let spec = &stack.services[short];
             let name = at(spec, "/Name");
-            match self.awaited(needs).filter(|_| !present.contains_key(name)) {
-                Some(others) if args.detach => {
-                    eprintln!("With --detach, {name} does not wait for {others}");
-                }
-                Some(others) => {
-                    self.printer.print(name, format!("waiting for {others}"));
-                    continue;
-                }
-                None => {}
+            if let Some(others) = self.awaited(needs) {
+                self.printer.print(name, format!("waiting for {others}"));
+                continue;
             }
             let resolve = Some(args.resolve_image);
             bundle::service(self.client, spec.clone(), args.with_registry_auth, resolve).await?;
-            self.sent.insert(short, Standing::default());
+            self.sent.insert(short, Standing::new(stack.has_to_end(short)));
         }
         Ok(())
     }
@@ -117,13 +123,28 @@ impl Rollout<'_> {
     /// The names of the services that are not as they are needed, if there are any.
     fn awaited(&self, needs: &[Need]) -> Option<String> {
         let is_met = |need: &Need| {
-            self.sent.get(need.service.as_str()).is_some_and(|other| {
-                let has_failed = matches!(other.stage, Stage::Failed | Stage::Looping);
-                other.meets(need.condition) || has_failed && !need.is_required
-            })
+            self.holds(need) || !need.is_required && self.hopeless().contains(&*need.service)
         };
         let open: Vec<&str> = needs.iter().filter(|n| !is_met(n)).map(|n| &*n.service).collect();
         (!open.is_empty()).then(|| open.join(", "))
+    }
+
+    fn holds(&self, need: &Need) -> bool {
+        self.sent.get(&*need.service).is_some_and(|other| other.meets(need.condition))
+    }
+
+    /// The services that have failed, and those that wait for them in vain.
+    fn hopeless(&self) -> BTreeSet<&str> {
+        let mut all: BTreeSet<&str> = self.given_up.clone();
+        for (short, needs) in &self.plan.stack.order {
+            let is_vain = |n: &Need| n.is_required && all.contains(&*n.service) && !self.holds(n);
+            let is_hopeless = match self.sent.get(short.as_str()) {
+                Some(one) => matches!(one.stage, Stage::Failed | Stage::Looping),
+                None => needs.iter().any(is_vain),
+            };
+            all.extend(is_hopeless.then_some(short.as_str()));
+        }
+        all
     }
 
     async fn look(&mut self) -> CliResult<()> {

@@ -25,7 +25,7 @@ pub(super) enum Stage {
     /// All tasks run and are healthy, but not yet for long.
     Running,
     Stable,
-    /// All tasks have ended well.
+    /// All tasks have ended well, or they run on a schedule.
     Completed,
     Failed,
 }
@@ -37,6 +37,7 @@ pub(super) struct Standing {
     pub(super) text: String,
     /// Tasks that run or have ended well.
     pub(super) good: usize,
+    has_to_end: bool,
     has_started: bool,
     running_since: Option<Instant>,
     /// Failed tasks that were seen, and how many of them count in each slot.
@@ -46,6 +47,11 @@ pub(super) struct Standing {
 }
 
 impl Standing {
+    /// That of a service that was just sent. One that `has_to_end` is not done while it runs.
+    pub(super) fn new(has_to_end: bool) -> Standing {
+        Standing { has_to_end, ..Standing::default() }
+    }
+
     pub(super) fn is_settled(&self) -> bool {
         matches!(self.stage, Stage::Stable | Stage::Completed | Stage::Failed)
     }
@@ -82,7 +88,7 @@ impl Standing {
             return Ok(());
         }
         if is_scheduled(service) {
-            (self.stage, self.text) = (Stage::Stable, "runs on its schedule".to_owned());
+            (self.stage, self.text) = (Stage::Completed, "runs on its schedule".to_owned());
             return Ok(());
         }
         let progress = ServiceProgress::of(service, tasks, nodes, &mut self.first_nodes)?;
@@ -116,10 +122,15 @@ impl Standing {
         let count =
             |states: &[&str]| newest.values().filter(|t| states.contains(&state(t))).count();
         let has_ended = may_end && count(&["complete"]) == newest.len().max(1);
-        self.has_started |= count(&["starting", "running"]) > 0;
         self.good = count(&["running", "complete"]);
         self.running_since = progress.converged.then(|| self.running_since.unwrap_or(now));
         let update = at(service, "/UpdateStatus/State");
+        // In a rollback the tasks that run are those of the earlier release.
+        self.has_started = update != "rollback_started"
+            && (self.has_started || count(&["starting", "running", "complete"]) > 0);
+        // A migration may be given many attempts, to wait for its database.
+        let retries = usize::try_from(number(policy, "/MaxAttempts")).ok();
+        let attempts = iteration.and(retries).map_or(MAX_FAILURES, |n| MAX_FAILURES.max(n + 1));
         let is_proven = update == "completed"
             || self.running_since.is_some_and(|since| now - since >= monitor(service))
             || !newest.values().any(|task| is_news(task));
@@ -127,11 +138,12 @@ impl Standing {
         self.stage = match progress.converged {
             _ if is_updating => Stage::Waiting,
             true if iteration.is_some() => Stage::Completed,
-            true if is_proven => Stage::Stable,
+            true if self.has_to_end && newest.is_empty() => Stage::Completed,
+            true if is_proven && !self.has_to_end => Stage::Stable,
             true => Stage::Running,
             false if has_ended && iteration.is_none() => Stage::Completed,
             false if is_over => Stage::Failed,
-            false if self.failures.values().any(|count| *count >= MAX_FAILURES) => Stage::Looping,
+            false if self.failures.values().any(|count| *count >= attempts) => Stage::Looping,
             false => Stage::Waiting,
         };
         let recent = tasks.iter().rev().filter(|t| is_news(t) || is_over || state(t) == "pending");
