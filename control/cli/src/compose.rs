@@ -9,6 +9,9 @@
 //! | `mounts`, `ports` | short and long forms of these |
 //! | `service` | a service's specification for the API |
 //! | `deploy` | its `deploy` section |
+//! | `environment`, `modes` | its `env_file` and `label_file`; permission bits |
+//! | `one_host`, `unused` | keys that only Compose has: those with an equal in a cluster, and the rest |
+//! | `routes` | routes from the labels of its containers |
 //! | `objects` | networks, volumes, configs and secrets |
 //!
 //! A stack gets its name only when it is deployed. Until then, names that will begin with the
@@ -16,28 +19,38 @@
 
 mod deploy;
 pub(crate) mod dotenv;
+mod environment;
 mod interpolate;
 mod merge;
+mod modes;
 mod mounts;
 mod objects;
+mod one_host;
 mod order;
 mod ports;
 mod privileges;
 mod project;
+pub(crate) mod routes;
 mod service;
+mod unused;
 mod values;
 mod yaml;
 
 pub(crate) use order::{Condition, Need, select};
-pub(crate) use project::{Source, load, print};
+pub(crate) use project::{Source, load, print, project_name};
 
 use objects::Objects;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, io};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+};
 
 /// First character of a name that will have the stack's name in front.
 pub(crate) const OWN: char = '_';
+/// The variable with the name of the stack.
+pub(crate) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 /// Network of services that name none.
 const DEFAULT: &str = "default";
 /// Parts of a stack file that have definitions by name.
@@ -59,15 +72,42 @@ pub(crate) struct Stack {
     pub(crate) configs: BTreeMap<String, Value>,
     /// Without their contents.
     pub(crate) secrets: BTreeMap<String, Value>,
-    /// Files with the secrets' contents, by the secrets' short names. Bundles do not have them.
+    /// Sources of the secrets' contents, by the secrets' short names. Bundles do not have them.
     #[serde(skip)]
-    pub(crate) secret_files: BTreeMap<String, String>,
+    pub(crate) secret_sources: BTreeMap<String, SecretSource>,
+    /// The TCP ports of each service's `expose`.
+    #[serde(skip)]
+    pub(crate) exposed: BTreeMap<String, BTreeSet<u16>>,
+    /// Lines for the user about what differs from Compose.
+    #[serde(skip)]
+    pub(crate) warnings: Vec<String>,
     /// Options that have an effect here, and that Docker's client drops in silence.
     #[serde(skip)]
     pub(crate) dropped_by_docker: Vec<String>,
     /// The services' short names in the order of their deployment, with what each waits for.
     #[serde(skip)]
     pub(crate) order: Vec<(String, Vec<Need>)>,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum SecretSource {
+    File(String),
+    Variable(String),
+}
+
+/// What a conversion has to tell.
+#[derive(Default)]
+struct Remarks {
+    /// Keys without meaning in a cluster.
+    ignored: Vec<String>,
+    warnings: Vec<String>,
+}
+
+impl Remarks {
+    /// Tells of a key whose protection or function is lost.
+    fn lose(&mut self, key: &str, why: &str) {
+        self.warnings.push(format!("{key} is not applied: {why}"));
+    }
 }
 
 /// The text of a stack file, or of one with variables.
@@ -77,21 +117,29 @@ pub(crate) fn decode(bytes: Vec<u8>) -> io::Result<String> {
 }
 
 /// Converts a file that was [loaded](load), with the services that were [selected](select). Its paths
-/// are relative to an absolute directory. Also returns the options that are ignored.
+/// are relative to an absolute directory. Also returns the options that are ignored. `explicit`
+/// has the variables without those of an `.env` that nobody has named.
 pub(crate) fn convert(
     file: &Value,
     directory: &str,
     files: ReadFile<'_>,
     variable: Variable<'_>,
+    explicit: Variable<'_>,
 ) -> Result<(Stack, Vec<String>), String> {
+    let (mut file, mut remarks) = (file.clone(), Remarks::default());
+    name_built_images(&mut file, variable, &mut remarks);
+    unused::remove(&mut file, &mut remarks)?;
+    modes::check(&mut file, &mut remarks);
+    let file = &file;
     let services = file["services"].as_object().filter(|services| !services.is_empty());
     let services = services.ok_or("the stack file has no services")?;
     let objects = Objects::new(file)?;
-    let (mut stack, mut ignored) = (Stack::default(), Vec::new());
+    let mut stack = Stack::default();
     let mut all_needs = BTreeMap::new();
     for (name, definition) in services {
-        let context = service::Context { name, objects: &objects, directory, files, variable };
-        let spec = context.spec(definition, &mut ignored);
+        let context =
+            service::Context { name, objects: &objects, directory, files, variable, explicit };
+        let spec = context.spec(definition, &mut remarks);
         let spec = spec.map_err(|e| format!("services.{name}: {e}"))?;
         stack.services.insert(name.clone(), spec);
         if !definition["tmpfs"].is_null() {
@@ -103,15 +151,30 @@ pub(crate) fn convert(
             // Files for Swarm also name services of other stacks.
             let is_known = services.contains_key(service);
             if !is_known && *is_required {
-                ignored.push(format!("{key}, which is no service of this stack"));
+                remarks.ignored.push(format!("{key}, which is no service of this stack"));
             }
             is_known
         });
         all_needs.insert(name.clone(), needs);
     }
     stack.order = order::sorted(all_needs)?;
-    objects.requests(&mut stack, files)?;
-    Ok((stack, ignored))
+    one_host::apply(services, &mut stack, files, &mut remarks)?;
+    objects.requests(&mut stack, files, variable, &mut remarks)?;
+    stack.warnings = BTreeSet::from_iter(remarks.warnings).into_iter().collect();
+    Ok((stack, remarks.ignored))
+}
+
+/// A service with `build` alone runs the image that `docker compose build` makes.
+fn name_built_images(file: &mut Value, variable: Variable<'_>, remarks: &mut Remarks) {
+    let services = file.get_mut("services").and_then(Value::as_object_mut).into_iter().flatten();
+    for (name, service) in services.filter(|(_, s)| s["image"].is_null() && !s["build"].is_null()) {
+        let Some(project) = variable(PROJECT_NAME) else { return };
+        let image = format!("{project}-{name}").to_lowercase();
+        let warning =
+            format!("services.{name} has no image, and Shoal builds none: it runs {image}");
+        remarks.warnings.push(warning);
+        service["image"] = image.into();
+    }
 }
 
 impl Stack {

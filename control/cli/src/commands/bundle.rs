@@ -41,8 +41,10 @@ async fn create(client: &Client, create: BundleCreate) -> CliResult<()> {
         return Err(CliError::usage("a stack file from standard input has no name: add --output"));
     }
     let (compose_file, profile) = (vec![path.clone()], vec!["*".to_owned()]);
-    let files = StackFiles { compose_file, profile, env_file: create.env_file };
-    let mut stack = stack::Project::read(&files)?.stack()?;
+    // A bundle is handed on, so the values of an `.env` get into it only if that is named.
+    let env_file = [vec!["/dev/null".into()], create.env_file].concat();
+    let files = StackFiles { compose_file, profile, env_file };
+    let mut stack = stack::Project::read(&files, None)?.stack()?;
     if stack.order.iter().any(|(_, needs)| !needs.is_empty()) {
         eprintln!("Ignoring depends_on: the services of a bundle start together");
     }

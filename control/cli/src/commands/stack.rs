@@ -5,7 +5,9 @@ mod label_check;
 mod logs;
 mod reading;
 mod rollout;
+mod routes;
 mod standing;
+mod variables;
 mod versions;
 
 pub(super) use reading::Project;
@@ -42,7 +44,7 @@ const KINDS: [(&str, &str, &str, &str); 4] = [
 pub(crate) async fn run(client: &Client, command: StackCommand) -> CliResult<()> {
     match command {
         StackCommand::Config(files) => {
-            put(Origin::Out, Project::read(&files)?.into_yaml()?.as_bytes())
+            put(Origin::Out, Project::read(&files, None)?.into_yaml()?.as_bytes())
         }
         StackCommand::Deploy(args) => deploy::run(client, args).await,
         StackCommand::Logs { stack, services, lines, until } => {

@@ -84,7 +84,8 @@ pub(super) fn resources(given: &Value) -> Result<Value, String> {
         let mut one = json!({});
         put(&mut one, "NanoCPUs", &given["cpus"], cpus)?;
         put(&mut one, "MemoryBytes", &given["memory"], bytes)?;
-        put(&mut one, "Pids", &given["pids"], integer)?;
+        // For no limit Compose has -1, and the API 0.
+        put(&mut one, "Pids", &given["pids"], |count| Ok(integer(count)?.max(0)))?;
         put(&mut one, "GenericResources", &given["generic_resources"], generic_resources)?;
         resources[field] = one;
     }

@@ -1,7 +1,24 @@
 //! Files such as `.env`, with the variables of a stack file. They are read as Compose reads them.
 
-use super::{Variable, interpolate};
-use std::collections::BTreeMap;
+use super::{
+    Variable,
+    interpolate::{self, Unset},
+};
+use std::{collections::BTreeMap, io};
+
+/// The warning for a file that uses unset variables. Their names may be parts of passwords.
+pub(crate) const UNSET: &str =
+    "a $ in a value names a variable that is not set; single quotes keep a value as it is";
+
+/// The text of such a file. Its comments may be in another encoding than UTF-8.
+pub(crate) fn decode(bytes: &[u8]) -> io::Result<String> {
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+    let lines = lines.flat_map(|line| match str::from_utf8(line) {
+        Err(_) if line.trim_ascii_start().starts_with(b"#") => &b"\n"[..],
+        _ => line,
+    });
+    super::decode(lines.copied().collect())
+}
 
 /// Adds the variables of a file to `known`. Values may use those of `outer`, and earlier ones. An
 /// error names the line, but not its value, which may be a password.
@@ -9,15 +26,19 @@ pub(crate) fn read(
     text: &str,
     outer: Variable<'_>,
     known: &mut BTreeMap<String, String>,
-) -> Result<(), String> {
+) -> Result<Unset, String> {
+    let mut unset = Unset::new();
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.trim_start_matches('\u{feff}').lines().zip(1..);
     while let Some((line, number)) = lines.next() {
         let wrong = |what: &str| format!("line {number}: {what}");
         let line = line.trim_start();
-        let line = line.strip_prefix("export ").unwrap_or(line);
+        let line = line.strip_prefix("export ").or(line.strip_prefix("export\t")).unwrap_or(line);
         let Some((name, given)) = line.split_once(['=', ':']).filter(|_| !line.starts_with('#'))
         else {
+            // A name alone passes on the value from outside.
+            let name = line.trim();
+            known.extend(outer(name).map(|value| (name.to_owned(), value)));
             continue;
         };
         let name = name.trim();
@@ -32,12 +53,11 @@ pub(crate) fn read(
             }
             _ => given.split(" #").next().unwrap_or_default().trim().to_owned(),
         };
-        let value = interpolate::text(&value, &|name| outer(name).or(known.get(name).cloned()));
-        let value =
-            value.map_err(|_| wrong("it has a $ that is no variable: use single quotes"))?;
+        let variable = |name: &str| outer(name).or(known.get(name).cloned());
+        let value = interpolate::text(&value, &variable, &mut unset).map_err(|e| wrong(&e))?;
         known.insert(name.to_owned(), value);
     }
-    Ok(())
+    Ok(unset)
 }
 
 /// The text up to the closing quote, with `$$` for each dollar sign that begins no variable.
@@ -79,6 +99,7 @@ mod tests {
             ("\u{feff}A=1\r\n\r\n# A=2\r\n", "1"),
             (" export A = two words # remark", "two words"),
             ("A=1\rB=2", "1"),
+            ("A=pa$1$", "pa$1$"),
             ("A=a#b", "a#b"),
             ("A= # nothing", ""),
             ("A: http://x", "http://x"),
@@ -89,6 +110,10 @@ mod tests {
             assert_eq!(value_of_a(text).unwrap().as_deref(), Some(expected), "{text}");
         }
         assert_eq!(value_of_a("\nA='secret").unwrap_err(), "line 2: its quote is not closed");
+        assert_eq!(decode(b"# caf\xe9\nA=1").unwrap(), "\nA=1");
+        assert!(decode(b"A=caf\xe9").is_err());
+        let doubling = format!("A=x{}", "\nA=$A$A".repeat(64));
+        assert!(value_of_a(&doubling).unwrap_err().contains("more than"));
     }
 
     proptest! {

@@ -1,15 +1,35 @@
 //! Variables in the texts of a stack file: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:?error}`,
-//! `${NAME:+other}`. Without the colon an empty variable counts as set. `$$` is a dollar sign.
+//! `${NAME:+other}`. Without the colon an empty variable counts as set. `$$` is a dollar sign, and so
+//! is a `$` that begins no variable.
 
 use super::Variable;
 use serde_json::Value;
+use std::collections::BTreeSet;
 
-/// Replaces the variables in all texts. Keys stay as they are.
-pub(super) fn all(value: &mut Value, variable: Variable<'_>) -> Result<(), String> {
+/// Variables within the defaults of variables. More are refused.
+const MAX_DEPTH: usize = 32;
+/// Bytes of a text with its values. Each line of an `.env` could double them.
+const MAX_BYTES: usize = 4 << 20;
+
+/// Names of variables that had neither a value nor a default.
+pub(crate) type Unset = BTreeSet<String>;
+
+/// Replaces the variables in all texts. Keys stay as they are. An error begins with the rest of its path.
+pub(super) fn all(
+    value: &mut Value,
+    variable: Variable<'_>,
+    unset: &mut Unset,
+) -> Result<(), String> {
     match value {
-        Value::String(found) if found.contains('$') => *found = text(found, variable)?,
-        Value::Array(values) => values.iter_mut().try_for_each(|value| all(value, variable))?,
-        Value::Object(fields) => fields.values_mut().try_for_each(|value| all(value, variable))?,
+        Value::String(found) if found.contains('$') => {
+            *found = text(found, variable, unset).map_err(|e| format!(": {e}"))?;
+        }
+        Value::Array(values) => values.iter_mut().try_for_each(|one| all(one, variable, unset))?,
+        Value::Object(fields) => {
+            for (key, value) in fields {
+                all(value, variable, unset).map_err(|e| format!(".{key}{e}"))?;
+            }
+        }
         _ => {}
     }
     Ok(())
@@ -25,8 +45,25 @@ pub(super) fn escape(value: &mut Value) {
     }
 }
 
-pub(super) fn text(text: &str, variable: Variable<'_>) -> Result<String, String> {
-    let invalid = || format!("invalid interpolation format: {text:?}: write $$ for a dollar sign");
+/// An error does not repeat the text, which may have a password.
+pub(super) fn text(
+    text: &str,
+    variable: Variable<'_>,
+    unset: &mut Unset,
+) -> Result<String, String> {
+    nested(text, variable, unset, 0)
+}
+
+fn nested(
+    text: &str,
+    variable: Variable<'_>,
+    unset: &mut Unset,
+    depth: usize,
+) -> Result<String, String> {
+    if depth > MAX_DEPTH {
+        return Err(format!("variables are nested more than {MAX_DEPTH} deep"));
+    }
+    let invalid = || "invalid interpolation format after ${: write $$ for a dollar sign".to_owned();
     let (mut out, mut rest) = (String::new(), text);
     while let Some(at) = rest.find('$') {
         out.push_str(&rest[..at]);
@@ -36,32 +73,36 @@ pub(super) fn text(text: &str, variable: Variable<'_>) -> Result<String, String>
             rest = after;
         } else if let Some(inner) = rest.strip_prefix('{') {
             let end = closing(inner).ok_or_else(invalid)?;
-            out.push_str(&expression(&inner[..end], variable)?.ok_or_else(invalid)?);
+            out.push_str(&expression(&inner[..end], variable, unset, depth)?.ok_or_else(invalid)?);
             rest = &inner[end + 1..];
         } else {
             let end = name_end(rest);
-            if end == 0 {
-                return Err(invalid());
-            }
-            out.push_str(&variable(&rest[..end]).unwrap_or_default());
+            out.push_str(
+                expression(&rest[..end], variable, unset, depth)?.as_deref().unwrap_or("$"),
+            );
             rest = &rest[end..];
+        }
+        if out.len() > MAX_BYTES {
+            return Err(format!("with its variables it has more than {MAX_BYTES} bytes"));
         }
     }
     out.push_str(rest);
     Ok(out)
 }
 
-/// Position of the brace that ends an expression, which may contain others.
+/// Position of the brace that ends an expression, which may contain others. If the braces are no
+/// pairs, it is the last one.
 fn closing(text: &str) -> Option<usize> {
     let mut open = 1;
-    text.char_indices().find_map(|(at, c)| {
+    let paired = text.char_indices().find_map(|(at, c)| {
         match c {
             '{' => open += 1,
             '}' => open -= 1,
             _ => {}
         }
         (open == 0).then_some(at)
-    })
+    });
+    paired.or_else(|| text.rfind('}'))
 }
 
 fn name_end(text: &str) -> usize {
@@ -72,7 +113,12 @@ fn name_end(text: &str) -> usize {
 }
 
 /// The value of what is between braces. `None` if it has no valid form.
-fn expression(inner: &str, variable: Variable<'_>) -> Result<Option<String>, String> {
+fn expression(
+    inner: &str,
+    variable: Variable<'_>,
+    unset: &mut Unset,
+    depth: usize,
+) -> Result<Option<String>, String> {
     let (name, operator) = inner.split_at(name_end(inner));
     if name.is_empty() {
         return Ok(None);
@@ -85,11 +131,15 @@ fn expression(inner: &str, variable: Variable<'_>) -> Result<Option<String>, Str
     let mut chars = operator.chars();
     let (operator, argument) = (chars.next(), chars.as_str());
     Ok(Some(match (operator, value) {
-        (None, value) => value.unwrap_or_default(),
-        (Some('-' | '?'), Some(value)) => value,
-        (Some('-'), None) | (Some('+'), Some(_)) => text(argument, variable)?,
+        (None | Some('-' | '?'), Some(value)) => value,
+        (None, None) => {
+            unset.insert(name.to_owned());
+            String::new()
+        }
+        (Some('-'), None) | (Some('+'), Some(_)) => nested(argument, variable, unset, depth + 1)?,
         (Some('+'), None) => String::new(),
         (Some('?'), None) => {
+            let argument = nested(argument, variable, unset, depth + 1)?;
             return Err(format!("required variable {name} is missing: {argument}"));
         }
         _ => return Ok(None),
@@ -107,6 +157,7 @@ mod tests {
             "EMPTY" => Some(String::new()),
             _ => None,
         };
+        let unset = &mut Unset::new();
         for (given, expected) in [
             ("x$A-${A}.", "xa-a."),
             ("$$A $${A}", "$A ${A}"),
@@ -115,11 +166,16 @@ mod tests {
             ("${NONE:-${A}b}", "ab"),
             ("${A:+set}${EMPTY:+set}${EMPTY+there}", "setthere"),
             ("${A:?no}", "a"),
+            ("$(date) $1 ^a$ $é 100$", "$(date) $1 ^a$ $é 100$"),
+            ("${OTHER:-{{.Name}}} ${OTHER:-a{b}", "{{.Name}} a{b"),
         ] {
-            assert_eq!(text(given, &variable).as_deref(), Ok(expected), "{given}");
+            assert_eq!(text(given, &variable, unset).as_deref(), Ok(expected), "{given}");
         }
-        for wrong in ["$", "100$", "${A", "${}", "${A!}", "$1", "${NONE:?give it}"] {
-            assert!(text(wrong, &variable).is_err(), "{wrong}");
+        assert_eq!(*unset, ["NONE".to_owned()].into());
+        let deep = format!("{}{}", "${X:-".repeat(20_000), "}".repeat(20_000));
+        assert!(text(&deep, &variable, unset).unwrap_err().contains("nested more than 32"));
+        for wrong in ["${A", "${}", "${A!}", "${1}", "${NONE:?give it}"] {
+            assert!(text(wrong, &variable, unset).is_err(), "{wrong}");
         }
     }
 }

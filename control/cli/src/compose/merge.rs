@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, mem::take};
 /// Mappings that may be written as lists of `key=value`, or of keys.
 const MAPPINGS: [&str; 5] = ["environment", "labels", "sysctls", "networks", "depends_on"];
 /// Lists that may be written as their only entry.
-const LISTS: [&str; 5] = ["dns", "dns_search", "dns_opt", "env_file", "tmpfs"];
+const LISTS: [&str; 6] = ["label_file", "dns", "dns_search", "dns_opt", "env_file", "tmpfs"];
 /// Lists that are one value.
 const COMMANDS: [&str; 3] = ["command", "entrypoint", "test"];
 /// Further mappings whose keys are the user's, so that no rule applies to them.
@@ -68,7 +68,9 @@ fn field(key: &str, base: &mut Value, later: Value) {
     if later.is_null() {
         return;
     }
-    if base.is_null() || COMMANDS.contains(&key) {
+    // The options of one log driver mean nothing to another.
+    let drivers = base.get("driver").zip(later.get("driver")).filter(|_| key == "logging");
+    if base.is_null() || COMMANDS.contains(&key) || drivers.is_some_and(|(old, new)| old != new) {
         *base = later;
     } else if MAPPINGS.contains(&key) || OPTIONS.contains(&key) {
         *base = as_mapping(take(base));
@@ -114,7 +116,8 @@ fn identity(key: &str, entry: &Value) -> String {
     let text = scalar(entry).unwrap_or_else(|_| entry.to_string());
     let (target, source) = (entry["target"].as_str(), entry["source"].as_str().unwrap_or(&text));
     match key {
-        "volumes" => {
+        "config" => entry["subnet"].to_string(),
+        "volumes" | "devices" => {
             target.or(text.split(':').nth(1)).unwrap_or(&text).trim_end_matches('/').into()
         }
         "tmpfs" => text.split(':').next().unwrap_or_default().into(),

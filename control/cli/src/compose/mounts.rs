@@ -1,8 +1,9 @@
 //! Volumes, directories of the host and file systems in memory.
 
 use super::{
+    modes,
     objects::Objects,
-    values::{bytes, check_keys, flag, integer, put, scalar},
+    values::{bytes, check_keys, flag, map, put, scalar},
 };
 use serde_json::{Value, json};
 
@@ -63,6 +64,11 @@ fn short(text: &str) -> Result<Value, String> {
 }
 
 fn long(entry: &Value) -> Result<Value, String> {
+    if let Some(kind @ ("image" | "npipe" | "cluster")) = entry["type"].as_str() {
+        return Err(format!(
+            "volumes: the type {kind} cannot work: tasks mount only volume, bind and tmpfs"
+        ));
+    }
     let known = ["type", "source", "target", "read_only", "consistency", "bind", "volume", "tmpfs"];
     check_keys("volumes", entry, &known)?;
     let mut mount = json!({
@@ -72,8 +78,8 @@ fn long(entry: &Value) -> Result<Value, String> {
     put(&mut mount, "Source", &entry["source"], scalar)?;
     put(&mut mount, "ReadOnly", &entry["read_only"], flag)?;
     let (bind, volume, tmpfs) = (&entry["bind"], &entry["volume"], &entry["tmpfs"]);
-    check_keys("bind", bind, &["propagation", "create_host_path"])?;
-    check_keys("volume", volume, &["nocopy", "subpath"])?;
+    check_keys("bind", bind, &["propagation", "create_host_path", "recursive"])?;
+    check_keys("volume", volume, &["nocopy", "subpath", "labels"])?;
     check_keys("tmpfs", tmpfs, &["size", "mode"])?;
     for (options, field, from) in [
         ("BindOptions", "Propagation", &bind["propagation"]),
@@ -83,6 +89,16 @@ fn long(entry: &Value) -> Result<Value, String> {
             mount[options][field] = scalar(from)?.into();
         }
     }
+    match scalar(&bind["recursive"])?.as_str() {
+        "" | "enabled" => {}
+        "disabled" => mount["BindOptions"]["NonRecursive"] = true.into(),
+        "writable" => mount["BindOptions"]["ReadOnlyNonRecursive"] = true.into(),
+        "readonly" => mount["BindOptions"]["ReadOnlyForceRecursive"] = true.into(),
+        other => return Err(format!("bind: unknown value of recursive {other:?}")),
+    }
+    if !volume["labels"].is_null() {
+        mount["VolumeOptions"]["Labels"] = map(&volume["labels"])?.into();
+    }
     if !volume["nocopy"].is_null() {
         mount["VolumeOptions"]["NoCopy"] = flag(&volume["nocopy"])?.into();
     }
@@ -90,7 +106,7 @@ fn long(entry: &Value) -> Result<Value, String> {
         mount["TmpfsOptions"]["SizeBytes"] = bytes(&tmpfs["size"])?.into();
     }
     if !tmpfs["mode"].is_null() {
-        mount["TmpfsOptions"]["Mode"] = integer(&tmpfs["mode"])?.into();
+        mount["TmpfsOptions"]["Mode"] = modes::read(&tmpfs["mode"])?.into();
     }
     Ok(mount)
 }
@@ -116,7 +132,10 @@ fn resolve(
             if let Some(driver) = volume.driver {
                 mount["VolumeOptions"]["DriverConfig"] = driver;
             }
-            if let Some(labels) = volume.labels {
+            if let Some(mut labels) = volume.labels {
+                for (name, value) in map(&mount["VolumeOptions"]["Labels"])? {
+                    labels[name] = value;
+                }
                 mount["VolumeOptions"]["Labels"] = labels;
             }
             Ok(mount)

@@ -1,9 +1,10 @@
 //! Networks, volumes, configs and secrets of a stack file.
 
 use super::{
-    DEFAULT, OWN, ReadFile, Stack, request,
+    DEFAULT, OWN, ReadFile, Remarks, SecretSource, Stack, Variable, request,
     values::{check_keys, entries, flag, map, put, scalar},
 };
+use crate::text::{at, list};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -35,8 +36,8 @@ impl<'a> Objects<'a> {
                 ][..],
             ),
             ("volumes", &["driver", "driver_opts", "labels"]),
-            ("configs", &["file", "content", "template_driver", "labels"]),
-            ("secrets", &["file", "template_driver", "labels"]),
+            ("configs", &["file", "content", "environment", "template_driver", "labels"]),
+            ("secrets", &["file", "environment", "template_driver", "labels"]),
         ] {
             let known = [known, &["name", "external"]].concat();
             for (name, definition) in file[kind].as_object().into_iter().flatten() {
@@ -78,21 +79,27 @@ impl<'a> Objects<'a> {
 
     /// Adds the requests for the stack's own networks, configs and secrets. Networks without a service
     /// are not created.
-    pub(super) fn requests(&self, stack: &mut Stack, files: ReadFile<'_>) -> Result<(), String> {
+    pub(super) fn requests(
+        &self,
+        stack: &mut Stack,
+        files: ReadFile<'_>,
+        variable: Variable<'_>,
+        remarks: &mut Remarks,
+    ) -> Result<(), String> {
         let attached = stack.services.values().flat_map(|spec| {
             let all = spec["TaskTemplate"]["Networks"].as_array().into_iter().flatten();
             all.filter_map(|network| network["Target"].as_str())
         });
         let attached: BTreeSet<String> = attached.map(str::to_owned).collect();
         for (name, definition) in self.own("networks") {
-            let network = self.network(name, definition)?;
+            let network = self.network(name, definition, remarks)?;
             if attached.contains(&self.name("networks", name)?) {
                 stack.networks.insert(name.to_owned(), network);
             }
         }
         let uses_default = attached.contains(&format!("{OWN}{DEFAULT}"));
         if !stack.networks.contains_key(DEFAULT) && uses_default {
-            let network = self.network(DEFAULT, &Value::Null)?;
+            let network = self.network(DEFAULT, &Value::Null, remarks)?;
             stack.networks.insert(DEFAULT.to_owned(), network);
         }
         for (name, definition) in self.own("configs") {
@@ -102,16 +109,32 @@ impl<'a> Objects<'a> {
                     files(file).map_err(|e| format!("configs.{name}: {file}: {e}"))?
                 }
                 (_, Value::String(content)) => content.clone().into_bytes(),
-                _ => return Err(format!("configs.{name}: it has no file")),
+                _ => {
+                    let from = definition["environment"].as_str();
+                    let from = from.ok_or_else(|| format!("configs.{name}: it has no file"))?;
+                    let unset = || format!("configs.{name}: the variable {from} is not set");
+                    variable(from).ok_or_else(unset)?.into_bytes()
+                }
             };
             config["Data"] = BASE64_STANDARD.encode(content).into();
             stack.configs.insert(name.to_owned(), config);
         }
         for (name, definition) in self.own("secrets") {
             let secret = self.dependency("secrets", name, definition)?;
-            if let Some(file) = definition["file"].as_str() {
-                stack.secret_files.insert(name.to_owned(), file.to_owned());
+            let text = |key: &str| definition[key].as_str().map(str::to_owned);
+            let source = text("file").map(SecretSource::File);
+            let source = source.or(text("environment").map(SecretSource::Variable));
+            // Such a secret is often for a build, or for a service of another profile.
+            let specs = stack.services.values();
+            let mut mounted =
+                specs.flat_map(|spec| list(spec, "/TaskTemplate/ContainerSpec/Secrets"));
+            if matches!(source, Some(SecretSource::Variable(_)))
+                && !mounted.any(|one| one["SecretName"] == secret["Name"])
+            {
+                remarks.ignored.push(format!("secrets.{name}, which no service mounts"));
+                continue;
             }
+            stack.secret_sources.extend(source.map(|source| (name.to_owned(), source)));
             stack.secrets.insert(name.to_owned(), secret);
         }
         Ok(())
@@ -124,22 +147,41 @@ impl<'a> Objects<'a> {
         own.map(|(name, definition)| (name.as_str(), definition))
     }
 
-    fn network(&self, name: &str, definition: &Value) -> Result<Value, String> {
+    fn network(
+        &self,
+        name: &str,
+        definition: &Value,
+        remarks: &mut Remarks,
+    ) -> Result<Value, String> {
         let mut network = request(&self.name("networks", name)?);
         // What a bridge is on one machine, an overlay is in a cluster.
         let driver = definition["driver"].as_str().filter(|driver| *driver != "bridge");
         network["Driver"] = driver.unwrap_or("overlay").into();
         put(&mut network, "Options", &definition["driver_opts"], map)?;
+        // Some of these protect, such as `enable_icc` and `host_binding_ipv4`.
+        let options = map(&definition["driver_opts"])?;
+        for key in options.keys().filter(|key| key.starts_with("com.docker.network.bridge.")) {
+            let why = "the network is an overlay, and no bridge";
+            remarks.lose(&format!("networks.{name}.driver_opts.{key}"), why);
+        }
         put(&mut network, "Attachable", &definition["attachable"], flag)?;
         put(&mut network, "Internal", &definition["internal"], flag)?;
         put(&mut network, "EnableIPv6", &definition["enable_ipv6"], flag)?;
         put(&mut network, "Labels", &definition["labels"], map)?;
         let ipam = &definition["ipam"];
-        check_keys(&format!("networks.{name}.ipam"), ipam, &["driver", "config"])?;
+        check_keys(&format!("networks.{name}.ipam"), ipam, &["config"])?;
         let subnets = entries(ipam, "config")?.iter();
         let subnets = subnets.map(|config| {
-            check_keys(&format!("networks.{name}.ipam.config"), config, &["subnet"])?;
-            Ok(json!({ "Subnet": scalar(&config["subnet"])? }))
+            let path = format!("networks.{name}.ipam.config");
+            check_keys(&path, config, &["subnet", "gateway", "ip_range", "aux_addresses"])?;
+            let mut subnet = json!({ "Subnet": scalar(&config["subnet"])? });
+            put(&mut subnet, "Gateway", &config["gateway"], scalar)?;
+            put(&mut subnet, "AuxiliaryAddresses", &config["aux_addresses"], map)?;
+            match at(config, "/ip_range").contains(':') {
+                true => remarks.ignored.push(format!("{path}.ip_range of IPv6")),
+                false => put(&mut subnet, "IPRange", &config["ip_range"], scalar)?,
+            }
+            Ok(subnet)
         });
         let subnets: Vec<Value> = subnets.collect::<Result<_, String>>()?;
         if !subnets.is_empty() {

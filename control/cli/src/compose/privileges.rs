@@ -27,7 +27,9 @@ pub(super) fn labels(service: &Value) -> Result<Vec<(&'static str, String)>, Str
                 return Err("it asks for GPUs twice".to_owned());
             }
             "" | "nvidia" | "amd" if !ids.is_empty() => gpus = format!("device={}", ids.join(",")),
-            "" | "nvidia" | "amd" => gpus = if count.is_empty() { "all".to_owned() } else { count },
+            "" | "nvidia" | "amd" => {
+                gpus = if ["", "-1"].contains(&&*count) { "all".to_owned() } else { count }
+            }
             other => {
                 return Err(format!(
                     "unknown driver of devices {other:?}: want cdi, nvidia or amd"

@@ -1,7 +1,9 @@
 //! Makes one file of several: those that are given, and those of `include` and `extends`.
 
 use super::{
-    DEFINITIONS, ReadFile, Variable, decode, dotenv, interpolate, merge,
+    DEFINITIONS, ReadFile, Variable, decode, dotenv,
+    interpolate::{self, Unset},
+    merge,
     values::{check_keys, entries, scalar, texts},
     yaml::{self, Document},
 };
@@ -27,8 +29,22 @@ pub(crate) fn load(
     directory: &str,
     files: ReadFile<'_>,
     variable: Variable<'_>,
+    unset: &mut Unset,
 ) -> Result<Value, String> {
-    Loader { files, read: 0, including: Vec::new() }.project(sources, directory, variable)
+    Loader { files, unset, read: 0, including: Vec::new() }.project(sources, directory, variable)
+}
+
+/// What Compose would call the project: the last `name` of its files, or else its directory.
+pub(crate) fn project_name(sources: &[Source], directory: &str, variable: Variable<'_>) -> String {
+    // A file that is wrong is refused when it is loaded.
+    let documents = sources.iter().flat_map(|one| yaml::parse(&one.text).unwrap_or_default());
+    let given = documents.rev().find_map(|document| {
+        let name = interpolate::text(document.value["name"].as_str()?, variable, &mut Unset::new());
+        name.ok().filter(|name| !name.is_empty())
+    });
+    let name = given.as_deref().or(directory.rsplit('/').next()).unwrap_or_default().to_lowercase();
+    let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c), "");
+    name.trim_start_matches(['-', '_']).to_owned()
 }
 
 /// A merged file as YAML that gives the same stack in any directory.
@@ -40,6 +56,7 @@ pub(crate) fn print(mut file: Value, directory: &str) -> Result<String, String> 
 
 struct Loader<'a> {
     files: ReadFile<'a>,
+    unset: &'a mut Unset,
     read: usize,
     /// The files whose `include` is being followed.
     including: Vec<String>,
@@ -58,21 +75,28 @@ impl Loader<'_> {
         let mut merged = json!({});
         for source in sources {
             enter("include", &mut self.including, source.path.clone())?;
-            let whole = self.whole(source, directory, variable);
-            merge::file(&mut merged, whole.map_err(|e| format!("{}: {e}", source.path))?);
+            let in_file = |e| format!("{}: {e}", source.path);
+            for document in self.documents(&source.text, variable).map_err(in_file)? {
+                let whole = self.whole(source, document, directory, variable);
+                merge::file(&mut merged, whole.map_err(in_file)?);
+            }
             self.including.pop();
         }
         Ok(merged)
     }
 
-    /// One file, with all that it extends and includes.
+    fn documents(&mut self, text: &str, variable: Variable<'_>) -> Result<Vec<Document>, String> {
+        yaml::parse(text)?.into_iter().map(|one| with_values(one, variable, self.unset)).collect()
+    }
+
+    /// One document, with all that it extends and includes.
     fn whole(
         &mut self,
         source: &Source,
+        mut whole: Document,
         directory: &str,
         variable: Variable<'_>,
     ) -> Result<Document, String> {
-        let mut whole = document(&source.text, variable)?;
         let own = Rc::new((whole.clone(), directory.to_owned()));
         let mut bases = Bases::from([(source.path.clone(), own.clone())]);
         for (name, service) in definitions(&mut whole.value, "services") {
@@ -107,8 +131,12 @@ impl Loader<'_> {
     ) -> Result<Value, String> {
         enter("extends", chain, format!("{name} in {path}"))?;
         if !bases.contains_key(path) {
-            let file = document(&self.source(path)?.text, variable);
-            let mut file = file.map_err(|e| format!("{path}: {e}"))?;
+            let text = self.source(path)?.text;
+            let mut file = Document { value: json!({}), replaced: Vec::new() };
+            for later in self.documents(&text, variable).map_err(|e| format!("{path}: {e}"))? {
+                file.replaced.extend(later.replaced.clone());
+                merge::file(&mut file.value, later);
+            }
             make_absolute(&mut file.value, &parent(path));
             bases.insert(path.to_owned(), Rc::new((file, parent(path))));
         }
@@ -151,7 +179,10 @@ impl Loader<'_> {
         let given = entry["project_directory"].as_str().map(|given| absolute(directory, given));
         let directory = given.unwrap_or_else(|| parent(&first.path));
         let usual = absolute(&directory, ".env");
-        let is_absent = |path| (self.files)(path).is_err_and(|e| e.kind() == ErrorKind::NotFound);
+        let is_absent = |path| {
+            (self.files)(path)
+                .is_err_and(|e| matches!(e.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory))
+        };
         if env_files.is_empty() && !is_absent(&usual) {
             env_files.push(self.source(&usual)?);
         }
@@ -187,9 +218,12 @@ fn enter(key: &str, chain: &mut Vec<String>, step: String) -> Result<(), String>
     Ok(())
 }
 
-fn document(text: &str, variable: Variable<'_>) -> Result<Document, String> {
-    let mut file = yaml::parse(text)?;
-    let known = [&DEFINITIONS[..], &["version", "name", "include"]].concat();
+fn with_values(
+    mut file: Document,
+    variable: Variable<'_>,
+    unset: &mut Unset,
+) -> Result<Document, String> {
+    let known = [&DEFINITIONS[..], &["version", "name", "include", "models"]].concat();
     check_keys("the stack file", &file.value, &known)?;
     // In other parts, such as `x-script`, a dollar sign is one.
     for part in DEFINITIONS.into_iter().chain(["include"]) {
@@ -200,7 +234,7 @@ fn document(text: &str, variable: Variable<'_>) -> Result<Document, String> {
             _ if part == "include" => {}
             _ => return Err(format!("{part} must be a mapping")),
         }
-        interpolate::all(content, variable)?;
+        interpolate::all(content, variable, unset).map_err(|e| format!("{part}{e}"))?;
     }
     Ok(file)
 }
@@ -223,11 +257,13 @@ fn make_absolute(file: &mut Value, directory: &str) {
         definitions(file, part).for_each(|(_, one)| resolve(one.get_mut("file")));
     }
     for (_, service) in definitions(file, "services") {
-        match service.get_mut("env_file") {
-            Some(Value::Array(all)) => all.iter_mut().for_each(|one| {
-                resolve(if one.is_object() { one.get_mut("path") } else { Some(one) });
-            }),
-            one => resolve(one),
+        for key in ["env_file", "label_file"] {
+            match service.get_mut(key) {
+                Some(Value::Array(all)) => all.iter_mut().for_each(|one| {
+                    resolve(if one.is_object() { one.get_mut("path") } else { Some(one) });
+                }),
+                one => resolve(one),
+            }
         }
         for mount in service.get_mut("volumes").and_then(Value::as_array_mut).into_iter().flatten()
         {

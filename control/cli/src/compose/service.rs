@@ -1,26 +1,26 @@
 //! A service of a stack file as a specification for the API.
 
 use super::{
-    DEFAULT, IMAGE, ReadFile, Variable,
+    DEFAULT, IMAGE, ReadFile, Remarks, Variable,
     deploy::{
         SHORT_FORMS, mode, placement, resources, restart, restart_of_container, update,
         with_short_forms,
     },
+    modes,
     mounts::{mount, tmpfs},
     objects::Objects,
     ports, privileges,
     values::{
-        check_keys, command, duration, entries, flag, host_entries, integer, map, pairs, put,
-        scalar, texts,
+        check_keys, command, duration, entries, flag, host_entries, integer, map, put, scalar,
+        texts,
     },
 };
-use crate::commands::{capabilities, environment};
+use crate::commands::capabilities;
 use serde_json::{Value, json};
 use shoal_common::clean_path;
-use std::{collections::BTreeMap, io::ErrorKind};
 
 /// Options of a service that are used.
-const USED: [&str; 36] = [
+const USED: [&str; 37] = [
     "depends_on",
     "image",
     "command",
@@ -28,6 +28,7 @@ const USED: [&str; 36] = [
     "environment",
     "env_file",
     "labels",
+    "label_file",
     "ports",
     "networks",
     "volumes",
@@ -58,27 +59,6 @@ const USED: [&str; 36] = [
     "oom_score_adj",
     "restart",
 ];
-/// Options for single containers, or for developing on one machine.
-const IGNORED: [&str; 16] = [
-    "attach",
-    "build",
-    "cgroupns_mode",
-    "cgroup_parent",
-    "container_name",
-    "develop",
-    "domainname",
-    "expose",
-    "external_links",
-    "links",
-    "mac_address",
-    "network_mode",
-    "platform",
-    "pull_policy",
-    "security_opt",
-    "userns_mode",
-];
-/// Options of a service's network that are ignored, too.
-const ADDRESSES: [&str; 2] = ["ipv4_address", "ipv6_address"];
 /// Permission bits of configs and secrets (Docker's).
 const MODE: i64 = 0o444;
 
@@ -89,24 +69,24 @@ pub(super) struct Context<'a> {
     pub(super) directory: &'a str,
     pub(super) files: ReadFile<'a>,
     pub(super) variable: Variable<'a>,
+    pub(super) explicit: Variable<'a>,
 }
 
 impl Context<'_> {
-    /// The specification. Options that are ignored are added to `ignored`.
-    pub(super) fn spec(&self, service: &Value, ignored: &mut Vec<String>) -> Result<Value, String> {
+    /// The specification.
+    pub(super) fn spec(&self, service: &Value, remarks: &mut Remarks) -> Result<Value, String> {
+        let Remarks { ignored, warnings } = remarks;
         check_keys(
             "service",
             service,
-            &[&USED[..], &IGNORED, &privileges::KEYS, &SHORT_FORMS.map(|(key, _)| key)].concat(),
+            &[
+                &USED[..],
+                &super::one_host::KEYS,
+                &privileges::KEYS,
+                &SHORT_FORMS.map(|(key, _)| key),
+            ]
+            .concat(),
         )?;
-        let found = IGNORED.iter().filter(|key| !service[**key].is_null());
-        ignored.extend(found.map(|key| format!("services.{}.{key}", self.name)));
-        // Tasks of a service get their addresses from the cluster.
-        for (network, options) in service["networks"].as_object().into_iter().flatten() {
-            let found = ADDRESSES.iter().filter(|key| !options[**key].is_null());
-            let named = |key| format!("services.{}.networks.{network}.{key}", self.name);
-            ignored.extend(found.map(named));
-        }
         // Docker's client drops it, and both clients have to make the same service of a file.
         let creates = |entry: &Value| flag(&entry["bind"]["create_host_path"]) == Ok(true);
         if entries(service, "volumes")?.iter().any(creates) {
@@ -127,7 +107,7 @@ impl Context<'_> {
         check_keys("deploy", deploy, &known)?;
         let mut spec = json!({
             "TaskTemplate": {
-                "ContainerSpec": self.container(service)?,
+                "ContainerSpec": self.container(service, warnings)?,
                 "Networks": self.networks(&service["networks"])?,
             },
             "Mode": mode(deploy)?,
@@ -157,16 +137,19 @@ impl Context<'_> {
         Ok(spec)
     }
 
-    fn container(&self, service: &Value) -> Result<Value, String> {
+    fn container(&self, service: &Value, warnings: &mut Vec<String>) -> Result<Value, String> {
         let image = scalar(&service["image"])?;
         if image.is_empty() {
             return Err("it has no image".to_owned());
         }
-        let mut container = json!({ "Image": image, "Env": self.environment(service)? });
+        let mut container = json!({ "Image": image, "Env": self.environment(service, warnings)? });
         // Docker's API calls the entry point a command, and the command its arguments.
         put(&mut container, "Command", &service["entrypoint"], command)?;
         put(&mut container, "Args", &service["command"], command)?;
-        put(&mut container, "Labels", &service["labels"], map)?;
+        let labels = self.labels(service)?;
+        if !labels.is_empty() {
+            container["Labels"] = labels.into();
+        }
         for (field, option) in [
             ("User", "user"),
             ("Dir", "working_dir"),
@@ -231,48 +214,10 @@ impl Context<'_> {
         }
     }
 
-    /// Variables of the files first, as those of the definition replace them. A variable without a
-    /// value has that of this program's environment. If there is none, its name alone removes it from
-    /// the image's environment.
-    fn environment(&self, service: &Value) -> Result<Vec<String>, String> {
-        let mut all = BTreeMap::new();
-        let given = service.get("env_file").filter(|given| !given.is_null());
-        let listed = given.and_then(Value::as_array).map(|all| all.iter().collect());
-        for entry in listed.unwrap_or(Vec::from_iter(given)) {
-            if entry.is_object() {
-                check_keys("env_file", entry, &["path", "required"])?;
-            }
-            let file = scalar(entry.get("path").unwrap_or(entry))?;
-            let is_optional = flag(&entry["required"]) == Ok(false);
-            let content = match (self.files)(&file) {
-                Err(error) if is_optional && error.kind() == ErrorKind::NotFound => continue,
-                content => content.map_err(|e| format!("{file}: {e}"))?,
-            };
-            let lines = environment::lines_of(&String::from_utf8_lossy(&content), &file)?;
-            all.extend(pairs(&lines.into())?);
-        }
-        all.extend(pairs(&service["environment"])?);
-        let set = all.into_iter().map(|(name, given)| {
-            let value = match given {
-                Some(value) if !value.is_empty() => Some(value),
-                given => (self.variable)(&name).or(given),
-            };
-            match value {
-                Some(value) => format!("{name}={value}"),
-                None => name,
-            }
-        });
-        Ok(set.collect())
-    }
-
     /// A service is known by its short name on all its networks.
     fn networks(&self, given: &Value) -> Result<Vec<Value>, String> {
         let attach = |name: &str, options: &Value| {
-            check_keys(
-                &format!("networks.{name}"),
-                options,
-                &[&["aliases"][..], &ADDRESSES].concat(),
-            )?;
+            check_keys(&format!("networks.{name}"), options, &["aliases"])?;
             let aliases = [vec![self.name.to_owned()], texts(&options["aliases"])?].concat();
             let target = self.objects.name("networks", name)?;
             // The nodes' own networks have no names of services.
@@ -303,7 +248,7 @@ impl Context<'_> {
             Value::Null => Ok(default.to_owned()),
             given => scalar(given),
         };
-        let mode = if entry["mode"].is_null() { MODE } else { integer(&entry["mode"])? };
+        let mode = if entry["mode"].is_null() { MODE } else { modes::read(&entry["mode"])? };
         let mut reference = json!({
             "File": {
                 "Name": text("target", &default)?,

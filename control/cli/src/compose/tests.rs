@@ -1,5 +1,7 @@
 use super::*;
 
+mod schema;
+
 fn read(
     text: &str,
     directory: &str,
@@ -7,7 +9,8 @@ fn read(
     variable: Variable<'_>,
 ) -> Result<(Stack, Vec<String>), String> {
     let source = Source { path: format!("{directory}/stack.yml"), text: text.to_owned() };
-    convert(&load(&[source], directory, files, variable)?, directory, files, variable)
+    let file = load(&[source], directory, files, variable, &mut Default::default())?;
+    convert(&file, directory, files, variable, variable)
 }
 
 fn read_all(text: &str) -> Result<(Stack, Vec<String>), String> {

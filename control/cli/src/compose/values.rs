@@ -45,7 +45,8 @@ pub(super) fn put<T: Into<Value>>(
 }
 
 pub(super) fn integer(value: &Value) -> Result<i64, String> {
-    let number = value.as_i64().or_else(|| value.as_str()?.trim().parse().ok());
+    let whole = || value.as_f64().filter(|number| number.fract() == 0.0).map(|n| n as i64);
+    let number = value.as_i64().or_else(whole).or_else(|| value.as_str()?.trim().parse().ok());
     number.ok_or_else(|| format!("{value} must be an integer"))
 }
 
@@ -55,7 +56,7 @@ pub(super) fn number(value: &Value) -> Result<f64, String> {
 }
 
 pub(super) fn flag(value: &Value) -> Result<bool, String> {
-    match (value.as_bool(), value.as_str()) {
+    match (value.as_bool(), value.as_str().map(|text| text.trim().to_lowercase()).as_deref()) {
         (Some(flag), _) => Ok(flag),
         (None, Some("true" | "yes" | "on" | "y")) => Ok(true),
         (None, Some("false" | "no" | "off" | "n")) => Ok(false),
@@ -70,7 +71,8 @@ pub(super) fn duration(value: &Value) -> Result<i64, String> {
 
 /// Bytes of `64m`.
 pub(super) fn bytes(value: &Value) -> Result<i64, String> {
-    text::parse_size(&scalar(value)?)
+    // A number such as 1e9 has no unit.
+    text::parse_size(&integer(value).map(|n| n.to_string()).or_else(|_| scalar(value))?)
 }
 
 /// 10⁻⁹ CPUs of `0.5`.
@@ -121,10 +123,13 @@ pub(super) fn map(value: &Value) -> Result<Map<String, Value>, String> {
 /// Names and addresses of `extra_hosts`. Docker's client drops entries without an address.
 pub(super) fn host_entries(given: &Value) -> Result<Vec<(String, String)>, String> {
     let hosts = match given {
-        Value::Object(hosts) => hosts
-            .iter()
-            .map(|(name, address)| Ok((name.clone(), scalar(address)?)))
-            .collect::<Result<Vec<_>, String>>()?,
+        Value::Object(hosts) => {
+            let mut all = Vec::new();
+            for (name, addresses) in hosts {
+                all.extend(texts(addresses)?.into_iter().map(|address| (name.clone(), address)));
+            }
+            all
+        }
         given => texts(given)?
             .into_iter()
             .filter_map(|text| {

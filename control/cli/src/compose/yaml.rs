@@ -5,7 +5,7 @@ use serde::{
     de::{DeserializeOwned, IgnoredAny, MapAccess, SeqAccess, Visitor},
 };
 use serde_json::Value;
-use serde_saphyr::Tagged;
+use serde_saphyr::{Error, Tagged, budget::BudgetBreach};
 use std::fmt;
 
 const RESET: &str = "!reset";
@@ -19,17 +19,21 @@ pub(super) struct Document {
     pub(super) replaced: Vec<Vec<String>>,
 }
 
-pub(super) fn parse(text: &str) -> Result<Document, String> {
-    let mut document = Document { value: read(text)?, replaced: Vec::new() };
+/// The documents of a file, between which it has `---`.
+pub(super) fn parse(text: &str) -> Result<Vec<Document>, String> {
+    let document = |value| Document { value, replaced: Vec::new() };
+    let mut all: Vec<Document> = read(text)?.into_iter().map(document).collect();
     if text.contains(RESET) || text.contains(OVERRIDE) {
-        for (path, tag) in read::<Tags>(text)?.0 {
-            if tag == RESET {
-                remove(&mut document.value, &path);
+        for (document, Tags(tags)) in all.iter_mut().zip(read(text)?) {
+            for (path, tag) in tags {
+                if tag == RESET {
+                    remove(&mut document.value, &path);
+                }
+                document.replaced.push(path);
             }
-            document.replaced.push(path);
         }
     }
-    Ok(document)
+    Ok(all)
 }
 
 /// Removes the key at the end of a path, if it is there.
@@ -41,7 +45,7 @@ pub(super) fn remove(from: &mut Value, path: &[String]) {
     }
 }
 
-fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+fn read<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
     // As Docker reads them: `mode: 0440` is octal, and `on` is a text.
     // Large files use a few anchors for many services. The other bounds of the budget stay.
     let options = serde_saphyr::options! {
@@ -49,7 +53,19 @@ fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
         strict_booleans: true,
         budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
     };
-    serde_saphyr::from_str_with_options(text, options).map_err(|e| e.to_string())
+    let text = text.trim_start_matches('\u{feff}');
+    serde_saphyr::from_str_multiple_with_options(text, options).map_err(|error| {
+        let Error::Budget { breach, .. } = error.without_snippet() else {
+            return error.to_string();
+        };
+        match breach {
+            BudgetBreach::Nodes { nodes } => {
+                format!("it has more than {} keys and values", nodes - 1)
+            }
+            BudgetBreach::Depth { depth } => format!("it is nested more than {} deep", depth - 1),
+            _ => "it has too much text, or too many anchors and aliases".to_owned(),
+        }
+    })
 }
 
 /// The keys below a value that have one of the two tags, each with its path.

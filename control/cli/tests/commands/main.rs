@@ -4,6 +4,7 @@
 
 mod balancer;
 mod bundle;
+mod compose_files;
 mod connections;
 mod fixture;
 mod migrate;

@@ -1,7 +1,7 @@
 //! `stack deploy`: works out what is to change, and then shows it or does it.
 
 use super::{
-    Project, label, labelled, rollout,
+    Project, label, labelled, rollout, routes,
     versions::{self, Version, name_of},
 };
 use crate::{
@@ -53,12 +53,13 @@ pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
 impl Plan {
     async fn make(client: &Client, args: StackDeploy) -> CliResult<Plan> {
         let of_stack = labelled(&label(&args.stack)?);
-        let project = Project::read(&args.files)?;
+        let project = Project::read(&args.files, Some(&args.stack))?;
         let mut stack = project.stack()?.named(&args.stack);
         project.fill_secrets(&mut stack)?;
         let present: Vec<Value> = client.get(&format!("/services?{of_stack}")).await?;
         let present: BTreeMap<String, Value> =
             present.into_iter().map(|service| (name_of(&service).to_owned(), service)).collect();
+        routes::take(client, &args, &mut stack, &present).await;
         let in_file = stack.services.keys().chain(&project.left_out);
         let in_file: Vec<String> = in_file.map(|name| format!("{}_{name}", args.stack)).collect();
         let pruned = present.keys().filter(|name| args.prune && !in_file.contains(name));
@@ -127,6 +128,16 @@ impl Plan {
 
     /// Refuses an external network that is missing, before half of the stack is made.
     async fn check_networks(&self, client: &Client) -> CliResult<()> {
+        for network in self.stack.networks.values().filter(|network| network["Internal"] == true) {
+            let name = at(network, "/Name");
+            let found = client.get::<Value>(&format!("/networks/{}", escape(name))).await;
+            if found.is_ok_and(|found| found["Name"] == name && found["Internal"] == false) {
+                eprintln!(
+                    "Warning: the network {name} exists and is NOT internal, which cannot change: \
+                     give it another name"
+                );
+            }
+        }
         let mut known: Vec<&str> = self.stack.networks.values().map(|n| at(n, "/Name")).collect();
         let used = self.stack.services.values().flat_map(|s| list(s, "/TaskTemplate/Networks"));
         for name in used.map(|network| at(network, "/Target")) {

@@ -1,97 +1,99 @@
 //! Reads the files of a stack from the disk, and tells what of them has no effect.
 
+use super::variables::Variables;
 use crate::{
     args::StackFiles,
-    compose::{self, Source, Stack, dotenv},
+    compose::{self, PROJECT_NAME, SecretSource, Source, Stack},
     error::{CliError, CliResult},
     paths,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::Value;
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    env, fs, io,
-    path::Path,
-};
+use std::{collections::BTreeSet, env, fs, io, path::Path};
 
 /// The merged files of a stack.
 pub(crate) struct Project {
     file: Value,
     /// That of the first file. Paths are relative to it.
     directory: String,
-    /// Those of `--env-file`. The environment goes before them.
-    variables: BTreeMap<String, String>,
+    variables: Variables,
     /// Services of other profiles.
     pub(super) left_out: Vec<String>,
 }
 
 impl Project {
-    pub(crate) fn read(args: &StackFiles) -> CliResult<Project> {
-        let mut variables = BTreeMap::new();
-        for path in &args.env_file {
-            let Source { path, text } = source(path)?;
-            let read = dotenv::read(&text, &|name| env::var(name).ok(), &mut variables);
-            read.map_err(|e| CliError::io(path, e))?;
-        }
+    pub(crate) fn read(args: &StackFiles, stack: Option<&str>) -> CliResult<Project> {
         let sources = args.compose_file.iter().map(|path| source(path));
         let sources: Vec<Source> = sources.collect::<CliResult<_>>()?;
         let first = sources.first().and_then(|first| Path::new(&first.path).parent());
         let directory = first.unwrap_or(Path::new("/")).to_string_lossy().into_owned();
-        let project = Project { file: Value::Null, directory, variables, left_out: Vec::new() };
-        let unset = RefCell::new(BTreeSet::new());
-        let variable = |name: &str| {
-            let value = project.variable(name);
-            unset.borrow_mut().extend(value.is_none().then(|| name.to_owned()));
-            value
-        };
-        let file = compose::load(&sources, &project.directory, &|path| fs::read(path), &variable);
+        let mut variables = Variables::read(&args.env_file, &directory, stack)?;
+        let own = || compose::project_name(&sources, &directory, &|name| variables.get(name));
+        variables.project = Some(variables.get(PROJECT_NAME).unwrap_or_else(own));
+        let (variable, mut unset) = (|name: &str| variables.get(name), BTreeSet::new());
+        let files = |path: &str| content(&directory, path);
+        let file = compose::load(&sources, &directory, &files, &variable, &mut unset);
         let mut profiles = args.profile.clone();
         if profiles.is_empty() {
             let listed = variable("COMPOSE_PROFILES").unwrap_or_default();
             profiles.extend(listed.split(',').map(|profile| profile.trim().to_owned()));
         }
-        if args.env_file.is_empty() {
-            project.warn_of_dotenv(unset.take());
+        if !unset.is_empty() {
+            let unset = Vec::from_iter(unset).join(", ");
+            eprintln!("Warning: variables that are not set, and so are empty: {unset}");
         }
         let mut file = file.map_err(CliError::usage)?;
         let left_out = compose::select(&mut file, &profiles).map_err(CliError::usage)?;
         if !left_out.is_empty() {
             eprintln!("Leaving out services that need --profile: {}", left_out.join(", "));
         }
-        Ok(Project { file, left_out, ..project })
+        Ok(Project { file, directory, variables, left_out })
     }
 
     /// The stack, without the contents of its secrets.
     pub(crate) fn stack(&self) -> CliResult<Stack> {
-        let (files, variable) = (|name: &str| self.content(name), |name: &str| self.variable(name));
-        let converted = compose::convert(&self.file, &self.directory, &files, &variable);
+        let files = |name: &str| content(&self.directory, name);
+        let variable = |name: &str| self.variables.get(name);
+        let explicit = |name: &str| self.variables.explicit(name);
+        let converted = compose::convert(&self.file, &self.directory, &files, &variable, &explicit);
+        self.variables.tell();
         let (stack, ignored) = converted.map_err(CliError::usage)?;
         let dropped = &stack.dropped_by_docker;
         if !dropped.is_empty() {
+            let remedy = match dropped.iter().any(|key| key.ends_with(".tmpfs")) {
+                true => " Both clients read an entry of `volumes` with `type: tmpfs`.",
+                false => "",
+            };
             eprintln!(
                 "`docker stack deploy` would ignore these options, and so replace their services' \
-                 tasks: {}. Both clients read an entry of `volumes` with `type: tmpfs`.",
+                 tasks: {}.{remedy}",
                 dropped.join(", ")
             );
         }
         if !ignored.is_empty() {
             eprintln!("Ignoring unsupported options: {}", ignored.join(", "));
         }
+        stack.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
         Ok(stack)
     }
 
-    /// Gives the requests for a stack's secrets the contents of their files.
+    /// Gives the requests for a stack's secrets their contents.
     pub(super) fn fill_secrets(&self, stack: &mut Stack) -> CliResult<()> {
         for (name, request) in &mut stack.secrets {
-            let file = stack.secret_files.get(name);
-            let file =
-                file.ok_or_else(|| CliError::usage(format!("secrets.{name}: it has no file")))?;
-            let content = self.content(file).map(zeroize::Zeroizing::new);
-            let content =
-                content.map_err(|e| CliError::io(format!("secrets.{name}: {file}"), e))?;
-            request["Data"] = BASE64_STANDARD.encode(content).into();
+            let content = match stack.secret_sources.get(name) {
+                Some(SecretSource::File(file)) => {
+                    content(&self.directory, file).map_err(|e| format!("{file}: {e}"))
+                }
+                Some(SecretSource::Variable(from)) => {
+                    let value = self.variables.get(from).map(String::into_bytes);
+                    value.ok_or_else(|| format!("the variable {from} is not set"))
+                }
+                None => Err("it has no file".to_owned()),
+            };
+            let content = content.map_err(|e| CliError::io(format!("secrets.{name}"), e))?;
+            request["Data"] = BASE64_STANDARD.encode(zeroize::Zeroizing::new(content)).into();
         }
+        self.variables.tell();
         Ok(())
     }
 
@@ -100,27 +102,13 @@ impl Project {
         self.stack()?;
         compose::print(self.file, &self.directory).map_err(CliError::usage)
     }
+}
 
-    fn content(&self, name: &str) -> io::Result<Vec<u8>> {
-        fs::read(Path::new(&self.directory).join(name))
-    }
-
-    fn variable(&self, name: &str) -> Option<String> {
-        env::var(name).ok().or_else(|| self.variables.get(name).cloned())
-    }
-
-    /// Compose reads `.env` by itself, and `docker stack deploy` does not. It often has the values
-    /// for a laptop, which must not reach a cluster unasked.
-    fn warn_of_dotenv(&self, unset: BTreeSet<String>) {
-        let text = self.content(".env").and_then(compose::decode).unwrap_or_default();
-        let mut its = BTreeMap::new();
-        // The variables before a wrong line are enough for a warning.
-        let _ = dotenv::read(&text, &|_| None, &mut its);
-        let missed: Vec<String> = unset.into_iter().filter(|name| its.contains_key(name)).collect();
-        if !missed.is_empty() {
-            let (missed, directory) = (missed.join(", "), &self.directory);
-            eprintln!("Variables that are not set without `--env-file {directory}/.env`: {missed}");
-        }
+/// Reads a file that a stack file names.
+fn content(directory: &str, name: &str) -> io::Result<Vec<u8>> {
+    match name.strip_prefix("~/").zip(env::var_os("HOME")) {
+        Some((rest, home)) => fs::read(Path::new(&home).join(rest)),
+        None => fs::read(Path::new(directory).join(name)),
     }
 }
 

@@ -13,7 +13,13 @@ fn merged(given: usize, all: &[(&str, &str)]) -> Result<Value, String> {
         let found = all.iter().find(|one| one.path == path).ok_or(ErrorKind::NotFound)?;
         Ok(found.text.clone().into_bytes())
     };
-    load(&all[..given], "/srv", &files, &|name| (name == "TAG").then(|| "7".to_owned()))
+    load(
+        &all[..given],
+        "/srv",
+        &files,
+        &|name| (name == "TAG").then(|| "7".to_owned()),
+        &mut Unset::new(),
+    )
 }
 
 const BASE: &str = "
@@ -133,7 +139,8 @@ services:
 
 /// Any nesting of the words that have a meaning in a service.
 fn any_value() -> impl Strategy<Value = Value> {
-    let word = "extends|service|a|b|deploy|resources|cpus|ports|volumes|labels|depends_on|env_file";
+    let word = "extends|service|a|b|deploy|resources|cpus|ports|volumes|labels|depends_on|env_file|\
+                links|volumes_from|security_opt|networks|mode|secrets|build|memswap_limit";
     let leaf = prop_oneof![Just(Value::Null), Just(json!(1)), word.prop_map(Value::from)];
     leaf.prop_recursive(3, 20, 4, move |inner| {
         prop_oneof![
@@ -157,7 +164,7 @@ proptest! {
         let image = json!({ "image": "i" });
         let texts = [text(&a, &b), text(&b, &a), text(&image, &image)];
         let file = merged(3, &texts.each_ref().map(|text| ("a.yml", text.as_str())));
-        let stack = file.and_then(|file| convert(&file, "/srv", &|_| Ok(Vec::new()), &|_| None));
+        let stack = file.and_then(|file| convert(&file, "/srv", &|_| Ok(Vec::new()), &|_| None, &|_| None));
         let refusal = stack.err();
         prop_assert!(refusal.is_none_or(|text| text.contains("services.") || text.contains("circle")));
     }

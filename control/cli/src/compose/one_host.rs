@@ -1,0 +1,273 @@
+//! Keys that Compose has for the containers of one host, and that have an equal in a cluster.
+//! Docker's client drops or refuses them.
+
+use super::{
+    ReadFile, Remarks, Stack,
+    values::{bytes, flag, integer, number, put, scalar, texts},
+};
+use crate::text::{self, at, list};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeSet, VecDeque};
+
+pub(super) const KEYS: [&str; 10] = [
+    "container_name",
+    "cpu_period",
+    "cpu_quota",
+    "expose",
+    "links",
+    "mem_swappiness",
+    "memswap_limit",
+    "network_mode",
+    "security_opt",
+    "volumes_from",
+];
+/// Microseconds of `cpu_period` (the kernel's default).
+const CPU_PERIOD: f64 = 100_000.0;
+const MOUNTS: &str = "/TaskTemplate/ContainerSpec/Mounts";
+
+/// Applies these keys to the services of a stack, which are converted otherwise.
+pub(super) fn apply(
+    services: &Map<String, Value>,
+    stack: &mut Stack,
+    files: ReadFile<'_>,
+    remarks: &mut Remarks,
+) -> Result<(), String> {
+    let before = stack.clone();
+    for (name, spec) in &mut stack.services {
+        let (service, dropped) = (&services[name], &mut stack.dropped_by_docker);
+        let mut one = Conversion { name, service, spec, remarks, dropped };
+        let exposed = one.all(services, &before, files).and_then(|()| exposed(service));
+        stack.exposed.insert(name.clone(), exposed.map_err(|e| format!("services.{name}: {e}"))?);
+    }
+    Ok(())
+}
+
+/// The TCP ports of `expose`; of a range, the first.
+fn exposed(service: &Value) -> Result<BTreeSet<u16>, String> {
+    Ok(texts(&service["expose"])?.iter().filter_map(|text| super::routes::tcp_port(text)).collect())
+}
+
+struct Conversion<'a> {
+    name: &'a str,
+    service: &'a Value,
+    spec: &'a mut Value,
+    remarks: &'a mut Remarks,
+    dropped: &'a mut Vec<String>,
+}
+
+impl Conversion<'_> {
+    fn all(
+        &mut self,
+        services: &Map<String, Value>,
+        stack: &Stack,
+        files: ReadFile<'_>,
+    ) -> Result<(), String> {
+        self.network_mode()?;
+        self.names(services)?;
+        self.limits()?;
+        self.volumes_from(services, stack)?;
+        for option in texts(&self.service["security_opt"])? {
+            self.security(&option, files).map_err(|e| format!("security_opt {option}: {e}"))?;
+        }
+        if self.container().get("Privileges").is_some() {
+            self.dropped.push(self.path("security_opt"));
+        }
+        // To the API an empty list means the image's entry point, and one empty word means none.
+        if self.container().get("Command") == Some(&json!([])) {
+            self.container()["Command"] = json!([""]);
+            self.dropped.push(self.path("entrypoint"));
+        }
+        let has_policy = self.spec.pointer("/TaskTemplate/RestartPolicy").is_some();
+        if self.service["restart"] == "no" && !has_policy && !stack.has_to_end(self.name) {
+            let why = "tasks are started again, unless `deploy.restart_policy.condition` is `none`";
+            self.lose("restart", why);
+        }
+        Ok(())
+    }
+
+    fn network_mode(&mut self) -> Result<(), String> {
+        let is_connected =
+            !self.service["networks"].is_null() || !list(self.service, "/ports").is_empty();
+        match scalar(&self.service["network_mode"])?.as_str() {
+            "" => {}
+            "host" | "none" if is_connected => {
+                self.lose(
+                    "network_mode",
+                    "the service also has `networks` or `ports`, which apply",
+                );
+            }
+            mode @ ("host" | "none") => {
+                self.spec["TaskTemplate"]["Networks"] = json!([{ "Target": mode }]);
+                self.dropped.push(self.path("network_mode"));
+            }
+            mode if mode.contains(':') => {
+                let why = format!(
+                    "each task has a network of its own, so its traffic does NOT go through {mode}"
+                );
+                self.lose("network_mode", &why);
+            }
+            _ => self.remarks.ignored.push(self.path("network_mode")),
+        }
+        Ok(())
+    }
+
+    /// Others call a service by its `container_name`, and by the names of their `links`.
+    fn names(&mut self, services: &Map<String, Value>) -> Result<(), String> {
+        let own = scalar(&self.service["container_name"])?;
+        if self.add_alias(&own) {
+            self.dropped.push(self.path("container_name"));
+        } else if !own.is_empty() {
+            self.remarks.ignored.push(self.path("container_name"));
+        }
+        let has_alias = |link: &String| link.split_once(':').is_some_and(|(to, name)| to != name);
+        if !texts(&self.service["links"])?.iter().all(has_alias) {
+            self.remarks.ignored.push(self.path("links"));
+        }
+        let links: Vec<(&String, &str, &str)> = (services.iter())
+            .flat_map(|(from, service)| list(service, "/links").iter().map(move |l| (from, l)))
+            .filter_map(|(from, link)| link.as_str()?.split_once(':').map(|(a, b)| (from, a, b)))
+            .collect();
+        let name = self.name;
+        for (from, _, alias) in links.iter().filter(|(_, to, alias)| *to == name && to != alias) {
+            // An alias holds for all callers, so it must not mean another service to one of them.
+            let is_taken = services.contains_key(*alias)
+                || links.iter().any(|(_, to, same)| same == alias && *to != self.name);
+            let key = format!("services.{from}.links");
+            if is_taken {
+                self.remarks.lose(&key, &format!("{alias} is a name of several services"));
+            } else if self.add_alias(alias) {
+                self.dropped.push(key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the name is new on any network.
+    fn add_alias(&mut self, alias: &str) -> bool {
+        let mut is_new = false;
+        for network in self.spec["TaskTemplate"]["Networks"].as_array_mut().into_iter().flatten() {
+            // The nodes' own networks have no names.
+            if let Some(Value::Array(all)) = network.get_mut("Aliases")
+                && !(alias.is_empty() || all.is_empty() || all.contains(&alias.into()))
+            {
+                all.push(alias.into());
+                is_new = true;
+            }
+        }
+        is_new
+    }
+
+    fn limits(&mut self) -> Result<(), String> {
+        let service = self.service;
+        let mut resources =
+            self.spec.pointer("/TaskTemplate/Resources").cloned().unwrap_or_default();
+        let positive = |key: &str| match &service[key] {
+            Value::Null => Ok(None),
+            given => {
+                number(given).map(|n| (n > 0.0).then_some(n)).map_err(|e| format!("{key}: {e}"))
+            }
+        };
+        match positive("cpu_quota")? {
+            Some(quota) if text::number(&resources, "/Limits/NanoCPUs") == 0 => {
+                let cpus = quota / positive("cpu_period")?.unwrap_or(CPU_PERIOD);
+                resources["Limits"]["NanoCPUs"] = ((cpus * 1e9).round() as i64).into();
+            }
+            _ => {
+                for key in ["cpu_quota", "cpu_period"].iter().filter(|k| !service[**k].is_null()) {
+                    self.remarks.ignored.push(self.path(key));
+                }
+            }
+        }
+        put(&mut resources, "MemorySwappiness", &service["mem_swappiness"], integer)?;
+        // Compose counts memory and swap together, and the API the swap alone.
+        let memory = text::number(&resources, "/Limits/MemoryBytes");
+        match scalar(&service["memswap_limit"])?.as_str() {
+            "" | "0" => {}
+            _ if memory == 0 => self.lose("memswap_limit", "it needs `mem_limit`"),
+            "-1" => resources["SwapBytes"] = (-1).into(),
+            both => match bytes(&both.into())? - memory {
+                ..0 => return Err("memswap_limit must not be less than mem_limit".to_owned()),
+                swap => resources["SwapBytes"] = swap.into(),
+            },
+        }
+        if !resources.is_null() {
+            self.spec["TaskTemplate"]["Resources"] = resources;
+        }
+        Ok(())
+    }
+
+    fn volumes_from(&mut self, services: &Map<String, Value>, stack: &Stack) -> Result<(), String> {
+        let mut mounts = list(self.spec, MOUNTS).to_vec();
+        let (mut open, mut seen) = (VecDeque::from([(self.service, false)]), BTreeSet::new());
+        while let Some((service, is_read_only)) = open.pop_front() {
+            for entry in texts(&service["volumes_from"])? {
+                let entry = entry.trim_start_matches("service:");
+                let (name, mode) = entry.split_once(':').unwrap_or((entry, ""));
+                let Some(other) = stack.services.get(name) else {
+                    self.lose("volumes_from", &format!("{entry} is no service of this stack"));
+                    continue;
+                };
+                if !seen.insert(name.to_owned()) {
+                    continue;
+                }
+                let is_read_only = is_read_only || mode.split(',').any(|word| word == "ro");
+                open.push_back((&services[name], is_read_only));
+                self.remarks.warnings.push(format!(
+                    "{} shares only the named volumes and the host's paths of {name}, not \
+                     anonymous volumes",
+                    self.path("volumes_from")
+                ));
+                for mut mount in list(other, MOUNTS).iter().cloned() {
+                    if is_read_only {
+                        mount["ReadOnly"] = true.into();
+                    }
+                    let is_free = mounts.iter().all(|own| own["Target"] != mount["Target"]);
+                    if is_free && !at(&mount, "/Source").is_empty() {
+                        mounts.push(mount);
+                    }
+                }
+            }
+        }
+        if !mounts.is_empty() {
+            self.container()["Mounts"] = mounts.into();
+        }
+        Ok(())
+    }
+
+    fn security(&mut self, option: &str, files: ReadFile<'_>) -> Result<(), String> {
+        let (field, value) = match option.split_once(['=', ':']).unwrap_or((option, "true")) {
+            ("no-new-privileges", on) => {
+                ("NoNewPrivileges", (on == "1" || on != "0" && flag(&on.into())?).into())
+            }
+            ("seccomp", "builtin") | ("apparmor", "docker-default") | ("label", "disable") => {
+                return Ok(());
+            }
+            ("seccomp", "unconfined") => ("Seccomp", json!({ "Mode": "unconfined" })),
+            ("seccomp", file) => {
+                let profile = BASE64_STANDARD.encode(files(file).map_err(|e| e.to_string())?);
+                ("Seccomp", json!({ "Mode": "custom", "Profile": profile }))
+            }
+            ("apparmor", "unconfined") => ("AppArmor", json!({ "Mode": "disabled" })),
+            _ => {
+                let why = "tasks get the default confinement instead";
+                self.lose(&format!("security_opt {option}"), why);
+                return Ok(());
+            }
+        };
+        self.container()["Privileges"][field] = value;
+        Ok(())
+    }
+
+    fn container(&mut self) -> &mut Value {
+        &mut self.spec["TaskTemplate"]["ContainerSpec"]
+    }
+
+    fn path(&self, key: &str) -> String {
+        format!("services.{}.{key}", self.name)
+    }
+
+    fn lose(&mut self, key: &str, why: &str) {
+        self.remarks.lose(&self.path(key), why);
+    }
+}

@@ -1,0 +1,47 @@
+//! `stack deploy` with the files of one host.
+use crate::fixture::{ok, outcome};
+use shoal_api::{memory::MemorySwarm, testserver::TestServer};
+use std::fs;
+
+const FILE: &str = "
+services:
+  db: { image: 'db:$DB_TAG', secrets: [key] }
+  web:
+    image: web:1
+    command: echo $(date) $NOT_SET_ANYWHERE
+    expose: [3000]
+    labels: ['shoal.http.host=${COMPOSE_PROJECT_NAME}.example', shoal.http.allow=10.0.0.0/8]
+    depends_on: { db: { condition: service_started, restart: true } }
+secrets: { key: { environment: DB_KEY } }
+";
+
+#[test]
+fn a_file_of_compose_gets_its_variables_routes_and_restarts() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("compose.yml").display().to_string();
+    fs::write(&file, FILE).unwrap();
+    let deploy = |tag: u8, flag: &str| {
+        let variables = format!("DB_TAG={tag}\nDB_KEY=k\nCOMPOSE_PROJECT_NAME=laptop");
+        fs::write(directory.path().join(".env"), variables).unwrap();
+        let args = ["stack", "deploy", "--resolve-image=never", flag, "-c", &file, "shop"];
+        let (done, _, said) = outcome(&server, &args);
+        assert!(done, "{said}");
+        said
+    };
+    for said in [deploy(1, "--dry-run"), deploy(1, "--detach")] {
+        for part in ["routes of shop_web from `labels:`", ".env: DB_TAG", "empty: NOT_SET_ANY"] {
+            assert!(said.contains(part), "{part}: {said}");
+        }
+    }
+    let labels = ok(&server, &["service", "inspect", "-f", "{{json .Spec.Labels}}", "shop_web"]);
+    for label in [r#"host":"shop.example"#, r#"port":"3000"#, r#"allow":"10.0.0.0/8"#] {
+        assert!(labels.contains(label), "{label}: {labels}");
+    }
+    let tasks = || ok(&server, &["service", "ps", "-q", "shop_web"]);
+    let first = tasks();
+    deploy(1, "--detach");
+    assert_eq!(tasks(), first);
+    deploy(2, "--detach");
+    assert_ne!(tasks(), first);
+}
