@@ -2,13 +2,13 @@
 //! signal. A proxy closes each connection to a drained task as soon as it is idle.
 use crate::handshakes::read;
 use shoal_common::durations;
+use shoal_labels::HTTP_DRAIN as LABEL;
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep},
 };
 
-const LABEL: &str = "shoal.http.drain";
 /// Long downloads use it up, and so do WebSockets while other tasks serve.
 pub(crate) const DEFAULT_LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

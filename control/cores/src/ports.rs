@@ -8,6 +8,7 @@ use crate::{
     spec::host_ports,
 };
 use addresses::MAX_BOUND_PORTS;
+use shoal_labels::TRANSPORT;
 use shoal_maps::GENEVE_PORT;
 use shoal_model::{
     HostPort, MAX_LISTED_PORTS, PortAddressError, PortKey, PortRequest, PublishedPort, Service,
@@ -58,7 +59,7 @@ pub enum PortError {
     /// Nodes send the packets of a service with transport `direct` to the port.
     #[error(
         "port {GENEVE_PORT}/udp cannot be published by service {publisher} while service {direct} \
-         has shoal.lb.transport=direct, whose packets the nodes send there: publish another port, or \
+         has {TRANSPORT}=direct, whose packets the nodes send there: publish another port, or \
          remove that label"
     )]
     Direct {

@@ -9,10 +9,9 @@ pub use bound::{BoundPorts, MeshPorts};
 
 use crate::{PublishedPort, docker, host_mode_ports, requested_ports};
 use ipnetwork::IpNetwork;
+pub use shoal_labels::PUBLISH_ADDRESSES as PUBLISH_ADDRESSES_LABEL;
 use std::{collections::BTreeSet, fmt, net::IpAddr, ops::RangeInclusive, str::FromStr};
 
-/// The label of a service with the addresses of its published ports.
-pub const PUBLISH_ADDRESSES_LABEL: &str = "shoal.publish.addresses";
 /// Maximum number of the label's entries. Each port is compared with all of them.
 const MAX_ENTRIES: usize = 256;
 const PROTOCOLS: [(&str, u8); 2] = [("tcp", 6), ("udp", 17)];

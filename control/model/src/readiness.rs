@@ -1,10 +1,9 @@
 //! What a task has to serve before it counts as started.
 use crate::options::seconds;
 use serde::{Deserialize, Serialize};
+pub use shoal_labels::START_TIMEOUT as START_TIMEOUT_LABEL;
 use std::time::Duration;
 
-/// The label that says how long a task may take until it serves.
-pub const START_TIMEOUT_LABEL: &str = "shoal.start.timeout";
 /// Ports of a task that are looked at. Further ones are not waited for.
 pub const MAX_AWAITED_PORTS: usize = 32;
 

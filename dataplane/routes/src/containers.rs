@@ -1,11 +1,11 @@
 //! Single containers, as their nodes report them for routes. Reports are stored, so a field is never renamed.
 use crate::values;
 use serde::{Deserialize, Serialize};
+pub(crate) use shoal_labels::TRAEFIK_ENABLE as ENABLE;
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
 const OWN: &str = "shoal.http.";
 const TRAEFIK: &str = "traefik.";
-pub(crate) const ENABLE: &str = "traefik.enable";
 const COMPOSE: &str = "com.docker.compose.";
 pub(crate) const PROJECT: &str = "com.docker.compose.project";
 pub(crate) const SERVICE: &str = "com.docker.compose.service";

@@ -63,6 +63,10 @@ labels! {
             "the only [clients of its published ports](clients.md)";
         DENY_CLIENTS "shoal.policy.deny-clients" [Service Container] GUARD Form("up to 1,000 addresses or prefixes"), "none",
             "clients that its published ports refuse";
+        PUBLISH_ADDRESSES "shoal.publish.addresses" [Service] GUARD Form("such as `5432=127.0.0.1,53/udp=192.0.2.0/24`"), "all addresses",
+            "the [only addresses](networking.md#a-port-at-one-address) at which a port is published";
+        START_TIMEOUT "shoal.start.timeout" [Service] PLAIN Form("such as `10m`; `0s` is no wait"), "`3m`, or `90s` for a first task",
+            "how long a task may take until it [serves its ports](updates.md#when-a-task-counts-as-started)";
         DNS_PORTS "shoal.dns.ports" [Service] PLAIN Form("such as `http=80,dns=53/udp`"), "none",
             "names of up to 64 ports, for [SRV records](networking.md#names)";
         FAILOVER "shoal.failover" [Service] PLAIN Words(&["fast", "default"]), "`default`",
@@ -74,16 +78,17 @@ labels! {
         HTTP_HOST "shoal.http.host" [Service Container] PLAIN Form("up to 100 names, such as `shop.example,*.shop.example`"), "none",
             "requests for them go to the service's tasks";
         HTTP_PORT "shoal.http.port" [Service Container] PLAIN Form("a port"),
-            "the target port, if the service publishes only one; else `80`",
+            "the target port, if the service publishes or the container exposes only one; else `80`",
             "where the tasks listen";
         HTTP_PATH "shoal.http.path" [Service Container] GUARD Form("such as `/api`"), "all",
-            "only this path and those below it, so not `/apiary`; tasks get the whole path";
+            "only this path and those below it, so not `/apiary`; tasks get the whole path. With `users` or `allow` it holds \
+             in any case of letters";
         HTTP_SCHEME "shoal.http.scheme" [Service Container] PLAIN Words(&["http", "https", "h2c"]), "`http`",
             "what the tasks speak; gRPC without TLS is `h2c`";
         HTTP_USERS "shoal.http.users" [Service Container] GUARD Form("lines of `htpasswd -nB NAME`, with commas between them"), "none",
             "asks for a password, which tasks do not get. A stack file doubles each `$`";
         HTTP_ALLOW "shoal.http.allow" [Service Container] GUARD Form("addresses or prefixes"), "all",
-            "other clients get 403";
+            "other visitors get 403, also [behind a CDN](fronts.md)";
         HTTP_RESOLVER "shoal.http.resolver" [Service Container] PLAIN Form("a resolver"), "`default`",
             "where the [certificates](certificates.md) come from";
         HTTP_DRAIN "shoal.http.drain" [Service] PLAIN Form("such as `2m`"), "`30s`",

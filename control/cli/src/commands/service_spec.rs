@@ -17,6 +17,7 @@ use crate::{
 };
 use forms::{network, ports, preference};
 use policies::{generic_resources, log_driver, resources, restart, rollback_config, update_config};
+use shoal_labels::REBALANCE;
 use shoal_model::{PUBLISH_ADDRESSES_LABEL, PortAddresses, docker};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -115,7 +116,7 @@ pub(crate) fn update(
     labels.retain(|key, _| !update.label_rm.contains(key));
     if update.rebalance {
         // The manager removes this label and rebalances the service once.
-        labels.insert("shoal.rebalance".to_owned(), "once".to_owned());
+        labels.insert(REBALANCE.to_owned(), "once".to_owned());
     }
     let template = spec.task_template.get_or_insert_default();
     if update.force {

@@ -4,6 +4,7 @@ use crate::{
     Server, Settings,
     containers::{PROJECT, SERVICE},
 };
+use shoal_labels::{TRAEFIK_DOCKER_NETWORK, TRAEFIK_SWARM_NETWORK};
 use std::collections::HashMap;
 
 /// A service of the cluster, as far as routes depend on it.
@@ -64,7 +65,7 @@ impl<'a> ServiceLabels<'a> {
     /// The label that names its network, and that name.
     pub(super) fn network_label(&self) -> Option<(&'static str, &'a str)> {
         let given = |key| Some((key, self.label(key)?.trim())).filter(|(_, name)| !name.is_empty());
-        given("traefik.swarm.network").or_else(|| given("traefik.docker.network"))
+        given(TRAEFIK_SWARM_NETWORK).or_else(|| given(TRAEFIK_DOCKER_NETWORK))
     }
 
     /// Its network of this name or id. In a stack, the name may lack the stack's.

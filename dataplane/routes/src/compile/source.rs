@@ -1,6 +1,7 @@
 //! What one service or config defines, sorted by kind and name, and how labels get there.
 use super::fields::{Fields, Value};
 use crate::{ServiceLabels, values};
+use shoal_labels::TRAEFIK_ENABLE;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a group of keys defines.
@@ -63,12 +64,12 @@ impl<'a> Source<'a> {
     /// `by_default` is whether it counts without `traefik.enable`, or `None` if it never does.
     pub(super) fn of_service(service: &'a ServiceLabels<'a>, by_default: Option<bool>) -> Self {
         let mut source = Self { origin: service.name, service: Some(service), ..Self::default() };
-        let enable = service.label("traefik.enable").map(values::boolean);
+        let enable = service.label(TRAEFIK_ENABLE).map(values::boolean);
         match (by_default, &enable) {
             (Some(_), Some(Ok(true))) | (Some(true), None) => {}
             (None, _) | (_, None | Some(Ok(false))) => return source,
             (_, Some(Err(cause))) => {
-                source.notes.push(format!("traefik.enable: {cause}; the service has no routes"));
+                source.notes.push(format!("{TRAEFIK_ENABLE}: {cause}; the service has no routes"));
                 return source;
             }
         }
@@ -89,11 +90,10 @@ impl<'a> Source<'a> {
         }
         let is_silent = source.sections.is_empty() && source.notes.is_empty();
         if is_silent && source.broken.is_none() && enable.is_some() {
-            source.notes.push(
-                "traefik.enable is set, but traefik.http.services.NAME.loadbalancer.server.port \
+            source.notes.push(format!(
+                "{TRAEFIK_ENABLE} is set, but traefik.http.services.NAME.loadbalancer.server.port \
                  is missing; the service has no routes"
-                    .to_owned(),
-            );
+            ));
         }
         source.add_defaults();
         source

@@ -5,11 +5,9 @@ use super::{
 };
 use crate::commands::Parsed;
 use sha2::{Digest, Sha256};
+use shoal_labels::CERTIFICATE as CERTIFICATE_LABEL;
 use shoal_model::DependencyKind;
 use zeroize::Zeroizing;
-
-/// Marks a secret as a certificate for the proxy.
-const CERTIFICATE_LABEL: &str = "shoal.http.certificate";
 
 /// What is said of Traefik's `defaultGeneratedCert`.
 pub(super) const GENERATED_DEFAULT: &str = "defaultGeneratedCert serves only its own names, and is \
