@@ -8,6 +8,7 @@ mod encoded;
 mod entries;
 mod explanation;
 mod figures;
+mod guards;
 mod matcher;
 mod mesh;
 mod options;

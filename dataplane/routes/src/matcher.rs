@@ -3,15 +3,16 @@ mod as_sent;
 
 use crate::{
     Middleware, Request, RouteTable, Router, TcpTls, clean_host,
+    guards::Guards,
     request::{other_readings, routing_path},
-    rule::{Host, Protocol, Rule, parent},
+    rule::{Host, Protocol, Rule, case::folded, parent},
 };
 use std::{collections::HashMap, net::IpAddr};
 
 /// The rules of a table, indexed by entry point and host.
 ///
 /// A request costs as much as the routers of its host and those that name no host. Nothing is
-/// allocated for it, unless its path has `%` or `;`, or a rule has to decode its query.
+/// allocated for it, unless its path has `%`, `;` or capitals, or a rule has to decode its query.
 #[derive(Debug, Default)]
 pub struct Matcher {
     /// In the order of the table. A router whose rule cannot be read has none, and matches nothing.
@@ -19,6 +20,8 @@ pub struct Matcher {
     tcp: Vec<Option<Rule>>,
     /// They are few, so that comparing their names is quicker than hashing one.
     entry_points: Vec<(String, Indexes)>,
+    /// Whether any rule has a caseless form.
+    guards_paths: bool,
 }
 
 #[derive(Debug)]
@@ -26,6 +29,23 @@ struct HttpRule {
     rule: Rule,
     is_guarded: bool,
     excludes_paths: bool,
+    guards: Guards,
+    /// The rule for paths in lower case, if it guards or excludes some.
+    caseless: Option<Rule>,
+}
+
+impl HttpRule {
+    fn new(router: &Router, rule: Rule) -> HttpRule {
+        let guards = Guards::of(router);
+        let (is_guarded, excludes_paths) = (!guards.is_empty(), rule.excludes_paths());
+        let steps = || router.middlewares.iter().map(|(_, step)| step);
+        // A router that sends `/Docs` to `/docs` must not get that path, too.
+        let only_redirects = steps().any(|step| matches!(step, Middleware::RedirectRegex { .. }))
+            && !steps().any(Middleware::is_guard);
+        let guards_paths = is_guarded && !only_redirects && rule.has_paths();
+        let caseless = (guards_paths || excludes_paths).then(|| rule.caseless());
+        HttpRule { rule, is_guarded, excludes_paths, guards, caseless }
+    }
 }
 
 /// The routers of one entry point: those without TLS, and those with it.
@@ -52,9 +72,9 @@ impl Matcher {
                 for name in &router.entry_points {
                     matcher.indexes_mut(name).http[usize::from(router.tls)].add(place, &rule);
                 }
-                let (is_guarded, excludes_paths) = (is_guarded(router), rule.excludes_paths());
-                HttpRule { rule, is_guarded, excludes_paths }
+                HttpRule::new(router, rule)
             });
+            matcher.guards_paths |= rule.as_ref().is_some_and(|own| own.caseless.is_some());
             matcher.http.push(rule);
         }
         for (place, router) in table.tcp_routers.iter().enumerate() {
@@ -71,9 +91,9 @@ impl Matcher {
 
     /// The place in [`RouteTable::routers`] of the router that gets a request.
     ///
-    /// Servers differ in what they make of `%2F`, `%5C` and `;` in a path. If one of these readings
-    /// belongs to a router that guards it, that router gets the request. If the readings have
-    /// different guards, or the router's rule excludes one of them, none gets it.
+    /// Servers differ in what they make of `%2F`, `%5C` and `;` in a path, and some ignore its case.
+    /// If one of these readings belongs to a router that guards it, that router gets the request. If
+    /// no router has the guards of all readings, or the rule excludes one of them, none gets it.
     pub fn http(&self, entry_point: &str, tls: bool, request: &Request<'_>) -> Option<usize> {
         let index = &self.indexes(entry_point)?.http[usize::from(tls)];
         let rule = |place: usize| self.http[place].as_ref();
@@ -81,22 +101,43 @@ impl Matcher {
             rule(place).is_some_and(|own| own.rule.matches(&Request { path, ..*request }))
         };
         let first = |path: &str| index.first(request.host, |place| matches(place, path));
-        let usual = first(&routing_path(request.path))?;
-        let mut chosen = usual;
+        let path = routing_path(request.path);
+        let usual = first(&path)?;
+        let in_any_case = |path: &str, exact: usize| match self.guards_paths {
+            true => self.in_any_case(index, &Request { path: &folded(path), ..*request }, exact),
+            false => Some(exact),
+        };
+        let mut chosen = in_any_case(&path, usual)?;
         for reading in other_readings(request.path) {
-            match first(&reading) {
-                Some(other) if other != chosen && rule(other)?.is_guarded => {
-                    if rule(chosen)?.is_guarded {
-                        return None;
-                    }
-                    chosen = other;
-                }
-                Some(other) if other == chosen => {}
-                _ if rule(usual)?.excludes_paths && !matches(usual, &reading) => return None,
-                _ => {}
+            let other = in_any_case(&reading, first(&reading).unwrap_or(usual))?;
+            chosen = self.stricter(chosen, other)?;
+            if chosen == usual && rule(usual)?.excludes_paths && !matches(usual, &reading) {
+                return None;
             }
         }
         Some(chosen)
+    }
+
+    /// The router for a request whose path is folded. `exact` is that for the path as it was spelt.
+    fn in_any_case(&self, index: &Index, request: &Request<'_>, exact: usize) -> Option<usize> {
+        let matches = |own: &HttpRule| own.caseless.as_ref().is_some_and(|r| r.matches(request));
+        let own = self.http[exact].as_ref()?;
+        let is_excluded = own.excludes_paths && !matches(own);
+        let guarded = index.first(request.host, |place| {
+            (place < exact || is_excluded)
+                && self.http[place].as_ref().is_some_and(|own| own.is_guarded && matches(own))
+        });
+        match guarded {
+            Some(guarded) if is_excluded => self.stricter(guarded, exact).filter(|at| *at != exact),
+            Some(guarded) => self.stricter(exact, guarded),
+            None => (!is_excluded).then_some(exact),
+        }
+    }
+
+    /// The first of two routers that has the guards of both.
+    fn stricter(&self, one: usize, other: usize) -> Option<usize> {
+        let (ours, theirs) = (&self.http[one].as_ref()?.guards, &self.http[other].as_ref()?.guards);
+        ours.include(theirs).then_some(one).or_else(|| theirs.include(ours).then_some(other))
     }
 
     /// The place in [`RouteTable::tcp_routers`] of the router that gets a connection. `None`: it is
@@ -145,15 +186,7 @@ impl Matcher {
 
 /// Whether a router keeps some requests from its tasks.
 pub(crate) fn is_guarded(router: &Router) -> bool {
-    use Middleware::{BasicAuth, ForwardAuth, IpAllowList, RateLimit};
-    router.closed.is_some()
-        || router.pool.is_none()
-        || router.middlewares.iter().any(|(_, step)| {
-            matches!(
-                step,
-                BasicAuth { .. } | ForwardAuth { .. } | IpAllowList { .. } | RateLimit { .. }
-            )
-        })
+    !Guards::of(router).is_empty()
 }
 
 impl Index {

@@ -1,4 +1,5 @@
 //! The rule of a router.
+pub(crate) mod case;
 mod reading;
 pub(crate) mod syntax;
 

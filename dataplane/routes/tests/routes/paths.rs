@@ -81,3 +81,54 @@ fn no_spelling_of_a_guarded_path_gets_past_its_guard() {
         ],
     );
 }
+
+#[test]
+fn a_guard_on_a_path_holds_in_any_case_of_letters() {
+    let table = table(&format!(
+        r"[app]
+        .routers.open.rule=Host(`a`)
+        .routers.admin.rule=Host(`a`) && (PathPrefix(`/admin/`) || Path(`/Straße`) || PathRegexp(`\.Env$`))
+        .routers.admin.middlewares=door
+        .routers.moved.rule=Host(`a`) && Path(`/Docs`)
+        .routers.moved.middlewares=moved
+        .routers.moved.service=noop@internal
+        .routers.near.rule=Host(`b`)
+        .routers.near.middlewares=near
+        .routers.public.rule=Host(`b`) && PathPrefix(`/public`)
+        .routers.both.rule=Host(`b`) && PathPrefix(`/both`)
+        .routers.both.middlewares=near,door
+        .routers.other.rule=Host(`b`) && PathPrefix(`/other`)
+        .routers.other.middlewares=door
+        .routers.most.rule=Host(`c`) && !PathPrefix(`/admin`) && !PathRegexp(`^/x/[A-Z]`)
+        .middlewares.moved.redirectregex.regex=Docs
+        .middlewares.moved.redirectregex.replacement=docs
+        .middlewares.door.basicauth.users={USER}
+        .middlewares.near.ipallowlist.sourcerange=10.0.0.0/8
+        .services.app.loadbalancer.server.port=80
+        [site]
+        shoal.http.host=d
+        [staff]
+        shoal.http.host=d
+        shoal.http.path=/Staff
+        shoal.http.allow=::1"
+    ));
+    for path in ["ADMIN/", "%41dmin/x", "admın/", "Admin%2Fx", "aDmin;v/", "straße", "x.env"] {
+        assert_eq!(outcome(&table, &format!("http://a/{path}")), "door > app:80", "{path}");
+    }
+    assert_outcomes(
+        &table,
+        &[
+            ("http://a/Other", "app:80"),
+            ("http://a/docs", "app:80"),
+            ("http://b/PUBLIC", "near > app:80"),
+            ("http://b/public/X", "app:80"),
+            ("http://b/BOTH", "near > door > app:80"),
+            ("http://b/OTHER", "404"),
+            ("http://c/Admin", "404"),
+            ("http://c/x/y", "app:80"),
+            ("https://d/staff/x", "shoal.http.allow > staff:80"),
+            ("https://d/STAFFS", "site:80"),
+            ("http://d/STAFF", "to-https@internal"),
+        ],
+    );
+}
