@@ -11,12 +11,14 @@
 //! | `placement` | which nodes run the proxy, and which networks it reaches |
 //! | `calls` | what users ask |
 //! | `fitness` | whether new settings can work on these nodes, and with these secrets |
+//! | `guards` | changes that are refused, since a guard would be lost |
 //! | `findings` | what `status` says |
 mod calls;
 pub(crate) mod certificates;
 mod containers;
 mod findings;
 mod fitness;
+mod guards;
 mod placement;
 pub(crate) mod publisher;
 mod services;

@@ -13,14 +13,17 @@ mod middlewares;
 mod own;
 mod pools;
 mod ports;
+mod remains;
 mod replicas;
 mod routers;
 mod services;
 mod source;
 mod warnings;
 
+pub use files::check_config;
 pub use own::check_own_labels;
 pub use ports::{TaskPort, task_ports};
+pub use remains::check_changed_rules;
 pub use services::{ServiceLabels, ServiceNetwork};
 pub use warnings::label_warnings;
 

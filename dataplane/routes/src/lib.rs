@@ -22,7 +22,7 @@ mod traffic;
 mod values;
 
 pub use compile::{ServiceLabels, ServiceNetwork, check_own_labels, compile, compile_with};
-pub use compile::{TaskPort, label_warnings, task_ports};
+pub use compile::{TaskPort, check_changed_rules, check_config, label_warnings, task_ports};
 pub use containers::*;
 pub use encoded::find_encoded;
 pub use entries::*;

@@ -42,7 +42,7 @@ impl HttpRule {
         // A router that sends `/Docs` to `/docs` must not get that path, too.
         let only_redirects = steps().any(|step| matches!(step, Middleware::RedirectRegex { .. }))
             && !steps().any(Middleware::is_guard);
-        let guards_paths = is_guarded && !only_redirects && rule.has_paths();
+        let guards_paths = is_guarded && !only_redirects && rule.tests_paths();
         let caseless = (guards_paths || excludes_paths).then(|| rule.caseless());
         HttpRule { rule, is_guarded, excludes_paths, guards, caseless }
     }

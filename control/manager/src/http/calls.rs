@@ -1,5 +1,5 @@
 //! What users ask about the proxy, and what it forbids their services.
-use super::{Http, placement, services::Sources, stored};
+use super::{Http, guards, placement, services::Sources, stored};
 use crate::{
     edit,
     error::{from_store, invalid, refuse},
@@ -132,6 +132,7 @@ fn check(state: &State, settings: &Settings) -> Result<(), ControlError> {
     if let Some(name) = settings.configs.iter().find(is_missing) {
         return unmet(format!("config {name} not found"));
     }
+    guards::check_configs(state, settings).or_else(unmet)?;
     for service in state.services.values() {
         if let Some(port) = shared_port(settings, Some(&service.id), &service.spec) {
             let name = service.name();
@@ -150,6 +151,7 @@ pub(crate) fn check_service(
     id: Option<&str>,
     spec: &docker::ServiceSpec,
 ) -> Result<(), ControlError> {
+    guards::check_rules(state, id, spec).map_err(invalid)?;
     match stored::settings(state).and_then(|settings| shared_port(&settings, id, spec)) {
         Some(port) => Err(invalid(format!(
             "port {port}/tcp is already in use by the cluster's HTTP proxy: give the service a route \

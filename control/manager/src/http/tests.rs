@@ -191,6 +191,12 @@ async fn settings_name_only_what_exists_and_keep_it() {
     with_config().await.unwrap();
     let may_go = |kind| leader.http.store.read(|state| check_unused(state, &config, kind)).is_ok();
     assert_eq!([DependencyKind::Config, DependencyKind::Secret].map(may_go), [false, true]);
+
+    let (id, name, content) = ("id2".into(), "torn".into(), b"http: {".to_vec().into());
+    let torn = Arc::new(Dependency { id, name, content, ..(*config).clone() });
+    leader.change(Change::Put(Object::Config(torn))).await;
+    let refusal = leader.set(json!({ "configs": ["torn"] })).await.unwrap_err();
+    assert!(refusal.starts_with("config torn cannot replace locks"), "{refusal}");
 }
 
 #[tokio::test]

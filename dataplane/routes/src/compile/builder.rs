@@ -1,5 +1,6 @@
 //! Looks up what routers name, and puts them into the table.
 mod containers;
+mod fences;
 mod tcp;
 mod weighted;
 
@@ -39,6 +40,7 @@ pub(super) struct Builder<'a> {
     names: [HashMap<String, (&'a str, Wish)>; 2],
     claims: [Claims<'a>; 2],
     reserved: containers::Reserved,
+    exposed: Vec<fences::Exposed>,
 }
 
 /// What the own labels of a service give a router besides its wish.
@@ -54,8 +56,8 @@ impl<'a> Builder<'a> {
         definitions: &'a Definitions<'a>,
         directory: &'a Directory<'a>,
     ) -> Self {
-        let (table, names, claims, reserved) = Default::default();
-        Self { settings, definitions, directory, table, names, claims, reserved }
+        let (table, names, claims, reserved, exposed) = Default::default();
+        Self { settings, definitions, directory, table, names, claims, reserved, exposed }
     }
 
     pub(super) fn note(&mut self, origin: &str, what: String) {
@@ -98,6 +100,7 @@ impl<'a> Builder<'a> {
                     }
                 }
                 self.find_entry_points(origin, &mut wish);
+                self.fence_router(source, fields, &mut wish, rule.as_ref(), protocol);
                 let hosts = self.hosts(origin, &wish, rule.as_ref());
                 match protocol {
                     Protocol::Http => self.add_http(source, &wish, &hosts, &Extras::default()),
@@ -105,6 +108,7 @@ impl<'a> Builder<'a> {
                 }
             }
         }
+        self.fence_strays(source);
         notes.extend(source.broken.clone().filter(|_| !has_routers));
         notes.into_iter().for_each(|what| self.note(origin, what));
         if let Some(service) = source.service {
@@ -369,6 +373,7 @@ impl<'a> Builder<'a> {
                 self.note(service.name, format!("{label}: {what}"));
             }
         }
+        self.close_exposed();
         self.confine_closed_tcp();
         let mut table = self.table;
         if self.definitions.tls_options.is_strict_by_default() {

@@ -185,6 +185,14 @@ impl Fields {
         Some(self.label(key))
     }
 
+    /// The values of the keys that were not asked for. That of a list is empty.
+    pub(super) fn unknown_values(&self) -> impl Iterator<Item = &str> {
+        self.fields.values().filter(|field| !field.is_known.get()).map(|field| match &field.value {
+            Value::Text(text) => text.as_str(),
+            Value::List(_) => "",
+        })
+    }
+
     /// Fails if a value was wrong, a key was not asked for, or one was missing.
     pub(super) fn finish(&self) -> Result<(), String> {
         let unknown = || Some(format!("{} is not understood", self.unknown()?));

@@ -3,17 +3,82 @@ use super::{
     fields::{Fields, Value},
     source::{Kind, Source},
 };
+use regex::Regex;
 use serde_json::{Map, Value as Json};
+use std::{collections::BTreeSet, sync::LazyLock};
 
-/// The definitions of a config. One that cannot be read has none, and a note.
+const NO_KEYS: &str = "the config has none of the keys http, tcp and tls";
+
+/// The definitions of a config. One that cannot be read has a note, and closes what it mentions.
 pub(super) fn read<'a>(name: &'a str, content: Option<&[u8]>) -> Source<'a> {
     let mut source = Source::of_config(name);
-    let content = content.ok_or_else(|| "there is no such config".to_owned());
-    match content.and_then(|content| parse(name, content)) {
-        Ok(document) => add_document(&mut source, &document),
-        Err(cause) => source.notes.push(format!("{cause}; what it would define is missing")),
+    let found = content.ok_or_else(|| "there is no such config".to_owned());
+    match found.and_then(|content| parse(name, content)) {
+        Ok(document) => {
+            add_document(&mut source, &document);
+            add_misplaced_rules(&mut source, &document);
+        }
+        Err(cause) => {
+            source.notes.push(format!("{cause}; what it would define is missing"));
+            add_unreadable(&mut source, content.unwrap_or_default());
+        }
     }
     source
+}
+
+/// Checks that a config can be read, though single definitions in it may be wrong.
+///
+/// # Errors
+///
+/// With the cause, as a sentence.
+pub fn check_config(name: &str, content: &[u8]) -> Result<(), String> {
+    let document = parse(name, content)?;
+    let is_foreign = !document.is_empty() && !document.keys().any(|key| is_read(key));
+    if is_foreign { Err(NO_KEYS.to_owned()) } else { Ok(()) }
+}
+
+/// Traefik passes over other keys, under which users keep YAML's anchors.
+fn is_read(key: &str) -> bool {
+    ["http", "tcp", "udp", "tls"].contains(&&*key.to_ascii_lowercase())
+}
+
+fn add_unreadable(source: &mut Source<'_>, content: &[u8]) {
+    static RULE_KEY: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r#"(?i)\brule["' ]*[:=]"#).expect("it is valid"));
+    // Without its null bytes and its byte order mark, UTF-16 is legible too.
+    let text = String::from_utf8_lossy(content).replace(['\0', '\u{feff}', '\u{fffd}'], "");
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let text = Vec::from_iter(lines.filter_map(|line| line.split(" #").next())).join("\n");
+    // Expressions of middlewares have parentheses too, but no quote after them.
+    let has_matcher = |line: &&str| {
+        line.contains('`') || ["Host(", "(\"", "('", "(\\\""].iter().any(|s| line.contains(s))
+    };
+    let rules = RULE_KEY.split(&text).map(|part| part.lines().filter(has_matcher).collect());
+    source.stray_rules = rules.collect();
+    // These options hold for routers that do not name them.
+    if text.to_ascii_lowercase().contains("clientauth") && text.contains("default") {
+        let options = source.section(Kind::TlsOptions, "default", "tls.options.default");
+        options.refuse("", "it cannot be read, and may ask for clients' certificates");
+    }
+}
+
+/// Finds the rules that a misspelt key or a wrong indentation keeps from being a router's.
+fn add_misplaced_rules(source: &mut Source<'_>, document: &Map<String, Json>) {
+    let routers = source.all(Kind::Router).chain(source.all(Kind::TcpRouter));
+    let read: BTreeSet<&str> = routers.filter_map(|fields| fields.raw("rule")).collect();
+    let mut rest = Vec::from_iter(document.iter().filter(|(key, _)| !key.starts_with("x-")));
+    let mut rules = Vec::new();
+    while let Some((key, value)) = rest.pop() {
+        match value {
+            Json::Object(keys) => rest.extend(keys),
+            Json::Array(items) => rest.extend(items.iter().map(|item| (key, item))),
+            Json::String(rule) if key.eq_ignore_ascii_case("rule") && !read.contains(&**rule) => {
+                rules.push(rule.clone());
+            }
+            _ => {}
+        }
+    }
+    source.stray_rules = rules;
 }
 
 fn parse(name: &str, content: &[u8]) -> Result<Map<String, Json>, String> {
@@ -45,10 +110,8 @@ fn parse(name: &str, content: &[u8]) -> Result<Map<String, Json>, String> {
 }
 
 fn add_document(source: &mut Source<'_>, document: &Map<String, Json>) {
-    // Traefik passes over other keys, under which users keep YAML's anchors.
-    let is_read = |key: &str| ["http", "tcp", "udp", "tls"].contains(&&*key.to_ascii_lowercase());
     if !document.is_empty() && !document.keys().any(|key| is_read(key)) {
-        source.notes.push("the config has none of the keys http, tcp and tls".to_owned());
+        source.notes.push(NO_KEYS.to_owned());
     }
     for (protocol, groups) in document.iter().filter(|(key, _)| is_read(key)) {
         for (group, members) in entries(source, protocol, groups) {
@@ -61,6 +124,9 @@ fn add_document(source: &mut Source<'_>, document: &Map<String, Json>) {
                 continue;
             };
             for (name, value) in entries(source, &path, members) {
+                if name.eq_ignore_ascii_case("middlewares") && !value.is_object() {
+                    source.broken = Some(format!("{path}.{name} belongs to no router"));
+                }
                 let fields = source.section(kind, name, &format!("{path}.{name}"));
                 match value {
                     Json::Object(keys) => keys.iter().for_each(|(k, v)| flatten(fields, k, v)),

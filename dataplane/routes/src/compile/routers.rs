@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Higher priorities are kept for the redirections of entry points, as in Traefik.
-const MAX_PRIORITY: i64 = i64::MAX - 1000;
+pub(super) const MAX_PRIORITY: i64 = i64::MAX - 1000;
 
 /// A router whose names have not been looked up. Two services may ask for equal ones.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -72,7 +72,7 @@ impl Wish {
             // Logs and metrics are the same for all routers, and there are no traces.
             fields.pass("observability");
         }
-        let mut wish = Self {
+        let wish = Self {
             name: source.qualified(&fields.name),
             prefix: fields.prefix.clone(),
             rule: text,
@@ -84,12 +84,6 @@ impl Wish {
             tls,
             closed: fields.finish().err().or_else(|| source.broken.clone()),
         };
-        // Nobody knows which requests its middlewares were to guard, so none of its hosts' may pass.
-        let is_unknown = rule.is_none() && !wish.middlewares.is_empty();
-        if let Some(hosts) = is_unknown.then(|| hosts_in(&wish.rule, protocol)).flatten() {
-            wish.closed = wish.closed.map(|cause| format!("{cause} (it stands for {hosts} now)"));
-            wish.rule = hosts;
-        }
         (wish, rule)
     }
 
@@ -107,16 +101,6 @@ impl Wish {
     pub(super) fn is_like(&self, other: &Self) -> bool {
         *self == Self { prefix: self.prefix.clone(), ..other.clone() }
     }
-}
-
-/// A rule for the hosts that can be made out in a wrong one.
-fn hosts_in(text: &str, protocol: Protocol) -> Option<String> {
-    let calls = text.split(['&', '|']).filter_map(|term| {
-        let term = term.trim_start_matches(|c: char| c == '(' || c.is_whitespace());
-        let call = &term[..=term.find(')')?];
-        Rule::parse(call, protocol).ok()?.required_hosts().map(|_| call)
-    });
-    Some(calls.collect::<Vec<_>>().join(" || ")).filter(|hosts| !hosts.is_empty())
 }
 
 fn pool(fields: &Fields, source: &Source<'_>, protocol: Protocol) -> String {

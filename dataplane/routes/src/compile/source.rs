@@ -45,6 +45,8 @@ pub(super) struct Source<'a> {
     sections: BTreeMap<(Kind, String), Fields>,
     /// A label that may have been meant for any of its routers, and so closes all.
     pub broken: Option<String>,
+    /// Rules, or texts around them, that belong to no router which could be read.
+    pub stray_rules: Vec<String>,
     /// Problems that close nothing.
     pub notes: Vec<String>,
 }
@@ -112,6 +114,7 @@ impl<'a> Source<'a> {
                 let kind = Kind::of(protocol, group).filter(|kind| *kind != Kind::Transport);
                 let Some(kind) = kind.filter(|_| !name.is_empty()) else {
                     self.broken.get_or_insert_with(unknown);
+                    self.stray_rules.extend(lower.ends_with(".rule").then(|| value.to_owned()));
                     return None;
                 };
                 let end = "traefik...".len() + protocol.len() + group.len() + name.len();

@@ -12,11 +12,6 @@ pub(crate) fn folded(path: &str) -> Cow<'_, str> {
 }
 
 impl Rule {
-    /// Whether it looks at paths.
-    pub(crate) fn has_paths(&self) -> bool {
-        self.tree.leaves().iter().any(|(test, _)| matches!(test, Test::Path(_)))
-    }
-
     /// The same rule for [`folded`] paths.
     pub(crate) fn caseless(&self) -> Rule {
         let tree = self.tree.expand(&|test| {

@@ -143,6 +143,16 @@ proptest! {
     }
 
     #[test]
+    fn a_guarded_host_is_closed_whatever_spoils_the_rest_of_its_rule(
+        rest in soup("Host( PathRegexp( Host: `) ` ' {{ a.b / , ( ) ! && || é", 10),
+    ) {
+        let label = |key: &str, value: &str| (format!("traefik.http.routers.{key}"), value.into());
+        let rule = label("r.rule", &format!("Host(`a`) & {rest}"));
+        let table = compiled(&[rule, label("r.middlewares", "m"), label("q.rule", "Path(`/`)")], "");
+        prop_assert_eq!(outcome(&table, "http://a/"), "closed");
+    }
+
+    #[test]
     fn any_pattern_is_compiled_or_closes_its_router(
         name in select(vec!["PathRegexp", "PathPrefix", "HostRegexp", "Query"]),
         pattern in pattern(),

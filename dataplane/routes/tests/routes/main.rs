@@ -12,3 +12,4 @@ mod paths;
 mod requests;
 mod rules;
 mod settings;
+mod unreadable;
