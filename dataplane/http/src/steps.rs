@@ -70,6 +70,7 @@ pub(crate) enum Step {
         statuses: Vec<(u16, u16)>,
         pool: String,
         query: String,
+        rewrites: Vec<((u16, u16), u16)>,
     },
     /// `None` has no limit.
     RateLimit(Option<Mutex<RateLimit>>, RateKey),
@@ -120,6 +121,7 @@ impl Step {
                 cookies,
                 keeps_method,
                 keeps_location,
+                signin_url,
             } => Step::ForwardAuth(ForwardAuth {
                 pool,
                 host: host.parse()?,
@@ -128,6 +130,7 @@ impl Step {
                 cookies,
                 keeps_method,
                 keeps_location,
+                signin_url: signin_url.map(|url| urls::as_url(&url).parse()).transpose()?,
                 request_headers: names(request_headers)?,
                 response_headers: names(response_headers)?,
                 // Traefik's expressions are written for names with capitals.
@@ -162,7 +165,9 @@ impl Step {
             Middleware::Buffering { max_request, max_response } => {
                 Step::Buffering { max_request, max_response }
             }
-            Middleware::Errors { statuses, pool, query } => Step::Errors { statuses, pool, query },
+            Middleware::Errors { statuses, pool, query, rewrites } => {
+                Step::Errors { statuses, pool, query, rewrites }
+            }
             Middleware::RateLimit { average, period_ms, burst, by } => {
                 let limit = RateLimit::new(average, Duration::from_millis(period_ms), burst);
                 Step::RateLimit((average > 0).then(|| Mutex::new(limit)), by)
@@ -188,6 +193,7 @@ enum Later<'a> {
         statuses: &'a [(u16, u16)],
         pool: &'a str,
         query: &'a str,
+        rewrites: &'a [((u16, u16), u16)],
         request: Box<(String, HeaderMap)>,
     },
 }
@@ -245,11 +251,15 @@ pub(crate) async fn run<'a>(
                     response = plain(StatusCode::INTERNAL_SERVER_ERROR);
                 }
             }
-            Later::ErrorPage { statuses, pool, query, request } => {
-                let status = response.status();
-                if statuses.iter().any(|(first, last)| (*first..=*last).contains(&status.as_u16()))
-                {
+            Later::ErrorPage { statuses, pool, query, rewrites, request } => {
+                let original = response.status();
+                let has =
+                    |(first, last): &(u16, u16)| (*first..=*last).contains(&original.as_u16());
+                if statuses.iter().any(has) {
                     drop(response);
+                    let new = rewrites.iter().find(|(range, _)| has(range));
+                    let status = new.and_then(|new| new.1.try_into().ok()).unwrap_or(original);
+                    let query = &query.replace("{originalStatus}", original.as_str());
                     let page = Box::pin(error_page(client, status, pool, query, *request)).await;
                     response = page.unwrap_or_else(|| plain(status));
                     *response.status_mut() = status;
@@ -327,9 +337,9 @@ impl<'a> Passage<'a> {
                     Err(status) => return refused(Refusal::Malformed, status),
                 }
             }
-            Step::Errors { statuses, pool, query } => {
+            Step::Errors { statuses, pool, query, rewrites } => {
                 let request = Box::new((rewrite::url(head, client.is_tls), head.headers.clone()));
-                later.push(Later::ErrorPage { statuses, pool, query, request });
+                later.push(Later::ErrorPage { statuses, pool, query, rewrites, request });
             }
             Step::RateLimit(limit, by) => {
                 let key = match by {
@@ -378,8 +388,7 @@ async fn error_page(
     query: &str,
     (url, mut headers): (String, HeaderMap),
 ) -> Option<Response<Body>> {
-    let query =
-        query.replace("{status}", status.as_str()).replace("{originalStatus}", status.as_str());
+    let query = query.replace("{status}", status.as_str());
     let query = query.replace("{url}", &urls::as_query_value(&url));
     let target = urls::as_url(&format!("/{}", query.trim_start_matches('/')));
     let (mut head, ()) = Request::get(target).body(()).ok()?.into_parts();

@@ -275,6 +275,9 @@ pub enum Middleware {
         keeps_method: bool,
         /// Whether a relative `Location` of its refusal stays so.
         keeps_location: bool,
+        /// Where a client is sent whom it refuses with 401.
+        #[serde(default)]
+        signin_url: Option<String>,
     },
     /// Admits only these clients.
     IpAllowList {
@@ -340,8 +343,11 @@ pub enum Middleware {
         statuses: Vec<(u16, u16)>,
         /// Key of that server in [`RouteTable::pools`].
         pool: String,
-        /// Path and query there, with `{status}` and `{url}`.
+        /// Path and query there, with `{status}`, `{originalStatus}` and `{url}`.
         query: String,
+        /// Ranges of statuses, each with the status that the client gets instead.
+        #[serde(default)]
+        rewrites: Vec<((u16, u16), u16)>,
     },
     /// Limits each client's requests, on each node.
     RateLimit {

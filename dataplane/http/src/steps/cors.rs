@@ -21,10 +21,20 @@ pub(super) fn is_preflight(head: &Parts) -> bool {
 }
 
 impl Cors {
+    /// With credentials browsers take no `*`, so what a request asks for is repeated in its place.
+    fn has_credentials(&self) -> bool {
+        self.response.iter().any(|(name, _)| name == ACCESS_CONTROL_ALLOW_CREDENTIALS)
+    }
+
+    fn repeats_any_origin(&self) -> bool {
+        self.has_credentials() && self.origins.iter().any(|own| own == "*")
+    }
+
     /// The value of `Access-Control-Allow-Origin` for a request.
     pub(super) fn allowed_origin(&self, head: &Parts) -> Option<HeaderValue> {
         let origin = headers::text(&head.headers, ORIGIN);
         match self.origins.iter().find(|own| *own == "*" || *own == origin) {
+            Some(_) if self.has_credentials() && !origin.is_empty() => origin.parse().ok(),
             Some(own) => own.parse().ok(),
             None if !self.patterns.iter().any(|pattern| pattern.is_match(origin)) => None,
             None => head.headers.get(ORIGIN).cloned(),
@@ -35,6 +45,21 @@ impl Cors {
     pub(super) fn answer(&self, head: &Parts) -> Response<Body> {
         let mut answer = empty(StatusCode::OK);
         edit(answer.headers_mut(), &self.preflight);
+        for (allowed, asked) in [
+            (ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_REQUEST_METHOD),
+            (ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_REQUEST_HEADERS),
+        ] {
+            let is_any = headers::list(answer.headers(), allowed.clone()).any(|one| one == "*");
+            if let Some(value) =
+                head.headers.get(&asked).filter(|_| is_any && self.has_credentials())
+            {
+                answer.headers_mut().insert(allowed, value.clone());
+                answer.headers_mut().append(VARY, asked.into());
+            }
+        }
+        if self.repeats_any_origin() {
+            answer.headers_mut().append(VARY, HeaderValue::from_static("Origin"));
+        }
         let origin = self.allowed_origin(head);
         answer.headers_mut().extend(origin.map(|origin| (ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
         answer
@@ -46,7 +71,8 @@ impl Cors {
         if let Some(origin) = origin {
             all.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         }
-        if self.varies && !headers::list(all, VARY).any(|name| name.eq_ignore_ascii_case("origin"))
+        if (self.varies || self.repeats_any_origin())
+            && !headers::list(all, VARY).any(|name| name.eq_ignore_ascii_case("origin"))
         {
             let names = all.get_all(VARY).iter().map(HeaderValue::as_bytes).chain([&b"Origin"[..]]);
             if let Ok(joined) = HeaderValue::try_from(names.collect::<Vec<_>>().join(&b',')) {

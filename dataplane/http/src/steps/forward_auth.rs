@@ -33,6 +33,7 @@ pub(crate) struct ForwardAuth {
     pub(super) cookies: Vec<String>,
     pub(super) keeps_method: bool,
     pub(super) keeps_location: bool,
+    pub(super) signin_url: Option<HeaderValue>,
 }
 
 impl ForwardAuth {
@@ -44,6 +45,11 @@ impl ForwardAuth {
     ) -> Result<Vec<HeaderValue>, Box<Response<Body>>> {
         let answer = timeout(ANSWER, self.ask(client, head)).await.ok().flatten();
         let answer = answer.unwrap_or_else(|| plain(StatusCode::INTERNAL_SERVER_ERROR));
+        if let (Some(url), StatusCode::UNAUTHORIZED) = (&self.signin_url, answer.status()) {
+            let mut redirection = plain(StatusCode::FOUND);
+            redirection.headers_mut().insert(LOCATION, url.clone());
+            return Err(Box::new(redirection));
+        }
         if !answer.status().is_success() {
             return Err(Box::new(answer));
         }

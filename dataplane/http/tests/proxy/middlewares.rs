@@ -135,6 +135,7 @@ async fn another_server_decides_and_its_headers_replace_the_client_s() {
         cookies: Vec::new(),
         keeps_method: false,
         keeps_location: false,
+        signin_url: None,
     };
     let (task, mut f, mut client) = with(vec![auth]).await;
     assert_eq!(client.ask("GET app/", &[]).await.status, 500, "no such server");
@@ -228,6 +229,7 @@ async fn errors_get_the_page_of_another_service_and_keep_their_status() {
         statuses: vec![(500, 504)],
         pool: "pages".into(),
         query: "/{status}?at={url}".into(),
+        rewrites: Vec::new(),
     };
     let (_task, mut f, mut client) = with(vec![errors]).await;
     let pages = Task::new().await;

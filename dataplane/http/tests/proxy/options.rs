@@ -32,6 +32,61 @@ async fn only_allowed_origins_may_read_and_preflight_requests_reach_no_task() {
 }
 
 #[tokio::test]
+async fn with_credentials_a_wildcard_becomes_what_the_browser_asks_for() {
+    let (_task, _f, mut client) = with(vec![Cors {
+        origins: texts(&["*"]),
+        origin_regexes: Vec::new(),
+        preflight: pairs(&[
+            ("Access-Control-Allow-Methods", "*"),
+            ("Access-Control-Allow-Headers", "*"),
+        ]),
+        response: pairs(&[("Access-Control-Allow-Credentials", "true")]),
+        varies: false,
+    }])
+    .await;
+    let asked = [
+        ("origin", "https://a.test"),
+        ("access-control-request-method", "PUT"),
+        ("access-control-request-headers", "x-a,x-b"),
+    ];
+    let names = ["origin", "methods", "headers"].map(|n| format!("access-control-allow-{n}"));
+    let answer = client.ask("OPTIONS app/", &asked).await;
+    assert_eq!(names.each_ref().map(|name| answer.header(name)), asked.map(|(_, value)| value));
+    let answer = client.ask("GET app/", &asked[..1]).await;
+    assert_eq!((answer.header(&names[0]), answer.header("vary")), ("https://a.test", "Origin"));
+}
+
+#[tokio::test]
+async fn a_stranger_is_sent_to_the_login_by_a_new_status_or_by_a_url() {
+    let errors = Errors {
+        statuses: vec![(403, 404)],
+        pool: "app".into(),
+        query: "/{status}/{originalStatus}".into(),
+        rewrites: vec![((403, 403), 307)],
+    };
+    let auth = ForwardAuth {
+        pool: "app".into(),
+        host: "porter".into(),
+        path: "/".into(),
+        trusts_forwarded: false,
+        request_headers: Vec::new(),
+        response_headers: Vec::new(),
+        response_headers_regex: None,
+        cookies: Vec::new(),
+        keeps_method: false,
+        keeps_location: false,
+        signin_url: Some("https://login.test/".into()),
+    };
+    let (_task, _f, mut client) = with(vec![errors, auth]).await;
+    let sent = client.ask("GET app/", &[("status", "401")]).await;
+    assert_eq!((sent.status, sent.header("location")), (302, "https://login.test/"));
+    for (old, new) in [("403", 307), ("404", 404)] {
+        let page = client.ask("GET app/", &[("status", old)]).await;
+        assert!(page.status == new && page.saw(&format!("GET /{new}/{old}")), "{page:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_host_that_is_not_allowed_is_refused() {
     let hosts = AllowedHosts { hosts: texts(&["App.test"]), headers: texts(&["X-Site"]) };
     let (_task, _f, mut client) = with(vec![hosts]).await;
@@ -81,6 +136,7 @@ async fn an_approval_renews_the_cookies_that_are_named() {
         cookies: texts(&["pass"]),
         keeps_method: true,
         keeps_location: true,
+        signin_url: None,
     }])
     .await;
     let porter = Task::new().await;

@@ -8,6 +8,7 @@ use super::{
     certificates,
     claims::{Claimant, Claims},
     definitions::{Definitions, Steps},
+    headers,
     own::OwnLabels,
     routers::{Tls, Wish},
     services::{Directory, ServiceLabels},
@@ -280,6 +281,7 @@ impl<'a> Builder<'a> {
             }
             (None, name) => Some(all.pools.get(origin, name).map_err(at("service"))?),
         };
+        steps.steps.iter().filter_map(headers::warning).for_each(|what| self.note(origin, what));
         router.pool = pool.map(|(name, _)| name.to_owned());
         router.middlewares = [steps.steps, extras.steps.clone()].concat();
         steps.pools.into_iter().chain(pool).for_each(|(name, pool)| self.keep(name, pool));

@@ -103,6 +103,18 @@ fn cors(fields: &Fields) -> Option<Middleware> {
     })
 }
 
+/// What the operator should know of a middleware that works as it is written.
+pub(super) fn warning((name, step): &(String, Middleware)) -> Option<String> {
+    let Middleware::Cors { origins, response, .. } = step else { return None };
+    let has_credentials = response.iter().any(|(name, _)| name.ends_with("Allow-Credentials"));
+    (has_credentials && origins.iter().any(|origin| origin == "*")).then(|| {
+        format!(
+            "the middleware {name} allows credentials for the origin *, so every site can read \
+             what a user gets here; name the origins in accessControlAllowOriginList"
+        )
+    })
+}
+
 /// The headers below a key.
 pub(super) fn custom(fields: &Fields, key: &str) -> Vec<(String, String)> {
     let header = |(name, key): (&str, String)| {

@@ -80,6 +80,23 @@ fn statuses(text: &str) -> Result<(u16, u16), String> {
     Ok((values::status(first)?, values::status(last)?))
 }
 
+fn final_status(text: &str) -> Result<u16, String> {
+    match values::status(text)? {
+        status @ 200.. => Ok(status),
+        _ => Err(format!("{text:?} is no final status")),
+    }
+}
+
+/// The narrowest range comes first.
+fn status_rewrites(fields: &Fields) -> Vec<((u16, u16), u16)> {
+    let read = |(range, key): (&str, String)| {
+        fields.need(&key, |status| Ok((statuses(range)?, final_status(status)?)))
+    };
+    let mut all = Vec::from_iter(fields.map("errors.statusrewrites").into_iter().map(read));
+    all.sort_by_key(|((first, last), _)| last.saturating_sub(*first));
+    all
+}
+
 /// Reads the keys below an `ipstrategy`.
 fn client_address(fields: &Fields, key: &str) -> ClientAddress {
     if !fields.is_on(key) {
@@ -157,11 +174,7 @@ fn step(kind: &str, fields: &Fields, source: &Source<'_>) -> Option<Middleware> 
         "ipallowlist" | "ipwhitelist" => Middleware::IpAllowList {
             ranges: fields.some(&key("sourcerange"), values::subnet),
             client: client_address(fields, &key("ipstrategy")),
-            status: (fields.get(&key("rejectstatuscode"), |text| match values::status(text)? {
-                status @ 200.. => Ok(status),
-                _ => Err(format!("{text:?} is no final status")),
-            }))
-            .unwrap_or(403),
+            status: fields.get(&key("rejectstatuscode"), final_status).unwrap_or(403),
         },
         "redirectscheme" => Middleware::RedirectScheme {
             scheme: fields.need(&key("scheme"), |text| {
@@ -206,6 +219,7 @@ fn step(kind: &str, fields: &Fields, source: &Source<'_>) -> Option<Middleware> 
             statuses: fields.some(&key("status"), statuses),
             pool: fields.need(&key("service"), |name| Ok(source.qualified(name))),
             query: fields.get(&key("query"), values::target).unwrap_or_else(|| "/".to_owned()),
+            rewrites: status_rewrites(fields),
         },
         "ratelimit" => {
             let period = fields.get(&key("period"), values::duration).filter(|time| *time > 0);
@@ -252,6 +266,7 @@ fn forward_auth(fields: &Fields, source: &Source<'_>, all: &Directory<'_>) -> De
         cookies: fields.list(&key("addauthcookiestoresponse"), any),
         keeps_method: fields.flag(&key("preserverequestmethod")),
         keeps_location: fields.flag(&key("preservelocationheader")),
+        signin_url: fields.get(&key("authsigninurl"), values::header_value),
     };
     Definition::Asking(step, Box::new(Pool { servers, scheme, skips_verify, ..Pool::default() }))
 }

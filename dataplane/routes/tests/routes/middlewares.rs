@@ -99,6 +99,7 @@ fn each_middleware_is_read_with_traefiks_defaults() {
                 statuses: vec![(404, 404), (500, 504)],
                 pool: "app".into(),
                 query: "/{status}?u={url}".into(),
+                rewrites: vec![],
             },
         ),
         (
@@ -241,4 +242,28 @@ fn the_address_of_forwardauth_leads_to_tasks_if_it_names_a_service() {
     assert_eq!(asked("https://sso.example"), "outside sso.example:443 sso.example/ 1");
     assert_eq!(asked("http://[fd00::1]:9"), "outside fd00::1:9 [fd00::1]:9/ 1");
     assert!(asked("http://twin").contains("several services have the alias twin"));
+}
+
+#[test]
+fn the_keys_for_a_login_page_are_read_from_labels_and_configs() {
+    let config = "http:\n middlewares:\n  m:\n   errors:\n    status: [401-403]\n    \
+                  service: app@swarm\n    statusRewrites: {400-499: 404, 401: 302}";
+    let app = "[app]\n.routers.r.middlewares=m@file\n.services.app.loadbalancer.server.port=80";
+    let table = compile(&settings(), &services(app), &[("c", Some(config.as_bytes()))]);
+    let [(_, Errors { rewrites, .. })] = &table.routers[0].middlewares[..] else {
+        panic!("{table:?}")
+    };
+    assert_eq!(rewrites, &[((401, 401), 302), ((400, 499), 404)]);
+    let table = with("forwardauth.address=http://app | forwardauth.authSigninURL=/in");
+    let step = &table.routers[0].middlewares[0].1;
+    assert!(matches!(step, ForwardAuth { signin_url: Some(url), .. } if url == "/in"));
+}
+
+#[test]
+fn credentials_for_all_origins_get_a_warning() {
+    let all = "headers.accessControlAllowOriginList=*";
+    assert_problems(&with(all), &[]);
+    let table = with(&format!("{all} | headers.accessControlAllowCredentials=true"));
+    assert_problems(&table, &[("app", "every site can read")]);
+    assert_eq!(table.routers[0].closed, None);
 }
