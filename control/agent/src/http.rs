@@ -107,7 +107,14 @@ impl HttpCopy {
         });
         let epoch = if entries.is_some() { epoch } else { 0 };
         let error = report.error.unwrap_or_default();
-        FollowHttpRequest { epoch, version, listens, error, ..FollowHttpRequest::default() }
+        FollowHttpRequest {
+            epoch,
+            version,
+            listens,
+            error,
+            notices: report.notices,
+            ..FollowHttpRequest::default()
+        }
     }
 
     /// Returns the epoch and the version that are in force then.

@@ -46,6 +46,8 @@ use tonic::Status;
 const HOLD: Duration = Duration::from_secs(30);
 /// Longest error that a node may report, characters.
 const MAX_ERROR: usize = 500;
+/// Most notices of a node, each as long as an error. Further ones are dropped.
+const MAX_NOTICES: usize = 10;
 
 /// What the proxies are to have.
 #[derive(Clone, Default)]
@@ -106,6 +108,8 @@ impl Http {
         check()?;
         let known = if report.epoch == self.epoch { report.version } else { 0 };
         report.error = report.error.chars().take(MAX_ERROR).collect();
+        let notices = report.notices.iter().take(MAX_NOTICES);
+        report.notices = notices.map(|text| text.chars().take(MAX_ERROR).collect()).collect();
         {
             let mut reports = self.reports.lock();
             let last = reports.entry(node.to_owned()).or_default();
@@ -149,6 +153,7 @@ impl Http {
                 hostname: node.hostname().to_owned(),
                 is_current: report.is_some_and(|report| report.listens && has(report)),
                 error: placement::obstacle(state, node).or(reported),
+                notices: report.map(|report| report.notices.clone()).unwrap_or_default(),
             }
         });
         statuses.collect()

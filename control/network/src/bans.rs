@@ -8,6 +8,7 @@ mod file;
 use file::SavedBans;
 use parking_lot::Mutex;
 use shoal_common::{Durability, chain};
+use shoal_http::BanEnds;
 use shoal_lb::{BanMap, LbError};
 use shoal_model::{
     Ban, BanList, BanOutcome, BanRequest, BanUpdate, ClientPrefix, ClusterBans, ControlError,
@@ -24,6 +25,8 @@ pub struct Bans {
     lists: Mutex<Lists>,
     /// Stamp of the copy of the cluster's bans.
     stamp: watch::Sender<Timestamp>,
+    /// Counts the changes of both lists.
+    changes: watch::Sender<u64>,
 }
 
 struct Lists {
@@ -44,6 +47,7 @@ impl Bans {
         Bans {
             lists: Mutex::new(Lists { own, cluster, map: None, outdated: false }),
             stamp: watch::Sender::new(ClusterBans::UNKNOWN),
+            changes: watch::Sender::default(),
         }
     }
 
@@ -72,6 +76,7 @@ impl Bans {
         let (change, mut outcome) = lists.own.list.decide(request, (host, false), now())?;
         if !change.clients.is_empty() {
             lists.own.list.apply(&change);
+            self.changes.send_modify(|count| *count += 1);
             outcome.warnings.extend(lists.enforce(change.clients.iter().copied()));
             outcome.warnings.extend(lists.own.save(vec![change]));
         }
@@ -87,6 +92,7 @@ impl Bans {
         }
         changes.iter().for_each(|change| lists.cluster.list.apply(change));
         lists.enforce(changes.iter().flat_map(|change| change.clients.iter().copied()));
+        self.changes.send_modify(|count| *count += 1);
         self.stamp.send_replace(stamp);
         lists.cluster.save(changes);
     }
@@ -99,6 +105,21 @@ impl Bans {
     /// The stamp of the cluster's bans that are in force here.
     pub fn stamp(&self) -> watch::Receiver<Timestamp> {
         self.stamp.subscribe()
+    }
+
+    /// Grows with each change but the end of a ban.
+    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+
+    /// All bans that have not ended, for the HTTP proxy.
+    pub(crate) fn ends(&self) -> BanEnds {
+        let (lists, now) = (self.lists.lock(), now());
+        let both = [&lists.own.list, &lists.cluster.list];
+        let clients = both.into_iter().flat_map(BanList::clients);
+        clients
+            .filter_map(|one| Some((one.to_string(), end(both, &one, now)?.0.unsigned_abs())))
+            .collect()
     }
 
     /// The time by which these bans end.

@@ -1,10 +1,13 @@
 //! Decisions without sockets or clocks. Times are given as the time since the start of the process.
 pub(crate) mod admission;
+pub(crate) mod bans;
 pub(crate) mod choice;
 pub(crate) mod grpc;
 pub(crate) mod headers;
+pub(crate) mod notices;
 pub(crate) mod passwords;
 pub(crate) mod preview;
+pub(crate) mod proxy_protocol;
 pub(crate) mod rate;
 pub(crate) mod requests;
 pub(crate) mod responses;

@@ -1,7 +1,10 @@
 //! The daemon's handle on the process. [`Proxy::run`] alone starts processes and changes their state.
 mod link;
 
-use crate::protocol::{Config, Reply, Request, first_socket};
+use crate::{
+    BanEnds,
+    protocol::{Config, Reply, Request, first_socket},
+};
 use link::Link;
 use parking_lot::Mutex;
 use shoal_routes::{Backends, Caller, Entries, Mesh, MeshService, ServiceTasks, Traffic};
@@ -67,6 +70,8 @@ pub struct Status {
     pub ports: Vec<u16>,
     /// What does not work.
     pub error: Option<String>,
+    /// Sentences about fronts that it has seen lately, and that do not fit the settings.
+    pub notices: Vec<String>,
 }
 
 /// Successive states share the services that are the same.
@@ -84,6 +89,7 @@ struct State {
     backends: Option<ByService<ServiceTasks>>,
     mesh: Option<ByService<MeshService>>,
     callers: Option<Arc<BTreeSet<String>>>,
+    bans: Option<Arc<BanEnds>>,
 }
 
 /// The daemon's handle on the process of the proxy.
@@ -166,6 +172,11 @@ impl Proxy {
     /// their responses.
     pub async fn set_backends(&self, backends: Backends) {
         self.set(|state| extend(state.backends.insert(Arc::default()), backends)).await;
+    }
+
+    /// Replaces the bans of visitors whom fronts name, and returns like [`Proxy::set_entries`].
+    pub async fn set_bans(&self, bans: BanEnds) {
+        self.set(|state| state.bans = Some(Arc::new(bans))).await;
     }
 
     /// Replaces the services with HTTP ports, and returns like [`Proxy::set_backends`].

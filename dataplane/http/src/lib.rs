@@ -22,6 +22,7 @@ mod tuning;
 mod upstream;
 mod worker;
 
+pub use cores::bans::BanEnds;
 pub use handle::{Launch, Proxy, Status};
 pub use meters::{MESH_METRICS, METRICS};
 pub use process::{health::check_once, serve, serve_with};

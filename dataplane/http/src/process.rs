@@ -252,12 +252,14 @@ impl Process {
         loop {
             let mut sockets = Vec::new();
             let reply = match protocol::read(&mut stream).await? {
-                Ok(Request::Apply { entries, backends, mesh, callers }) => {
+                Ok(Request::Apply { entries, backends, mesh, callers, bans }) => {
                     if let (Some(all), Some(ids)) = (&self.callers, callers) {
                         all.borrow_mut().keep(&ids);
                     }
-                    let is_empty = entries.is_none() && backends.is_none() && mesh.is_none();
-                    let change = |builder: &mut Builder| builder.apply(entries, backends, mesh);
+                    let is_empty =
+                        entries.is_none() && backends.is_none() && mesh.is_none() && bans.is_none();
+                    let change =
+                        |builder: &mut Builder| builder.apply(entries, backends, mesh, bans);
                     self.apply((!is_empty).then_some(change)).await
                 }
                 Ok(Request::AddCaller(caller)) => {
@@ -307,6 +309,7 @@ impl Process {
             });
             builder = changed.await.unwrap_or_else(|_| fatal("cannot build the tables"));
             self.snapshot.replace(builder.snapshot());
+            self.shared.admission.lock().handle_fronts(builder.snapshot().routes.fronts.clone());
             self.checks.borrow_mut().follow(&builder.snapshot());
         }
         let snapshot = builder.snapshot();
@@ -317,7 +320,8 @@ impl Process {
             Default::default()
         };
         *slot = Some(builder);
-        Reply::Applied { ports, error }
+        let notices = snapshot.routes.notices.lock().poll_sentences(self.shared.started.elapsed());
+        Reply::Applied { ports, error, notices }
     }
 
     async fn metrics(&self) -> String {

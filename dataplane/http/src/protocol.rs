@@ -52,6 +52,7 @@ pub(crate) enum Request {
         mesh: Option<Change<MeshService>>,
         /// The ids of the callers that stay.
         callers: Option<Arc<BTreeSet<String>>>,
+        bans: Option<Change<u64>>,
     },
     /// Two descriptors follow it: the caller's listener and its network namespace.
     AddCaller(Caller),
@@ -66,7 +67,12 @@ pub(crate) enum Request {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Reply {
-    Applied { ports: Vec<u16>, error: Option<String> },
+    Applied {
+        ports: Vec<u16>,
+        error: Option<String>,
+        #[serde(default)]
+        notices: Vec<String>,
+    },
     Added,
     Metrics(String),
     Traffic(Traffic),

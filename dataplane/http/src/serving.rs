@@ -2,6 +2,7 @@
 //! and one more for each stream of HTTP/2.
 mod between;
 mod exchange;
+mod front;
 mod gate;
 mod http1;
 mod http2;
@@ -10,9 +11,11 @@ mod tunnel;
 mod wire;
 
 pub(crate) use between::serve_caller;
+pub(crate) use front::Visit;
 
 use crate::{
     caller::Caller,
+    cores::proxy_protocol::{self, Ends},
     mesh::Link,
     meters::Refusal,
     process::{certificates::ACME_PROTOCOL, snapshot::EntryPoint},
@@ -20,9 +23,10 @@ use crate::{
     worker::{Seat, Worker},
 };
 use bytes::Bytes;
+use front::Front;
 use http::HeaderValue;
 use rustls::server::{Accepted, Acceptor};
-use shoal_routes::TcpTls;
+use shoal_routes::{Mismatch, TcpTls};
 use std::{cell::Cell, io, net::IpAddr, rc::Rc, sync::Arc};
 use tokio::{io::AsyncWriteExt, net::TcpStream, time::timeout};
 use tokio_rustls::server::{StartHandshake, TlsStream};
@@ -44,6 +48,7 @@ pub(crate) struct Client {
     pub(crate) address_text: HeaderValue,
     pub(crate) is_tls: bool,
     port: u16,
+    front: Front,
     /// Only if it is a caller's.
     link: Option<Rc<Link>>,
     /// The task's connection, after a response that switches protocols.
@@ -85,13 +90,20 @@ pub(crate) async fn serve(
     worker: &'static Worker,
     stream: std::net::TcpStream,
     address: IpAddr,
-    seat: Seat,
+    mut seat: Seat,
 ) {
     let Ok(stream) = TcpStream::from_std(stream) else { return };
-    let arrival = Arrival { worker, address, port: seat.1.port };
+    let mut arrival = Arrival {
+        worker,
+        address,
+        port: seat.1.port,
+        front: Front::default(),
+        is_front: false,
+        ends: None,
+    };
     // The large futures are boxed, so that an idle connection holds none of them.
     let (kind, wire) =
-        match Box::pin(timeout(worker.shared.tuning.head, arrival.open(stream))).await {
+        match Box::pin(timeout(worker.shared.tuning.head, arrival.open(stream, &mut seat))).await {
             Ok(Ok(Some(opened))) => opened,
             Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
                 return worker.refuse(Refusal::Handshake);
@@ -99,7 +111,9 @@ pub(crate) async fn serve(
             Ok(_) => return,
             Err(_) => return worker.refuse(Refusal::Slow),
         };
-    let client = |is_tls| {
+    let Arrival { address, front, is_front, ends, .. } = arrival;
+    let is_tls = matches!(kind, Kind::Http1 { is_tls: true } | Kind::Http2 { is_tls: true });
+    let client = {
         let address_text = address.to_string().parse().expect("an address is visible text");
         let switched = Cell::new(None);
         Rc::new(Client {
@@ -108,23 +122,39 @@ pub(crate) async fn serve(
             address_text,
             is_tls,
             port: seat.1.port,
+            front,
             link: None,
             switched,
             session: Session::default(),
         })
     };
-    match kind {
-        Kind::Http1 { is_tls } => http1::serve(client(is_tls), wire).await,
-        Kind::Http2 { is_tls } => Box::pin(http2::serve(client(is_tls), wire)).await,
-        Kind::Tcp(pool, asks) => Box::pin(tunnel::serve(worker, wire, &pool, asks)).await,
+    if is_front {
+        Box::pin(front::unless_banned(&client, speak(client.clone(), kind, wire, ends))).await;
+    } else {
+        speak(client, kind, wire, ends).await;
     }
     drop(seat);
+}
+
+async fn speak(client: Rc<Client>, kind: Kind, wire: Wire, ends: Option<Box<Ends>>) {
+    match kind {
+        Kind::Http1 { .. } => http1::serve(client, wire).await,
+        Kind::Http2 { .. } => Box::pin(http2::serve(client, wire)).await,
+        Kind::Tcp(pool, asks) => {
+            Box::pin(tunnel::serve(client.worker, wire, ends.as_deref(), &pool, asks)).await;
+        }
+    }
 }
 
 struct Arrival {
     worker: &'static Worker,
     address: IpAddr,
     port: u16,
+    front: Front,
+    /// Whether the kernel sees another address than the visitor's.
+    is_front: bool,
+    /// Known if a router for TCP may need them.
+    ends: Option<Box<Ends>>,
 }
 
 /// What a router for TCP says of a connection.
@@ -136,9 +166,25 @@ struct TcpVerdict {
 
 impl Arrival {
     /// `None`: there is nothing more to do.
-    async fn open(&self, mut stream: TcpStream) -> io::Result<Option<(Kind, Wire)>> {
+    async fn open(
+        &mut self,
+        mut stream: TcpStream,
+        seat: &mut Seat,
+    ) -> io::Result<Option<(Kind, Wire)>> {
         let entry_point = self.worker.view().snapshot.routes.entry_points.get(&self.port).cloned();
         let Some(entry_point) = entry_point else { return Ok(None) };
+        let mut start = Bytes::new();
+        let has_header = entry_point.proxy_protocol.iter().any(|own| own.contains(self.address));
+        self.is_front = has_header || entry_point.fronts.contain(self.address);
+        if has_header {
+            let rest = self.read_proxy_header(&entry_point, &mut stream, seat).await?;
+            let Some(rest) = rest else { return Ok(None) };
+            start = rest;
+        }
+        if entry_point.names_clients && self.ends.is_none() {
+            let (source, destination) = (stream.peer_addr()?, stream.local_addr()?);
+            self.ends = Some(Box::new(Ends { source, destination }));
+        }
         let plain = |verdict: TcpVerdict, stream, unread| {
             Ok(verdict.pool.map(|pool| (Kind::Tcp(pool, false), Wire::new(stream, unread))))
         };
@@ -146,9 +192,11 @@ impl Arrival {
         if entry_point.is_tcp_only
             && let Some(verdict) = self.tcp(&entry_point, None)
         {
-            return plain(verdict, Box::new(stream), Bytes::new());
+            return plain(verdict, Box::new(stream), start);
         }
-        let mut start = read_some(&mut stream).await?;
+        if start.is_empty() {
+            start = read_some(&mut stream).await?;
+        }
         while [HTTP2_PREFACE, POSTGRES_TLS]
             .iter()
             .any(|s| s.len() > start.len() && s.starts_with(&start))
@@ -164,6 +212,9 @@ impl Arrival {
         }
         if let Some(verdict) = self.tcp(&entry_point, None) {
             return plain(verdict, Box::new(stream), start);
+        }
+        if !has_header && proxy_protocol::begins(&start) {
+            self.worker.notice(self.address, Mismatch::Unlisted, &entry_point.name);
         }
         let is_tls = false;
         let is_http2 = start.starts_with(HTTP2_PREFACE);

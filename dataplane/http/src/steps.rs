@@ -18,7 +18,7 @@ use crate::{
         urls,
     },
     meters::Refusal,
-    serving::Client,
+    serving::{Client, Visit},
     upstream::{self, Pool, Retry, Sending},
 };
 use basic_auth::BasicAuth;
@@ -59,6 +59,7 @@ pub(crate) enum Step {
         ranges: Vec<IpNetwork>,
         client: ClientAddress,
         status: StatusCode,
+        admits_fronts: bool,
     },
     Rewrite(Rewrite),
     Compress(Compress),
@@ -138,8 +139,9 @@ impl Step {
                     .map(|r| Regex::new(&format!("(?i){r}")))
                     .transpose()?,
             }),
-            Middleware::IpAllowList { ranges, client, status } => {
-                Step::AllowList { ranges, client, status: status.try_into()? }
+            Middleware::IpAllowList { ranges, client, status, by_visitor_alone } => {
+                let admits_fronts = client == ClientAddress::Peer && !by_visitor_alone;
+                Step::AllowList { ranges, client, status: status.try_into()?, admits_fronts }
             }
             Middleware::RedirectScheme { scheme, port, permanent } => {
                 Step::Rewrite(Rewrite::Scheme { scheme, port, permanent })
@@ -201,6 +203,7 @@ enum Later<'a> {
 /// A request on its way through the steps.
 struct Passage<'a> {
     client: &'a Client,
+    visit: Visit,
     head: Parts,
     body: Body,
     sending: Sending<'a>,
@@ -211,14 +214,23 @@ struct Passage<'a> {
 
 pub(crate) async fn run<'a>(
     client: &'a Client,
+    visit: Visit,
     steps: &'a [Arc<Step>],
     pool: Option<Rc<Pool>>,
     head: Parts,
     body: Body,
     sending: Sending<'a>,
 ) -> Response<Body> {
-    let mut passage =
-        Passage { client, head, body, sending, hides_client: false, pool, later: Vec::new() };
+    let mut passage = Passage {
+        client,
+        visit,
+        head,
+        body,
+        sending,
+        hides_client: false,
+        pool,
+        later: Vec::new(),
+    };
     let mut answer = None;
     for step in steps {
         answer = passage.pass(step).await;
@@ -273,7 +285,7 @@ pub(crate) async fn run<'a>(
 impl<'a> Passage<'a> {
     /// Returns the response, if the step answers by itself.
     async fn pass(&mut self, step: &'a Step) -> Option<Response<Body>> {
-        let Passage { client, head, later, .. } = self;
+        let Passage { client, visit, head, later, .. } = self;
         let refused = |refusal, status| {
             client.worker.refuse(refusal);
             Some(plain(status))
@@ -285,7 +297,7 @@ impl<'a> Passage<'a> {
                 headers::remove_where(&mut head.headers, is_edited);
                 edit(&mut head.headers, request);
                 self.hides_client |= request.iter().any(|(n, v)| n == headers::FOR && v.is_empty());
-                let is_secure = client.is_tls
+                let is_secure = visit.is_secure
                     || secure_signs.iter().any(|(name, sign)| head.headers.get(name) == Some(sign));
                 later.extend(is_secure.then_some(Later::Edit(secure_response)));
                 later.push(Later::Edit(response));
@@ -308,18 +320,32 @@ impl<'a> Passage<'a> {
                 later.extend(cookie.map(|cookie| Later::Cookies(vec![cookie])));
             }
             Step::BasicAuth(auth) => return auth.check(client.worker, &mut head.headers).await,
-            Step::ForwardAuth(auth) => match Box::pin(auth.check(client, head)).await {
-                Ok(cookies) => later.push(Later::Cookies(cookies)),
-                Err(refusal) => return Some(*refusal),
-            },
-            Step::AllowList { ranges, client: who, status } => {
-                let address = headers::client(&head.headers, who, client.address);
-                if !address.is_some_and(|address| ranges.iter().any(|r| r.contains(address))) {
+            Step::ForwardAuth(auth) => {
+                match Box::pin(auth.check(client, visit.is_secure, head)).await {
+                    Ok(cookies) => later.push(Later::Cookies(cookies)),
+                    Err(refusal) => return Some(*refusal),
+                }
+            }
+            Step::AllowList { ranges, client: who, status, admits_fronts } => {
+                let address = headers::client(&head.headers, who, visit.address);
+                let is_admitted = address.is_some_and(|own| ranges.iter().any(|r| r.contains(own)))
+                    || (*admits_fronts && client.is_listed_front(ranges));
+                if !is_admitted {
                     return refused(Refusal::Address, *status);
                 }
             }
-            Step::Rewrite(rewrite) => match rewrite.apply(head, client.is_tls) {
-                Ok(redirection) => return redirection,
+            Step::Rewrite(rewrite) => match rewrite.apply(head, visit.is_secure) {
+                Ok(None) => {}
+                Ok(Some(redirection)) => {
+                    if let Some(mismatch) = visit.if_redirected
+                        && headers::text(redirection.headers(), header::LOCATION)
+                            == rewrite::url(head, true)
+                    {
+                        let host = headers::text(&head.headers, header::HOST);
+                        client.worker.notice(client.address, mismatch, host);
+                    }
+                    return Some(redirection);
+                }
                 Err(status) => return refused(Refusal::Malformed, status),
             },
             Step::Compress(compress) => {
@@ -338,13 +364,13 @@ impl<'a> Passage<'a> {
                 }
             }
             Step::Errors { statuses, pool, query, rewrites } => {
-                let request = Box::new((rewrite::url(head, client.is_tls), head.headers.clone()));
+                let request = Box::new((rewrite::url(head, visit.is_secure), head.headers.clone()));
                 later.push(Later::ErrorPage { statuses, pool, query, rewrites, request });
             }
             Step::RateLimit(limit, by) => {
                 let key = match by {
                     RateKey::Client(who) => {
-                        (headers::client(&head.headers, who, client.address), None)
+                        (headers::client(&head.headers, who, visit.address), None)
                     }
                     RateKey::Header(name) => (None, head.headers.get(name)),
                 };

@@ -98,6 +98,8 @@ pub(crate) struct Worker {
     pub(crate) ledger: Ledger,
     /// Wakes the requests that wait: there is a new view, or a server accepts connections again.
     pub(crate) changed: Notify,
+    /// Wakes the connections of fronts.
+    pub(crate) bans_changed: Notify,
     pub(crate) departures: Departures,
     view: RefCell<Rc<View>>,
     generation: Cell<u64>,
@@ -155,6 +157,7 @@ impl Worker {
                 generation: Cell::new(0),
                 ledger: Ledger::default(),
                 changed: Notify::new(),
+                bans_changed: Notify::new(),
                 servers: RefCell::default(),
                 departures: Departures::default(),
                 peers: Peers::default(),
@@ -218,6 +221,9 @@ impl Worker {
         self.view.replace(View::new(snapshot.clone()));
         self.visitors.follow(self, &snapshot);
         self.changed.notify_waiters();
+        if !Arc::ptr_eq(&old.snapshot.bans, &snapshot.bans) {
+            self.bans_changed.notify_waiters();
+        }
     }
 
     fn counts(&self) -> Counts {

@@ -32,6 +32,8 @@ struct HttpRule {
     guards: Guards,
     /// The rule for paths in lower case, if it guards or excludes some.
     caseless: Option<Rule>,
+    /// The port of its redirection to HTTPS.
+    https_port: Option<u16>,
 }
 
 impl HttpRule {
@@ -44,7 +46,13 @@ impl HttpRule {
             && !steps().any(Middleware::is_guard);
         let guards_paths = is_guarded && !only_redirects && rule.tests_paths();
         let caseless = (guards_paths || excludes_paths).then(|| rule.caseless());
-        HttpRule { rule, is_guarded, excludes_paths, guards, caseless }
+        let https_port = steps().find_map(|step| match step {
+            Middleware::RedirectScheme { scheme, port, .. } if scheme == "https" => {
+                Some(port.unwrap_or(443))
+            }
+            _ => None,
+        });
+        HttpRule { rule, is_guarded, excludes_paths, guards, caseless, https_port }
     }
 }
 
@@ -116,6 +124,30 @@ impl Matcher {
             }
         }
         Some(chosen)
+    }
+
+    /// For a plain request whose TLS a front has ended: the port to which its router would redirect it.
+    /// It is to be routed as one with TLS at that port, where it meets the guards of the site.
+    /// `name_at` gives the entry point of a port.
+    ///
+    /// `None`: it stays with its router. That one does not redirect, or it has a pool and is the only
+    /// one for the host, or the only one with a guard.
+    pub fn secure_port<'a>(
+        &self,
+        entry_point: &str,
+        request: &Request<'_>,
+        name_at: impl Fn(u16) -> Option<&'a str>,
+    ) -> Option<u16> {
+        let plain = self.http[self.http(entry_point, false, request)?].as_ref()?;
+        let secure = name_at(plain.https_port?)?;
+        let stays = || match self.http(secure, true, request).and_then(|at| self.http[at].as_ref())
+        {
+            Some(other) => plain.is_guarded && !other.is_guarded,
+            None => self.indexes(secure).is_none_or(|own| {
+                own.http[1].lists(request.host).iter().all(|list| list.is_empty())
+            }),
+        };
+        plain.https_port.filter(|_| plain.guards.stop_all || !stays())
     }
 
     /// The router for a request whose path is folded. `exact` is that for the path as it was spelt.

@@ -1,6 +1,7 @@
 //! What the API tells of the proxy.
 use crate::{RouteTable, Settings};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The answer to `GET /shoal/http`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -18,6 +19,16 @@ pub struct Overview {
     pub nodes: Vec<NodeStatus>,
 }
 
+impl Overview {
+    /// The first few notices of all nodes, each once. A CDN has many addresses.
+    pub fn notices(&self) -> impl Iterator<Item = &String> {
+        const MAX_NOTICES: usize = 10;
+        BTreeSet::from_iter(self.nodes.iter().flat_map(|node| &node.notices))
+            .into_iter()
+            .take(MAX_NOTICES)
+    }
+}
+
 /// The proxy of one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -28,6 +39,9 @@ pub struct NodeStatus {
     pub is_current: bool,
     /// Why it does not work.
     pub error: Option<String>,
+    /// Sentences about fronts that it has seen lately, and that do not fit the settings.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<String>,
 }
 
 /// A certificate, or the attempts to get it. Times are seconds since 1970.

@@ -213,6 +213,8 @@ pub struct EntryPoint {
     pub middlewares: Vec<String>,
     /// Clients whose forwarding headers are believed.
     pub trusted: Vec<IpNetwork>,
+    /// Clients that begin each connection with a header of the PROXY protocol.
+    pub proxy_protocol: Option<Vec<IpNetwork>>,
 }
 
 /// A CA, and how names are proved to it.

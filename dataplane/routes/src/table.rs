@@ -131,6 +131,8 @@ pub struct Pool {
     pub health_check: Option<HealthCheck>,
     /// Whether their certificates go unchecked. `None`: as the settings say.
     pub skips_verify: Option<bool>,
+    /// For TCP: the version of the PROXY protocol by which they are told of each client.
+    pub proxy_protocol: Option<u8>,
 }
 
 /// One server, or the tasks of a service.
@@ -198,6 +200,20 @@ pub struct HealthCheck {
     pub headers: Vec<(String, String)>,
     /// Time for an answer.
     pub timeout_ms: u64,
+    /// What takes the place of the request, in a pool for TCP.
+    pub tcp: Option<TcpCheck>,
+}
+
+/// A connection by which the proxy checks a server.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TcpCheck {
+    /// As in its [`Pool`].
+    pub proxy_protocol: Option<u8>,
+    /// What is sent.
+    pub send: String,
+    /// How the answer has to begin.
+    pub expect: String,
 }
 
 impl HealthCheck {
@@ -287,6 +303,9 @@ pub enum Middleware {
         client: ClientAddress,
         /// The status for all others.
         status: u16,
+        /// Whether a range that names a front does not admit its visitors.
+        #[serde(default)]
+        by_visitor_alone: bool,
     },
     /// Redirects to another scheme.
     RedirectScheme {
@@ -380,7 +399,7 @@ pub enum Middleware {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClientAddress {
-    /// The other end of its connection.
+    /// The other end of its connection, or the visitor if that is one of the [`crate::Fronts`].
     #[default]
     Peer,
     /// The entry of `X-Forwarded-For` that has so many others to its right.

@@ -208,6 +208,25 @@ fn one_label_gives_https_on_all_nodes() {
     let wrong = attempt(cluster, "service update -d --label-add shoal.http.alow=192.0.2.1 shop");
     assert!(wrong.message().unwrap().contains("write shoal.http.allow"));
 
+    let as_cdn = |status: &str| {
+        wait_for(&format!("{status} for a CDN"), patiently(), || {
+            let mut curl = curl(cluster, cluster.node(1), &root);
+            curl.args(["-H", "X-Forwarded-Proto: https", "-H", "X-Forwarded-For: 10.1.1.1"]);
+            curl.args(["-o", "/dev/null", "-w", "%{http_code}"]);
+            let got = Outcome::of(curl.arg(format!("http://{NAME}/cgi-bin/headers")))?.stdout;
+            ensure!(got == status, "{got}");
+            Ok(())
+        })
+        .unwrap();
+    };
+    as_cdn("301");
+    finding(cluster, &[NAME, "loop", "--trusted"]);
+    shoal(cluster, &format!("http enable --trusted {client}"));
+    shoal(cluster, "ban 10.1.1.1");
+    as_cdn("403");
+    shoal(cluster, "unban 10.1.1.1");
+    as_cdn("200");
+
     shoal(cluster, "http disable");
     wait_for("the port to close", patiently(), || {
         let mut curl = curl(cluster, cluster.node(1), &root);

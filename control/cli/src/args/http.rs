@@ -62,6 +62,9 @@ pub struct HttpEnable {
     /// All clients whose forwarding headers are believed, such as a CDN; "" for none
     #[arg(long, value_name = "ADDRESS|PREFIX", value_delimiter = ',')]
     pub trusted: Option<Vec<String>>,
+    /// All load balancers that name their clients by the PROXY protocol; "" for none
+    #[arg(long, value_name = "ADDRESS|PREFIX", value_delimiter = ',')]
+    pub proxy_protocol: Option<Vec<String>>,
     /// All configs that define what labels call NAME@file; "" for none
     #[arg(long = "config", value_name = "NAME", value_delimiter = ',')]
     pub configs: Option<Vec<String>>,

@@ -34,6 +34,11 @@ fn findings(overview: &Overview, now: i64) -> Vec<Finding> {
                       its log is /run/shoal/http.log";
         Some(finding(Severity::Critical, Fault::ProxyDown, object, what, remedy))
     }));
+    // Any client can cause one of these, so they must fire no alert.
+    all.extend(overview.notices().map(|what| {
+        let remedy = "compare the settings of that front with `shoal http inspect`";
+        finding(Severity::Notice, Fault::RouteFaulty, "HTTP proxy".to_owned(), what.clone(), remedy)
+    }));
     let label = overview.settings.as_ref().and_then(|settings| settings.node_label.as_ref());
     if let Some(label) = label.filter(|_| overview.nodes.is_empty()) {
         let what = format!("no node runs the HTTP proxy: none that is up has the label {label}");

@@ -28,7 +28,7 @@ use std::{
 };
 use tokio::{
     sync::{broadcast, watch},
-    task::JoinSet,
+    task::{JoinSet, spawn_blocking},
     time::sleep,
 };
 
@@ -51,6 +51,8 @@ pub struct ProxyReport {
     pub ports: BTreeSet<u16>,
     /// Why it does not work.
     pub error: Option<String>,
+    /// Sentences about fronts that do not fit the settings.
+    pub notices: Vec<String>,
 }
 
 #[derive(Default)]
@@ -59,6 +61,8 @@ pub(crate) struct ProxyState {
     handle: Mutex<Option<Arc<Proxy>>>,
     /// What the leader has given it. The lock is held while the proxy is told, so that it is told in order.
     entries: tokio::sync::Mutex<Option<Entries>>,
+    /// The count of changes at which the present handle got the bans.
+    told_bans: Mutex<Option<u64>>,
     report: watch::Sender<ProxyReport>,
     traffic: Reports,
     /// Whether the proxies are to make spans.
@@ -157,6 +161,7 @@ impl Plane {
         let entries = known.insert(entries);
         let proxy = self.proxy.handle.lock().clone();
         if let Some(proxy) = proxy {
+            self.tell_bans(&proxy, entries).await;
             self.tell_tasks(&proxy, entries).await;
             proxy.set_entries(entries.clone()).await;
         }
@@ -182,6 +187,24 @@ impl Plane {
         let mut all = backends(&routes.networks, &input.balanced(), &input.node, &input.local);
         own_containers(&mut all, routes, &input.node, &input.local);
         proxy.set_backends(all).await;
+    }
+
+    /// Behind a front the kernel does not see the visitors, so the proxy applies the bans.
+    async fn tell_bans(&self, proxy: &Proxy, entries: &Entries) {
+        let (bans, count) = (Arc::clone(&self.bans), Some(*self.bans.changes().borrow()));
+        let is_needed = routes(entries).is_some_and(|(settings, _)| settings.has_fronts())
+            && *self.proxy.told_bans.lock() != count;
+        if is_needed && let Ok(ends) = spawn_blocking(move || bans.ends()).await {
+            proxy.set_bans(ends).await;
+            *self.proxy.told_bans.lock() = count;
+        }
+    }
+
+    async fn give_bans(&self) {
+        let Some(proxy) = self.proxy.handle.lock().clone() else { return };
+        if let Some(entries) = &*self.proxy.entries.lock().await {
+            self.tell_bans(&proxy, entries).await;
+        }
     }
 
     /// Tasks on internal networks have no default route, by which others answer the proxies.
@@ -221,7 +244,7 @@ impl Plane {
     /// proxy goes on.
     pub async fn run_proxy(self: Arc<Self>) {
         let (mut applied, mut process) = (self.applied(), JoinSet::new());
-        let mut reserved = Vec::new();
+        let (mut reserved, mut bans) = (Vec::new(), self.bans.changes());
         loop {
             let has_table = *applied.borrow_and_update() > 0;
             let wanted = self.proxy_address();
@@ -253,11 +276,13 @@ impl Plane {
                 is_wanted: has_table.then_some(wanted.is_some()),
                 ports: if is_listening { ports } else { BTreeSet::new() },
                 error,
+                notices: status.iter().flat_map(|status| status.borrow().notices.clone()).collect(),
             };
             self.proxy.report.send_if_modified(|known| std::mem::replace(known, report) != *known);
             let process_changed = async { status.as_mut()?.changed().await.ok() };
             tokio::select! {
                 _ = applied.changed() => {}
+                _ = bans.changed() => self.give_bans().await,
                 Some(()) = process_changed => {}
                 () = sleep(RETRY), if wanted.is_some() => {}
             }
@@ -303,7 +328,9 @@ impl Plane {
             let proxy = Proxy::new(Launch { netns: self.netns_of(&id), ..launch });
             let entries = self.proxy.entries.lock().await;
             *self.proxy.handle.lock() = Some(Arc::clone(&proxy));
+            *self.proxy.told_bans.lock() = None;
             if let Some(entries) = &*entries {
+                self.tell_bans(&proxy, entries).await;
                 self.tell_tasks(&proxy, entries).await;
                 proxy.set_entries(entries.clone()).await;
             }

@@ -1,4 +1,5 @@
 //! Which connections are taken, and by which worker.
+use shoal_routes::Fronts;
 use std::{
     collections::{BTreeMap, HashMap},
     net::{IpAddr, Ipv6Addr},
@@ -20,37 +21,57 @@ pub(crate) struct Admission {
     by_worker: Vec<usize>,
     by_port: BTreeMap<u16, usize>,
     by_client: HashMap<IpAddr, usize>,
+    fronts: Fronts,
 }
 
 impl Admission {
     pub(crate) fn new(limit: usize, workers: usize) -> Admission {
         let by_worker = vec![0; workers];
-        Admission { limit, by_worker, by_port: BTreeMap::new(), by_client: HashMap::new() }
+        let (by_port, by_client, fronts) = Default::default();
+        Admission { limit, by_worker, by_port, by_client, fronts }
+    }
+
+    /// These clients bring the connections of many visitors, so no share limits them.
+    pub(crate) fn handle_fronts(&mut self, fronts: Fronts) {
+        self.fronts = fronts;
     }
 
     pub(crate) fn handle_connection(&mut self, client: IpAddr, port: u16) -> Option<Place> {
-        // One host can use all addresses of its /64.
-        let client = match client {
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-            IpAddr::V4(_) => client,
-        };
-        let (all, own) = (self.all(), self.by_client.get(&client).copied().unwrap_or(0));
-        if all >= self.limit || (all >= self.limit / 4 * 3 && own > self.limit / SHARES) {
+        if self.all() >= self.limit || self.has_its_share(client) {
             return None;
         }
+        let client = host(client);
         let worker = (0..self.by_worker.len()).min_by_key(|worker| self.by_worker[*worker])?;
         self.by_worker[worker] += 1;
         *self.by_port.entry(port).or_default() += 1;
-        self.by_client.insert(client, own + 1);
+        *self.by_client.entry(client).or_default() += 1;
         Some(Place { worker, port, client })
+    }
+
+    /// Counts a load balancer's connection for the visitor whom it names. `false`: that one has too many.
+    pub(crate) fn handle_visitor(&mut self, place: &mut Place, visitor: IpAddr) -> bool {
+        let has_room = !self.has_its_share(visitor);
+        self.release(std::mem::replace(&mut place.client, host(visitor)));
+        *self.by_client.entry(place.client).or_default() += 1;
+        has_room
     }
 
     pub(crate) fn handle_end(&mut self, place: Place) {
         self.by_worker[place.worker] -= 1;
         self.by_port.entry(place.port).and_modify(|count| *count -= 1);
-        if let Some(count @ 2..) = self.by_client.remove(&place.client) {
-            self.by_client.insert(place.client, count - 1);
+        self.release(place.client);
+    }
+
+    fn release(&mut self, client: IpAddr) {
+        if let Some(count @ 2..) = self.by_client.remove(&client) {
+            self.by_client.insert(client, count - 1);
         }
+    }
+
+    fn has_its_share(&self, client: IpAddr) -> bool {
+        self.all() >= self.limit / 4 * 3
+            && self.by_client.get(&host(client)).is_some_and(|own| *own > self.limit / SHARES)
+            && !self.fronts.contain(client)
     }
 
     pub(crate) fn all(&self) -> usize {
@@ -62,9 +83,32 @@ impl Admission {
     }
 }
 
+/// One host can use all addresses of its /64.
+fn host(client: IpAddr) -> IpAddr {
+    match client {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        IpAddr::V4(_) => client,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn behind_a_load_balancer_the_share_is_the_visitors() {
+        let (mut admission, balancer) = (Admission::new(64, 1), IpAddr::from([10, 0, 0, 1]));
+        admission.handle_fronts(Fronts::new(&[balancer.into()]));
+        let places = (0..99).filter_map(|_| admission.handle_connection(balancer, 80));
+        let mut places = Vec::from_iter(places);
+        assert_eq!(places.len(), 64);
+        let mut ask =
+            |at: usize, last| admission.handle_visitor(&mut places[at], [192, 0, 2, last].into());
+        assert_eq!((0..9).filter(|at| ask(*at, 1)).count(), 5);
+        assert!(ask(9, 2));
+        places.into_iter().for_each(|place| admission.handle_end(place));
+        assert!(admission.by_client.is_empty());
+    }
 
     #[test]
     fn one_client_cannot_take_all_places_and_workers_get_equal_shares() {

@@ -243,6 +243,10 @@ pub(crate) fn add_client(headers: &mut HeaderMap, address: &HeaderValue) {
     }
 }
 
+pub(crate) fn set_real_ip(headers: &mut HeaderMap, address: IpAddr) {
+    headers.insert(REAL_IP, address.to_string().try_into().expect("an address is visible text"));
+}
+
 /// The address that counts as the client's. `None`: `X-Forwarded-For` has no such entry.
 pub(crate) fn client(headers: &HeaderMap, who: &ClientAddress, peer: IpAddr) -> Option<IpAddr> {
     let from_right = || {

@@ -112,10 +112,12 @@ impl Link {
                 .and_then(|new| Change::between(self.sent.mesh.as_deref(), new))
                 .map(Change::unshared);
             let callers = state.callers.clone().filter(|_| state.callers != self.sent.callers);
-            match self.ask(&Request::Apply { entries, backends, mesh, callers }).await? {
-                Reply::Applied { ports, error } => {
+            let bans = state.bans.as_ref().filter(|_| state.bans != self.sent.bans);
+            let bans = bans.and_then(|new| Change::between(self.sent.bans.as_deref(), new));
+            match self.ask(&Request::Apply { entries, backends, mesh, callers, bans }).await? {
+                Reply::Applied { ports, error, notices } => {
                     (self.sent, self.refusal) = (state.clone(), None);
-                    return Ok(Status { pid: Some(self.pid), ports, error });
+                    return Ok(Status { pid: Some(self.pid), ports, error, notices });
                 }
                 Reply::Refused(why) => self.refusal = Some((state.version, why)),
                 _ => return Err(io::ErrorKind::InvalidData.into()),
@@ -126,15 +128,15 @@ impl Link {
         let backends = backends
             .and_then(|new| Change::between(self.sent.backends.as_deref(), new))
             .map(Change::unshared);
-        let Reply::Applied { ports, error } = self
-            .ask(&Request::Apply { entries: None, backends, mesh: None, callers: None })
+        let Reply::Applied { ports, error, notices } = self
+            .ask(&Request::Apply { entries: None, backends, mesh: None, callers: None, bans: None })
             .await?
         else {
             return Err(io::ErrorKind::InvalidData.into());
         };
         self.sent.backends.clone_from(&state.backends);
         let error = error.or(self.understands().err().map(|error| error.to_string()));
-        Ok(Status { pid: Some(self.pid), ports, error })
+        Ok(Status { pid: Some(self.pid), ports, error, notices })
     }
 
     pub(super) fn understands(&self) -> io::Result<()> {

@@ -70,6 +70,9 @@ impl AccessLog {
 pub(crate) struct Line {
     time: String,
     client: IpAddr,
+    /// The CDN or load balancer that has named the client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    front: Option<IpAddr>,
     entry_point: String,
     tls: bool,
     protocol: String,
@@ -81,11 +84,18 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    pub(crate) fn new(client: IpAddr, entry_point: &str, tls: bool, head: &Parts) -> Line {
+    pub(crate) fn new(
+        client: IpAddr,
+        front: Option<IpAddr>,
+        entry_point: &str,
+        tls: bool,
+        head: &Parts,
+    ) -> Line {
         let short = |text: &str| text[..text.floor_char_boundary(MAX_TEXT)].to_owned();
         Line {
             time: Utc::now().to_rfc3339_opts(SecondsFormat::Millis, true),
             client,
+            front,
             entry_point: entry_point.to_owned(),
             tls,
             protocol: format!("{:?}", head.version),

@@ -2,12 +2,16 @@
 use super::snapshot::Snapshot;
 use crate::{
     body::Body,
-    cores::{requests::Head, urls},
+    cores::{
+        proxy_protocol::{self, Ends},
+        requests::Head,
+        urls,
+    },
     upstream::{Dialer, Host, Sender, Target},
     worker::Shared,
 };
 use http::{HeaderName, HeaderValue, Request, header};
-use shoal_routes::{HealthCheck, Scheme};
+use shoal_routes::{HealthCheck, Scheme, TcpCheck};
 use std::{
     collections::HashMap,
     net::SocketAddr,
@@ -19,6 +23,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
     runtime::{Builder, LocalOptions},
     task::{AbortHandle, spawn_local},
     time::{Instant, sleep, timeout},
@@ -84,7 +89,27 @@ impl Check {
         }
     }
 
+    /// Whether the server's answer is the expected one. `None`: it gives none.
+    async fn ask_by_tcp(&self, dialer: &Dialer, wanted: &TcpCheck) -> Option<bool> {
+        let mut stream = dialer.tcp(&self.target, None).await.ok()?;
+        if let Some(version) = wanted.proxy_protocol {
+            let (source, destination) = (stream.local_addr().ok()?, stream.peer_addr().ok()?);
+            stream
+                .write_all(&proxy_protocol::write(version, Ends { source, destination }))
+                .await
+                .ok()?;
+        }
+        stream.write_all(wanted.send.as_bytes()).await.ok()?;
+        let mut answer = vec![0; wanted.expect.len()];
+        stream.read_exact(&mut answer).await.ok()?;
+        Some(answer == wanted.expect.as_bytes())
+    }
+
+    /// The status of the answer. A check by TCP counts as 200 or 503.
     async fn ask(&self, dialer: &Dialer) -> Option<u16> {
+        if let Some(wanted) = &self.wanted.tcp {
+            return Some(if self.ask_by_tcp(dialer, wanted).await? { 200 } else { 503 });
+        }
         let host = self.wanted.host.clone().unwrap_or_else(|| self.target.to_string());
         let path = urls::as_url(&format!("/{}", self.wanted.path.trim_start_matches('/')));
         let mut request = Request::builder().method(self.wanted.method.as_deref().unwrap_or("GET"));

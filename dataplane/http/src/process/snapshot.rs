@@ -6,16 +6,22 @@ use super::{
     health::{Check, Health},
 };
 use crate::{
+    cores::{
+        bans::{BanEnds, Bans},
+        notices::Notices,
+    },
     protocol::Change,
     steps::Step,
     upstream::{Host, Target},
 };
 use http::{HeaderName, HeaderValue};
 use ipnetwork::IpNetwork;
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use shoal_routes::{
-    Backends, Cookie, Entries, Entry, Matcher, Mesh, MeshService, Middleware, Pool, RequestOptions,
-    RouteTable, Router, Scheme, Server, ServiceTasks, Settings, Share, TcpRouter, TcpTls,
+    Backends, Cookie, Entries, Entry, Fronts, Matcher, Mesh, MeshService, Middleware, Pool,
+    RequestOptions, RouteTable, Router, Scheme, Server, ServiceTasks, Settings, Share, TcpRouter,
+    TcpTls,
 };
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -26,6 +32,7 @@ use std::{
 pub(crate) struct Snapshot {
     pub(crate) routes: Arc<Routes>,
     pub(crate) certificates: Arc<Certificates>,
+    pub(crate) bans: Arc<Bans>,
     pub(crate) pools: Vec<Arc<PoolPlan>>,
     pub(crate) destinations: Destinations,
     /// Those of all pools, and of the destinations that have not left.
@@ -69,6 +76,10 @@ pub(crate) struct Routes {
     /// Those of all routers.
     pub(crate) names: HashSet<(String, String)>,
     pub(crate) has_access_log: bool,
+    /// Those of all entry points, with the senders of the PROXY protocol.
+    pub(crate) fronts: Fronts,
+    /// They end with these routes, since the next ones may have the remedy.
+    pub(crate) notices: Mutex<Notices>,
     needs_tls13: BTreeMap<String, bool>,
 }
 
@@ -88,6 +99,10 @@ pub(crate) struct EntryPoint {
     pub(crate) has_tcp_with_tls: bool,
     pub(crate) refuse_encoded: Option<String>,
     pub(crate) has_raw_paths: bool,
+    pub(crate) fronts: Fronts,
+    pub(crate) proxy_protocol: Vec<IpNetwork>,
+    /// Whether one of its routers sends the PROXY protocol.
+    pub(crate) names_clients: bool,
 }
 
 pub(crate) struct Route {
@@ -117,6 +132,7 @@ pub(crate) struct PoolPlan {
     pub(crate) replaces_host: bool,
     pub(crate) own_host: Option<HeaderValue>,
     pub(crate) sticky: Option<Cookie>,
+    pub(crate) proxy_protocol: Option<u8>,
     /// For a pool of routes: its service's canaries, with the indices of their pools.
     pub(crate) canaries: Vec<(Share, usize)>,
     /// Whether it is a canary's. It then has the name of the pool whose requests it shares.
@@ -158,6 +174,7 @@ pub(super) struct Builder {
     /// Until they are known, requests wait.
     backends: Option<Backends>,
     mesh: Mesh,
+    bans: BanEnds,
     keyring: Keyring,
     steps: Steps,
     snapshot: Arc<Snapshot>,
@@ -169,13 +186,22 @@ impl Builder {
         let snapshot = Arc::new(Snapshot {
             routes: Arc::new(routes(&Settings::default(), &RouteTable::default(), &mut steps)),
             certificates: Arc::new(keyring.certificates(&entries)),
+            bans: Arc::default(),
             pools: Vec::new(),
             destinations: Destinations::new(),
             targets: HashSet::new(),
             services: HashSet::new(),
             gaps: HashMap::new(),
         });
-        Ok(Builder { entries, backends: None, mesh: Mesh::new(), keyring, steps, snapshot })
+        Ok(Builder {
+            entries,
+            backends: None,
+            mesh: Mesh::new(),
+            bans: BanEnds::new(),
+            keyring,
+            steps,
+            snapshot,
+        })
     }
 
     pub(super) fn snapshot(&self) -> Arc<Snapshot> {
@@ -191,6 +217,7 @@ impl Builder {
         entries: Option<Change<Arc<Entry>>>,
         backends: Option<Change<ServiceTasks>>,
         mesh: Option<Change<MeshService>>,
+        bans: Option<Change<u64>>,
     ) {
         let (old, before) = (self.snapshot(), self.entries.clone());
         let changed = backends.as_ref().filter(|_| entries.is_none()).and_then(Change::keys);
@@ -225,9 +252,14 @@ impl Builder {
         let targets =
             all.clone().flat_map(|pool| &pool.members).map(|m| m.target.clone()).collect();
         let services = all.flat_map(|pool| &pool.service).map(|own| own.id.clone()).collect();
+        let bans = bans.map_or(old.bans.clone(), |change| {
+            change.apply(&mut self.bans);
+            Arc::new(Bans::new(&self.bans))
+        });
         self.snapshot = Arc::new(Snapshot {
             routes,
             certificates,
+            bans,
             pools,
             destinations,
             targets,
@@ -342,6 +374,7 @@ impl Builder {
             replaces_host: pool.replaces_host,
             own_host: pool.own_host.as_ref().and_then(|host| host.parse().ok()),
             sticky: pool.sticky.clone(),
+            proxy_protocol: pool.proxy_protocol,
             ..PoolPlan::default()
         }
     }
@@ -393,6 +426,8 @@ fn routes(settings: &Settings, table: &RouteTable, steps: &mut Steps) -> Routes 
     let entry_points = settings.entry_points.iter().map(|(name, own)| {
         let has_tls =
             |router: &TcpRouter| router.tls != TcpTls::None && router.entry_points.contains(name);
+        let for_tcp = table.tcp_routers.iter().filter(|router| router.entry_points.contains(name));
+        let mut tcp_pools = for_tcp.filter_map(|router| table.pools.get(router.pool.as_ref()?));
         let entry_point = EntryPoint {
             name: name.clone(),
             trusted: own.trusted.clone(),
@@ -400,9 +435,14 @@ fn routes(settings: &Settings, table: &RouteTable, steps: &mut Steps) -> Routes 
             has_tcp_with_tls: table.tcp_routers.iter().any(has_tls),
             refuse_encoded: own.refuse_encoded.clone(),
             has_raw_paths: own.raw_paths,
+            fronts: Fronts::new(&own.trusted),
+            proxy_protocol: own.proxy_protocol.clone().unwrap_or_default(),
+            names_clients: tcp_pools.any(|pool| pool.proxy_protocol.is_some()),
         };
         (own.port, Arc::new(entry_point))
     });
+    let points = settings.entry_points.values();
+    let fronts = points.flat_map(|own| own.proxy_protocol.iter().flatten().chain(&own.trusted));
     Routes {
         entry_points: entry_points.collect(),
         matcher,
@@ -411,6 +451,8 @@ fn routes(settings: &Settings, table: &RouteTable, steps: &mut Steps) -> Routes 
         tcp_routers: table.tcp_routers.clone(),
         pools,
         has_access_log: settings.access_log,
+        fronts: Fronts::new(&Vec::from_iter(fronts.copied())),
+        notices: Mutex::default(),
         needs_tls13: table.needs_tls13.clone(),
     }
 }

@@ -43,6 +43,7 @@ pub(crate) async fn serve_caller(
         address_text: HeaderValue::from_static(""),
         is_tls: false,
         port: 0,
+        front: Default::default(),
         link: Some(link),
         switched: Cell::new(None),
         session: Session::default(),

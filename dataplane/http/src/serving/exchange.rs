@@ -1,5 +1,5 @@
 //! One request and its response: checks, the router, and what is counted and logged at the end.
-use super::{Client, between, progress::Progress};
+use super::{Client, Visit, between, progress::Progress};
 use crate::{
     body::{Body, BodyError, Polled, empty, plain},
     cores::{
@@ -32,6 +32,7 @@ type Responding = Pin<Box<dyn Future<Output = Result<Response<Outgoing>, Infalli
 
 /// Where a router leads.
 struct Way {
+    visit: Visit,
     steps: Option<Arc<[Arc<Step>]>>,
     pool: Option<Rc<Pool>>,
     upgrade: Option<HeaderValue>,
@@ -88,13 +89,14 @@ pub(super) fn begin(
     Box::pin(async move {
         let response = match way {
             Err(response) => *response,
-            Ok(Way { steps, pool, upgrade }) => {
+            Ok(Way { visit, steps, pool, upgrade }) => {
                 let session = Some(&client.session);
                 let meter = record.meter.as_ref().map(|(meter, _)| &**meter);
                 let sending = Sending { upgrade, meter, session, ..Sending::default() };
                 match (steps, pool) {
                     (Some(steps), pool) => {
-                        Box::pin(steps::run(&client, &steps, pool, head, body, sending)).await
+                        Box::pin(steps::run(&client, visit, &steps, pool, head, body, sending))
+                            .await
                     }
                     (None, Some(pool)) => {
                         headers::add_client(&mut head.headers, &client.address_text);
@@ -144,9 +146,16 @@ fn route(
         Box::new(plain(status))
     };
     let entry_point = routes.entry_points.get(&client.port).ok_or_else(not_found)?;
+    let is_trusted = entry_point.trusted.iter().any(|subnet| subnet.contains(client.address));
+    let mut visit = Visit::new(client, entry_point, is_trusted, &head.headers);
+    let is_forwarded = visit.address != client.address;
+    let front = is_forwarded.then_some(client.address).or(client.front.balancer);
     if routes.has_access_log {
-        record.line =
-            Some(Box::new(Line::new(client.address, &entry_point.name, client.is_tls, head)));
+        let line = Line::new(visit.address, front, &entry_point.name, client.is_tls, head);
+        record.line = Some(Box::new(line));
+    }
+    if front.is_some() && worker.refuses_banned(visit.address) {
+        return Err(Box::new(plain(StatusCode::FORBIDDEN)));
     }
     if shoal_routes::find_encoded(entry_point.refuse_encoded.as_deref(), head.uri.path()).is_some()
     {
@@ -158,10 +167,11 @@ fn route(
     let origin = Origin {
         address: &client.address_text,
         node: &worker.node,
-        is_tls: client.is_tls,
-        is_trusted: entry_point.trusted.iter().any(|subnet| subnet.contains(client.address)),
+        is_tls: client.is_tls || visit.had_tls,
+        is_trusted,
     };
     let upgrade = headers::admit(head, &origin).map_err(malformed)?;
+    client.front.sole_visitor.set((is_forwarded && upgrade.is_some()).then_some(visit.address));
     if head.uri.path() == "*" && head.method == Method::OPTIONS {
         return Err(Box::new(Response::new(Body::EMPTY)));
     }
@@ -180,8 +190,14 @@ fn route(
         headers: &head.headers,
         client: client.address,
     };
+    let name_at = |port| routes.entry_points.get(&port).map(|own| own.name.as_str());
+    let secure =
+        visit.had_tls.then(|| routes.matcher.secure_port(&entry_point.name, &request, name_at));
+    let secure = secure.flatten().and_then(|port| routes.entry_points.get(&port));
+    visit.is_secure |= secure.is_some();
+    let entry_point = secure.unwrap_or(entry_point);
     let index =
-        routes.matcher.http(&entry_point.name, client.is_tls, &request).ok_or_else(not_found)?;
+        routes.matcher.http(&entry_point.name, visit.is_secure, &request).ok_or_else(not_found)?;
     let router = &routes.routers[index];
     if let Some((meter, _)) = &mut record.meter {
         *meter = worker.meter(index);
@@ -191,7 +207,7 @@ fn route(
     }
     let (sent, is_raw) = (head.uri.path(), entry_point.has_raw_paths || router.has_raw_paths);
     let is_safe =
-        || routes.matcher.allows_as_sent(&entry_point.name, client.is_tls, &request, sent);
+        || routes.matcher.allows_as_sent(&entry_point.name, visit.is_secure, &request, sent);
     if path != sent && !(is_raw && is_safe()) {
         let path = path.into_owned();
         steps::set_path(head, &path).map_err(malformed)?;
@@ -202,7 +218,12 @@ fn route(
         headers::use_scheme_of_page(&mut head.headers);
     }
     client.session.forget_spelling(headers::SET_BY_PROXY.iter().chain(&router.set_headers));
+    // A front may pass on what the visitor has put there. Traefik's routers keep it, as Traefik does.
+    if is_forwarded && router.is_own {
+        headers::set_real_ip(&mut head.headers, visit.address);
+    }
     Ok(Way {
+        visit,
         steps: router.steps.clone(),
         pool: router.pool.map(|pool| worker.pool(pool)),
         upgrade,

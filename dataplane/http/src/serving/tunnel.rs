@@ -1,6 +1,7 @@
 //! Connections whose bytes are only copied: those of routers for TCP, and WebSockets.
 use super::{POSTGRES_TLS, progress::Progress, wire::Wire};
 use crate::{
+    cores::proxy_protocol::{self, Ends},
     ledger::Call,
     upstream::{self, Lease, Retry, Search, Source},
     worker::Worker,
@@ -21,8 +22,20 @@ const WEBSOCKET_PART: u32 = 5;
 const TRANSFER: usize = 16 << 10;
 
 /// `asks_for_tls`: the client has asked the proxy, as PostgreSQL's do, and the server is to agree.
-pub(super) async fn serve(worker: &'static Worker, client: Wire, pool: &str, asks_for_tls: bool) {
+pub(super) async fn serve(
+    worker: &'static Worker,
+    client: Wire,
+    ends: Option<&Ends>,
+    pool: &str,
+    asks_for_tls: bool,
+) {
     let Some(pool) = worker.pool_named(pool) else { return };
+    let header = match (pool.plan.proxy_protocol, ends) {
+        (None, _) => Vec::new(),
+        (Some(version), Some(ends)) => proxy_protocol::write(version, *ends),
+        // The pool has changed meanwhile. Its server would take the client's own header for the proxy's.
+        (Some(_), None) => return,
+    };
     let call = upstream::call(worker, &pool).map(Call::uncounted);
     let mut search = Search::new(worker, pool, call, Source::Outside(None), Retry::default());
     let (mut server, mut lease) = loop {
@@ -36,6 +49,9 @@ pub(super) async fn serve(worker: &'static Worker, client: Wire, pool: &str, ask
     lease.attempt.handle_connected();
     lease.attempt.call = search.call.take();
     drop(search);
+    if server.write_all(&header).await.is_err() {
+        return;
+    }
     let head = worker.shared.tuning.head;
     if !asks_for_tls || matches!(timeout(head, ask_for_tls(&mut server)).await, Ok(Ok(b'S'))) {
         let server = Wire::new(Box::new(server), Bytes::new());

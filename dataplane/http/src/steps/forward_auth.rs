@@ -41,9 +41,10 @@ impl ForwardAuth {
     pub(super) async fn check(
         &self,
         client: &Client,
+        is_secure: bool,
         head: &mut Parts,
     ) -> Result<Vec<HeaderValue>, Box<Response<Body>>> {
-        let answer = timeout(ANSWER, self.ask(client, head)).await.ok().flatten();
+        let answer = timeout(ANSWER, self.ask(client, is_secure, head)).await.ok().flatten();
         let answer = answer.unwrap_or_else(|| plain(StatusCode::INTERNAL_SERVER_ERROR));
         if let (Some(url), StatusCode::UNAUTHORIZED) = (&self.signin_url, answer.status()) {
             let mut redirection = plain(StatusCode::FOUND);
@@ -72,11 +73,11 @@ impl ForwardAuth {
     }
 
     /// `None`: the server gave no answer.
-    async fn ask(&self, client: &Client, head: &Parts) -> Option<Response<Body>> {
+    async fn ask(&self, client: &Client, is_secure: bool, head: &Parts) -> Option<Response<Body>> {
         let pool = client.worker.pool_named(&self.pool)?;
         let scheme = own_scheme(pool.plan.scheme == Scheme::Https);
         let (mut question, ()) = Request::get(self.path.clone()).body(()).ok()?.into_parts();
-        question.headers = self.headers(client, head)?;
+        question.headers = self.headers(client, is_secure, head)?;
         if self.keeps_method {
             question.method = head.method.clone();
         }
@@ -108,7 +109,7 @@ impl ForwardAuth {
         Some(answer)
     }
 
-    fn headers(&self, client: &Client, head: &Parts) -> Option<HeaderMap> {
+    fn headers(&self, client: &Client, is_secure: bool, head: &Parts) -> Option<HeaderMap> {
         let mut all = head.headers.clone();
         let is_wanted = |name: &str| {
             let is_listed = self.request_headers.iter().any(|listed| listed == name);
@@ -132,8 +133,8 @@ impl ForwardAuth {
         headers::add_client(&mut all, &client.address_text);
         for (name, value) in [
             (METHOD, head.method.as_str()),
-            (PROTO, own_scheme(client.is_tls)),
-            (PORT, port.unwrap_or(if client.is_tls { "443" } else { "80" })),
+            (PROTO, own_scheme(is_secure)),
+            (PORT, port.unwrap_or(if is_secure { "443" } else { "80" })),
             (FORWARDED_HOST, host),
             (URI, target(head)),
         ] {

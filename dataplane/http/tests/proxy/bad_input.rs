@@ -96,7 +96,12 @@ async fn no_spelling_of_a_path_gets_past_a_protected_prefix() {
         rule: "Host(`app.test`) && PathPrefix(`/admin/`)".into(),
         middlewares: vec![(
             "none".into(),
-            Middleware::IpAllowList { ranges: Vec::new(), client: Default::default(), status: 403 },
+            Middleware::IpAllowList {
+                ranges: Vec::new(),
+                client: Default::default(),
+                status: 403,
+                by_visitor_alone: false,
+            },
         )],
         ..f.table.routers[0].clone()
     };

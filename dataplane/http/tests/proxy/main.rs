@@ -7,6 +7,7 @@ mod between;
 mod clients;
 mod echo;
 mod fixture;
+mod fronts;
 mod grpc;
 mod kept;
 mod life;

@@ -56,6 +56,7 @@ async fn only_a_trusted_client_says_which_scheme_and_address_it_serves() {
     let near = IpAllowList {
         ranges: vec!["192.0.2.0/24".parse().unwrap()],
         client: ClientAddress::Forwarded(0),
+        by_visitor_alone: false,
         status: 403,
     };
     let (_task, mut f, mut client) = with(vec![upward, near]).await;

@@ -103,6 +103,7 @@ async fn clients_behind_known_proxies_are_admitted_and_counted_by_their_own_addr
             ranges: vec!["192.0.2.0/24".parse().unwrap()],
             client: client.clone(),
             status: 404,
+            by_visitor_alone: false,
         },
         limit(RateKey::Client(client)),
         limit(RateKey::Header("X-Key".into())),

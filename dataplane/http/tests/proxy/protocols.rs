@@ -140,6 +140,7 @@ async fn the_certificate_is_that_of_the_highest_rank_and_challenges_come_before_
         vec![Middleware::IpAllowList {
             ranges: Vec::new(),
             client: ClientAddress::Peer,
+            by_visitor_alone: false,
             status: 403,
         }],
     )
@@ -159,7 +160,7 @@ async fn the_certificate_is_that_of_the_highest_rank_and_challenges_come_before_
     assert_eq!(client.ask("GET app/.well-known/acme-challenge/t1", &[]).await.status, 403);
 }
 
-fn tcp_router(name: &str, entry_point: &str, tls: TcpTls, pool: &str) -> TcpRouter {
+pub(crate) fn tcp_router(name: &str, entry_point: &str, tls: TcpTls, pool: &str) -> TcpRouter {
     let (rule, entry_points) = (format!("HostSNI(`{name}`)"), vec![entry_point.into()]);
     TcpRouter {
         name: name.into(),

@@ -85,7 +85,17 @@ impl<'a> Definitions<'a> {
             })
         });
         own.weighted.read(sources, Kind::Pool, is_equal, Weighted::read);
-        own.tcp_pools.read(sources, Kind::TcpPool, merge, |f, source| pools::tcp(f, source, all));
+        let mut tcp_transports = Named::new("TCP transport");
+        tcp_transports.read(sources, Kind::TcpTransport, is_equal, |fields, _| {
+            let version = pools::proxy_protocol(fields, "proxyprotocol");
+            fields.pass("terminationdelay");
+            fields.finish().map(|()| version)
+        });
+        own.tcp_pools.read(sources, Kind::TcpPool, merge, |fields, source| {
+            pools::tcp(fields, source, all, |name| {
+                Ok(*tcp_transports.get(source.origin, &source.qualified(name))?.1)
+            })
+        });
         own.tls_options.read(sources, Kind::TlsOptions, is_equal, |fields, _| tls_options(fields));
         own
     }
@@ -178,10 +188,18 @@ fn is_equal<T: PartialEq>(older: &mut T, younger: T) -> bool {
 
 /// Pools that differ only in their servers become one.
 fn merge(older: &mut Pool, younger: Pool) -> bool {
-    let Pool { servers, scheme, replaces_host, own_host, sticky, health_check, skips_verify } =
-        younger;
+    let Pool {
+        servers,
+        scheme,
+        replaces_host,
+        own_host,
+        sticky,
+        health_check,
+        skips_verify,
+        proxy_protocol,
+    } = younger;
     let is_alike = (scheme, replaces_host) == (older.scheme, older.replaces_host)
-        && skips_verify == older.skips_verify
+        && (skips_verify, proxy_protocol) == (older.skips_verify, older.proxy_protocol)
         && (&sticky, &health_check) == (&older.sticky, &older.health_check);
     if is_alike {
         older.servers.extend(servers);

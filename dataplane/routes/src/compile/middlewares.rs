@@ -175,6 +175,7 @@ fn step(kind: &str, fields: &Fields, source: &Source<'_>) -> Option<Middleware> 
             ranges: fields.some(&key("sourcerange"), values::subnet),
             client: client_address(fields, &key("ipstrategy")),
             status: fields.get(&key("rejectstatuscode"), final_status).unwrap_or(403),
+            by_visitor_alone: false,
         },
         "redirectscheme" => Middleware::RedirectScheme {
             scheme: fields.need(&key("scheme"), |text| {

@@ -119,6 +119,7 @@ impl OwnLabels {
             ranges: self.allowed.clone(),
             client: Default::default(),
             status: 403,
+            by_visitor_alone: true,
         };
         let users = Middleware::BasicAuth {
             users: self.users.clone(),

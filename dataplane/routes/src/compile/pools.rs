@@ -1,6 +1,6 @@
 //! Traefik's services, which are called pools here.
 use super::{fields::Fields, headers, services::Directory, source::Source};
-use crate::{Cookie, HealthCheck, Pool, Scheme, Server, values};
+use crate::{Cookie, HealthCheck, Pool, Scheme, Server, TcpCheck, values};
 use http::{Method, Uri, uri::Authority};
 
 /// Traefik's time between two health checks.
@@ -107,11 +107,12 @@ pub(super) fn http(
     fields.finish().map(|()| pool)
 }
 
-/// A pool for TCP.
+/// A pool for TCP. `of_transport` tells which PROXY protocol a named transport sends.
 pub(super) fn tcp(
     fields: &Fields,
     source: &Source<'_>,
     all: &Directory<'_>,
+    of_transport: impl Fn(&str) -> Result<Option<u8>, String>,
 ) -> Result<Pool, String> {
     let mut servers = Vec::from_iter(own_tasks(fields, source, all));
     if source.service.is_none() {
@@ -129,7 +130,24 @@ pub(super) fn tcp(
     }
     fields.pass("loadbalancer.terminationdelay");
     fields.allow_off(&["loadbalancer.server.tls"]);
-    fields.finish().map(|()| Pool { servers, ..Pool::default() })
+    let of_transport = fields.get("loadbalancer.serverstransport", of_transport).flatten();
+    let proxy_protocol = proxy_protocol(fields, "loadbalancer.proxyprotocol").or(of_transport);
+    let health_check = fields.is_on("loadbalancer.healthcheck").then(|| {
+        let [send, expect] = ["send", "expect"].map(|name| {
+            fields.raw(&format!("loadbalancer.healthcheck.{name}")).unwrap_or_default().to_owned()
+        });
+        HealthCheck { tcp: Some(TcpCheck { proxy_protocol, send, expect }), ..any_check(fields) }
+    });
+    fields.finish().map(|()| Pool { servers, health_check, proxy_protocol, ..Pool::default() })
+}
+
+/// The version of the PROXY protocol that the keys below `key` ask for.
+pub(super) fn proxy_protocol(fields: &Fields, key: &str) -> Option<u8> {
+    let version = |text: &str| match text.parse() {
+        Ok(version @ (1 | 2)) => Ok(version),
+        _ => Err(format!("{text:?} is not 1 or 2")),
+    };
+    fields.is_on(key).then(|| fields.get(&format!("{key}.version"), version).unwrap_or(2))
 }
 
 /// A service that shares its requests among others.
@@ -202,25 +220,34 @@ pub(super) fn health_check(fields: &Fields, scheme: Scheme) -> Option<HealthChec
     if !fields.is_on("loadbalancer.healthcheck") {
         return None;
     }
-    let time = |name| fields.get(&key(name), values::duration).filter(|time| *time > 0);
     fields.allow(&key("scheme"), |text| values::scheme(text) == Ok(scheme));
     fields.allow(&key("mode"), |mode| mode == "http");
     fields.flag(&key("followredirects"));
     Some(HealthCheck {
         path: fields.get(&key("path"), values::target).unwrap_or_else(|| "/".to_owned()),
-        port: fields.get(&key("port"), values::port),
         host: fields.get(&key("hostname"), |text| match text.parse::<Authority>() {
             Ok(_) => Ok(text.to_owned()),
             Err(_) => Err(format!("{text:?} is no host name")),
         }),
         status: fields.get(&key("status"), values::status),
-        interval_ms: time("interval").unwrap_or(CHECK_INTERVAL_MS).max(MIN_CHECK_INTERVAL_MS),
-        failing_interval_ms: time("unhealthyinterval").map(|time| time.max(MIN_CHECK_INTERVAL_MS)),
         method: fields.get(&key("method"), |text| match text.to_ascii_uppercase().parse() {
             Ok(Method::CONNECT) | Err(_) => Err(format!("{text:?} is no method for a check")),
             Ok(method) => Ok(method.to_string()),
         }),
         headers: headers::custom(fields, &key("headers")),
-        timeout_ms: time("timeout").unwrap_or(CHECK_TIMEOUT_MS),
+        ..any_check(fields)
     })
+}
+
+/// What checks by HTTP and by TCP have in common.
+fn any_check(fields: &Fields) -> HealthCheck {
+    let key = |name: &str| format!("loadbalancer.healthcheck.{name}");
+    let time = |name| fields.get(&key(name), values::duration).filter(|time| *time > 0);
+    HealthCheck {
+        port: fields.get(&key("port"), values::port),
+        interval_ms: time("interval").unwrap_or(CHECK_INTERVAL_MS).max(MIN_CHECK_INTERVAL_MS),
+        failing_interval_ms: time("unhealthyinterval").map(|time| time.max(MIN_CHECK_INTERVAL_MS)),
+        timeout_ms: time("timeout").unwrap_or(CHECK_TIMEOUT_MS),
+        ..HealthCheck::default()
+    }
 }

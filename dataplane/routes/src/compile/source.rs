@@ -14,6 +14,7 @@ pub(super) enum Kind {
     TcpRouter,
     TcpMiddleware,
     TcpPool,
+    TcpTransport,
     TlsOptions,
 }
 
@@ -28,6 +29,7 @@ impl Kind {
             ("tcp", "routers") => Self::TcpRouter,
             ("tcp", "middlewares") => Self::TcpMiddleware,
             ("tcp", "services") => Self::TcpPool,
+            ("tcp", "serverstransports") => Self::TcpTransport,
             ("tls", "options") => Self::TlsOptions,
             _ => return None,
         })
@@ -111,7 +113,8 @@ impl<'a> Source<'a> {
             ["udp", ..] => self.note_once("traefik.udp", "the proxy has no UDP; publish the port"),
             ["tls", ..] => self.note_once("traefik.tls", "these labels have no effect"),
             [protocol @ ("http" | "tcp"), group, name, _, ..] if !name.contains('@') => {
-                let kind = Kind::of(protocol, group).filter(|kind| *kind != Kind::Transport);
+                let kind = Kind::of(protocol, group)
+                    .filter(|kind| ![Kind::Transport, Kind::TcpTransport].contains(kind));
                 let Some(kind) = kind.filter(|_| !name.is_empty()) else {
                     self.broken.get_or_insert_with(unknown);
                     self.stray_rules.extend(lower.ends_with(".rule").then(|| value.to_owned()));

@@ -261,6 +261,7 @@ fn a_pool_has_its_scheme_cookie_and_health_check() {
         Pool {
             servers: vec![Server::Tasks { service: "app".into(), port: 50051 }],
             scheme: Scheme::H2c,
+            proxy_protocol: None,
             replaces_host: true,
             sticky: Some(Cookie {
                 name: "Seat".into(),

@@ -4,6 +4,7 @@ mod cluster;
 mod conflicts;
 mod containers;
 mod files;
+mod fronts;
 mod fuzz;
 mod labels;
 mod middlewares;

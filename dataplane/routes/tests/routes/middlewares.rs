@@ -40,6 +40,7 @@ fn each_middleware_is_read_with_traefiks_defaults() {
             IpAllowList {
                 ranges: ranges.clone(),
                 client: ClientAddress::Forwarded(1),
+                by_visitor_alone: false,
                 status: 403,
             },
         ),

@@ -169,6 +169,11 @@ fn set_entry_points(settings: &mut Settings, flags: &HttpEnable) -> Parsed<()> {
         let trusted = subnets(trusted).map_err(|error| format!("--trusted: {error}"))?;
         points.values_mut().for_each(|point| point.trusted.clone_from(&trusted));
     }
+    if let Some(senders) = &flags.proxy_protocol {
+        let senders = subnets(senders).map_err(|error| format!("--proxy-protocol: {error}"))?;
+        let senders = Some(senders).filter(|senders| !senders.is_empty());
+        points.values_mut().for_each(|point| point.proxy_protocol.clone_from(&senders));
+    }
     Ok(())
 }
 
@@ -253,14 +258,16 @@ mod tests {
     #[test]
     fn only_what_the_flags_name_is_changed() {
         let line = "enable --email a@b.test --access-log --trusted '10.0.0.0/8, ::1' --config a,b \
-                    --entry-point web=8080 --entry-point db=5432 --node-label edge";
+                    --entry-point web=8080 --entry-point db=5432 --node-label edge \
+                    --proxy-protocol ::1";
         let first = after(&Settings::usual(), line).unwrap();
         assert_eq!(first.entry_points["db"].trusted.len(), 2);
+        assert_eq!(first.entry_points["db"].proxy_protocol, Some(vec!["::1".parse().unwrap()]));
         assert_eq!((first.entry_points["web"].port, first.configs.len()), (8080, 2));
         assert_eq!(after(&first, "enable").unwrap(), first);
 
         let line = "enable --email '' --access-log=false --trusted '' --config '' --node-label '' \
-                    --entry-point web=80 --entry-point-rm db";
+                    --entry-point web=80 --entry-point-rm db --proxy-protocol ''";
         assert_eq!(after(&first, line).unwrap(), Settings::usual());
     }
 

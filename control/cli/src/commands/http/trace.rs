@@ -13,9 +13,10 @@ use hyper::{
 };
 use serde::Serialize;
 use serde_json::{Value, json};
+use shoal_model::{ClientPrefix, ListedBan};
 use shoal_routes::{
-    ClientAddress, Matcher, Middleware, Request, RouteTable, Server, Settings, clean_host,
-    clean_path, explain,
+    ClientAddress, Fronts, Matcher, Middleware, Mismatch, Request, RouteTable, Server, Settings,
+    clean_host, clean_path, explain, says_https,
 };
 use std::net::IpAddr;
 
@@ -23,6 +24,10 @@ use std::net::IpAddr;
 #[serde(rename_all = "PascalCase")]
 struct Trace {
     entry_point: String,
+    /// The client's own client, if it is a trusted front.
+    visitor: Option<IpAddr>,
+    /// The entry point at which it is routed, since a trusted front has ended its TLS.
+    routed_at: Option<String>,
     /// The routers that could be meant, each with its verdict, in the order in which they are tried.
     attempts: Vec<String>,
     router: Option<String>,
@@ -34,6 +39,8 @@ struct Trace {
     refusal: Option<String>,
     /// What the proxy answers by itself, as it is meant to.
     answer: Option<String>,
+    /// What the nodes have seen lately of fronts that do not fit the settings.
+    notices: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -48,6 +55,16 @@ pub(super) async fn run(client: &Client, flags: HttpTrace) -> CliResult<()> {
     let (settings, overview) = enabled(client).await?;
     let table = &overview.table;
     let mut trace = route(&settings, table, &flags).map_err(CliError::usage)?;
+    trace.notices = overview.notices().cloned().collect();
+    let visitor = trace.visitor.unwrap_or(flags.client);
+    let bans: Vec<ListedBan> = client.get("/shoal/bans").await?;
+    let has_visitor =
+        |ban: &ClientPrefix| ClientPrefix::containing(visitor, ban.parts().1) == Some(*ban);
+    if let Some(banned) = bans.iter().map(|ban| ban.client).find(has_visitor) {
+        let answer = if trace.visitor.is_some() { "403" } else { "none" };
+        trace.refusal = Some(format!("{answer}, since {banned} is banned"));
+        (trace.pool, trace.answer) = (None, None);
+    }
     if let Some(pool) = trace.pool.as_ref().and_then(|name| table.pools.get(name)) {
         let nodes: Vec<Value> = client.get("/nodes").await?;
         for server in &pool.servers {
@@ -76,13 +93,14 @@ fn route(settings: &Settings, table: &RouteTable, flags: &HttpTrace) -> Parsed<T
     };
     let port = url.port_u16().unwrap_or(if tls { 443 } else { 80 });
     let mut points = settings.entry_points.iter();
-    let (name, _) = (points.find(|(_, point)| point.port == port))
+    let (name, point) = (points.find(|(_, point)| point.port == port))
         .ok_or_else(|| format!("no entry point has port {port}: see `shoal http inspect`"))?;
     let headers = headers(&flags.header)?;
     let server_name = clean_host(url.host().unwrap_or_default());
     let mut trace = Trace { entry_point: name.clone(), ..Trace::default() };
 
-    let for_tcp = Matcher::new(table).tcp(name, tls.then_some(&*server_name), flags.client);
+    let matcher = Matcher::new(table);
+    let for_tcp = matcher.tcp(name, tls.then_some(&*server_name), flags.client);
     if let Some(router) = for_tcp.map(|index| &table.tcp_routers[index]) {
         trace.attempts.push(format!("{} takes the whole connection: {}", router.name, router.rule));
         trace.router = Some(router.name.clone());
@@ -111,6 +129,17 @@ fn route(settings: &Settings, table: &RouteTable, flags: &HttpTrace) -> Parsed<T
         headers: &headers,
         client: flags.client,
     };
+    let fronts = Fronts::new(&point.trusted);
+    let visitor = fronts.visitor(flags.client, &headers);
+    trace.visitor = Some(visitor).filter(|visitor| *visitor != flags.client);
+    let claims_tls = !tls && says_https(&headers) == Some(true);
+    let had_tls = claims_tls && admits(&point.trusted, flags.client);
+    let name_at = |port| {
+        settings.entry_points.iter().find(|(_, at)| at.port == port).map(|(name, _)| name.as_str())
+    };
+    let secure = matcher.secure_port(name, &request, name_at).filter(|_| had_tls).and_then(name_at);
+    trace.routed_at = secure.map(str::to_owned);
+    let (name, tls) = secure.map_or((name.as_str(), tls), |secure| (secure, true));
     let explanation = explain(table, name, tls, &request);
     for attempt in explanation.attempts {
         let router = &table.routers[attempt.router];
@@ -128,14 +157,22 @@ fn route(settings: &Settings, table: &RouteTable, flags: &HttpTrace) -> Parsed<T
     for (name, middleware) in &router.middlewares {
         trace.middlewares.push(format!("{name} ({})", kind(middleware)));
         match middleware {
-            Middleware::IpAllowList { ranges, client: ClientAddress::Peer, status }
-                if !admits(ranges, flags.client) =>
+            Middleware::IpAllowList {
+                ranges,
+                client: ClientAddress::Peer,
+                status,
+                by_visitor_alone,
+            } if !admits(ranges, visitor)
+                && (*by_visitor_alone || !fronts.is_listed(flags.client, ranges)) =>
             {
-                trace.refusal =
-                    Some(format!("{status}, since {name} does not list {}", flags.client));
+                trace.refusal = Some(format!("{status}, since {name} does not list {visitor}"));
                 return Ok(trace);
             }
-            Middleware::RedirectScheme { scheme, .. } if scheme == "https" && !tls => {
+            Middleware::RedirectScheme { scheme, .. } if scheme == "https" && !tls && !had_tls => {
+                if claims_tls {
+                    let cause = format!("a redirection: {} {}", flags.client, Mismatch::Untrusted);
+                    return Ok(Trace { refusal: Some(cause), ..trace });
+                }
                 return Ok(Trace { answer: Some("a redirection to https".to_owned()), ..trace });
             }
             _ => {}
@@ -212,6 +249,10 @@ fn lines(trace: &Trace) -> Vec<String> {
     let servers =
         trace.servers.iter().map(|to| format!("{} on {} at {}", to.name, to.node, to.address));
     let mut lines = vec![format!("Entry point: {}", trace.entry_point)];
+    lines.extend(
+        trace.routed_at.iter().map(|at| format!("  routed at {at}, since the front has ended TLS")),
+    );
+    lines.extend(trace.visitor.map(|visitor| format!("Visitor: {visitor}")));
     for (heading, items) in [
         (format!("Router: {}", trace.router.as_deref().unwrap_or("none")), &trace.attempts),
         ("Middlewares:".to_owned(), &trace.middlewares),
@@ -221,6 +262,7 @@ fn lines(trace: &Trace) -> Vec<String> {
         lines.extend(items.iter().map(|item| format!("  {item}")));
     }
     lines.extend(trace.refusal.iter().chain(&trace.answer).map(|text| format!("Answer: {text}")));
+    lines.extend(trace.notices.iter().map(|text| format!("Seen lately: {text}")));
     lines
 }
 
@@ -244,6 +286,7 @@ mod tests {
             ranges: vec!["10.0.0.0/8".parse().unwrap()],
             client: ClientAddress::Peer,
             status: 403,
+            by_visitor_alone: false,
         };
         let routers = vec![
             Router { closed: Some("no lock".into()), ..router("beta", "Header(`X-B`, `1`)", 2) },
@@ -258,6 +301,34 @@ mod tests {
         };
         let table = RouteTable { routers, ..RouteTable::default() };
         route(&Settings::usual(), &table, &flags).map(|trace| lines(&trace).join("\n"))
+    }
+
+    #[test]
+    fn a_trace_goes_by_the_visitor_of_a_trusted_front_and_names_the_loop_of_another() {
+        let mut settings = Settings::usual();
+        settings.entry_points.get_mut("web").unwrap().trusted = vec!["::1".parse().unwrap()];
+        let shop = shoal_routes::ServiceLabels {
+            labels: vec![("shoal.http.host", "shop.test"), ("shoal.http.allow", "10.0.0.1")],
+            networks: vec![Default::default()],
+            ..Default::default()
+        };
+        let table = shoal_routes::compile(&settings, &[shop], &[]);
+        let traced = |client: &str, visitor: &str| {
+            let flags = HttpTrace {
+                url: "http://shop.test".into(),
+                method: "get".into(),
+                header: vec![
+                    "X-Forwarded-Proto: https".into(),
+                    format!("X-Forwarded-For: {visitor}"),
+                ],
+                client: client.parse().unwrap(),
+                output: Output::Text,
+            };
+            route(&settings, &table, &flags).unwrap()
+        };
+        assert!(traced("::1", "10.0.0.1").pool.is_some());
+        assert!(traced("::1", "10.0.0.2").refusal.unwrap().ends_with("does not list 10.0.0.2"));
+        assert!(traced("::2", "10.0.0.1").refusal.unwrap().contains("--trusted"));
     }
 
     #[test]

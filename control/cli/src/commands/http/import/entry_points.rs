@@ -4,6 +4,7 @@ use crate::{
     commands::{Parsed, http::changes::subnets},
     text::{at, list, number},
 };
+use ipnetwork::IpNetwork;
 use serde_json::Value;
 use shoal_routes::EntryPoint;
 use std::{collections::BTreeMap, net::SocketAddr};
@@ -115,9 +116,7 @@ impl Reading<'_> {
             trusted = vec!["0.0.0.0/0".to_owned(), "::/0".to_owned()];
             self.note(format!("entry point {name} believes the forwarding headers of all clients"));
         }
-        if self.options.discard(&key("proxyprotocol")) {
-            self.stop(format!("entry point {name} takes the PROXY protocol, which is not spoken"));
-        }
+        let proxy_protocol = self.proxy_protocol(name)?;
         let tls = self.options.section(&key("http.tls"));
         if self.options.discard(&key("http.tls.domains")) {
             self.note(format!(
@@ -150,6 +149,7 @@ impl Reading<'_> {
             raw_paths: self.options.switch(&key("http.sanitizepath")) == Some(false),
             middlewares: self.options.list(&key("http.middlewares")),
             trusted: subnets(&trusted).map_err(|why| format!("entry point {name}: {why}"))?,
+            proxy_protocol,
         })
     }
 
@@ -161,6 +161,22 @@ impl Reading<'_> {
             .iter()
             .filter(|(end, _)| self.options.switch(&format!("{keys}{end}")) == Some(false));
         Some(String::from_iter(refused.map(|(_, one)| one))).filter(|all| !all.is_empty())
+    }
+
+    fn proxy_protocol(&mut self, name: &str) -> Parsed<Option<Vec<IpNetwork>>> {
+        let key = format!("entrypoints.{name}.proxyprotocol");
+        let mut senders = self.options.list(&format!("{key}.trustedips"));
+        if self.options.switch(&format!("{key}.insecure")) == Some(true) {
+            senders = vec!["0.0.0.0/0".to_owned(), "::/0".to_owned()];
+        }
+        if senders.is_empty() {
+            return Ok(None);
+        }
+        self.note(format!(
+            "entry point {name} demands the PROXY protocol of {}; Traefik also served them without it",
+            senders.join(", ")
+        ));
+        subnets(&senders).map(Some).map_err(|why| format!("entry point {name}: {why}"))
     }
 
     /// Traefik also takes a port such as `:443` for the target, which is one as clients see it.

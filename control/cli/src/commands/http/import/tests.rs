@@ -123,10 +123,20 @@ fn a_file_hides_the_flags_as_in_traefik() {
 }
 
 #[test]
+fn the_senders_of_the_proxy_protocol_are_taken_over() {
+    for (key, first) in [("trustedIPs=10.0.0.1,::1", "10.0.0.1/32"), ("insecure", "0.0.0.0/0")] {
+        let flags = format!("{BASE} --entrypoints.web.proxyProtocol.{key}");
+        let plan = planned(&service(&flags, &[]), &[]).unwrap();
+        let senders = plan.settings.entry_points["web"].proxy_protocol.clone().unwrap();
+        assert_eq!((&*senders[0].to_string(), senders.len(), plan.stops.len()), (first, 2, 0));
+        assert!(plan.notes.concat().contains("demands the PROXY protocol"));
+    }
+}
+
+#[test]
 fn what_protects_and_cannot_be_taken_over_stops_the_import() {
     let mutual = ("/d/tls.yml", "tls: {options: {default: {clientAuth: {caFiles: [/ca]}}}}");
     for (flags, reason) in [
-        ("--entrypoints.web.proxyProtocol.trustedIPs=10.0.0.1", "PROXY protocol"),
         ("--experimental.plugins.bouncer.version=v1", "plugin bouncer"),
         ("--providers.file.directory=/d/", "clients' certificates"),
         ("--providers.redis.endpoints=r:6379", "providers.redis"),
