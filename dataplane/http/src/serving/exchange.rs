@@ -90,7 +90,10 @@ pub(super) fn begin(
         let response = match way {
             Err(response) => *response,
             Ok(Way { visit, steps, pool, upgrade }) => {
-                let session = Some(&client.session);
+                client.session.set_visitor(visit.address);
+                // In HTTP/2 a front has requests of several visitors at once.
+                let session =
+                    (is_http1 || visit.address == client.address).then_some(&client.session);
                 let meter = record.meter.as_ref().map(|(meter, _)| &**meter);
                 let sending = Sending { upgrade, meter, session, ..Sending::default() };
                 match (steps, pool) {
@@ -194,6 +197,10 @@ fn route(
     let secure =
         visit.had_tls.then(|| routes.matcher.secure_port(&entry_point.name, &request, name_at));
     let secure = secure.flatten().and_then(|port| routes.entry_points.get(&port));
+    let refused = secure.and_then(|own| own.refuse_encoded.as_deref());
+    if shoal_routes::find_encoded(refused, head.uri.path()).is_some() {
+        return Err(malformed(StatusCode::BAD_REQUEST));
+    }
     visit.is_secure |= secure.is_some();
     let entry_point = secure.unwrap_or(entry_point);
     let index =

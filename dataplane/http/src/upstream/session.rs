@@ -5,7 +5,11 @@
 use super::{Peer, Pool};
 use crate::{cores::spelling::Spelling, mesh::Link};
 use http::{HeaderName, request::Parts};
-use std::{cell::RefCell, rc::Rc};
+use std::{
+    cell::{Cell, RefCell},
+    net::IpAddr,
+    rc::Rc,
+};
 
 /// Servers at which one client has connections of its own. Beyond it the oldest are closed.
 const MAX_LOGINS: usize = 8;
@@ -15,6 +19,7 @@ pub(crate) struct Session {
     /// Of the present request of HTTP/1.
     spelling: RefCell<Option<Rc<Spelling>>>,
     logins: RefCell<Vec<Login>>,
+    visitor: Cell<Option<IpAddr>>,
 }
 
 struct Login {
@@ -25,6 +30,13 @@ struct Login {
 }
 
 impl Session {
+    /// A CDN uses one connection for many visitors, of whom none may get the login of another.
+    pub(crate) fn set_visitor(&self, visitor: IpAddr) {
+        if self.visitor.replace(Some(visitor)) != Some(visitor) {
+            self.logins.take();
+        }
+    }
+
     /// Most requests have the spelling of the one before them, which costs no copy.
     pub(crate) fn set_spelling(&self, new: &Spelling) {
         let new = (!new.is_empty()).then_some(new);

@@ -153,3 +153,17 @@ async fn a_router_for_tcp_leaves_out_a_server_with_the_wrong_answer_to_its_check
         assert!(raw(f.at, GET).await.starts_with("HTTP/1.1 200"));
     }
 }
+
+#[tokio::test]
+async fn a_login_of_a_connection_does_not_pass_to_the_next_visitor_of_a_cdn() {
+    let task = Task::new().await;
+    let mut f = Fixture::new(&[&task]).await;
+    web(&mut f).trusted = vec!["127.0.0.1".parse().unwrap()];
+    f.send().await;
+    let mut cdn = Client::one(f.at).await;
+    cdn.ask("GET app/", &[("x-forwarded-for", "10.0.0.1"), ("authorization", "NTLM abc")]).await;
+    for (visitor, connections) in [("10.0.0.1", 1), ("10.0.0.2", 2)] {
+        cdn.ask("GET app/", &[("x-forwarded-for", visitor)]).await;
+        assert_eq!(task.counts.accepted.load(SeqCst), connections);
+    }
+}
