@@ -1,6 +1,6 @@
 //! Tasks that wait for a volume, and tasks that run on another copy than the current one.
 use super::{finding, plural, services::is_stopped};
-use crate::volumes::{Volumes, generations, mounts_volumes};
+use crate::volumes::{Volumes, generations, mounts_volumes, moves};
 use shoal_labels::DISPOSABLE;
 use shoal_model::{Fault, Finding, MovePhase, Service, ServiceTaskCounts, Severity, State, Task};
 
@@ -59,6 +59,8 @@ pub(super) fn failed_moves(state: &State) -> impl Iterator<Item = Finding> {
         let (MovePhase::Failed(reason), Some(name)) = (&one.phase, one.volumes.first()) else {
             return None;
         };
+        // A dispute has its own finding, whose remedy ends the move, too.
+        moves::check_source(state, node, &one.volumes).ok()?;
         let what = format!("it stays on {}, as its move has failed: {reason}", node.hostname());
         let remedy = format!(
             "try again: `shoal volume move {name} NODE`, or leave it: `shoal volume move --cancel {name}`"

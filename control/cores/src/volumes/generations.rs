@@ -87,8 +87,19 @@ impl<'a> Copies<'a> {
         let ahead =
             others().filter(is_ahead).max_by_key(|n| (mark(n).generation, !mark(n).superseded));
         let newer = ahead.filter(|n| !mark(n).superseded && mark(n).generation >= own.generation);
+        // A copy without the note of a move has been used since.
+        let written = |node: &&&Node| mark(node).copied.unwrap_or(u64::MAX);
         if self.is_superseded(node) {
-            return Some(self.describe(node, newer.copied(), true));
+            // The target of a move has no generation if it or its leader had an earlier version.
+            let is_unmarked = |n: &&&Node| {
+                mark(n).generation == 0 && (own.generation <= FIRST || !n.knows_marks())
+            };
+            let unmarked = others().filter(is_unmarked).max_by_key(written);
+            let dispute = match (newer, unmarked) {
+                (None, Some(other)) => self.describe(node, Some(other), false),
+                _ => self.describe(node, newer.copied(), true),
+            };
+            return Some(Dispute { is_certain: true, ..dispute });
         }
         // Where services have a copy each, the newer one belongs to that which has lost its own.
         if let Some(ahead) = ahead.filter(|_| !self.claimed().any(|n| self.is_superseded(n))) {
@@ -105,7 +116,7 @@ impl<'a> Copies<'a> {
         let copied =
             own.copied.filter(|_| of_claims(node, &self.volume) == 0 && own.generation <= FIRST)?;
         let later =
-            others().find(|n| !mark(n).superseded && mark(n).copied.is_none_or(|at| at >= copied));
+            others().filter(|n| !mark(n).superseded && written(n) >= copied).max_by_key(written);
         let is_unheard = |other: &Node| other.status.state != NodeState::Ready;
         (later.is_some() || self.state.nodes.values().any(is_unheard))
             .then(|| self.describe(node, later.copied(), false))

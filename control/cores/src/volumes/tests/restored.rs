@@ -41,14 +41,16 @@ fn restart(world: &mut World) {
 
 #[test]
 fn nothing_starts_moves_or_is_pruned_until_an_operator_chooses() {
-    let cases: [(&str, &[CopyMark], &str, bool); 9] = [
+    let cases: [(&str, &[CopyMark], &str, bool); 11] = [
         ("a move", &[superseded(2), current(2)], "n2", true),
         ("the target is away", &[superseded(2)], "n1", true),
         ("two moves", &[superseded(2), superseded(3), current(3)], "n3", true),
         ("a choice while the node was away", &[current(1), current(9)], "n2", true),
         ("only a third node knows", &[current(1), superseded(9)], "n1", true),
         ("a copy from after the backup", &[current(1), current(1)], "n2", false),
+        ("two moves of 0.3.0", &[copied(5), copied(7), current(0)], "n3", false),
         ("a move of 0.3.0", &[copied(5), current(0)], "n2", false),
+        ("the same, after a look into the source", &[superseded(1), current(0)], "n2", true),
         ("the same, not used since", &[copied(5), copied(6)], "n2", false),
         (
             "a move, and a broken one back",
