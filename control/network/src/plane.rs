@@ -333,6 +333,7 @@ impl Plane {
     /// their traffic continues.
     pub(crate) async fn remove(&self) {
         self.remove_proxy().await;
+        self.release_routed_containers().await;
         self.remove_requests().await;
         for task in self.attached_tasks() {
             self.detach(&task).await;

@@ -31,11 +31,8 @@ impl Plane {
         };
         let mut given = std::mem::take(&mut *self.routed.0.lock());
         for (id, (address, endpoint)) in &given {
-            if wanted.get(id).is_none_or(|(now, _)| now != address)
-                && let Ok(netns) = NetNs::open(&endpoint.netns)
-                && let Err(error) = Links::set_local_route(&netns, *address, false).await
-            {
-                tracing::debug!(%error, "a container keeps its address for the HTTP proxy");
+            if wanted.get(id).is_none_or(|(now, _)| now != address) {
+                take(endpoint, *address).await;
             }
         }
         given.retain(|id, before| wanted.get(id) == Some(before));
@@ -49,6 +46,22 @@ impl Plane {
             }
         }
         *self.routed.0.lock() = given;
+    }
+
+    /// Takes all these addresses away. In the node's next cluster, a proxy may have one of them.
+    pub(super) async fn release_routed_containers(&self) {
+        let given = std::mem::take(&mut *self.routed.0.lock());
+        for (address, endpoint) in given.values() {
+            take(endpoint, *address).await;
+        }
+    }
+}
+
+async fn take(endpoint: &LocalEndpoint, address: Ipv4Addr) {
+    if let Ok(netns) = NetNs::open(&endpoint.netns)
+        && let Err(error) = Links::set_local_route(&netns, address, false).await
+    {
+        tracing::debug!(%error, "a container keeps its address for the HTTP proxy");
     }
 }
 
