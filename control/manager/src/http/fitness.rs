@@ -59,6 +59,7 @@ fn recent_key(settings: &Settings) -> Option<&'static str> {
     let keys = [
         ("aliases", !settings.aliases.is_empty()),
         ("refuse-encoded", settings.entry_points.values().any(|at| at.refuse_encoded.is_some())),
+        ("raw-paths", settings.entry_points.values().any(|at| at.raw_paths)),
         ("proxy-protocol", settings.entry_points.values().any(|at| at.proxy_protocol.is_some())),
         ("default-certificate", settings.default_certificate.is_some()),
         ("delay-seconds", any(|one| one.delay_seconds.is_some())),
