@@ -26,6 +26,9 @@ fn a_services_label_takes_its_clients_traffic_out_of_the_tunnel_and_back() {
         Ok(Page::parse(&response.body)?.client)
     };
     assert_eq!(wait_for("an answer", patiently(), ask).unwrap(), own);
+    for node in cluster.nodes() {
+        wait_for("localhost", patiently(), || node.http_get("http://127.0.0.1:8080/")).unwrap();
+    }
     // Returns the number of packets of one request outside the tunnel.
     let plain = || {
         let capture = cluster.capture()?;

@@ -215,7 +215,10 @@ impl Plane {
             interfaces.push(interface(uplink.ifindex, address, uplink.ethernet));
         }
         let mut own_ifindex = uplink.ifindex;
-        if !uplink.ethernet {
+        let mut links = AttachedLinks::new(&sources, uplink);
+        // In generic mode the XDP program would see the node's own packets, and take them for spoofed.
+        if !uplink.ethernet || self.edge.xdp {
+            links.uplinks.insert(HOST_VETH_PEER.to_owned());
             own_ifindex = self.links.host_veth_uplink().await?.ifindex;
             let of_uplink = interfaces.iter().filter(|w| w.ifindex == uplink.ifindex);
             let own: Vec<_> = of_uplink.map(|w| interface(own_ifindex, w.address, true)).collect();
@@ -252,7 +255,6 @@ impl Plane {
             forbids_link_local: self.edge.forbids_link_local,
             asks_firewall: self.update_firewall().await,
         };
-        let links = AttachedLinks::new(&sources, uplink);
         Ok(Egress { masquerade, links, own_ifindex, gateways })
     }
 
