@@ -69,7 +69,7 @@ fn long(entry: &Value) -> Result<Value, String> {
             "volumes: the type {kind} cannot work: tasks mount only volume, bind and tmpfs"
         ));
     }
-    let known = ["type", "source", "target", "read_only", "consistency", "bind", "volume", "tmpfs"];
+    let known = ["type", "source", "target", "read_only", "bind", "volume", "tmpfs"];
     check_keys("volumes", entry, &known)?;
     let mut mount = json!({
         "Type": entry["type"].as_str().unwrap_or("volume"),

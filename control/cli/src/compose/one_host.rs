@@ -78,6 +78,10 @@ impl Conversion<'_> {
             self.container()["Command"] = json!([""]);
             self.dropped.push(self.path("entrypoint"));
         }
+        // It only tells the port of a route.
+        if !self.service["expose"].is_null() && !super::routes::copy(&mut self.spec.clone()) {
+            self.remarks.ignored.push(self.path("expose"));
+        }
         let has_policy = self.spec.pointer("/TaskTemplate/RestartPolicy").is_some();
         if self.service["restart"] == "no" && !has_policy && !stack.has_to_end(self.name) {
             let why = "tasks are started again, unless `deploy.restart_policy.condition` is `none`";

@@ -47,6 +47,7 @@ const KEYS: &[(&str, &str, Verdict)] = &[
          driver_opts",
         Named,
     ),
+    ("services.*.volumes.*", "consistency image", Named),
     ("services.*.volumes.*.bind", "selinux", Named),
     ("services.*.gpus.*", "options", Named),
     ("services.*.deploy.resources.reservations.devices.*", "options", Named),
