@@ -119,6 +119,11 @@ fn a_directory_of_version_4_is_opened_with_all_that_is_in_it() {
     open(&archive(4));
 }
 
+#[test]
+fn a_directory_of_version_5_is_opened_with_all_that_is_in_it() {
+    open(&archive(5));
+}
+
 fn open(archive: &Path) {
     let cluster = Cluster::builder().clients(1).without_daemons().start().unwrap();
     let node = cluster.node(0);
