@@ -288,6 +288,16 @@ mod tests {
     }
 
     #[test]
+    fn the_usual_entry_points_are_sent_with_keys_that_an_earlier_leader_knows() {
+        let sent = super::super::sent(&Settings::usual());
+        let web = sent["entry-points"]["web"].as_object().unwrap();
+        for (key, _) in web.iter().filter(|(_, value)| !value.is_null()) {
+            assert!(["port", "middlewares", "trusted"].contains(&key.as_str()), "{key}");
+        }
+        assert_eq!(whole(&sent.to_string()).unwrap(), Settings::usual());
+    }
+
+    #[test]
     fn a_proof_by_dns_needs_all_its_parts() {
         let add = |flags: &str| {
             let settings = after(&Settings::usual(), &format!("resolver add zone {flags}"));

@@ -2,7 +2,7 @@
 use super::{neighbours::Cluster, plan::Plan};
 use crate::{
     client::Client,
-    commands::http::{PATH, typed},
+    commands::http::{PATH, sent, typed},
     error::{CliError, CliResult},
     text::{at, escape, list, number},
 };
@@ -22,7 +22,7 @@ pub(super) async fn routes(
     loop {
         let mut asked = plan.settings.clone();
         asked.configs.retain(|name| plan.stored.iter().all(|stored| stored.name != *name));
-        match client.post_json(&format!("{PATH}?dry-run=true"), &asked).await {
+        match client.post_json(&format!("{PATH}?dry-run=true"), &sent(&asked)).await {
             Err(CliError::Daemon { message, .. }) if give_up(plan, &message) => {}
             Err(error) => return Err(error),
             Ok(answer) if asked.configs == plan.settings.configs => return Ok(typed(answer)?.table),
