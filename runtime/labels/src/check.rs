@@ -22,9 +22,11 @@ pub fn check(place: Place, labels: &Labels<'_>) -> Vec<Problem> {
     let all = labels.iter().filter_map(|(name, value)| problem(place, name, value));
     let mut problems = Vec::from_iter(all);
     if TRAEFIK_PLACES.contains(&place) {
-        problems.extend(traefik::stray_guards(labels).into_iter().map(|(name, meant, is_near)| {
-            let remedy = format!("write {}, or give that router a rule", shown(&meant));
-            Problem::new(weight(is_near), name, place, "is for a router without a rule", remedy)
+        let stray = ["http", "tcp"].map(|protocol| traefik::stray_guards(labels, protocol));
+        problems.extend(stray.into_iter().flatten().map(|(name, meant, is_sure)| {
+            let remedy =
+                format!("write {}, or route by that router alone, with a rule", shown(&meant));
+            Problem::new(weight(is_sure), name, place, "is for a router without a rule", remedy)
         }));
     }
     problems.sort();

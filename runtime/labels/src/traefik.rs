@@ -1,6 +1,6 @@
 //! Traefik's labels, whose names contain those of routers, middlewares and services.
 use crate::{
-    ALL, Labels,
+    ALL, HTTP_ALLOW, HTTP_HOST, HTTP_USERS, Labels,
     spelling::{MAX_SLIPS, bare, slips},
     table::{TRAEFIK_GROUPS, TRAEFIK_OTHERS},
 };
@@ -57,22 +57,29 @@ pub(crate) fn closes_by_itself(name: &str) -> bool {
     name.starts_with("traefik.http") || name.starts_with("traefik.tcp")
 }
 
-/// Labels that give middlewares to a router without a rule, while a router with a rule has none: it
-/// stays open. Each comes with the name that would guard that router, and whether the two nearly agree.
-pub(crate) fn stray_guards<'a>(labels: &Labels<'a>) -> Vec<(&'a str, String, bool)> {
+/// Labels that give middlewares to a router without a rule, while another route has none and stays
+/// open. Each comes with the name that would guard that route, and whether that was surely meant.
+pub(crate) fn stray_guards<'a>(
+    labels: &Labels<'a>,
+    protocol: &str,
+) -> Vec<(&'a str, String, bool)> {
+    let start = format!("traefik.{protocol}.routers.");
     let router = |name: &str, key: &str| {
-        let name = name.to_ascii_lowercase();
-        Some(name.strip_prefix("traefik.http.routers.")?.strip_suffix(key)?.to_owned())
+        Some(name.to_ascii_lowercase().strip_prefix(&start)?.strip_suffix(key)?.to_owned())
     };
     let with = |key| BTreeSet::from_iter(labels.keys().filter_map(|name| router(name, key)));
     let (ruled, guarded) = (with(".rule"), with(".middlewares"));
     let open = ruled.difference(&guarded).filter(|name| name.len() <= MAX_NAME_BYTES);
     let open = Vec::from_iter(open.take(MAX_COMPARED));
+    let has = |name: &str| labels.contains_key(name);
+    let is_own_open = has(HTTP_HOST) && !has(HTTP_USERS) && !has(HTTP_ALLOW);
     let stray = labels.keys().filter_map(|label| {
         let name = router(label, ".middlewares").filter(|name| !ruled.contains(name))?;
         let near = open.iter().find(|other| slips(&name, other, MAX_SLIPS).is_some());
-        let meant = format!("traefik.http.routers.{}.middlewares", near.or(open.first())?);
-        Some((*label, meant, near.is_some()))
+        match near.or(open.first()) {
+            Some(other) => Some((*label, format!("{start}{other}.middlewares"), near.is_some())),
+            None => is_own_open.then(|| (*label, HTTP_USERS.to_owned(), true)),
+        }
     });
     stray.take(MAX_COMPARED).collect()
 }

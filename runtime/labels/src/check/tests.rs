@@ -78,6 +78,14 @@ fn a_guard_on_the_containers_is_refused_unless_the_service_has_it_too() {
 }
 
 #[test]
+fn middlewares_that_miss_the_route_are_refused() {
+    assert!(refusal(service(&["shoal.http.host", MIDDLEWARES], &[])).contains("shoal.http.users"));
+    let tcp = ["traefik.tcp.routers.db.rule", "traefik.tcp.routers.bd.middlewares"];
+    assert!(refusal(service(&tcp, &[])).contains("write traefik.tcp.routers.db.middlewares"));
+    assert_eq!(service(&[MIDDLEWARES], &[]), [], "this router gets the default rule");
+}
+
+#[test]
 fn other_mistakes_are_only_warned_of() {
     for (own, of_tasks, says) in [
         ("shoal.lb.algorythm", "a", "write shoal.lb.algorithm"),
