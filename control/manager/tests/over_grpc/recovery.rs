@@ -119,6 +119,9 @@ async fn a_worker_whose_certificate_has_expired_renews_it_and_comes_back() {
     wait_until(first, "it is there", |s| s.nodes[&id].status.state == NodeState::Ready).await;
     drop(agent);
     sleep(Duration::from_millis(2_500)).await;
+    // A session that begins while the node is being marked as down is ended, and the agent of these
+    // tests does not connect again.
+    wait_until(first, "it is down", |s| s.nodes[&id].status.state == NodeState::Down).await;
 
     let mut client = dispatcher(first.listening(), &expiring).await;
     let refused = client.leave(LeaveRequest {}).await.unwrap_err();
