@@ -33,6 +33,7 @@ mod rotation;
 mod scaler;
 mod scheduler;
 mod schedules;
+mod slow_start;
 mod spec;
 mod subnets;
 mod tables;
@@ -79,6 +80,7 @@ pub use scaler::{RequestLoad, SCALE_INTERVAL, Scaler, Sight};
 pub use scheduler::{Descriptor as SpreadDescriptor, MAX_PLACED, Scheduler, schedule};
 pub use schedules::check_schedule;
 pub use shoal_model::{PortRequest, attachments, requested_ports, uses_routing_mesh, uses_vip};
+pub use slow_start::slow_start_warning;
 pub use spec::{endpoint_without_allocation, host_ports, network_of};
 pub use subnets::{SubnetError, allocate_subnet};
 pub use tables::{

@@ -18,7 +18,7 @@ use axum::{
     routing::{get, post},
 };
 use serde_json::json;
-use shoal_cores::{changed_addresses, check_port_addresses, ports_left_out};
+use shoal_cores::{changed_addresses, check_port_addresses, ports_left_out, slow_start_warning};
 use shoal_images::Reference;
 use shoal_labels::CANARY_HEADER;
 use shoal_model::{
@@ -222,6 +222,10 @@ async fn update(
         warnings.extend(scaling_warnings(Some(&present), &spec));
         check_addresses(&ctx, Some(&id), &spec)?;
         warnings.extend(changed_addresses(&present, &spec));
+        warnings.extend(ctx.read(|state| {
+            let warning = slow_start_warning(state, &id, &spec)?;
+            (preview(state, &present, spec.clone())["Replaces"] == "all").then_some(warning)
+        })?);
     } else if let Some(previous) =
         ctx.read(|state| state.services.get(&id)?.previous_spec.clone())?
     {
