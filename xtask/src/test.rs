@@ -66,6 +66,9 @@ pub(crate) struct Options {
     /// Run randomised tests with a new seed, which the run prints
     #[arg(long)]
     fresh: bool,
+    /// Run tests with further seeds, rounds and sizes
+    #[arg(long)]
+    long: bool,
     /// Also test upgrades, from the last release or from this commit or program
     #[arg(
         long,
@@ -83,7 +86,7 @@ fn existing_file(given: &str) -> io::Result<PathBuf> {
 
 /// Runs the selected tests. Without a selection, runs all tests and all other checks.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let Options { filter, package, lib: _, clusters, program, fresh, earlier } = options;
+    let Options { filter, package, lib: _, clusters, program, fresh, long, earlier } = options;
     let is_whole = filter.is_none() && package.is_none() && clusters.is_none();
     let mut tally = Tally::default();
     let began = Instant::now();
@@ -113,6 +116,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         tally.took(start, "the earlier program");
     }
     environment.extend(seeds(*fresh)?);
+    environment.push(("SHOAL_LONG", u8::from(*long).to_string()));
     for _ in 0..clusters.map_or(1, NonZeroU32::get) {
         test_runs::run(&programs, filter.as_deref(), &environment, &mut tally)?;
     }

@@ -5,6 +5,7 @@
 mod booleans;
 mod detach;
 pub mod durations;
+pub mod effort;
 mod files;
 mod ids;
 mod journal;
