@@ -24,7 +24,6 @@ mod tally;
 mod test;
 mod test_runs;
 mod toolchain;
-mod unsteady;
 mod vm;
 mod workspace;
 

@@ -14,8 +14,6 @@ pub(crate) struct Tally {
     pub(crate) skipped: Vec<String>,
     /// One line for each test that failed, and for each fault that a check found without printing it.
     pub(crate) failures: Vec<String>,
-    /// One line for each test that failed first and passed when it was repeated, with its reason.
-    pub(crate) unsteady: Vec<String>,
     /// Duration and name of each part.
     times: Vec<(Duration, String)>,
     /// Duration and name of each multi-node test. Other tests run side by side in their programs,
@@ -35,7 +33,6 @@ impl Tally {
         self.failed += other.failed;
         self.skipped.extend(other.skipped);
         self.failures.extend(other.failures);
-        self.unsteady.extend(other.unsteady);
         self.times.extend(other.times);
         self.tests.extend(other.tests);
     }
@@ -48,18 +45,6 @@ impl Tally {
             self.failed += 1;
         }
         self.failures.extend(faults);
-    }
-
-    /// Counts a failed test as passed if it passed on the second try.
-    pub(crate) fn second_try(&mut self, name: String, reason: &str, again: Tally) {
-        self.times.extend(again.times);
-        if (again.passed, again.failed) == (1, 0) {
-            self.failed -= 1;
-            self.passed += 1;
-            self.unsteady.push(format!("{name} failed first and passed alone; {reason}"));
-        } else {
-            self.failures.push(name);
-        }
     }
 
     /// Returns the total duration and the slowest parts, in seconds. Parts run concurrently.
@@ -105,15 +90,5 @@ mod tests {
         let skipped = vec!["advisories".to_owned()];
         tally.merge(Tally { passed: 2, failed: 1, skipped, ..Tally::default() });
         assert_eq!((tally.passed, tally.failed, tally.skipped.len()), (5, 2, 1));
-    }
-
-    #[test]
-    fn a_test_that_passes_on_a_fresh_cluster_counts_as_passed_and_is_named() {
-        let mut tally = Tally { passed: 3, failed: 2, ..Tally::default() };
-        tally.second_try("a".to_owned(), "it is slow", Tally { passed: 1, ..Tally::default() });
-        tally.second_try("b".to_owned(), "it is slow", Tally { failed: 1, ..Tally::default() });
-        assert_eq!((tally.passed, tally.failed), (4, 1));
-        assert_eq!(tally.unsteady, ["a failed first and passed alone; it is slow"]);
-        assert_eq!(tally.failures, ["b"]);
     }
 }

@@ -133,9 +133,6 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     for line in &tally.skipped {
         println!("not run: {line}");
     }
-    for line in &tally.unsteady {
-        println!("unsteady: {line}");
-    }
     if let Some(tests) = tally.slowest_tests() {
         println!("{tests}");
     }
@@ -163,7 +160,6 @@ fn prepare_all(tally: &mut Tally) -> anyhow::Result<(Vec<TestProgram>, Environme
     let Built { programs, warnings } = built?;
     tally.merge(checked?);
     tally_lints(warnings, tally);
-    test_runs::check_unsteady(&programs, tally)?;
     Ok((programs, provided?))
 }
 

@@ -8,7 +8,6 @@ use crate::{
     schedule::{self, Kind},
     tally::Tally,
     test::{TestProgram, heading},
-    unsteady::{self, UNSTEADY},
 };
 use std::{
     cmp::Reverse,
@@ -27,8 +26,7 @@ struct TestRun<'a> {
     arguments: Vec<String>,
 }
 
-/// Runs all tests whose names contain `filter`. Those of [`UNSTEADY`] that fail are repeated
-/// alone.
+/// Runs all tests whose names contain `filter`.
 pub(crate) fn run(
     programs: &[TestProgram],
     filter: Option<&str>,
@@ -50,33 +48,7 @@ pub(crate) fn run(
         program,
         arguments: filter.into_iter().map(str::to_owned).collect(),
     }));
-    let failed = run_side_by_side(runs, environment, tally)?;
-    for (program, test) in failed {
-        let full_name = format!("{}: {test}", program.name);
-        let Some(reason) = unsteady::reason(&program.name, &test) else {
-            tally.failures.push(full_name);
-            continue;
-        };
-        let name = format!("{full_name}, once more and alone");
-        heading(&name);
-        let mut again = Tally::default();
-        let arguments = ["--exact".to_owned(), test.clone()];
-        stream(&mut command(program, &arguments, environment)?, &name, &mut again)?;
-        tally.second_try(full_name, reason, again);
-    }
-    Ok(())
-}
-
-/// Checks the entries of [`UNSTEADY`]. Counts as one check. `programs` are all of the workspace.
-pub(crate) fn check_unsteady(programs: &[TestProgram], tally: &mut Tally) -> anyhow::Result<()> {
-    let mut faults = Vec::new();
-    for entry in UNSTEADY {
-        let program = programs.iter().find(|program| program.name == entry.program);
-        let tests = program.map(|program| list(program, None)).transpose()?;
-        faults.extend(entry.fault(&tests.unwrap_or_default()));
-    }
-    tally.check(faults);
-    Ok(())
+    run_side_by_side(runs, environment, tally)
 }
 
 /// Returns the tests of a program whose names contain `filter`.
@@ -86,16 +58,15 @@ pub(crate) fn list(program: &TestProgram, filter: Option<&str>) -> anyhow::Resul
     Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
 }
 
-/// Returns the tests that failed. Each thread takes the first run that is left of the kinds that it
-/// is for.
-fn run_side_by_side<'a>(
-    runs: Vec<TestRun<'a>>,
+/// Each thread takes the first run that is left of the kinds that it is for.
+fn run_side_by_side(
+    runs: Vec<TestRun<'_>>,
     environment: &[(&str, String)],
     tally: &mut Tally,
-) -> anyhow::Result<Vec<(&'a TestProgram, String)>> {
+) -> anyhow::Result<()> {
     let waiting = Mutex::new(runs);
     // The lock also keeps the output of test programs apart.
-    let results = Mutex::new((tally, Vec::new()));
+    let tally = Mutex::new(tally);
     let work = &|kinds: &[Kind]| -> anyhow::Result<()> {
         loop {
             let next = {
@@ -109,16 +80,17 @@ fn run_side_by_side<'a>(
             let start = Instant::now();
             let mut command = command(run.program, &run.arguments, environment)?;
             let Captured { end, output, tests } = capture(&mut command, &run.name, MAX_SILENCE)?;
-            let mut results = results.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut tally = tally.lock().unwrap_or_else(PoisonError::into_inner);
             heading(&run.name);
             print!("{output}");
-            let (tally, all_failed) = &mut *results;
             tally.took(start, &run.name);
             if run.program.multi_node {
                 tally.tests.extend(tests);
             }
-            let failed = count(&output, end, &run.name, tally);
-            all_failed.extend(failed.into_iter().map(|test| (run.program, test)));
+            let failed = count(&output, end, &run.name, &mut tally);
+            tally
+                .failures
+                .extend(failed.iter().map(|test| format!("{}: {test}", run.program.name)));
         }
     };
     thread::scope(|scope| {
@@ -126,8 +98,7 @@ fn run_side_by_side<'a>(
         let workers: Vec<_> = workers.map(|kinds| scope.spawn(move || work(kinds))).collect();
         let ended = workers.into_iter().map(|worker| worker.join().expect("it does not panic"));
         ended.collect::<anyhow::Result<()>>()
-    })?;
-    Ok(results.into_inner().unwrap_or_else(PoisonError::into_inner).1)
+    })
 }
 
 /// Divides the tests of a program whose tests share a cluster.
