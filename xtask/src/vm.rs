@@ -9,7 +9,7 @@ use crate::{
     packages::{self, Lists, Package},
     process, setup,
     test::{self, TestProgram},
-    workspace,
+    test_runs, workspace,
 };
 use anyhow::{Context as _, bail};
 use std::{
@@ -32,8 +32,10 @@ const OBJECTS: [(&str, &str); 4] = [
 /// Directories of crates with tests that depend on the kernel.
 const CRATES: [&str; 4] =
     ["ebpf/packet-tests", "dataplane/lb", "dataplane/links", "runtime/images"];
-/// The test of the kernel's WireGuard. Kernels of test machines often lack WireGuard.
-const WIREGUARD: &str = "dataplane/overlay: kernel (test)";
+/// The program with the tests of the kernel's WireGuard, which kernels of test machines often lack.
+const WIREGUARD: &str = "dataplane/overlay: overlay (test)";
+/// Their module. The program's other tests do not run here.
+const WIREGUARD_TESTS: &str = "kernel::";
 /// Programs of the host that the tests and the demo call.
 const PROGRAMS: [&str; 12] = [
     "bash", "sh", "busybox", "ip", "tc", "mount", "unshare", "nsenter", "tcpdump", "modprobe",
@@ -263,14 +265,22 @@ impl Root {
             self.copy(&object)?;
             job += &format!("export {variable}={}\n", object.display());
         }
-        for TestProgram { name, executable, directory, .. } in &programs {
+        for program @ TestProgram { name, executable, directory, .. } in &programs {
+            let mut selection = filter.unwrap_or_default().to_owned();
+            if name == WIREGUARD {
+                let mut tests = test_runs::list(program, filter)?;
+                tests.retain(|test| test.starts_with(WIREGUARD_TESTS));
+                if tests.is_empty() {
+                    continue;
+                }
+                selection = format!("--exact {}", tests.join(" "));
+            }
             self.copy(executable)?;
             fs::create_dir_all(self.path.join(directory.strip_prefix("/")?))?;
             job += &format!(
-                "echo; echo '── {name}'\n(cd {} && {} {}) || failed=$((failed + 1))\n",
+                "echo; echo '── {name}'\n(cd {} && {} {selection}) || failed=$((failed + 1))\n",
                 directory.display(),
                 executable.display(),
-                filter.unwrap_or_default(),
             );
         }
         Ok(job)

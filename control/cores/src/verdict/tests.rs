@@ -1,4 +1,4 @@
-//! Exact cases. Those with traffic at random and with leaders that die are in `tests/simulator/tests/verdicts.rs`.
+//! Exact cases. Those with traffic at random and with leaders that die are in `tests/simulator/tests/simulations/verdicts.rs`.
 use super::*;
 use crate::{Revision, testing::World};
 use shoal_model::{

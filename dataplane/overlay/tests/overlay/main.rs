@@ -1,6 +1,6 @@
 //! Engines in network namespaces, with each other and with other programs. Needs root.
 //!
-//! The tests of the kernel's WireGuard are a program of their own, which `cargo xtask vm` runs.
+//! `cargo xtask vm` runs the module `kernel` on a kernel that has WireGuard.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
@@ -11,9 +11,9 @@ mod engines;
 mod handover;
 mod impaired_network;
 mod interop;
+mod kernel;
 mod noise;
 mod paths;
-#[path = "../support/mod.rs"]
 mod support;
 mod tunnel;
 mod workers;

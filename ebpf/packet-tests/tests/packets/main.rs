@@ -11,6 +11,8 @@ mod from_container;
 mod from_uplink;
 mod host;
 mod host_ports;
+mod model;
+mod names;
 mod node;
 mod odd_packets;
 mod path_mtu;

@@ -1,0 +1,5 @@
+//! Links and sockets in namespaces of the tests.
+#![expect(clippy::unwrap_used, reason = "a test's helpers fail by panicking")]
+
+mod namespaces;
+mod sockets;

@@ -1,0 +1,113 @@
+//! Destroys sockets in a namespace of the test.
+use shoal_links::{Connected, NetNs, Transport, destroy_sockets};
+use std::{
+    io::{ErrorKind, Read, Write},
+    net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    process::Command,
+    time::Duration,
+};
+
+const GONE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+const THERE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 3));
+
+/// Runs a test in a namespace of its own.
+fn isolated(name: &str, test: impl FnOnce() + Send) {
+    let dir = std::env::temp_dir().join(format!("shoal-sockets-{name}-{}", std::process::id()));
+    let netns = NetNs::create(&dir.join("host")).expect("needs CAP_SYS_ADMIN");
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        netns.run_in(|| {
+            assert!(
+                Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success()
+            );
+            test();
+        })
+    }));
+    let _ = NetNs::remove(&dir.join("host"));
+    let _ = Command::new("umount").args(["-l", "--quiet"]).arg(&dir).status();
+    let _ = std::fs::remove_dir(&dir);
+    result.unwrap().unwrap();
+}
+
+fn to_gone(socket: &Connected) -> bool {
+    socket.peer.ip() == GONE
+}
+
+/// Both ends of a connection.
+fn connection(address: IpAddr, through_ipv6: bool) -> (TcpStream, TcpStream) {
+    let listener = TcpListener::bind((address, 0)).unwrap();
+    let mut to = listener.local_addr().unwrap();
+    if let (true, IpAddr::V4(v4)) = (through_ipv6, address) {
+        to = SocketAddr::new(v4.to_ipv6_mapped().into(), to.port());
+    }
+    let client = TcpStream::connect(to).unwrap();
+    client.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    (client, listener.accept().unwrap().0)
+}
+
+#[test]
+fn a_connection_of_a_removed_address_ends_at_once_and_others_continue() {
+    isolated("tcp", || {
+        for through_ipv6 in [false, true] {
+            let (mut lost, mut other_end) = connection(GONE, through_ipv6);
+            let (mut kept, mut serving) = connection(THERE, through_ipv6);
+            other_end.write_all(b"last").unwrap();
+            assert_eq!(destroy_sockets(to_gone).unwrap(), 1);
+            let mut word = [0; 4];
+            lost.read_exact(&mut word).unwrap();
+            assert_eq!(&word, b"last", "what was received before is not lost");
+            assert_eq!(lost.read(&mut word).unwrap_err().kind(), ErrorKind::ConnectionAborted);
+            serving.write_all(b"more").unwrap();
+            kept.read_exact(&mut word).unwrap();
+            assert_eq!(&word, b"more");
+            assert_eq!(destroy_sockets(to_gone).unwrap(), 0);
+        }
+    });
+}
+
+#[test]
+fn a_client_that_has_sent_all_and_waits_for_the_answer_gets_an_error() {
+    isolated("half", || {
+        let (mut waits, _server) = connection(GONE, false);
+        let (closed, _other_server) = connection(GONE, false);
+        waits.shutdown(Shutdown::Write).unwrap();
+        drop(closed);
+        // Longer than the acknowledgement may be delayed.
+        std::thread::sleep(Duration::from_millis(200));
+        assert_eq!(destroy_sockets(to_gone).unwrap(), 1);
+        assert_eq!(waits.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionAborted);
+    });
+}
+
+#[test]
+fn a_connected_udp_socket_gets_an_error_and_an_unconnected_one_does_not() {
+    isolated("udp", || {
+        let (connected, free) =
+            (UdpSocket::bind("0.0.0.0:0").unwrap(), UdpSocket::bind("0.0.0.0:0").unwrap());
+        connected.connect((GONE, 53)).unwrap();
+        connected.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        let mut seen = vec![];
+        let destroyed = destroy_sockets(|socket| {
+            seen.push((socket.transport, socket.peer));
+            to_gone(socket)
+        });
+        assert_eq!(destroyed.unwrap(), 1);
+        assert_eq!(seen, [(Transport::Udp, SocketAddr::new(GONE, 53))]);
+        assert_eq!(connected.recv(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionAborted);
+        free.send_to(b"?", free.local_addr().map(|a| (THERE, a.port())).unwrap()).unwrap();
+    });
+}
+
+#[test]
+fn thousands_of_sockets_are_listed_in_several_netlink_messages() {
+    isolated("many", || {
+        let sockets: Vec<UdpSocket> = (0..2_000_u16)
+            .map(|n| {
+                let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
+                socket.connect((if n % 2 == 0 { GONE } else { THERE }, n + 1)).unwrap();
+                socket
+            })
+            .collect();
+        assert_eq!(destroy_sockets(to_gone).unwrap(), 1_000);
+        assert!(sockets[1].peer_addr().is_ok());
+    });
+}

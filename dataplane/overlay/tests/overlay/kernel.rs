@@ -1,0 +1,126 @@
+//! The kernel's WireGuard: with a userspace engine as its peer, and alone.
+
+use crate::support::{
+    DEVICE, MTU, Net, Node, config, eventually, run, spawn_in, transfer, try_run,
+};
+use shoal_overlay::{Engine, EngineConfig, KernelEngine, OverlayError, Peer, PrivateKey};
+use std::{env, fs::File, io::Write as _, thread, time::Duration};
+
+/// None if this kernel has no WireGuard, which the error must say.
+fn start(namespace: &str, key: &PrivateKey) -> Option<KernelEngine> {
+    let config = config(key);
+    match spawn_in(namespace, || KernelEngine::start(config)).join().unwrap() {
+        Ok(engine) => Some(engine),
+        Err(OverlayError::NoKernel) => {
+            assert!(!try_run("ip link add wgtest type wireguard").status.success());
+            skip(
+                "the overlay on the kernel's WireGuard",
+                "there is none; `cargo xtask vm` tests it",
+            );
+            None
+        }
+        Err(error) => panic!("{error}"),
+    }
+}
+
+/// `cargo xtask test` prints the skipped tests at its end.
+fn skip(what: &str, reason: &str) {
+    eprintln!("not run: {what}: {reason}");
+    if let Some(path) = env::var_os("SHOAL_SKIPS") {
+        let mut file = File::options().create(true).append(true).open(path).unwrap();
+        writeln!(file, "{what}: {reason}").unwrap();
+    }
+}
+
+fn connect(ours: &Node, theirs: &Node<KernelEngine>) {
+    let keepalive = Some(1);
+    ours.engine.set_peers(vec![Peer { keepalive, ..ours.as_known(theirs) }]).unwrap();
+    theirs.engine.set_peers(vec![Peer { keepalive, ..theirs.as_known(ours) }]).unwrap();
+}
+
+/// Whether the path is measured and carries packets of the device's MTU.
+fn is_measured(from: &Node<impl Engine>, to: &Node<impl Engine>) -> bool {
+    let path = from.status_of(to).path;
+    path.is_some_and(|(path, _)| path.mtu == Some(MTU as u16) && path.round_trip.is_some())
+}
+
+#[test]
+fn the_kernel_and_an_engine_with_one_cipher_understand_each_other() {
+    let net = Net::new(2);
+    let plain = EngineConfig { accepts_aes: false, ..config(&PrivateKey::generate()) };
+    let (ours, key) = (Node::start_as(&net, 0, plain), PrivateKey::generate());
+    let Some(engine) = start(net.node(1), &key) else { return };
+    let theirs = Node::over(net.node(1).into(), 1, engine, key);
+    connect(&ours, &theirs);
+    transfer(&ours, &theirs, theirs.overlay4(), 4 << 20);
+    transfer(&theirs, &ours, ours.overlay6(), 4 << 20);
+}
+
+#[test]
+fn the_kernel_and_our_engine_understand_each_other() {
+    let net = Net::new(2);
+    let (ours, key) = (Node::start(&net, 0), PrivateKey::generate());
+    let Some(engine) = start(net.node(1), &key) else { return };
+    let theirs = Node::over(net.node(1).into(), 1, engine, key.clone());
+    connect(&ours, &theirs);
+    assert!(ours.pings(theirs.overlay4()) && theirs.pings(ours.overlay6()));
+    transfer(&ours, &theirs, theirs.overlay4(), 4 << 20);
+    transfer(&theirs, &ours, ours.overlay6(), 4 << 20);
+    let status = theirs.status_of(&ours);
+    assert!(status.last_handshake.is_some() && status.rx_bytes > 4 << 20, "{status:?}");
+    assert_eq!(status.endpoint.unwrap().ip(), Net::underlay4(0));
+
+    // Both sides measure the path.
+    eventually("the userspace engine has measured the path", || is_measured(&ours, &theirs));
+    eventually("the kernel engine has measured the path", || is_measured(&theirs, &ours));
+
+    // The userspace engine has reported that no NAT device is on the path, so the kernel sends no
+    // keepalives.
+    eventually("the kernel sends nothing", || {
+        let before = ours.status_of(&theirs).rx_packets;
+        thread::sleep(Duration::from_millis(2_500));
+        ours.status_of(&theirs).rx_packets == before
+    });
+
+    // The sessions outlive an engine that leaves its device.
+    let before = theirs.status_of(&ours).last_handshake.unwrap();
+    theirs.engine.leave_device();
+    drop(theirs);
+    assert!(ours.pings("10.77.0.2".parse().unwrap()));
+    let theirs = Node::over(net.node(1).into(), 1, start(net.node(1), &key).unwrap(), key);
+    connect(&ours, &theirs);
+    assert!(theirs.pings(ours.overlay4()));
+    assert!(theirs.status_of(&ours).last_handshake.unwrap() >= before, "it has another session");
+
+    // After an address is removed from the allowed IPs, only its packets are refused.
+    let mut peer = theirs.as_known(&ours);
+    peer.allowed_ips.retain(|net| net.is_ipv4());
+    theirs.engine.set_peers(vec![peer]).unwrap();
+    assert!(ours.pings(theirs.overlay4()) && !ours.pings(theirs.overlay6()));
+    connect(&ours, &theirs);
+    assert!(ours.pings(theirs.overlay4()) && ours.pings(theirs.overlay6()));
+
+    // A peer without a link becomes unresponsive, and responds again when the link is back.
+    run(&format!("ip -n {} link set eth0 down", ours.namespace));
+    let ask =
+        format!("ip netns exec {} busybox ping -c 1 -W 1 {}", theirs.namespace, ours.overlay4());
+    assert!(!try_run(&ask).status.success());
+    eventually("the peer is unresponsive", || {
+        theirs.engine.unresponsive() == [ours.engine.public_key()]
+    });
+    run(&format!("ip -n {} link set eth0 up", ours.namespace));
+    eventually("the peer responds again", || theirs.engine.unresponsive().is_empty());
+
+    // An engine whose device is deleted ends, so that another one can be started.
+    let (lost, other) = (PrivateKey::generate(), Net::new(1));
+    let engine = start(other.node(0), &lost).unwrap();
+    run(&format!("ip -n {} link del {DEVICE}", other.node(0)));
+    eventually("it ends with its device", || !engine.is_running());
+
+    // Packets of a removed peer are refused at once.
+    theirs.engine.set_peers(vec![]).unwrap();
+    assert!(!ours.pings(theirs.overlay4()));
+    let namespace = theirs.namespace.clone();
+    drop(theirs);
+    assert!(!try_run(&format!("ip -n {namespace} link show {DEVICE}")).status.success());
+}

@@ -1,0 +1,97 @@
+//! Comparison of the load balancer's model (`shoal_lb::model`) with the programs: the same tables
+//! and packets must have the same outcome.
+//!
+//! `PROPTEST_CASES` and `PROPTEST_RNG_SEED` apply; a failure prints its seed and the shortest
+//! sequence of events found that still fails.
+mod comparison;
+mod events;
+mod kernel;
+mod random_sequences;
+mod segments;
+mod table;
+
+use std::{
+    cell::RefCell,
+    time::{Duration, Instant},
+};
+
+use proptest::test_runner::{Config, TestRunner};
+use shoal_lb::{Algorithm, model::Verdict};
+use shoal_maps::DropReason;
+use shoal_packet_tests::{Family, Frame, Kind, Node, Port, isolated};
+
+use self::{
+    comparison::Comparison,
+    events::test_case,
+    kernel::Kernel,
+    table::{Options, RandomTable},
+};
+
+/// Number of test cases, of up to 40 events each, unless `PROPTEST_CASES` is set.
+const CASES: u32 = 300;
+/// The remaining cases are skipped after this time.
+const TIME_LIMIT: Duration = Duration::from_secs(45);
+
+#[test]
+fn the_programs_do_what_the_model_says() {
+    let has_case_count = std::env::var_os("PROPTEST_CASES").is_some();
+    let config = Config { failure_persistence: None, ..Config::default() };
+    let config = if has_case_count { config } else { Config { cases: CASES, ..config } };
+    // A short run may consist of cases without any packet.
+    let min_packets = config.cases.min(CASES) as usize / 3;
+    isolated(|| {
+        let kernel = RefCell::new(Kernel::new());
+        let start = Instant::now();
+        let packets = RefCell::new(0);
+        let mut runner = TestRunner::new(config);
+        let result = runner.run(&test_case(), |(table, events)| {
+            if has_case_count || start.elapsed() < TIME_LIMIT {
+                *packets.borrow_mut() +=
+                    Comparison::new(&mut kernel.borrow_mut(), &table).all(&events)?;
+            }
+            Ok(())
+        });
+        let packets = packets.into_inner();
+        println!("{packets} packets in {:?}", start.elapsed());
+        if let Err(failure) = result {
+            panic!("{failure}");
+        }
+        assert!(packets >= min_packets, "{packets} packets were compared, not {min_packets}");
+    });
+}
+
+/// No random packet is an echo of a node.
+#[test]
+fn a_node_answers_ping_of_nodes_and_of_no_task() {
+    isolated(|| {
+        let plain = Options {
+            algorithm: Algorithm::LeastOfTwo,
+            affinity: false,
+            prefer_local: false,
+            policy: None,
+        };
+        let table = RandomTable {
+            attached: [vec![5], vec![], vec![]],
+            vips: [vec![], vec![], vec![]],
+            ports: vec![],
+            second_address: false,
+            open: false,
+            options: [plain.clone(), plain.clone(), plain],
+        };
+        let mut kernel = Kernel::new();
+        let mut comparison = Comparison::new(&mut kernel, &table);
+        let request = Frame::ping(Node::other_node(), Node::overlay());
+        let reply = Frame { kind: Kind::Icmp { kind: [0, 0] }, ..request.clone() };
+        for (frame, verdict) in [
+            (
+                Frame::ping(Family::V4.ingress(5), Node::overlay()),
+                Verdict::Drop(DropReason::BadEncapsulation),
+            ),
+            (request, Verdict::Tunnel),
+            (reply, Verdict::Pass),
+        ] {
+            let trace = comparison.bytes(Port::Tunnel, &frame.ethernet()).unwrap();
+            assert_eq!(trace.map(|trace| trace.verdict), Some(verdict), "{frame:?}");
+        }
+    });
+}

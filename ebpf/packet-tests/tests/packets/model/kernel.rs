@@ -1,0 +1,152 @@
+//! The kernel's side of the comparison: the programs on real devices, with access to their maps.
+use std::time::Duration;
+
+use shoal_lb::{
+    Contents, LbTable, Maps, contents,
+    model::{Memory, Program, Verdict},
+    plan,
+};
+use shoal_maps::{CONNECTION_STATES, DROP_REASONS, DropReason};
+use shoal_packet_tests::{Node, PASS, Port, REDIRECT, SHOT, test_run};
+
+use super::table::Links;
+
+/// How long to wait for a packet that must come.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The outcome of a packet, as far as the kernel shows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Seen {
+    /// Left to the host, with these bytes.
+    Passed(Vec<u8>),
+    /// Dropped.
+    Dropped,
+    /// Really sent, neither captured nor counted as dropped: the host may have it.
+    Nothing,
+    /// Redirected; a test run does not show where to.
+    Redirected(Vec<u8>),
+    /// Captured at this port.
+    CameOut(Port, Vec<u8>),
+}
+
+/// The programs and their tables.
+pub(crate) struct Kernel {
+    pub(crate) node: Node,
+    pub(crate) maps: Maps,
+    pub(crate) contents: Contents,
+}
+
+impl Kernel {
+    pub(crate) fn new() -> Kernel {
+        let mut node = Node::new();
+        node.route_outside();
+        node.tables.program("from_host");
+        let mut maps = Maps::take(&mut node.tables.object).expect("all maps");
+        for (state, _, seconds) in CONNECTION_STATES {
+            let timeout = u64::from(seconds) * 1_000_000_000;
+            maps.program_maps.timeouts.set(state as u32, timeout, 0).expect("written");
+        }
+        let contents = maps.read().expect("readable");
+        Kernel { node, maps, contents }
+    }
+
+    /// Empties the programs' own maps.
+    pub(crate) fn clear(&mut self) {
+        self.load(&LbTable::default());
+        let program_maps = &mut self.maps.program_maps;
+        macro_rules! clear {
+            ($($map:ident)*) => {
+                $(for key in program_maps.$map.keys().collect::<Vec<_>>().into_iter().flatten() {
+                    let _ = program_maps.$map.remove(&key);
+                })*
+            };
+        }
+        clear!(flows half_open fragments udp_forward udp_reverse affinities round_robin expected_replies);
+        program_maps.attempts.clear();
+        program_maps.ejected_until.set(0, 0, 0).expect("written");
+        for key in self.maps.ejected.keys().collect::<Vec<_>>().into_iter().flatten() {
+            let _ = self.maps.ejected.remove(&key);
+        }
+    }
+
+    /// Writes the tables as the daemon does.
+    pub(crate) fn load(&mut self, table: &LbTable) {
+        let new = contents(table, &self.contents).expect("a table without contradictions");
+        for change in plan(&self.contents, &new) {
+            self.maps.write(&change).expect("written");
+        }
+        self.contents = new;
+    }
+
+    pub(crate) fn links(&self) -> Links {
+        let Node { a, b, uplink, tunnel, .. } = self.node;
+        Links { containers: [a, b], uplink, tunnel }
+    }
+
+    /// Reads the programs' own maps.
+    pub(crate) fn memory(&self) -> Memory {
+        self.maps.memory(&self.contents).expect("readable")
+    }
+
+    fn drops(&self) -> u64 {
+        let drops = self.memory().drops;
+        let real = DROP_REASONS.iter().filter(|(reason, _)| *reason != DropReason::Retried);
+        real.map(|(reason, _)| drops[&(*reason as u32)]).sum()
+    }
+
+    /// Runs a program on a packet. `None` when the kernel refuses the run.
+    pub(crate) fn run(&mut self, program: Program, ifindex: u32, bytes: &[u8]) -> Option<Seen> {
+        if program == Program::FromOverlay {
+            return Some(self.through_tunnel(bytes));
+        }
+        let verdict = test_run(&self.node.tables.object, program.name(), ifindex, bytes).ok()?;
+        Some(match verdict.action {
+            PASS => Seen::Passed(verdict.bytes),
+            SHOT => Seen::Dropped,
+            REDIRECT => Seen::Redirected(verdict.bytes),
+            other => panic!("{program:?} returned {other}, which is no verdict"),
+        })
+    }
+
+    /// Sends the packet through the tunnel device: a test run always gives an Ethernet header,
+    /// which packets of this program do not have.
+    fn through_tunnel(&mut self, bytes: &[u8]) -> Seen {
+        let before = self.drops();
+        self.node.send_bytes(Port::Tunnel, bytes);
+        let mut seen = self.node.seen_bytes(Duration::ZERO);
+        if seen.is_empty() && self.drops() == before {
+            seen = self.node.seen_bytes(TIMEOUT);
+        }
+        match seen.len() {
+            0 if self.drops() == before => Seen::Nothing,
+            0 => Seen::Dropped,
+            1 => {
+                let (port, bytes) = seen.remove(0);
+                Seen::CameOut(port, bytes)
+            }
+            _ => panic!("one packet became several: {seen:?}"),
+        }
+    }
+}
+
+/// Whether the kernel's outcome is the model's, with the same bytes.
+pub(crate) fn agrees(node: &Node, verdict: Verdict, expected: &[u8], seen: &Seen) -> bool {
+    let port = match verdict {
+        Verdict::Back(index) if index == node.uplink => Port::Outside,
+        Verdict::Container(index) | Verdict::Back(index) if index == node.a => Port::ContainerA,
+        Verdict::Container(_) | Verdict::Back(_) => Port::ContainerB,
+        Verdict::Uplink => Port::Outside,
+        _ => Port::Tunnel,
+    };
+    match (verdict, seen) {
+        (Verdict::Pass, Seen::Passed(bytes)) => bytes == expected,
+        (Verdict::Drop(_), Seen::Dropped) => true,
+        (Verdict::Drop(_) | Verdict::Pass, Seen::Nothing) => true,
+        (Verdict::Pass | Verdict::Drop(_), _) => false,
+        (_, Seen::Redirected(bytes)) => bytes == expected,
+        // The host completes the Ethernet header.
+        (Verdict::Uplink, Seen::CameOut(at, bytes)) => *at == port && bytes[14..] == expected[14..],
+        (_, Seen::CameOut(at, bytes)) => *at == port && bytes == expected,
+        _ => false,
+    }
+}

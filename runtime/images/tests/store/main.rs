@@ -1,0 +1,7 @@
+//! The store of images, on a real disk.
+#![expect(clippy::unwrap_used, reason = "a test's helpers fail by panicking")]
+
+mod archives;
+mod common;
+mod intake;
+mod making;

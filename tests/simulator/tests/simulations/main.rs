@@ -1,0 +1,7 @@
+//! Simulated clusters, from seeds and from scripts.
+
+mod replay;
+mod scaling;
+mod seeded_bugs;
+mod seeds;
+mod verdicts;
