@@ -1,10 +1,11 @@
 //! Runs programs of the `tests/` crate: the demo and the benchmarks.
 
-use crate::{cargo, docker, object, process, setup, toolchain, workspace};
+use crate::{cargo, docker, machine, object, process, setup, toolchain, workspace};
 use anyhow::Context as _;
 use std::{os::unix::process::CommandExt as _, process::Command};
 
 pub(crate) fn demo(keep: bool, stop: bool) -> anyhow::Result<()> {
+    machine::require_clusters()?;
     setup::build(setup::Purpose::Demo, false)?;
     let flags = [(keep, "--keep"), (stop, "--stop")];
     let args = flags.into_iter().filter(|(given, _)| *given).map(|(_, flag)| flag.to_owned());

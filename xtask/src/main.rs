@@ -9,6 +9,7 @@ mod docker;
 mod durations;
 mod earlier;
 mod examples;
+mod machine;
 mod needs;
 mod object;
 mod outcome;

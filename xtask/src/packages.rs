@@ -1,7 +1,7 @@
 //! Checks for missing Debian packages and installs them.
 
 use crate::{architecture::Architecture, process, workspace};
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use std::{
     collections::HashSet,
     fs,
@@ -27,6 +27,13 @@ pub(crate) fn install(wanted: &[Package]) -> anyhow::Result<()> {
     let present = installed(wanted)?;
     let missing: Vec<&Package> = wanted.iter().filter(|p| !present.contains(&p.name)).collect();
     if missing.is_empty() {
+        return Ok(());
+    }
+    if !process::can_be_root() {
+        // A C compiler has linked this program, even if it came by another package.
+        let names = missing.iter().map(|p| p.name.as_str()).filter(|n| *n != "build-essential");
+        let names = Vec::from_iter(names).join(" ");
+        ensure!(names.is_empty(), "packages are missing: as root, run `apt-get install {names}`");
         return Ok(());
     }
     println!("Debian packages that are missing:");

@@ -6,6 +6,7 @@ use std::{
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::Command,
+    sync::LazyLock,
 };
 
 /// Finds a program in `PATH`.
@@ -18,8 +19,16 @@ fn is_executable(path: &Path) -> bool {
 }
 
 /// Whether this process runs as root.
-pub(crate) fn is_root() -> bool {
+fn is_root() -> bool {
     Path::new("/proc/self").metadata().is_ok_and(|m| m.uid() == 0)
+}
+
+/// Whether this process is root, or sudo lets it be. The first call may ask for a password.
+pub(crate) fn can_be_root() -> bool {
+    static CAN: LazyLock<bool> = LazyLock::new(|| {
+        is_root() || run(Command::new("sudo").args(["--", "env", "true"])).is_ok()
+    });
+    *CAN
 }
 
 /// Returns a command that runs `program` as root, through sudo if this process is not root.
@@ -31,9 +40,9 @@ pub(crate) fn as_root(program: &Path, keep: &[(&str, String)]) -> anyhow::Result
         command = Command::new(program);
         command.envs(keep.iter().map(|(k, v)| (k, v)));
     } else {
-        if find("sudo").is_none() {
+        if !can_be_root() {
             bail!(
-                "{} needs root and there is no sudo: install sudo, or run this as root",
+                "{} needs root, and sudo is missing or refuses: run this as root",
                 program.display()
             );
         }

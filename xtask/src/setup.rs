@@ -51,14 +51,19 @@ pub(crate) fn run(purpose: Purpose) -> anyhow::Result<()> {
     if purpose == Purpose::Tests {
         // The tests compare the eBPF objects in the sources with freshly built ones.
         toolchain::prepare()?;
-        // Built without optimisation, as the tool runs for only some seconds.
-        let why = "checks licences and sources of dependencies";
-        install_program("cargo-deny", "cargo-deny", CARGO_DENY, 0, why)?;
-        // Without optimisation it searches the sources for half a minute in every test run.
-        let why = "finds unused dependencies";
-        install_program("cargo-machete", "cargo-machete", CARGO_MACHETE, 1, why)?;
+        checkers()?;
     }
     Ok(())
+}
+
+/// Installs the programs that check dependencies. That takes no root.
+pub(crate) fn checkers() -> anyhow::Result<()> {
+    // Built without optimisation, as the tool runs for only some seconds.
+    let why = "checks licences and sources of dependencies";
+    install_program("cargo-deny", "cargo-deny", CARGO_DENY, 0, why)?;
+    // Without optimisation it searches the sources for half a minute in every test run.
+    let why = "finds unused dependencies";
+    install_program("cargo-machete", "cargo-machete", CARGO_MACHETE, 1, why)
 }
 
 /// Runs the set-up and builds the programs for the purpose.

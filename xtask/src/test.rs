@@ -1,12 +1,12 @@
 //! Runs every check and test of the project and prints the totals.
 
 use crate::{
-    cargo, earlier, examples,
-    needs::Selection,
+    cargo, earlier, examples, machine,
+    needs::{self, Selection},
     object::{self, Comparison},
-    setup,
+    process, setup,
     tally::Tally,
-    test_runs, workspace,
+    test_runs, toolchain, workspace,
 };
 use anyhow::{Context as _, bail, ensure};
 use std::{
@@ -90,7 +90,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let is_whole = filter.is_none() && package.is_none() && clusters.is_none();
     let mut tally = Tally::default();
     let began = Instant::now();
-    setup::run(if is_whole { setup::Purpose::Tests } else { setup::Purpose::Build })?;
+    machine::announce_skips();
+    let installs_all = is_whole && process::can_be_root();
+    setup::run(if installs_all { setup::Purpose::Tests } else { setup::Purpose::Build })?;
+    if is_whole {
+        setup::checkers()?;
+    }
     tally.took(began, "setup");
     object::provide()?;
     let start = Instant::now();
@@ -140,9 +145,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     for line in &tally.failures {
         println!("FAILED: {line}");
     }
+    machine::print_skipped(&tally.skipped);
     println!("{} passed, {} failed", tally.passed, tally.failed);
     ensure!(tally.failed == 0, "{} failed", tally.failed);
-    ensure!(tally.passed > 0, "no test was selected");
+    ensure!(tally.passed > 0, "no test was selected that can run here");
     Ok(())
 }
 
@@ -160,6 +166,7 @@ fn prepare_all(tally: &mut Tally) -> anyhow::Result<(Vec<TestProgram>, Environme
     let Built { programs, warnings } = built?;
     tally.merge(checked?);
     tally_lints(warnings, tally);
+    tally.check(needs::stale_entries(&programs)?);
     Ok((programs, provided?))
 }
 
@@ -212,6 +219,12 @@ fn checks() -> anyhow::Result<Tally> {
 fn ebpf_objects(tally: &mut Tally) -> anyhow::Result<()> {
     const WHAT: &str = "eBPF objects in the sources, built anew";
     let start = Instant::now();
+    if !process::can_be_root()
+        && let Err(error) = toolchain::prepare()
+    {
+        tally.skipped.push(format!("{WHAT}: {error:#}"));
+        return Ok(());
+    }
     match object::compare()? {
         Comparison::Same => {
             tally.passed += 1;

@@ -3,6 +3,7 @@
 
 use crate::{
     capture::{Captured, MAX_SILENCE, capture},
+    machine,
     outcome::Outcome,
     process,
     schedule::{self, Kind},
@@ -127,17 +128,13 @@ fn command(
 ) -> anyhow::Result<Command> {
     let mut command = match schedule::kind(&program.name) {
         Kind::Simulation => {
-            let mut nice = process::as_root(Path::new("nice"), environment)?;
-            nice.args(["-n", "19"]).arg(&program.executable);
+            let mut nice = machine::for_tests(Path::new("nice"), environment)?;
+            nice.args(["-n", "19"]).arg(machine::runner());
             nice
         }
-        Kind::WithCluster | Kind::Other => process::as_root(&program.executable, environment)?,
+        Kind::WithCluster | Kind::Other => machine::for_tests(&machine::runner(), environment)?,
     };
-    command.current_dir(&program.directory).args(arguments);
-    if program.multi_node {
-        // The tests share a cluster.
-        command.arg("--test-threads=1");
-    }
+    command.current_dir(&program.directory).arg(&program.executable).args(arguments);
     Ok(command)
 }
 
