@@ -26,7 +26,6 @@ pub struct MemoryNetworks(Mutex<State>);
 #[derive(Default)]
 struct State {
     networks: Vec<NetworkDefinition>,
-    overlays: Vec<NetworkDefinition>,
     endpoints: BTreeMap<String, Endpoint>,
     /// The networks of attached containers.
     used: BTreeMap<String, Vec<NetworkDefinition>>,
@@ -50,11 +49,6 @@ impl MemoryNetworks {
     /// Refuses to publish on this port from now on, as if a program of the host used it.
     pub fn use_port(&self, port: u16) {
         self.0.lock().ports.insert(port);
-    }
-
-    /// Adds an attachable network of the cluster.
-    pub fn add_overlay(&self, network: NetworkDefinition) {
-        self.0.lock().overlays.push(network);
     }
 
     /// Ids of the attached containers.
@@ -165,11 +159,8 @@ impl DataPlane for MemoryNetworks {
         self.0.lock().used.get(container).cloned().unwrap_or_default()
     }
 
-    async fn overlay(&self, reference: &str) -> Option<NetworkDefinition> {
-        let state = self.0.lock();
-        let named =
-            |network: &&NetworkDefinition| network.name == reference || network.id == reference;
-        state.overlays.iter().find(named).cloned()
+    async fn overlay(&self, _: &str) -> Option<NetworkDefinition> {
+        None
     }
 }
 

@@ -10,7 +10,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use oci_client::client::{ClientConfig, ClientProtocol, Config, ImageLayer};
-use oci_client::manifest::OciImageIndex;
 use oci_client::secrets::RegistryAuth;
 use oci_client::{Client, Reference};
 use tempfile::TempDir;
@@ -105,33 +104,6 @@ impl TestRegistry {
             .collect();
         let config = Config::oci_v1(config, None);
         self.client().push(&image, &layers, config, &self.auth(), None).await.map(drop)
-    }
-
-    /// Pushes an index of existing images.
-    ///
-    /// # Errors
-    /// The error of oci-client.
-    pub async fn push_index(
-        &self,
-        image: &str,
-        index: OciImageIndex,
-    ) -> Result<(), oci_client::errors::OciDistributionError> {
-        let (client, auth) = (self.client(), self.auth());
-        client.push_manifest_list(&self.reference(image), &auth, index).await.map(drop)
-    }
-
-    /// Digest and size of an existing manifest.
-    ///
-    /// # Errors
-    /// The error of oci-client.
-    pub async fn manifest(
-        &self,
-        image: &str,
-    ) -> Result<(String, usize), oci_client::errors::OciDistributionError> {
-        let accepted = [oci_client::manifest::OCI_IMAGE_MEDIA_TYPE];
-        let (image, auth) = (self.reference(image), self.auth());
-        let (bytes, digest) = self.client().pull_manifest_raw(&image, &auth, &accepted).await?;
-        Ok((digest, bytes.len()))
     }
 
     fn reference(&self, image: &str) -> Reference {
