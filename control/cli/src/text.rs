@@ -104,18 +104,8 @@ fn scaled(bytes: i64, factor: f64, units: [&str; 6], digits: usize) -> String {
 pub(crate) fn parse_size(text: &str) -> Result<i64, String> {
     let bad =
         || format!("invalid size: {text:?}: give bytes with an optional unit b, k, m, g or t");
-    let lower = text.trim().to_ascii_lowercase();
-    let digits = lower.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(lower.len());
-    let number: f64 = lower[..digits].parse().map_err(|_| bad())?;
-    let shift = match lower[digits..].trim().trim_end_matches("ib").trim_end_matches('b') {
-        "" => 0,
-        "k" => 10,
-        "m" => 20,
-        "g" => 30,
-        "t" => 40,
-        _ => return Err(bad()),
-    };
-    Ok((number * (1_i64 << shift) as f64) as i64)
+    let bytes = shoal_common::parse_size(text.trim(), 1024.0).ok_or_else(bad)?;
+    Ok(bytes.try_into().unwrap_or(i64::MAX))
 }
 
 /// Parses a number of CPUs. The result is in 10⁻⁹ CPUs: `1.5`, `1/2`.

@@ -459,20 +459,10 @@ fn header(text: &str) -> Option<(String, String)> {
 
 /// A duration in Docker's form (`1h30m`, `90s`) as whole seconds.
 pub(crate) fn seconds(text: &str) -> Option<u32> {
-    let (mut total, mut rest) = (0_u32, text);
-    while !rest.is_empty() {
-        let unit = rest.find(|c: char| !c.is_ascii_digit())?;
-        let number: u32 = rest[..unit].parse().ok()?;
-        let factor = match rest.as_bytes()[unit] {
-            b'h' => 3_600,
-            b'm' => 60,
-            b's' => 1,
-            _ => return None,
-        };
-        total = total.checked_add(number.checked_mul(factor)?)?;
-        rest = &rest[unit + 1..];
-    }
-    (total > 0).then_some(total)
+    // Nodes of earlier versions read neither fractions nor smaller units.
+    let is_whole = !text.contains(['.', 'n', 'u', 'µ']) && !text.contains("ms");
+    let nanos = shoal_common::durations::parse(text).ok().filter(|nanos| is_whole && *nanos > 0)?;
+    u32::try_from(nanos / 1_000_000_000).ok()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 use crate::Scheme;
 use http::{HeaderName, HeaderValue, uri::PathAndQuery};
 use ipnetwork::IpNetwork;
+use shoal_common::{durations, parse_bool};
 use std::{net::IpAddr, str::FromStr};
 
 /// An address, or a subnet with its prefix length.
@@ -23,11 +24,7 @@ pub(crate) fn port(text: &str) -> Result<u16, String> {
 
 /// Go's `strconv.ParseBool`.
 pub(crate) fn boolean(text: &str) -> Result<bool, String> {
-    match text.trim() {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(format!("{text:?} is neither true nor false")),
-    }
+    parse_bool(text.trim()).ok_or_else(|| format!("{text:?} is neither true nor false"))
 }
 
 pub(crate) fn number<T: FromStr>(text: &str) -> Result<T, String> {
@@ -41,29 +38,8 @@ pub(crate) fn status(text: &str) -> Result<u16, String> {
 
 /// A duration as Go writes it, in milliseconds, rounded up.
 pub(crate) fn go_duration(text: &str) -> Result<u64, String> {
-    /// Go's longest duration.
-    const MAX_MS: f64 = i64::MAX as f64 / 1e6;
-    let bad = || format!("{text:?} is no duration such as 500ms, 10s or 1m30s");
-    let is_digit = |c: char| c.is_ascii_digit() || c == '.';
-    let (mut rest, mut total) = (if text == "0" { "0s" } else { text }, 0.0);
-    loop {
-        let (number, after) = rest.split_at(rest.find(|c| !is_digit(c)).ok_or_else(bad)?);
-        let (unit, after) = after.split_at(after.find(is_digit).unwrap_or(after.len()));
-        let unit = match unit {
-            "ns" => 1e-6,
-            "us" | "µs" => 1e-3,
-            "ms" => 1.0,
-            "s" => 1e3,
-            "m" => 60e3,
-            "h" => 3600e3,
-            _ => return Err(bad()),
-        };
-        total += number.parse::<f64>().map_err(|_| bad())? * unit;
-        rest = after;
-        if rest.is_empty() {
-            return if total < MAX_MS { Ok(total.ceil() as u64) } else { Err(bad()) };
-        }
-    }
+    let bad = |_| format!("{text:?} is no duration such as 500ms, 10s or 1m30s");
+    Ok(durations::parse(text).map_err(bad)?.unsigned_abs().div_ceil(1_000_000))
 }
 
 /// The same, or a number of seconds, as Traefik allows.

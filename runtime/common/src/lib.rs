@@ -1,5 +1,5 @@
 //! Functions for all other crates: replacing whole files, texts of errors with their causes,
-//! durations, booleans, short ids, clean paths, the keys that detach a client from a terminal,
+//! durations, sizes, booleans, short ids, clean paths, the keys that detach a client from a terminal,
 //! tasks that panic or fail again and again, and verifiers for TLS.
 
 mod booleans;
@@ -12,6 +12,7 @@ mod journal;
 mod panics;
 mod paths;
 mod repeated_errors;
+mod sizes;
 mod supervised;
 #[cfg(feature = "tls")]
 pub mod tls;
@@ -24,6 +25,7 @@ pub use journal::Journal;
 pub use panics::has_panicked;
 pub use paths::clean_path;
 pub use repeated_errors::RepeatedErrors;
+pub use sizes::parse_size;
 pub use supervised::supervised;
 
 use std::error::Error;

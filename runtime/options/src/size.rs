@@ -3,25 +3,8 @@
 /// A size such as `10m`, `1.5 GB` or `20MiB`, in bytes. Each unit is `unit` times the previous one:
 /// 1000 for log files, 1024 for buffers, as in Docker.
 pub fn size(text: &str, unit: f64) -> Option<u64> {
-    let lower = text.to_ascii_lowercase();
-    let end = lower.rfind(|c: char| c.is_ascii_digit())? + 1;
-    let (number, suffix) = lower.split_at(end);
-    let suffix = suffix.strip_prefix(' ').unwrap_or(suffix);
-    let power = match suffix {
-        "" | "b" => 0,
-        "k" | "kb" | "kib" => 1,
-        "m" | "mb" | "mib" => 2,
-        "g" | "gb" | "gib" => 3,
-        "t" | "tb" | "tib" => 4,
-        "p" | "pb" | "pib" => 5,
-        _ => return None,
-    };
-    if !number.starts_with(|c: char| c.is_ascii_digit()) || number.contains(['e', '_']) {
-        return None;
-    }
-    let bytes = number.parse::<f64>().ok()? * unit.powi(power);
     // Exact below 2^53. No log is that large.
-    (1.0..9e15).contains(&bytes).then_some(bytes as u64)
+    shoal_common::parse_size(text, unit).filter(|bytes| (1..1 << 53).contains(bytes))
 }
 
 #[cfg(test)]
