@@ -65,6 +65,13 @@ fn siblings_do_not_use_each_other() {
 }
 
 #[test]
+fn stack_files_know_neither_the_commands_nor_the_daemon() {
+    let allowed = ["runtime/common", "runtime/labels", "control/model", "control/spec/template"];
+    let used = &crates()["control/stackfile"];
+    assert!(used.iter().all(|used| allowed.contains(&used.as_str())), "{used:?}");
+}
+
+#[test]
 fn the_files_that_the_page_names_exist() {
     let top = fs::read_dir(root()).expect("it can be read").flatten();
     let top: Vec<String> = top.map(|entry| format!("{}/", entry.file_name().display())).collect();

@@ -17,6 +17,9 @@ pub(crate) enum CliError {
     /// The template of `--format` is invalid, or does not fit the answer.
     #[error(transparent)]
     Format(#[from] shoal_template::FormatError),
+    /// The files of a stack are invalid.
+    #[error(transparent)]
+    Stack(#[from] shoal_stackfile::StackError),
     /// Input or output failed.
     #[error("{action}: {reason}")]
     Io { action: String, reason: String },

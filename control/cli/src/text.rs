@@ -6,20 +6,7 @@ use serde_json::{Value, json};
 use shoal_common::short_id;
 use std::time::Duration;
 
-/// The string at a JSON pointer, or an empty one.
-pub(crate) fn at<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
-}
-
-/// The number at a JSON pointer, or 0.
-pub(crate) fn number(value: &Value, pointer: &str) -> i64 {
-    value.pointer(pointer).and_then(Value::as_i64).unwrap_or(0)
-}
-
-/// The list at a JSON pointer, or an empty one.
-pub(crate) fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
-    value.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
-}
+pub(crate) use shoal_model::pointers::{at, list, number};
 
 /// Labels as lists show them: `a=1,b=2`.
 pub(crate) fn labels(value: &Value, pointer: &str) -> String {
@@ -98,26 +85,6 @@ fn scaled(bytes: i64, factor: f64, units: [&str; 6], digits: usize) -> String {
         false => &text,
     };
     format!("{text}{}", units[unit])
-}
-
-/// Parses a number of bytes with an optional binary unit: `64m`, `1.5GB`.
-pub(crate) fn parse_size(text: &str) -> Result<i64, String> {
-    let bad =
-        || format!("invalid size: {text:?}: give bytes with an optional unit b, k, m, g or t");
-    let bytes = shoal_common::parse_size(text.trim(), 1024.0).ok_or_else(bad)?;
-    Ok(bytes.try_into().unwrap_or(i64::MAX))
-}
-
-/// Parses a number of CPUs. The result is in 10⁻⁹ CPUs: `1.5`, `1/2`.
-pub(crate) fn parse_cpus(text: &str) -> Result<i64, String> {
-    let bad = || format!("invalid number of CPUs: {text:?}");
-    let (number_text, divisor) = text.split_once('/').unwrap_or((text, "1"));
-    let number = |text: &str| text.parse::<f64>().map_err(|_| bad());
-    let value = number(number_text)? / number(divisor)?;
-    if !(0.0..1e6).contains(&value) {
-        return Err(bad());
-    }
-    Ok((value * 1e9).round() as i64)
 }
 
 /// Splits a text at its commas. A field in double quotes may contain some.
@@ -229,11 +196,6 @@ mod tests {
         for (bytes, text) in [(512, "512B"), (4 << 30, "4GiB"), (16_673_300_480, "15.53GiB")] {
             assert_eq!(binary_size(bytes), text);
         }
-        assert_eq!(parse_size("64m"), Ok(64 << 20));
-        assert_eq!(parse_size("1.5GB"), Ok(3 << 29));
-        assert!(parse_size("much").is_err() && parse_size("1x").is_err());
-        assert_eq!((parse_cpus("1.5"), parse_cpus("1/2")), (Ok(1_500_000_000), Ok(500_000_000)));
-        assert!(["", "x", "1/0", "-1", "1/2/3"].iter().all(|bad| parse_cpus(bad).is_err()));
     }
 
     #[test]

@@ -36,6 +36,7 @@ mod objects;
 mod oom_kills;
 mod options;
 mod overlay;
+pub mod pointers;
 mod port_addresses;
 mod port_ranges;
 mod privileges;

@@ -1,5 +1,6 @@
 //! Limits of a container, which `run` and `create` set and `update` changes.
 use clap::Args;
+use shoal_stackfile::forms;
 
 /// Limits, and the restart policy.
 #[derive(Args, Clone, Debug)]
@@ -23,7 +24,7 @@ pub struct ResourceFlags {
     #[arg(short, long)]
     pub cpu_shares: Option<i64>,
     /// Number of CPUs
-    #[arg(long, value_parser = crate::text::parse_cpus)]
+    #[arg(long, value_parser = forms::parse_cpus)]
     pub cpus: Option<i64>,
     /// CPUs in which to allow execution (0-3, 0,1)
     #[arg(long)]
@@ -32,10 +33,10 @@ pub struct ResourceFlags {
     #[arg(long)]
     pub cpuset_mems: Option<String>,
     /// Memory limit
-    #[arg(short, long, value_parser = crate::text::parse_size)]
+    #[arg(short, long, value_parser = forms::parse_size)]
     pub memory: Option<i64>,
     /// Memory soft limit
-    #[arg(long, value_parser = crate::text::parse_size)]
+    #[arg(long, value_parser = forms::parse_size)]
     pub memory_reservation: Option<i64>,
     /// Swap limit equal to memory plus swap: '-1' to enable unlimited swap
     #[arg(long, value_parser = swap, allow_hyphen_values = true)]
@@ -50,5 +51,5 @@ pub struct ResourceFlags {
 }
 
 fn swap(text: &str) -> Result<i64, String> {
-    if text == "-1" { Ok(-1) } else { crate::text::parse_size(text) }
+    if text == "-1" { Ok(-1) } else { Ok(forms::parse_size(text)?) }
 }

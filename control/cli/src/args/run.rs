@@ -1,6 +1,7 @@
 //! `run` and `create`: the flags of single containers.
 use super::{ContainerFlags, ContainerSettings, ImageAndCommand, ResourceFlags};
 use clap::{ArgAction, Args};
+use shoal_stackfile::forms;
 use std::path::PathBuf;
 
 /// `run`.
@@ -149,7 +150,7 @@ pub struct DeviceFlags {
     #[arg(long)]
     pub oom_kill_disable: bool,
     /// Size of /dev/shm
-    #[arg(long, value_parser = crate::text::parse_size)]
+    #[arg(long, value_parser = forms::parse_size)]
     pub shm_size: Option<i64>,
 }
 

@@ -4,6 +4,7 @@ use super::{
     PrettyFlags, ServiceExplain, TaskListing,
 };
 use clap::{Args, Subcommand};
+use shoal_stackfile::forms;
 
 /// Commands on services.
 #[derive(Subcommand, Clone, Debug)]
@@ -152,19 +153,19 @@ pub struct ServiceSettings {
     #[arg(long, value_parser = crate::durations::parse)]
     pub stop_grace_period: Option<i64>,
     /// Limit CPUs
-    #[arg(long, value_parser = crate::text::parse_cpus)]
+    #[arg(long, value_parser = forms::parse_cpus)]
     pub limit_cpu: Option<i64>,
     /// Limit Memory
-    #[arg(long, value_parser = crate::text::parse_size)]
+    #[arg(long, value_parser = forms::parse_size)]
     pub limit_memory: Option<i64>,
     /// Limit maximum number of processes (default 0 = unlimited)
     #[arg(long)]
     pub limit_pids: Option<i64>,
     /// Reserve CPUs
-    #[arg(long, value_parser = crate::text::parse_cpus)]
+    #[arg(long, value_parser = forms::parse_cpus)]
     pub reserve_cpu: Option<i64>,
     /// Reserve Memory
-    #[arg(long, value_parser = crate::text::parse_size)]
+    #[arg(long, value_parser = forms::parse_size)]
     pub reserve_memory: Option<i64>,
     /// Restart when condition is met
     #[arg(long, value_parser = ["none", "on-failure", "any"])]

@@ -2,6 +2,7 @@
 
 use super::{FormatFlag, Listing, PruneAll};
 use clap::{Args, Subcommand};
+use shoal_stackfile::forms;
 use std::path::PathBuf;
 
 /// Commands on volumes of the daemon's node, and on the current copies in a swarm.
@@ -118,7 +119,7 @@ pub struct VolumeMove {
     #[arg(long, value_name = "NODE")]
     pub from: Option<String>,
     /// Most bytes a second, such as 20m
-    #[arg(long, value_name = "SIZE", value_parser = crate::text::parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = forms::parse_size)]
     pub bandwidth: Option<i64>,
     /// Exit immediately instead of waiting for the move
     #[arg(short, long)]

@@ -65,7 +65,6 @@ mod volume_copies;
 mod volume_move;
 
 pub(crate) use top::Order;
-pub(crate) use values::{capabilities, environment};
 
 use crate::{
     args::{Command, Connection, ContainerAction, ContainerCommand, SystemCommand},

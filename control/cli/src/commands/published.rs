@@ -2,7 +2,6 @@
 use crate::{
     client::Client,
     error::{CliError, CliResult},
-    publishing::numbers,
     text::{at, list},
 };
 use serde::Deserialize as _;
@@ -10,6 +9,7 @@ use serde_json::Value;
 use shoal_model::{
     MeshPorts, PUBLISH_ADDRESSES_LABEL, PortAddresses, PublishedPort, address_before_port, docker,
 };
+use shoal_stackfile::publishing::numbers;
 
 /// Releases that take the label with the addresses for any other, and open the ports everywhere.
 const WITHOUT_ADDRESSES: [&str; 3] = ["0.1.", "0.2.", "0.3."];

@@ -10,15 +10,12 @@ use super::{
     Parsed, pairs,
     values::{environment, health},
 };
-use crate::{
-    args::{ContainerSettings, ServiceCreate, ServiceSettings, ServiceUpdate},
-    publishing,
-    shell::words,
-};
+use crate::args::{ContainerSettings, ServiceCreate, ServiceSettings, ServiceUpdate};
 use forms::{network, ports, preference};
 use policies::{generic_resources, log_driver, resources, restart, rollback_config, update_config};
 use shoal_labels::REBALANCE;
 use shoal_model::{PUBLISH_ADDRESSES_LABEL, PortAddresses, docker};
+use shoal_stackfile::{forms::words, publishing};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The specification that `service create` sends.
@@ -232,7 +229,7 @@ fn update_ports(spec: &mut docker::ServiceSpec, update: &ServiceUpdate) -> Parse
         ));
     }
     added.retain(|(port, at)| known.insert(key(port)) || at.is_some());
-    publishing::add(spec, added)
+    Ok(publishing::add(spec, added)?)
 }
 
 /// Applies the flags that both commands have.

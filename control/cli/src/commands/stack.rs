@@ -16,7 +16,6 @@ use super::{each, query, service, task};
 use crate::{
     args::StackCommand,
     client::Client,
-    compose::NAMESPACE,
     demux::Origin,
     error::{CliError, CliResult},
     output::put,
@@ -24,6 +23,7 @@ use crate::{
     text::{at, natural},
 };
 use serde_json::{Value, json};
+use shoal_stackfile::NAMESPACE;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::sleep;
 

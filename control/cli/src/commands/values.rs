@@ -2,7 +2,6 @@
 //! environment that some of them name.
 
 mod attachment;
-mod capability;
 pub(crate) mod environment;
 mod extra_host;
 mod health;
@@ -10,10 +9,10 @@ mod mount;
 mod ulimit;
 
 pub(crate) use attachment::Attachment;
-pub(crate) use capability::capabilities;
 pub(crate) use extra_host::extra_host;
 pub(crate) use health::health;
 pub(crate) use mount::mount;
+pub(crate) use shoal_stackfile::forms::capabilities;
 pub(crate) use ulimit::ulimit;
 
 use super::Parsed;

@@ -5,13 +5,13 @@ use crate::{
     args::{Deploy, ResolveImage},
     client::Client,
     commands::{archive, file_ids, pin, upload},
-    compose::{IMAGE, Stack},
     credentials::Credentials,
     error::{CliError, CliResult},
     text::{at, escape, list, number},
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::Value;
+use shoal_stackfile::{IMAGE, Stack};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,

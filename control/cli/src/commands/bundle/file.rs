@@ -8,7 +8,6 @@
 //! layout. So the rest of the file is what a daemon loads.
 
 use crate::{
-    compose::{OWN, Stack},
     error::{CliError, CliResult},
     text::{at, list},
 };
@@ -16,6 +15,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use shoal_stackfile::{OWN, Stack};
 use std::{collections::BTreeMap, fs::Permissions, io, os::unix::fs::PermissionsExt, path::Path};
 use tokio::{
     fs::File,

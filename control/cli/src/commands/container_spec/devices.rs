@@ -1,11 +1,9 @@
 //! Devices, GPUs, and limits of single devices.
 use super::{Parsed, some};
-use crate::{
-    args::DeviceFlags,
-    text::{fields, parse_size},
-};
+use crate::{args::DeviceFlags, text::fields};
 use shoal_common::clean_path;
 use shoal_model::docker;
+use shoal_stackfile::forms::parse_size;
 
 /// What a device may be used for if the flag does not say it: reading, writing, `mknod`.
 const ALL_ACCESS: &str = "rwm";
@@ -23,8 +21,8 @@ pub(super) fn devices(host: &mut docker::HostConfig, flags: &DeviceFlags) -> Par
     let weights = flags.blkio_weight_device.iter().map(|flag| weight(flag));
     host.blkio_weight_device = Some(weights.collect::<Parsed<_>>()?);
     for (field, given, parse) in [
-        (&mut host.blkio_device_read_bps, &flags.device_read_bps, parse_size as Rate),
-        (&mut host.blkio_device_write_bps, &flags.device_write_bps, parse_size as Rate),
+        (&mut host.blkio_device_read_bps, &flags.device_read_bps, size as Rate),
+        (&mut host.blkio_device_write_bps, &flags.device_write_bps, size as Rate),
         (&mut host.blkio_device_read_iops, &flags.device_read_iops, number as Rate),
         (&mut host.blkio_device_write_iops, &flags.device_write_iops, number as Rate),
     ] {
@@ -48,6 +46,10 @@ pub(super) fn devices(host: &mut docker::HostConfig, flags: &DeviceFlags) -> Par
 
 /// Parses a number of bytes or operations.
 type Rate = fn(&str) -> Parsed<i64>;
+
+fn size(text: &str) -> Parsed<i64> {
+    Ok(parse_size(text)?)
+}
 
 fn number(text: &str) -> Parsed<i64> {
     text.parse().map_err(|_| format!("{text:?} is not a number"))
@@ -174,7 +176,7 @@ mod tests {
 
     #[test]
     fn limits_of_devices_have_units_and_bounds() {
-        let limit = throttle("/dev/sda:1mb", parse_size).unwrap();
+        let limit = throttle("/dev/sda:1mb", size).unwrap();
         assert_eq!((limit.path.unwrap().as_str(), limit.rate), ("/dev/sda", Some(1 << 20)));
         assert!(throttle("/dev/sda:1mb", number).is_err() && throttle("sda:1", number).is_err());
         assert_eq!(weight("/dev/sda:500").unwrap().weight, Some(500));

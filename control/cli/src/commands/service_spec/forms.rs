@@ -1,11 +1,9 @@
 //! Parsers for the values of flags.
 
 use super::Parsed;
-use crate::{
-    commands::values::Attachment,
-    publishing::{self, PortAt},
-};
+use crate::commands::values::Attachment;
 use shoal_model::docker;
+use shoal_stackfile::publishing::{self, PortAt};
 
 /// `app` or `name=app,alias=a,alias=b,driver-opt=x=y`.
 pub(super) fn network(text: &str) -> Parsed<docker::NetworkAttachmentConfig> {

@@ -13,11 +13,11 @@ use crate::{
         progress::is_scheduled,
         task::{self, Names},
     },
-    compose::Stack,
     error::{CliError, CliResult},
     text::{at, escape, list, number},
 };
 use serde_json::{Value, json};
+use shoal_stackfile::Stack;
 use std::collections::BTreeMap;
 
 /// A deployment before anything has changed.

@@ -3,12 +3,12 @@
 use super::variables::Variables;
 use crate::{
     args::StackFiles,
-    compose::{self, PROJECT_NAME, SecretSource, Source, Stack},
     error::{CliError, CliResult},
     paths,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::Value;
+use shoal_stackfile::{PROJECT_NAME, SecretSource, Source, Stack};
 use std::{collections::BTreeSet, env, fs, io, path::Path};
 
 /// The merged files of a stack.
@@ -28,11 +28,12 @@ impl Project {
         let first = sources.first().and_then(|first| Path::new(&first.path).parent());
         let directory = first.unwrap_or(Path::new("/")).to_string_lossy().into_owned();
         let mut variables = Variables::read(&args.env_file, &directory, stack)?;
-        let own = || compose::project_name(&sources, &directory, &|name| variables.get(name));
+        let own =
+            || shoal_stackfile::project_name(&sources, &directory, &|name| variables.get(name));
         variables.project = Some(variables.get(PROJECT_NAME).unwrap_or_else(own));
         let (variable, mut unset) = (|name: &str| variables.get(name), BTreeSet::new());
         let files = |path: &str| content(&directory, path);
-        let file = compose::load(&sources, &directory, &files, &variable, &mut unset);
+        let file = shoal_stackfile::load(&sources, &directory, &files, &variable, &mut unset);
         let mut profiles = args.profile.clone();
         if profiles.is_empty() {
             let listed = variable("COMPOSE_PROFILES").unwrap_or_default();
@@ -42,8 +43,8 @@ impl Project {
             let unset = Vec::from_iter(unset).join(", ");
             eprintln!("Warning: variables that are not set, and so are empty: {unset}");
         }
-        let mut file = file.map_err(CliError::usage)?;
-        let left_out = compose::select(&mut file, &profiles).map_err(CliError::usage)?;
+        let mut file = file?;
+        let left_out = shoal_stackfile::select(&mut file, &profiles)?;
         if !left_out.is_empty() {
             eprintln!("Leaving out services that need --profile: {}", left_out.join(", "));
         }
@@ -55,9 +56,10 @@ impl Project {
         let files = |name: &str| content(&self.directory, name);
         let variable = |name: &str| self.variables.get(name);
         let explicit = |name: &str| self.variables.explicit(name);
-        let converted = compose::convert(&self.file, &self.directory, &files, &variable, &explicit);
+        let converted =
+            shoal_stackfile::convert(&self.file, &self.directory, &files, &variable, &explicit);
         self.variables.tell();
-        let (stack, ignored) = converted.map_err(CliError::usage)?;
+        let (stack, ignored) = converted?;
         let dropped = &stack.dropped_by_docker;
         if !dropped.is_empty() {
             let remedy = match dropped.iter().any(|key| key.ends_with(".tmpfs")) {
@@ -100,7 +102,7 @@ impl Project {
     /// The merged file as YAML, if it is a valid stack.
     pub(super) fn into_yaml(self) -> CliResult<String> {
         self.stack()?;
-        compose::print(self.file, &self.directory).map_err(CliError::usage)
+        Ok(shoal_stackfile::print(self.file, &self.directory)?)
     }
 }
 
@@ -117,7 +119,7 @@ fn source(path: &Path) -> CliResult<Source> {
     let failed = |e| CliError::io(format!("read {}", path.display()), e);
     let text = match path == Path::new("-") {
         true => io::read_to_string(io::stdin()),
-        false => fs::read(path).and_then(compose::decode),
+        false => fs::read(path).and_then(shoal_stackfile::decode),
     };
     let absolute = paths::absolute(&path.to_string_lossy()).map_err(failed)?;
     Ok(Source { path: absolute, text: text.map_err(failed)? })

@@ -9,11 +9,11 @@ use super::{
 use crate::{
     client::Client,
     commands::{bundle, progress::Printer, task},
-    compose::Need,
     error::{CliError, CliResult},
     text::{at, number},
 };
 use serde_json::Value;
+use shoal_stackfile::Need;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},

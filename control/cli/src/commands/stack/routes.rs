@@ -4,12 +4,12 @@ use crate::{
     args::{ResolveImage, StackDeploy},
     client::Client,
     commands::{messages::Shown, registry::pull_image},
-    compose::{Stack, routes},
     error::CliResult,
     reference::ImageName,
     text::{at, escape},
 };
 use serde_json::Value;
+use shoal_stackfile::{Stack, routes};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) async fn take(

@@ -3,11 +3,11 @@
 use super::ENDED;
 use crate::{
     commands::progress::{ServiceProgress, is_scheduled, monitor, update_failure},
-    compose::Condition,
     error::CliResult,
     text::{at, number},
 };
 use serde_json::Value;
+use shoal_stackfile::Condition;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Instant,

@@ -1,9 +1,7 @@
 //! Where the variables of stack files get their values.
 
-use crate::{
-    compose::{PROJECT_NAME, dotenv},
-    error::{CliError, CliResult},
-};
+use crate::error::{CliError, CliResult};
+use shoal_stackfile::{PROJECT_NAME, dotenv};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -40,7 +38,7 @@ impl Variables {
             };
             let text = text.map_err(|e| failed(e.to_string()))?;
             let read = dotenv::read(&text, &|name| env::var(name).ok(), &mut of_files);
-            if !read.map_err(failed)?.is_empty() {
+            if !read.map_err(|e| failed(e.to_string()))?.is_empty() {
                 eprintln!("Warning: {}: {}", path.display(), dotenv::UNSET);
             }
         }

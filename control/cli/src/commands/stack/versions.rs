@@ -5,12 +5,12 @@
 use crate::{
     client::Client,
     commands::file_ids,
-    compose::{NAMESPACE, Stack},
     error::{CliError, CliResult},
     text::{at, number},
 };
 use serde_json::Value;
 use shoal_labels::VERSION_OF;
+use shoal_stackfile::{NAMESPACE, Stack};
 use std::collections::BTreeSet;
 
 /// Bytes of a name (SwarmKit's).

@@ -1,5 +1,6 @@
 //! Environment variables, and labels, from flags and files.
 use super::Parsed;
+use shoal_stackfile::forms::lines_of;
 use std::{
     env, fs,
     path::{Path, PathBuf},
@@ -37,26 +38,7 @@ pub(crate) fn variables(files: &[PathBuf], flags: &[String]) -> Parsed<Option<Ve
 /// The lines `KEY=value` or `KEY` of a file. `#` begins a comment.
 pub(crate) fn lines(path: &Path) -> Parsed<Vec<String>> {
     let text = fs::read_to_string(path).map_err(|e| format!("open {}: {e}", path.display()))?;
-    lines_of(&text, &path.display().to_string())
-}
-
-/// The same of a text, which `file` is the name of.
-pub(crate) fn lines_of(text: &str, file: &str) -> Parsed<Vec<String>> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut lines = Vec::new();
-    for line in text.lines().map(str::trim_start) {
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let name = line.split('=').next().unwrap_or_default();
-        if name.is_empty() || name.contains(char::is_whitespace) {
-            return Err(format!(
-                "invalid env file ({file}): {name:?} is not a valid variable name"
-            ));
-        }
-        lines.push(line.to_owned());
-    }
-    Ok(lines)
+    Ok(lines_of(&text, &path.display().to_string())?)
 }
 
 #[cfg(test)]

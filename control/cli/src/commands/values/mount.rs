@@ -1,11 +1,9 @@
 //! `--mount`, for containers and services.
 use super::Parsed;
-use crate::{
-    paths::absolute,
-    text::{fields, parse_size},
-};
+use crate::{paths::absolute, text::fields};
 use shoal_common::parse_bool;
 use shoal_model::docker;
+use shoal_stackfile::forms::parse_size;
 
 /// `type=bind,source=/a,target=/b,readonly,…`, with Docker's keys.
 pub(crate) fn mount(text: &str) -> Parsed<docker::Mount> {

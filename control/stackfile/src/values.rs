@@ -1,8 +1,9 @@
 //! Values in the forms that stack files have. Variables may stand for numbers, so a text with a
 //! number counts as one.
 
-use crate::{durations, shell::words, text};
+use crate::forms::{parse_cpus, parse_size, words};
 use serde_json::{Map, Value};
+use shoal_common::durations;
 use shoal_template::go_float;
 
 /// Refuses unknown fields by their names.
@@ -72,12 +73,12 @@ pub(super) fn duration(value: &Value) -> Result<i64, String> {
 /// Bytes of `64m`.
 pub(super) fn bytes(value: &Value) -> Result<i64, String> {
     // A number such as 1e9 has no unit.
-    text::parse_size(&integer(value).map(|n| n.to_string()).or_else(|_| scalar(value))?)
+    Ok(parse_size(&integer(value).map(|n| n.to_string()).or_else(|_| scalar(value))?)?)
 }
 
 /// 10⁻⁹ CPUs of `0.5`.
 pub(super) fn cpus(value: &Value) -> Result<i64, String> {
-    text::parse_cpus(&scalar(value)?)
+    Ok(parse_cpus(&scalar(value)?)?)
 }
 
 /// The entries of a list that a mapping may have.
@@ -144,7 +145,7 @@ pub(super) fn host_entries(given: &Value) -> Result<Vec<(String, String)>, Strin
 /// A command as a list, or as a text that is split as a shell does.
 pub(super) fn command(value: &Value) -> Result<Vec<String>, String> {
     match value {
-        Value::String(text) => words(text),
+        Value::String(text) => Ok(words(text)?),
         value => texts(value),
     }
 }

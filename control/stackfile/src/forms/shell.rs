@@ -1,18 +1,20 @@
 //! Splits `--entrypoint` and `--args` of a service, and commands in stack files, into words.
 
+use crate::FormError;
+
 /// The words of a command, by the rules of a POSIX shell for blanks, quotes, backslashes and
 /// comments. Nothing is expanded.
 ///
 /// Docker's client has the same rules, except that it drops every backslash within double quotes,
 /// and keeps a line break after a backslash.
-pub(crate) fn words(text: &str) -> Result<Vec<String>, String> {
+pub fn words(text: &str) -> Result<Vec<String>, FormError> {
     // A script with Windows' line endings passes them on.
     let lines = text.trim_end_matches('\r').replace("\r\n", "\n");
     // The crate would keep this backslash. Docker's client refuses it.
     if lines.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1 {
-        return Err(format!("{text:?} ends in a backslash"));
+        return Err(FormError::Backslash(text.to_owned()));
     }
-    shell_words::split(&lines).map_err(|_| format!("{text:?} has a quote that is not closed"))
+    shell_words::split(&lines).map_err(|_| FormError::OpenQuote(text.to_owned()))
 }
 
 #[cfg(test)]

@@ -9,8 +9,9 @@ fn read(
     variable: Variable<'_>,
 ) -> Result<(Stack, Vec<String>), String> {
     let source = Source { path: format!("{directory}/stack.yml"), text: text.to_owned() };
-    let file = load(&[source], directory, files, variable, &mut Default::default())?;
-    convert(&file, directory, files, variable, variable)
+    let file = load(&[source], directory, files, variable, &mut Default::default());
+    let stack = file.and_then(|file| convert(&file, directory, files, variable, variable));
+    stack.map_err(|e| e.to_string())
 }
 
 fn read_all(text: &str) -> Result<(Stack, Vec<String>), String> {

@@ -1,8 +1,8 @@
-//! `--cap-add` and `--cap-drop`.
+//! Capabilities that are added or dropped.
 use std::collections::BTreeSet;
 
 /// Capabilities as the API has them: `CAP_NET_ADMIN`, sorted. `ALL` includes all others.
-pub(crate) fn capabilities(given: &[String]) -> Vec<String> {
+pub fn capabilities(given: &[String]) -> Vec<String> {
     const ALL: &str = "ALL";
     let full = |name: &String| {
         let name = name.trim().to_uppercase();

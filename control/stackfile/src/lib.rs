@@ -1,11 +1,14 @@
 //! Stack files, as Swarm and Compose take them. Pure, apart from the files that the caller reads.
 //!
+//! [`load`] merges the files, [`select`] applies profiles, and [`convert`] gives the [`Stack`].
+//!
 //! | module | content |
 //! |---|---|
 //! | `project`, `merge`, `yaml` | one file of several, with `include` and `extends` |
 //! | `order` | `profiles` and `depends_on` |
 //! | `interpolate`, `dotenv` | `${VARIABLES}` in texts, and files with their values |
 //! | `values` | forms in which stack files have numbers, lists, maps, commands |
+//! | `forms`, `publishing` | values and ports that flags write in the same way |
 //! | `mounts`, `ports` | short and long forms of these |
 //! | `service` | a service's specification for the API |
 //! | `deploy` | its `deploy` section |
@@ -16,10 +19,13 @@
 //!
 //! A stack gets its name only when it is deployed. Until then, names that will begin with the
 //! stack's begin with [`OWN`], with which no name in Docker begins.
+#![forbid(unsafe_code)]
 
 mod deploy;
-pub(crate) mod dotenv;
+pub mod dotenv;
 mod environment;
+mod error;
+pub mod forms;
 mod interpolate;
 mod merge;
 mod modes;
@@ -30,14 +36,17 @@ mod order;
 mod ports;
 mod privileges;
 mod project;
-pub(crate) mod routes;
+pub mod publishing;
+pub mod routes;
 mod service;
 mod unused;
 mod values;
 mod yaml;
 
-pub(crate) use order::{Condition, Need, select};
-pub(crate) use project::{Source, load, print, project_name};
+pub use error::{FormError, LineError, StackError};
+pub use interpolate::Unset;
+pub use order::{Condition, Need, select};
+pub use project::{Source, load, print, project_name};
 
 use objects::Objects;
 use serde::{Deserialize, Serialize};
@@ -48,50 +57,54 @@ use std::{
 };
 
 /// First character of a name that will have the stack's name in front.
-pub(crate) const OWN: char = '_';
+pub const OWN: char = '_';
 /// The variable with the name of the stack.
-pub(crate) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+pub const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 /// Network of services that name none.
 const DEFAULT: &str = "default";
 /// Parts of a stack file that have definitions by name.
 const DEFINITIONS: [&str; 5] = ["services", "networks", "volumes", "configs", "secrets"];
 
 /// Reads files that a stack file names, relative to its directory.
-pub(crate) type ReadFile<'a> = &'a dyn Fn(&str) -> io::Result<Vec<u8>>;
+pub type ReadFile<'a> = &'a dyn Fn(&str) -> io::Result<Vec<u8>>;
 /// Looks up an environment variable.
-pub(crate) type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// A stack without a name. The values are requests to the API.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct Stack {
+pub struct Stack {
     /// Specifications by the services' short names.
-    pub(crate) services: BTreeMap<String, Value>,
+    pub services: BTreeMap<String, Value>,
     /// By name. Networks, configs and secrets that exist outside the stack are not in these.
-    pub(crate) networks: BTreeMap<String, Value>,
-    pub(crate) configs: BTreeMap<String, Value>,
+    pub networks: BTreeMap<String, Value>,
+    /// With their contents.
+    pub configs: BTreeMap<String, Value>,
     /// Without their contents.
-    pub(crate) secrets: BTreeMap<String, Value>,
+    pub secrets: BTreeMap<String, Value>,
     /// Sources of the secrets' contents, by the secrets' short names. Bundles do not have them.
     #[serde(skip)]
-    pub(crate) secret_sources: BTreeMap<String, SecretSource>,
+    pub secret_sources: BTreeMap<String, SecretSource>,
     /// The TCP ports of each service's `expose`.
     #[serde(skip)]
-    pub(crate) exposed: BTreeMap<String, BTreeSet<u16>>,
+    pub exposed: BTreeMap<String, BTreeSet<u16>>,
     /// Lines for the user about what differs from Compose.
     #[serde(skip)]
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
     /// Options that have an effect here, and that Docker's client drops in silence.
     #[serde(skip)]
-    pub(crate) dropped_by_docker: Vec<String>,
+    pub dropped_by_docker: Vec<String>,
     /// The services' short names in the order of their deployment, with what each waits for.
     #[serde(skip)]
-    pub(crate) order: Vec<(String, Vec<Need>)>,
+    pub order: Vec<(String, Vec<Need>)>,
 }
 
+/// Where a secret's content comes from.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) enum SecretSource {
+pub enum SecretSource {
+    /// A path, relative to the stack file's directory.
     File(String),
+    /// The name of a variable.
     Variable(String),
 }
 
@@ -111,7 +124,7 @@ impl Remarks {
 }
 
 /// The text of a stack file, or of one with variables.
-pub(crate) fn decode(bytes: Vec<u8>) -> io::Result<String> {
+pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
     let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
     text.ok_or_else(|| io::Error::other("it is not in UTF-8: save it with that encoding"))
 }
@@ -119,33 +132,33 @@ pub(crate) fn decode(bytes: Vec<u8>) -> io::Result<String> {
 /// Converts a file that was [loaded](load), with the services that were [selected](select). Its paths
 /// are relative to an absolute directory. Also returns the options that are ignored. `explicit`
 /// has the variables without those of an `.env` that nobody has named.
-pub(crate) fn convert(
+pub fn convert(
     file: &Value,
     directory: &str,
     files: ReadFile<'_>,
     variable: Variable<'_>,
     explicit: Variable<'_>,
-) -> Result<(Stack, Vec<String>), String> {
+) -> Result<(Stack, Vec<String>), StackError> {
     let (mut file, mut remarks) = (file.clone(), Remarks::default());
     name_built_images(&mut file, variable, &mut remarks);
-    unused::remove(&mut file, &mut remarks)?;
+    unused::remove(&mut file, &mut remarks).map_err(StackError::ComposeKey)?;
     modes::check(&mut file, &mut remarks);
     let file = &file;
     let services = file["services"].as_object().filter(|services| !services.is_empty());
-    let services = services.ok_or("the stack file has no services")?;
-    let objects = Objects::new(file)?;
+    let services = services.ok_or(StackError::NoServices)?;
+    let objects = Objects::new(file).map_err(StackError::Object)?;
     let mut stack = Stack::default();
     let mut all_needs = BTreeMap::new();
     for (name, definition) in services {
         let context =
             service::Context { name, objects: &objects, directory, files, variable, explicit };
-        let spec = context.spec(definition, &mut remarks);
-        let spec = spec.map_err(|e| format!("services.{name}: {e}"))?;
+        let wrong = |reason| StackError::Service { key: name.clone(), reason };
+        let spec = context.spec(definition, &mut remarks).map_err(wrong)?;
         stack.services.insert(name.clone(), spec);
         if !definition["tmpfs"].is_null() {
             stack.dropped_by_docker.push(format!("services.{name}.tmpfs"));
         }
-        let mut needs = order::needs(definition).map_err(|e| format!("services.{name}: {e}"))?;
+        let mut needs = order::needs(definition).map_err(wrong)?;
         needs.retain(|Need { service, is_required, .. }| {
             let key = format!("services.{name}.depends_on.{service}");
             // Files for Swarm also name services of other stacks.
@@ -158,8 +171,8 @@ pub(crate) fn convert(
         all_needs.insert(name.clone(), needs);
     }
     stack.order = order::sorted(all_needs)?;
-    one_host::apply(services, &mut stack, files, &mut remarks)?;
-    objects.requests(&mut stack, files, variable, &mut remarks)?;
+    one_host::apply(services, &mut stack, files, &mut remarks).map_err(StackError::ComposeKey)?;
+    objects.requests(&mut stack, files, variable, &mut remarks).map_err(StackError::Object)?;
     stack.warnings = BTreeSet::from_iter(remarks.warnings).into_iter().collect();
     Ok((stack, remarks.ignored))
 }
@@ -179,13 +192,13 @@ fn name_built_images(file: &mut Value, variable: Variable<'_>, remarks: &mut Rem
 
 impl Stack {
     /// Whether others wait for the end of a service.
-    pub(crate) fn has_to_end(&self, service: &str) -> bool {
+    pub fn has_to_end(&self, service: &str) -> bool {
         let mut needs = self.order.iter().flat_map(|(_, needs)| needs);
         needs.any(|need| need.service == service && need.condition == Condition::Completed)
     }
 
     /// Puts the stack's name in front of its names, and labels what belongs to it.
-    pub(crate) fn named(mut self, stack: &str) -> Stack {
+    pub fn named(mut self, stack: &str) -> Stack {
         for (name, spec) in &mut self.services {
             spec["Name"] = format!("{OWN}{name}").into();
         }
@@ -211,10 +224,10 @@ impl Stack {
 }
 
 /// Label of a stack's objects.
-pub(crate) const NAMESPACE: &str = "com.docker.stack.namespace";
+pub const NAMESPACE: &str = "com.docker.stack.namespace";
 /// Label of a service with its image as the stack file names it. Docker's client compares it when it
 /// deploys the stack again.
-pub(crate) const IMAGE: &str = "com.docker.stack.image";
+pub const IMAGE: &str = "com.docker.stack.image";
 
 /// Fields with names of objects.
 const NAMES: [&str; 5] = ["Name", "Target", "Source", "SecretName", "ConfigName"];

@@ -5,7 +5,7 @@ use super::{
     service::Context,
     values::{check_keys, flag, map, pairs, scalar, texts},
 };
-use crate::commands::environment::lines_of;
+use crate::forms::lines_of;
 use serde_json::{Map, Value};
 use std::{collections::BTreeMap, io::ErrorKind};
 
@@ -61,7 +61,7 @@ impl Context<'_> {
         earlier: &Variables,
         warnings: &mut Vec<String>,
     ) -> Result<Variables, String> {
-        let raw = lines_of(text, file).and_then(|lines| pairs(&lines.into()));
+        let raw = lines_of(text, file).map_err(String::from).and_then(|lines| pairs(&lines.into()));
         let mut values = BTreeMap::new();
         let outer =
             |name: &str| earlier.get(name).cloned().flatten().or_else(|| (self.variable)(name));

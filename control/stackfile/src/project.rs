@@ -1,7 +1,7 @@
 //! Makes one file of several: those that are given, and those of `include` and `extends`.
 
 use super::{
-    DEFINITIONS, ReadFile, Variable, decode, dotenv,
+    DEFINITIONS, ReadFile, StackError, Variable, decode, dotenv,
     interpolate::{self, Unset},
     merge,
     values::{check_keys, entries, scalar, texts},
@@ -14,28 +14,29 @@ use std::{collections::BTreeMap, io::ErrorKind, rc::Rc};
 /// Files that one stack may read for `include` and `extends`.
 const MAX_FILES: usize = 1_000;
 /// Steps of `include`, or of `extends`, that may follow each other.
-const MAX_DEPTH: usize = 50;
+pub(super) const MAX_DEPTH: usize = 50;
 
 /// A file that was read.
-pub(crate) struct Source {
+pub struct Source {
     /// Absolute.
-    pub(crate) path: String,
-    pub(crate) text: String,
+    pub path: String,
+    /// Its content, [decoded](decode).
+    pub text: String,
 }
 
 /// The merged file, with the values of its variables. Its paths are relative to `directory`.
-pub(crate) fn load(
+pub fn load(
     sources: &[Source],
     directory: &str,
     files: ReadFile<'_>,
     variable: Variable<'_>,
     unset: &mut Unset,
-) -> Result<Value, String> {
+) -> Result<Value, StackError> {
     Loader { files, unset, read: 0, including: Vec::new() }.project(sources, directory, variable)
 }
 
 /// What Compose would call the project: the last `name` of its files, or else its directory.
-pub(crate) fn project_name(sources: &[Source], directory: &str, variable: Variable<'_>) -> String {
+pub fn project_name(sources: &[Source], directory: &str, variable: Variable<'_>) -> String {
     // A file that is wrong is refused when it is loaded.
     let documents = sources.iter().flat_map(|one| yaml::parse(&one.text).unwrap_or_default());
     let given = documents.rev().find_map(|document| {
@@ -48,10 +49,10 @@ pub(crate) fn project_name(sources: &[Source], directory: &str, variable: Variab
 }
 
 /// A merged file as YAML that gives the same stack in any directory.
-pub(crate) fn print(mut file: Value, directory: &str) -> Result<String, String> {
+pub fn print(mut file: Value, directory: &str) -> Result<String, StackError> {
     make_absolute(&mut file, directory);
     interpolate::escape(&mut file);
-    serde_saphyr::to_string(&file).map_err(|e| e.to_string())
+    serde_saphyr::to_string(&file).map_err(|e| StackError::Print(e.to_string()))
 }
 
 struct Loader<'a> {
@@ -71,11 +72,11 @@ impl Loader<'_> {
         sources: &[Source],
         directory: &str,
         variable: Variable<'_>,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, StackError> {
         let mut merged = json!({});
         for source in sources {
             enter("include", &mut self.including, source.path.clone())?;
-            let in_file = |e| format!("{}: {e}", source.path);
+            let in_file = |reason| StackError::File { path: source.path.clone(), reason };
             for document in self.documents(&source.text, variable).map_err(in_file)? {
                 let whole = self.whole(source, document, directory, variable);
                 merge::file(&mut merged, whole.map_err(in_file)?);
@@ -129,7 +130,7 @@ impl Loader<'_> {
         chain: &mut Vec<String>,
         variable: Variable<'_>,
     ) -> Result<Value, String> {
-        enter("extends", chain, format!("{name} in {path}"))?;
+        enter("extends", chain, format!("{name} in {path}")).map_err(|e| e.to_string())?;
         if !bases.contains_key(path) {
             let text = self.source(path)?.text;
             let mut file = Document { value: json!({}), replaced: Vec::new() };
@@ -191,7 +192,8 @@ impl Loader<'_> {
             dotenv::read(&text, outer, &mut own).map_err(|e| format!("{path}: {e}"))?;
         }
         let variable = |name: &str| outer(name).or_else(|| own.get(name).cloned());
-        let mut project = self.project(&sources, &directory, &variable)?;
+        let mut project =
+            self.project(&sources, &directory, &variable).map_err(|e| e.to_string())?;
         make_absolute(&mut project, &directory);
         Ok(project)
     }
@@ -207,12 +209,12 @@ impl Loader<'_> {
 }
 
 /// Adds a step to a chain, unless that closes a circle.
-fn enter(key: &str, chain: &mut Vec<String>, step: String) -> Result<(), String> {
+fn enter(key: &'static str, chain: &mut Vec<String>, step: String) -> Result<(), StackError> {
     if let Some(first) = chain.iter().position(|earlier| *earlier == step) {
-        return Err(format!("{key} has a circle: {} -> {step}", chain[first..].join(" -> ")));
+        return Err(StackError::Circle { key, steps: [&chain[first..], &[step]].concat() });
     }
     if chain.len() > MAX_DEPTH {
-        return Err(format!("{key} has more than {MAX_DEPTH} steps"));
+        return Err(StackError::TooDeep(key));
     }
     chain.push(step);
     Ok(())

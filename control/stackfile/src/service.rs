@@ -15,7 +15,7 @@ use super::{
         texts,
     },
 };
-use crate::commands::capabilities;
+use crate::forms::capabilities;
 use serde_json::{Value, json};
 use shoal_common::clean_path;
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::compose::{convert, select};
+use crate::{convert, select};
 use proptest::prelude::*;
 
 /// Merges the first `given` of these files, which are in `/srv`.
@@ -20,6 +20,7 @@ fn merged(given: usize, all: &[(&str, &str)]) -> Result<Value, String> {
         &|name| (name == "TAG").then(|| "7".to_owned()),
         &mut Unset::new(),
     )
+    .map_err(|e| e.to_string())
 }
 
 const BASE: &str = "
@@ -164,7 +165,9 @@ proptest! {
         let image = json!({ "image": "i" });
         let texts = [text(&a, &b), text(&b, &a), text(&image, &image)];
         let file = merged(3, &texts.each_ref().map(|text| ("a.yml", text.as_str())));
-        let stack = file.and_then(|file| convert(&file, "/srv", &|_| Ok(Vec::new()), &|_| None, &|_| None));
+        let stack = file.and_then(|file| {
+            convert(&file, "/srv", &|_| Ok(Vec::new()), &|_| None, &|_| None).map_err(|e| e.to_string())
+        });
         let refusal = stack.err();
         prop_assert!(refusal.is_none_or(|text| text.contains("services.") || text.contains("circle")));
     }

@@ -1,24 +1,33 @@
 //! Which services of a file are deployed, and what each waits for: `profiles` and `depends_on`.
 
-use super::values::{check_keys, flag, texts};
+use super::{
+    StackError,
+    values::{check_keys, flag, texts},
+};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a service waits for before it is created or updated.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Need {
-    pub(crate) service: String,
-    pub(crate) condition: Condition,
+pub struct Need {
+    /// The short name of the other service.
+    pub service: String,
+    /// What the other has to reach.
+    pub condition: Condition,
     /// If not, it also starts when the other has failed or is left out.
-    pub(crate) is_required: bool,
+    pub is_required: bool,
     /// Whether its tasks are replaced when a deployment replaces the other's.
-    pub(crate) restarts: bool,
+    pub restarts: bool,
 }
 
+/// The `condition` of an entry of `depends_on`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Condition {
+pub enum Condition {
+    /// `service_started`.
     Started,
+    /// `service_healthy`.
     Healthy,
+    /// `service_completed_successfully`.
     Completed,
 }
 
@@ -44,13 +53,14 @@ pub(super) fn needs(service: &Value) -> Result<Vec<Need>, String> {
 
 /// Removes the services that are in none of `profiles`, unless others require them. Returns their
 /// names. The rest lose their key `profiles`.
-pub(crate) fn select(file: &mut Value, profiles: &[String]) -> Result<Vec<String>, String> {
+pub fn select(file: &mut Value, profiles: &[String]) -> Result<Vec<String>, StackError> {
     let Some(Value::Object(services)) = file.get_mut("services") else { return Ok(Vec::new()) };
     let mut wanted = Vec::new();
     for (name, service) in services.iter_mut() {
         let own = service.as_object_mut().and_then(|keys| keys.remove("profiles"));
         let own = texts(&own.unwrap_or_default());
-        let own = own.map_err(|e| format!("services.{name}.profiles: {e}"))?;
+        let own =
+            own.map_err(|reason| StackError::Service { key: format!("{name}.profiles"), reason })?;
         if own.is_empty() || profiles.iter().any(|one| one == "*" || own.contains(one)) {
             wanted.push(name.clone());
         }
@@ -58,7 +68,8 @@ pub(crate) fn select(file: &mut Value, profiles: &[String]) -> Result<Vec<String
     let mut left_out = std::mem::take(services);
     while let Some(name) = wanted.pop() {
         let Some(service) = left_out.remove(&name) else { continue };
-        let needs = needs(&service).map_err(|e| format!("services.{name}: {e}"))?;
+        let needs =
+            needs(&service).map_err(|reason| StackError::Service { key: name.clone(), reason })?;
         wanted.extend(needs.into_iter().filter(|need| need.is_required).map(|need| need.service));
         services.insert(name, service);
     }
@@ -68,7 +79,7 @@ pub(crate) fn select(file: &mut Value, profiles: &[String]) -> Result<Vec<String
 /// The services with their needs, each behind those that it needs. These must be among them.
 pub(super) fn sorted(
     mut open: BTreeMap<String, Vec<Need>>,
-) -> Result<Vec<(String, Vec<Need>)>, String> {
+) -> Result<Vec<(String, Vec<Need>)>, StackError> {
     let (mut sorted, mut done) = (Vec::new(), BTreeSet::new());
     let mut path: Vec<(String, Vec<Need>)> = Vec::new();
     while let Some((name, needs)) = path.pop().or_else(|| open.pop_first()) {
@@ -79,10 +90,10 @@ pub(super) fn sorted(
         };
         path.push((name, needs));
         let Some(step) = open.remove_entry(&next.service) else {
-            let names = path.iter().map(|(name, _)| name.as_str());
-            let circle: Vec<&str> = names.skip_while(|name| *name != next.service).collect();
-            let circle = circle.join(" -> ");
-            return Err(format!("depends_on has a circle: {circle} -> {}", next.service));
+            let names = path.into_iter().map(|(name, _)| name);
+            let mut steps = Vec::from_iter(names.skip_while(|name| *name != next.service));
+            steps.push(next.service);
+            return Err(StackError::Circle { key: "depends_on", steps });
         };
         path.push(step);
     }

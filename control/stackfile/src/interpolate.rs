@@ -12,7 +12,7 @@ const MAX_DEPTH: usize = 32;
 const MAX_BYTES: usize = 4 << 20;
 
 /// Names of variables that had neither a value nor a default.
-pub(crate) type Unset = BTreeSet<String>;
+pub type Unset = BTreeSet<String>;
 
 /// Replaces the variables in all texts. Keys stay as they are. An error begins with the rest of its path.
 pub(super) fn all(

@@ -1,17 +1,17 @@
 //! Files such as `.env`, with the variables of a stack file. They are read as Compose reads them.
 
 use super::{
-    Variable,
+    LineError, Variable,
     interpolate::{self, Unset},
 };
 use std::{collections::BTreeMap, io};
 
 /// The warning for a file that uses unset variables. Their names may be parts of passwords.
-pub(crate) const UNSET: &str =
+pub const UNSET: &str =
     "a $ in a value names a variable that is not set; single quotes keep a value as it is";
 
 /// The text of such a file. Its comments may be in another encoding than UTF-8.
-pub(crate) fn decode(bytes: &[u8]) -> io::Result<String> {
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let lines = bytes.split_inclusive(|byte| *byte == b'\n');
     let lines = lines.flat_map(|line| match str::from_utf8(line) {
         Err(_) if line.trim_ascii_start().starts_with(b"#") => &b"\n"[..],
@@ -22,16 +22,16 @@ pub(crate) fn decode(bytes: &[u8]) -> io::Result<String> {
 
 /// Adds the variables of a file to `known`. Values may use those of `outer`, and earlier ones. An
 /// error names the line, but not its value, which may be a password.
-pub(crate) fn read(
+pub fn read(
     text: &str,
     outer: Variable<'_>,
     known: &mut BTreeMap<String, String>,
-) -> Result<Unset, String> {
+) -> Result<Unset, LineError> {
     let mut unset = Unset::new();
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.trim_start_matches('\u{feff}').lines().zip(1..);
     while let Some((line, number)) = lines.next() {
-        let wrong = |what: &str| format!("line {number}: {what}");
+        let wrong = |what: &str| LineError { line: number, reason: what.to_owned() };
         let line = line.trim_start();
         let line = line.strip_prefix("export ").or(line.strip_prefix("export\t")).unwrap_or(line);
         let Some((name, given)) = line.split_once(['=', ':']).filter(|_| !line.starts_with('#'))
@@ -89,7 +89,8 @@ mod tests {
 
     fn value_of_a(text: &str) -> Result<Option<String>, String> {
         let mut known = BTreeMap::new();
-        read(text, &|name| (name == "OUT").then(|| "outer".to_owned()), &mut known)?;
+        read(text, &|name| (name == "OUT").then(|| "outer".to_owned()), &mut known)
+            .map_err(|e| e.to_string())?;
         Ok(known.remove("A"))
     }
 

@@ -5,9 +5,9 @@ use super::{
     ReadFile, Remarks, Stack,
     values::{bytes, flag, integer, number, put, scalar, texts},
 };
-use crate::text::{self, at, list};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::{Map, Value, json};
+use shoal_model::pointers::{self, at, list};
 use std::collections::{BTreeSet, VecDeque};
 
 pub(super) const KEYS: [&str; 10] = [
@@ -173,7 +173,7 @@ impl Conversion<'_> {
             }
         };
         match positive("cpu_quota")? {
-            Some(quota) if text::number(&resources, "/Limits/NanoCPUs") == 0 => {
+            Some(quota) if pointers::number(&resources, "/Limits/NanoCPUs") == 0 => {
                 let cpus = quota / positive("cpu_period")?.unwrap_or(CPU_PERIOD);
                 resources["Limits"]["NanoCPUs"] = ((cpus * 1e9).round() as i64).into();
             }
@@ -185,7 +185,7 @@ impl Conversion<'_> {
         }
         put(&mut resources, "MemorySwappiness", &service["mem_swappiness"], integer)?;
         // Compose counts memory and swap together, and the API the swap alone.
-        let memory = text::number(&resources, "/Limits/MemoryBytes");
+        let memory = pointers::number(&resources, "/Limits/MemoryBytes");
         match scalar(&service["memswap_limit"])?.as_str() {
             "" | "0" => {}
             _ if memory == 0 => self.lose("memswap_limit", "it needs `mem_limit`"),

@@ -2,9 +2,9 @@
 //!
 //! The labels are copied to the service. They also stay where they are, so that no task is replaced.
 
-use crate::text::list;
 use serde_json::{Map, Value};
 use shoal_labels::{HTTP_HOST, HTTP_PORT, TRAEFIK_ENABLE};
+use shoal_model::pointers::list;
 use std::collections::{BTreeMap, BTreeSet};
 
 const OWN: &str = "shoal.http.";
@@ -14,7 +14,7 @@ const USUAL_PORT: u16 = 80;
 
 /// Copies the labels for routes from a service's containers to the service, unless that has a route
 /// of its own. Returns whether it has copied any.
-pub(crate) fn copy(spec: &mut Value) -> bool {
+pub fn copy(spec: &mut Value) -> bool {
     let of_containers = &spec["TaskTemplate"]["ContainerSpec"]["Labels"];
     let (own, theirs) = (Labels::of(&spec["Labels"]), Labels::of(of_containers));
     // A service of Traefik without any router gets one by default.
@@ -36,11 +36,7 @@ pub(crate) fn copy(spec: &mut Value) -> bool {
 
 /// The labels that a service needs for what the containers of Compose get by default: a port, and
 /// the name `SERVICE-PROJECT`. `ports` are those at which it may listen.
-pub(crate) fn defaults(
-    spec: &Value,
-    name: &str,
-    ports: &BTreeSet<u16>,
-) -> BTreeMap<String, String> {
+pub fn defaults(spec: &Value, name: &str, ports: &BTreeSet<u16>) -> BTreeMap<String, String> {
     let (labels, mut added) = (Labels::of(&spec["Labels"]), BTreeMap::new());
     let lowest = ports.first().unwrap_or(&USUAL_PORT).to_string();
     if labels.0.contains_key(HTTP_HOST) && !labels.0.contains_key(HTTP_PORT) && ports.len() <= 1 {
@@ -96,13 +92,13 @@ pub(crate) fn defaults(
 }
 
 /// The TCP ports of the containers that a service publishes.
-pub(crate) fn published(spec: &Value) -> BTreeSet<u16> {
+pub fn published(spec: &Value) -> BTreeSet<u16> {
     let tcp = list(spec, "/EndpointSpec/Ports").iter().filter(|port| port["Protocol"] == "tcp");
     tcp.filter_map(|port| port["TargetPort"].as_u64()?.try_into().ok()).collect()
 }
 
 /// The port of `80` or `80/tcp`; of a range, the first.
-pub(crate) fn tcp_port(text: &str) -> Option<u16> {
+pub fn tcp_port(text: &str) -> Option<u16> {
     let (ports, protocol) = text.trim().split_once('/').unwrap_or((text.trim(), "tcp"));
     ports.split('-').next()?.parse().ok().filter(|_| protocol.eq_ignore_ascii_case("tcp"))
 }
@@ -144,7 +140,7 @@ impl Labels {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compose::values::map;
+    use crate::values::map;
     use serde_json::json;
 
     fn spec(own: &str, of_containers: &str) -> Value {

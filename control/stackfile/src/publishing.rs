@@ -1,4 +1,5 @@
 //! Ports of services with the addresses that flags and stack files give them. Pure.
+use crate::FormError;
 use shoal_model::{
     PUBLISH_ADDRESSES_LABEL, PortAddresses, PublishedPort, all_requests, docker, protocol_number,
 };
@@ -8,28 +9,28 @@ use std::{
 };
 
 /// A port, and the address at which alone it is to be published.
-pub(crate) type PortAt = (docker::EndpointPortConfig, Option<IpAddr>);
+pub type PortAt = (docker::EndpointPortConfig, Option<IpAddr>);
 
 /// Reads `127.0.0.1` or `[::1]`. An empty text stands for all addresses.
-pub(crate) fn address(text: &str) -> Result<Option<IpAddr>, String> {
+pub fn address(text: &str) -> Result<Option<IpAddr>, FormError> {
     match text.trim().trim_start_matches('[').trim_end_matches(']') {
         "" => Ok(None),
         text => match text.parse::<IpAddr>() {
             Ok(address) => Ok(Some(address.to_canonical())),
-            Err(_) => Err(format!("invalid IP address: {text}")),
+            Err(_) => Err(FormError::Address(text.to_owned())),
         },
     }
 }
 
 /// The parts of `[[ADDRESS:]PUBLISHED:]TARGET`. Those that are missing are empty.
-pub(crate) fn parts(text: &str) -> [&str; 3] {
+pub fn parts(text: &str) -> [&str; 3] {
     let (rest, target) = text.rsplit_once(':').unwrap_or(("", text));
     let (address, published) = rest.rsplit_once(':').unwrap_or(("", rest));
     [address, published, target]
 }
 
 /// The numbers of a port of the API.
-pub(crate) fn numbers(port: &docker::EndpointPortConfig) -> PublishedPort {
+pub fn numbers(port: &docker::EndpointPortConfig) -> PublishedPort {
     let number = |n: Option<i64>| n.and_then(|n| n.try_into().ok()).unwrap_or(0);
     let (published, target) = (number(port.published_port), number(port.target_port));
     PublishedPort { protocol: protocol_number(port.protocol), published, target }
@@ -40,7 +41,7 @@ pub(crate) fn numbers(port: &docker::EndpointPortConfig) -> PublishedPort {
 ///
 /// If a port is named both for single addresses and for all, as when a second file narrows it, the
 /// single ones count.
-pub(crate) fn add(spec: &mut docker::ServiceSpec, added: Vec<PortAt>) -> Result<(), String> {
+pub fn add(spec: &mut docker::ServiceSpec, added: Vec<PortAt>) -> Result<(), FormError> {
     let mut bound: BTreeMap<PublishedPort, BTreeSet<IpAddr>> = BTreeMap::new();
     for (port, address) in &added {
         if let Some(address) = address {
@@ -59,10 +60,7 @@ pub(crate) fn add(spec: &mut docker::ServiceSpec, added: Vec<PortAt>) -> Result<
             && one.published != 0
             && (bound.contains_key(one) || bound.contains_key(next))
         {
-            return Err(format!(
-                "port {} must have the same target and mode at all its addresses: publish another port",
-                one.published
-            ));
+            return Err(FormError::PortConflict(one.published));
         }
     }
     let pairs = bound.iter().flat_map(|(port, all)| narrowest(all).map(|at| (*port, at.into())));
@@ -85,7 +83,7 @@ fn narrowest(all: &BTreeSet<IpAddr>) -> impl Iterator<Item = IpAddr> {
 }
 
 /// Takes the ports that a service no longer has out of its label.
-pub(crate) fn forget_removed(spec: &mut docker::ServiceSpec) {
+pub fn forget_removed(spec: &mut docker::ServiceSpec) {
     // The daemon says what is wrong with a label that cannot be read.
     let Some(Ok(label)) = PortAddresses::label(spec).map(str::parse::<PortAddresses>) else {
         return;

@@ -4,9 +4,9 @@ use super::{
     DEFAULT, OWN, ReadFile, Remarks, SecretSource, Stack, Variable, request,
     values::{check_keys, entries, flag, map, put, scalar},
 };
-use crate::text::{at, list};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
+use shoal_model::pointers::{at, list};
 use std::collections::BTreeSet;
 
 /// The definitions of a stack file.
