@@ -17,3 +17,6 @@ pub(crate) mod standing;
 pub(crate) mod targets;
 pub(crate) mod trace;
 pub(crate) mod urls;
+
+#[cfg(test)]
+mod cases;

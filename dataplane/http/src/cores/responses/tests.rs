@@ -1,7 +1,8 @@
 use super::*;
+use crate::cores::cases::config;
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
-use proptest::{collection::vec, prelude::*, sample::select, test_runner::RngSeed};
+use proptest::{collection::vec, prelude::*, sample::select};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 #[derive(PartialEq, Debug, Default)]
@@ -139,18 +140,8 @@ async fn read_by_hyper(bytes: &[u8]) -> hyper::Result<(u16, Vec<u8>)> {
     tokio::join!(ask, answer, connection).0
 }
 
-/// `PROPTEST_RNG_SEED` and `PROPTEST_CASES` choose other cases.
-fn config() -> ProptestConfig {
-    let mut config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
-    if config.rng_seed == RngSeed::Random {
-        config.rng_seed = RngSeed::Fixed(1);
-    }
-    config.cases *= 16;
-    config
-}
-
 proptest! {
-    #![proptest_config(config())]
+    #![proptest_config(config(16))]
 
     #[test]
     fn the_pieces_in_which_a_response_comes_change_nothing(bytes in responses(), piece in 1..20usize) {
