@@ -4,32 +4,11 @@ use crate::support::{
     DEVICE, MTU, Net, Node, config, eventually, run, spawn_in, transfer, try_run,
 };
 use shoal_overlay::{Engine, EngineConfig, KernelEngine, OverlayError, Peer, PrivateKey};
-use std::{env, fs::File, io::Write as _, thread, time::Duration};
+use std::{thread, time::Duration};
 
-/// None if this kernel has no WireGuard, which the error must say.
-fn start(namespace: &str, key: &PrivateKey) -> Option<KernelEngine> {
+fn start(namespace: &str, key: &PrivateKey) -> Result<KernelEngine, OverlayError> {
     let config = config(key);
-    match spawn_in(namespace, || KernelEngine::start(config)).join().unwrap() {
-        Ok(engine) => Some(engine),
-        Err(OverlayError::NoKernel) => {
-            assert!(!try_run("ip link add wgtest type wireguard").status.success());
-            skip(
-                "the overlay on the kernel's WireGuard",
-                "there is none; `cargo xtask vm` tests it",
-            );
-            None
-        }
-        Err(error) => panic!("{error}"),
-    }
-}
-
-/// `cargo xtask test` prints the skipped tests at its end.
-fn skip(what: &str, reason: &str) {
-    eprintln!("not run: {what}: {reason}");
-    if let Some(path) = env::var_os("SHOAL_SKIPS") {
-        let mut file = File::options().create(true).append(true).open(path).unwrap();
-        writeln!(file, "{what}: {reason}").unwrap();
-    }
+    spawn_in(namespace, || KernelEngine::start(config)).join().unwrap()
 }
 
 fn connect(ours: &Node, theirs: &Node<KernelEngine>) {
@@ -45,11 +24,20 @@ fn is_measured(from: &Node<impl Engine>, to: &Node<impl Engine>) -> bool {
 }
 
 #[test]
+fn the_engine_starts_or_says_that_the_kernel_has_no_wireguard() {
+    let net = Net::new(2);
+    if let Err(error) = start(net.node(1), &PrivateKey::generate()) {
+        assert!(matches!(error, OverlayError::NoKernel), "{error}");
+        assert!(!try_run("unshare --net ip link add wgtest type wireguard").status.success());
+    }
+}
+
+#[test]
 fn the_kernel_and_an_engine_with_one_cipher_understand_each_other() {
     let net = Net::new(2);
     let plain = EngineConfig { accepts_aes: false, ..config(&PrivateKey::generate()) };
     let (ours, key) = (Node::start_as(&net, 0, plain), PrivateKey::generate());
-    let Some(engine) = start(net.node(1), &key) else { return };
+    let engine = start(net.node(1), &key).unwrap();
     let theirs = Node::over(net.node(1).into(), 1, engine, key);
     connect(&ours, &theirs);
     transfer(&ours, &theirs, theirs.overlay4(), 4 << 20);
@@ -60,7 +48,7 @@ fn the_kernel_and_an_engine_with_one_cipher_understand_each_other() {
 fn the_kernel_and_our_engine_understand_each_other() {
     let net = Net::new(2);
     let (ours, key) = (Node::start(&net, 0), PrivateKey::generate());
-    let Some(engine) = start(net.node(1), &key) else { return };
+    let engine = start(net.node(1), &key).unwrap();
     let theirs = Node::over(net.node(1).into(), 1, engine, key.clone());
     connect(&ours, &theirs);
     assert!(ours.pings(theirs.overlay4()) && theirs.pings(ours.overlay6()));
