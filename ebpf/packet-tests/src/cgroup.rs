@@ -1,5 +1,6 @@
 //! Real sockets in a control group with the socket programs attached.
 use std::{
+    any::Any,
     env, fs,
     fs::File,
     path::{Path, PathBuf},
@@ -8,10 +9,12 @@ use std::{
 
 use aya::programs::{CgroupSock, CgroupSockAddr, SockOps, links::CgroupAttachMode};
 
-use crate::{Tables, ip, isolated, system};
+use crate::{Lease, Tables, ip, isolated, system};
 
 /// Environment variable of the process that runs a socket test: its control group.
 const VARIABLE: &str = "SHOAL_TEST_CGROUP";
+/// Another one: its maps and programs. Its parent loads them, so that tests can share them.
+const IDS: &str = "SHOAL_TEST_IDS";
 const ADDRESS_PROGRAMS: [&str; 8] = [
     "vip_connect4",
     "vip_connect6",
@@ -49,7 +52,7 @@ impl Cgroup {
     ///
     /// When the test does.
     pub fn run(name: &str, test: impl FnOnce(&mut Cgroup) + Send) {
-        Cgroup::run_with(Tables::new, name, test);
+        Cgroup::run_with(Tables::reused, name, test);
     }
 
     /// As [`Cgroup::run`], with the programs for a kernel without `bpf_set_retval`.
@@ -64,12 +67,19 @@ impl Cgroup {
 
     fn run_with(tables: fn() -> Tables, name: &str, test: impl FnOnce(&mut Cgroup) + Send) {
         match env::var_os(VARIABLE) {
-            Some(group) => isolated(|| test(&mut Cgroup::enter(Path::new(&group), tables()))),
+            Some(group) => isolated(|| test(&mut Cgroup::enter(Path::new(&group)))),
             None => {
                 let group = Group::new(name);
+                let mut tables = tables();
+                // The test may make a `Node`.
+                for (program, _) in crate::node::PROGRAMS {
+                    tables.program(program);
+                }
+                let _links = attach(&mut tables, &group.0);
                 let output = Command::new(env::current_exe().expect("this binary"))
                     .args([&full_name(name), "--exact", "--nocapture"])
                     .env(VARIABLE, &group.0)
+                    .env(IDS, tables.object.ids())
                     .output()
                     .expect("this binary runs");
                 let output_text = String::from_utf8_lossy(&output.stdout);
@@ -82,30 +92,9 @@ impl Cgroup {
         }
     }
 
-    fn enter(group: &Path, mut tables: Tables) -> Cgroup {
-        let file = File::open(group).expect("the control group");
-        for name in ADDRESS_PROGRAMS {
-            let program: &mut CgroupSockAddr =
-                tables.object.program_mut(name).expect("a program").try_into().expect("its type");
-            program.load().unwrap_or_else(|error| panic!("{name}: {error}"));
-            program.attach(&file, CgroupAttachMode::Single).expect("attached");
-        }
-        let program: &mut CgroupSock = tables
-            .object
-            .program_mut("vip_release")
-            .expect("a program")
-            .try_into()
-            .expect("its type");
-        program.load().unwrap_or_else(|error| panic!("vip_release: {error}"));
-        program.attach(&file, CgroupAttachMode::Single).expect("attached");
-        let program: &mut SockOps = tables
-            .object
-            .program_mut("tcp_notices")
-            .expect("a program")
-            .try_into()
-            .expect("its type");
-        program.load().unwrap_or_else(|error| panic!("tcp_notices: {error}"));
-        program.attach(&file, CgroupAttachMode::Single).expect("attached");
+    fn enter(group: &Path) -> Cgroup {
+        let tables =
+            Tables { object: Lease::from_ids(&env::var(IDS).expect("set with the group")) };
         fs::write(group.join("cgroup.procs"), process::id().to_string()).expect("moved there");
         for family in [crate::Family::V4, crate::Family::V6] {
             for host in 11..=13 {
@@ -117,6 +106,29 @@ impl Cgroup {
         }
         Cgroup { tables, cookie: system::netns_cookie() }
     }
+}
+
+/// Attaches the socket programs, until their links are dropped.
+fn attach(tables: &mut Tables, group: &Path) -> Vec<Box<dyn Any>> {
+    let file = File::open(group).expect("the control group");
+    let mut links: Vec<Box<dyn Any>> = vec![];
+    macro_rules! attach {
+        ($kind:ty, $name:expr) => {
+            let program = tables.object.program_mut($name).expect("a program");
+            let program: &mut $kind = program.try_into().expect("its type");
+            if program.fd().is_err() {
+                program.load().unwrap_or_else(|error| panic!("{}: {error}", $name));
+            }
+            let link = program.attach(&file, CgroupAttachMode::Single).expect("attached");
+            links.push(Box::new(program.take_link(link).expect("just made")));
+        };
+    }
+    for name in ADDRESS_PROGRAMS {
+        attach!(CgroupSockAddr, name);
+    }
+    attach!(CgroupSock, "vip_release");
+    attach!(SockOps, "tcp_notices");
+    links
 }
 
 /// A control group removed at the end, when its processes are gone.

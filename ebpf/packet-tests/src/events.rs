@@ -36,8 +36,6 @@ impl Tables {
         let map = self.object.map_mut("EVENT_SETTINGS").expect("a map");
         let value = EventSettings { until: u64::MAX, one_in: 1, pad: 0 };
         Array::try_from(map).and_then(|mut map| map.set(0, value, 0)).expect("EVENT_SETTINGS");
-        // Unread events would stay in the buffer.
-        self.object.keep();
     }
 
     /// Uses up every CPU's allowance of events for good.

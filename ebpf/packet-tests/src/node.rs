@@ -35,6 +35,14 @@ pub enum Port {
 
 const PORTS: [Port; 4] = [Port::ContainerA, Port::ContainerB, Port::Outside, Port::Tunnel];
 
+/// The programs of a new node, with their interfaces.
+pub(crate) const PROGRAMS: [(&str, &[&str]); 4] = [
+    ("from_container", &["task-a", "task-b"]),
+    ("from_overlay", &["shoal0"]),
+    ("from_uplink", &["uplink"]),
+    ("from_node", &["uplink"]),
+];
+
 /// A node in the calling thread's namespace, two containers and a host outside in their own.
 pub struct Node {
     /// The attached programs. Dropped before the tables, so that these programs are then unused.
@@ -99,12 +107,7 @@ impl Node {
         let tunnel_index = system::ifindex("shoal0");
         tables.config(Node::overlay(), tunnel_index, uplink);
         let mut links = vec![];
-        for (program, interfaces) in [
-            ("from_container", &["task-a", "task-b"][..]),
-            ("from_overlay", &["shoal0"]),
-            ("from_uplink", &["uplink"]),
-            ("from_node", &["uplink"]),
-        ] {
+        for (program, interfaces) in PROGRAMS {
             links.extend(attach(&mut tables, program, interfaces));
         }
         let sockets = [a_socket, b_socket, outside_socket, tunnel];

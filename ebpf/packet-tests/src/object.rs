@@ -1,7 +1,8 @@
 //! The compiled programs.
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, sync::LazyLock};
 
 use aya::{Ebpf, EbpfLoader};
+use parking_lot::Mutex;
 
 /// Maps that are made smaller, so that many copies fit in memory and are quick to read completely.
 const SMALL: [&str; 10] = [
@@ -30,7 +31,7 @@ pub fn load() -> Ebpf {
 pub(crate) fn load_without_set_retval() -> Ebpf {
     let mut loader = EbpfLoader::new();
     loader.override_global("HAS_SET_RETVAL", &0_u32, true);
-    open_by(loader, "SHOAL_BPF_OBJECT", "shoal.bpf.o")
+    open_by(&mut loader, "SHOAL_BPF_OBJECT", "shoal.bpf.o")
 }
 
 /// Loads the XDP program in the same way, from `SHOAL_XDP_OBJECT`.
@@ -92,10 +93,12 @@ fn path(variable: &str, name: &str) -> PathBuf {
 }
 
 fn open(variable: &str, name: &str) -> Ebpf {
-    open_by(EbpfLoader::new(), variable, name)
+    // Each new loader parses all types of the kernel.
+    static LOADER: LazyLock<Mutex<EbpfLoader<'static>>> = LazyLock::new(Mutex::default);
+    open_by(&mut LOADER.lock(), variable, name)
 }
 
-fn open_by(mut loader: EbpfLoader<'_>, variable: &str, name: &str) -> Ebpf {
+fn open_by(loader: &mut EbpfLoader<'_>, variable: &str, name: &str) -> Ebpf {
     let path = path(variable, name);
     for table in SMALL {
         loader.map_max_entries(table, 1_024);

@@ -53,18 +53,14 @@ const TAIL_CALLED: [(u32, &str, &str); 11] = [
 ];
 
 /// The maps of a loaded object.
+#[derive(Default)]
 pub struct Tables {
     /// The object.
     pub object: Lease,
 }
 
 impl Tables {
-    /// Loads an object with empty tables.
-    pub fn new() -> Tables {
-        Tables { object: crate::load().into() }
-    }
-
-    /// The same, with programs that another test may have loaded before. For tests that attach
+    /// Empty tables, with programs that another test may have loaded before. For tests that attach
     /// none, or detach them again.
     pub fn reused() -> Tables {
         Tables { object: Lease::take() }
@@ -77,7 +73,7 @@ impl Tables {
     /// When one does not load.
     pub fn program(&mut self, name: &str) -> &mut SchedClassifier {
         for (index, tail_called, of) in TAIL_CALLED {
-            let program = self.classifier(tail_called);
+            let program = self.object.classifier(tail_called);
             if program.fd().is_ok() || !of.is_empty() && of != name {
                 continue;
             }
@@ -88,15 +84,11 @@ impl Tables {
                 .and_then(|mut map| map.set(index, &program, 0))
                 .expect("PROGRAMS");
         }
-        let program = self.classifier(name);
+        let program = self.object.classifier(name);
         if program.fd().is_err() {
             program.load().unwrap_or_else(|error| panic!("{name}: {error}"));
         }
         program
-    }
-
-    fn classifier(&mut self, name: &str) -> &mut SchedClassifier {
-        self.object.program_mut(name).expect("a program").try_into().expect("its type")
     }
 
     /// A hash map by name.
@@ -539,10 +531,4 @@ fn flow_key(from: SocketAddr, to: SocketAddr) -> FlowKey {
 
 fn ejected_key(task: u64, port: u16) -> EjectedKey {
     EjectedKey { task, port: port.to_be_bytes(), pad: [0; 6] }
-}
-
-impl Default for Tables {
-    fn default() -> Tables {
-        Tables::new()
-    }
 }
