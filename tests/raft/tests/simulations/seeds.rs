@@ -1,10 +1,13 @@
 //! Simulations of managers, clients and faults from seeds.
 
+use shoal_common::effort::short_or_long;
 use shoal_raft_tests::{FAR_SEEDS, Figures, Outcome, alone, run_many};
 use std::{env, ops::Range, time::Duration};
 
-/// Seeds of a CI run.
-const SEEDS: Range<u64> = 1..41;
+/// The few are among those that find seeded bugs, which must run without them anyway.
+pub(crate) fn usual_seeds() -> Range<u64> {
+    short_or_long(6..9, 1..41)
+}
 
 /// `SHOAL_RAFT_SEED=7` prints all events of one seed, `SHOAL_RAFT_SEEDS=1000..2000` runs a range.
 fn seeds() -> Range<u64> {
@@ -17,7 +20,7 @@ fn seeds() -> Range<u64> {
             let (from, to) = range.split_once("..").expect("a range is FROM..TO");
             number(from)..number(to)
         }
-        Err(_) => SEEDS,
+        Err(_) => usual_seeds(),
     }
 }
 
@@ -32,7 +35,7 @@ fn report(outcome: &Outcome) {
 #[test]
 fn nothing_acknowledged_is_lost_and_all_managers_agree_whatever_fails() {
     let seeds = seeds();
-    let (one, all) = (seeds.end - seeds.start == 1, seeds == SEEDS);
+    let (one, all) = (seeds.end - seeds.start == 1, seeds == usual_seeds());
     let outcomes = match one {
         true => vec![alone(seeds.start, None, true)],
         false => run_many(seeds),
@@ -60,7 +63,7 @@ fn nothing_acknowledged_is_lost_and_all_managers_agree_whatever_fails() {
 
 #[test]
 fn far_managers_keep_their_leader_and_replace_a_lost_one_within_twenty_round_trips() {
-    let outcomes = run_many(FAR_SEEDS..FAR_SEEDS + 8);
+    let outcomes = run_many(FAR_SEEDS..FAR_SEEDS + short_or_long(1, 8));
     let wrong = Vec::from_iter(outcomes.iter().filter(|outcome| outcome.violation.is_some()));
     wrong.iter().copied().for_each(report);
     assert!(wrong.is_empty(), "{} seeds have found something, see above", wrong.len());
@@ -68,7 +71,7 @@ fn far_managers_keep_their_leader_and_replace_a_lost_one_within_twenty_round_tri
 
 #[test]
 fn the_same_seed_does_the_same() {
-    for seed in [1, 2, 3] {
+    for seed in 1..=short_or_long(1, 3) {
         let [first, second] = [(); 2].map(|()| alone(seed, None, false));
         if first.fingerprint != second.fingerprint {
             let differ = first.story.iter().zip(&second.story).find(|(a, b)| a != b);

@@ -1,12 +1,15 @@
 //! A seed gives exactly the same events in every run.
+use shoal_common::effort::short_or_long;
 use shoal_simulator::simulate;
 use std::process::Command;
 
-const SEEDS: [u64; 3] = [3, 17, 40];
+fn seeds() -> Vec<u64> {
+    short_or_long(vec![3], vec![3, 17, 40])
+}
 
 #[test]
 fn a_seed_twice_is_the_same_to_the_bit() {
-    for seed in SEEDS {
+    for seed in seeds() {
         assert_eq!(simulate(seed, false), simulate(seed, false), "seed {seed}");
     }
     assert_ne!(simulate(1, false).trace, simulate(2, false).trace);
@@ -14,7 +17,7 @@ fn a_seed_twice_is_the_same_to_the_bit() {
 
 #[test]
 fn a_seed_is_the_same_in_another_process() {
-    for seed in SEEDS {
+    for seed in seeds() {
         let here = format!("seed {seed} (trace {:016x})", simulate(seed, false).trace);
         let output = Command::new(env!("CARGO_BIN_EXE_shoal-simulate"))
             .args(["--seed", &seed.to_string()])

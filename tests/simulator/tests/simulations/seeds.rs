@@ -1,10 +1,9 @@
 //! Runs the saved seeds, and others.
+use shoal_common::effort::short_or_long;
 use shoal_simulator::{Campaign, report, saved_seeds, simulate_many};
 use std::collections::BTreeSet;
 
-/// Number of seeds beside the saved ones.
-const NEW: u64 = 200;
-/// The first of them. `SHOAL_SEED` sets another, as `cargo xtask test --fresh` does.
+/// The first of the other seeds. `SHOAL_SEED` sets another, as `cargo xtask test --fresh` does.
 const FIRST: u64 = 1_795_751_500_000;
 /// Number of simultaneous simulations.
 const THREADS: usize = 2;
@@ -28,13 +27,14 @@ fn saved_and_other_seeds_find_nothing_and_everything_happens_in_them() {
     assert_eq!(saved.stats.seeds, count);
     nothing_found(&saved);
 
+    let new = short_or_long(5, 200);
     let given = std::env::var("SHOAL_SEED").ok().and_then(|s| s.parse().ok());
     let first: u64 = given.unwrap_or(FIRST);
     println!("seeds from {first}; SHOAL_SEED takes others");
-    let other = simulate_many(first..first + NEW, THREADS, 3, |_| true);
+    let other = simulate_many(first..first + new, THREADS, 3, |_| true);
     nothing_found(&other);
     println!("{:.0} cluster-hours", saved.stats.hours() + other.stats.hours());
     let (absent, of_saved) = (absent(&other), absent(&saved));
     let never: Vec<_> = absent.intersection(&of_saved).collect();
-    assert!(never.is_empty(), "never happened in {} seeds: {never:?}", NEW + count);
+    assert!(never.is_empty(), "never happened in {} seeds: {never:?}", new + count);
 }
