@@ -170,7 +170,7 @@ fn changes_of_the_set_do_not_disturb_a_peer_that_stays() {
     let [a, b] = pair(&net);
     assert!(a.pings(b.overlay4()));
     thread::scope(|scope| {
-        scope.spawn(|| transfer(&a, &b, b.overlay4(), 8 << 20));
+        scope.spawn(|| transfer(&a, &b, b.overlay4(), 64 << 20));
         for round in 0..40u8 {
             let stranger = Peer {
                 public_key: PrivateKey::generate().public_key(),
@@ -188,7 +188,7 @@ fn changes_of_the_set_do_not_disturb_a_peer_that_stays() {
     assert_eq!(a.engine.status().peers.len(), 2);
     let status = a.status_of(&b);
     assert_eq!(status.handshakes, 1, "there is a new session");
-    assert!(status.tx_bytes > 8 << 20, "the counters were reset: {status:?}");
+    assert!(status.tx_bytes > 64 << 20, "the counters were reset: {status:?}");
 }
 
 #[test]

@@ -8,12 +8,14 @@ use shoal_overlay::{
 };
 use std::{
     fs::File,
-    hash::{DefaultHasher, Hasher},
     io::{Read, Write},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream},
     os::fd::AsFd,
     process::{Command, Output},
-    sync::atomic::{AtomicU32, Ordering},
+    sync::{
+        LazyLock,
+        atomic::{AtomicU32, Ordering},
+    },
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
@@ -266,12 +268,13 @@ pub(crate) fn transfer(
     let receiver = thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-        let (mut hash, mut total, mut buf) = (DefaultHasher::new(), 0, vec![0; 1 << 16]);
+        let (mut total, mut buf) = (0, vec![0; 1 << 16]);
         loop {
-            match stream.read(&mut buf).unwrap() {
-                0 => return (total, hash.finish()),
+            let expected = pattern(total, buf.len());
+            match stream.read(&mut buf[..expected.len()]).unwrap() {
+                0 => return total,
                 n => {
-                    hash.write(&buf[..n]);
+                    assert!(buf[..n] == expected[..n], "other bytes after {total}");
                     total += n;
                 }
             }
@@ -280,24 +283,32 @@ pub(crate) fn transfer(
     let sender = spawn_in(&from.namespace, move || {
         let mut stream = TcpStream::connect_timeout(&target, Duration::from_secs(5)).unwrap();
         stream.set_write_timeout(Some(Duration::from_secs(10))).unwrap();
-        let (mut hash, mut rest, mut state) = (DefaultHasher::new(), bytes, 1u64);
-        while rest > 0 {
-            let chunk: Vec<u8> = (0..rest.min(60_000))
-                .map(|_| {
-                    state =
-                        state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-                    (state >> 56) as u8
-                })
-                .collect();
-            hash.write(&chunk);
-            stream.write_all(&chunk).unwrap();
-            rest -= chunk.len();
+        let mut sent = 0;
+        while sent < bytes {
+            let chunk = pattern(sent, (bytes - sent).min(60_000));
+            stream.write_all(chunk).unwrap();
+            sent += chunk.len();
         }
         stream.shutdown(Shutdown::Write).unwrap();
-        (bytes, hash.finish())
     });
-    let sent = sender.join().unwrap();
-    assert_eq!(receiver.join().unwrap(), sent, "bytes and hash");
+    sender.join().unwrap();
+    assert_eq!(receiver.join().unwrap(), bytes);
+}
+
+/// Up to `most` bytes of a transfer. They are made once, as that takes longer than sending them.
+fn pattern(offset: usize, most: usize) -> &'static [u8] {
+    /// A prime, so that no misplaced segment has the right bytes.
+    const PERIOD: usize = 1_000_003;
+    static BYTES: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let mut state = 1u64;
+        let next = |_| {
+            state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+            (state >> 56) as u8
+        };
+        (0..PERIOD).map(next).collect()
+    });
+    let rest = &BYTES[offset % PERIOD..];
+    &rest[..most.min(rest.len())]
 }
 
 /// Waits for `condition`, longer than it takes on a busy machine.
