@@ -1,6 +1,7 @@
 //! Random events hit a cluster. Invariants hold at each step, and without further events the
 //! cluster reaches the requested state.
 use crate::testing::World;
+use shoal_common::effort::short_or_long;
 use shoal_model::{
     Availability, Change, MadeBy, Mode, NodeState, ObjectKind, State, TaskState, UpdateState,
     docker,
@@ -79,7 +80,7 @@ fn disturb(world: &mut World, rng: &mut Rng) {
 
 #[test]
 fn a_cluster_survives_any_order_of_events_and_comes_to_rest_as_asked() {
-    for seed in 0..60 {
+    for seed in 0..short_or_long(12, 60) {
         let mut rng = Rng(seed);
         let mut world = World::new();
         world.network("app", "10.0.1.0/24");

@@ -7,6 +7,7 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use redb::{StorageBackend, backends::FileBackend};
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 use shoal_common::chain;
+use shoal_common::effort::short_or_long;
 use std::{
     collections::BTreeSet,
     fs, io,
@@ -253,7 +254,7 @@ async fn a_power_cut_with_torn_writes_loses_nothing_acknowledged() {
         })
         .collect();
     let mut random = StdRng::seed_from_u64(1);
-    for round in 0..30 {
+    for round in 0..short_or_long(10, 30) {
         tokio::time::sleep(Duration::from_millis(random.random_range(1..30))).await;
         let must_be_there = acknowledged.lock().unwrap().clone();
         let images = plan.after_power_cut(&mut random);
@@ -307,10 +308,10 @@ async fn a_full_disk_stops_the_store_and_loses_nothing() {
     let store = bootstrap(config.clone()).await;
     let mut failed = store.failed();
     let mut acknowledged = BTreeSet::new();
+    // Not compressible, and several pages.
+    let name: String = (0..20_000).map(|_| rand::random_range('a'..='z')).collect();
     for i in 0..1000 {
         let id = format!("n{i}");
-        // Not compressible, and several pages.
-        let name: String = (0..20_000).map(|_| rand::random_range('a'..='z')).collect();
         match store.propose(vec![put(&id, 0, &name)]).await {
             Ok(_) => acknowledged.insert(id),
             Err(_) => break,
@@ -378,6 +379,7 @@ async fn flip(config: &StoreConfig, file: impl Fn(&str) -> bool, rounds: usize) 
     store.shutdown().await;
     let mut random = StdRng::seed_from_u64(2);
     let mut stopped = 0;
+    let mut used: Option<Vec<usize>> = None;
     for round in 0..rounds {
         let copy = tempfile::tempdir().unwrap();
         let to = copy_store(config, copy.path());
@@ -385,7 +387,8 @@ async fn flip(config: &StoreConfig, file: impl Fn(&str) -> bool, rounds: usize) 
         let path = files.into_iter().find(|path| file(path.to_str().unwrap())).unwrap();
         let mut bytes = fs::read(&path).unwrap();
         // Only in used bytes: a database is mostly zeros.
-        let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
+        let used =
+            used.get_or_insert_with(|| (0..bytes.len()).filter(|at| bytes[*at] != 0).collect());
         let at = used[random.random_range(0..used.len())];
         bytes[at] ^= 1 << random.random_range(0..8);
         fs::write(&path, bytes).unwrap();

@@ -5,6 +5,7 @@ use crate::{
     testing::World,
 };
 use proptest::prelude::*;
+use shoal_common::effort::short_or_long;
 use shoal_model::{
     AttachmentRequest, Availability, Change, ContainerStatus, Dependency, Difference, Grace, Meta,
     NetAddresses, Network, NodeState, Object, ObjectKind, Rows, State, Task, TaskState,
@@ -271,7 +272,7 @@ fn happen(world: &mut World, event: &Event) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(short_or_long(32, 96)))]
 
     #[test]
     fn differences_one_after_another_give_the_same_as_the_whole(

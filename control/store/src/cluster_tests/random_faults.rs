@@ -2,6 +2,7 @@
 
 use super::{Cluster, LONG};
 use crate::{Store, StoreConfig, tests::put};
+use shoal_common::effort::short_or_long;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
@@ -110,7 +111,7 @@ async fn random_faults_lose_nothing_acknowledged() {
     let seeds = match std::env::var("SHOAL_STORE_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
         // In the last one a piece of a snapshot is lost.
-        Err(_) => vec![1, 2, 3, 7],
+        Err(_) => short_or_long(vec![7], vec![1, 2, 3, 7]),
     };
     for seed in seeds {
         println!("seed {seed}: SHOAL_STORE_SEED={seed} begins the same faults again");

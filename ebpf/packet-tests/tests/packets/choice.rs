@@ -1,4 +1,5 @@
 //! How a VIP's backend is chosen when its service has options.
+use shoal_common::effort::short_or_long;
 use std::{
     collections::{BTreeMap, VecDeque},
     net::{IpAddr, SocketAddr, UdpSocket},
@@ -202,13 +203,13 @@ fn the_load_of_a_task_on_this_node_is_known_and_stays() {
 #[test]
 fn a_backend_ten_times_slower_gets_less_than_a_fifth_of_an_even_share() {
     Cgroup::run("a_backend_ten_times_slower_gets_less_than_a_fifth_of_an_even_share", |cgroup| {
-        const CONNECTIONS: u64 = 100_000;
         const SLOW: u64 = 10;
+        let count: u64 = short_or_long(20_000, 100_000);
         let vip = plain_vip(cgroup, 10);
         let mut random = 1_u64;
         let mut ends: BTreeMap<u64, VecDeque<UdpSocket>> = BTreeMap::new();
         let mut slow = 0;
-        for now in 0..CONNECTIONS {
+        for now in 0..count {
             ends.remove(&now);
             let socket = connect(vip);
             let taken = connections(cgroup, SLOW);
@@ -220,7 +221,7 @@ fn a_backend_ten_times_slower_gets_less_than_a_fifth_of_an_even_share() {
             }
             ends.entry(now + 1 + length).or_default().push_back(socket);
         }
-        let share = slow as f64 / (CONNECTIONS as f64 / 10.0);
+        let share = slow as f64 / (count as f64 / 10.0);
         println!("the slow backend got {share:.3} of an even share");
         assert!(share < 0.2, "{share}");
     });

@@ -1,4 +1,5 @@
 //! The connection table: how connections open, end, expire, and what a flood does to them.
+use shoal_common::effort::short_or_long;
 use std::{
     hint::spin_loop,
     net::SocketAddr,
@@ -157,7 +158,7 @@ fn two_cpus_that_complete_one_handshake_leave_an_open_connection() {
             (Port::Outside, f.outside(9), (f.outside(1), 8_080), Port::ContainerA, f.ingress(2)),
         ] {
             // The tests' tables have room for a few hundred connections.
-            for round in 0..100 {
+            for round in 0..short_or_long(15, 100) {
                 let acknowledgements = (10_000..10_100).map(|port| {
                     let client = (client, port).into();
                     node.send(from, &tcp(client, called.into(), SYN, [round, 0]));

@@ -10,10 +10,8 @@ mod random_sequences;
 mod segments;
 mod table;
 
-use std::{
-    cell::RefCell,
-    time::{Duration, Instant},
-};
+use shoal_common::effort::short_or_long;
+use std::{cell::RefCell, time::Instant};
 
 use proptest::test_runner::{Config, TestRunner};
 use shoal_lb::{Algorithm, model::Verdict};
@@ -27,16 +25,15 @@ use self::{
     table::{Options, RandomTable},
 };
 
-/// Number of test cases, of up to 40 events each, unless `PROPTEST_CASES` is set.
+/// Number of test cases of a long run, of up to 40 events each, unless `PROPTEST_CASES` is set.
 const CASES: u32 = 300;
-/// The remaining cases are skipped after this time.
-const TIME_LIMIT: Duration = Duration::from_secs(45);
 
 #[test]
 fn the_programs_do_what_the_model_says() {
     let has_case_count = std::env::var_os("PROPTEST_CASES").is_some();
     let config = Config { failure_persistence: None, ..Config::default() };
-    let config = if has_case_count { config } else { Config { cases: CASES, ..config } };
+    let config =
+        if has_case_count { config } else { Config { cases: short_or_long(40, CASES), ..config } };
     // A short run may consist of cases without any packet.
     let min_packets = config.cases.min(CASES) as usize / 3;
     isolated(|| {
@@ -45,10 +42,8 @@ fn the_programs_do_what_the_model_says() {
         let packets = RefCell::new(0);
         let mut runner = TestRunner::new(config);
         let result = runner.run(&test_case(), |(table, events)| {
-            if has_case_count || start.elapsed() < TIME_LIMIT {
-                *packets.borrow_mut() +=
-                    Comparison::new(&mut kernel.borrow_mut(), &table).all(&events)?;
-            }
+            *packets.borrow_mut() +=
+                Comparison::new(&mut kernel.borrow_mut(), &table).all(&events)?;
             Ok(())
         });
         let packets = packets.into_inner();

@@ -9,6 +9,7 @@ use crate::{
     worker::{TICK, batch::Batch},
 };
 use proptest::prelude::*;
+use shoal_common::effort::short_or_long;
 use std::{collections::HashMap, net::Ipv4Addr, sync::Arc, time::Instant};
 
 impl Node {
@@ -21,14 +22,15 @@ impl Node {
     }
 }
 
-/// Sends packets in both directions for 24 hours. Each takes one tick, so that sessions change
+/// Sends packets in both directions for hours. Each takes one tick, so that sessions change
 /// while packets of the old one are in flight.
 #[test]
-fn a_day_of_new_sessions_loses_no_packet() {
+fn hours_of_new_sessions_lose_no_packet() {
     const A_SECOND: u32 = 4;
     let (mut a, mut b) = pair();
     let (mut wire, mut sent, mut got) = ([vec![], vec![]], 0_u32, [0_u32; 2]);
-    for tick in 0..24 * 3_600 * A_SECOND {
+    let hours = short_or_long(2, 24);
+    for tick in 0..hours * 3_600 * A_SECOND {
         advance(TICK);
         a.tick();
         b.tick();
@@ -48,7 +50,7 @@ fn a_day_of_new_sessions_loses_no_packet() {
     assert!(sent - got[0] <= 1 && sent + 1 - got[1] <= 1, "{got:?} of {sent}");
     // One handshake every two minutes.
     let handshakes = a.handshakes().max(b.handshakes());
-    assert!((650..=800).contains(&handshakes), "{handshakes} handshakes");
+    assert!((650..=800).contains(&(handshakes * 24 / u64::from(hours))), "{handshakes} handshakes");
 }
 
 /// Sessions are not renewed between peers without traffic.
@@ -57,7 +59,7 @@ fn after_idle_minutes_the_next_packet_begins_a_session() {
     let (mut a, mut b) = pair();
     a.send(&ping(0));
     exchange(&mut a, &mut b);
-    for idle in [30, 170, 400, 600, 86_400] {
+    for idle in [30, 170, 400, 600, short_or_long(3_600, 86_400)] {
         let before = a.handshakes();
         for _ in 0..idle * 4 {
             advance(TICK);
@@ -176,7 +178,7 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: short_or_long(30, 200), ..ProptestConfig::default() })]
 
     /// Datagrams are reordered, lost, repeated, changed or minutes late. Only packets that were
     /// sent arrive, each at most once, and afterwards the peers connect again.
