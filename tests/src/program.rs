@@ -21,7 +21,7 @@ pub fn shoal() -> anyhow::Result<PathBuf> {
 pub(crate) fn ours(name: &str) -> anyhow::Result<PathBuf> {
     let executable = env::current_exe().context("cannot tell which program runs")?;
     let mut dir = executable.parent().context("the executable has no directory")?;
-    if dir.ends_with("deps") || dir.ends_with("examples") {
+    if dir.ends_with("deps") {
         dir = dir.parent().context("deps/ is in no directory")?;
     }
     let program = dir.join(name);

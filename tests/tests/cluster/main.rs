@@ -30,6 +30,7 @@ mod firewalls;
 mod fixture;
 mod given;
 mod guests;
+mod harness;
 mod host_access;
 mod host_ports;
 mod http;

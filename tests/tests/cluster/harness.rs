@@ -1,8 +1,6 @@
 //! Tests of the test harness: hosts are separate and connected, and nothing is left behind.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
-
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use rustix::process::{Pid, Signal, kill_process};
 use shoal_tests::{Cluster, Segment, address, patiently, wait_for};
 use std::{
@@ -145,7 +143,7 @@ fn a_capture_holds_the_bytes_that_crossed_the_wire() {
 
 /// Returns what is left on the machine of a cluster with this directory.
 fn remains(directory: &Path) -> Vec<PathBuf> {
-    let name = directory.file_name().unwrap().to_str().unwrap();
+    let name = &format!("{}-", directory.file_name().unwrap().display());
     let mut found = Vec::from_iter(directory.exists().then(|| directory.to_owned()));
     let hierarchies = fs::read_dir("/sys/fs/cgroup").unwrap().flatten();
     for hierarchy in hierarchies.filter(|h| h.path().is_dir()) {
@@ -197,21 +195,26 @@ fn a_panic_leaves_no_process_no_control_group_and_no_directory() {
     assert!(fs::metadata(format!("/proc/{holder}/ns/net")).is_err());
 }
 
-/// Starts a program that has a cluster, and ends it with a signal.
-fn cluster_of_a_process_that_gets(signal: Signal) {
-    let mut deps = env::current_exe().unwrap();
-    deps.pop();
+/// Runs the calling test again in a process that only holds a cluster, and ends that with a signal.
+fn cluster_of_a_process_that_gets(signal: Signal, test: &str) {
+    const HOLD: &str = "SHOAL_HOLD_CLUSTER";
+    if env::var_os(HOLD).is_some() {
+        let cluster = Cluster::builder().nodes(2).clients(1).without_daemons().start().unwrap();
+        let holders =
+            [cluster.node(0).holder(), cluster.node(1).holder(), cluster.client(0).holder()];
+        println!("\n{}", serde_json::json!([cluster.directory(), holders]));
+        loop {
+            thread::park();
+        }
+    }
     // Shells start background programs with SIGINT ignored, and the program would inherit that.
     let mut program = Command::new("env");
-    program.arg("--default-signal=INT").arg(deps.parent().unwrap().join("examples/cluster"));
+    program.arg("--default-signal=INT").arg(env::current_exe().unwrap());
+    program.args(["--exact", "--nocapture", test]).env(HOLD, "1");
     let mut child = program.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let mut next = || lines.next().context("it ended early").unwrap().unwrap();
-    let directory = PathBuf::from(next().strip_prefix("directory ").unwrap());
-    let holders: Vec<u32> = (0..3)
-        .map(|_| next().split("--target ").nth(1).unwrap().split(' ').next().unwrap().into())
-        .map(|pid: String| pid.parse().unwrap())
-        .collect();
+    let (directory, holders): (PathBuf, [u32; 3]) =
+        lines.find_map(|line| serde_json::from_str(&line.unwrap()).ok()).unwrap();
     assert!(directory.is_dir());
     kill_process(Pid::from_child(&child), signal).unwrap();
     child.wait().unwrap();
@@ -227,10 +230,10 @@ fn cluster_of_a_process_that_gets(signal: Signal) {
 
 #[test]
 fn a_killed_process_leaves_nothing() {
-    cluster_of_a_process_that_gets(Signal::KILL);
+    cluster_of_a_process_that_gets(Signal::KILL, "harness::a_killed_process_leaves_nothing");
 }
 
 #[test]
 fn an_interrupted_process_leaves_nothing() {
-    cluster_of_a_process_that_gets(Signal::INT);
+    cluster_of_a_process_that_gets(Signal::INT, "harness::an_interrupted_process_leaves_nothing");
 }
