@@ -47,7 +47,7 @@ pub use http::{Response, Site, api as engine_api, get as http_get};
 pub use image::{Page, WEB_IMAGE, web_image};
 pub use load::{Load, Requests};
 pub use node::Node;
-pub use outcome::{Outcome, metric_series, metric_sum, patiently, wait_for};
+pub use outcome::{Outcome, metric_series, metric_sum, patiently, wait_for, watch};
 pub use paths::Paths;
 pub use postgres::Postgres;
 pub use program::{busybox, earlier_program, provided, shoal, skip, start_logging};

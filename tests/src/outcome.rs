@@ -1,5 +1,6 @@
 //! Results of programs, waiting for conditions, and reading metrics.
 
+use crate::program;
 use anyhow::{Context as _, bail};
 use std::{
     collections::BTreeMap,
@@ -8,8 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Polling interval of [`wait_for`].
-const POLL: Duration = Duration::from_millis(50);
+/// Shortest pause between two attempts.
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+/// Longest pause between two attempts of a test.
+const MAX_PAUSE: Duration = Duration::from_millis(700);
 
 /// A program that ran to its end.
 #[derive(Clone, Debug)]
@@ -80,19 +83,44 @@ pub fn patiently() -> Duration {
 
 /// Retries until the function succeeds. After the timeout, the error contains `what` and the last
 /// failure.
+///
+/// Many attempts start a program, and take the CPU from what they wait for. So a test pauses for ten
+/// times as long as its attempt took, but at most for a fourth of the time that it has waited.
 pub fn wait_for<T>(
     what: &str,
     bound: Duration,
+    attempt: impl FnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    retry(what, bound, if program::is_test() { MAX_PAUSE } else { MIN_PAUSE }, attempt)
+}
+
+/// Like [`wait_for`] with short pauses throughout, for a state that passes or a time that is measured.
+pub fn watch<T>(
+    what: &str,
+    bound: Duration,
+    attempt: impl FnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    retry(what, bound, MIN_PAUSE, attempt)
+}
+
+fn retry<T>(
+    what: &str,
+    bound: Duration,
+    max_pause: Duration,
     mut attempt: impl FnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let start = Instant::now();
     loop {
+        let began = Instant::now();
         match attempt() {
             Ok(value) => return Ok(value),
             Err(error) if start.elapsed() > bound => {
                 return Err(error.context(format!("not within {bound:?}: {what}")));
             }
-            Err(_) => thread::sleep(POLL),
+            Err(_) => {
+                let pause = (began.elapsed() * 10).min(start.elapsed() / 4);
+                thread::sleep(pause.clamp(MIN_PAUSE, max_pause));
+            }
         }
     }
 }

@@ -34,6 +34,12 @@ pub(crate) fn ours(name: &str) -> anyhow::Result<PathBuf> {
     Ok(program)
 }
 
+/// Whether this program is a test. The demo and the benchmarks show and measure what users get.
+pub(crate) fn is_test() -> bool {
+    env::current_exe()
+        .is_ok_and(|program| program.parent().is_some_and(|dir| dir.ends_with("deps")))
+}
+
 /// Returns the docker client: `SHOAL_DOCKER`, which xtask sets, or the one in `PATH`.
 pub(crate) fn docker() -> PathBuf {
     env::var_os("SHOAL_DOCKER").map_or_else(|| "docker".into(), PathBuf::from)

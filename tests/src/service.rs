@@ -1,7 +1,7 @@
 //! Services as shown by the API, and access to their containers.
 
 use crate::{Cluster, Node, Outcome, wait_for};
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use std::{
     collections::BTreeSet,
@@ -62,6 +62,10 @@ impl Cluster {
 
     /// Returns the running tasks of a service whose desired state is `running`.
     pub fn running_tasks(&self, service: &str) -> anyhow::Result<Vec<RunningTask>> {
+        self.listed_as_running(service)?.iter().map(|task| self.running_task(task)).collect()
+    }
+
+    fn listed_as_running(&self, service: &str) -> anyhow::Result<Vec<Value>> {
         // Filters are JSON: {"service":{"NAME":true},"desired-state":{"running":true}}.
         let filters = format!(
             "%7B%22service%22%3A%7B%22{service}%22%3Atrue%7D%2C%22desired-state%22%3A%7B%22running\
@@ -70,7 +74,7 @@ impl Cluster {
         let tasks = self.object(&format!("/tasks?filters={filters}"))?;
         let tasks = tasks.as_array().context("/tasks is no list")?.iter();
         let running = tasks.filter(|t| t.pointer("/Status/State") == Some(&Value::from("running")));
-        running.map(|task| self.running_task(task)).collect()
+        Ok(running.cloned().collect())
     }
 
     /// Waits until exactly `count` tasks of a service run.
@@ -81,8 +85,9 @@ impl Cluster {
         bound: Duration,
     ) -> anyhow::Result<Vec<RunningTask>> {
         wait_for(&format!("{count} running tasks of {service}"), bound, || {
-            let tasks = self.running_tasks(service)?;
-            if tasks.len() == count { Ok(tasks) } else { bail!("{} run", tasks.len()) }
+            let tasks = self.listed_as_running(service)?;
+            ensure!(tasks.len() == count, "{} run", tasks.len());
+            tasks.iter().map(|task| self.running_task(task)).collect()
         })
     }
 

@@ -5,7 +5,7 @@ use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use shoal_images::testimage::busybox_archive;
-use shoal_tests::{Node, WEB_IMAGE, busybox, patiently, wait_for};
+use shoal_tests::{Node, WEB_IMAGE, busybox, patiently, wait_for, watch};
 use std::{
     collections::BTreeSet,
     fs,
@@ -339,7 +339,7 @@ fn an_update_replaces_one_task_after_the_other() {
     update.args(["service", "update", "--env-add", "COLOUR=blue", "--image", second, "ctl-update"]);
     let client = update.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut fewest = usize::MAX;
-    let after = wait_for("three new tasks", patiently(), || {
+    let after = watch("three new tasks", patiently(), || {
         let now = cluster.running_tasks("ctl-update")?;
         fewest = fewest.min(now.len());
         ensure!(now.len() == 3 && now.iter().all(|task| !ids.contains(&task.id)), "{now:?}");

@@ -5,7 +5,7 @@ use crate::fixture::{Scene, Shared};
 use anyhow::ensure;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
-use shoal_tests::{Cluster, Node, RunningTask, nslookup, patiently, wait_for, web_image};
+use shoal_tests::{Cluster, Node, RunningTask, nslookup, patiently, wait_for, watch, web_image};
 use std::{
     fs,
     sync::OnceLock,
@@ -39,7 +39,7 @@ fn state(cluster: &Cluster, node: &Node) -> String {
 
 /// Waits until no task of the service is wanted on the node.
 fn leaves(cluster: &Cluster, service: &str, node: usize) {
-    wait_for(&format!("{service} to leave"), patiently(), || {
+    watch(&format!("{service} to leave"), patiently(), || {
         ensure!(
             cluster.running_tasks(service)?.iter().all(|task| task.node != node),
             "it is there"
