@@ -120,6 +120,9 @@ impl Node {
         // Tests only use registries that they started, on the node itself or on a host that they
         // name in `NO_PROXY`. All other requests go to a closed port.
         command.envs([("HTTP_PROXY", NO_PROXY_THERE), ("HTTPS_PROXY", NO_PROXY_THERE)]);
+        if program::is_test() {
+            command.env("SHOAL_HEALTH_INTERVAL", "2s");
+        }
         if let Some(engine) = env::var_os("SHOAL_OVERLAY_ENGINE") {
             command.arg("--overlay-engine").arg(engine);
         }

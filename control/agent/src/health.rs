@@ -95,6 +95,7 @@ impl HealthMonitor {
         let mut before = NodeHealth::default();
         let (mut time, mut instant) = (now(), Instant::now());
         let mut measured: Option<Instant> = None;
+        let interval = shoal_common::timer("SHOAL_HEALTH_INTERVAL", READ_INTERVAL);
         loop {
             let mut reading = block_in_place(|| self.read());
             keep_times(&mut reading, &before);
@@ -111,7 +112,7 @@ impl HealthMonitor {
                 measured = Some(Instant::now());
                 self.measure_paths(&mut before).await;
             }
-            sleep(READ_INTERVAL).await;
+            sleep(interval).await;
             let expected = time.after(instant.elapsed());
             (time, instant) = (now(), Instant::now());
             if time.since(expected).max(expected.since(time)) > MAX_CLOCK_DRIFT {

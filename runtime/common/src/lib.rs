@@ -14,6 +14,7 @@ mod paths;
 mod repeated_errors;
 mod sizes;
 mod supervised;
+mod timers;
 #[cfg(feature = "tls")]
 pub mod tls;
 
@@ -27,6 +28,7 @@ pub use paths::clean_path;
 pub use repeated_errors::RepeatedErrors;
 pub use sizes::parse_size;
 pub use supervised::supervised;
+pub use timers::timer;
 
 use std::error::Error;
 

@@ -49,8 +49,8 @@ fn a_services_life_by_the_docker_client() {
     assert!(listing.lines().any(|line| line == "api-app overlay swarm"), "{listing}");
     let label = scene.docker(&["network", "inspect", "-f", "{{.Labels.tier}}", "api-app"]);
     assert_eq!(label, "front");
-    scene.service("api-web", 1, &["--network", "api-app"], &[]);
-    // Without -d the client waits until the update has converged, and for another 5 s.
+    scene.service("api-web", 1, &["--network", "api-app", "--update-monitor=1s"], &[]);
+    // Without -d the client waits until the update has converged, and for the monitoring period.
     let mut scale = cluster.node(0).docker_command();
     let scale = scale.args(["service", "scale", "api-web=2"]).stdout(Stdio::piped());
     let client = scale.stderr(Stdio::piped()).spawn().unwrap();

@@ -177,6 +177,8 @@ fn a_join_without_a_manager_continues_in_the_background_until_the_node_leaves() 
     let scene = Scene::on(&cluster);
     let spare = cluster.node(SPARE);
     let token = scene.docker(&["swarm", "join-token", "-q", "worker"]);
+    spare.stop_daemon().unwrap();
+    spare.start_daemon_with(&[("SHOAL_JOIN_TIMEOUT", "3s".as_ref())]).unwrap();
     let closed = format!("{}:2378", cluster.node(0).addr());
     let request =
         json!({ "ListenAddr": "0.0.0.0:2377", "RemoteAddrs": [closed], "JoinToken": token });
@@ -184,6 +186,8 @@ fn a_join_without_a_manager_continues_in_the_background_until_the_node_leaves() 
     let (first, second) = (join(), join());
     let shown = membership(spare);
     spare.docker(&["swarm", "leave"]).unwrap().ok().unwrap();
+    let left = membership(spare);
+    spare.restart_daemon().unwrap();
     assert_eq!((first.status, second.status), (503, 503), "{first:?}, {second:?}");
     let text = "Timeout was reached before node joined. The attempt to join the swarm will \
                 continue in the background.";
@@ -191,7 +195,7 @@ fn a_join_without_a_manager_continues_in_the_background_until_the_node_leaves() 
     assert!(second.body.contains("This node is already part of a swarm."), "{}", second.body);
     let shown = shown.unwrap();
     assert!(shown.starts_with("pending: ") && shown.contains(&closed), "{shown}");
-    assert_eq!(membership(spare).unwrap(), "inactive:");
+    assert_eq!(left.unwrap(), "inactive:");
 }
 
 #[test]
@@ -332,9 +336,10 @@ fn an_update_replaces_one_task_after_the_other() {
     let archive = busybox_archive(busybox().unwrap(), second, &["sleep", "1000"], &[]).unwrap();
     cluster.load_image(&archive).unwrap();
     let command = ["sh", "-c", "trap 'exit 0' TERM; sleep 1000 & wait"];
-    let before = scene.service("ctl-update", 3, &["--env", "COLOUR=red"], &command);
+    let before =
+        scene.service("ctl-update", 3, &["--env", "COLOUR=red", "--update-monitor=1s"], &command);
     let ids: BTreeSet<String> = before.iter().map(|task| task.id.clone()).collect();
-    // Without -d the client waits until the update has converged, and for another 5 s.
+    // Without -d the client waits until the update has converged, and for the monitoring period.
     let mut update = cluster.node(0).docker_command();
     update.args(["service", "update", "--env-add", "COLOUR=blue", "--image", second, "ctl-update"]);
     let client = update.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -362,7 +367,9 @@ fn tasks_of_a_node_that_is_cut_off_run_elsewhere_and_it_comes_back() {
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);
     scene.network("ctl-cut", &[]);
-    let before = scene.service("ctl-cut-web", 3, &["--network", "ctl-cut"], &[]);
+    // `silence` has the time after which other services move.
+    let options = ["--network=ctl-cut", "--label=shoal.failover=fast", "--restart-delay=0s"];
+    let before = scene.service("ctl-cut-web", 3, &options, &[]);
     assert!(before.iter().any(|task| task.node == CUT));
     let lost = before.iter().filter(|task| task.node == CUT).map(|task| task.pid);
     let lost: Vec<u32> = lost.collect();

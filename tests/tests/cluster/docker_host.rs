@@ -24,7 +24,8 @@ fn a_container_finds_its_nodes_socket_logs_and_files_at_dockers_paths() {
         "--mount",
         "type=bind,source=/var/lib/docker,target=/var/lib/docker,readonly",
     ];
-    let command = ["sh", "-c", "echo said; echo here >/written; exec sleep 1000"];
+    let command =
+        ["sh", "-c", "echo said; echo here >/written; trap 'exit 0' TERM; sleep 1000 & wait"];
     let task = scene.service("host-paths", 1, &options, &command).remove(0);
     let node = cluster.node(task.node);
     let format = "{{.Name}} {{.DockerRootDir}}";

@@ -2,7 +2,10 @@
 
 use crate::fixture::{own_swarm, sh, sh_fails, sh_until};
 use shoal_tests::{Cluster, Outcome, patiently, shoal, wait_for};
-use std::{thread::sleep, time::Duration};
+use std::{
+    thread::{scope, sleep},
+    time::Duration,
+};
 
 /// Sends everything into the tunnel, which the file does not ask for.
 const WIREGUARD_GO: &str = "mkdir -p /run/wireguard; mount -t tmpfs none /run/wireguard
@@ -96,9 +99,14 @@ fn wireguard_go_reaches_what_the_policies_of_its_network_allow_and_nothing_else(
     let [db, apart] = [(db, "back"), (apart, "other")].map(|(task, network)| {
         task.address_on(&cluster.network_id(network).unwrap()).unwrap().to_string()
     });
-    for host in ["db", &db, &apart, &published, &format!("{gateway}:8080")] {
-        assert!(get(&cluster, host).is_err(), "{host}");
-    }
+    // Each attempt takes until its timeout.
+    let gateway = format!("{gateway}:8080");
+    scope(|scope| {
+        for host in ["db", &db, &apart, &published, &gateway] {
+            let cluster = &cluster;
+            scope.spawn(move || assert!(get(cluster, host).is_err(), "{host}"));
+        }
+    });
     sh(one, "shoal service update -d --label-add shoal.policy.allow-from=guest.laptop:80 db");
     reaches(&cluster, "db");
 

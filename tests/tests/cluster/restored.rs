@@ -20,7 +20,11 @@ fn nodes_obey_managers_that_were_put_back_from_a_copy_and_whose_state_is_older()
     };
     create("kept", &["--replicas", "3", "-p", &format!("{PORT}:80")]).unwrap();
     let before = cluster.wait_for_tasks("kept", 3, patiently()).unwrap();
-    create("replaced", &["--replicas", "3"]).unwrap();
+    create(
+        "replaced",
+        &["--replicas=3", "--update-parallelism=0", "--update-monitor=500ms", "--restart-delay=0s"],
+    )
+    .unwrap();
     cluster.wait_for_tasks("replaced", 3, patiently()).unwrap();
 
     let all = |action: fn(&Node) -> anyhow::Result<()>| {

@@ -16,6 +16,8 @@ fn the_commands_of_the_manual_work_in_their_order() {
     let cluster = own_swarm(2);
     let [one, two] = [0, 1].map(|index| cluster.node(index));
     let stack = PAGE.split("```").find_map(|block| block.strip_prefix("yaml")).unwrap();
+    // Each command that changes the service would watch it for 5 s.
+    let stack = stack.replace("  db:\n", "  db:\n    deploy: {update_config: {monitor: 500ms}}\n");
     fs::write(one.data_root().join("shop.yml"), stack).unwrap();
     sh(two, "shoal volume create shop_rows; echo kept >volumes/shop_rows/_data/row");
     sh_until(one, "shoal volume ls --cluster", "node2");
@@ -102,7 +104,7 @@ fn the_metrics_have_what_tasks_use_and_suffer() {
     let cluster = own_swarm(1);
     let node = cluster.node(0);
     sh(node, "shoal service create -d --name busy --limit-cpu 0.05 shoal-web:1 sh -c 'while :; do :; done'
-        shoal service create -d --name greedy --limit-memory 16m shoal-web:1 tail /dev/zero");
+        shoal service create -d --name greedy --restart-delay 1s --limit-memory 16m shoal-web:1 tail /dev/zero");
     wait_for("the metrics", patiently(), || {
         let text = node.metrics()?;
         for (name, service) in [

@@ -161,8 +161,9 @@ impl Membership {
         let join_task = JoinTask::start(membership, request);
         let mut state = join_task.state();
         *self.join_task.lock() = Some(join_task);
+        let limit = shoal_common::timer("SHOAL_JOIN_TIMEOUT", CONNECT_TIMEOUT);
         // After a timeout the state is still pending.
-        let _ = timeout(CONNECT_TIMEOUT, state.wait_for(|state| !state.is_pending())).await;
+        let _ = timeout(limit, state.wait_for(|state| !state.is_pending())).await;
         let state = state.borrow().clone();
         match state {
             JoinState::Complete => Ok(()),
