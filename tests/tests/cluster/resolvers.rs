@@ -134,12 +134,15 @@ fn resolver_libraries_find_all_tasks_of_a_large_service() {
         Command::new("musl-gcc").arg("-static").arg("-o").args([&musl, &source]).output();
     assert!(compiled.unwrap().status.success(), "musl-gcc failed");
     let (script, musl) = (script.to_str().unwrap(), musl.to_str().unwrap());
-    let java = place.file("Find.java", JAVA);
+    let mut javac = Command::new("java");
+    javac.args(["-XX:TieredStopAtLevel=1", "-m", "jdk.compiler/com.sun.tools.javac.Main"]);
+    Outcome::of(javac.arg(place.file("Find.java", JAVA))).unwrap().ok().unwrap();
+    let classes = cluster.directory().to_str().unwrap();
     let resolved = provided("SHOAL_RESOLVED", "names by systemd-resolved");
     let resolved = resolved.as_ref().map(|path| ["sh", "-c", RESOLVED, path.to_str().unwrap()]);
     let libraries = [
         ("glibc", &["getent", "ahostsv4"][..], true),
-        ("Java", &["java", "-XX:TieredStopAtLevel=1", java.to_str().unwrap()], true),
+        ("Java", &["java", "-XX:TieredStopAtLevel=1", "-cp", classes, "Find"], true),
         // Debian's Python has the package.
         ("c-ares", &["/usr/bin/python3", script], true),
         ("libunbound", &["unbound-host", "-r", "-t", "A"], true),

@@ -1,15 +1,14 @@
 //! Faults that are injected into real clusters, and what `shoal status` names. When they are over,
 //! it names nothing. The table of all faults is a test of `shoal-cores`.
 
-use crate::{
-    fixture::{Scene, cluster},
-    managers::{self, MANAGERS, WORKER, whole},
-};
+mod of_managers;
+
+use crate::fixture::{Scene, cluster};
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use shoal_agent::nearly_full_disk;
 use shoal_model::Timestamp;
-use shoal_tests::{Clock, Cluster, Node, RequestLoop, WEB_IMAGE, metric_sum, patiently, wait_for};
+use shoal_tests::{Cluster, Node, RequestLoop, metric_sum, patiently, wait_for};
 
 /// Returns the answer of `shoal status`, whether the cluster is healthy or not.
 fn status(node: &Node, options: &[&str]) -> anyhow::Result<Value> {
@@ -202,78 +201,6 @@ fn a_closed_port_and_a_link_with_a_smaller_mtu_are_named() {
     cluster.narrow(2, 1_500).unwrap();
     narrow.unwrap();
     well().unwrap();
-    healthy(&cluster);
-}
-
-#[test]
-fn paused_and_stopped_nodes_and_wrong_clocks_are_named() {
-    let cluster = managers::cluster();
-    let (asked, worker) = (cluster.node(0), cluster.node(WORKER));
-    let object = format!("node {}", worker.name());
-    let docker = |args: &[&str]| asked.docker(args).unwrap().ok().unwrap();
-    let place = format!("node.hostname=={}", worker.name());
-    docker(&["service", "create", "-d", "--name", "mgr-st", "--constraint", &place, WEB_IMAGE]);
-    cluster.wait_for_tasks("mgr-st", 1, patiently()).unwrap();
-    docker(&["node", "update", "--availability", "pause", worker.name()]);
-    let paused = named(asked, &[], "node-inactive", &object);
-    docker(&["node", "update", "--availability", "active", worker.name()]);
-    docker(&["service", "rm", "mgr-st"]);
-
-    worker.stop_daemon().unwrap();
-    let down = named(cluster.node(1), &[], "node-down", &object);
-    let clock = Clock::new(cluster.directory(), "status").unwrap();
-    clock.start_daemon(worker).unwrap();
-    whole(&cluster);
-    clock.set(600).unwrap();
-    let wrong = named(asked, &[], "clock-wrong", &object);
-    clock.set(0).unwrap();
-    worker.restart_daemon().unwrap();
-    whole(&cluster);
-    paused.unwrap();
-    down.unwrap();
-    let wrong = wrong.unwrap();
-    assert!(wrong["What"].as_str().unwrap().contains("ahead of the other nodes'"), "{wrong}");
-    healthy(&cluster);
-}
-
-#[test]
-fn a_certificate_that_is_not_renewed_is_named_before_it_ends() {
-    /// Certificates are valid for 90 days, and renewed after at most 72.
-    const LATE: i64 = 85 * 24 * 3_600;
-    let cluster = managers::cluster();
-    let worker = cluster.node(WORKER);
-    let clock = Clock::new(cluster.directory(), "certificate").unwrap();
-    clock.set(LATE).unwrap();
-    worker.stop_daemon().unwrap();
-    cluster.cut(WORKER).unwrap();
-    let started = clock.start_daemon(worker);
-    let ending = named(worker, &[], "certificate-expires", &format!("node {}", worker.name()));
-    let stopped = worker.stop_daemon();
-    cluster.heal(WORKER).unwrap();
-    started.and(stopped).unwrap();
-    worker.start_daemon().unwrap();
-    whole(&cluster);
-    let ending = ending.unwrap();
-    assert!(ending["What"].as_str().unwrap().contains("was not renewed"), "{ending}");
-    healthy(&cluster);
-}
-
-#[test]
-fn a_lost_quorum_is_named_by_the_manager_that_is_left_and_by_the_worker() {
-    let cluster = managers::cluster();
-    let others: Vec<&Node> = cluster.nodes()[1..MANAGERS].iter().collect();
-    others.iter().for_each(|node| node.stop_daemon().unwrap());
-    let lost = named(cluster.node(0), &[], "quorum-lost", "cluster");
-    let worker = cluster.node(WORKER);
-    let object = format!("node {}", worker.name());
-    let alone = named(worker, &[], "managers-unreachable", &object);
-    others.iter().for_each(|node| node.start_daemon().unwrap());
-    whole(&cluster);
-    let lost = lost.unwrap();
-    let what = lost["What"].as_str().unwrap();
-    assert!(what.starts_with("1 of its 3 managers answer"), "{lost}");
-    assert!(others.iter().all(|node| what.contains(node.name())), "{lost}");
-    alone.unwrap();
     healthy(&cluster);
 }
 

@@ -18,7 +18,8 @@ const STACK: &str = "edge";
 /// Of the C library, Traefik's program needs only the loader.
 const LOADERS: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/ld-linux-aarch64.so.1"];
 
-fn file(release: u32) -> String {
+fn file(program: &Path, release: u32) -> String {
+    let program = program.display();
     format!(
         r#"version: "3.8"
 services:
@@ -34,6 +35,7 @@ services:
       - "{PORT}:80"
     volumes:
       - /var/run/docker.sock:/var/run/docker.sock:ro
+      - {program}:/usr/bin/traefik:ro
     networks: [public]
     deploy:
       placement:
@@ -60,9 +62,9 @@ networks:
 }
 
 /// Returns an image like Traefik's own: the program is the entry point, and the arguments are the
-/// command.
-pub(crate) fn image(program: &Path) -> Vec<u8> {
-    let mut files = vec![("usr/bin/traefik".to_owned(), fs::read(program).unwrap(), 0o755)];
+/// command. The program has to be mounted, as it takes seconds to pack and load.
+pub(crate) fn image() -> Vec<u8> {
+    let mut files = Vec::new();
     for loader in LOADERS.iter().filter(|path| Path::new(path).exists()) {
         files.push((loader[1..].to_owned(), fs::read(loader).unwrap(), 0o755));
     }
@@ -72,13 +74,14 @@ pub(crate) fn image(program: &Path) -> Vec<u8> {
     docker_archive(IMAGE, json!({ "Entrypoint": ["/usr/bin/traefik"] }), &[layer]).unwrap()
 }
 
-/// Removes the stack, even after a failed test.
+/// The stack with this program of Traefik. It is removed even after a failed test.
 struct Deployed<'a>(&'a Cluster, PathBuf);
 
 impl Deployed<'_> {
     fn deploy(&self, release: u32) {
-        let path = self.1.to_str().unwrap();
-        fs::write(path, file(release)).unwrap();
+        let path = self.0.directory().join("traefik.yml");
+        let path = path.to_str().unwrap();
+        fs::write(path, file(&self.1, release)).unwrap();
         let args = ["stack", "deploy", "--resolve-image", "never", "-c", path, STACK];
         self.0.node(0).docker(&args).unwrap().ok().unwrap();
     }
@@ -95,12 +98,12 @@ fn traefik_finds_a_service_by_its_labels_and_loses_no_request_while_it_is_update
     let Some(program) = provided("SHOAL_TRAEFIK", "a stack with Traefik in front") else { return };
     let cluster = cluster();
     let archive = cluster.directory().join("traefik.tar");
-    fs::write(&archive, image(&program)).unwrap();
+    fs::write(&archive, image()).unwrap();
     let load = ["load", "-i", archive.to_str().unwrap()];
     cluster.node(0).docker(&load).unwrap().ok().unwrap();
     fs::remove_file(archive).unwrap();
 
-    let stack = Deployed(&cluster, cluster.directory().join("traefik.yml"));
+    let stack = Deployed(&cluster, program);
     stack.deploy(1);
     let url = format!("http://{}:{PORT}/", cluster.node(1).addr());
     let tasks = |release: u32| -> anyhow::Result<BTreeSet<String>> {

@@ -29,7 +29,7 @@ fn traefiks_ports_certificates_and_middlewares_are_taken_over_without_a_failed_r
     let pebble = Pebble::start(cluster, cluster.node(1).addr());
     let (archive, rules) =
         (cluster.directory().join("traefik.tar"), cluster.directory().join("rules"));
-    fs::write(&archive, traefik::image(&program)).unwrap();
+    fs::write(&archive, traefik::image()).unwrap();
     shoal(cluster, &format!("load -i {}", archive.display()));
     fs::remove_file(archive).unwrap();
     fs::create_dir(&rules).unwrap();
@@ -43,6 +43,7 @@ fn traefiks_ports_certificates_and_middlewares_are_taken_over_without_a_failed_r
         "service create -d --name edge --no-resolve-image --network public -p 80:80 -p 443:8443 \
          --constraint node.hostname==node1 --env LEGO_CA_CERTIFICATES=/ca.pem \
          --mount type=bind,src=/var/run/docker.sock,dst=/var/run/docker.sock \
+         --mount type=bind,src={},dst=/usr/bin/traefik,ro \
          --mount type=bind,src={},dst=/ca.pem --mount type=bind,src={},dst=/rules \
          --label traefik.enable=true --label traefik.http.services.none.loadbalancer.server.port=1 \
          --label traefik.http.middlewares.shared.headers.customresponseheaders.X-Shared=yes \
@@ -55,6 +56,7 @@ fn traefiks_ports_certificates_and_middlewares_are_taken_over_without_a_failed_r
          --certificatesResolvers.le.acme.storage=/tmp/acme.json \
          --certificatesResolvers.le.acme.keyType=EC256 \
          --certificatesResolvers.le.acme.httpChallenge.entryPoint=http",
+        program.display(),
         pebble.own.display(),
         rules.display(),
         traefik::IMAGE
