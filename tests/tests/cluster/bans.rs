@@ -2,6 +2,7 @@
 
 use crate::{firewalls::connects, fixture::Scene};
 use anyhow::ensure;
+use shoal_common::effort::short_or_long;
 use shoal_tests::{
     Cluster, Host, Node, Segment, WEB_IMAGE, address, metric_sum, patiently, wait_for, web_image,
 };
@@ -90,7 +91,7 @@ fn a_workers_ban_closes_all_ports_of_all_nodes_and_cuts_no_node_off() {
 }
 
 #[test]
-fn a_hundred_thousand_bans_survive_the_leader_and_a_reboot_without_managers() {
+fn thousands_of_bans_survive_the_leader_and_a_reboot_without_managers() {
     let mut cluster = start(3);
     cluster.form_swarm(3).unwrap();
     shoal(cluster.node(0), "node promote node2 node3");
@@ -103,7 +104,9 @@ fn a_hundred_thousand_bans_survive_the_leader_and_a_reboot_without_managers() {
     })
     .unwrap();
     let [first, second] = [0, 1].map(|index| address(Segment::Clients, index).0);
-    let many = (1..100_000).map(|n| format!("{}\n", Ipv4Addr::from_bits(0x6440_0000 + n)));
+    // Both are more than one request takes.
+    let count: u32 = short_or_long(12_000, 100_000);
+    let many = (1..count).map(|n| format!("{}\n", Ipv4Addr::from_bits(0x6440_0000 + n)));
     let file = cluster.directory().join("clients");
     fs::write(&file, many.collect::<String>() + &first.to_string()).unwrap();
     shoal(cluster.node(1), &format!("ban --for 1d --file {}", file.display()));
@@ -119,7 +122,7 @@ fn a_hundred_thousand_bans_survive_the_leader_and_a_reboot_without_managers() {
 
     cluster.node(1).kill_daemon().unwrap();
     cluster.reboot(&[2]).unwrap();
-    assert_eq!(shoal(cluster.node(2), "ban ls -q").lines().count(), 100_001);
+    assert_eq!(shoal(cluster.node(2), "ban ls -q").lines().count(), count as usize + 1);
     wait_for("the ban in the new maps", patiently(), || {
         let trace = cluster.node(2).shoal(&["lb", "trace", &first.to_string(), "web"])?.ok()?;
         ensure!(trace.contains("dropped: banned"), "{trace}");

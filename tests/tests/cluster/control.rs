@@ -4,6 +4,7 @@ use crate::fixture::{MEMBERS, SPARE, Scene, cluster};
 use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
+use shoal_common::effort::short_or_long;
 use shoal_images::testimage::busybox_archive;
 use shoal_tests::{Node, WEB_IMAGE, busybox, patiently, wait_for, watch};
 use std::{
@@ -419,7 +420,10 @@ secrets: {key: {file: DIRECTORY/file}}
 /// How often the stack below is removed and immediately deployed again. The variable allows longer
 /// runs.
 fn stack_rounds() -> usize {
-    std::env::var("SHOAL_STACK_ROUNDS").ok().and_then(|n| n.parse().ok()).unwrap_or(4)
+    std::env::var("SHOAL_STACK_ROUNDS")
+        .ok()
+        .and_then(|n| n.parse().ok())
+        .unwrap_or(short_or_long(2, 4))
 }
 
 #[test]

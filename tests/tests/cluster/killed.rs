@@ -7,6 +7,7 @@ use crate::{
     traces::{traces, wait_until_gone},
 };
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use shoal_common::effort::short_or_long;
 use shoal_tests::patiently;
 use std::{
     env, thread,
@@ -14,9 +15,6 @@ use std::{
 };
 
 const SEED: u64 = 1;
-
-/// The default number of kills takes half a minute.
-const KILLS: usize = 10;
 
 /// Maximum number of tasks.
 const MAX_TASKS: usize = 5;
@@ -28,7 +26,8 @@ const WEB: &str = "killed-web";
 
 #[test]
 fn a_daemon_that_is_killed_at_any_moment_loses_nothing_and_leaves_nothing() {
-    let kills = env::var("SHOAL_KILLS").map_or(KILLS, |kills| kills.parse().unwrap());
+    let kills: usize =
+        env::var("SHOAL_KILLS").map_or(short_or_long(4, 10), |kills| kills.parse().unwrap());
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);
     let node = cluster.node(1);
@@ -45,7 +44,9 @@ fn a_daemon_that_is_killed_at_any_moment_loses_nothing_and_leaves_nothing() {
     scene.begin(WEB, replicas, &options, &[]);
     let start = Instant::now();
     for kill in 1..=kills {
-        let change = match random.random_range(0..4) {
+        // The first four rounds have every kind of change.
+        let kind = if kill <= 4 { kill - 1 } else { random.random_range(0..4) };
+        let change = match kind {
             0 | 1 => {
                 scene.docker(&["service", "update", "-d", "--force", WEB]);
                 "updated"

@@ -4,6 +4,7 @@
 use super::managers::{MANAGERS, WORKER, Writes, cluster, statuses, whole};
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
+use shoal_common::effort::short_or_long;
 use shoal_tests::{Cluster, Node, patiently, wait_for};
 use std::{
     fs::File,
@@ -217,7 +218,9 @@ fn a_manager_that_was_down_during_rotations_takes_the_key_it_was_told_last_and_n
     let keys = Keys::begin(&cluster);
     let writes = Writes::new("mgr-lock");
     let seen = writes.during(&cluster, &[0, 1, 2], || {
-        for victim in 0..MANAGERS {
+        // The leader comes first. When it is killed for the second time, it is a follower.
+        let first = super::managers::leader(&cluster, 0)?;
+        for victim in (first..first + short_or_long(1, MANAGERS)).map(|index| index % MANAGERS) {
             let node = cluster.node(victim);
             let others: Vec<usize> = (0..MANAGERS).filter(|index| *index != victim).collect();
             ensure!(sealed(node)? == (true, true), "{} is not sealed", node.name());
@@ -287,7 +290,7 @@ fn managers_killed_in_the_middle_of_rotations_open_with_a_key_of_that_time_and_w
     let mut known = [keys.newest(); MANAGERS];
     let seen = writes.during(&cluster, &[0, 1, 2], || {
         keys.rotating(|| {
-            for round in 0..2 * MANAGERS {
+            for round in 0..short_or_long(1, 2) * MANAGERS {
                 let victim = round % MANAGERS;
                 let node = cluster.node(victim);
                 node.kill_daemon()?;

@@ -5,6 +5,7 @@ use crate::{
     managers::whole,
 };
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use shoal_common::effort::short_or_long;
 use shoal_tests::{Cluster, Postgres, patiently, provided};
 use std::{
     env,
@@ -22,7 +23,7 @@ fn home_of(cluster: &Cluster, service: &str) -> usize {
     cluster.wait_for_tasks(service, 1, patiently()).unwrap()[0].node
 }
 
-/// `SHOAL_MOVES=20` gives the long form.
+/// `SHOAL_MOVES=20` gives twenty moves.
 #[test]
 fn postgresql_moves_under_pgbench_while_daemons_are_killed_and_loses_no_transaction() {
     let Some(root) = provided("SHOAL_POSTGRES", "a real database") else { return };
@@ -30,10 +31,12 @@ fn postgresql_moves_under_pgbench_while_daemons_are_killed_and_loses_no_transact
     let (manager, postgres) = (cluster.node(0), Postgres::new(&cluster, &root).unwrap());
     sh(manager, "shoal node promote node2 node3");
     whole(&cluster);
-    postgres.create("").and_then(|()| postgres.fill(2)).unwrap();
+    postgres.create("").and_then(|()| postgres.fill(short_or_long(1, 2))).unwrap();
     let moves = postgres.under_writes(|| {
         let mut usual = Duration::ZERO;
-        for round in 0..env::var("SHOAL_MOVES").map_or(Ok(4), |count| count.parse())? {
+        for round in
+            0..env::var("SHOAL_MOVES").map_or(Ok(short_or_long(2, 4)), |count| count.parse())?
+        {
             let to = (home_of(&cluster, "db") + random.random_range(1..3)) % 3;
             let (began, host) = (Instant::now(), cluster.node(to).name());
             if round % 2 == 0 {

@@ -7,10 +7,10 @@ use crate::{
     overlay::LongHeartbeats,
 };
 use anyhow::{Context as _, ensure};
+use shoal_common::effort::short_or_long;
 use shoal_tests::{Cluster, in_network_of, metric_sum, patiently, wait_for};
 use std::{env, net::UdpSocket};
 
-const CHANGES: u16 = 200;
 /// Changes in a round, and how many at its end happen during a partition.
 const ROUND: u16 = 50;
 const DURING_PARTITION: u16 = 15;
@@ -44,7 +44,8 @@ fn ask(socket: &UdpSocket) -> anyhow::Result<u16> {
 
 #[test]
 fn no_answer_is_older_than_the_nodes_generation_through_changes_and_partitions() {
-    let changes = env::var("SHOAL_NAME_CHANGES").map_or(CHANGES, |number| number.parse().unwrap());
+    let changes = env::var("SHOAL_NAME_CHANGES")
+        .map_or(short_or_long(1, 4) * ROUND, |number| number.parse().unwrap());
     let cluster = cluster();
     let _heartbeats = LongHeartbeats::new(&cluster);
     let mut scene = Scene::on(&cluster);

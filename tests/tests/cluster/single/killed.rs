@@ -11,6 +11,7 @@ use crate::{
 use anyhow::ensure;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value, json};
+use shoal_common::effort::short_or_long;
 use shoal_tests::{Node, Response, WEB_IMAGE, patiently, wait_for};
 use std::{
     collections::BTreeSet,
@@ -22,17 +23,12 @@ use std::{
 
 const SEED: u64 = 1;
 
-/// The default number of kills is small, as these tests take long.
-const KILLS: usize = 3;
 const STARTS_PER_KILL: usize = 10;
 /// Number of containers that are started and stopped at the same time.
 const AT_ONCE: usize = 4;
 
 /// Slightly longer than a start and a stop take.
 const MAX_PAUSE_MS: u64 = 1_000;
-
-/// Number of containers that are started together.
-const MANY: usize = 50;
 
 /// Files that `shoal net` may have open besides those from before, for requests of the daemon.
 const SPARE_FILES: usize = 5;
@@ -68,7 +64,8 @@ fn kill_after(node: &Node, pause: Duration) {
 
 #[test]
 fn containers_that_start_and_stop_while_the_daemon_is_killed_leave_nothing() {
-    let kills = env::var("SHOAL_KILLS").map_or(KILLS, |kills| kills.parse().unwrap());
+    let kills: usize =
+        env::var("SHOAL_KILLS").map_or(short_or_long(2, 3), |kills| kills.parse().unwrap());
     let cluster = cluster();
     let node = cluster.node(SPARE);
     let docker = Docker::on(node);
@@ -123,17 +120,19 @@ fn containers_that_start_and_stop_while_the_daemon_is_killed_leave_nothing() {
 }
 
 #[test]
-fn fifty_containers_start_and_go_together_while_the_daemon_is_killed() {
+fn many_containers_start_and_go_together_while_the_daemon_is_killed() {
+    // Fewer containers are done sooner, and the kill has to come before that.
+    let (many, max_pause_ms) = short_or_long((15, 600), (50, 2_000));
     let cluster = cluster();
     let node = cluster.node(SPARE);
     let docker = Docker::on(node);
     docker.run(&[], &["true"]).ok().unwrap();
     let before = traces(node).unwrap();
     let mut random = SmallRng::seed_from_u64(SEED);
-    let names: Vec<String> = (0..MANY).map(|number| format!("single-{number}")).collect();
+    let names: Vec<String> = (0..many).map(|number| format!("single-{number}")).collect();
     // Calls a function for all containers at once, and kills the daemon meanwhile.
     let mut for_all = |act: fn(&Node, &str)| {
-        let pause = Duration::from_millis(random.random_range(0..2 * MAX_PAUSE_MS));
+        let pause = Duration::from_millis(random.random_range(0..max_pause_ms));
         thread::scope(|scope| {
             for name in &names {
                 scope.spawn(move || act(node, name));
@@ -147,7 +146,7 @@ fn fifty_containers_start_and_go_together_while_the_daemon_is_killed() {
     let shown = docker.ok(&[&["inspect", "-f", format], &all[..]].concat());
     let running = shown.lines().filter(|line| line.starts_with("true "));
     let addresses: BTreeSet<&str> = running.collect();
-    assert_eq!(addresses.len(), MANY, "each runs and has its own address: {shown}");
+    assert_eq!(addresses.len(), many, "each runs and has its own address: {shown}");
     for_all(remove);
     wait_until_gone(node, &before);
 }
