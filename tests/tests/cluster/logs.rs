@@ -5,6 +5,7 @@ use crate::{
     managers::write,
 };
 use anyhow::ensure;
+use shoal_common::effort::short_or_long;
 use shoal_tests::{Cluster, Node, patiently, wait_for};
 use std::{
     collections::BTreeSet,
@@ -121,10 +122,11 @@ fn wanted(cluster: &Cluster, services: &[&str]) -> BTreeSet<String> {
 pub(super) fn pause_many_readers(cluster: &Cluster, manager: &Node) {
     const READERS: usize = 40;
     let mut scene = Scene::on(cluster);
-    // Each line has 65 bytes, including the newline.
-    const LINES: usize = 80_000;
+    // Both logs are far longer than the buffers on their way, which count bytes. The newline counts.
+    let (count, length): (usize, usize) = short_or_long((2_500, 1_000), (80_000, 65));
+    let line = "x".repeat(length - 1);
     let much = format!(
-        "yes 0123456789012345678901234567890123456789012345678901234567890123 | head -n {LINES}; \
+        "yes {line} | head -n {count}; \
          trap 'exit 0' TERM; sleep 1000 & wait"
     );
     scene.begin("log-long", MEMBERS, &["--mode", "replicated"], &["sh", "-c", &much]);
@@ -141,7 +143,7 @@ pub(super) fn pause_many_readers(cluster: &Cluster, manager: &Node) {
     wait_for("the whole log", patiently(), || {
         let text = docker(&["service", "logs", "--raw", "log-long"]);
         let (lines, bytes) = (text.lines().count(), text.len() + 1);
-        ensure!((lines, bytes) == (MEMBERS * LINES, MEMBERS * LINES * 65), "{lines}, {bytes}");
+        ensure!((lines, bytes) == (MEMBERS * count, MEMBERS * count * length), "{lines}, {bytes}");
         Ok(())
     })
     .unwrap();
