@@ -26,10 +26,12 @@ mod outcome;
 mod paths;
 mod postgres;
 mod program;
+pub mod report;
 mod request_loop;
 mod service;
 mod shop;
 mod transcript;
+pub mod usage;
 mod wire;
 
 pub use address::{Segment, address};

@@ -10,15 +10,14 @@ mod lb;
 mod mesh;
 mod overlay;
 mod placement;
-mod report;
 mod runtime;
 mod scale;
 mod traffic;
-mod usage;
 mod vip;
 
 use anyhow::bail;
 use clap::{Parser, Subcommand};
+use shoal_tests::{report, usage};
 use std::{
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,

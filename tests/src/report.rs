@@ -6,31 +6,38 @@ use std::{fmt, fs, thread};
 
 /// A median and the runs that it is taken from, or a value that was measured once.
 #[derive(Clone)]
-pub(crate) struct Measured {
-    pub(crate) value: f64,
+pub struct Measured {
+    /// The value itself.
+    pub value: f64,
     /// In the order of the measurements. Empty if there was only one.
     runs: Vec<f64>,
 }
 
 /// A result.
-pub(crate) struct Row {
-    pub(crate) what: String,
-    pub(crate) unit: &'static str,
-    pub(crate) ours: Measured,
-    pub(crate) aim: Aim,
+pub struct Row {
+    /// What was measured.
+    pub what: String,
+    /// The unit of its values.
+    pub unit: &'static str,
+    /// What Shoal has reached.
+    pub ours: Measured,
+    /// What it is to reach.
+    pub aim: Aim,
 }
 
 /// The aim of a row.
 #[derive(Clone)]
-pub(crate) enum Aim {
+pub enum Aim {
     /// Compares with a peer's median. Higher is better.
     Ratio {
+        /// What the peer has reached.
         peer: Measured,
         /// Minimum ratio.
         least: f64,
     },
     /// Compares with a peer's median. Lower is better.
     RatioAtMost {
+        /// What the peer has reached.
         peer: Measured,
         /// Maximum ratio.
         most: f64,
@@ -40,7 +47,10 @@ pub(crate) enum Aim {
     /// Maximum value, in the row's unit.
     AtMost(f64),
     /// No aim: the row is for comparison, and its value under "ours" is another program's.
-    Shown { peer: Option<Measured> },
+    Shown {
+        /// What a peer has reached.
+        peer: Option<Measured>,
+    },
 }
 
 impl From<f64> for Measured {
@@ -51,7 +61,7 @@ impl From<f64> for Measured {
 
 impl Measured {
     /// Divides the medians, and each run by the peer's run that was made next to it.
-    pub(crate) fn ratio_to(&self, peer: &Measured) -> Measured {
+    pub fn ratio_to(&self, peer: &Measured) -> Measured {
         let runs = self.runs.iter().zip(&peer.runs).map(|(ours, peer)| ours / peer);
         Measured { value: self.value / peer.value, runs: runs.collect() }
     }
@@ -85,7 +95,8 @@ impl Row {
         }
     }
 
-    pub(crate) fn holds(&self) -> bool {
+    /// Whether the aim is reached.
+    pub fn holds(&self) -> bool {
         let ours = self.ours.value;
         match &self.aim {
             Aim::Ratio { peer, least } => ours / peer.value >= *least,
@@ -118,7 +129,7 @@ impl fmt::Display for Aim {
 }
 
 /// Returns the median of an odd number of runs.
-pub(crate) fn median(runs: Vec<f64>) -> anyhow::Result<Measured> {
+pub fn median(runs: Vec<f64>) -> anyhow::Result<Measured> {
     ensure!(!runs.is_empty() && runs.iter().all(|run| run.is_finite()), "odd results: {runs:?}");
     let mut sorted = runs.clone();
     sorted.sort_by(f64::total_cmp);
@@ -127,7 +138,7 @@ pub(crate) fn median(runs: Vec<f64>) -> anyhow::Result<Measured> {
 
 /// Returns the run with the median ratio. Each run measured Shoal and the peer at the same time.
 /// Other load on the machine affects both values of a run equally, but not different runs.
-pub(crate) fn middle(runs: Vec<[f64; 2]>) -> anyhow::Result<[Measured; 2]> {
+pub fn middle(runs: Vec<[f64; 2]>) -> anyhow::Result<[Measured; 2]> {
     let ratio = |[ours, peer]: &[f64; 2]| ours / peer;
     ensure!(
         !runs.is_empty() && runs.iter().all(|run| ratio(run).is_finite()),
@@ -142,7 +153,8 @@ pub(crate) fn middle(runs: Vec<[f64; 2]>) -> anyhow::Result<[Measured; 2]> {
     }))
 }
 
-pub(crate) fn print(machine: &str, rows: &[Row]) {
+/// Prints the rows as a table.
+pub fn print(machine: &str, rows: &[Row]) {
     println!("{machine}");
     println!("| what | ours | peer | ratio | spread | aim | |\n|---|---|---|---|---|---|---|");
     for row in rows {
@@ -165,7 +177,8 @@ pub(crate) fn print(machine: &str, rows: &[Row]) {
     }
 }
 
-pub(crate) fn json(machine: &str, rows: &[Row]) -> anyhow::Result<String> {
+/// Returns the rows as JSON.
+pub fn json(machine: &str, rows: &[Row]) -> anyhow::Result<String> {
     let rows: Vec<_> = rows
         .iter()
         .map(|row| {
@@ -192,7 +205,7 @@ pub(crate) fn json(machine: &str, rows: &[Row]) -> anyhow::Result<String> {
 }
 
 /// Returns cores and load, which readers need to judge the results.
-pub(crate) fn machine() -> anyhow::Result<String> {
+pub fn machine() -> anyhow::Result<String> {
     let load = fs::read_to_string("/proc/loadavg")?;
     let load = load.split(' ').next().context("/proc/loadavg is empty")?;
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease")?;

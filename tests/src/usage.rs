@@ -7,16 +7,16 @@ use std::{collections::BTreeMap, fs, path::PathBuf};
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Returns the CPU time of a process in seconds.
-pub(crate) fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
+pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     cpu_times(&fs::read_to_string(format!("/proc/{pid}/stat"))?, 14)
 }
 
 /// The CPU time of each thread of some processes, in nanoseconds. Ticks are too coarse for short turns.
-pub(crate) struct Threads(BTreeMap<PathBuf, u64>);
+pub struct Threads(BTreeMap<PathBuf, u64>);
 
 impl Threads {
     /// Leaves out what has ended.
-    pub(crate) fn of(pids: &[u32]) -> Threads {
+    pub fn of(pids: &[u32]) -> Threads {
         let lists = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok());
         let times = lists.flatten().filter_map(|thread| {
             let path = thread.ok()?.path().join("schedstat");
@@ -27,7 +27,7 @@ impl Threads {
     }
 
     /// Threads that have ended meanwhile do not count.
-    pub(crate) fn cpu_seconds_since(&self, earlier: &Threads) -> f64 {
+    pub fn cpu_seconds_since(&self, earlier: &Threads) -> f64 {
         let used = |(path, now): (_, &u64)| now.saturating_sub(*earlier.0.get(path).unwrap_or(&0));
         self.0.iter().map(used).sum::<u64>() as f64 / 1e9
     }
@@ -35,23 +35,23 @@ impl Threads {
 
 /// Returns the CPU time of this process's children in seconds. Those that still run do not count,
 /// nor do their descendants.
-pub(crate) fn cpu_seconds_of_children() -> anyhow::Result<f64> {
+pub fn cpu_seconds_of_children() -> anyhow::Result<f64> {
     cpu_times(&fs::read_to_string("/proc/self/stat")?, 16)
 }
 
 /// Returns the MiB of memory that a process shares with no other one.
-pub(crate) fn private_mib(pid: u32) -> anyhow::Result<f64> {
+pub fn private_mib(pid: u32) -> anyhow::Result<f64> {
     let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))?;
     Ok(mib(&rollup, "Private_Clean:")? + mib(&rollup, "Private_Dirty:")?)
 }
 
 /// Returns the MiB of memory of a process. A page that several processes share counts in parts.
-pub(crate) fn proportional_mib(pid: u32) -> anyhow::Result<f64> {
+pub fn proportional_mib(pid: u32) -> anyhow::Result<f64> {
     mib(&fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))?, "Pss:")
 }
 
 /// Parses a line of `/proc/PID/status` or `/proc/PID/smaps_rollup`, whose unit is KiB.
-pub(crate) fn mib(text: &str, name: &str) -> anyhow::Result<f64> {
+pub fn mib(text: &str, name: &str) -> anyhow::Result<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<f64>().ok());
     Ok(kib.with_context(|| format!("the kernel does not report {name}"))? / 1_024.0)
