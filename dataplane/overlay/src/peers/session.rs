@@ -77,6 +77,8 @@ pub(crate) struct PeerSession {
     /// When something was sent last, with the precision of a tick.
     last_sent: Option<Instant>,
     sent_since_tick: bool,
+    /// When the kernel last had a packet for the peer. Not set at the first worker.
+    last_packet: Option<Instant>,
     liveness: Liveness,
     /// Addresses of echo requests. Without them the peer is never unresponsive.
     addresses: Option<OverlayAddresses>,
@@ -108,6 +110,7 @@ impl PeerSession {
             keepalive: None,
             last_sent: None,
             sent_since_tick: false,
+            last_packet: None,
             liveness: Liveness::default(),
             addresses: None,
             announcements_left: 0,
@@ -175,10 +178,12 @@ impl PeerSession {
     /// Call it before a packet is sent. A peer that has restarted renews only the first worker's
     /// session, and has lost all that are older. So after a pause such a session is not used again.
     /// One that is busy stays, as it finds out by itself whether the peer responds.
+    /// The engine's own messages do not end a pause: the answer to the restarted peer's handshake
+    /// is one of them.
     pub(crate) fn retire_if_doubtful(&mut self, now: Instant) {
-        if !self.sent_since_tick
-            && let Some(first) = &self.first_worker
-            && self.last_sent.is_none_or(|then| now.saturating_duration_since(then) >= PAUSE)
+        let is_long_ago = |then| now.saturating_duration_since(then) >= PAUSE;
+        if let Some(first) = &self.first_worker
+            && self.last_packet.replace(now).is_none_or(is_long_ago)
             && let Some(renewed) = first.last_handshake()
         {
             self.tunnel.retire_before(renewed);

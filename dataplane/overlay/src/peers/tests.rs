@@ -431,3 +431,29 @@ fn keepalives_are_sent_in_time_and_begin_a_session() {
     let datagrams = a.datagrams();
     assert_eq!(datagrams.iter().map(Vec::len).collect::<Vec<_>>(), [32]);
 }
+
+#[test]
+fn a_further_worker_leaves_a_lost_session_although_it_has_just_answered_a_handshake() {
+    let (mut a, mut b) = pair();
+    let first = Arc::new(PeerRecord::default());
+    first.set_endpoint(a.address);
+    let session = b.peers.sessions.remove(&3).unwrap().of_other_worker(first.clone());
+    b.peers.sessions.insert(3, session);
+    b.peers.is_first = false;
+    a.send(&ping(0));
+    exchange(&mut a, &mut b);
+    b.send(&answer(0));
+    assert_eq!(exchange(&mut a, &mut b)[0], [answer(0)]);
+    b.peers.tick(&mut b.out, &mut Batch::new(), Instant::now(), |_, _| {});
+
+    // A handshake's timestamp is coarse, and must be later than the last one.
+    std::thread::sleep(Duration::from_millis(50));
+    a.set_peer(&b, 8, true, true, &["10.0.0.2/32", "fd00::2/128"]);
+    first.handshake_completed(None, Instant::now());
+    a.send(&ping(1));
+    b.receive(a.address, &a.datagrams()[0]);
+    assert_eq!(b.datagrams().len(), 1, "the response");
+    let after_a_pause = Instant::now() + Duration::from_secs(1);
+    let via = b.peers.route(&answer(1), &mut b.out, after_a_pause);
+    assert!(matches!(via, Ok(SendVia::FirstWorker)));
+}
