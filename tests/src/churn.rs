@@ -102,7 +102,7 @@ impl Churn {
     /// many SYNs the client's kernel has sent again.
     pub fn repeated_syns(self, count: usize) -> anyhow::Result<u64> {
         in_network_of(self.from, || {
-            let before = repeated_syns()?;
+            let before = repeated_syns(self.from)?;
             for ports in ["32768 60999", "40000 40127"] {
                 // Its own sockets in TIME-WAIT would leave the client without ports.
                 let _settings = [
@@ -121,7 +121,7 @@ impl Churn {
                 }
                 held?.into_iter().try_for_each(reset)?;
             }
-            Ok(repeated_syns()? - before)
+            Ok(repeated_syns(self.from)? - before)
         })?
     }
 }
@@ -143,8 +143,9 @@ impl Drop for Setting {
     }
 }
 
-fn repeated_syns() -> anyhow::Result<u64> {
-    let text = fs::read_to_string("/proc/thread-self/net/netstat")?;
+/// Returns how many SYNs the kernel has sent again in the network namespace of a process.
+pub fn repeated_syns(pid: u32) -> anyhow::Result<u64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/net/netstat"))?;
     let (names, values) = text.split_once('\n').context("netstat has one line")?;
     let found = names.split(' ').zip(values.split(' ')).find(|(name, _)| *name == "TCPSynRetrans");
     Ok(found.context("netstat has no TCPSynRetrans")?.1.parse()?)

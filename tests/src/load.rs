@@ -2,6 +2,7 @@
 
 use crate::{Host, RunningTask, program};
 use anyhow::{Context as _, bail};
+use shoal_common::effort::short_or_long;
 use std::{
     path::Path,
     process::{Child, Command, Stdio},
@@ -32,7 +33,7 @@ impl Load {
         least: u64,
         urls: &[String],
     ) -> anyhow::Result<Load> {
-        Load::start(host.command(program::ours("shoal-load")?), at_once, least, urls)
+        Load::start(paced(host.command(program::ours("shoal-load")?)), at_once, least, urls)
     }
 
     /// Starts the load on a host, for a [`Site`](crate::Site) with this name and root certificate.
@@ -43,13 +44,13 @@ impl Load {
         least: u64,
         urls: &[String],
     ) -> anyhow::Result<Load> {
-        let mut command = host.command(program::ours("shoal-load")?);
+        let mut command = paced(host.command(program::ours("shoal-load")?));
         command.args(["--site", name, "--root"]).arg(root);
         Load::start(command, at_once, least, urls)
     }
 
     /// Starts the load in the network namespace and control group of a container. The program does
-    /// not have to be in the container's image.
+    /// not have to be in the container's image. It never pauses, so `at_once` requests are open.
     pub fn from_task(
         task: &RunningTask,
         at_once: usize,
@@ -58,6 +59,16 @@ impl Load {
     ) -> anyhow::Result<Load> {
         let command = task.command(program::ours("shoal-load")?)?;
         Load::start(command, at_once, least, urls)
+    }
+
+    /// Like [`Load::from_task`], with the pauses of a load on a host.
+    pub fn paced_from_task(
+        task: &RunningTask,
+        at_once: usize,
+        least: u64,
+        urls: &[String],
+    ) -> anyhow::Result<Load> {
+        Load::start(paced(task.command(program::ours("shoal-load")?)?), at_once, least, urls)
     }
 
     fn start(
@@ -100,4 +111,10 @@ impl Drop for Load {
             self.child.wait().ok();
         }
     }
+}
+
+/// Without pauses a load takes all CPUs, which only a long run can afford.
+fn paced(mut command: Command) -> Command {
+    command.args(["--pause", short_or_long("15", "0")]);
+    command
 }

@@ -3,7 +3,7 @@
 
 use crate::{Cluster, RunningTask, patiently, wait_for};
 use anyhow::Context as _;
-use std::time::Duration;
+use shoal_common::effort::short_or_long;
 
 /// A loop that runs until it is stopped or its container ends.
 #[derive(Debug)]
@@ -19,22 +19,18 @@ pub struct RequestLoopResult {
     pub answered: u64,
     /// Exit status and message of each failed request.
     pub lost: Vec<String>,
-    /// Duration of the longest request, including the name look-up and the start of a process.
-    pub longest: Duration,
 }
 
 impl<'a> RequestLoop<'a> {
     /// Starts the loop. Each request looks up the name in `url` again.
     pub fn start(cluster: &'a Cluster, task: &RunningTask, url: &str) -> anyhow::Result<Self> {
-        // /proc/uptime has hundredths of a second, always with two digits.
+        let pause_us = short_or_long(25_000, 10_000);
         let script = format!(
             "cd /tmp; rm -f stop over lost; \
-             now() {{ read -r now _ </proc/uptime; now=${{now%.*}}${{now#*.}}; }}; \
-             (answered=0; longest=0; while [ ! -e stop ]; do now; begun=$now; \
+             (answered=0; while [ ! -e stop ]; do \
              if why=$(timeout 5 wget -q -O /dev/null {url} 2>&1); then answered=$((answered+1)); \
-             else echo \"$? $why\" >>lost; fi; \
-             now; took=$((now-begun)); [ $took -le $longest ] || longest=$took; usleep 10000; done; \
-             echo $answered $longest >new; mv new over) >/dev/null 2>&1 </dev/null &"
+             else echo \"$? $why\" >>lost; fi; usleep {pause_us}; done; \
+             echo $answered >new; mv new over) >/dev/null 2>&1 </dev/null &"
         );
         cluster.exec(task, &script)?.ok()?;
         Ok(Self { cluster, task: task.clone() })
@@ -52,12 +48,8 @@ impl<'a> RequestLoop<'a> {
 
 fn parse(output: &str) -> Option<RequestLoopResult> {
     let mut lines = output.lines();
-    let (answered, longest) = lines.next()?.split_once(' ')?;
-    Some(RequestLoopResult {
-        answered: answered.parse().ok()?,
-        lost: lines.map(str::to_owned).collect(),
-        longest: Duration::from_millis(longest.parse::<u64>().ok()? * 10),
-    })
+    let answered = lines.next()?.parse().ok()?;
+    Some(RequestLoopResult { answered, lost: lines.map(str::to_owned).collect() })
 }
 
 #[cfg(test)]
@@ -66,8 +58,8 @@ mod tests {
 
     #[test]
     fn what_was_lost_follows_the_counts() {
-        let result = parse("120 34\n1 wget: bad address 'web'").unwrap();
-        assert_eq!((result.answered, result.longest), (120, Duration::from_millis(340)));
+        let result = parse("120\n1 wget: bad address 'web'").unwrap();
+        assert_eq!(result.answered, 120);
         assert_eq!(result.lost, ["1 wget: bad address 'web'"]);
         assert!(parse("").is_none());
     }

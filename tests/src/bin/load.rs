@@ -26,6 +26,9 @@ struct Options {
     /// Continue until this many requests were answered, even if standard input is closed
     #[arg(long, default_value_t = 0)]
     least: u64,
+    /// Milliseconds to pause after each answer
+    #[arg(long, default_value_t = 0)]
+    pause: u64,
     /// Ask for this name over TLS
     #[arg(long, requires = "root")]
     site: Option<String>,
@@ -55,6 +58,7 @@ fn main() -> anyhow::Result<()> {
             let why = match site.as_ref().map_or_else(|| http_get(url), |site| site.get(url)) {
                 Ok(response) if response.status == 200 => {
                     answered.fetch_add(1, Ordering::Relaxed);
+                    thread::sleep(Duration::from_millis(options.pause));
                     continue;
                 }
                 Ok(response) => format!("{url}: status {}", response.status),

@@ -3,8 +3,11 @@
 
 use crate::managers::{MANAGERS, WORKER, leader, statuses, whole, write};
 use anyhow::ensure;
-use shoal_tests::{Cluster, WEB_IMAGE, patiently, wait_for, web_image};
-use std::time::{Duration, Instant};
+use shoal_tests::{Cluster, Priority, WEB_IMAGE, patiently, wait_for, web_image};
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
 
 const ROUND_TRIP: Duration = Duration::from_millis(300);
 
@@ -19,12 +22,21 @@ fn far_nodes_join_keep_their_leader_roll_an_update_and_replace_a_lost_leader() {
     let first = cluster.node(0);
     let docker = |args: &[&str]| first.docker(args).unwrap().ok().unwrap();
     docker(&["swarm", "init", "--advertise-addr", &first.addr().to_string()]);
-    for (index, node) in cluster.nodes().iter().enumerate().skip(1) {
-        let role = if index < MANAGERS { "manager" } else { "worker" };
+    let join = |index: usize, role: &str, via: usize| {
         let token = docker(&["swarm", "join-token", "-q", role]);
-        let via = format!("{}:2377", cluster.node(index - 1).addr());
-        node.docker(&["swarm", "join", "--token", &token, &via]).unwrap().ok().unwrap();
-    }
+        let via = format!("{}:2377", cluster.node(via).addr());
+        cluster
+            .node(index)
+            .docker(&["swarm", "join", "--token", &token, &via])
+            .unwrap()
+            .ok()
+            .unwrap();
+    };
+    join(1, "manager", 0);
+    thread::scope(|scope| {
+        scope.spawn(|| join(2, "manager", 1));
+        join(WORKER, "worker", 1);
+    });
     whole(&cluster);
 
     let on_worker = format!("node.hostname=={}", cluster.node(WORKER).name());
@@ -42,6 +54,7 @@ fn far_nodes_join_keep_their_leader_roll_an_update_and_replace_a_lost_leader() {
     assert_eq!(leader(&cluster, 0).unwrap(), 0);
     assert!(!first.logs().contains("no longer the leader"), "{}", first.logs());
 
+    let _priority = Priority::raise(&cluster);
     let (other, lost) = (cluster.node(1), Instant::now());
     cluster.cut(0).unwrap();
     let mut attempts = 0..;

@@ -5,7 +5,9 @@ use crate::{fixture::Shared, logs::pause_many_readers};
 use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use shoal_tests::{Cluster, Node, RequestLoop, WEB_IMAGE, patiently, wait_for, web_image};
+use shoal_tests::{
+    Cluster, Node, Priority, RequestLoop, WEB_IMAGE, patiently, wait_for, web_image,
+};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -329,8 +331,10 @@ fn a_killed_leader_costs_a_moment_and_nothing_that_was_acknowledged() {
             Ok(())
         })?;
         let max_gap = writes.max_gap();
+        let priority = Priority::raise(&cluster);
         cluster.node(leader).kill_daemon()?;
         let gap = writes.next_after(Instant::now())?;
+        drop(priority);
         // The agents of the other nodes reconnect before their nodes are considered down.
         let until = Instant::now() + Duration::from_secs(5);
         let lost = cluster.node(leader).name();
@@ -388,6 +392,7 @@ fn tasks_of_a_worker_that_dies_with_the_leader_run_elsewhere_soon() {
     .unwrap();
     // On a busy machine the second time also takes longer.
     let max_gap = MAX_GAP + started.elapsed() * 2;
+    let priority = Priority::raise(&cluster);
     cluster.node(WORKER).kill_daemon().unwrap();
     cluster.node(leader).kill_daemon().unwrap();
     let killed = Instant::now();
@@ -397,6 +402,7 @@ fn tasks_of_a_worker_that_dies_with_the_leader_run_elsewhere_soon() {
         ensure!(left == MANAGERS + 1 && places.len() == left, "{places:?}");
         Ok(killed.elapsed())
     });
+    drop(priority);
     for index in [leader, WORKER] {
         cluster.node(index).start_daemon().unwrap();
     }
@@ -449,8 +455,10 @@ fn a_leader_that_is_cut_off_refuses_writes_and_follows_when_it_is_back() {
             Ok(())
         })?;
         let max_gap = writes.max_gap();
+        let priority = Priority::raise(&cluster);
         cluster.cut(leader)?;
         let gap = writes.next_after(Instant::now())?;
+        drop(priority);
         let started = Instant::now();
         let answer = write(cluster.node(leader), "mgr-lost")?;
         answers.send((answer, started.elapsed()))?;

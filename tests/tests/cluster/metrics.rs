@@ -1,7 +1,7 @@
 //! Metrics of a node.
 
 use crate::fixture::{MEMBERS, Scene, cluster};
-use shoal_tests::{metric_sum, patiently, wait_for};
+use shoal_tests::{metric_sum, patiently, repeated_syns, wait_for};
 use std::{fs, path::Path};
 
 #[test]
@@ -41,15 +41,18 @@ fn connections_bytes_tasks_and_the_overlay_are_counted() {
         let packets = any("shoal_lb_packets_total", &of_web);
         (any("shoal_lb_connections_total", &of_web), bytes, packets)
     };
-    let before = count();
+    let (before, syns_before) = (count(), repeated_syns(probe.pid).unwrap());
     let script = format!("i=0; while [ $i -lt {REQUESTS} ]; do {ask}; i=$((i+1)); done");
     cluster.exec(&probe, &script).unwrap().ok().unwrap();
     let after = count();
     let requests = f64::from(REQUESTS);
-    // A connection that moves to another backend counts twice, and its first backend is ejected.
-    let text = cluster.node(probe.node).metrics().unwrap();
-    let ejections = metric_sum(&text, "shoal_lb_ejections_total", &of_web).unwrap_or_default();
-    assert_eq!(after.0 - before.0, requests, "with {ejections} ejections");
+    // A SYN that the kernel repeats may move its connection to another backend, where it counts, too.
+    let repeated = (repeated_syns(probe.pid).unwrap() - syns_before) as f64;
+    let counted = after.0 - before.0;
+    assert!(
+        (requests..=requests + repeated).contains(&counted),
+        "{counted}, {repeated} repeated SYNs"
+    );
     // A request and its page have more than 100 bytes and, with the handshake, at least 4 packets.
     assert!(after.1 - before.1 > requests * 100.0, "{before:?} {after:?}");
     assert!(after.2 - before.2 > requests * 4.0, "{before:?} {after:?}");

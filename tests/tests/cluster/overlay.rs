@@ -3,7 +3,10 @@
 use crate::fixture::{MEMBERS, Scene, cluster};
 use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
-use shoal_tests::{Cluster, Node, Page, RequestLoop, in_network_of, patiently, wait_for};
+use shoal_tests::{
+    Cluster, Datagrams, Load, Node, Page, Priority, RequestLoop, in_network_of, patiently,
+    repeated_syns, wait_for,
+};
 use std::{
     fs,
     net::UdpSocket,
@@ -98,7 +101,10 @@ fn the_paths_between_nodes_are_listed_and_the_problem_of_one_is_named() {
     })
     .unwrap();
     cluster.cut(1).unwrap();
-    let (checked, all) = (check(), everywhere());
+    let (checked, all) = thread::scope(|scope| {
+        let all = scope.spawn(everywhere);
+        (check(), all.join().unwrap())
+    });
     cluster.heal(1).unwrap();
     let all = all.unwrap().ok().expect_err("a node is cut off").to_string();
     for report in [
@@ -178,59 +184,69 @@ fn running_containers_follow_the_uplinks_mtu() {
     narrower.unwrap();
 }
 
-/// Maximum duration of a request. A lost SYN is repeated after a second, so a longer request shows
-/// packet loss.
-const HITCH: Duration = Duration::from_secs(1);
+/// A SYN without an answer is repeated after this time (RFC 6298, 2.1).
+const SYN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Port of the tasks' echo servers.
+const ECHO: u16 = 7;
+/// Minimum number of requests from outside.
+const MIN_REQUESTS: u64 = 100;
 
-/// Sends requests from inside by name, and from outside through a published port, while `act` runs.
-/// No request may fail or be delayed.
-fn nothing_fails_while(name: &str, port: u16, act: impl FnOnce(&Cluster)) {
+/// Sends requests and numbered datagrams while `act` runs: from inside, and from outside through a
+/// published port of each node. Returns an error if anything was lost.
+fn nothing_is_lost_while(name: &str, port: u16, act: impl FnOnce(&Cluster)) -> anyhow::Result<()> {
     let cluster = cluster();
     let _heartbeats = LongHeartbeats::new(&cluster);
     let mut scene = Scene::on(&cluster);
     let network = format!("{name}-app");
     scene.network(&network, &[]);
     let (web, publish) = (format!("{name}-web"), format!("{port}:80"));
-    scene.begin(&web, 3, &["--network", &network, "-p", &publish], &[]);
+    let echo = format!("{port}:{ECHO}/udp");
+    scene.begin(&web, 3, &["--network", &network, "-p", &publish, "-p", &echo], &[]);
     let probe = scene.probe(&format!("{name}-probe"), &network);
     let before = cluster.wait_for_tasks(&web, 3, patiently()).unwrap();
+    let (client, nodes) = (cluster.client(0), &cluster.nodes()[..MEMBERS]);
+    let (network_id, mut datagrams) = (cluster.network_id(&network)?, Datagrams::default());
+    for task in &before {
+        datagrams.serve(task.pid, ECHO)?;
+        datagrams.add_path(probe.pid, (task.address_on(&network_id)?, ECHO).into())?;
+    }
+    for node in nodes {
+        datagrams.add_path(client.holder(), (node.addr(), port).into())?;
+    }
+    datagrams.add_path(probe.pid, (cluster.vip(&web, &network)?, ECHO).into())?;
+    datagrams.add_queries(probe.pid, &web)?;
     scene.wait_for_paths(&probe, &before, &network);
     let ask = format!("timeout 5 wget -q -O /dev/null http://{web}/");
-    wait_for("an answer", patiently(), || cluster.exec(&probe, &ask)?.ok()).unwrap();
-    let url = |node: &Node| format!("http://{}:{port}/", node.addr());
-    for node in &cluster.nodes()[..MEMBERS] {
-        wait_for("an answer outside", patiently(), || cluster.client(0).http_get(&url(node)))
-            .unwrap();
+    wait_for("an answer", patiently(), || cluster.exec(&probe, &ask)?.ok())?;
+    let urls = Vec::from_iter(nodes.iter().map(|node| format!("http://{}:{port}/", node.addr())));
+    for url in &urls {
+        wait_for("an answer outside", patiently(), || client.http_get(url))?;
     }
-    let inside = RequestLoop::start(&cluster, &probe, &format!("http://{web}/")).unwrap();
-    let stop = AtomicBool::new(false);
-    let outside = thread::scope(|scope| {
-        let request_loop = scope.spawn(|| {
-            let (mut count, mut longest) = (0, Duration::ZERO);
-            while !stop.load(Ordering::SeqCst) {
-                for node in &cluster.nodes()[..MEMBERS] {
-                    let started = Instant::now();
-                    let response = cluster.client(0).http_get(&url(node))?;
-                    ensure!(response.status == 200, "{}: {}", node.name(), response.status);
-                    longest = longest.max(started.elapsed());
-                    count += 1;
-                }
-                thread::sleep(Duration::from_millis(20));
-            }
-            Ok((count, longest))
-        });
+    datagrams.wait_for_paths()?;
+
+    let syns = || anyhow::Ok(repeated_syns(probe.pid)? + repeated_syns(client.holder())?);
+    let (syns_before, stop) = (syns()?, AtomicBool::new(false));
+    let (requests, delivery) = thread::scope(|scope| {
+        let delivery = scope.spawn(|| datagrams.send_while(|| !stop.load(Ordering::SeqCst)));
         // Without this a panic would leave the other thread running for ever.
-        let acted = catch_unwind(AssertUnwindSafe(|| act(&cluster)));
+        let requests = catch_unwind(AssertUnwindSafe(|| {
+            let inside = RequestLoop::start(&cluster, &probe, &format!("http://{web}/")).unwrap();
+            let outside = Load::from_host(client, 1, MIN_REQUESTS, &urls).unwrap();
+            act(&cluster);
+            (outside.stop().unwrap(), inside.stop().unwrap())
+        }));
         stop.store(true, Ordering::SeqCst);
-        let outside = request_loop.join().unwrap();
-        acted.map(|()| outside).unwrap_or_else(|panic| resume_unwind(panic))
+        (requests, delivery.join().unwrap())
     });
-    let (inside, outside) = (inside.stop().unwrap(), outside.unwrap());
-    eprintln!("inside {inside:?}, outside {outside:?}");
-    assert!(inside.lost.is_empty(), "{inside:?}");
-    assert!(inside.answered > 20 && outside.0 > 20, "{} and {}", inside.answered, outside.0);
-    let longest = [inside.longest, outside.1];
-    assert!(longest.iter().all(|time| *time < HITCH), "{longest:?}\n{}", losses(&cluster));
+    let (outside, inside) = requests.unwrap_or_else(|panic| resume_unwind(panic));
+    let repeated = syns()? - syns_before;
+    eprintln!("inside {inside:?}, outside {outside:?}, {delivery:?}, {repeated} repeated SYNs");
+    ensure!(delivery.lost.is_empty(), "datagrams were lost{}", drops(&cluster));
+    ensure!(inside.lost.is_empty() && outside.lost == 0, "requests failed{}", drops(&cluster));
+    // Whatever keeps a SYN waiting for so long does the same to the datagrams beside it.
+    let were_late = delivery.longest > SYN_TIMEOUT / 2;
+    ensure!(repeated == 0 || were_late, "SYNs were lost{}", drops(&cluster));
+    ensure!(inside.answered > 20 && delivery.answered > 20, "too little was sent");
     let after = cluster.wait_for_tasks(&web, 3, patiently()).unwrap();
     let ids = |tasks: &[shoal_tests::RunningTask]| {
         let mut ids: Vec<_> = tasks.iter().map(|t| (t.id.clone(), t.pid)).collect();
@@ -238,12 +254,12 @@ fn nothing_fails_while(name: &str, port: u16, act: impl FnOnce(&Cluster)) {
         ids
     };
     assert_eq!(ids(&after), ids(&before), "containers did not survive");
+    Ok(())
 }
 
-/// The counters of the outside client and of the nodes that show whether a slow request lost a packet.
-fn losses(cluster: &Cluster) -> String {
-    let client = cluster.client(0).run(&["nstat", "-as", "*Retrans*", "*OutRsts"]);
-    let mut report = client.and_then(|outcome| outcome.ok()).unwrap_or_default();
+/// The counters of the nodes that show where a packet was dropped, each on a new line.
+pub(crate) fn drops(cluster: &Cluster) -> String {
+    let mut report = String::new();
     for node in &cluster.nodes()[..MEMBERS] {
         let metrics = node.metrics().unwrap_or_default();
         let drops = metrics.lines().filter(|l| l.contains("drops_total{") && !l.ends_with(" 0"));
@@ -253,24 +269,39 @@ fn losses(cluster: &Cluster) -> String {
 }
 
 #[test]
+fn a_link_that_is_down_for_a_moment_counts_as_an_interruption() {
+    let result = nothing_is_lost_while("blink", 8148, |cluster| {
+        let _priority = Priority::raise(cluster);
+        cluster.cut(1).unwrap();
+        thread::sleep(Duration::from_millis(200));
+        cluster.heal(1).unwrap();
+    });
+    let error = result.unwrap_err().to_string();
+    assert!(error.starts_with("datagrams were lost"), "{error}");
+}
+
+#[test]
 fn nothing_is_interrupted_while_every_daemon_restarts() {
-    nothing_fails_while("calm", 8141, |cluster| {
+    nothing_is_lost_while("calm", 8141, |cluster| {
         for node in &cluster.nodes()[..MEMBERS] {
             node.restart_daemon().unwrap();
         }
-    });
+    })
+    .unwrap();
 }
 
 #[test]
 fn nothing_is_interrupted_while_every_node_is_upgraded_and_back() {
-    nothing_fails_while("back", 8143, |cluster| {
+    nothing_is_lost_while("back", 8143, |cluster| {
         let [_, other] = cluster.versions().unwrap();
         replace_daemons(cluster, &other);
-    });
-    nothing_fails_while("upgrade", 8147, |cluster| {
+    })
+    .unwrap();
+    nothing_is_lost_while("upgrade", 8147, |cluster| {
         let [today, _] = cluster.versions().unwrap();
         replace_daemons(cluster, &today);
-    });
+    })
+    .unwrap();
 }
 
 /// Replaces the daemon of each node by that of another version, which takes over the overlay's
@@ -294,7 +325,7 @@ fn replace_daemons(cluster: &Cluster, program: &Path) {
 
 #[test]
 fn nothing_is_interrupted_while_a_node_changes_its_cipher() {
-    nothing_fails_while("cipher", 8146, |cluster| {
+    nothing_is_lost_while("cipher", 8146, |cluster| {
         let node = cluster.node(1);
         node.restart_daemon_with(&["--overlay-cipher", "chacha20-poly1305"]).unwrap();
         wait_for("sessions without AES", patiently(), || {
@@ -310,7 +341,8 @@ fn nothing_is_interrupted_while_a_node_changes_its_cipher() {
         })
         .unwrap();
         node.restart_daemon().unwrap();
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -331,14 +363,15 @@ fn the_overlay_process_follows_the_daemon_s_setting_for_polling() {
 
 #[test]
 fn nothing_is_interrupted_while_every_daemon_is_killed_and_started_again() {
-    nothing_fails_while("killed", 8142, |cluster| {
+    nothing_is_lost_while("killed", 8142, |cluster| {
         for node in &cluster.nodes()[..MEMBERS] {
             node.kill_daemon().unwrap();
             // Shows that traffic continues for longer than a moment without the process.
             thread::sleep(Duration::from_secs(1));
             node.start_daemon().unwrap();
         }
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -365,12 +398,13 @@ fn a_killed_overlay_process_or_a_deleted_device_is_back_within_seconds_with_name
     })
     .unwrap();
     let node = cluster.node(probe.node);
+    let _priority = Priority::raise(&cluster);
     let killed = node.net_pid().unwrap();
     kill_process(Pid::from_raw(killed.try_into().unwrap()).unwrap(), Signal::KILL).unwrap();
     // Earlier requests are not measured: one whose SYN is lost takes a second in any case.
-    thread::sleep(HITCH);
+    thread::sleep(SYN_TIMEOUT);
     // On a busy machine the new process also takes longer.
-    let limit = (3 * HITCH).max(20 * usual);
+    let limit = (3 * SYN_TIMEOUT).max(20 * usual);
     wait_for("an answer", limit, || cluster.exec(&probe, &script)?.ok()).unwrap();
     assert_ne!(node.net_pid().unwrap(), killed);
     node.run(&["ip", "link", "del", "shoal0"]).unwrap().ok().unwrap();

@@ -6,7 +6,8 @@ use crate::{
 };
 use anyhow::ensure;
 use shoal_tests::{
-    Cluster, Node, Page, RunningTask, Segment, address, in_network_of, patiently, wait_for,
+    Cluster, Node, Page, Priority, RunningTask, Segment, address, in_network_of, patiently,
+    wait_for,
 };
 use socket2::{Domain, Socket, Type};
 use std::{
@@ -329,6 +330,7 @@ fn a_udp_sender_leaves_its_task_as_soon_as_that_has_ended() {
     let second = scene.tasks("udp-ends", 2).into_iter().find(|task| task.id != first.id).unwrap();
     let server = in_network_of(second.pid, || UdpSocket::bind("[::]:7").unwrap()).unwrap();
     server.set_read_timeout(Some(Duration::from_millis(10))).unwrap();
+    let _priority = Priority::raise(&cluster);
     cluster.node(first.node).docker(&["kill", &first.container]).unwrap().ok().unwrap();
     let (killed, mut moved) = (Instant::now(), BTreeSet::new());
     while moved.len() < senders.0.len() {
@@ -345,7 +347,9 @@ fn a_udp_sender_leaves_its_task_as_soon_as_that_has_ended() {
 fn a_udp_sender_is_with_a_living_task_some_seconds_after_its_node_was_lost() {
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);
-    let options = ["-p", "8110:7/udp", "--constraint", "node.hostname!=node1"];
+    let soon = ["--label=shoal.failover=fast", "--restart-delay=0s"];
+    let options =
+        [&["-p", "8110:7/udp", "--constraint", "node.hostname!=node1"], &soon[..]].concat();
     let before = scene.service("udp-lost", 1, &options, &[]).remove(0);
     let _server = echo(before.pid, 7);
     let senders = Senders::start(&cluster, &cluster.nodes()[..1], 8110);

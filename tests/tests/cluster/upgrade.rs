@@ -12,7 +12,8 @@ use crate::{
 use anyhow::{Context as _, ensure};
 use open_connections::OpenConnections;
 use shoal_tests::{
-    Cluster, Load, Node, RequestLoop, WEB_IMAGE, earlier_program, patiently, wait_for, web_image,
+    Cluster, Load, Node, Priority, RequestLoop, WEB_IMAGE, earlier_program, patiently, wait_for,
+    web_image,
 };
 use std::{
     collections::BTreeSet,
@@ -193,7 +194,9 @@ fn nothing_is_interrupted_while_a_cluster_is_upgraded_returned_and_upgraded_agai
         let inside = RequestLoop::start(&cluster, &probe, "http://up-web/").unwrap();
         let outside = Load::from_host(cluster.client(0), urls.len(), 0, &urls).unwrap();
         let late = lateness();
+        let priority = Priority::raise(&cluster);
         let pauses = replace_all(&cluster, program, leader_first);
+        drop(priority);
         let (outside, inside) = (outside.stop().unwrap(), inside.stop().unwrap());
         let pause = pauses.into_iter().max().unwrap_or_default();
         eprintln!(

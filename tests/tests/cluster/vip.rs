@@ -2,11 +2,14 @@
 
 use crate::{
     fixture::{Scene, cluster},
+    overlay::drops,
     upstream::Serving,
 };
 use anyhow::ensure;
 use serde_json::Value;
-use shoal_tests::{Cluster, Page, RunningTask, in_network_of, nslookup, patiently, wait_for};
+use shoal_tests::{
+    Cluster, Page, Priority, RunningTask, in_network_of, nslookup, patiently, wait_for,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, UdpSocket},
@@ -43,6 +46,8 @@ fn requests_through_the_vip_reach_every_task_evenly() {
     scene.wait_for_paths(&probe, &scene.tasks("vip-even-web", 3), "vip-even");
     let inspect = ["lb", "inspect", "vip-even-web", "-o", "json"];
     let inspect = || cluster.node(probe.node).shoal(&inspect)?.ok();
+    // A node whose tunnel waits half a second for a CPU is unresponsive, and rightly gets less.
+    let _priority = Priority::raise(&cluster);
     wait_for("three backends", patiently(), || {
         let shown: Value = serde_json::from_str(&inspect()?)?;
         let backends = shown[0]["Backends"].as_array().into_iter().flatten();
@@ -57,15 +62,8 @@ fn requests_through_the_vip_reach_every_task_evenly() {
     }
     assert_eq!(counts.values().sum::<usize>(), REQUESTS, "{counts:?}");
     let is_even = counts.len() == 3 && counts.values().all(|count| EVEN.contains(count));
-    if !is_even {
-        // A task is ejected for one SYN without an answer. These tell whether a node has dropped it.
-        for node in cluster.nodes() {
-            let metrics = node.metrics().unwrap();
-            let drops = metrics.lines().filter(|line| line.contains("_drops_total{"));
-            drops.for_each(|line| eprintln!("{}: {line}", node.name()));
-        }
-    }
-    assert!(is_even, "{counts:?}\n{}", inspect().unwrap());
+    // A task is ejected for one SYN without an answer. The drops tell where that was lost.
+    assert!(is_even, "{counts:?}\n{}{}", inspect().unwrap(), drops(&cluster));
 }
 
 #[test]

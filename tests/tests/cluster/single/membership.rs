@@ -17,27 +17,23 @@ use std::{
 
 const PORT: u16 = 8080;
 
-/// Maximum time without an answer, besides what the machine took before the first change.
+/// Maximum time for which requests fail in a row. One that is answered late does not count.
 const MAX_GAP: Duration = Duration::from_secs(1);
 /// Pause between two requests.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// Timeout of a connection, and of each read. It must be much shorter than [`MAX_GAP`].
-const TIMEOUT: Duration = Duration::from_millis(400);
+/// Much shorter than [`MAX_GAP`]. The kernel answers a SYN by itself, however busy the machine is.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
+/// The page needs a process, which may wait for a CPU.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// The data plane may change after the command that has caused it.
 const AFTERWARDS: Duration = Duration::from_secs(2);
 
 /// Requests to one address until the value is dropped.
 struct Requests {
     target: SocketAddr,
-    answers: Arc<Mutex<Answers>>,
+    longest_gap: Arc<Mutex<Duration>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
-}
-
-struct Answers {
-    last: Instant,
-    /// The longest time between two answers since the last question for it.
-    longest: Duration,
 }
 
 impl Requests {
@@ -48,29 +44,30 @@ impl Requests {
             in_network_of(pid, || request(target))?
         })
         .unwrap();
-        let answers = Answers { last: Instant::now(), longest: Duration::ZERO };
-        let (answers, stop) = (Arc::new(Mutex::new(answers)), Arc::new(AtomicBool::new(false)));
-        let (shared, ended) = (Arc::clone(&answers), Arc::clone(&stop));
+        let longest_gap = Arc::new(Mutex::new(Duration::ZERO));
+        let stop = Arc::new(AtomicBool::new(false));
+        let (longest, ended) = (Arc::clone(&longest_gap), Arc::clone(&stop));
         let requests = move || {
+            let mut gap = Duration::ZERO;
             while !ended.load(Ordering::Relaxed) {
+                let began = Instant::now();
                 if request(target).is_ok() {
-                    let mut answers = shared.lock();
-                    answers.longest = answers.longest.max(answers.last.elapsed());
-                    answers.last = Instant::now();
+                    gap = Duration::ZERO;
+                } else {
+                    gap += began.elapsed() + INTERVAL;
+                    let mut longest = longest.lock();
+                    *longest = gap.max(*longest);
                 }
                 thread::sleep(INTERVAL);
             }
         };
         let thread = thread::spawn(move || in_network_of(pid, requests).unwrap());
-        Requests { target, answers, stop, thread: Some(thread) }
+        Requests { target, longest_gap, stop, thread: Some(thread) }
     }
 
-    /// Returns the longest time without an answer since the last call.
+    /// Returns the longest time for which requests have failed since the last call.
     fn longest_gap(&self) -> Duration {
-        let mut answers = self.answers.lock();
-        let longest = answers.longest.max(answers.last.elapsed());
-        answers.longest = Duration::ZERO;
-        longest
+        std::mem::take(&mut *self.longest_gap.lock())
     }
 }
 
@@ -82,8 +79,8 @@ impl Drop for Requests {
 }
 
 fn request(target: SocketAddr) -> anyhow::Result<()> {
-    let mut stream = TcpStream::connect_timeout(&target, TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
+    let mut stream = TcpStream::connect_timeout(&target, CONNECT_TIMEOUT)?;
+    stream.set_read_timeout(Some(READ_TIMEOUT))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
@@ -105,8 +102,6 @@ fn published_ports_and_names_work_while_their_nodes_join_and_leave_a_swarm() {
         requests.push(Requests::start(cluster.client(0).holder(), docker.node.addr()));
         requests.push(Requests::start(docker.node.holder(), Ipv4Addr::LOCALHOST.into()));
     }
-    thread::sleep(AFTERWARDS);
-    let usual = requests.iter().map(Requests::longest_gap).max().unwrap_or_default();
 
     let join = || cluster.form_swarm(2);
     let leave = |docker: &Docker<'_>| docker.outcome(&["swarm", "leave", "--force"]).ok().map(drop);
@@ -121,7 +116,7 @@ fn published_ports_and_names_work_while_their_nodes_join_and_leave_a_swarm() {
         for requests in &requests {
             let (target, gap) = (requests.target, requests.longest_gap());
             eprintln!("{change}: {target} gave no answer for {gap:?}");
-            assert!(gap < MAX_GAP + usual, "{change}: no answer of {target} for {gap:?}");
+            assert!(gap < MAX_GAP, "{change}: no answer of {target} for {gap:?}");
         }
         // Containers of a network find each other, whether they were started before or after.
         for docker in [&manager, &worker] {
