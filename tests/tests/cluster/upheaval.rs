@@ -1,7 +1,9 @@
-//! A service answers a hundred thousand requests while everything around it changes.
+//! A service answers every request while everything around it changes: a hundred thousand in a long
+//! run.
 
 use crate::fixture::{MEMBERS, Scene, cluster};
 use anyhow::ensure;
+use shoal_common::effort::short_or_long;
 use shoal_tests::{Cluster, Load, patiently, wait_for};
 use std::time::Instant;
 
@@ -10,12 +12,6 @@ const PORT: u16 = 8143;
 /// server accepts no new connections and finishes current ones, like a well-behaved application.
 const SERVER: &str = "trap 'kill $server; sleep 1; exit 0' TERM; echo well >/www/well; \
      httpd -f -p 80 -h /www & server=$!; wait";
-/// Minimum number of requests on each path: published ports from outside, and the VIP from a
-/// container.
-const MIN_REQUESTS: u64 = 50_000;
-
-/// Rounds of changes during the requests. Each takes about half a minute.
-const ROUNDS: usize = 3;
 
 /// Makes two updates, scales, drains a node, and restarts each daemon.
 fn change_everything(cluster: &Cluster, scene: &Scene<'_>, done: impl Fn(&str)) {
@@ -57,7 +53,9 @@ fn change_everything(cluster: &Cluster, scene: &Scene<'_>, done: impl Fn(&str)) 
 }
 
 #[test]
-fn none_of_a_hundred_thousand_requests_is_lost_while_everything_changes() {
+fn no_request_is_lost_while_everything_changes() {
+    // The requests are for each path: published ports from outside, and the VIP from a container.
+    let (rounds, min_requests) = short_or_long((1, 1_500), (3, 50_000));
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);
     scene.network("all-app", &[]);
@@ -86,9 +84,9 @@ fn none_of_a_hundred_thousand_requests_is_lost_while_everything_changes() {
 
     let start = Instant::now();
     let done = |what: &str| eprintln!("after {:.2} s: {what}", start.elapsed().as_secs_f64());
-    let outside = Load::from_host(cluster.client(0), 2, MIN_REQUESTS, &published).unwrap();
-    let inside = Load::from_task(&probe, 2, MIN_REQUESTS, &[vip]).unwrap();
-    for _ in 0..ROUNDS {
+    let outside = Load::from_host(cluster.client(0), 2, min_requests, &published).unwrap();
+    let inside = Load::paced_from_task(&probe, 2, min_requests, &[vip]).unwrap();
+    for _ in 0..rounds {
         change_everything(&cluster, &scene, done);
     }
     let (outside, inside) = (outside.stop().unwrap(), inside.stop().unwrap());
@@ -96,7 +94,7 @@ fn none_of_a_hundred_thousand_requests_is_lost_while_everything_changes() {
     done(&format!("{all} requests"));
     assert!(outside.lost == 0, "published ports: {outside:?}");
     assert!(inside.lost == 0, "VIP: {inside:?}");
-    assert!(all >= 2 * MIN_REQUESTS);
+    assert!(all >= 2 * min_requests);
 }
 
 #[test]
@@ -106,7 +104,7 @@ fn a_small_network_bears_many_updates_of_all_its_tasks() {
     // 13 addresses: one for the service, five for its tasks, and five for their replacements.
     scene.network("few", &["--subnet", "10.77.0.0/28"]);
     let mut old = scene.service("few-web", 5, &["--network", "few"], &[]);
-    for update in 0..5 {
+    for update in 0..short_or_long(3, 5) {
         let all = ["service", "update", "-d", "--force", "--update-parallelism", "0", "few-web"];
         scene.docker(&all);
         wait_for(&format!("update {update}"), patiently(), || {
@@ -129,7 +127,8 @@ fn a_daemon_that_is_killed_while_it_prepares_tasks_goes_on_with_them() {
     let there = format!("node.hostname=={}", node.name());
     scene.network("half", &[]);
     scene.service("half-web", 6, &["--network", "half", "--constraint", &there], &[]);
-    for (round, pause) in [300, 600, 900, 1_200].into_iter().enumerate() {
+    let pauses = short_or_long(vec![300, 900], vec![300, 600, 900, 1_200]);
+    for (round, pause) in pauses.into_iter().enumerate() {
         let all = ["service", "update", "-d", "--force", "--update-parallelism", "0", "half-web"];
         scene.docker(&all);
         std::thread::sleep(std::time::Duration::from_millis(pause));
