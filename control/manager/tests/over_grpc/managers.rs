@@ -11,8 +11,9 @@ use shoal_rpc::{
     raft_append_reply::Answer, raft_client::RaftClient,
 };
 use std::{
-    net::{SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr, TcpListener},
     path::Path,
+    sync::atomic::{AtomicU8, Ordering},
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
@@ -23,9 +24,12 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
-/// A manager that listens on, and advertises, a free port.
+/// A manager that listens on, and advertises, a free port. It has a loopback address of its own, so
+/// that no other socket gets the port before the manager starts, or while it restarts.
 pub(crate) fn reachable(dir: &Path) -> ManagerConfig {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    static NEXT: AtomicU8 = AtomicU8::new(1);
+    let own = Ipv4Addr::new(127, 1, std::process::id() as u8, NEXT.fetch_add(1, Ordering::Relaxed));
+    let free = TcpListener::bind((own, 0)).unwrap().local_addr().unwrap();
     at(dir, free)
 }
 
@@ -233,7 +237,8 @@ async fn demotion_takes_the_vote_first_and_never_the_last_or_the_deciding_one() 
     let again = Manager::join(reachable(dir.path()), third.certificate(), &known).await.unwrap();
     assert_eq!(members().len(), 3);
     again.shutdown().await;
-    sleep(Duration::from_secs(3)).await;
+    let missed = || first.store().members().into_iter().find(|m| m.node_id == id && !m.reachable);
+    wait(Duration::from_secs(10), missed).await;
     let second_id = second.node_id();
     let refused =
         first.control().update_node(second_id, version(first, second_id), demote.clone()).await;
@@ -303,14 +308,14 @@ async fn without_a_quorum_nothing_is_read_or_written_until_it_is_back_or_forced(
     }
     let alone = &managers.all[0];
     let begun = Instant::now();
-    for refused in [
-        alone.control().create_service(service("lost", 0, &[])).await.unwrap_err(),
-        alone.control().catch_up().await.unwrap_err(),
-    ] {
+    let control = alone.control();
+    let (write, read) =
+        tokio::join!(control.create_service(service("lost", 0, &[])), control.catch_up());
+    for refused in [write.unwrap_err(), read.unwrap_err()] {
         assert_eq!(refused.kind, ErrorKind::Unavailable);
         assert!(refused.message.contains("The swarm does not have a leader."), "{refused}");
     }
-    assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
 
     // One comes back: two of three are enough.
     let (addr, certificate) = away.pop().unwrap();

@@ -21,7 +21,6 @@ use tokio::{
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
     sync::watch,
-    task::yield_now,
     time::{sleep, timeout},
 };
 use tonic::{Code, Status};
@@ -177,18 +176,17 @@ async fn a_manager_that_lost_its_store_gets_all_of_it_again_and_only_then_its_vo
     let dir = managers.dirs[2].path();
     std::fs::remove_dir_all(dir.join("raft")).unwrap();
     let leader = &managers.all[0];
-    let members = || leader.store().members().iter().filter(|m| m.voter).count();
-    let fewer = async {
-        while members() == 3 {
-            yield_now().await; // this state is short
-        }
-    };
+    let store = leader.store().clone();
+    let voters = move || store.members().iter().filter(|m| m.voter).count();
+    // The time without a vote is too short to poll for. But the log has to pass this proxy in it.
+    let (count, (report, fewest)) = (voters.clone(), watch::channel(voters()));
+    let on_data = move || report.send_modify(|fewest| *fewest = count().min(*fewest));
+    let config = ManagerConfig { advertise: addr, ..reachable(dir) };
+    let _proxy = proxy(addr, config.listen, on_data).await;
     let known = [managers.all[1].listening()];
-    let joining = Manager::join(at(dir, addr), certificate, &known);
-    let (fewer, back) = tokio::join!(timeout(SOON, fewer), joining);
-    fewer.expect("its vote does not count meanwhile");
-    let back = back.unwrap();
-    assert_eq!(members(), 3);
+    let back = Manager::join(config, certificate, &known).await.unwrap();
+    assert_eq!(*fewest.borrow(), 2, "its vote does not count meanwhile");
+    assert_eq!(voters(), 3);
     assert!(back.store().read(|s| s.services.contains_key(&web)));
     assert!(leader.failure().is_none(), "{:?}", leader.failure());
     back.control().create_service(service("next", 0, &[])).await.unwrap();
@@ -274,29 +272,36 @@ async fn a_call_to_a_failing_leader_is_done_once_or_reported_as_unconfirmed() {
     managers.end().await;
 }
 
-/// A proxy to another address. It holds all data back while the sender has the value `true`.
-async fn leading_to(target: SocketAddr) -> (SocketAddr, watch::Sender<bool>) {
+/// A proxy to another address. It holds all data back while the sender has the value `true`, and
+/// calls `on_data` before it passes any on.
+async fn proxy(
+    listen: SocketAddr,
+    target: SocketAddr,
+    on_data: impl Fn() + Clone + Send + 'static,
+) -> (SocketAddr, watch::Sender<bool>) {
     async fn forward_data(
         mut from: OwnedReadHalf,
         mut to: OwnedWriteHalf,
         mut held: watch::Receiver<bool>,
+        on_data: impl Fn(),
     ) {
         let mut chunk = vec![0; 16 << 10];
         while let Ok(read @ 1..) = from.read(&mut chunk).await {
             let goes_on = held.wait_for(|held| !held).await.is_ok();
+            on_data();
             if !goes_on || to.write_all(&chunk[..read]).await.is_err() {
                 return;
             }
         }
     }
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(listen).await.unwrap();
     let (addr, (hold, held)) = (listener.local_addr().unwrap(), watch::channel(false));
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
             let Ok(far) = TcpStream::connect(target).await else { continue };
             let ((from, back), (answers, to)) = (near.into_split(), far.into_split());
-            tokio::spawn(forward_data(from, to, held.clone()));
-            tokio::spawn(forward_data(answers, back, held.clone()));
+            tokio::spawn(forward_data(from, to, held.clone(), on_data.clone()));
+            tokio::spawn(forward_data(answers, back, held.clone(), on_data.clone()));
         }
     });
     (addr, hold)
@@ -306,7 +311,7 @@ async fn leading_to(target: SocketAddr) -> (SocketAddr, watch::Sender<bool>) {
 async fn a_write_does_not_wait_for_a_lost_leader_once_another_leads() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let direct = reachable(dirs[0].path());
-    let (advertise, hold) = leading_to(direct.listen).await;
+    let (advertise, hold) = proxy(loopback(), direct.listen, || ()).await;
     let config = ManagerConfig { advertise, ..direct };
     let leader = Manager::init(config, InitRequest::default()).await.unwrap();
     let mut others = Vec::new();
