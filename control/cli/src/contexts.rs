@@ -3,7 +3,7 @@
 //! certificates; the digest is the SHA-256 of its name.
 use crate::{
     error::{CliError, CliResult},
-    text::{at, natural},
+    text::{at, sort_by_name},
 };
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -52,7 +52,7 @@ impl Contexts {
                 Err(e) => return Err(CliError::io(format!("read {}", dir.display()), e)),
             }
         }
-        all.sort_by(|a, b| natural(at(a, "/Name"), at(b, "/Name")));
+        sort_by_name(&mut all, "/Name");
         Ok(all)
     }
 

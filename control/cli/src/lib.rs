@@ -35,6 +35,7 @@ pub(crate) use shoal_common::durations;
 pub use args::{Command, Connection, SwarmRestore};
 
 use clap::{ArgAction, builder::BoolishValueParser, error::ErrorKind};
+use futures_util::future::LocalBoxFuture;
 use std::{
     any::TypeId,
     process::{ExitCode, exit},
@@ -96,16 +97,24 @@ fn of_flag(refusal: &clap::Error) -> bool {
 /// Runs a command against the daemon that `connection` names. Output goes to standard output,
 /// errors to standard error in Docker's form; the exit code is Docker's. `version` is that of the
 /// program, with its commit after a `+`.
-pub async fn run(connection: Connection, command: Command, version: &'static str) -> ExitCode {
-    match commands::run(connection, command, version).await {
-        Ok(code) => ExitCode::from(code),
-        Err(e) => {
-            if !e.is_silent() {
-                eprintln!("{e}");
+///
+/// The future is boxed, or the caller's crate would compile all commands again.
+pub fn run(
+    connection: Connection,
+    command: Command,
+    version: &'static str,
+) -> LocalBoxFuture<'static, ExitCode> {
+    Box::pin(async move {
+        match commands::run(connection, command, version).await {
+            Ok(code) => ExitCode::from(code),
+            Err(e) => {
+                if !e.is_silent() {
+                    eprintln!("{e}");
+                }
+                ExitCode::from(e.code())
             }
-            ExitCode::from(e.code())
         }
-    }
+    })
 }
 
 #[cfg(test)]

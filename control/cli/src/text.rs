@@ -153,6 +153,11 @@ pub(crate) fn escape(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
+/// Sorts objects by their names at a JSON pointer.
+pub(crate) fn sort_by_name(objects: &mut [Value], pointer: &str) {
+    objects.sort_by(|a, b| natural(at(a, pointer), at(b, pointer)));
+}
+
 /// Compares names as people sort them: `web2` before `web10`.
 pub(crate) fn natural(a: &str, b: &str) -> std::cmp::Ordering {
     let (mut a, mut b) = (a, b);

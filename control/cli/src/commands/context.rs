@@ -12,7 +12,7 @@ use crate::{
     error::{CliError, CliResult},
     settings::{Settings, variable},
     table::Table,
-    text::{at, ellipsis, natural},
+    text::{at, ellipsis, sort_by_name},
     tls,
 };
 use archive::{pack, unpack};
@@ -160,7 +160,7 @@ impl Store<'_> {
         if !all.iter().any(|context| at(context, "/Name") == current) {
             all.push(json!({ "Name": current }));
         }
-        all.sort_by(|a, b| natural(at(a, "/Name"), at(b, "/Name")));
+        sort_by_name(&mut all, "/Name");
         if quiet {
             all.iter().for_each(|context| println!("{}", at(context, "/Name")));
             return Ok(());

@@ -5,7 +5,7 @@ use crate::{
     client::Client,
     error::{CliError, CliResult},
     table::Table,
-    text::{ago, at, escape, labels, natural},
+    text::{ago, at, escape, labels, sort_by_name},
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use chrono::Utc;
@@ -84,7 +84,7 @@ fn read(kind: DependencyKind, file: &str) -> io::Result<Content> {
 async fn ls(client: &Client, kind: DependencyKind, listing: Listing) -> CliResult<()> {
     let mut all: Vec<Value> =
         client.get(&format!("/{kind}s?{}", filters(&listing.filter)?)).await?;
-    all.sort_by(|a, b| natural(at(a, "/Spec/Name"), at(b, "/Spec/Name")));
+    sort_by_name(&mut all, "/Spec/Name");
     if listing.quiet {
         all.iter().for_each(|one| println!("{}", at(one, "/ID")));
         return Ok(());

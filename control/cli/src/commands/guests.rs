@@ -8,7 +8,7 @@ use crate::{
 use chrono::{DateTime, SecondsFormat};
 use serde_json::Value;
 use shoal_guests::{Connection, Invitation, Key};
-use shoal_model::{GUEST_PREFIX, Guest, GuestRequest};
+use shoal_model::{GUEST_PREFIX, Guest, GuestRequest, gojson};
 use std::{fs, net::Ipv6Addr, path::Path};
 use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
@@ -27,9 +27,8 @@ pub(super) async fn invite(
     let key = Key::random();
     let request =
         GuestRequest { network, name, public_key: key.public().text().to_string(), duration };
-    let mut answer: Value = client.post_json(PATH, &request).await?;
-    let guest: Guest =
-        serde_json::from_value(answer["Guest"].take()).map_err(CliError::bad_response)?;
+    let answer: Value = client.post_json(PATH, &request).await?;
+    let guest: Guest = gojson::from_value(&answer["Guest"]).map_err(CliError::bad_response)?;
     let (host, port) =
         (endpoint.as_deref().unwrap_or(at(&answer, "/NodeAddr")), number(&answer, "/Port"));
     let endpoint = match host.trim_matches(['[', ']']).parse::<Ipv6Addr>() {

@@ -186,16 +186,3 @@ async fn settled(client: &Client, limit: Duration) -> CliResult<Vec<NodeStatus>>
         sleep(POLL_INTERVAL).await;
     }
 }
-
-/// A document in JSON, YAML or TOML. An error has no excerpt, as the document may hold secrets.
-fn document(text: &str, is_toml: bool) -> Result<Value, String> {
-    let text = text.trim_start_matches('\u{feff}');
-    if is_toml {
-        return toml::from_str(text).map_err(|error| {
-            let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();
-            format!("line {}: {}", before.matches('\n').count() + 1, error.message())
-        });
-    }
-    let options = serde_saphyr::options! { strict_booleans: true, with_snippet: false };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| error.to_string())
-}

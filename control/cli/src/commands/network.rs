@@ -5,7 +5,7 @@ use crate::{
     client::Client,
     error::{CliError, CliResult},
     table::Table,
-    text::{at, escape, go_time, id, labels, natural},
+    text::{at, escape, go_time, id, labels, sort_by_name},
 };
 use serde_json::{Value, json};
 
@@ -68,7 +68,7 @@ async fn remove(client: &Client, network: &str, force: bool) -> CliResult<()> {
 async fn ls(client: &Client, listing: Listing, full: bool) -> CliResult<()> {
     let mut networks: Vec<Value> =
         client.get(&format!("/networks?{}", filters(&listing.filter)?)).await?;
-    networks.sort_by(|a, b| natural(at(a, "/Name"), at(b, "/Name")));
+    sort_by_name(&mut networks, "/Name");
     if listing.quiet {
         networks.iter().for_each(|n| println!("{}", id(at(n, "/Id"), full)));
         return Ok(());

@@ -7,7 +7,7 @@ use crate::{
     client::Client,
     error::{CliError, CliResult},
     table::Table,
-    text::{at, escape, natural, title},
+    text::{at, escape, sort_by_name, title},
 };
 use serde_json::{Value, json};
 use shoal_model::DRAIN_MOVES_LABEL;
@@ -142,7 +142,7 @@ async fn resolve(client: &Client, node: &str) -> CliResult<String> {
 async fn ls(client: &Client, listing: Listing) -> CliResult<()> {
     let mut nodes: Vec<Value> =
         client.get(&format!("/nodes?{}", filters(&listing.filter)?)).await?;
-    nodes.sort_by(|a, b| natural(at(a, "/Description/Hostname"), at(b, "/Description/Hostname")));
+    sort_by_name(&mut nodes, "/Description/Hostname");
     if listing.quiet {
         for node in nodes {
             println!("{}", at(&node, "/ID"));

@@ -4,10 +4,10 @@ use crate::{
     error::{CliError, CliResult},
     text::{at, list},
 };
-use serde::Deserialize as _;
 use serde_json::Value;
 use shoal_model::{
     MeshPorts, PUBLISH_ADDRESSES_LABEL, PortAddresses, PublishedPort, address_before_port, docker,
+    gojson,
 };
 use shoal_stackfile::publishing::numbers;
 
@@ -39,8 +39,8 @@ pub(super) fn of_service(service: &Value) -> String {
         return ranges("*", &given).join(", ");
     }
     let spec = docker::ServiceSpec {
-        labels: Option::deserialize(&service["Spec"]["Labels"]).unwrap_or_default(),
-        endpoint_spec: Option::deserialize(&service["Spec"]["EndpointSpec"]).unwrap_or_default(),
+        labels: gojson::from_value(&service["Spec"]["Labels"]).unwrap_or_default(),
+        endpoint_spec: gojson::from_value(&service["Spec"]["EndpointSpec"]).unwrap_or_default(),
         ..Default::default()
     };
     let MeshPorts { open, bound } = MeshPorts::of(&spec, &given);
@@ -69,7 +69,7 @@ pub(super) fn of_task(task: &Value) -> String {
 }
 
 fn port(json: &Value) -> Option<PublishedPort> {
-    docker::EndpointPortConfig::deserialize(json).ok().map(|port| numbers(&port))
+    gojson::from_value(json).ok().map(|port| numbers(&port))
 }
 
 /// Sorted ports at one address, with neighbours as ranges.

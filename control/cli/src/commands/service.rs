@@ -10,7 +10,7 @@ use crate::{
     credentials::Credentials,
     error::{CliError, CliResult},
     table::Table,
-    text::{at, escape, id, image, list, natural, number},
+    text::{at, escape, id, image, list, number, sort_by_name},
 };
 use chrono::Utc;
 use serde_json::{Value, json};
@@ -223,7 +223,7 @@ async fn ls(client: &Client, listing: Listing) -> CliResult<()> {
 pub(super) async fn find(client: &Client, given: &[String]) -> CliResult<Vec<Value>> {
     let path = format!("/services?status=true&{}", filters(given)?);
     let mut services: Vec<Value> = client.get(&path).await?;
-    services.sort_by(|a, b| natural(at(a, "/Spec/Name"), at(b, "/Spec/Name")));
+    sort_by_name(&mut services, "/Spec/Name");
     Ok(services)
 }
 

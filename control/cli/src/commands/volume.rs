@@ -8,7 +8,7 @@ use crate::{
     client::Client,
     error::CliResult,
     table::Table,
-    text::{at, escape, labels, list, natural, number, total_size},
+    text::{at, escape, labels, list, number, sort_by_name, total_size},
 };
 use serde_json::{Value, json};
 
@@ -68,7 +68,7 @@ async fn ls(client: &Client, listing: Listing) -> CliResult<()> {
         eprintln!("WARNING: {}", warning.as_str().unwrap_or_default());
     }
     let mut volumes = list(&answer, "/Volumes").to_vec();
-    volumes.sort_by(|a, b| natural(at(a, "/Name"), at(b, "/Name")));
+    sort_by_name(&mut volumes, "/Name");
     if listing.quiet {
         volumes.iter().for_each(|v| println!("{}", at(v, "/Name")));
         return Ok(());

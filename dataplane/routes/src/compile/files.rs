@@ -3,6 +3,7 @@ use super::{
     fields::{Fields, Value},
     source::{Kind, Source},
 };
+use crate::{DocumentError, read_document};
 use regex::Regex;
 use serde_json::{Map, Value as Json};
 use std::{collections::BTreeSet, sync::LazyLock};
@@ -91,17 +92,11 @@ fn parse(name: &str, content: &[u8]) -> Result<Map<String, Json>, String> {
     }
     // The names of configs seldom end as those of their files did.
     let is_assignment = first.split(':').next().is_some_and(|start| start.contains('='));
-    let document: Json = if name.ends_with(".toml") || first.starts_with('[') || is_assignment {
-        toml::from_str(text).map_err(|error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            format!("line {} is not TOML: {}", before.split('\n').count(), error.message())
-        })?
-    } else {
-        // Else a header's value `off` would become `false`. An excerpt could show a hash.
-        let options = serde_saphyr::options! { strict_booleans: true, with_snippet: false };
-        serde_saphyr::from_str_with_options(text, options)
-            .map_err(|error| format!("the config is not YAML: {error}"))?
-    };
+    let is_toml = name.ends_with(".toml") || first.starts_with('[') || is_assignment;
+    let document = read_document(text, is_toml).map_err(|error| match error {
+        DocumentError::Toml(line, cause) => format!("line {line} is not TOML: {cause}"),
+        DocumentError::Yaml(cause) => format!("the config is not YAML: {cause}"),
+    })?;
     match document {
         Json::Object(document) => Ok(document),
         Json::Null => Ok(Map::new()),

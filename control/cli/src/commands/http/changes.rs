@@ -1,5 +1,4 @@
 //! What the flags of `enable` and `resolver`, and the files that they name, make of the settings.
-use super::document;
 use crate::{
     args::{AuthorityFlags, HttpEnable, PortChallenge, ResolverAdd},
     commands::Parsed,
@@ -180,7 +179,7 @@ fn set_entry_points(settings: &mut Settings, flags: &HttpEnable) -> Parsed<()> {
 /// Reads whole settings. Stored ones may have keys of later versions, so their type ignores unknown
 /// keys. Those of a user are found since they are missing when the settings are written again.
 fn whole(text: &str) -> Parsed<Settings> {
-    let given = document(text, false)?;
+    let given = shoal_routes::read_document(text, false).map_err(|e| e.to_string())?;
     if !given.is_object() {
         return Err("it has no settings: begin with those of `shoal http inspect`".to_owned());
     }

@@ -6,7 +6,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 use shoal_labels::{Place, check};
-use shoal_model::{admit_labels, borrowed_labels, docker};
+use shoal_model::{admit_labels, borrowed_labels, docker, gojson};
 
 /// Prints the warnings only in a dry run, since the daemon returns them in a deployment.
 pub(super) fn run(plan: &Plan) -> CliResult<()> {
@@ -44,5 +44,5 @@ fn labelled(spec: &Value) -> CliResult<docker::ServiceSpec> {
         mounts.map(|one| json!({ "VolumeOptions": { "Labels": one["VolumeOptions"]["Labels"] } }));
     let container = json!({ "Labels": container["Labels"], "Mounts": Vec::from_iter(mounts) });
     let parts = json!({ "Labels": spec["Labels"], "TaskTemplate": { "ContainerSpec": container } });
-    serde_json::from_value(parts).map_err(|error| CliError::io(at(spec, "/Name"), error))
+    gojson::from_value(&parts).map_err(|error| CliError::io(at(spec, "/Name"), error))
 }

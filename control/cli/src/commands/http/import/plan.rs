@@ -4,7 +4,7 @@ use super::{
     options::Options,
 };
 use crate::{
-    commands::{Parsed, http::document},
+    commands::Parsed,
     text::{at, list, number},
 };
 use serde::Serialize;
@@ -332,6 +332,6 @@ impl Reading<'_> {
 
 pub(super) fn parsed(file: &File) -> Parsed<Options> {
     let is_toml = file.path.to_ascii_lowercase().ends_with(".toml");
-    let content = document(&String::from_utf8_lossy(&file.content), is_toml);
+    let content = shoal_routes::read_document(&String::from_utf8_lossy(&file.content), is_toml);
     Ok(Options::of_document(&content.map_err(|why| format!("cannot read {}: {why}", file.path))?))
 }
