@@ -8,7 +8,8 @@
     reason = "generated code"
 )]
 
-tonic::include_proto!("shoal.v1");
+// `tests/generated.rs` writes it.
+include!("../proto/shoal.v1.rs");
 
 /// Longest [`TrafficReport`], bytes. It has room for the figures of some 10,000 tasks.
 pub const MAX_TRAFFIC_REPORT: usize = 2 << 20;
