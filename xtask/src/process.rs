@@ -39,6 +39,8 @@ pub(crate) fn as_root(program: &Path, keep: &[(&str, String)]) -> anyhow::Result
     if is_root() {
         command = Command::new(program);
         command.envs(keep.iter().map(|(k, v)| (k, v)));
+        // It is meant for the compiler, and would change peers that use the same allocator.
+        command.env_remove("MALLOC_CONF");
     } else {
         if !can_be_root() {
             bail!(
