@@ -23,7 +23,7 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use futures_util::Stream;
 use parking_lot::Mutex;
-use shoal_common::supervised;
+use shoal_common::{boxed, supervised};
 use shoal_containers::Runtime;
 use shoal_exchange::Exchange;
 use shoal_identity::NodeCertificate;
@@ -436,11 +436,11 @@ impl Agent {
         // In parallel, because each removal may take seconds.
         for container in containers.into_iter().filter(|c| task_of(c).is_some()) {
             let runtime = self.context.runtime.clone();
-            removals.spawn(async move {
+            removals.spawn(boxed(async move {
                 if let Err(error) = runtime.remove_with_volumes(&container.id, true).await {
                     tracing::error!(container = container.id, %error, "cannot remove a container");
                 }
-            });
+            }));
         }
         removals.join_all().await;
         self.node_plane.leave(&self.context.plane).await;

@@ -1,16 +1,14 @@
 //! The cluster's bans, on a node: it follows the leader's list, and asks the leader for changes.
 use crate::session::{SessionConfig, call_leader};
 use anyhow::Result;
+use shoal_common::spawn_blocking;
 use shoal_model::{
     BanChange, BanOutcome, BanRequest, BanUpdate, ControlError, ErrorKind, Timestamp,
 };
 use shoal_network::Bans;
 use shoal_rpc::{ChangeBansRequest, WatchBansRequest, dispatcher_client::DispatcherClient};
 use std::{future::pending, mem, sync::Arc, time::Duration};
-use tokio::{
-    task::spawn_blocking,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, transport::Channel};
 
 /// How long the managers may take for a change: an election, and a slow disk.

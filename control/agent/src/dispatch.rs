@@ -5,6 +5,7 @@ use crate::{
     runner::{Order, RunnerContext, run},
     saved::SavedAssignment,
 };
+use shoal_common::boxed;
 use shoal_model::NodeAssignment;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,7 +62,7 @@ pub(crate) async fn dispatch(
                     }
                     None => {
                         let (tx, rx) = watch::channel(order);
-                        running.spawn(run(Arc::clone(&context), task.clone(), rx));
+                        running.spawn(boxed(run(Arc::clone(&context), task.clone(), rx)));
                         runners.insert(task, tx);
                     }
                 }

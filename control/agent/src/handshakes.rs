@@ -1,11 +1,9 @@
 //! Waits for pending TCP handshakes to a container before it is stopped. A server that gets its
 //! stop signal closes its listening socket. The kernel then resets connections that are incomplete
 //! or not accepted yet. Nodes chose this container for them before it was drained.
+use shoal_common::spawn_blocking;
 use std::{fs, time::Duration};
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 /// Maximum time to wait, besides two round trips. Linux repeats a SYN-ACK after a second (RFC 6298,
 /// section 2), so a longer handshake has lost more than one packet.

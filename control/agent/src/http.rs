@@ -1,7 +1,7 @@
 //! What the leader gives the HTTP proxy. The node keeps a copy on its disk, with the certificates' keys, so
 //! that it serves HTTPS after a boot without a leader.
 use anyhow::Result;
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, replace_file, spawn_blocking};
 use shoal_network::{Plane, ProxyReport};
 use shoal_routes::{Entries, Entry};
 use shoal_rpc::{FollowHttpRequest, HttpEntries, dispatcher_client::DispatcherClient};
@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
-use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use tokio::{sync::watch, time::sleep};
 use tonic::transport::Channel;
 use zeroize::Zeroizing;
 

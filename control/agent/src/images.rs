@@ -1,6 +1,7 @@
 //! Provides the images of tasks. An image comes from the local store, else from another node, else
 //! from the registry.
 use crate::failure::Failure;
+use shoal_common::spawn_blocking;
 use shoal_exchange::{Exchange, ProvideError, Wanted};
 use shoal_images::{Image, ImageError, ImageStore, Reference};
 use shoal_model::{AssignedTask, Content, FailureCause};
@@ -10,7 +11,6 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::task::spawn_blocking;
 
 /// Timeout for a registry's answer whether a local tag has moved. An unreachable registry must not
 /// keep tasks from starting.

@@ -3,6 +3,7 @@
 //!
 //! The agent reports a new volume to the managers at once, so that a restarted task is placed where
 //! its data is. A node without volumes and plugins sends nothing after its first message.
+use shoal_common::spawn_blocking;
 use shoal_model::{
     CopyMark, CopyStanding, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, NodeDescription, Plugin,
     PluginKind,
@@ -12,7 +13,6 @@ use shoal_volumes::{Mark, Standing, Volumes};
 use std::{fs, path::Path, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
-    task::spawn_blocking,
     time::{Instant, sleep, sleep_until},
 };
 

@@ -1,13 +1,10 @@
 //! Waits for the HTTP proxies' requests to a container before it is stopped, since many servers exit at their
 //! signal. A proxy closes each connection to a drained task as soon as it is idle.
 use crate::handshakes::read;
-use shoal_common::durations;
+use shoal_common::{durations, spawn_blocking};
 use shoal_labels::HTTP_DRAIN as LABEL;
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 /// Long downloads use it up, and so do WebSockets while other tasks serve.
 pub(crate) const DEFAULT_LIMIT: Duration = Duration::from_secs(30);

@@ -1,7 +1,7 @@
 //! The node's assignment on disk.
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use shoal_common::{Durability, Journal, replace_file, sync_file};
+use shoal_common::{Durability, Journal, replace_file, spawn_blocking, sync_file};
 use shoal_model::{NodeAssignment, NodeTable, TableEntry, TableList};
 use std::{
     fs,
@@ -9,10 +9,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep_until},
-};
+use tokio::time::{Instant, sleep_until};
 
 /// How long a change of only the table may wait until it is saved. In a large cluster the table is
 /// large and changes often. Changes of tasks are saved before they are applied, and they survive a

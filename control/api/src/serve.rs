@@ -5,6 +5,7 @@ use crate::{
     router::router,
     server::{Listener, serve_listeners},
 };
+use shoal_common::spawn;
 use std::{io, sync::Arc};
 use tokio::task::JoinHandle;
 
@@ -33,7 +34,7 @@ pub async fn serve_each(
     let of_node = restarted(move || {
         follow_node(ctx.events.clone(), ctx.runtime.clone(), &ctx.images, &ctx.containers)
     });
-    let events = [tokio::spawn(of_cluster), tokio::spawn(of_node)];
+    let events = [spawn(of_cluster), spawn(of_node)];
     let shutdown = async move {
         shutdown.await;
         events.iter().for_each(JoinHandle::abort);

@@ -23,6 +23,7 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use limiter::{Awaited, ConnectionLimiter, ConnectionPermit, RequestInProgress, Waits};
+use shoal_common::boxed;
 use std::{convert::Infallible, future::Future, io, sync::Arc, time::Duration};
 pub(crate) use tls::{ClientCertificates, common_name};
 pub use tls::{ServerTls, TlsFiles};
@@ -119,7 +120,7 @@ pub(crate) async fn serve_listeners(
     let (stop, stopped) = watch::channel(false);
     let mut accepting = JoinSet::new();
     for (listener, routes) in listeners {
-        accepting.spawn(accept(listener, routes, Arc::clone(&limiter), stopped.clone()));
+        accepting.spawn(boxed(accept(listener, routes, Arc::clone(&limiter), stopped.clone())));
     }
     drop(stopped);
     shutdown.await;
@@ -172,7 +173,7 @@ async fn accept(
             permit = limiter.acquire() => permit,
         };
         let (tls, routes) = (listener.tls(), routes.clone());
-        connections.spawn(connection(socket, tls, routes, permit, stopped.clone()));
+        connections.spawn(boxed(connection(socket, tls, routes, permit, stopped.clone())));
     }
     while connections.join_next().await.is_some() {}
 }

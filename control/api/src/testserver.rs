@@ -1,6 +1,7 @@
 //! The server over a [`MemorySwarm`] on a socket of its own, and the real `docker` as its client.
 //! For tests; needs root, since the container runtime creates a cgroup.
 use crate::{ApiContext, Authorization, DaemonInfo, Events, Listener, memory::MemorySwarm, serve};
+use shoal_common::spawn;
 use shoal_containers::{Runtime, RuntimeConfig};
 use shoal_images::ImageStore;
 use shoal_network::{AddressSettings, testing::MemoryNetworks};
@@ -158,7 +159,7 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
     });
     let containers = containers.await.expect("a new node has nothing to read");
     let resumed = containers.clone();
-    tokio::spawn(async move { resumed.resume().await });
+    spawn(async move { resumed.resume().await });
     // Tests reach only registries that they have started: requests to other hosts go to a proxy on
     // a closed port.
     let nowhere = Some("http://127.0.0.1:1".to_owned());

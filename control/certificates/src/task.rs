@@ -13,6 +13,7 @@ use crate::{
     store::{Store, now},
     survey::{self, Schedule},
 };
+use shoal_common::boxed;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
@@ -156,12 +157,12 @@ impl Keeper {
             Step::Order(need) => {
                 let (ordered, inputs) = (Arc::clone(&need), Arc::clone(&self.inputs));
                 let task = async move { order::run(&store, &ordered, &inputs).await };
-                self.running.insert(need.key.clone(), (self.tasks.spawn(task), Some(need)));
+                self.running.insert(need.key.clone(), (self.tasks.spawn(boxed(task)), Some(need)));
             }
             Step::Withdraw(key) => {
                 let of = key.clone();
                 let task = async move { proofs::withdraw(&store, &of).await };
-                self.running.insert(key, (self.tasks.spawn(task), None));
+                self.running.insert(key, (self.tasks.spawn(boxed(task)), None));
             }
             Step::Cancel(key) => {
                 // A write that is dropped could still land, after one of the next task.

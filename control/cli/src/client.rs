@@ -17,6 +17,7 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
+use shoal_common::spawn;
 use shoal_model::gojson;
 
 /// API version of all requests, unless `DOCKER_API_VERSION` has another one.
@@ -274,7 +275,7 @@ async fn exchange(
     request: Request<Body>,
 ) -> hyper::Result<Response<Incoming>> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(async move {
+    spawn(async move {
         // An error of the connection reaches the caller through the response or its body.
         let _ = connection.with_upgrades().await;
     });

@@ -9,7 +9,7 @@ use crate::{
     output::put,
     terminal::{RawMode, standard_input},
 };
-use shoal_common::DetachKeys;
+use shoal_common::{DetachKeys, spawn};
 use std::io::{IsTerminal, stdin};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt, WriteHalf, split},
@@ -47,7 +47,7 @@ impl Session {
         let typed = tty && self.input && stdin().is_terminal();
         let raw = if typed { Some(RawMode::enter()?) } else { None };
         let (detach, detached) = oneshot::channel();
-        let sending = tokio::spawn(self.send(to, detach));
+        let sending = spawn(self.send(to, detach));
         let end = tokio::select! {
             copied = copy_output(&mut from, tty) => copied.map(|()| SessionEnd::Process),
             // The sender is dropped at the end of the input, which does not end the session.

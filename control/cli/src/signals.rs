@@ -1,6 +1,7 @@
 //! Passes the signals that this program receives on to a container (`--sig-proxy`).
 use crate::{client::Client, text::escape};
 use rustix::process::Signal;
+use shoal_common::boxed;
 use tokio::{
     signal::unix::{SignalKind, signal},
     task::JoinSet,
@@ -46,12 +47,12 @@ impl SignalProxy {
             // Fails for a signal that this system does not have.
             let Ok(mut received) = signal(SignalKind::from_raw(number.as_raw())) else { continue };
             let (client, path) = (client.clone(), kill_path(container, Some(name)));
-            tasks.spawn(async move {
+            tasks.spawn(boxed(async move {
                 while received.recv().await.is_some() {
                     // A container that has ended needs no signal.
                     let _ = client.post_empty(&path).await;
                 }
-            });
+            }));
         }
         SignalProxy { _tasks: tasks }
     }

@@ -5,6 +5,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use shoal_common::spawn_blocking;
 use shoal_identity::{IdentityError, connect_for_bulk, node_config};
 use shoal_images::{Cancel, ImageError, ImageStore, Intake, NewImage, Reference, in_own_thread};
 use shoal_rpc::{ContentPiece, ContentRequest, ImageSource, layers_client::LayersClient};
@@ -16,7 +17,6 @@ use std::{
 };
 use tokio::{
     sync::mpsc,
-    task::spawn_blocking,
     time::{sleep, timeout},
 };
 use tonic::{Code, Status, Streaming, transport::Channel};

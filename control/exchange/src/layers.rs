@@ -5,6 +5,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::BoxStream};
+use shoal_common::spawn_blocking;
 use shoal_identity::{Peer, unknown_node};
 use shoal_images::{ImageError, ImageStore};
 use shoal_rpc::{ContentPiece, ContentRequest, layers_server::Layers};
@@ -16,7 +17,6 @@ use std::{
 use tokio::{
     runtime::Handle,
     sync::{Semaphore, mpsc},
-    task::spawn_blocking,
     time::timeout,
 };
 use tokio_stream::wrappers::ReceiverStream;

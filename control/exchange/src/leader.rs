@@ -3,6 +3,7 @@ use crate::{
     Exchange,
     difference::{Inventory, messages, offered},
 };
+use shoal_common::spawn_blocking;
 use shoal_identity::NodeCertificate;
 use shoal_images::host_architecture;
 use shoal_rpc::{
@@ -12,7 +13,6 @@ use shoal_rpc::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{mpsc, watch},
-    task::spawn_blocking,
     time::{sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;

@@ -52,6 +52,7 @@ use moves::Moves;
 use raft_members::RaftMembers;
 use rotation::RootRotator;
 use scaler::ScalerTask;
+use shoal_common::boxed;
 use shoal_model::{
     Change, Node, NodeState, Object, Role, State, manager_timeout, max_reconnect_interval,
     reconnect_spread,
@@ -232,7 +233,7 @@ async fn start(
     let moves = Moves::new(store.clone(), shared.credentials.subscribe());
     supervisor.start("moves", moves.clone(), Moves::run);
     supervisor.start("marks", moves.clone(), Moves::keep_marks);
-    tasks.spawn(update_limiter.clone().adapt(stop.clone()));
+    tasks.spawn(boxed(update_limiter.clone().adapt(stop.clone())));
 
     let session_context = SessionContext {
         store: store.clone(),

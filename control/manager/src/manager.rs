@@ -15,7 +15,7 @@ use crate::{
     sessions::{dispatcher::DispatcherService, images::ImagesService},
 };
 use parking_lot::Mutex;
-use shoal_common::has_panicked;
+use shoal_common::{boxed, has_panicked, spawn_blocking};
 use shoal_identity::{NodeCertificate, RaftListener, server_config};
 use shoal_model::{Role, Timestamp};
 use shoal_rpc::{
@@ -469,16 +469,16 @@ impl Start {
         });
         shared.serve(listener, self.config.routes);
         let connecting = shared.clone();
-        shared.tasks.spawn(async move {
+        shared.tasks.spawn(boxed(async move {
             let Shared { stop, peers, store, .. } = &*connecting;
             stop.run_until_cancelled(peers.keep_open(store)).await;
-        });
+        }));
         let leading = shared.clone();
-        shared.tasks.spawn(async move {
+        shared.tasks.spawn(boxed(async move {
             if has_panicked(leader::run(leading.clone(), first)).await {
                 leading.failure.send_replace(Some("the manager's task that leads has panicked"));
             }
-        });
+        }));
         Manager(shared)
     }
 }
@@ -498,7 +498,7 @@ impl Shared {
         let raft = RaftListener { runtime: self.raft.clone(), routes: Routes::new(raft) };
         let (stop, tls) = (self.stop.clone(), self.tls.subscribe());
         let (members, shared): (Arc<dyn shoal_identity::Members>, _) = (self.clone(), self.clone());
-        self.tasks.spawn(async move {
+        self.tasks.spawn(boxed(async move {
             let ended = stop.cancelled();
             let serve = async {
                 let served =
@@ -511,7 +511,7 @@ impl Shared {
             if panicked || !stop.is_cancelled() {
                 shared.failure.send_replace(Some("the manager's server for nodes has ended"));
             }
-        });
+        }));
     }
 
     /// Node id of the leader, as far as this manager knows.
@@ -556,7 +556,7 @@ where
 /// Writes and removes a file of [`MIN_FREE_BYTES`].
 async fn check_free_space(path: PathBuf) -> Result<(), StoreError> {
     let probe = path.clone();
-    let written = tokio::task::spawn_blocking(move || {
+    let written = spawn_blocking(move || {
         let written = File::create(&probe).and_then(|file| {
             io::copy(&mut io::Read::take(io::repeat(0), MIN_FREE_BYTES), &mut &file)?;
             file.sync_all()

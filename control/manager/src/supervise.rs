@@ -1,5 +1,5 @@
 //! Restarts tasks that have panicked, because a manager cannot work without them.
-use shoal_common::has_panicked;
+use shoal_common::{boxed, has_panicked};
 use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -28,14 +28,14 @@ impl Supervisor<'_> {
         let stop = self.stop.clone();
         let start = move || run(context.clone(), stop.clone());
         let stop = self.stop.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn(boxed(async move {
             while has_panicked(start()).await && !stop.is_cancelled() {
                 tracing::error!(purpose, "a task of the leader has panicked; restarting it");
                 if stop.run_until_cancelled(sleep(RESTART_DELAY)).await.is_none() {
                     return;
                 }
             }
-        });
+        }));
     }
 }
 

@@ -24,7 +24,7 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use parking_lot::{Mutex, RwLock};
-use shoal_common::supervised;
+use shoal_common::{spawn_blocking, supervised};
 use shoal_lb::{FlowSettings, Lb, LbConfig};
 use shoal_links::Links;
 use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses};
@@ -38,11 +38,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::{
-    sync::RwLockReadGuard,
-    task::{JoinSet, spawn_blocking},
-    time::sleep,
-};
+use tokio::{sync::RwLockReadGuard, task::JoinSet, time::sleep};
 
 /// MTU of Ethernet, bytes (RFC 894). The first table sets the uplink's.
 pub const FIRST_MTU: u32 = 1_500;

@@ -18,6 +18,7 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use rustix::fs::{FlockOperation, flock};
 use shoal_api::{ApiContext, Authorization, Events, LocalState, cluster_routers, serve_each};
+use shoal_common::{boxed, spawn};
 use shoal_containers::{Runtime, RuntimeConfig};
 use shoal_exchange::Exchange;
 use shoal_images::{ImageStore, Recovery};
@@ -177,7 +178,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let forwarded = Arc::new(ForwardedApi::default());
     let transfers = Transfers::new(runtime.clone(), Arc::clone(&forwarded) as _);
     let chores = &mut JoinSet::new();
-    chores.spawn(Arc::clone(&transfers).clean_up());
+    chores.spawn(boxed(Arc::clone(&transfers).clean_up()));
     // What every node serves to other nodes.
     let services = Routes::default()
         .add_service(exchange.service())
@@ -202,7 +203,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     drop(pulse);
     plane.resume().await;
     let prepared = Arc::clone(&plane);
-    let preparation = tokio::spawn(async move { prepared.prepare().await });
+    let preparation = spawn(async move { prepared.prepare().await });
     let scrape = metrics::serve(arguments.metrics_addr, Arc::clone(&membership)).await;
     if let Some(pidfile) = &arguments.pidfile
         && let Err(error) = fs::write(pidfile, format!("{}\n", std::process::id()))
@@ -210,10 +211,10 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         // A full disk does not keep the daemon from starting.
         tracing::warn!(%error, "cannot write {}", pidfile.display());
     }
-    chores.spawn(containers.clone().report_routes());
+    chores.spawn(boxed(containers.clone().report_routes()));
     // The API does not wait for containers that are started again.
     let restarted = containers.clone();
-    let restarts = tokio::spawn(async move { restarted.resume().await });
+    let restarts = spawn(async move { restarted.resume().await });
     tracing::info!(?hosts, version = %crate::version::VERSION, "the daemon serves");
     let events = Events::default();
     let swarm = Arc::clone(&membership) as _;
@@ -236,12 +237,12 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         ui: arguments.ui,
     };
     let directory = arguments.data_root.join("images");
-    chores.spawn(
+    chores.spawn(boxed(
         ImageGc { settings: arguments.image_gc, directory, ctx: ctx.clone(), exchange }.run(),
-    );
+    ));
     let swarm = Arc::clone(&ctx.swarm);
-    chores.spawn(guests.run(move || swarm.info().local_state == LocalState::Inactive));
-    let reload = tokio::spawn(reload.run(ctx.clone(), Arc::clone(&membership)));
+    chores.spawn(boxed(guests.run(move || swarm.info().local_state == LocalState::Inactive)));
+    let reload = spawn(reload.run(ctx.clone(), Arc::clone(&membership)));
     let (own, cluster) = cluster_routers(ctx.clone(), Arc::clone(&membership) as _);
     forwarded.start(own.clone(), &membership);
     let routes = repeat_n(own, hosts.len()).chain(repeat(cluster));

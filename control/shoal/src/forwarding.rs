@@ -7,6 +7,7 @@ use crate::membership::Membership;
 use async_trait::async_trait;
 use axum::Router;
 use shoal_api::{Swarm, Tunnel, serve_connection};
+use shoal_common::spawn;
 use shoal_identity::NodeCertificate;
 use shoal_model::{AssignedTask, Overlay};
 use shoal_peer::{Connection, KnownManagers, NodeApi, NodePaths};
@@ -36,7 +37,7 @@ impl KnownManagers for ForwardedApi {
 impl NodeApi for ForwardedApi {
     fn serve(&self, connection: Connection) -> Result<(), String> {
         let (routes, _) = self.0.get().ok_or(STARTING)?;
-        tokio::spawn(serve_connection(connection, routes.clone()));
+        spawn(serve_connection(connection, routes.clone()));
         Ok(())
     }
 }

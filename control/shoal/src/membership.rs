@@ -35,7 +35,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use resume::Suspended;
 use shoal_agent::{Agent, AgentConfig};
 use shoal_api::DaemonInfo;
-use shoal_common::supervised;
+use shoal_common::{spawn, supervised};
 use shoal_containers::Runtime;
 use shoal_exchange::Exchange;
 use shoal_identity::{CertificateDir, KeyLock, NodeCertificate};
@@ -182,7 +182,7 @@ impl Membership {
                 return Err(error);
             }
         };
-        tokio::spawn(Arc::clone(&self.host.traffic).read(agent.traffic()));
+        spawn(Arc::clone(&self.host.traffic).read(agent.traffic()));
         let member = Arc::new(Member {
             record,
             certificate,
@@ -202,7 +202,7 @@ impl Membership {
     fn start_role_task(&self, member: &Arc<Member>) {
         let context = (Arc::clone(member), role::RoleContext::of(&self.host));
         let run = |(member, context)| role::run(member, context);
-        let role_task = tokio::spawn(supervised("role and certificate", context, run));
+        let role_task = spawn(supervised("role and certificate", context, run));
         *member.role_task.lock() = Some(role_task);
     }
 

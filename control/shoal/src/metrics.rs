@@ -22,6 +22,7 @@ use prometheus::{
 use requests::{of_pairs, of_spans};
 use shoal_agent::Agent;
 use shoal_api::{metrics_router, serve_metrics, task_usage};
+use shoal_common::spawn;
 use std::{
     net::SocketAddr,
     sync::Arc,
@@ -43,7 +44,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// address, it is tried again.
 pub(crate) async fn serve(address: SocketAddr, membership: Arc<Membership>) -> JoinHandle<()> {
     let mut listening = listen(address).await;
-    tokio::spawn(async move {
+    spawn(async move {
         let listener = loop {
             match listening {
                 Some(listener) => break listener,

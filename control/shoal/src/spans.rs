@@ -10,6 +10,7 @@ mod tests;
 use anyhow::{Result, bail};
 use prost::Message as _;
 use reqwest::{Client, StatusCode, header::CONTENT_TYPE};
+use shoal_common::spawn;
 use shoal_routes::Span;
 use std::{
     sync::{
@@ -59,7 +60,7 @@ impl SpanQueue {
         let (queue, queued) = mpsc::channel(MAX_QUEUED);
         tracing::info!(collector = collector.origin(), "spans of requests are sent");
         let hostname = hostname.to_owned();
-        tokio::spawn(Exporter { client, collector, hostname, counts: counts.clone() }.run(queued));
+        spawn(Exporter { client, collector, hostname, counts: counts.clone() }.run(queued));
         Ok(SpanQueue { queue, counts })
     }
 

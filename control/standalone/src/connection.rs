@@ -1,12 +1,12 @@
 //! Connects existing containers to networks, and disconnects them (`docker network connect`).
 
+use shoal_common::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use shoal_containers::{AttachedNetwork, ContainerInfo};
 use shoal_model::docker::EndpointSettings;
 use shoal_network::{Endpoint, NetworkDriver, NetworkError};
-use tokio::task::spawn_blocking;
 
 use crate::conversion::NetworkMode;
 use crate::endpoints;

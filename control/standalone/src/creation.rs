@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use shoal_common::short_id;
+use shoal_common::{short_id, spawn_blocking};
 use shoal_containers::{ContainerSpec, RuntimeError, new_id};
 use shoal_images::{Image, host_architecture};
 use shoal_model::{docker, gojson};
 use shoal_spec::expand_log_tag;
-use tokio::task::spawn_blocking;
 
 use crate::conversion::{NetworkMode, convert};
 use crate::error::StandaloneError;

@@ -3,6 +3,7 @@
 //! A namespace lives as long as a process is in it. So a container that is started again while its
 //! guests run gets its interfaces in the namespace that they are in, and they need no restart.
 
+use shoal_common::spawn;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -55,7 +56,7 @@ impl Shared {
     pub(crate) fn renew_guests(self: &Arc<Self>, host: &str, guests: Vec<ContainerInfo>) {
         for guest in guests {
             let (shared, host, guest) = (Arc::clone(self), host.to_owned(), guest.id);
-            tokio::spawn(async move {
+            spawn(async move {
                 let Err(error) = shared.copy_files(&host, &guest).await else { return };
                 match shared.runtime.inspect(&guest) {
                     Ok(_) => tracing::warn!(

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use shoal_common::SHORT_ID;
+use shoal_common::{SHORT_ID, spawn, spawn_blocking};
 use shoal_containers::ContainerInfo;
 use shoal_network::{BRIDGE, ContainerLink, Endpoint, NetworkDefinition};
 use shoal_spec::{HostEntry, extra_hosts};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::endpoints;
@@ -179,7 +179,7 @@ impl Shared {
     pub(crate) fn renew_links(self: &Arc<Self>, changed: &str) -> Vec<JoinHandle<()>> {
         let renewal = |id: String| {
             let (shared, changed) = (Arc::clone(self), changed.to_owned());
-            tokio::spawn(async move { shared.renew_links_in(&id, &changed).await })
+            spawn(async move { shared.renew_links_in(&id, &changed).await })
         };
         self.linked().into_iter().filter(|id| id != changed).map(renewal).collect()
     }

@@ -1,5 +1,6 @@
 //! Takes up the containers of an earlier daemon, after a restart of the daemon or of the host.
 
+use shoal_common::boxed;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
@@ -85,7 +86,7 @@ impl Standalone {
                     // A task for each, as looking for a network of the cluster blocks it for seconds
                     // while no manager answers. It ends with this future.
                     let (standalone, mut starting) = (self.clone(), JoinSet::new());
-                    starting.spawn(async move { standalone.start_with_daemon(id).await });
+                    starting.spawn(boxed(async move { standalone.start_with_daemon(id).await }));
                     async move { drop(starting.join_next().await) }
                 })
                 .await;

@@ -1,5 +1,6 @@
 //! [`Standalone`], and what its operations share.
 
+use shoal_common::spawn_to_end;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -211,7 +212,7 @@ pub(crate) fn is_running(info: &ContainerInfo) -> bool {
 pub(crate) async fn to_completion<T: Send + 'static>(
     work: impl Future<Output = Result<T, StandaloneError>> + Send + 'static,
 ) -> Result<T, StandaloneError> {
-    match tokio::spawn(work).await {
+    match spawn_to_end(work).await {
         Ok(result) => result,
         Err(error) => {
             Err(StandaloneError::Internal(format!("the operation was interrupted: {error}")))

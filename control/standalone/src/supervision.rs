@@ -13,6 +13,7 @@
 //! There is one tokio task for each running or waiting container that a client has created. It ends
 //! with [`Standalone`]. It holds no clone of that while it waits.
 
+use shoal_common::spawn;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -43,7 +44,7 @@ impl Shared {
     /// Starts the task that follows a container from this run on.
     pub(crate) fn follow(self: &Arc<Self>, slot: &Arc<Slot>, id: &str, run: u64, phase: Phase) {
         let (shared, runtime) = (Arc::downgrade(self), self.runtime.clone());
-        tokio::spawn(follow(shared, runtime, Arc::clone(slot), id.to_owned(), run, phase));
+        spawn(follow(shared, runtime, Arc::clone(slot), id.to_owned(), run, phase));
     }
 
     /// Starts a container that does not run, and connects its networks. Returns the number of the

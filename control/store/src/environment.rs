@@ -11,6 +11,7 @@ use crate::{
 };
 use rand::Rng as _;
 use redb::backends::FileBackend;
+use shoal_common::spawn_blocking;
 use std::{
     any::Any,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -68,7 +69,7 @@ pub(crate) fn opened(_: &Disk) {}
 pub(crate) async fn blocking<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, DiskError> {
-    match tokio::task::spawn_blocking(work).await {
+    match spawn_blocking(work).await {
         Ok(result) => Ok(result),
         Err(error) if error.is_panic() => Err(panicked(&*error.into_panic())),
         Err(_) => Err(DiskError::Ending),

@@ -22,6 +22,7 @@ use openraft::{
 };
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Serialize, de::DeserializeOwned};
+use shoal_common::spawn;
 use std::{
     collections::BTreeMap,
     error::Error as StdError,
@@ -393,7 +394,7 @@ impl Client {
             _ => {
                 let latest = Arc::new(Mutex::new(rpc.clone()));
                 let (network, to) = (self.network.clone(), (self.target, self.addr.clone()));
-                let sender = tokio::spawn(send_delayed(network, to, latest.clone()));
+                let sender = spawn(send_delayed(network, to, latest.clone()));
                 self.delayed = Some(DelayedCall { latest, sender });
             }
         }
@@ -426,7 +427,7 @@ impl Client {
             return network.call_typed((target, &addr), RaftCall::Append, &rpc).await;
         }
         let timeout = self.timeout.clone();
-        let answer = tokio::spawn(async move {
+        let answer = spawn(async move {
             let timeout = (&*timeout, "entries of the log");
             network.call_within(timeout, (target, &addr), RaftCall::Append, &rpc).await
         });

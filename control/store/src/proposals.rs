@@ -16,6 +16,7 @@ use openraft::{
     error::{ClientWriteError, RaftError},
     raft::ClientWriteResponse,
 };
+use shoal_common::spawn;
 use shoal_model::{BanChange, Change, Timestamp};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -132,7 +133,7 @@ async fn collect(
             Err(error) => Err(error),
         };
         let leadership = leadership.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let written = match written {
                 Ok(response) => while_leading(leadership, answered(response)).await,
                 Err(error) => Err(error),

@@ -13,6 +13,7 @@ use crate::{
     wire,
 };
 use parking_lot::Mutex;
+use shoal_common::boxed;
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
@@ -100,7 +101,10 @@ pub(crate) async fn measure(network: Network, metrics: watch::Receiver<Metrics>)
         while tasks.try_join_next().is_some() {}
         for (id, peer) in members.nodes().filter(|(id, _)| **id != own) {
             pinged.entry(*id).or_insert_with(|| {
-                (peer.addr.clone(), tasks.spawn(ping(network.clone(), own, *id, peer.addr.clone())))
+                (
+                    peer.addr.clone(),
+                    tasks.spawn(boxed(ping(network.clone(), own, *id, peer.addr.clone()))),
+                )
             });
         }
         sleep(POLL_INTERVAL).await;

@@ -12,8 +12,8 @@ pub(crate) fn spawn(
     purpose: &'static str,
     task: impl Future<Output = ()> + Send + 'static,
 ) {
-    let (task, failed) = (tokio::spawn(task), failed.clone());
-    tokio::spawn(async move {
+    let (task, failed) = (shoal_common::spawn(task), failed.clone());
+    shoal_common::spawn(async move {
         if task.await.is_err_and(|ended| ended.is_panic()) {
             failed.send_replace(Some(format!("its task for {purpose} has panicked")));
         }

@@ -9,6 +9,7 @@ use futures_util::{
     stream::{BoxStream, unfold},
 };
 use parking_lot::Mutex;
+use shoal_common::spawn_blocking;
 use shoal_containers::{ContainerState, Runtime};
 use shoal_identity::{NodeCertificate, Peer};
 use shoal_model::AssignedTask;
@@ -24,7 +25,6 @@ use shoal_volumes::Standing;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{OwnedMutexGuard, mpsc},
-    task::spawn_blocking,
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;

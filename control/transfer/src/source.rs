@@ -2,6 +2,7 @@
 use crate::writers::writers;
 use futures_util::stream::{BoxStream, StreamExt as _, unfold};
 use serde::{Deserialize, Serialize};
+use shoal_common::spawn_blocking;
 use shoal_containers::Runtime;
 use shoal_mirror::{Digests, Pass, Sender, disk_usage};
 use shoal_rpc::{FetchOrder, VolumeOffer, VolumePiece, fetch_order::Kind};
@@ -12,7 +13,7 @@ use std::{
     thread::sleep,
     time::{Duration, Instant},
 };
-use tokio::{runtime::Handle, sync::mpsc, task::spawn_blocking, time::timeout};
+use tokio::{runtime::Handle, sync::mpsc, time::timeout};
 use tonic::{Status, Streaming};
 
 /// Longest silence of a source that works.

@@ -11,6 +11,7 @@ use boringtun::noise::{
 };
 use ipnetwork::Ipv4Network;
 use parking_lot::Mutex;
+use shoal_common::spawn;
 use shoal_links::{NetNs, has_ipv6};
 use std::{
     collections::BTreeMap,
@@ -67,7 +68,7 @@ impl Gateway {
             socket.with_context(|| format!("cannot listen at {port}/udp, see --guest-port"))?,
         );
         let tunnels = Arc::<Tunnels>::default();
-        let task = tokio::spawn(listen(Arc::clone(&socket), key.clone(), Arc::clone(&tunnels)));
+        let task = spawn(listen(Arc::clone(&socket), key.clone(), Arc::clone(&tunnels)));
         Ok(Gateway { key, socket, tunnels, _task: AbortOnDropHandle::new(task) })
     }
 
@@ -95,7 +96,7 @@ impl Gateway {
         });
         tunnels.insert(index, (guest, Arc::downgrade(&tunnel)));
         let running = Arc::clone(&tunnel);
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             tokio::select! {
                 error = running.run() => tracing::warn!(%error, "a guest's device is gone"),
                 () = names.run() => {}

@@ -7,6 +7,7 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
 };
+use shoal_common::spawn_blocking;
 use std::{
     collections::BTreeSet,
     io,
@@ -16,7 +17,6 @@ use std::{
 };
 use tokio::{
     net::UnixStream,
-    task::spawn_blocking,
     time::{sleep, timeout},
 };
 use tokio_util::codec::{Framed, LengthDelimitedCodec};

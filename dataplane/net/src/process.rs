@@ -20,6 +20,7 @@ use rustix::{
     fs::{FlockOperation, flock},
     net::listen as listen_again,
 };
+use shoal_common::spawn;
 use shoal_dns::{DomainResolver, Forwarder, NameServerState};
 use shoal_links::Links;
 use shoal_overlay::{EngineConfig, Offload, PrivateKey};
@@ -268,7 +269,7 @@ pub async fn run(arguments: NetArguments) -> Result<(), NetError> {
                 tools = process.serve_tools();
             }
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => drop(tokio::spawn(requests::serve(Arc::clone(&process), stream))),
+                Ok((stream, _)) => drop(spawn(requests::serve(Arc::clone(&process), stream))),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept on the control socket");
                     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -307,7 +308,7 @@ impl Process {
     /// Serves WireGuard's tools until it is aborted.
     fn serve_tools(self: &Arc<Process>) -> JoinHandle<()> {
         let process = Arc::clone(self);
-        tokio::spawn(async move {
+        spawn(async move {
             let socket = match Socket::open(&process.device) {
                 Ok(socket) => socket,
                 Err(error) => {

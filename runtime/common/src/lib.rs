@@ -14,6 +14,7 @@ mod paths;
 mod repeated_errors;
 mod sizes;
 mod supervised;
+mod tasks;
 mod timers;
 #[cfg(feature = "tls")]
 pub mod tls;
@@ -28,6 +29,7 @@ pub use paths::clean_path;
 pub use repeated_errors::RepeatedErrors;
 pub use sizes::parse_size;
 pub use supervised::supervised;
+pub use tasks::{Boxed, Work, boxed, spawn, spawn_blocking, spawn_to_end};
 pub use timers::timer;
 
 use std::error::Error;

@@ -1,5 +1,5 @@
 //! Runs the tasks without which the node does not work.
-use crate::has_panicked;
+use crate::{Boxed, boxed, has_panicked};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -7,15 +7,24 @@ use tokio::time::sleep;
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs a task until it returns. One that panics is started again, with the same context.
-pub async fn supervised<T: Clone, F: Future<Output = ()>>(
+pub fn supervised<T: Clone + Send + 'static, F: Future<Output = ()> + Send + 'static>(
     purpose: &'static str,
     context: T,
-    run: impl Fn(T) -> F,
-) {
-    while has_panicked(run(context.clone())).await {
-        tracing::error!(purpose, "a task of this node has panicked; restarting it");
-        sleep(RESTART_DELAY).await;
-    }
+    run: impl Fn(T) -> F + Send + 'static,
+) -> Boxed<'static, ()> {
+    restarting(purpose, Box::new(move || boxed(run(context.clone()))))
+}
+
+fn restarting(
+    purpose: &'static str,
+    start: Box<dyn Fn() -> Boxed<'static, ()> + Send>,
+) -> Boxed<'static, ()> {
+    boxed(async move {
+        while has_panicked(start()).await {
+            tracing::error!(purpose, "a task of this node has panicked; restarting it");
+            sleep(RESTART_DELAY).await;
+        }
+    })
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Copies files out of containers and into them, as tars. A thread for each copy reads or writes
 //! the files. It ends when the receiver of a tar is dropped, or the sender of one.
 
+use shoal_common::spawn;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -140,7 +141,7 @@ async fn begun<T>(
     work: impl Future<Output = Result<(), RuntimeError>> + Send + 'static,
     first: oneshot::Receiver<T>,
 ) -> Result<T, RuntimeError> {
-    let work = tokio::spawn(work);
+    let work = spawn(work);
     if let Ok(first) = first.await {
         return Ok(first);
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use rustix::net::{Shutdown, shutdown};
-use shoal_common::short_id;
+use shoal_common::{short_id, spawn};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -168,7 +168,7 @@ impl Client {
         accepted(&container, &mut stream).await?;
         let (from, to) = stream.into_split();
         self.connection.send_replace(Some(Arc::new(Mutex::new(to))));
-        tokio::spawn(receive(container, run, Frames::new(from), self.output));
+        spawn(receive(container, run, Frames::new(from), self.output));
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use shoal_common::short_id;
+use shoal_common::{boxed, short_id, spawn};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -65,11 +65,11 @@ impl Runtime {
         let mut stops: JoinSet<Result<(), RuntimeError>> = JoinSet::new();
         for container in self.shared.table.all() {
             let shared = Arc::clone(&self.shared);
-            stops.spawn(async move {
+            stops.spawn(boxed(async move {
                 stop(&shared, &container, None, None).await?;
                 monitor::detach(shared, container).await;
                 Ok(())
-            });
+            }));
         }
         stops.join_all().await.into_iter().collect()
     }
@@ -113,7 +113,7 @@ impl Runtime {
             };
             drop(busy);
             if removed.is_err() && !container.removing.swap(true, Ordering::Relaxed) {
-                tokio::spawn(remove_in_background(shared, container, volumes));
+                spawn(remove_in_background(shared, container, volumes));
             }
             removed
         })

@@ -1,5 +1,6 @@
 //! Execs: additional processes in a running container, from the daemon's side.
 
+use shoal_common::spawn;
 use std::io;
 use std::sync::Arc;
 
@@ -109,7 +110,7 @@ impl Runtime {
         let (read, write) = stream.into_split();
         let (to_output, output) = mpsc::channel(QUEUE);
         let (to_exit, exit) = oneshot::channel();
-        tokio::spawn(receive(read, to_output, to_exit));
+        spawn(receive(read, to_output, to_exit));
         let input = ExecInput { stream: Arc::new(Mutex::new(write)) };
         Ok(ExecSession { pid, input, output, exit })
     }

@@ -7,6 +7,7 @@
 mod end;
 mod turns;
 
+use shoal_common::spawn;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -96,7 +97,7 @@ impl Runtime {
         }
         let end = End::new(&container.life.borrow(), options.follow);
         let (sender, receiver) = mpsc::channel(BATCH);
-        tokio::spawn(read(container, options, end, self.shared.log_turns.clone(), sender));
+        spawn(read(container, options, end, self.shared.log_turns.clone(), sender));
         Ok(stream::unfold(receiver, async |mut receiver| {
             receiver.recv().await.map(|entry| (entry, receiver))
         }))

@@ -7,7 +7,7 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_common::short_id;
+use shoal_common::{short_id, spawn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::Instant;
@@ -43,7 +43,7 @@ pub(crate) async fn watch(shared: Arc<Shared>, container: Arc<Container>) {
             Some(_) => false,
             None => health.replace(Health::default()).is_none(),
         });
-        tokio::spawn(probe::run(Arc::clone(&shared), Arc::clone(&container), check))
+        spawn(probe::run(Arc::clone(&shared), Arc::clone(&container), check))
     });
     wait_for_end(shared, container).await;
     if let Some(probes) = probes {
@@ -96,7 +96,7 @@ async fn publish_end(shared: &Shared, container: &Container, found: Recovered) {
 async fn unmount_root(shared: &Arc<Shared>, container: &Arc<Container>) {
     let root = Arc::clone(&container.root).lock_owned().await;
     let (own, it) = (Arc::clone(shared), Arc::clone(container));
-    let unmounting = tokio::spawn(blocking(move || {
+    let unmounting = spawn(blocking(move || {
         let _root = root;
         Ok(own.images.unmount(it.id())?)
     }));

@@ -17,12 +17,11 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
-use shoal_common::short_id;
+use shoal_common::{short_id, spawn, spawn_blocking, spawn_to_end};
 use shoal_images::{Image, ImageStore};
 use shoal_options::LogDriver;
 use shoal_volumes::Volumes;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 
 use crate::attach::Client;
 use crate::cgroup::Hierarchies;
@@ -230,13 +229,13 @@ impl Runtime {
         })
         .await?;
         let shared = Arc::new(shared);
-        tokio::spawn(oom::watch(Arc::downgrade(&shared)));
+        spawn(oom::watch(Arc::downgrade(&shared)));
         for container in shared.table.all() {
             let shared = Arc::clone(&shared);
             match container.running() {
-                true => drop(tokio::spawn(monitor::watch(shared, container))),
+                true => drop(spawn(monitor::watch(shared, container))),
                 // Its volumes may still be mounted if it ended while no daemon was running.
-                false => drop(tokio::spawn(monitor::detach(shared, container))),
+                false => drop(spawn(monitor::detach(shared, container))),
             }
         }
         Ok(Self { shared })
@@ -477,7 +476,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 pub(crate) async fn run_to_completion<T: Send + 'static>(
     work: impl Future<Output = Result<T, RuntimeError>> + Send + 'static,
 ) -> Result<T, RuntimeError> {
-    match tokio::spawn(work).await {
+    match spawn_to_end(work).await {
         Ok(result) => result,
         Err(e) => Err(RuntimeError::Io {
             action: "finish",

@@ -156,9 +156,9 @@ pub(crate) async fn start(
                 shared.events.publish(&container, "start", &[]);
             });
             for client in clients {
-                tokio::spawn(client.connect_awaited(Arc::clone(&container)));
+                shoal_common::spawn(client.connect_awaited(Arc::clone(&container)));
             }
-            tokio::spawn(monitor::watch(shared, Arc::clone(&container)));
+            shoal_common::spawn(monitor::watch(shared, Arc::clone(&container)));
             Ok(())
         }
         Err(e) => {
@@ -181,7 +181,7 @@ pub(crate) async fn start(
                     let hangs = found.state == ContainerState::Running;
                     container.life.send_modify(|life| life.apply(found));
                     if hangs {
-                        tokio::spawn(monitor::watch(shared, Arc::clone(&container)));
+                        shoal_common::spawn(monitor::watch(shared, Arc::clone(&container)));
                     }
                 }
                 Err(error) => {
@@ -226,13 +226,13 @@ async fn launch(
     match reply {
         Reply::Ok | Reply::Running(_) => {
             // Reaps the shim when it ends.
-            tokio::spawn(async move { drop(shim.wait().await) });
+            shoal_common::spawn(async move { drop(shim.wait().await) });
             Ok(())
         }
         Reply::Failed(failure) => {
             // A shim that is blocked in the kernel is reaped in the background.
             if tokio::time::timeout(END, shim.wait()).await.is_err() {
-                tokio::spawn(async move { drop(shim.wait().await) });
+                shoal_common::spawn(async move { drop(shim.wait().await) });
             }
             Err(start_error(container, failure))
         }

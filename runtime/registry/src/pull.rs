@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use oci_client::manifest::OciDescriptor;
-use shoal_common::short_id;
+use shoal_common::{short_id, spawn_blocking};
 use shoal_images::{
     Blob, Cancel, ImageError, ImageStore, Intake, NewImage, Reference, in_own_thread,
 };
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::blob;

@@ -4,6 +4,7 @@ use crate::{
     failure::Failure,
     readiness::{INHERITED, Look, Readiness, Verdict},
 };
+use shoal_common::spawn_blocking;
 use shoal_links::{Listener, NetNs, listeners};
 use shoal_model::{
     AssignedTask, ContainerStatus, FailureCause, MAX_AWAITED_PORTS, START_TIMEOUT_LABEL, TaskState,
@@ -16,7 +17,6 @@ use std::{
 };
 use tokio::{
     sync::watch,
-    task::spawn_blocking,
     time::{Instant, sleep},
 };
 

@@ -4,6 +4,7 @@ use crate::managers::{self, Attempt, ManagerSelector};
 use anyhow::{Context, Result, bail};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
+use shoal_common::spawn_blocking;
 use shoal_identity::{NodeCertificate, client_config, connect_measured};
 use shoal_model::{NodeDescription, Role};
 use shoal_rpc::{
@@ -18,7 +19,6 @@ use std::{
 };
 use tokio::{
     sync::watch,
-    task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
 use tonic::{Code, Response, Status, transport::Channel};

@@ -5,6 +5,7 @@
 //! closed after the last. So a slow reader or a large log does not delay heartbeats and
 //! assignments.
 use super::SessionConfig;
+use shoal_common::spawn;
 use shoal_identity::MAX_STREAMS;
 use std::{
     collections::BTreeMap,
@@ -73,7 +74,7 @@ impl Subscriptions {
                 }
             }
         };
-        self.running.insert(id, tokio::spawn(send).abort_handle());
+        self.running.insert(id, spawn(send).abort_handle());
     }
 
     pub(super) fn end(&mut self, id: &str) {

@@ -15,6 +15,7 @@ use bytes::BytesMut;
 use form_urlencoded::Serializer;
 use futures_util::{StreamExt, future::join_all, stream::unfold};
 use serde_json::{Map, Value, json};
+use shoal_common::spawn;
 use shoal_model::Node;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::mpsc, task::JoinHandle, time::sleep};
@@ -57,14 +58,14 @@ impl Cluster {
         follower.follow(first).await;
         let (head, own) = response.into_parts();
         let (name, events) = (self.ctx.daemon.hostname.clone(), follower.events.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             if let Some(error) = copy(&name, own, &events).await {
                 // Fails if the client has left.
                 let _ = events.send(Err(error)).await;
             }
         });
         if let Some(later) = later {
-            tokio::spawn(follower.run(later));
+            spawn(follower.run(later));
         }
         let stream = unfold(received, |mut received| async move {
             received.recv().await.map(|event| (event, received))
@@ -103,7 +104,7 @@ impl Follower {
                     let events = self.events.clone();
                     let copied =
                         async move { drop(copy(&name, response.into_body(), &events).await) };
-                    self.tasks.insert(node.id.clone(), tokio::spawn(copied));
+                    self.tasks.insert(node.id.clone(), spawn(copied));
                 }
                 Ok(response) => {
                     tracing::debug!(node = name, status = %response.status(), "no events of a node");

@@ -13,6 +13,7 @@ use axum::{
 use form_urlencoded::Serializer;
 use futures_util::stream::unfold;
 use serde_json::{Value, json};
+use shoal_common::{boxed, spawn};
 use shoal_model::{Node, NodeState};
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 use tokio::{sync::mpsc, task::JoinSet, time::sleep};
@@ -36,7 +37,7 @@ impl Cluster {
         }
         let (lines, received) = mpsc::channel(MAX_QUEUED);
         let (head, own) = response.into_parts();
-        tokio::spawn(self.clone().follow_all(own, path(params), lines));
+        spawn(self.clone().follow_all(own, path(params), lines));
         let stream = unfold(received, |mut received| async move {
             received.recv().await.map(|line| (line, received))
         });
@@ -46,11 +47,13 @@ impl Cluster {
     async fn follow_all(self, own: Body, path: String, lines: Sender) {
         let (mut tasks, name, to) =
             (JoinSet::new(), self.ctx.daemon.hostname.clone(), lines.clone());
-        tasks.spawn(async move { drop(copy_lines(own, &to, |line| seen_at(line, &name)).await) });
+        tasks.spawn(boxed(
+            async move { drop(copy_lines(own, &to, |line| seen_at(line, &name)).await) },
+        ));
         let mut followed = BTreeSet::from([self.ctx.swarm.info().node_id]);
         while let Ok(ids) = self.ctx.read(|state| state.nodes.keys().cloned().collect::<Vec<_>>()) {
             for id in ids.into_iter().filter(|id| followed.insert(id.clone())) {
-                tasks.spawn(self.clone().follow(id, path.clone(), lines.clone()));
+                tasks.spawn(boxed(self.clone().follow(id, path.clone(), lines.clone())));
             }
             tokio::select! {
                 () = sleep(PAUSE) => {}

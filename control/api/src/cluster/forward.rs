@@ -11,6 +11,7 @@ use axum::{
 };
 use hyper::{client::conn::http1, upgrade};
 use hyper_util::rt::TokioIo;
+use shoal_common::spawn;
 use shoal_model::Node;
 use std::{fmt::Display, time::Duration};
 use tokio::{io::copy_bidirectional, time::timeout};
@@ -54,11 +55,11 @@ impl Cluster {
         let (mut sender, connection) =
             http1::handshake(TokioIo::new(connection)).await.map_err(|e| failure(node, e))?;
         // Ends with the response, or with its client.
-        tokio::spawn(connection.with_upgrades());
+        spawn(connection.with_upgrades());
         let mut response = sender.send_request(request).await.map_err(|e| failure(node, e))?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let server = upgrade::on(&mut response);
-            tokio::spawn(async move {
+            spawn(async move {
                 if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
                     let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
                     // Fails if either side has left, which is the end of the other one as well.

@@ -4,6 +4,7 @@ use crate::error::ApiError;
 use axum::http::StatusCode;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
+use shoal_common::spawn_blocking;
 use shoal_model::{Node, NodeState, TaskState};
 use std::collections::BTreeSet;
 
@@ -34,7 +35,7 @@ impl Cluster {
         // A node that got an image from another one may not know its digest.
         let own = self.ctx.images.clone();
         let name = image.to_owned();
-        let own = tokio::task::spawn_blocking(move || own.resolve(&name).ok().map(|i| i.id)).await;
+        let own = spawn_blocking(move || own.resolve(&name).ok().map(|i| i.id)).await;
         let own = &own.ok().flatten();
         let runs = join_all(on.iter().map(|node| async move {
             let there = self.get(node, inspect).await.unwrap_or_default();

@@ -13,6 +13,7 @@ use axum::{
     routing::get,
 };
 use futures_util::{StreamExt, future::ready};
+use shoal_common::spawn_blocking;
 use shoal_model::{Balancer, FlowFilter, FlowLine, TraceRequest};
 use std::{io, str::FromStr};
 
@@ -85,7 +86,7 @@ async fn service(State(ctx): State<ApiContext>, Path(wanted): Path<String>) -> A
 }
 
 async fn state(ctx: ApiContext) -> Result<Balancer, ApiError> {
-    Ok(tokio::task::spawn_blocking(move || ctx.balancing.balancer()).await??)
+    Ok(spawn_blocking(move || ctx.balancing.balancer()).await??)
 }
 
 /// Traces a connection.
@@ -101,6 +102,6 @@ async fn trace(State(ctx): State<ApiContext>, params: Params) -> Answer {
         protocol,
         established: params.flag("established"),
     };
-    let answer = tokio::task::spawn_blocking(move || ctx.balancing.trace(&question)).await??;
+    let answer = spawn_blocking(move || ctx.balancing.trace(&question)).await??;
     Ok(Json(answer).into_response())
 }

@@ -12,6 +12,7 @@ use axum::{
     routing::{get, post},
 };
 use serde::{Deserialize, de::DeserializeOwned};
+use shoal_common::spawn_blocking;
 use shoal_model::{BanAction, BanRequest, ClientPrefix};
 
 pub(super) fn routes() -> Router<ApiContext> {
@@ -33,7 +34,7 @@ struct Lifted {
 }
 
 async fn list(State(ctx): State<ApiContext>) -> Answer {
-    Ok(tokio::task::spawn_blocking(move || Json(ctx.balancing.bans()).into_response()).await?)
+    Ok(spawn_blocking(move || Json(ctx.balancing.bans()).into_response()).await?)
 }
 
 async fn ban(State(ctx): State<ApiContext>, body: Body) -> Answer {

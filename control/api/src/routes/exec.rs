@@ -22,7 +22,7 @@ use axum::{
 };
 use launch::Launch;
 use serde_json::json;
-use shoal_common::DetachKeys;
+use shoal_common::{DetachKeys, spawn};
 use shoal_containers::{ContainerInfo, ContainerState, ExecSpec, TerminalSize};
 use shoal_model::docker;
 use std::sync::Arc;
@@ -165,7 +165,7 @@ async fn start(
     };
     let client = client.map(|Extension(client)| client);
     let head = upgrade.head(content_type);
-    tokio::spawn(launch.serve(upgrade.connection, client));
+    spawn(launch.serve(upgrade.connection, client));
     Ok(head)
 }
 

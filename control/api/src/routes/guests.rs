@@ -12,6 +12,7 @@ use axum::{
     routing::{delete, get},
 };
 use serde_json::json;
+use shoal_common::spawn_to_end;
 use shoal_model::{GUEST_PREFIX, is_guest};
 
 pub(super) fn routes() -> Router<ApiContext> {
@@ -46,14 +47,14 @@ async fn invite(State(ctx): State<ApiContext>, body: Body) -> Answer {
     ctx.read(|_| ())?;
     let (request, address) = (params::json(body).await?, ctx.swarm.info().node_addr);
     // A client that leaves must not interrupt it half-way.
-    let invited = tokio::spawn(async move { ctx.guests.invite(request).await }).await?;
+    let invited = spawn_to_end(async move { ctx.guests.invite(request).await }).await?;
     let (guest, key, port) = invited.map_err(|error| ApiError::bad(format!("{error:#}")))?;
     Ok(created(json!({ "Guest": guest, "NodeKey": key, "NodeAddr": address, "Port": port })))
 }
 
 async fn revoke(State(ctx): State<ApiContext>, Path(name): Path<String>) -> Answer {
     let missing = ApiError::not_found(format!("no such guest: {name}"));
-    let revoked = tokio::spawn(async move { ctx.guests.revoke(&name).await }).await?;
+    let revoked = spawn_to_end(async move { ctx.guests.revoke(&name).await }).await?;
     revoked
         .map_err(|error| ApiError::internal(format!("{error:#}")))?
         .then(no_content)

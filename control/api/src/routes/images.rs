@@ -32,6 +32,7 @@ use axum::{
 };
 use filter::ImageFilter;
 use serde_json::{Value, json};
+use shoal_common::spawn_blocking;
 use shoal_images::{Export, Image, ImageStore, Removed};
 use shoal_model::Timestamp;
 use shoal_registry::{Platform, PushRequest, Pusher};
@@ -69,7 +70,7 @@ pub(super) async fn blocking<R: Send + 'static>(
     work: impl FnOnce(&ImageStore) -> Result<R, shoal_images::ImageError> + Send + 'static,
 ) -> Result<R, ApiError> {
     let images = ctx.images.clone();
-    Ok(tokio::task::spawn_blocking(move || work(&images)).await??)
+    Ok(spawn_blocking(move || work(&images)).await??)
 }
 
 async fn list(
@@ -184,7 +185,7 @@ async fn save(ctx: &ApiContext, names: Vec<String>, params: &Params) -> Answer {
         check_platforms(ctx, name, &platforms).await?;
     }
     let images = ctx.images.clone();
-    let export = tokio::task::spawn_blocking(move || Export::new(images, &names)).await??;
+    let export = spawn_blocking(move || Export::new(images, &names)).await??;
     let archive = Body::from_stream(transfer::send(move |out| export.write(out)));
     Ok((StatusCode::OK, [(header::CONTENT_TYPE, "application/x-tar")], archive).into_response())
 }

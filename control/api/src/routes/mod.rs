@@ -41,6 +41,7 @@ use axum::{
 };
 pub(crate) use containers::linked_path;
 use serde_json::Value;
+use shoal_common::spawn_blocking;
 use std::sync::Arc;
 
 /// All routes, without version prefix.
@@ -90,7 +91,7 @@ fn ok(value: Value) -> Response {
 
 /// Makes a large response on a blocking thread, so that no other request waits for it.
 async fn ok_blocking(make: impl FnOnce() -> Value + Send + 'static) -> Answer {
-    Ok(tokio::task::spawn_blocking(move || ok(make())).await?)
+    Ok(spawn_blocking(move || ok(make())).await?)
 }
 
 fn created(value: Value) -> Response {

@@ -7,6 +7,7 @@ use axum::{
 };
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
+use shoal_common::spawn;
 use shoal_registry::Step;
 use std::convert::Infallible;
 use tokio::sync::mpsc;
@@ -35,7 +36,7 @@ where
     W: Future<Output = Result<Vec<Value>, ApiError>> + Send + 'static,
 {
     let (sender, mut queue) = mpsc::channel(QUEUE);
-    let work = AbortOnDropHandle::new(tokio::spawn(work(Reporter(sender))));
+    let work = AbortOnDropHandle::new(spawn(work(Reporter(sender))));
     let Some(first) = queue.recv().await else { return Ok(lines(&work.await??)) };
     let rest = stream::unfold((queue, Some(work)), async |(mut queue, mut work)| {
         if let Some(line) = queue.recv().await {

@@ -16,6 +16,7 @@ use axum::{
     routing::get,
 };
 use serde_json::{Map, Value, json};
+use shoal_common::spawn_blocking;
 use shoal_containers::{ContainerDefaults, Controller, Runtime};
 use shoal_model::PluginKind;
 use std::path::Path;
@@ -89,9 +90,9 @@ async fn info(State(ctx): State<ApiContext>, Extension(version): Extension<ApiVe
         containers.iter().filter(|c| convert::containers::state_word(c) == state).count()
     };
     let (images, volumes) = (ctx.images.clone(), ctx.runtime.volumes().clone());
-    let images = tokio::task::spawn_blocking(move || images.list()).await??;
+    let images = spawn_blocking(move || images.list()).await??;
     // Asks the volume plugins.
-    let volume_drivers = tokio::task::spawn_blocking(move || volumes.drivers()).await?;
+    let volume_drivers = spawn_blocking(move || volumes.drivers()).await?;
     let authorization = ctx.authorization.plugins();
     let membership = ctx.swarm.info();
     let swarm = match membership.control_available {

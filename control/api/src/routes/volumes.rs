@@ -16,11 +16,11 @@ use axum::{
     routing::{get, post},
 };
 use serde_json::{Value, json};
+use shoal_common::spawn_blocking;
 use shoal_labels::Place;
 use shoal_model::{Timestamp, borrowed_labels, docker};
 use shoal_volumes::{ANONYMOUS_LABEL, NewVolume, VolumeError, VolumeInfo, Volumes};
 use std::collections::BTreeMap;
-use tokio::task::spawn_blocking;
 
 /// Since this version, pruning removes only anonymous volumes by default.
 const PRUNES_ANONYMOUS: ApiVersion = ApiVersion(1, 42);

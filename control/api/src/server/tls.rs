@@ -7,6 +7,7 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::WebPkiClientVerifier,
 };
+use shoal_common::spawn_blocking;
 use std::{
     fmt::Display,
     fs, io,
@@ -88,7 +89,7 @@ impl ServerTls {
         connection: S,
     ) -> io::Result<(TlsStream<S>, Option<ClientCertificates>)> {
         // Disks may be slow.
-        let config = tokio::task::spawn_blocking(move || self.config()).await?;
+        let config = spawn_blocking(move || self.config()).await?;
         let stream = TlsAcceptor::from(config).accept(connection).await?;
         let certificates = stream.get_ref().1.peer_certificates();
         let certificates = certificates.map(|all| Arc::new(all.to_vec()));

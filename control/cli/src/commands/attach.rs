@@ -13,6 +13,7 @@ use crate::{
 use http_body_util::BodyExt;
 use hyper::{Response, body::Incoming};
 use serde_json::Value;
+use shoal_common::spawn;
 use std::io::{IsTerminal, stdout};
 
 /// The streams of a container: input, output, errors.
@@ -63,7 +64,7 @@ impl Attachment {
     pub(crate) async fn run(self, client: &Client) -> CliResult<SessionEnd> {
         let Attachment { stream, session, object } = self;
         let resizing = (session.tty && stdout().is_terminal())
-            .then(|| tokio::spawn(terminal::follow_size(client.clone(), object)));
+            .then(|| spawn(terminal::follow_size(client.clone(), object)));
         let end = session.run(stream).await;
         if let Some(resizing) = resizing {
             resizing.abort();

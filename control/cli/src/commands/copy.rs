@@ -24,6 +24,7 @@ use hyper::{HeaderMap, Method, Response, body::Incoming};
 use pipe::{Chunk, QUEUE, Reader, Writer};
 use place::{Argument, Existing, place};
 use serde_json::Value;
+use shoal_common::spawn_blocking;
 use std::{
     fs,
     io::{self, ErrorKind, IsTerminal, stdout},
@@ -36,7 +37,6 @@ use std::{
 };
 use tokio::{
     sync::mpsc::{Sender, channel},
-    task::spawn_blocking,
     time::interval,
 };
 

@@ -13,6 +13,7 @@ use crate::{
     text::{at, escape, number},
 };
 use serde_json::{Value, json};
+use shoal_common::spawn;
 
 /// Runs a command in a task, which the first word names in place of a container.
 pub(crate) async fn in_task(client: &Client, mut exec: Exec) -> CliResult<u8> {
@@ -84,8 +85,7 @@ pub(crate) async fn run(client: &Client, exec: Exec) -> CliResult<u8> {
         };
     }
     let stream = client.hijack(&path, &start).await?;
-    let resizing =
-        exec.tty.then(|| tokio::spawn(terminal::follow_size(client.clone(), object.clone())));
+    let resizing = exec.tty.then(|| spawn(terminal::follow_size(client.clone(), object.clone())));
     let end = Session { tty: exec.tty, input: exec.interactive, keys }.run(stream).await;
     if let Some(resizing) = resizing {
         resizing.abort();

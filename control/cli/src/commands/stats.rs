@@ -19,6 +19,7 @@ use crate::{
 };
 use futures_util::future::{join_all, pending};
 use serde_json::Value;
+use shoal_common::boxed;
 use std::{
     io::{IsTerminal, stdout},
     time::Duration,
@@ -88,7 +89,7 @@ async fn live(client: &Client, stats: &Stats) -> CliResult<()> {
     let mut tasks = JoinSet::new();
     let mut entries = Vec::new();
     for name in names(client, stats).await? {
-        tasks.spawn(follow(client.clone(), name.clone(), sender.clone()));
+        tasks.spawn(boxed(follow(client.clone(), name.clone(), sender.clone())));
         entries.push(Entry { name, usage: None });
     }
     first_reports(&mut reports, &mut entries, events.is_none()).await?;
@@ -113,7 +114,7 @@ async fn live(client: &Client, stats: &Stats) -> CliResult<()> {
                 let name = id(at(&event, "/Actor/ID"), false);
                 match (at(&event, "/Action"), &sender) {
                     ("start", Some(sender)) if entries.iter().all(|entry| entry.name != name) => {
-                        tasks.spawn(follow(client.clone(), name.clone(), sender.clone()));
+                        tasks.spawn(boxed(follow(client.clone(), name.clone(), sender.clone())));
                         entries.push(Entry { name, usage: None });
                     }
                     ("die", _) if !stats.all => entries.retain(|entry| entry.name != name),

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::edit;
 use shoal_certificates::{Inputs, OWN_LABEL, Record};
+use shoal_common::spawn_blocking;
 use shoal_model::{Dependency, ObjectKind, State};
 use shoal_routes::{Entry, Settings};
 use std::{
@@ -15,7 +16,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// Key of the entry with settings and routes. The keys of other entries have a number.

@@ -11,6 +11,7 @@ use crate::{
 };
 use attempt::Mover;
 use parking_lot::Mutex;
+use shoal_common::spawn;
 use shoal_cores::moves;
 use shoal_identity::{CONNECT_TIMEOUT, NodeCertificate, connect_for_streams, node_config};
 use shoal_model::{
@@ -79,9 +80,7 @@ impl Moves {
             self.progress.lock().retain(|key, _| wanted.contains(key));
             for key in wanted {
                 let mover = Mover::new(Arc::clone(&self), key.clone());
-                movers
-                    .entry(key)
-                    .or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(mover.run())));
+                movers.entry(key).or_insert_with(|| AbortOnDropHandle::new(spawn(mover.run())));
             }
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -145,7 +144,7 @@ impl Moves {
     /// Frees the target's disk. If it does not hear of this, it does so by itself a day later.
     fn discard_unfinished(self: &Arc<Self>, one: VolumeMove) {
         let own = Arc::clone(self);
-        tokio::spawn(async move {
+        spawn(async move {
             let (mut target, _) = own.connect(&one.to).await?;
             for volume in one.volumes {
                 target.discard(VolumeDiscard { volume, unfinished: true }).await?;

@@ -6,6 +6,7 @@
 //! tasks by two minutes.
 use super::watchdog::Heartbeats;
 use crate::sessions::{Sessions, publisher::AssignmentPublisher};
+use shoal_common::boxed;
 use shoal_model::Node;
 use shoal_rpc::{Tunnels, manager_message::Kind};
 use std::{
@@ -77,11 +78,11 @@ impl TunnelChecks {
         let control = node.description.as_ref().and_then(|description| description.control_addr);
         let Some((control, tunnel)) = control.zip(node.overlay.endpoint) else { return };
         let (heartbeats, id) = (self.heartbeats.clone(), node.id.clone());
-        self.running.spawn(async move {
+        self.running.spawn(boxed(async move {
             if listens(control, tunnel).await.unwrap_or(false) {
                 heartbeats.tunnels_answered(&[id]);
             }
-        });
+        }));
     }
 }
 

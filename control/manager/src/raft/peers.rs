@@ -7,6 +7,7 @@ use crate::raft::appends::{AppendStream, Appended};
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
+use shoal_common::spawn;
 use shoal_identity::{
     CLIENT_KEEPALIVE_TIMEOUT, NodeCertificate, connect_for_streams, connect_within, peer_config,
     raft_client_config,
@@ -256,7 +257,7 @@ impl Peers {
         // A connection's tasks run on the runtime that opens it.
         match kind {
             ChannelKind::Raft => self.runtime.spawn(opening),
-            ChannelKind::Logs | ChannelKind::Control => tokio::spawn(opening),
+            ChannelKind::Logs | ChannelKind::Control => spawn(opening),
         };
         Connection { kind, addr, certificate, opened, appends: AppendStream::default() }
     }

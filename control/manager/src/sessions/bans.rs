@@ -3,6 +3,7 @@
 //! Each stream and each change has a task of the term. The bans do not travel with the assignments,
 //! whose size is work for a node at each of their changes.
 use crate::{clock, error::from_store, leader::Term};
+use shoal_common::boxed;
 use shoal_model::{
     BanAction, BanChange, BanOutcome, BanRequest, BanUpdate, ControlError, Role, State, Timestamp,
     some_of,
@@ -79,7 +80,7 @@ pub(super) async fn change(
         .map_err(|e| Status::invalid_argument(format!("cannot read the bans: {e}")))?;
     // The streams must be woken even if the caller does not wait.
     let bans = Arc::clone(&term.bans);
-    let changed = term.tasks.spawn(async move { bans.change(&node, &request).await });
+    let changed = term.tasks.spawn(boxed(async move { bans.change(&node, &request).await }));
     changed.await.map_err(|_| Status::unavailable("the manager is stopping"))?
 }
 
@@ -87,7 +88,7 @@ pub(super) async fn change(
 pub(super) fn watch(term: &Term, known: Timestamp) -> mpsc::Receiver<Result<BanPart, Status>> {
     let (to, parts) = mpsc::channel(1);
     let (bans, stop) = (Arc::clone(&term.bans), term.stop.clone());
-    term.tasks.spawn(async move { stop.run_until_cancelled(bans.send(known, to)).await });
+    term.tasks.spawn(boxed(async move { stop.run_until_cancelled(bans.send(known, to)).await }));
     parts
 }
 

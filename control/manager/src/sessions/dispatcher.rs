@@ -26,6 +26,7 @@ use crate::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::{StreamExt, stream::BoxStream};
 use serde::Serialize;
+use shoal_common::boxed;
 use shoal_cores::{HOST_SHUT_DOWN, NODE_LEFT, Report, Subscriber, daemon_ends};
 use shoal_identity::{Peer, unknown_node};
 use shoal_model::{NodeDescription, NodeState, NodeTls, TaskStatus, Timestamp};
@@ -88,7 +89,7 @@ impl Dispatcher for DispatcherService {
             generations: Generations::default(),
             sent_settings: None,
         };
-        term.tasks.spawn(task.run(request.into_inner()));
+        term.tasks.spawn(boxed(task.run(request.into_inner())));
         let (queued, next) = (ReceiverStream::new(queued), ReceiverStream::new(next));
         let outgoing = futures_util::stream::select(queued, next);
         Ok(Response::new(outgoing.boxed()))

@@ -7,6 +7,7 @@
 use crate::{Manager, manager::Shared};
 use futures_util::{StreamExt, stream::BoxStream};
 use parking_lot::{Mutex, MutexGuard};
+use shoal_common::boxed;
 use shoal_cores::{HeldImage, ImageDirectory};
 use shoal_identity::{Members, MembershipStatus, Peer};
 use shoal_images::Reference;
@@ -211,7 +212,7 @@ impl Images for ImagesService {
         let (number, answers) = term.image_sources.open(&node, manager);
         let (sources, stop) = (term.image_sources.clone(), term.stop.clone());
         let stream = (node, number, request.into_inner());
-        term.tasks.spawn(read(self.0.clone(), sources, stop, stream));
+        term.tasks.spawn(boxed(read(self.0.clone(), sources, stop, stream)));
         Ok(Response::new(ReceiverStream::new(answers).boxed()))
     }
 

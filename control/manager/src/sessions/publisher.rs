@@ -5,6 +5,7 @@
 //! reads from the publisher what has changed for its node, and reports what the node has applied.
 use crate::{ca::authority::AuthorityCache, raft::managers::managers_info, sessions::Sessions};
 use parking_lot::{Mutex, MutexGuard};
+use shoal_common::spawn_blocking;
 use shoal_cores::{Clocks, Drains, EncodedDifference, HEARTBEAT, Subscriber, Tables, Touched};
 use shoal_model::{State, max_reconnect_interval};
 use shoal_rpc::{ManagersInfo, Release, manager_message::Kind};
@@ -21,7 +22,6 @@ use std::{
 };
 use tokio::{
     sync::watch,
-    task::spawn_blocking,
     time::{Instant, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;

@@ -5,8 +5,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shoal_common::{Durability, replace_file};
-use tokio::task::spawn_blocking;
+use shoal_common::{Durability, replace_file, spawn_blocking};
 
 use crate::error::NetworkError;
 

@@ -10,6 +10,7 @@ use crate::{
 use anyhow::{Context as _, Result, bail};
 use ipnetwork::{IpNetwork, Ipv6Network};
 use parking_lot::Mutex;
+use shoal_common::{boxed, spawn_blocking};
 use shoal_dns::NAME_SERVER;
 use shoal_http::{Launch, Proxy};
 use shoal_links::{Attachment, Links, NetNs, Reach};
@@ -28,7 +29,7 @@ use std::{
 };
 use tokio::{
     sync::{broadcast, watch},
-    task::{JoinSet, spawn_blocking},
+    task::JoinSet,
     time::sleep,
 };
 
@@ -334,7 +335,7 @@ impl Plane {
                 self.tell_tasks(&proxy, entries).await;
                 proxy.set_entries(entries.clone()).await;
             }
-            process.spawn(proxy.run());
+            process.spawn(boxed(proxy.run()));
         }
         let listening =
             self.proxy.handle.lock().as_ref().map(|proxy| proxy.status().borrow().ports.clone());

@@ -8,6 +8,7 @@ use crate::{
 };
 use anyhow::{Context as _, Result};
 use ipnetwork::Ipv6Network;
+use shoal_common::{boxed, spawn_blocking};
 use shoal_http::{Launch, Proxy};
 use shoal_lb::{HttpPorts, cgroup_root};
 use shoal_links::{NetNs, window_scales};
@@ -22,7 +23,7 @@ use std::{
 };
 use tokio::{
     sync::Mutex,
-    task::{JoinSet, block_in_place, spawn_blocking},
+    task::{JoinSet, block_in_place},
     time::timeout,
 };
 
@@ -204,13 +205,13 @@ impl Plane {
     fn start_requests(&self, launch: Launch) -> Running {
         let (proxy, requested) = (Proxy::new(launch), self.requested.clone());
         let (mut status, mut tasks) = (proxy.status(), JoinSet::new());
-        tasks.spawn(Arc::clone(&proxy).run());
+        tasks.spawn(boxed(Arc::clone(&proxy).run()));
         // Another process needs new listeners.
-        tasks.spawn(async move {
+        tasks.spawn(boxed(async move {
             while status.changed().await.is_ok() {
                 requested.send_modify(|n| *n += 1);
             }
-        });
+        }));
         *self.requests.tasks.lock() = tasks;
         *self.requests.handle.lock() = Some(Arc::clone(&proxy));
         Running {

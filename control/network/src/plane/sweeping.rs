@@ -1,6 +1,7 @@
 //! Keeps the load balancer's tables free of ended connections, and of UDP flows to ended tasks.
 
 use super::Plane;
+use shoal_common::spawn_blocking;
 use shoal_lb::{FlowSweeper, LbError};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, interval, sleep};
@@ -49,7 +50,7 @@ impl Plane {
         remove: impl FnOnce(&FlowSweeper) -> Result<usize, LbError> + Send + 'static,
     ) -> Option<(FlowSweeper, Duration)> {
         let sweeper = self.with_lb(|lb| Ok(lb.sweeper())).ok()?;
-        let removal = tokio::task::spawn_blocking(move || {
+        let removal = spawn_blocking(move || {
             let start = Instant::now();
             match remove(&sweeper) {
                 Ok(removed) => tracing::trace!(removed, "ended flows were removed"),

@@ -8,6 +8,7 @@
 //! One tokio task per port waits for clients, and has one for each of them. All end with the set
 //! that [`start`] returns: when the port is freed, or with the daemon.
 use rustix::net::sockopt::{set_ip_freebind, set_socket_reuseport};
+use shoal_common::boxed;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     collections::BTreeMap,
@@ -61,9 +62,9 @@ pub(super) fn start(
     let mut tasks = JoinSet::new();
     if kind == Type::STREAM {
         socket.listen(BACKLOG)?;
-        tasks.spawn(relay_connections(TcpListener::from_std(socket.into())?, to));
+        tasks.spawn(boxed(relay_connections(TcpListener::from_std(socket.into())?, to)));
     } else {
-        tasks.spawn(relay_datagrams(UdpSocket::from_std(socket.into())?, to));
+        tasks.spawn(boxed(relay_datagrams(UdpSocket::from_std(socket.into())?, to)));
     }
     Ok(tasks)
 }
@@ -74,7 +75,7 @@ async fn relay_connections(listener: TcpListener, to: SocketAddr) {
         tokio::select! {
             accepted = listener.accept(), if clients.len() < MAX_CLIENTS => match accepted {
                 Ok((client, _)) => {
-                    clients.spawn(relay_connection(client, to));
+                    clients.spawn(boxed(relay_connection(client, to)));
                 }
                 Err(error) => {
                     tracing::debug!(%to, %error, "cannot accept a connection over IPv6");

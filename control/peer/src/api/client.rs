@@ -2,6 +2,7 @@
 use super::{BUFFER, Connection, QUEUE, copy::copy};
 use crate::ConnectError;
 use rustls::ClientConfig;
+use shoal_common::spawn;
 use shoal_identity::{CONNECT_TIMEOUT, connect_for_streams};
 use shoal_rpc::engine_client::EngineClient;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -23,7 +24,7 @@ pub async fn connect(addr: SocketAddr, tls: Arc<ClientConfig>) -> Result<Connect
     let opened = timeout(CONNECT_TIMEOUT, client.open(ReceiverStream::new(queued))).await;
     let incoming = opened.map_err(|_| ConnectError::Timeout)??.into_inner();
     let (near, far) = duplex(BUFFER);
-    tokio::spawn(async move {
+    spawn(async move {
         copy(far, incoming, pieces, |data| data).await;
         drop(client); // the connection lasts as long as its client
     });

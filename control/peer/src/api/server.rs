@@ -1,6 +1,7 @@
 //! A node's side.
 use super::{BUFFER, Connection, QUEUE, copy::copy};
 use crate::managers::{KnownManagers, check_caller};
+use shoal_common::spawn;
 use shoal_rpc::{
     ConnectionData,
     engine_server::{Engine, EngineServer},
@@ -42,7 +43,7 @@ impl Engine for Connections {
         let (near, far) = duplex(BUFFER);
         self.0.serve(near).map_err(Status::unavailable)?;
         let (pieces, queued) = mpsc::channel(QUEUE);
-        tokio::spawn(copy(far, request.into_inner(), pieces, Ok));
+        spawn(copy(far, request.into_inner(), pieces, Ok));
         Ok(Response::new(ReceiverStream::new(queued)))
     }
 }

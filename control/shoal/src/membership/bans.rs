@@ -3,9 +3,9 @@ use super::{
     Membership,
     errors::{NO_MEMBER, unknown},
 };
+use shoal_common::spawn_blocking;
 use shoal_model::{BanAction, BanOutcome, BanRequest, ControlError, some_of};
 use std::sync::Arc;
-use tokio::task::spawn_blocking;
 
 impl Membership {
     pub(super) async fn ban(&self, request: BanRequest) -> Result<BanOutcome, ControlError> {

@@ -8,6 +8,7 @@ use super::{Membership, errors::unknown, join_state::JoinState};
 use crate::record::Record;
 use shoal_agent::{Joined, join};
 use shoal_api::SwarmInfo;
+use shoal_common::spawn;
 use shoal_model::{Availability, ControlError};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
@@ -36,7 +37,7 @@ impl JoinTask {
         let (sender, state) = watch::channel(JoinState::new());
         let stop = CancellationToken::new();
         let advertise = request.record.advertise;
-        let task = tokio::spawn(run(membership, request, sender, stop.clone()));
+        let task = spawn(run(membership, request, sender, stop.clone()));
         JoinTask { advertise, state, stop, task }
     }
 

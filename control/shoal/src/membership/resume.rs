@@ -8,6 +8,7 @@ use super::{Host, Membership, errors::is_locked, following};
 use crate::record::Record;
 use anyhow::{Context, Result};
 use parking_lot::{Mutex, RwLock};
+use shoal_common::spawn;
 use std::{
     sync::{Arc, Weak},
     time::Duration,
@@ -63,7 +64,7 @@ impl Membership {
         if let Err(error) = resumed {
             membership.suspend(&error).await;
         }
-        tokio::spawn(following::run(Arc::downgrade(&membership)));
+        spawn(following::run(Arc::downgrade(&membership)));
         membership
     }
 
@@ -85,7 +86,7 @@ impl Membership {
             "the node cannot resume its membership of the swarm; trying again: {error:#}"
         );
         self.host.plane.suspend().await;
-        let retries = tokio::spawn(retry(Weak::clone(&self.this)));
+        let retries = spawn(retry(Weak::clone(&self.this)));
         let reason = format!("{error:#}");
         *self.suspended.lock() = Some(Suspended { reason, retries });
     }

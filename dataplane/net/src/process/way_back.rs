@@ -4,6 +4,7 @@
 //! The handover cannot wait for that: the earlier daemon would not reach its manager meanwhile, and
 //! its node would be down. So the handover is refused, and that daemon uses this process for 10 s. It
 //! tries again when it loses its connection.
+use shoal_common::spawn;
 use shoal_overlay::EARLIER_LAG;
 use std::sync::Once;
 use tokio::{sync::watch, time::sleep};
@@ -24,7 +25,7 @@ impl WayBack {
         self.prepared.call_once(|| {
             lag();
             let is_open = self.is_open.clone();
-            tokio::spawn(async move {
+            spawn(async move {
                 sleep(EARLIER_LAG).await;
                 is_open.send_replace(true);
             });

@@ -19,7 +19,7 @@ use futures_util::{
     stream::{BoxStream, empty, unfold},
 };
 use hyper_util::rt::TokioIo;
-use shoal_common::DetachKeys;
+use shoal_common::{DetachKeys, spawn};
 use shoal_containers::{AttachOptions, Attachment, ContainerInfo, Stream};
 use std::collections::BTreeMap;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -149,7 +149,7 @@ pub(super) async fn attach(
         return Ok(stream::streaming(content_type, attached.into_body()?));
     };
     let head = upgrade.head(content_type);
-    tokio::spawn(async move {
+    spawn(async move {
         match upgrade.connection.await {
             Ok(connection) => {
                 if let Some(client) = client {

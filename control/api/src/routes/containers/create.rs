@@ -9,6 +9,7 @@ use crate::{
 };
 use axum::{Extension, body::Body, extract::State};
 use serde_json::{Value, json};
+use shoal_common::spawn_blocking;
 use shoal_labels::Place;
 use shoal_model::{borrowed_labels, docker, gojson::Parsed};
 use shoal_registry::Platform;
@@ -161,7 +162,7 @@ fn is_unset(body: &Value, path: &str) -> bool {
 async fn check_platform(ctx: &ApiContext, image: &str, platform: &str) -> Result<(), ApiError> {
     let wanted: Platform = platform.parse().map_err(ApiError::bad)?;
     let (images, name) = (ctx.images.clone(), image.to_owned());
-    let found = tokio::task::spawn_blocking(move || images.resolve(&name)).await?;
+    let found = spawn_blocking(move || images.resolve(&name)).await?;
     match found.map(|image| Platform::of_image(&image.config_json)) {
         Ok(stored) if !wanted.takes(&stored) => Err(ApiError::not_found(format!(
             "image with reference {image} was found but its platform ({stored}) does not match the specified platform ({wanted})"

@@ -19,6 +19,7 @@ use axum::{
     http::StatusCode,
 };
 use chrono::Utc;
+use shoal_common::spawn_blocking;
 use shoal_containers::RuntimeError;
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -70,7 +71,7 @@ async fn ancestors(ctx: &ApiContext, filters: &Filters) -> Result<BTreeSet<Strin
     let images = ctx.images.clone();
     let found =
         move || names.iter().filter_map(|name| Some(images.resolve(name).ok()?.id)).collect();
-    Ok(tokio::task::spawn_blocking(found).await?)
+    Ok(spawn_blocking(found).await?)
 }
 
 pub(super) async fn inspect(

@@ -8,6 +8,7 @@ use crate::{
     error::ApiError,
 };
 use serde_json::Value;
+use shoal_common::spawn_blocking;
 use shoal_containers::{ContainerInfo, ContainerState};
 use shoal_network::{Endpoint, PortBinding};
 use shoal_standalone::link_leads_to;
@@ -117,7 +118,7 @@ pub(in crate::routes) async fn views(
     let single = views.iter().filter(|view| view.info.spec.request.is_some());
     let names: BTreeSet<String> = single.map(|view| view.info.image.clone()).collect();
     let images = ctx.images.clone();
-    let (configs, current) = tokio::task::spawn_blocking(move || {
+    let (configs, current) = spawn_blocking(move || {
         // Without its image, a container is shown without the image's configuration.
         let config = |id: String| Some((images.resolve(&id).ok()?.config_json, id));
         let configs = ids.into_iter().filter_map(config);

@@ -14,6 +14,7 @@ use futures_util::{
 };
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use shoal_common::spawn;
 use shoal_containers::{ExecSession, RuntimeError, Stream, TerminalSize};
 use std::{collections::BTreeMap, future::ready, sync::Arc};
 use tokio::{io::AsyncWriteExt, sync::oneshot};
@@ -80,7 +81,7 @@ impl Launch {
     /// Starts the process without a client.
     pub(super) async fn detached(self) -> Result<(), RuntimeError> {
         let ExecSession { exit, .. } = self.start().await?;
-        tokio::spawn(self.end(exit));
+        spawn(self.end(exit));
         Ok(())
     }
 
@@ -158,7 +159,7 @@ impl Launch {
             Err(e) => return Ok(stream::streaming(content_type, once(ready(self.failure(&e))))),
         };
         let (stdout, stderr, framed) = (self.plan.stdout, self.shows_errors(), self.framed);
-        let ended = tokio::spawn(self.end(exit));
+        let ended = spawn(self.end(exit));
         let output = unfold((output, ended), async |(mut output, ended)| {
             match output.recv().await {
                 Some(piece) => Some((piece, (output, ended))),

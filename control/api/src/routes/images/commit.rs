@@ -9,6 +9,7 @@ use crate::{
 };
 use axum::{Extension, body::Body, extract::State};
 use serde_json::json;
+use shoal_common::spawn_to_end;
 use shoal_containers::ContainerState;
 use shoal_images::{Commit, Import, Reference};
 use shoal_model::docker::ContainerConfig;
@@ -42,7 +43,7 @@ pub(super) async fn commit(State(ctx): State<ApiContext>, params: Params, body: 
     let pause = params.get("pause").is_none() || params.flag("pause");
     let pause = pause && container.state == ContainerState::Running && !container.paused;
     // A paused container continues also if the client disconnects.
-    let id = tokio::spawn(commit_paused(ctx.clone(), commit, pause)).await??;
+    let id = spawn_to_end(commit_paused(ctx.clone(), commit, pause)).await??;
     let name = name.as_ref().map(Reference::familiar).unwrap_or_default();
     let event = [("comment", text("comment")), ("imageID", id.clone()), ("imageRef", name)];
     let event = event.map(|(key, value)| (key.to_owned(), value));

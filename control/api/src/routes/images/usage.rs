@@ -11,6 +11,7 @@ use crate::{
 use axum::{Extension, extract::State};
 use chrono::Utc;
 use serde_json::{Value, json};
+use shoal_common::spawn_blocking;
 use shoal_containers::{ContainerInfo, RuntimeError};
 use shoal_images::{Image, ImageError, ImageStore};
 use shoal_volumes::{LOCAL, VolumeInfo};
@@ -114,7 +115,7 @@ pub(super) async fn disk_usage(
             let all = volumes.list().volumes.into_iter().filter(|volume| volume.driver == LOCAL);
             all.map(|volume| volume_usage(&volume)).collect::<Value>()
         };
-        answer["Volumes"] = tokio::task::spawn_blocking(usage).await?;
+        answer["Volumes"] = spawn_blocking(usage).await?;
     }
     Ok(ok(answer))
 }

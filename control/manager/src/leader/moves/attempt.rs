@@ -1,6 +1,7 @@
 //! Carries out one move, and tries again after a break.
 use super::{Key, Moves, key};
 use crate::clock;
+use shoal_common::spawn;
 use shoal_cores::{generations, moves};
 use shoal_model::{
     AssignedTask, Change, ErrorKind, MovePhase, MoveStatus, Node, NodeState, State, VolumeMove,
@@ -108,7 +109,7 @@ impl Mover {
         self.step(moves::complete).await?;
         // This tokio task may be aborted from now on, and the service's task waits for the marks.
         let (moves, volumes) = (Arc::clone(&self.moves), one.volumes.clone());
-        tokio::spawn(async move { moves.mark(&volumes).await });
+        spawn(async move { moves.mark(&volumes).await });
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use futures_util::{
     StreamExt,
     stream::{self, BoxStream, SelectAll},
 };
+use shoal_common::boxed;
 use shoal_identity::id;
 use shoal_model::{
     ControlError, ErrorKind, LogLine, LogOptions, LogSelector, NodeState, State, Task, TaskState,
@@ -117,11 +118,11 @@ impl LogBroker {
             missing: BTreeSet::new(),
             _permit: permit,
         };
-        self.tasks.spawn(async move {
+        self.tasks.spawn(boxed(async move {
             let error = reader.run().await.err();
             reader.close();
             let _ = end.send(error); // the reader may have disconnected
-        });
+        }));
         // The error does not go through the queue, which may be full because the reader pauses.
         let end = stream::once(async { ended.await.ok().flatten() });
         let end = end.filter_map(|error| ready(error.map(Err)));
