@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use oci_client::manifest::OciDescriptor;
 use reqwest::{Method, Response, StatusCode, header};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
+use crate::documents::Descriptor;
 use crate::error::RegistryError;
 use crate::progress::{Progress, Step};
 use crate::session::Session;
@@ -29,7 +29,7 @@ const FIRST_WAIT: Duration = Duration::from_millis(500);
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
 /// Creates both ends of a layer's download.
-pub(crate) fn channel(descriptor: &OciDescriptor) -> (Fetch, Incoming) {
+pub(crate) fn channel(descriptor: &Descriptor) -> (Fetch, Incoming) {
     let (sender, chunks) = mpsc::channel(QUEUE);
     let size = u64::try_from(descriptor.size).unwrap_or(0);
     let damaged = Arc::new(AtomicBool::new(false));

@@ -6,10 +6,6 @@
 //! of its own. Dropping a pull cancels it and removes incomplete layers. [`Pusher`] sends the layers
 //! that a registry lacks, each compressed on a thread of its own.
 //!
-//! The types of manifests and errors are oci-client's. Its client supports no client certificates,
-//! hides the messages of a token server and `Retry-After`, and accepts no other HTTP client. So
-//! requests are made here, with the same HTTP library.
-//!
 //! [`ImageStore`]: shoal_images::ImageStore
 
 mod auth;
@@ -17,6 +13,7 @@ mod blob;
 mod certificates;
 mod config;
 mod credentials;
+mod documents;
 mod error;
 mod flights;
 mod manifest;

@@ -1,14 +1,13 @@
 //! Manifests: which one a name refers to, and which layers it has.
 
-use oci_client::manifest::{
-    IMAGE_CONFIG_MEDIA_TYPE, IMAGE_DOCKER_CONFIG_MEDIA_TYPE, IMAGE_MANIFEST_LIST_MEDIA_TYPE,
-    IMAGE_MANIFEST_MEDIA_TYPE, ImageIndexEntry, OCI_IMAGE_INDEX_MEDIA_TYPE, OCI_IMAGE_MEDIA_TYPE,
-    OciDescriptor, OciImageManifest, OciManifest,
-};
 use reqwest::{Method, Response, header};
 use sha2::{Digest as _, Sha256};
 use shoal_images::Reference;
 
+use crate::documents::{
+    DOCKER_CONFIG, DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, ImageManifest, IndexEntry, Manifest,
+    OCI_CONFIG, OCI_INDEX, OCI_MANIFEST,
+};
 use crate::error::RegistryError;
 use crate::platform::{Platform, of_entry};
 use crate::session::Session;
@@ -17,14 +16,8 @@ use crate::session::Session;
 const MAX_METADATA: usize = 4 << 20;
 /// Media types of an image's configuration, as in Docker. Early registries and clients wrote one of
 /// the last four, and their images are still in use.
-const CONFIG_TYPES: [&str; 6] = [
-    IMAGE_CONFIG_MEDIA_TYPE,
-    IMAGE_DOCKER_CONFIG_MEDIA_TYPE,
-    "application/octet-stream",
-    "application/json",
-    "text/html",
-    "",
-];
+const CONFIG_TYPES: [&str; 6] =
+    [OCI_CONFIG, DOCKER_CONFIG, "application/octet-stream", "application/json", "text/html", ""];
 /// Maximum nesting of indexes.
 const MAX_DEPTH: usize = 3;
 /// Maximum number of layers of an image, as in the store.
@@ -56,14 +49,14 @@ pub(crate) struct Found {
     /// this order.
     pub(crate) manifests: Vec<String>,
     /// Bottom first, each with the digest of its uncompressed tar.
-    pub(crate) layers: Vec<(OciDescriptor, String)>,
+    pub(crate) layers: Vec<(Descriptor, String)>,
 }
 
 struct Fetched {
     digest: String,
     media_type: String,
     size: u64,
-    manifest: OciManifest,
+    manifest: Manifest,
     text: String,
 }
 
@@ -138,7 +131,7 @@ pub(crate) async fn find(
     for _ in 0..MAX_DEPTH {
         manifests.push(fetched.text);
         let index = match fetched.manifest {
-            OciManifest::Image(manifest) => {
+            Manifest::Image(manifest) => {
                 let found = complete(session, manifest, digest).await?;
                 let found = Found { manifests, ..found };
                 return match platform {
@@ -148,7 +141,7 @@ pub(crate) async fn find(
                     Some(wanted) => check(image, wanted, found),
                 };
             }
-            OciManifest::ImageIndex(index) => index.manifests,
+            Manifest::Index { manifests } => manifests,
         };
         let chosen = wanted.choose(&index).ok_or_else(|| no_platform(image, wanted, &index))?;
         // `fetch` would take anything else for a tag, whose content cannot be verified.
@@ -169,8 +162,8 @@ pub(crate) async fn inspect(
 ) -> Result<Distribution, RegistryError> {
     let Fetched { digest, media_type, size, manifest, .. } = fetch(session, by(image)).await?;
     let platforms = match manifest {
-        OciManifest::ImageIndex(index) => index.manifests.iter().filter_map(of_entry).collect(),
-        OciManifest::Image(manifest) => {
+        Manifest::Index { manifests } => manifests.iter().filter_map(of_entry).collect(),
+        Manifest::Image(manifest) => {
             let config = small_blob(session, &manifest.config).await?;
             vec![Platform::of_image(&serde_json::from_slice(&config).unwrap_or_default())]
         }
@@ -187,7 +180,7 @@ fn check(image: &Reference, wanted: &Platform, found: Found) -> Result<Found, Re
     Err(RegistryError::Platform { image, wanted, found: is.to_string() })
 }
 
-fn no_platform(image: &Reference, wanted: &Platform, index: &[ImageIndexEntry]) -> RegistryError {
+fn no_platform(image: &Reference, wanted: &Platform, index: &[IndexEntry]) -> RegistryError {
     let found: Vec<String> =
         index.iter().filter_map(of_entry).map(|platform| platform.to_string()).collect();
     let found = if found.is_empty() { "none".to_owned() } else { found.join(", ") };
@@ -222,7 +215,7 @@ async fn fetch(session: &Session, by: &str) -> Result<Fetched, RegistryError> {
 
 async fn complete(
     session: &Session,
-    manifest: OciImageManifest,
+    manifest: ImageManifest,
     digest: String,
 ) -> Result<Found, RegistryError> {
     let kind = manifest.config.media_type.as_str();
@@ -249,10 +242,7 @@ async fn complete(
     Ok(Found { digest, config_json, manifests: Vec::new(), layers })
 }
 
-async fn small_blob(
-    session: &Session,
-    descriptor: &OciDescriptor,
-) -> Result<Vec<u8>, RegistryError> {
+async fn small_blob(session: &Session, descriptor: &Descriptor) -> Result<Vec<u8>, RegistryError> {
     let digest = &descriptor.digest;
     let what = format!("blobs/{digest}");
     let answer = session.ask(Method::GET, &what, &header::HeaderMap::new()).await?;
@@ -288,12 +278,7 @@ fn wrong(session: &Session, what: &str, reason: String) -> RegistryError {
 }
 
 fn accepted() -> header::HeaderMap {
-    let types = [
-        OCI_IMAGE_INDEX_MEDIA_TYPE,
-        IMAGE_MANIFEST_LIST_MEDIA_TYPE,
-        OCI_IMAGE_MEDIA_TYPE,
-        IMAGE_MANIFEST_MEDIA_TYPE,
-    ];
+    let types = [OCI_INDEX, DOCKER_INDEX, OCI_MANIFEST, DOCKER_MANIFEST];
     let types = types.map(header::HeaderValue::from_static);
     types.into_iter().map(|value| (header::ACCEPT, value)).collect()
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::fs;
 use std::str::FromStr;
 
-use oci_client::manifest::ImageIndexEntry;
+use crate::documents::IndexEntry;
 use shoal_images::{go_architecture, host_architecture};
 
 /// Operating systems that a platform may consist of, by Go's names.
@@ -84,7 +84,7 @@ impl Platform {
     }
 
     /// The entry of an index that matches best.
-    pub(crate) fn choose<'i>(&self, index: &'i [ImageIndexEntry]) -> Option<&'i ImageIndexEntry> {
+    pub(crate) fn choose<'i>(&self, index: &'i [IndexEntry]) -> Option<&'i IndexEntry> {
         let with = |wanted: &Platform| index.iter().find(|e| of_entry(e).as_ref() == Some(wanted));
         // Some tools name no platform. Attestations always have one, which is unknown.
         let unnamed = || index.iter().find(|entry| entry.platform.is_none());
@@ -93,11 +93,11 @@ impl Platform {
 }
 
 /// The platform of an entry. `None` for attestations, whose platform is `unknown`.
-pub(crate) fn of_entry(entry: &ImageIndexEntry) -> Option<Platform> {
+pub(crate) fn of_entry(entry: &IndexEntry) -> Option<Platform> {
     let platform = entry.platform.as_ref()?;
-    let (os, architecture) = (platform.os.to_string(), platform.architecture.to_string());
+    let (os, architecture) = (&platform.os, &platform.architecture);
     let variant = platform.variant.as_deref().unwrap_or_default();
-    (os != "unknown").then(|| Platform::new(&os, &architecture, variant))
+    (os != "unknown").then(|| Platform::new(os, architecture, variant))
 }
 
 impl FromStr for Platform {
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn index(platforms: &[&str]) -> Vec<ImageIndexEntry> {
+    fn index(platforms: &[&str]) -> Vec<IndexEntry> {
         let entry = |text: &&str| {
             let parts: Vec<&str> = text.split('/').collect();
             json!({ "mediaType": "m", "digest": text, "size": 1, "platform": {

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use oci_client::manifest::OciDescriptor;
 use shoal_common::{short_id, spawn_blocking};
 use shoal_images::{
     Blob, Cancel, ImageError, ImageStore, Intake, NewImage, Reference, in_own_thread,
@@ -16,6 +15,7 @@ use tokio::time::timeout;
 use crate::blob;
 use crate::config::RegistryConfig;
 use crate::credentials::Credentials;
+use crate::documents::Descriptor;
 use crate::error::RegistryError;
 use crate::flights::Flights;
 use crate::manifest::{self, Found, digest_of};
@@ -275,7 +275,7 @@ impl Puller {
     async fn layer(
         &self,
         session: &Session,
-        descriptor: OciDescriptor,
+        descriptor: Descriptor,
         diff_id: String,
         intake: Arc<NodeIntake>,
         progress: Progress<'_>,
@@ -317,7 +317,7 @@ impl Puller {
     }
 }
 
-fn blob_of(layer: &OciDescriptor, image: &Reference) -> Blob {
+fn blob_of(layer: &Descriptor, image: &Reference) -> Blob {
     let size = u64::try_from(layer.size).unwrap_or(0);
     Blob { digest: layer.digest.clone(), size, repository: image.repository.clone() }
 }

@@ -6,9 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use oci_client::manifest::{
-    IMAGE_DOCKER_CONFIG_MEDIA_TYPE, IMAGE_DOCKER_LAYER_GZIP_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE,
-};
 use reqwest::{Method, header};
 use serde_json::{Value, json};
 use shoal_common::short_id;
@@ -16,6 +13,7 @@ use shoal_images::{Blob, ImageError, ImageStore, Reference};
 use tokio::time::sleep;
 
 use crate::credentials::Credentials;
+use crate::documents::{DOCKER_CONFIG, DOCKER_LAYER, DOCKER_MANIFEST};
 use crate::error::RegistryError;
 use crate::manifest::digest_of;
 use crate::progress::{Progress, Step};
@@ -247,19 +245,18 @@ impl Pusher {
         progress: Progress<'_>,
     ) -> Result<Pushed, RegistryError> {
         let layers = image.layers.iter().filter_map(|layer| blobs.get(layer));
-        let layers = layers
-            .map(|blob| descriptor(IMAGE_DOCKER_LAYER_GZIP_MEDIA_TYPE, &blob.digest, blob.size));
+        let layers = layers.map(|blob| descriptor(DOCKER_LAYER, &blob.digest, blob.size));
         let size = image.config_json.len() as u64;
         let manifest = json!({
             "schemaVersion": 2,
-            "mediaType": IMAGE_MANIFEST_MEDIA_TYPE,
-            "config": descriptor(IMAGE_DOCKER_CONFIG_MEDIA_TYPE, &image.id, size),
+            "mediaType": DOCKER_MANIFEST,
+            "config": descriptor(DOCKER_CONFIG, &image.id, size),
             "layers": layers.collect::<Vec<_>>(),
         });
         let manifest = manifest.to_string();
         let (digest, size) = (digest_of(manifest.as_bytes()), manifest.len());
         let tag = image.name.tag.clone().unwrap_or_default();
-        let kind = header::HeaderValue::from_static(IMAGE_MANIFEST_MEDIA_TYPE);
+        let kind = header::HeaderValue::from_static(DOCKER_MANIFEST);
         let kind = [(header::CONTENT_TYPE, kind)].into_iter().collect();
         let body = Bytes::from(manifest.clone());
         session.send(Method::PUT, &format!("manifests/{tag}"), &kind, &body).await?;

@@ -8,7 +8,6 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use oci_client::errors::{OciEnvelope, OciErrorCode};
 use reqwest::{Body, Client, Method, RequestBuilder, Response, StatusCode, Url, header};
 use tokio::time::{sleep, timeout};
 
@@ -301,8 +300,7 @@ impl Session {
         let retry = response.headers().get(header::RETRY_AFTER).and_then(|v| v.to_str().ok());
         let retry = retry.and_then(|text| text.trim().parse().ok()).map(Duration::from_secs);
         let (code, reason) = reason(response).await;
-        let unknown_name =
-            matches!(code, Some(OciErrorCode::NameUnknown | OciErrorCode::NameInvalid));
+        let unknown_name = matches!(code.as_deref(), Some("NAME_UNKNOWN" | "NAME_INVALID"));
         match status {
             StatusCode::TOO_MANY_REQUESTS => {
                 // The error's text begins with the code.
@@ -347,7 +345,7 @@ impl Session {
 }
 
 /// The registry's error code and message, in the specification's format or any other.
-async fn reason(mut response: Response) -> (Option<OciErrorCode>, String) {
+async fn reason(mut response: Response) -> (Option<String>, String) {
     let status = response.status();
     let mut body = Vec::new();
     while let Ok(Some(chunk)) = response.chunk().await {
@@ -356,16 +354,16 @@ async fn reason(mut response: Response) -> (Option<OciErrorCode>, String) {
             break;
         }
     }
-    if let Ok(mut envelope) = serde_json::from_slice::<OciEnvelope>(&body)
-        && !envelope.errors.is_empty()
+    let json = serde_json::from_slice::<serde_json::Value>(&body);
+    if let Ok(json) = &json
+        && let Some(code) = json["errors"][0]["code"].as_str()
     {
-        let first = envelope.errors.swap_remove(0);
-        let code = serde_json::to_value(&first.code).unwrap_or_default();
-        let code = code.as_str().unwrap_or_default().to_lowercase();
-        let text = [code, shown(&first.message)].into_iter().filter(|t| !t.is_empty());
-        return (Some(first.code), text.collect::<Vec<_>>().join(": "));
+        let message = json["errors"][0]["message"].as_str().unwrap_or_default();
+        let text =
+            [shown(code).to_lowercase(), shown(message)].into_iter().filter(|t| !t.is_empty());
+        return (Some(code.to_owned()), text.collect::<Vec<_>>().join(": "));
     }
-    let text = match serde_json::from_slice::<serde_json::Value>(&body) {
+    let text = match json {
         Ok(value) => value["details"].as_str().or(value["message"].as_str()).map(shown),
         Err(_) => std::str::from_utf8(&body).ok().filter(|t| !t.contains('<')).map(shown),
     };

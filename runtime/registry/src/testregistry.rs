@@ -1,6 +1,7 @@
-//! Debian's `docker-registry` on loopback, filled by oci-client's own client, for tests. It is
+//! Debian's `docker-registry` on loopback, filled without Shoal's client, for tests. It is
 //! killed when its guard is dropped.
 
+use std::error::Error;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -9,10 +10,11 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use oci_client::client::{ClientConfig, ClientProtocol, Config, ImageLayer};
-use oci_client::secrets::RegistryAuth;
-use oci_client::{Client, Reference};
+use reqwest::{Client, RequestBuilder, Response, header};
+use serde_json::json;
 use tempfile::TempDir;
+
+use crate::manifest::digest_of;
 
 /// User and password of a registry that requires them.
 pub const USER: (&str, &str) = ("me", "word");
@@ -90,47 +92,36 @@ impl TestRegistry {
     /// Pushes an image: its configuration, and its layers with their media types.
     ///
     /// # Errors
-    /// The error of oci-client.
+    /// When the registry refuses it.
     pub async fn push(
         &self,
         image: &str,
         config: Vec<u8>,
         layers: Vec<(Vec<u8>, &str)>,
-    ) -> Result<(), oci_client::errors::OciDistributionError> {
-        let image = self.reference(image);
-        let layers: Vec<ImageLayer> = layers
-            .into_iter()
-            .map(|(data, kind)| ImageLayer::new(data, kind.into(), None))
-            .collect();
-        let config = Config::oci_v1(config, None);
-        self.client().push(&image, &layers, config, &self.auth(), None).await.map(drop)
-    }
-
-    fn reference(&self, image: &str) -> Reference {
-        let name = format!("{}/{image}", self.address);
-        name.parse().expect("tests use valid image names")
-    }
-
-    fn auth(&self) -> RegistryAuth {
-        match self.options.password {
-            true => RegistryAuth::Basic(USER.0.to_owned(), USER.1.to_owned()),
-            false => RegistryAuth::Anonymous,
-        }
-    }
-
-    fn client(&self) -> Client {
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
         // The client uses the process's default provider. Installing a second one fails, and is not
         // needed.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let protocol = match self.options.tls {
-            Some(_) => ClientProtocol::Https,
-            None => ClientProtocol::Http,
-        };
-        Client::new(ClientConfig {
-            protocol,
-            accept_invalid_certificates: true,
-            ..ClientConfig::default()
-        })
+        let client = Client::builder().no_proxy().danger_accept_invalid_certs(true).build()?;
+        let (name, tag) = image.split_once(':').unwrap_or((image, "latest"));
+        let scheme = if self.options.tls.is_some() { "https" } else { "http" };
+        let repository = format!("{scheme}://{}/v2/{name}", self.address);
+        let mut blobs = Vec::new();
+        let config = (config, "application/vnd.oci.image.config.v1+json");
+        for (data, kind) in [config].into_iter().chain(layers) {
+            let digest = digest_of(&data);
+            blobs.push(json!({ "mediaType": kind, "digest": digest, "size": data.len() }));
+            let begun = send(client.post(format!("{repository}/blobs/uploads/"))).await?;
+            let upload = begun.url().join(begun.headers()[header::LOCATION].to_str()?)?;
+            send(client.put(upload).query(&[("digest", digest)]).body(data)).await?;
+        }
+        let manifest = json!({
+            "schemaVersion": 2, "mediaType": MANIFEST, "config": blobs[0], "layers": blobs[1..]
+        });
+        let put = client.put(format!("{repository}/manifests/{tag}"));
+        send(put.header(header::CONTENT_TYPE, MANIFEST).body(manifest.to_string())).await?;
+        Ok(())
     }
 
     fn wait(&mut self, ready: impl Fn() -> bool) -> io::Result<()> {
@@ -153,6 +144,11 @@ impl Drop for TestRegistry {
         // It has ended already, or ends now.
         let _ = self.stop();
     }
+}
+
+/// A registry that requires no password ignores it.
+async fn send(request: RequestBuilder) -> reqwest::Result<Response> {
+    request.basic_auth(USER.0, Some(USER.1)).send().await?.error_for_status()
 }
 
 fn configure(directory: &Path, options: &Options, address: SocketAddr) -> io::Result<PathBuf> {

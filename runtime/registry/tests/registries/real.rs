@@ -1,14 +1,15 @@
 //! Against Debian's `docker-registry`: plain, with TLS, with passwords.
 
 use crate::common::{Node, config, gzip, layer, steps};
-use oci_client::manifest::{
-    IMAGE_LAYER_GZIP_MEDIA_TYPE, IMAGE_LAYER_MEDIA_TYPE, OCI_IMAGE_MEDIA_TYPE,
-};
 use serde_json::json;
 use shoal_images::testimage;
 use shoal_registry::testregistry::{Options, TestRegistry, USER};
 use shoal_registry::{Credentials, RegistryError};
 use std::io::Read;
+
+const IMAGE_LAYER_MEDIA_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
+const IMAGE_LAYER_GZIP_MEDIA_TYPE: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
+const OCI_IMAGE_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 const ZSTD: &str = "application/vnd.oci.image.layer.v1.tar+zstd";
 
