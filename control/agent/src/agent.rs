@@ -108,6 +108,7 @@ impl Agent {
     ///
     /// # Errors
     /// When the BPF programs cannot be loaded, or the `shoal net` process does not start.
+    #[boxed]
     pub async fn start(config: AgentConfig, runtime: Runtime) -> Result<Agent> {
         let node_id = config.certificate.borrow().identity().node_id.clone();
         let uplink_mtu = match Links::new()?.uplink_for(config.data_path_addr).await {
@@ -270,6 +271,7 @@ impl Agent {
     ///
     /// # Errors
     /// The error of the last attempt, when none succeeded within `limit`.
+    #[boxed]
     pub async fn connected(&self, limit: Duration) -> Result<()> {
         let mut session = self.session.clone();
         match timeout(limit, session.wait_for(|s| s.connected)).await {
@@ -306,6 +308,7 @@ impl Agent {
     ///
     /// # Errors
     /// Why the task would be rejected.
+    #[boxed]
     pub async fn provide_image(&self, task: &AssignedTask) -> Result<(), String> {
         let provided =
             self.context.images.provide(task, async { task.registry_auth.clone() }).await;
@@ -367,6 +370,7 @@ impl Agent {
     ///
     /// # Errors
     /// When the leader refuses, or none answers.
+    #[boxed]
     pub async fn change_bans(&self, request: &BanRequest) -> Result<BanOutcome, ControlError> {
         bans::change(&self.config, self.node_plane.bans(), request).await
     }
@@ -405,11 +409,13 @@ impl Agent {
     ///
     /// # Errors
     /// When the `shoal net` process does not answer.
+    #[boxed]
     pub async fn overlay(&self, probe_paths: bool) -> Result<Overlay> {
         self.context.plane.overlay(&self.context.description.hostname, probe_paths).await
     }
 
     /// Ends the agent, and tells the leader why. Containers, traffic and DNS continue.
+    #[boxed]
     pub async fn shutdown(&self, farewell: Farewell) {
         let limit = match self.session().connected {
             true => FAREWELL_TIMEOUT,
@@ -426,6 +432,7 @@ impl Agent {
 
     /// Ends the agent and removes everything of the cluster from the node. Single containers stay
     /// connected.
+    #[boxed]
     pub async fn leave(&self) {
         self.end_tasks().await;
         if let Err(error) = notify_leave(&self.config).await {

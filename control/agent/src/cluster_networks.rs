@@ -1,7 +1,7 @@
 //! Asks the leader for networks of the cluster, and for addresses on them, for single containers.
 use crate::session::{SessionConfig, call_leader};
 use anyhow::{Context, Result};
-use async_trait::async_trait;
+use shoal_common::boxed;
 use shoal_model::{ContainerAttachment, NetAddresses, Network};
 use shoal_network::ClusterNetworks;
 use shoal_rpc::{AttachRequest, ContainerReport, FindNetworkRequest};
@@ -13,7 +13,7 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the managers may take to find a network, and to free addresses. Clients wait for it.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 
-#[async_trait]
+#[boxed]
 impl ClusterNetworks for SessionConfig {
     async fn attach(&self, wanted: &ContainerAttachment) -> Result<Vec<NetAddresses>> {
         let limit = if wanted.requests.is_empty() { SHORT_TIMEOUT } else { ATTACH_TIMEOUT };

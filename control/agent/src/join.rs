@@ -1,6 +1,7 @@
 //! Joins a cluster with a join token, and renews the node's certificate. The node creates its key
 //! itself, and a manager signs the certificate.
 use anyhow::{Context, Result, bail};
+use shoal_common::boxed;
 use shoal_identity::{
     IdentityError, JoinToken, NodeCertificate, NodeKey, Trust, chain, client_config, connect,
     fetch_root,
@@ -32,6 +33,7 @@ pub struct Joined {
 /// [`ErrorKind::Unavailable`] when no manager answers or there is no leader: another attempt may
 /// succeed. Another kind when the token is malformed, the root is not the token's, or a manager
 /// refuses.
+#[boxed]
 pub async fn join(
     addrs: &[SocketAddr],
     token: &str,
@@ -124,6 +126,7 @@ fn refusal(status: &tonic::Status) -> anyhow::Error {
 ///
 /// # Errors
 /// When every manager refuses or does not answer. Returns the last error.
+#[boxed]
 pub async fn renew(addrs: &[SocketAddr], present: &NodeCertificate) -> Result<NodeCertificate> {
     let mut last = None;
     for manager in addrs {

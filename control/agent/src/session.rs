@@ -18,7 +18,7 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use prost::Message;
-use shoal_common::RepeatedErrors;
+use shoal_common::{RepeatedErrors, boxed};
 use shoal_identity::{IdentityError, NodeCertificate, chain};
 use shoal_model::{NodeDescription, manager_timeout};
 use shoal_rpc::{
@@ -87,6 +87,7 @@ pub struct Session<B> {
 
 impl<B: SessionHandler> Session<B> {
     /// Keeps a session open. Returns only if no manager is known.
+    #[boxed]
     pub async fn run(self) {
         let mut assembler = B::AssignmentAssembler::default();
         let timing = watch::Sender::new(INITIAL_TIMING);

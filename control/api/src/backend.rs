@@ -1,6 +1,6 @@
 //! The cluster backend of the API server. The daemon implements it on top of its manager and agent.
-use async_trait::async_trait;
 use futures_util::stream::BoxStream;
+use shoal_common::boxed;
 use shoal_model::{
     Availability, ControlCall, ControlError, ErrorKind, LogLine, LogOptions, LogSelector, State,
     docker,
@@ -59,7 +59,7 @@ pub struct SwarmInfo {
 pub type LogStream = BoxStream<'static, Result<Vec<LogLine>, ControlError>>;
 
 /// The cluster, as the API uses it. Errors have the text that users read.
-#[async_trait]
+#[boxed]
 pub trait Swarm: Send + Sync + 'static {
     /// Returns this node's membership, without waiting.
     fn info(&self) -> SwarmInfo;

@@ -1,7 +1,7 @@
 //! The API server's view of this node's load balancer. The daemon implements it on top of its
 //! agent.
-use async_trait::async_trait;
 use futures_util::stream::BoxStream;
+use shoal_common::boxed;
 use shoal_model::{
     Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, TraceRequest,
 };
@@ -9,7 +9,7 @@ use shoal_network::PortBinding;
 use std::sync::Arc;
 
 /// A node's load balancer, as the API uses it. Errors have the text that users read.
-#[async_trait]
+#[boxed]
 pub trait Balancing: Send + Sync + 'static {
     /// Streams the flows seen from now on, sampled at random: at least one in `one_in`.
     fn flows(&self, one_in: u32) -> Result<BoxStream<'static, Arc<FlowLine>>, ControlError>;

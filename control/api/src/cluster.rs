@@ -18,7 +18,6 @@ use crate::{
     error::{Answer, ApiError},
     params::{self, Params},
 };
-use async_trait::async_trait;
 use axum::{
     Router,
     extract::{FromRequestParts, Request},
@@ -28,6 +27,7 @@ use axum::{
 use containers::ListQuery;
 use futures_util::future::join_all;
 use serde_json::Value;
+use shoal_common::boxed;
 use shoal_model::{ControlError, Node, NodeState};
 use std::sync::Arc;
 use target::{Object, Target};
@@ -41,7 +41,7 @@ const NODE_HEADER: &str = "shoal-node";
 const OF_ONE_NODE: &[&str] = &["/shoal/volumes/", "/shoal/guests"];
 
 /// Connections to the API of the cluster's other nodes.
-#[async_trait]
+#[boxed]
 pub trait NodeApis: Send + Sync + 'static {
     /// Connects to the API of a node, which expects HTTP/1.1.
     async fn connect(&self, node: &Node) -> Result<DuplexStream, ControlError>;

@@ -1,12 +1,12 @@
 //! The API server's view of what is wrong. The daemon implements it on top of its manager and
 //! agent.
-use async_trait::async_trait;
+use shoal_common::boxed;
 use shoal_model::{ClusterStatus, ControlError, HostCheckRequest, ServiceExplanation};
 use shoal_routes::RequestOverview;
 
 /// The health of the cluster and of this node, as the API uses it. Errors have the text that users
 /// read.
-#[async_trait]
+#[boxed]
 pub trait Diagnosis: Send + Sync + 'static {
     /// Whether all is well. On a node that gets no answer from a leader, only what the node knows
     /// itself. With `probe` the nodes first probe their paths to each other, which takes some

@@ -5,7 +5,7 @@ use crate::{
     router::router,
     server::{Listener, serve_listeners},
 };
-use shoal_common::spawn;
+use shoal_common::{Boxed, boxed, spawn};
 use std::{io, sync::Arc};
 use tokio::task::JoinHandle;
 
@@ -13,18 +13,19 @@ use tokio::task::JoinHandle;
 pub async fn serve(
     listeners: Vec<Listener>,
     ctx: ApiContext,
-    shutdown: impl Future<Output = ()>,
+    shutdown: impl Future<Output = ()> + Send,
 ) -> io::Result<()> {
     let routes = router(ctx.clone());
     let listeners = listeners.into_iter().map(|listener| (listener, routes.clone()));
-    serve_each(listeners.collect(), ctx, shutdown).await
+    serve_each(listeners.collect(), ctx, boxed(shutdown)).await
 }
 
 /// Serves routes on each listener until `shutdown` completes.
+#[boxed]
 pub async fn serve_each(
     listeners: Vec<(Listener, axum::Router)>,
     ctx: ApiContext,
-    shutdown: impl Future<Output = ()>,
+    shutdown: Boxed<'_, ()>,
 ) -> io::Result<()> {
     if listeners.is_empty() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "no socket to serve the API on"));

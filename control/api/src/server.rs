@@ -133,6 +133,7 @@ pub(crate) async fn serve_listeners(
 
 /// Serves the routes of metrics until the future is dropped. As with the API, idle connections are
 /// closed, so that they do not use up the files that the daemon may open.
+#[boxed]
 pub async fn serve_metrics(listener: TcpListener, routes: axum::Router) {
     let (_running, stopped) = watch::channel(false);
     accept(Listener::Tcp(listener), routes, ConnectionLimiter::new(MAX_SCRAPES), stopped).await;

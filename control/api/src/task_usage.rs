@@ -1,5 +1,6 @@
 //! What this node's tasks use, for the metrics and the web page.
 use serde::Serialize;
+use shoal_common::boxed;
 use shoal_containers::{ContainerState, Runtime};
 
 /// What one task has used since its start. An ended one has only its kills.
@@ -26,6 +27,7 @@ pub struct TaskUsage {
 }
 
 /// Reads the tasks of the service with this id, or all.
+#[boxed]
 pub async fn task_usage(runtime: &Runtime, service: Option<&str>) -> Vec<TaskUsage> {
     let mut all = Vec::new();
     for container in runtime.list().iter().filter(|container| container.spec.request.is_none()) {

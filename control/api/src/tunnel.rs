@@ -1,9 +1,9 @@
 //! The API server's view of this node's overlay. The daemon implements it on top of its agent.
-use async_trait::async_trait;
+use shoal_common::boxed;
 use shoal_model::{ControlError, Overlay};
 
 /// A node's overlay, as the API uses it. Errors have the text that users read.
-#[async_trait]
+#[boxed]
 pub trait Tunnel: Send + Sync + 'static {
     /// Returns the state of the paths to the other nodes; takes a second. With `probe` the paths
     /// are probed and their problems named, which takes some seconds.

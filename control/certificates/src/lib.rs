@@ -31,6 +31,7 @@ pub use records::{entries, imported, own_root};
 pub use status::statuses;
 pub use task::run;
 
+use shoal_common::boxed;
 pub use shoal_labels::CERTIFICATE as OWN_LABEL;
 use shoal_routes::{Settings, WantedCertificate};
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
@@ -56,7 +57,7 @@ pub struct Inputs {
 }
 
 /// The cluster, as its leader sees it.
-#[async_trait::async_trait]
+#[boxed]
 pub trait Cluster: Send + Sync + 'static {
     /// The records, with the effect of every `put` that has returned.
     fn records(&self) -> Records;

@@ -27,6 +27,7 @@ const MAX_WRITES: usize = 256;
 
 /// Gets and renews certificates for as long as it is polled. It may be dropped at any moment;
 /// another call with the same records goes on where it was.
+#[boxed]
 pub async fn run(cluster: Arc<dyn Cluster>, mut inputs: watch::Receiver<Arc<Inputs>>) {
     let mut keeper = Keeper {
         store: Arc::new(Store::new(cluster)),

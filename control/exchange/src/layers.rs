@@ -5,7 +5,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::BoxStream};
-use shoal_common::spawn_blocking;
+use shoal_common::{boxed, spawn_blocking};
 use shoal_identity::{Peer, unknown_node};
 use shoal_images::{ImageError, ImageStore};
 use shoal_rpc::{ContentPiece, ContentRequest, layers_server::Layers};
@@ -61,7 +61,7 @@ impl Uploads {
     }
 }
 
-#[tonic::async_trait]
+#[boxed]
 impl Layers for Uploads {
     type FetchStream = BoxStream<'static, Piece>;
 

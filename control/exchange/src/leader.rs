@@ -3,7 +3,7 @@ use crate::{
     Exchange,
     difference::{Inventory, messages, offered},
 };
-use shoal_common::spawn_blocking;
+use shoal_common::{boxed, spawn_blocking};
 use shoal_identity::NodeCertificate;
 use shoal_images::host_architecture;
 use shoal_rpc::{
@@ -67,6 +67,7 @@ impl Drop for LeaderGuard<'_> {
 impl Exchange {
     /// Shares images with the cluster over a session's connection to the leader, until the future
     /// is dropped.
+    #[boxed]
     pub async fn share(
         self: Arc<Self>,
         channel: Channel,

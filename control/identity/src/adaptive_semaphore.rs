@@ -4,6 +4,7 @@
 //! Without it, urgent work waits behind all of them. So there are many permits until this process's
 //! tasks run late, and then fewer until they run in time again.
 use parking_lot::Mutex;
+use shoal_common::boxed;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -77,6 +78,7 @@ impl AdaptiveSemaphore {
     }
 
     /// Measures the lateness of this process's tasks until the future is dropped.
+    #[boxed]
     pub async fn watch(&self) {
         loop {
             let before = Instant::now();

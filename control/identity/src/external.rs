@@ -19,6 +19,7 @@ use rustls::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
+use shoal_common::boxed;
 use shoal_model::{Role, Timestamp};
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
@@ -137,6 +138,7 @@ impl ExternalCa {
     }
 
     /// Tests whether the CA can be reached and presents a trusted certificate.
+    #[boxed]
     pub async fn reach(&self) -> Result<(), ExternalError> {
         let reached = timeout(CONNECT_TIMEOUT, self.connect()).await;
         reached
@@ -146,6 +148,7 @@ impl ExternalCa {
 
     /// Requests a certificate for a node's signing request, and returns it in PEM form. It is
     /// signed by `root`, names this node, and is valid now and for at least an hour.
+    #[boxed]
     pub async fn sign_node(
         &self,
         csr: &str,
@@ -176,6 +179,7 @@ impl ExternalCa {
 
     /// Requests a cross-signed certificate for `new` from the CA that has the present root's key,
     /// and returns it in PEM form.
+    #[boxed]
     pub async fn cross_sign(
         &self,
         new: &RootCa,

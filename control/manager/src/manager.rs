@@ -117,6 +117,7 @@ pub(crate) struct Shared {
 impl Manager {
     /// Creates a cluster and its first manager. The caller has to save [`Manager::certificate`],
     /// which [`Manager::restart`] needs.
+    #[boxed]
     pub async fn init(
         config: ManagerConfig,
         request: InitRequest,
@@ -148,6 +149,7 @@ impl Manager {
     /// Starts a manager that already has a store. The only manager of a cluster is its leader when
     /// this returns. After the start all nodes are `Unknown`. A node that does not connect within
     /// some seconds is marked as down.
+    #[boxed]
     pub async fn restart(
         config: ManagerConfig,
         certificate: NodeCertificate,
@@ -167,6 +169,7 @@ impl Manager {
     ///
     /// # Errors
     /// When the disk is full.
+    #[boxed]
     pub async fn restart_with_room(
         config: ManagerConfig,
         certificate: NodeCertificate,
@@ -179,6 +182,7 @@ impl Manager {
     ///
     /// # Errors
     /// The reason why it could not, for example a full disk.
+    #[boxed]
     pub async fn check_free_space(state_dir: &Path) -> Result<(), ManagerError> {
         Ok(check_free_space(state_dir.join("room")).await?)
     }
@@ -186,6 +190,7 @@ impl Manager {
     /// Makes this manager the only one of its cluster, and keeps the state it has. This recovers a
     /// cluster that has lost most of its managers for good. The nodes of the others become workers
     /// if they return.
+    #[boxed]
     pub async fn force_new_cluster(
         config: ManagerConfig,
         certificate: NodeCertificate,
@@ -207,6 +212,7 @@ impl Manager {
     /// # Errors
     /// When the disk is full. The failed manager then still answers reads, and this can be called
     /// again.
+    #[boxed]
     pub async fn restart_failed(self, config: ManagerConfig) -> Result<Manager, ManagerError> {
         let certificate = self.certificate();
         Manager::check_free_space(&config.state_dir).await?;
@@ -222,6 +228,7 @@ impl Manager {
     }
 
     /// Returns when the manager has failed and has to be restarted.
+    #[boxed]
     pub async fn failed(&self) {
         let (mut store, mut server) = (self.store().failed(), self.0.failure.subscribe());
         // Both channels also close when the manager is shut down, which is no failure.
@@ -244,6 +251,7 @@ impl Manager {
     /// Makes this node a manager of an existing cluster, whose managers are at the addresses in
     /// `managers`. Returns when the new manager has a vote and the cluster's state. Continues an
     /// attempt that was interrupted.
+    #[boxed]
     pub async fn join(
         config: ManagerConfig,
         certificate: NodeCertificate,
@@ -300,6 +308,7 @@ impl Manager {
     /// # Errors
     /// When there is no leader. A manager that has just started applies old log entries, and with
     /// them earlier keys. To use none of these, it first waits until its state is current.
+    #[boxed]
     pub async fn changed_unlock_key(
         &self,
         present: Option<&str>,
@@ -313,6 +322,7 @@ impl Manager {
     }
 
     /// Locks the store with this key; `None` unlocks it.
+    #[boxed]
     pub async fn set_unlock_key(&self, unlock_key: Option<&str>) -> Result<(), ManagerError> {
         let key = unlock_key.map(UnlockKey::parse).transpose().map_err(StoreError::from)?;
         Ok(self.store().set_unlock_key(key).await?)
@@ -351,6 +361,7 @@ impl Manager {
 
     /// Ends the manager's tasks and closes the store. A leader first transfers its leadership, so
     /// that the other managers need not detect its loss. Nodes keep running their tasks.
+    #[boxed]
     pub async fn shutdown(self) {
         self.transfer_leadership().await;
         self.0.stop.cancel();

@@ -15,6 +15,7 @@ pub(crate) mod threads;
 
 use crate::{error::chain, manager::Shared};
 use futures_util::stream::{BoxStream, StreamExt as _, try_unfold};
+use shoal_common::boxed;
 use shoal_identity::{Identity, Peer, authorize};
 use shoal_rpc::{
     RaftAppend, RaftAppendReply, RaftReply, RaftRequest, raft_append_reply::Answer,
@@ -37,7 +38,7 @@ pub(crate) fn for_distance(store: &Store, near: Duration) -> Duration {
 /// The gRPC service.
 pub(crate) struct RaftService(pub(crate) Arc<Shared>);
 
-#[tonic::async_trait]
+#[boxed]
 impl Raft for RaftService {
     async fn call(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
         let from = Peer::of(&request)?.node()?.node_id.clone();

@@ -1,6 +1,7 @@
 //! Who calls whom. One task of the leader adds the nodes' reports to a history, which any manager asks for.
 use crate::{Control, Manager, api::forward::ManagerCall, traffic::Reports};
 use parking_lot::Mutex;
+use shoal_common::boxed;
 use shoal_model::{ControlError, NodeState, TaskState};
 use shoal_routes::{RequestHistory, RequestOverview};
 use std::{sync::Arc, time::Instant};
@@ -66,6 +67,7 @@ impl Manager {
 impl Control {
     /// The requests of the cluster, or those from and to the service with this name. With `history`, also
     /// those of the last minutes.
+    #[boxed]
     pub async fn requests(
         &self,
         service: Option<String>,

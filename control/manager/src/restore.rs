@@ -11,6 +11,7 @@ use crate::{
     cluster::node_validity,
     error::{from_store, invalid},
 };
+use shoal_common::boxed;
 use shoal_identity::{Identity, NodeCertificate, NodeKey};
 use shoal_model::{Change, Cluster, ControlError, Node, Object, Role, State};
 use shoal_store::{Backup, SealedBackup, StoreConfig, StoreError, UnlockKey};
@@ -21,6 +22,7 @@ impl Manager {
     ///
     /// # Errors
     /// When there is no leader: this manager may then lack the newest changes.
+    #[boxed]
     pub async fn backup(&self) -> Result<Vec<u8>, ControlError> {
         self.control().catch_up().await?;
         self.store().backup().await.map_err(from_store)
@@ -79,6 +81,7 @@ impl Restore {
 
     /// Creates a certificate for the manager's node, with a new key. An external CA gets the
     /// node's earlier certificate, if there is one.
+    #[boxed]
     pub async fn certificate(
         &self,
         earlier: Option<&NodeCertificate>,
@@ -95,6 +98,7 @@ impl Restore {
 
     /// Creates the manager's store in a directory that has none. The nodes of the other managers
     /// become workers. [`Manager::restart`] starts the manager.
+    #[boxed]
     pub async fn write(self, dir: &Path, advertise: SocketAddr) -> Result<(), ManagerError> {
         let Restore { mut backup, unlock_key } = self;
         let changes = demotions(&backup.state, &backup.node_id);

@@ -2,13 +2,12 @@
 //! nodes know them.
 use crate::{IpamChoices, NetworkDefinition, NetworkDriver, NetworkRequest};
 use anyhow::{Result, bail};
-use async_trait::async_trait;
 use chrono::DateTime;
-use shoal_common::short_id;
+use shoal_common::{boxed, short_id};
 use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses, Network, config_from};
 
 /// The managers of the node's cluster, as far as single containers need them.
-#[async_trait]
+#[boxed]
 pub trait ClusterNetworks: Send + Sync + 'static {
     /// Connects a container to these networks of the cluster and no others. Returns its addresses.
     async fn attach(&self, wanted: &ContainerAttachment) -> Result<Vec<NetAddresses>>;

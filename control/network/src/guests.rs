@@ -10,7 +10,7 @@ use ipnetwork::Ipv4Network;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, boxed, replace_file};
 use shoal_dns::NAME_SERVER;
 use shoal_guests::{Gateway, Key, Place, Visit};
 use shoal_model::{GUEST_PREFIX, GUEST_SUFFIX, Guest, GuestRequest, Timestamp, is_guest};
@@ -77,6 +77,7 @@ impl Guests {
     ///
     /// # Errors
     /// If the request is not valid, the managers refuse it, or the port is taken.
+    #[boxed]
     pub async fn invite(&self, request: GuestRequest) -> Result<(Guest, String, u16)> {
         let GuestRequest { network, name, public_key, duration } = request;
         let is_plain =
@@ -128,6 +129,7 @@ impl Guests {
     ///
     /// # Errors
     /// If its record stays on the disk, so that the next daemon would admit it again.
+    #[boxed]
     pub async fn revoke(&self, name: &str) -> Result<bool> {
         let was_there = self.end(|guest| guest.name == name)?;
         self.settle().await;

@@ -4,19 +4,18 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
-use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use shoal_common::short_id;
+use shoal_common::{boxed, short_id};
 
 use crate::own_networks::configuration::Configuration;
 use crate::own_networks::subnets;
 
 /// What single containers need from the node's data plane. [`crate::NodePlane`] is the real one.
 /// Tests of the callers, which run without privileges, have [`crate::testing::MemoryNetworks`].
-#[async_trait]
+#[boxed]
 pub trait DataPlane: Send + Sync + 'static {
     /// Replaces the definitions of this node's own networks.
     async fn set_networks(&self, networks: Vec<NetworkDefinition>) -> anyhow::Result<()>;

@@ -22,9 +22,8 @@ use crate::{
     tables::{LocalEndpoint, SingleContainer, describe, is_bridge},
 };
 use anyhow::{Context, Result, bail};
-use async_trait::async_trait;
 use parking_lot::{Mutex, RwLock};
-use shoal_common::{spawn_blocking, supervised};
+use shoal_common::{boxed, spawn_blocking, supervised};
 use shoal_lb::{FlowSettings, Lb, LbConfig};
 use shoal_links::Links;
 use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses};
@@ -151,6 +150,7 @@ impl NodePlane {
 
     /// Starts the node's own data plane if an earlier daemon has left single containers and the
     /// node is in no cluster.
+    #[boxed]
     pub async fn resume(&self) {
         let mut owner = self.owner.write().await;
         if matches!(*owner, Owner::None)
@@ -166,6 +166,7 @@ impl NodePlane {
     /// Loads the load balancer's programs if there is no data plane yet, because the kernel takes
     /// seconds to verify them. They stay pinned, and the first data plane adopts them, so that the
     /// first container or a join does not wait for that.
+    #[boxed]
     pub async fn prepare(&self) {
         // Meanwhile no data plane is started.
         let owner = self.owner.write().await;
@@ -189,6 +190,7 @@ impl NodePlane {
 
     /// Ends the node's own data plane. Containers, traffic and DNS continue. An agent must have
     /// ended before.
+    #[boxed]
     pub async fn shutdown(&self) {
         if let Owner::Node(tasks) = &mut *self.owner.write().await {
             tasks.shutdown().await;
@@ -200,6 +202,7 @@ impl NodePlane {
 
     /// Leaves the data plane of a cluster as it is until the node resumes its membership. Until then
     /// no single container can be connected, unless the host has been restarted since.
+    #[boxed]
     pub async fn suspend(&self) {
         if self.has_cluster_table() {
             *self.owner.write().await = Owner::Suspended;
@@ -212,6 +215,7 @@ impl NodePlane {
     }
 
     /// The node has left a cluster without resuming its membership.
+    #[boxed]
     pub async fn leave_suspended(&self) {
         self.bans.forget_cluster();
         {
@@ -228,6 +232,7 @@ impl NodePlane {
     /// # Errors
     /// When the BPF programs cannot be loaded, or the `shoal net` process does not start. Then the
     /// node has its own data plane again, if it needs one.
+    #[boxed]
     pub async fn join(&self, to: ClusterSettings<'_>) -> Result<(Arc<Plane>, NetStatus)> {
         let mut owner = self.owner.write().await;
         if let Owner::Node(tasks) = &mut *owner {
@@ -297,6 +302,7 @@ impl NodePlane {
 
     /// Frees the addresses of containers that were disconnected while no manager answered. Never
     /// returns.
+    #[boxed]
     pub async fn free_addresses(self: Arc<Self>) {
         let detached = || {
             let present = self.present.read();
@@ -346,6 +352,7 @@ impl NodePlane {
 
     /// Removes the data plane of a cluster that the node has left. If single containers are
     /// connected, the node's own takes its place.
+    #[boxed]
     pub async fn leave(&self, plane: &Plane) {
         let mut owner = self.owner.write().await;
         *self.managers.write() = None;
@@ -472,7 +479,7 @@ impl NodePlane {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl DataPlane for NodePlane {
     async fn set_networks(&self, networks: Vec<NetworkDefinition>) -> Result<()> {
         if let Some(plane) = self.present.read().as_ref() {

@@ -22,7 +22,7 @@ use chrono::{DateTime, Utc};
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use shoal_common::short_id;
+use shoal_common::{boxed, short_id};
 use shoal_model::docker;
 use tokio::sync::broadcast;
 
@@ -121,6 +121,7 @@ impl Table {
 impl OwnNetworks {
     /// Reads the table and passes it to the data plane. A network that the data plane refuses, for
     /// example since its subnet is now used by the host, stays in the table and cannot be used.
+    #[boxed]
     pub async fn open(
         directory: &Path,
         hostname: &str,
@@ -222,6 +223,7 @@ impl OwnNetworks {
     }
 
     /// Finds a network of this node, or an attachable one of the cluster, by name or id.
+    #[boxed]
     pub async fn find(&self, reference: &str) -> Result<NetworkDefinition, NetworkError> {
         let own = {
             let table = self.table.lock();
@@ -241,6 +243,7 @@ impl OwnNetworks {
     }
 
     /// Creates a network. Returns its id and a warning, which may be empty.
+    #[boxed]
     pub async fn create(
         &self,
         request: docker::NetworkCreateRequest,
@@ -325,6 +328,7 @@ impl OwnNetworks {
     }
 
     /// Removes a network that no running container uses.
+    #[boxed]
     pub async fn remove(&self, reference: &str) -> Result<(), NetworkError> {
         let _changing = self.changing.lock().await;
         let configuration = self.table.lock().configuration(reference).cloned();
@@ -372,6 +376,7 @@ impl OwnNetworks {
     }
 
     /// Records that a container uses these networks, so that they are not removed. Returns them.
+    #[boxed]
     pub async fn reserve(
         &self,
         container: &str,

@@ -41,7 +41,7 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use ipnetwork::{IpNetwork, Ipv4Network};
 use parking_lot::Mutex;
-use shoal_common::RepeatedErrors;
+use shoal_common::{RepeatedErrors, boxed};
 use shoal_lb::{Counters, FlowUsage, Lb, LbConfig, LbError};
 use shoal_links::Links;
 use shoal_model::{ClientPolicy, NetAddresses, NodeTable, PortKey, is_proxy};
@@ -414,6 +414,7 @@ impl Plane {
     }
 
     /// Applies the desired state whenever it changes. Never returns.
+    #[boxed]
     pub async fn run(self: Arc<Self>) {
         while let Err(error) = self.open() {
             let error = format!("{error:#}");
@@ -477,6 +478,7 @@ impl Plane {
     }
 
     /// MTU of the overlay device, bytes. Containers have the same, or less.
+    #[boxed]
     pub async fn mtu(&self) -> u32 {
         let mut completed = self.completed.subscribe();
         let _ = completed.wait_for(|n| *n > 0).await;
@@ -484,6 +486,7 @@ impl Plane {
     }
 
     /// Kills the `shoal net` process when it hangs, so that it is replaced. Never returns.
+    #[boxed]
     pub async fn watch_net(self: Arc<Self>) {
         self.net.watch().await;
     }

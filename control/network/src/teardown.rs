@@ -7,6 +7,7 @@ use crate::{
     plane::{OVERLAY, launch},
 };
 use anyhow::{Context, Result};
+use shoal_common::boxed;
 use shoal_http::Proxy;
 use shoal_lb::Lb;
 use shoal_links::{Links, NetNs, VETH_PREFIX, namespaces};
@@ -19,6 +20,7 @@ use tokio::task::block_in_place;
 ///
 /// # Errors
 /// The first part that cannot be removed. The parts after it stay, too.
+#[boxed]
 pub async fn tear_down(exec_root: &Path, bpf_root: &Path) -> Result<()> {
     if let Ok(mut process) = NetClient::connect(&exec_root.join(NET_SOCKET)).await
         && let Err(error) = process.stop().await

@@ -1,10 +1,10 @@
 //! The node's data plane in memory, for tests of this crate and of its callers. Containers that are
 //! attached use the host's network namespace, so nothing is created.
 
+use shoal_common::boxed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use async_trait::async_trait;
 use ipnetwork::Ipv4Network;
 use parking_lot::Mutex;
 use shoal_containers::HOST_NETNS;
@@ -90,7 +90,7 @@ impl State {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl DataPlane for MemoryNetworks {
     async fn set_networks(&self, networks: Vec<NetworkDefinition>) -> anyhow::Result<()> {
         let mut state = self.0.lock();

@@ -4,6 +4,7 @@ use crate::{
     managers::{KnownManagers, check_caller},
 };
 use rustls::ClientConfig;
+use shoal_common::boxed;
 use shoal_identity::{CONNECT_TIMEOUT, connect_within};
 use shoal_model::Overlay;
 use shoal_rpc::{
@@ -15,7 +16,7 @@ use std::{net::SocketAddr, sync::Arc};
 use tonic::{Request, Response, Status};
 
 /// The part of a node that probes.
-#[tonic::async_trait]
+#[boxed]
 pub trait NodePaths: KnownManagers {
     /// Probes the paths to the other nodes.
     ///
@@ -32,7 +33,7 @@ pub fn paths_server(node: Arc<dyn NodePaths>) -> PathsServer<Probes> {
     PathsServer::new(Probes(node))
 }
 
-#[tonic::async_trait]
+#[boxed]
 impl Paths for Probes {
     async fn probe(&self, request: Request<ProbeRequest>) -> Result<Response<ProbeReply>, Status> {
         check_caller(&*self.0, &request)?;
@@ -47,6 +48,7 @@ impl Paths for Probes {
 ///
 /// # Errors
 /// If the node cannot be reached, or refuses.
+#[boxed]
 pub async fn probe_paths(
     addr: SocketAddr,
     tls: Arc<ClientConfig>,

@@ -1,5 +1,6 @@
 //! Serves a node's services: on a worker at a listener of its own, on a manager in the manager's
 //! server.
+use shoal_common::boxed;
 use shoal_identity::{Members, MembershipStatus, NodeCertificate, chain, server_config};
 use shoal_model::Role;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -55,6 +56,7 @@ impl PeerServer {
 
     /// Serves other nodes at `listen` while this node is a worker. Never returns while the
     /// certificate's sender lives. Other nodes reach it at `advertise`.
+    #[boxed]
     pub async fn serve(
         self: Arc<Self>,
         listen: SocketAddr,
@@ -106,7 +108,7 @@ impl PeerServer {
         &self,
         listener: TcpListener,
         mut certificate: watch::Receiver<Arc<NodeCertificate>>,
-        end: impl Future<Output = ()>,
+        end: impl Future<Output = ()> + Send,
     ) {
         let first = match server_config(&certificate.borrow_and_update()) {
             Ok(first) => first,
@@ -138,6 +140,7 @@ impl PeerServer {
     }
 
     /// Waits until this node's manager can bind the port.
+    #[boxed]
     pub async fn wait_until_port_is_free(&self) {
         let mut listening = self.listening.subscribe();
         let _ = timeout(FREE_WAIT, listening.wait_for(|listening| !listening)).await;

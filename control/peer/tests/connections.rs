@@ -1,5 +1,6 @@
 //! Connections between nodes of a cluster on loopback.
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
+use shoal_common::boxed;
 use shoal_identity::{
     Members, MembershipStatus, NODE_VALIDITY, NodeCertificate, NodeKey, RootCa, id, node_config,
     serve, server_config,
@@ -72,7 +73,7 @@ impl KnownManagers for Echo {
     }
 }
 
-#[tonic::async_trait]
+#[boxed]
 impl NodePaths for Echo {
     async fn probe(&self) -> Result<Overlay, String> {
         match self.starting {

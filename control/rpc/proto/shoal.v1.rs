@@ -1078,7 +1078,7 @@ pub mod certificates_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CertificatesServer.
-    #[async_trait]
+    #[shoal_common::boxed]
     pub trait Certificates: std::marker::Send + std::marker::Sync + 'static {
         /// Returns the root certificate. The caller compares its digest with the one in the join token.
         async fn root(
@@ -1708,7 +1708,7 @@ pub mod dispatcher_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with DispatcherServer.
-    #[async_trait]
+    #[shoal_common::boxed]
     pub trait Dispatcher: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Session method.
         type SessionStream: tonic::codegen::tokio_stream::Stream<
@@ -2640,7 +2640,7 @@ pub mod raft_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RaftServer.
-    #[async_trait]
+    #[shoal_common::boxed]
     pub trait Raft: std::marker::Send + std::marker::Sync + 'static {
         /// One message of the Raft protocol, at most 4 MiB. Snapshots are sent in parts.
         async fn call(
@@ -3010,7 +3010,7 @@ pub mod control_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ControlServer.
-    #[async_trait]
+    #[shoal_common::boxed]
     pub trait Control: std::marker::Send + std::marker::Sync + 'static {
         /// One call of the control API.
         async fn forward(
@@ -3403,7 +3403,7 @@ pub mod managers_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ManagersServer.
-    #[async_trait]
+    #[shoal_common::boxed]
     pub trait Managers: std::marker::Send + std::marker::Sync + 'static {
         /// Caller: a new manager that already answers at `addr`. Returns when it has a vote.
         async fn join(
@@ -3845,7 +3845,7 @@ pub mod images_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ImagesServer.
-    #[async_trait]
+    #[shoal_common::boxed]
     pub trait Images: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Share method.
         type ShareStream: tonic::codegen::tokio_stream::Stream<
@@ -4247,7 +4247,7 @@ pub mod layers_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LayersServer.
-    #[async_trait]
+    #[shoal_common::boxed]
     pub trait Layers: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Fetch method.
         type FetchStream: tonic::codegen::tokio_stream::Stream<
@@ -4552,7 +4552,7 @@ pub mod engine_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with EngineServer.
-    #[async_trait]
+    #[shoal_common::boxed]
     pub trait Engine: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Open method.
         type OpenStream: tonic::codegen::tokio_stream::Stream<
@@ -4856,7 +4856,7 @@ pub mod paths_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PathsServer.
-    #[async_trait]
+    #[shoal_common::boxed]
     pub trait Paths: std::marker::Send + std::marker::Sync + 'static {
         /// Probes the paths, which takes some seconds.
         async fn probe(
@@ -5232,7 +5232,7 @@ pub mod volumes_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with VolumesServer.
-    #[async_trait]
+    #[shoal_common::boxed]
     pub trait Volumes: std::marker::Send + std::marker::Sync + 'static {
         /// Lets one node fetch a volume, once. Callers: managers.
         async fn offer(

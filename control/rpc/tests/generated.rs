@@ -21,10 +21,11 @@ fn the_generated_code_is_that_of_the_protocol() {
     let builder = shared.iter().fold(builder, |b, path| b.bytes(path));
     let directory = tempfile::tempdir().unwrap();
     builder.out_dir(directory.path()).compile_fds(descriptors).unwrap();
-    let made = fs::read(directory.path().join(CODE)).unwrap();
+    let made = fs::read_to_string(directory.path().join(CODE)).unwrap();
+    let made = made.replace("#[async_trait]", "#[shoal_common::boxed]");
     let kept = Path::new("proto").join(CODE);
     if env::var_os(WRITE).is_some() {
         fs::write(&kept, &made).unwrap();
     }
-    assert!(fs::read(kept).unwrap() == made, "run `{WRITE}=1 cargo test -p shoal-rpc`");
+    assert!(fs::read_to_string(kept).unwrap() == made, "run `{WRITE}=1 cargo test -p shoal-rpc`");
 }

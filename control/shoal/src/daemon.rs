@@ -248,7 +248,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let routes = repeat_n(own, hosts.len()).chain(repeat(cluster));
     let listeners = listeners.into_iter().zip(routes).collect();
     notify_systemd();
-    let served = serve_each(listeners, ctx, shutdown_signal()?).await;
+    let served = serve_each(listeners, ctx, boxed(shutdown_signal()?)).await;
     chores.abort_all();
     reload.abort();
     scrape.abort();

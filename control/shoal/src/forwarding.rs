@@ -4,10 +4,9 @@
 //! The caller must be a manager now. Its certificate, which says so for some time longer, is checked
 //! before, by the server for other nodes.
 use crate::membership::Membership;
-use async_trait::async_trait;
 use axum::Router;
 use shoal_api::{Swarm, Tunnel, serve_connection};
-use shoal_common::spawn;
+use shoal_common::{boxed, spawn};
 use shoal_identity::NodeCertificate;
 use shoal_model::{AssignedTask, Overlay};
 use shoal_peer::{Connection, KnownManagers, NodeApi, NodePaths};
@@ -42,7 +41,7 @@ impl NodeApi for ForwardedApi {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl NodePaths for ForwardedApi {
     async fn probe(&self) -> Result<Overlay, String> {
         let (_, membership) = self.0.get().ok_or(STARTING)?;
@@ -51,7 +50,7 @@ impl NodePaths for ForwardedApi {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl shoal_transfer::Member for ForwardedApi {
     fn certificate(&self) -> Option<Arc<NodeCertificate>> {
         Some(self.0.get()?.1.upgrade()?.member()?.certificate.borrow().clone())

@@ -1,5 +1,6 @@
 //! The log driver of a container, and the tag of its entries.
 
+use shoal_common::boxed;
 use shoal_containers::{ContainerSpec, LogConfig, Runtime};
 use shoal_model::docker;
 use shoal_template::{LogContext, expand_tag};
@@ -21,6 +22,7 @@ pub fn service_log(driver: &docker::TaskSpecLogDriver) -> Result<LogConfig, Spec
 ///
 /// # Errors
 /// If the template is invalid, or the image does not exist.
+#[boxed]
 pub async fn expand_log_tag(
     spec: &mut ContainerSpec,
     runtime: &Runtime,

@@ -1,6 +1,6 @@
 //! Connects existing containers to networks, and disconnects them (`docker network connect`).
 
-use shoal_common::spawn_blocking;
+use shoal_common::{boxed, spawn_blocking};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,6 +23,7 @@ impl Standalone {
     ///
     /// # Errors
     /// If it uses the networks of the host or of another container, or cannot have the address.
+    #[boxed]
     pub async fn connect(
         &self,
         network: &str,
@@ -45,6 +46,7 @@ impl Standalone {
     ///
     /// # Errors
     /// If it is not connected.
+    #[boxed]
     pub async fn disconnect(
         &self,
         network: &str,
@@ -66,6 +68,7 @@ impl Standalone {
     ///
     /// # Errors
     /// If the daemon ends meanwhile.
+    #[boxed]
     pub async fn leave_cluster(&self) -> Result<(), StandaloneError> {
         let own: Vec<String> = self.networks().into_iter().map(|network| network.id).collect();
         let mut connections = Vec::new();

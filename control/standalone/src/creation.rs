@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use shoal_common::{short_id, spawn_blocking};
+use shoal_common::{boxed, short_id, spawn_blocking};
 use shoal_containers::{ContainerSpec, RuntimeError, new_id};
 use shoal_images::{Image, host_architecture};
 use shoal_model::{docker, gojson};
@@ -29,6 +29,7 @@ impl Standalone {
     ///
     /// # Errors
     /// If the image does not exist, the name is taken, or a field is invalid or not supported.
+    #[boxed]
     pub async fn create(
         &self,
         name: Option<&str>,
@@ -42,6 +43,7 @@ impl Standalone {
     ///
     /// # Errors
     /// Those of [`Standalone::create`].
+    #[boxed]
     pub async fn create_with(
         &self,
         name: Option<&str>,

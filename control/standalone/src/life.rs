@@ -1,6 +1,7 @@
 //! Starts, stops and removes containers on request. Operations on containers of tasks go to the
 //! runtime directly: the agent follows these.
 
+use shoal_common::boxed;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,7 @@ impl Standalone {
     /// [`StandaloneError::NotModified`] if it runs already. [`StandaloneError::Conflict`] if its service has
     /// started another one in its place. A container with `AutoRemove` is removed if it cannot be
     /// started.
+    #[boxed]
     pub async fn start(&self, reference: &str) -> Result<(), StandaloneError> {
         let (shared, info) = self.find(reference)?;
         if is_of_task(&info) {
@@ -42,6 +44,7 @@ impl Standalone {
     ///
     /// # Errors
     /// [`StandaloneError::NotModified`] if it does not run.
+    #[boxed]
     pub async fn stop(
         &self,
         reference: &str,
@@ -80,6 +83,7 @@ impl Standalone {
     ///
     /// # Errors
     /// If it cannot be stopped or started.
+    #[boxed]
     pub async fn restart(
         &self,
         reference: &str,
@@ -112,6 +116,7 @@ impl Standalone {
     ///
     /// # Errors
     /// If the container does not run.
+    #[boxed]
     pub async fn kill(&self, reference: &str, signal: i32) -> Result<(), StandaloneError> {
         let (shared, info) = self.find(reference)?;
         if !is_running(&info) && !info.restarting {
@@ -147,6 +152,7 @@ impl Standalone {
     ///
     /// # Errors
     /// If the name is invalid or taken.
+    #[boxed]
     pub async fn rename(&self, reference: &str, name: &str) -> Result<(), StandaloneError> {
         let (shared, info) = self.find(reference)?;
         if name.trim_start_matches('/').is_empty() {
@@ -172,6 +178,7 @@ impl Standalone {
     ///
     /// # Errors
     /// If it runs, or cannot be removed.
+    #[boxed]
     pub async fn remove(
         &self,
         reference: &str,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use shoal_common::{SHORT_ID, spawn, spawn_blocking};
+use shoal_common::{SHORT_ID, boxed, spawn, spawn_blocking};
 use shoal_containers::ContainerInfo;
 use shoal_network::{BRIDGE, ContainerLink, Endpoint, NetworkDefinition};
 use shoal_spec::{HostEntry, extra_hosts};
@@ -35,6 +35,7 @@ impl Standalone {
     ///
     /// # Errors
     /// If it has no such link.
+    #[boxed]
     pub async fn remove_link(&self, container: &str, alias: &str) -> Result<(), StandaloneError> {
         let (shared, alias) = (Arc::clone(&self.shared), alias.to_owned());
         let info = shared.runtime.inspect(container)?;

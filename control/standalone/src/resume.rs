@@ -24,6 +24,7 @@ impl Standalone {
     /// Takes up the containers of an earlier daemon: follows those that run, starts others by their
     /// restart policies, and removes those that were to be removed after their end. Returns when
     /// each was tried once. Containers that could not be started are tried again in the background.
+    #[boxed]
     pub async fn resume(&self) {
         let shared = &self.shared;
         for id in shared.plane.attached() {

@@ -1,5 +1,6 @@
 //! Tells the managers of the containers whose labels ask the HTTP proxy for routes.
 
+use shoal_common::boxed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ const TOO_MANY: &str = "its node has too many containers with labels for the pro
 
 impl Standalone {
     /// Reports the containers whenever they change, while the node is in a cluster. Never returns.
+    #[boxed]
     pub async fn report_routes(self) {
         let shared = &self.shared;
         let (mut events, mut connections) = (shared.runtime.events(), shared.networks.events());

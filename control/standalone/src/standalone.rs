@@ -1,6 +1,6 @@
 //! [`Standalone`], and what its operations share.
 
-use shoal_common::spawn_to_end;
+use shoal_common::{boxed, spawn_to_end};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -60,6 +60,7 @@ impl Standalone {
     ///
     /// # Errors
     /// If `networks.json` cannot be read. A damaged file is no error.
+    #[boxed]
     pub async fn open(config: StandaloneConfig) -> Result<Standalone, StandaloneError> {
         let StandaloneConfig { runtime, images, networks: plane, state_dir, hostname, addresses } =
             config;
@@ -109,6 +110,7 @@ impl Standalone {
     /// # Errors
     /// If a network has the name, no subnet is free, or the request has a field that is not
     /// supported.
+    #[boxed]
     pub async fn create_network(
         &self,
         request: docker::NetworkCreateRequest,
@@ -122,6 +124,7 @@ impl Standalone {
     /// # Errors
     /// If running containers or, for a configuration network, other networks use it, or if it is one
     /// of Docker's own.
+    #[boxed]
     pub async fn remove_network(&self, reference: &str) -> Result<(), StandaloneError> {
         let (shared, reference) = (Arc::clone(&self.shared), reference.to_owned());
         to_completion(async move {

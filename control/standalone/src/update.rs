@@ -1,5 +1,6 @@
 //! Changes limits and restart policy of existing containers (`docker update`).
 
+use shoal_common::boxed;
 use std::sync::Arc;
 
 use shoal_model::docker::{ContainerUpdateBody, HostConfig, RestartPolicyNameEnum as PolicyName};
@@ -17,6 +18,7 @@ impl Standalone {
     ///
     /// # Errors
     /// If a limit is invalid, or contradicts one that stays.
+    #[boxed]
     pub async fn update(
         &self,
         reference: &str,

@@ -17,6 +17,7 @@ use crate::{
     types::{LogId, ManagerId, Membership, Peer, SnapshotMeta, StoredMembership, Vote},
 };
 use openraft::CommittedLeaderId;
+use shoal_common::boxed;
 use shoal_model::State;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -125,6 +126,7 @@ impl Backup {
     /// Creates the store of a cluster with this state. Its only manager is the node in `config`,
     /// which other managers will reach at `own_addr`. No daemon may use the directory.
     /// [`Store::open`] then opens the store.
+    #[boxed]
     pub async fn restore(self, config: StoreConfig, own_addr: &str) -> Result<(), StoreError> {
         let (id, own_addr) = (config.manager_id()?, own_addr.to_owned());
         environment::blocking(move || self.write_store(&config, id, own_addr)).await?
@@ -159,6 +161,7 @@ impl Backup {
 impl Store {
     /// Returns a backup of the present state. Nothing is applied while the state is copied; the
     /// rest happens beside other work.
+    #[boxed]
     pub async fn backup(&self) -> Result<Vec<u8>, StoreError> {
         let (node_id, replica) = (self.node_id(), self.0.replica.clone());
         let written = environment::blocking(move || {

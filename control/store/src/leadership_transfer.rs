@@ -13,6 +13,7 @@ use crate::{
     wire,
 };
 use serde::{Deserialize, Serialize};
+use shoal_common::boxed;
 use std::{sync::atomic::Ordering, time::Duration};
 
 /// Timeout for replicating the end of the log to the successor, and for its answer.
@@ -37,6 +38,7 @@ impl Store {
     /// Transfers leadership to the reachable manager with the longest log, and returns its node id.
     /// Proposals made meanwhile wait, and then fail because another manager leads. A leader that is
     /// to be removed calls this first; the new leader then removes it.
+    #[boxed]
     pub async fn transfer_leadership(&self) -> Result<String, StoreError> {
         let _one = self.membership_lock().await;
         self.must_lead()?;

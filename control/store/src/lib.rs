@@ -84,6 +84,7 @@ use crate::{
     tasks::Failure,
     types::{ManagerId, Raft},
 };
+use shoal_common::boxed;
 use shoal_model::{BanChange, Change, State};
 use std::{
     sync::{Arc, Weak},
@@ -125,6 +126,7 @@ impl Store {
     /// Proposes changes, which are applied whole or not at all, and returns the state's version
     /// with them. Only the leader accepts proposals. Waits while many others are in progress. An
     /// empty list returns the present version and writes no log entry.
+    #[boxed]
     pub async fn propose(&self, changes: Vec<Change>) -> Result<u64, StoreError> {
         if changes.is_empty() {
             return Ok(self.read(|state| state.version));
@@ -133,12 +135,14 @@ impl Store {
     }
 
     /// Proposes a change of the bans, as [`Store::propose`] does. The state refuses none.
+    #[boxed]
     pub async fn propose_bans(&self, change: BanChange) -> Result<(), StoreError> {
         self.0.proposals.propose(Vec::new(), Some(change)).await.map(drop)
     }
 
     /// Returns when everything acknowledged before the call can be read here. Only on the leader,
     /// which confirms with the other managers that it still leads.
+    #[boxed]
     pub async fn barrier(&self) -> Result<(), StoreError> {
         self.must_lead()?;
         if bugs::active(Bug::ReadStale) {
@@ -150,6 +154,7 @@ impl Store {
 
     /// The state with all entries of this manager's log applied, including entries that may never
     /// be committed. For a manager without a leader. Reads the whole log.
+    #[boxed]
     pub async fn state_with_uncommitted(&self) -> Result<State, StoreError> {
         let disk = self.disk()?;
         Ok(environment::blocking(move || machine::state_with_uncommitted(&disk)).await??)
@@ -188,6 +193,7 @@ impl Store {
 
     /// Ends the store's tasks and waits until the files are closed. Clones can still read the
     /// state; all their other calls fail.
+    #[boxed]
     pub async fn shutdown(self) {
         if let Err(error) = self.raft().shutdown().await {
             tracing::error!(%error, "the store's log did not shut down cleanly");
@@ -218,6 +224,7 @@ impl Store {
     }
 
     /// Encrypts the files with a new data key. After an interruption the next opening completes it.
+    #[boxed]
     pub async fn rotate_data_key(&self) -> Result<(), StoreError> {
         let disk = self.disk()?;
         environment::blocking(move || disk.change_data_key()).await?
@@ -225,6 +232,7 @@ impl Store {
 
     /// Encrypts the data key with `unlock`, or stores it unencrypted for `None`. The files stay as
     /// they are. Docker changes the data key at the same time ([`Store::rotate_data_key`]).
+    #[boxed]
     pub async fn set_unlock_key(&self, unlock: Option<UnlockKey>) -> Result<(), StoreError> {
         let disk = self.disk()?;
         Ok(environment::blocking(move || disk.vault().set_unlock_key(unlock)).await??)

@@ -10,6 +10,7 @@ use crate::{
     types::{Batch, ManagerId, Peer},
 };
 use openraft::ChangeMembers;
+use shoal_common::boxed;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -66,6 +67,7 @@ impl Store {
 
     /// Adds a manager: first as a learner, then, once it has the log, as a voter. Its store must
     /// run ([`Store::join`]). For an existing voter only the address is changed.
+    #[boxed]
     pub async fn add_member(&self, node_id: &str, addr: &str) -> Result<(), StoreError> {
         let id = manager_id(node_id)?;
         let _one = self.membership_lock().await;
@@ -96,6 +98,7 @@ impl Store {
 
     /// Removes a manager. Refused for the last one, and if more than half of the remaining managers
     /// could not be reached.
+    #[boxed]
     pub async fn remove_member(&self, node_id: &str) -> Result<(), StoreError> {
         let id = manager_id(node_id)?;
         let _one = self.membership_lock().await;
@@ -127,6 +130,7 @@ impl Store {
     }
 
     /// Changes a manager's address.
+    #[boxed]
     pub async fn update_addr(&self, node_id: &str, addr: &str) -> Result<(), StoreError> {
         let id = manager_id(node_id)?;
         let _one = self.membership_lock().await;

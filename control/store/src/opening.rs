@@ -20,6 +20,7 @@ use crate::{
     writer::Writer,
 };
 use openraft::{Config, ServerState, SnapshotPolicy};
+use shoal_common::boxed;
 use std::{
     collections::{BTreeMap, BTreeSet},
     panic::resume_unwind,
@@ -45,6 +46,7 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 impl Store {
     /// Creates the store of a new cluster whose only manager is this node. Other managers will
     /// reach it at `own_addr` (host and port).
+    #[boxed]
     pub async fn bootstrap(
         config: StoreConfig,
         own_addr: &str,
@@ -65,6 +67,7 @@ impl Store {
     /// Creates an empty store that waits until the leader adds this node ([`Store::add_member`],
     /// called there). [`Store::handle`] must be reachable meanwhile. A store that has waited
     /// before, and has received messages of a leader but no membership, continues to wait.
+    #[boxed]
     pub async fn join(
         config: StoreConfig,
         transport: Arc<dyn Transport>,
@@ -81,6 +84,7 @@ impl Store {
 
     /// Opens this node's store. A single manager has replayed its log and leads when this returns;
     /// several managers elect a leader among them.
+    #[boxed]
     pub async fn open(
         config: StoreConfig,
         transport: Arc<dyn Transport>,

@@ -9,6 +9,7 @@ use crate::{
     types::{Entry, ManagerId, Membership, Peer, Vote},
 };
 use openraft::{CommittedLeaderId, EntryPayload, LogId};
+use shoal_common::boxed;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -18,6 +19,7 @@ impl Store {
     /// Opens this node's store as that of a new cluster whose only manager this node is, with its
     /// present state. Entries that only the other managers had are lost, and their stores must not
     /// run any more. The state still lists their nodes as managers; the caller has to change that.
+    #[boxed]
     pub async fn force_new_cluster(
         config: StoreConfig,
         own_addr: &str,

@@ -15,6 +15,7 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, VoteRequest},
 };
 use serde::{Serialize, de::DeserializeOwned};
+use shoal_common::boxed;
 use tokio::time::Instant;
 
 /// Bytes of the largest snapshot that is accepted. It is in memory until it is complete.
@@ -24,6 +25,7 @@ impl Store {
     /// Answers a call of another manager. `from` is the node id that its certificate proves. The
     /// caller must check that it is a manager: a manager that was away may not have the newest
     /// members in its own log. A call in the name of another manager is refused.
+    #[boxed]
     pub async fn handle(
         &self,
         from: &str,

@@ -1,6 +1,6 @@
 //! The interface through which the store calls other managers.
 
-use async_trait::async_trait;
+use shoal_common::boxed;
 use std::{error::Error, fmt};
 
 /// Bytes of the largest request or answer that a [`Transport`] must carry.
@@ -64,7 +64,7 @@ impl fmt::Display for RaftCall {
 
 /// Carries calls to the stores of other managers. The receiving side passes them to
 /// [`crate::Store::handle`] and returns its answer.
-#[async_trait]
+#[boxed]
 pub trait Transport: Send + Sync + 'static {
     /// Calls the store of the manager `node_id` at `addr` (host and port), and returns its answer.
     /// It must reach exactly this node or fail. The caller sets the deadline and drops the future.
@@ -92,7 +92,7 @@ pub enum TransportError {
 /// Reaches no other manager: for a single manager.
 pub struct NoTransport;
 
-#[async_trait]
+#[boxed]
 impl Transport for NoTransport {
     async fn call(
         &self,

@@ -1,6 +1,7 @@
 //! A volume as it was at one moment, as a tar, and back. All but [`thaw_all`] blocks.
 use crate::writers::writers;
 use parking_lot::Mutex;
+use shoal_common::boxed;
 use shoal_containers::{ContainerInfo, Runtime, RuntimeError};
 use shoal_images::{ExtractError, pack_exactly, unpack_exactly};
 use shoal_mirror::{Digests, Pass, Receiver, Sender, check_room, disk_usage};
@@ -143,6 +144,7 @@ async fn thaw(runtime: &Runtime, container: &ContainerInfo) {
 }
 
 /// Continues the containers that were frozen for a backup when the last daemon ended.
+#[boxed]
 pub async fn thaw_all(runtime: &Runtime) {
     for container in runtime.list().iter().filter(|one| one.directory.join(FROZEN).exists()) {
         thaw(runtime, container).await;

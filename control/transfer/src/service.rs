@@ -9,7 +9,7 @@ use futures_util::{
     stream::{BoxStream, unfold},
 };
 use parking_lot::Mutex;
-use shoal_common::spawn_blocking;
+use shoal_common::{boxed, spawn_blocking};
 use shoal_containers::{ContainerState, Runtime};
 use shoal_identity::{NodeCertificate, Peer};
 use shoal_model::AssignedTask;
@@ -37,7 +37,7 @@ const UNFINISHED_LIFE: Duration = Duration::from_secs(24 * 3_600);
 const CLEAN_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// This node as a member of its cluster.
-#[tonic::async_trait]
+#[boxed]
 pub trait Member: KnownManagers {
     /// Its certificate.
     fn certificate(&self) -> Option<Arc<NodeCertificate>>;
@@ -69,6 +69,7 @@ impl Transfers {
     }
 
     /// Deletes the copies of moves that ended while this node was away. Never returns.
+    #[boxed]
     pub async fn clean_up(self: Arc<Self>) {
         loop {
             sleep(CLEAN_INTERVAL).await;
@@ -99,7 +100,7 @@ impl Transfers {
     }
 }
 
-#[tonic::async_trait]
+#[boxed]
 impl Volumes for Transfers {
     type ReceiveStream = BoxStream<'static, Result<ReceiveReport, Status>>;
     type FetchStream = BoxStream<'static, Result<VolumePiece, Status>>;

@@ -7,6 +7,7 @@ use crate::{
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use boringtun::noise::{Tunn, TunnResult};
+use shoal_common::boxed;
 use shoal_links::Links;
 use std::{
     convert::Infallible,
@@ -36,6 +37,7 @@ impl Connection {
     ///
     /// # Errors
     /// Without the right to make a device, or if the node does not answer.
+    #[boxed]
     pub async fn open(invitation: Invitation, with_dns: bool) -> Result<Connection> {
         let Invitation { private_key, address, dns, mtu, peer, endpoint, subnets, keepalive } =
             invitation;
@@ -85,6 +87,7 @@ impl Connection {
     ///
     /// # Errors
     /// When the device is deleted.
+    #[boxed]
     pub async fn run(&self) -> Result<Infallible> {
         carry(&self.tunnel, || None).await
     }

@@ -11,7 +11,7 @@ use boringtun::noise::{
 };
 use ipnetwork::Ipv4Network;
 use parking_lot::Mutex;
-use shoal_common::spawn;
+use shoal_common::{boxed, spawn};
 use shoal_links::{NetNs, has_ipv6};
 use std::{
     collections::BTreeMap,
@@ -60,6 +60,7 @@ impl Gateway {
     ///
     /// # Errors
     /// If the port is taken.
+    #[boxed]
     pub async fn open(port: u16, key: Key) -> Result<Gateway> {
         let any: IpAddr =
             if has_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
@@ -76,6 +77,7 @@ impl Gateway {
     ///
     /// # Errors
     /// If the kernel refuses a device, a route or a socket in its namespace.
+    #[boxed]
     pub async fn admit(&self, guest: Key, place: &Place) -> Result<Visit> {
         let netns = NetNs::open(&place.netns)?;
         let (file, name) = netns.run_in(tun::create)?.context("cannot make a TUN device")?;

@@ -7,6 +7,7 @@ use crate::{
 };
 use link::Link;
 use parking_lot::Mutex;
+use shoal_common::boxed;
 use shoal_routes::{Backends, Caller, Entries, Mesh, MeshService, ServiceTasks, Traffic};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -144,6 +145,7 @@ impl Proxy {
     ///
     /// A process of an earlier daemon keeps its entries and its backends until new ones are set. If
     /// it is of another program file, it is replaced as soon as both have been set, or the mesh.
+    #[boxed]
     pub async fn run(self: Arc<Self>) {
         let _running = Running(&self);
         let (mut pause, mut collectors) = (RESTART.0, JoinSet::new());
@@ -163,6 +165,7 @@ impl Proxy {
 
     /// Replaces the routes, certificates and challenges. Returns when they are in force, when no
     /// process runs, or after 5 s.
+    #[boxed]
     pub async fn set_entries(&self, entries: Entries) {
         self.set(|state| state.entries = Some(Arc::new(entries))).await;
     }
@@ -170,21 +173,25 @@ impl Proxy {
     /// Replaces the tasks, and returns like [`Proxy::set_entries`]. In force means that no new
     /// request goes to a removed task, idle connections to it are closed, and busy ones close after
     /// their responses.
+    #[boxed]
     pub async fn set_backends(&self, backends: Backends) {
         self.set(|state| extend(state.backends.insert(Arc::default()), backends)).await;
     }
 
     /// Replaces the bans of visitors whom fronts name, and returns like [`Proxy::set_entries`].
+    #[boxed]
     pub async fn set_bans(&self, bans: BanEnds) {
         self.set(|state| state.bans = Some(Arc::new(bans))).await;
     }
 
     /// Replaces the services with HTTP ports, and returns like [`Proxy::set_backends`].
+    #[boxed]
     pub async fn set_mesh(&self, mesh: Mesh) {
         self.set(|state| extend(state.mesh.insert(Arc::default()), mesh)).await;
     }
 
     /// Replaces the tasks of only these services, after [`Proxy::set_backends`].
+    #[boxed]
     pub async fn change_backends(&self, some: Backends) {
         if !some.is_empty() {
             self.set(|state| extend(state.backends.get_or_insert_default(), some)).await;
@@ -192,6 +199,7 @@ impl Proxy {
     }
 
     /// Replaces only these services, after [`Proxy::set_mesh`].
+    #[boxed]
     pub async fn change_mesh(&self, some: Mesh) {
         if !some.is_empty() {
             self.set(|state| extend(state.mesh.get_or_insert_default(), some)).await;
@@ -206,6 +214,7 @@ impl Proxy {
     /// # Errors
     ///
     /// If no process runs, or it cannot take the caller.
+    #[boxed]
     pub async fn add_caller(
         &self,
         caller: Caller,
@@ -232,6 +241,7 @@ impl Proxy {
 
     /// Drops all other callers with their listeners, connections and namespaces, also in replaced
     /// processes. Returns like [`Proxy::set_entries`].
+    #[boxed]
     pub async fn keep_callers(&self, ids: BTreeSet<String>) {
         if self.wanted.borrow().callers.as_deref() != Some(&ids) {
             self.set(|state| state.callers = Some(Arc::new(ids))).await;
@@ -240,6 +250,7 @@ impl Proxy {
 
     /// Lets the process end with its last connection, also one that an earlier daemon has started.
     /// Cancel [`Proxy::run`] first, or it starts another. A later run tells this one of changes, too.
+    #[boxed]
     pub async fn finish(&self) {
         for socket in [&self.launch.socket, &first_socket(&self.launch.socket)] {
             if let Some(mut link) = Link::connect(socket).await {
@@ -257,6 +268,7 @@ impl Proxy {
     }
 
     /// The process's metrics in Prometheus's text format, if it answers.
+    #[boxed]
     pub async fn metrics(&self) -> Option<String> {
         let mut link = Link::connect(&self.launch.socket).await?;
         match timeout(IN_FORCE, link.ask(&Request::Metrics)).await {
@@ -267,6 +279,7 @@ impl Proxy {
 
     /// Ends the process, also one that an earlier daemon has started. Cancel [`Proxy::run`] first,
     /// or it starts another.
+    #[boxed]
     pub async fn stop(&self) {
         let mut all = std::mem::take(&mut *self.former.lock());
         for socket in [&self.launch.socket, &first_socket(&self.launch.socket)] {

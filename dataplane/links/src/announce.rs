@@ -2,6 +2,7 @@
 //! of the container that had it before, and would send there for half a minute.
 use crate::{Attachment, Links, LinksError, NetNs, Reach, links::netlink};
 use rtnetlink::packet_route::neighbour::{NeighbourFlags, NeighbourState};
+use shoal_common::boxed;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     io,
@@ -21,6 +22,7 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 ///
 /// # Errors
 /// When the interface is gone, or the kernel refuses.
+#[boxed]
 pub async fn announce(
     netns: &NetNs,
     (ifname, mac): (&str, [u8; 6]),

@@ -12,6 +12,7 @@ use crate::{
 pub use rtnetlink::packet_route::link::{IpVlanMode, MacVlanMode};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::{LinkDummy, LinkIpVlan, LinkMacVlan, LinkUnspec, LinkVlan};
+use shoal_common::boxed;
 use std::{
     ops::RangeInclusive,
     os::fd::{AsFd, AsRawFd},
@@ -75,6 +76,7 @@ impl Links {
     ///
     /// # Errors
     /// When there is no such parent, or the kernel refuses.
+    #[boxed]
     pub async fn attach_child(&self, spec: &ChildSpec<'_>) -> Result<[u8; 6], LinksError> {
         let inside = spec.netns.links()?;
         if inside.find(spec.ifname).await?.is_none() {
@@ -128,6 +130,7 @@ impl Links {
     ///
     /// # Errors
     /// When there is no such interface, or the kernel refuses.
+    #[boxed]
     pub async fn ensure_parent(&self, ifname: &str) -> Result<u32, LinksError> {
         if let Some(link) = self.find(ifname).await? {
             return Ok(link.header.index);
@@ -157,6 +160,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn remove_parent(&self, ifname: &str) -> Result<(), LinksError> {
         let is_own = |link: LinkMessage| link.attributes.contains(&LinkAttribute::Group(GROUP));
         match self.find(ifname).await?.is_some_and(is_own) {

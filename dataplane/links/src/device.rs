@@ -5,6 +5,7 @@ use crate::{
     sysctl,
 };
 use rtnetlink::{LinkUnspec, packet_route::link::LinkAttribute};
+use shoal_common::boxed;
 use std::net::IpAddr;
 
 impl Links {
@@ -14,6 +15,7 @@ impl Links {
     ///
     /// # Errors
     /// [`LinksError::NoLink`] when there is no such device, or when the kernel refuses.
+    #[boxed]
     pub async fn set_up(
         &self,
         device: &str,

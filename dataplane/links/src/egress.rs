@@ -17,6 +17,7 @@ use rtnetlink::packet_route::{
     route::RouteScope,
 };
 use rtnetlink::{LinkUnspec, RouteMessageBuilder};
+use shoal_common::boxed;
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
@@ -68,6 +69,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn interface_addresses(
         &self,
         except: &[&str],
@@ -144,6 +146,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn ensure_host_veth(&self, macs: [[u8; 6]; 2]) -> Result<u32, LinksError> {
         let (host, programs) = (HOST_VETH_PEER, HOST_VETH);
         if let Some(link) = self.find(programs).await? {
@@ -176,6 +179,7 @@ impl Links {
     ///
     /// # Errors
     /// When there is no host veth, or the kernel refuses.
+    #[boxed]
     pub async fn complete_host_veth(&self, macs: [[u8; 6]; 2]) -> Result<(), LinksError> {
         self.add_next_hops(self.index(HOST_VETH_PEER).await?, macs[1]).await
     }
@@ -184,6 +188,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn remove_host_veth(&self) -> Result<(), LinksError> {
         self.remove(HOST_VETH_PEER).await
     }

@@ -5,6 +5,7 @@ use netlink_sys::{
     AsyncSocket as _, AsyncSocketExt as _, TokioSocket,
     protocols::{NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_XFRM},
 };
+use shoal_common::boxed;
 use std::{fmt, io};
 
 /// `RTNLGRP_*`: links, and for both families addresses, routes and settings of interfaces.
@@ -67,6 +68,7 @@ impl Events {
     }
 
     /// Waits for a change, and takes all notices so far. None is lost if this is cancelled.
+    #[boxed]
     pub async fn changed(&self) {
         let mut notice = Vec::with_capacity(MAX_NOTICE);
         // An error means that there were more notices than the socket holds.

@@ -5,6 +5,7 @@ use crate::{
     host::is_global_unicast, links::errno, sysctl::has_ipv6,
 };
 use ipnetwork::IpNetwork;
+use shoal_common::boxed;
 use std::collections::BTreeSet;
 
 impl Links {
@@ -14,6 +15,7 @@ impl Links {
     ///
     /// # Errors
     /// When there is no host veth, or the kernel refuses.
+    #[boxed]
     pub async fn set_gateways(
         &self,
         gateways: &BTreeSet<IpNetwork>,

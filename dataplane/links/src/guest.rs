@@ -9,6 +9,7 @@ use rtnetlink::{
     LinkUnspec, RouteMessageBuilder,
     packet_route::route::{RouteProtocol, RouteScope, RouteType},
 };
+use shoal_common::boxed;
 use std::net::Ipv4Addr;
 
 impl Links {
@@ -16,6 +17,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses, as it does if one of the subnets has a route.
+    #[boxed]
     pub async fn set_up_tunnel(
         &self,
         device: &str,
@@ -46,6 +48,7 @@ impl NetNs {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn lend_address(
         &self,
         address: Ipv4Addr,

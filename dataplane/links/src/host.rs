@@ -10,6 +10,7 @@ use rtnetlink::packet_route::{
     link::{LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage},
     route::{RouteAttribute, RouteHeader},
 };
+use shoal_common::boxed;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// MTU of a link that reports none, bytes (RFC 894).
@@ -72,6 +73,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn node_addresses(&self, except: &[&str]) -> Result<Vec<HostAddress>, LinksError> {
         let links = self.all().await?;
         let mut found = Vec::new();
@@ -103,6 +105,7 @@ impl Links {
     /// # Errors
     /// [`LinksError::NoSuchAddress`] when no link has it. [`LinksError::OnlyLoopback`] when the
     /// host has no other link.
+    #[boxed]
     pub async fn uplink_for(&self, address: IpAddr) -> Result<Uplink, LinksError> {
         let links = self.all().await?;
         let holder = self
@@ -144,6 +147,7 @@ impl Links {
     ///
     /// # Errors
     /// [`AdvertiseError`] when there is not exactly one.
+    #[boxed]
     pub async fn advertise_address(&self, except: &[&str]) -> Result<HostAddress, LinksError> {
         let addresses = self.node_addresses(except).await?;
         Ok(choose_advertise_address(&addresses)?.clone())
@@ -155,6 +159,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn likely_address(&self, except: &[&str]) -> Result<Option<IpAddr>, LinksError> {
         let default = match self.default_route_link(true).await? {
             Some(link) => Some(link),
@@ -172,6 +177,7 @@ impl Links {
     ///
     /// # Errors
     /// When the host veth does not exist, or the kernel refuses.
+    #[boxed]
     pub async fn host_veth_uplink(&self) -> Result<Uplink, LinksError> {
         let ifindex = self.index(HOST_VETH_PEER).await?;
         Ok(Uplink {

@@ -7,6 +7,7 @@ use rtnetlink::packet_route::{
     address::{AddressAttribute, AddressFlags, AddressHeaderFlags},
     link::{LinkAttribute, LinkMessage},
 };
+use shoal_common::boxed;
 use std::net::IpAddr;
 
 /// Netlink in one network namespace.
@@ -34,6 +35,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn remove(&self, ifname: &str) -> Result<(), LinksError> {
         let Some(link) = self.find(ifname).await? else { return Ok(()) };
         match self.handle.link().del(link.header.index).execute().await {
@@ -47,6 +49,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn names_with_prefix(&self, prefix: &str) -> Result<Vec<String>, LinksError> {
         let mut names: Vec<String> =
             self.all().await?.iter().filter_map(name).filter(|n| n.starts_with(prefix)).collect();
@@ -58,6 +61,7 @@ impl Links {
     ///
     /// # Errors
     /// [`LinksError::NoLink`] when there is none.
+    #[boxed]
     pub async fn index(&self, ifname: &str) -> Result<u32, LinksError> {
         let link = self.find(ifname).await?;
         link.map(|l| l.header.index).ok_or_else(|| LinksError::NoLink(ifname.into()))

@@ -5,6 +5,7 @@ use rtnetlink::{
     RouteMessageBuilder,
     packet_route::route::{RouteScope, RouteType},
 };
+use shoal_common::boxed;
 use socket2::{Domain, Socket, Type};
 use std::{
     io,
@@ -23,6 +24,7 @@ impl NetNs {
     ///
     /// # Errors
     /// When the namespace cannot be entered, or the kernel refuses the socket or the route.
+    #[boxed]
     pub async fn listen_on_loopback(&self, v6: Option<Ipv6Network>) -> Result<OwnedFd, LinksError> {
         if let Some(v6) = v6 {
             let route = RouteMessageBuilder::<Ipv6Addr>::new()

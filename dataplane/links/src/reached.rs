@@ -9,6 +9,7 @@ use futures_util::TryStreamExt;
 use ipnetwork::IpNetwork;
 use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType};
+use shoal_common::boxed;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -28,6 +29,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn reached_networks(&self) -> Result<BTreeMap<IpNetwork, String>, LinksError> {
         let mut names: BTreeMap<u32, String> = BTreeMap::new();
         let mut found = BTreeSet::new();

@@ -13,6 +13,7 @@ use rtnetlink::packet_route::{
     RouteNetlinkMessage,
     route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType},
 };
+use shoal_common::boxed;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -67,6 +68,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn routes(&self) -> Result<Routes, LinksError> {
         Ok(self.host_routes(&[HOST_VETH_PEER]).await?.main)
     }
@@ -75,6 +77,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn host_routes(&self, except: &[&str]) -> Result<HostRoutes, LinksError> {
         let mut own = Vec::new();
         for name in except {

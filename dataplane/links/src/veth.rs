@@ -12,6 +12,7 @@ use rtnetlink::packet_route::{
     route::{RouteAttribute, RouteMessage, RouteScope, RouteType},
 };
 use rtnetlink::{LinkUnspec, RouteMessageBuilder};
+use shoal_common::boxed;
 use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -91,6 +92,7 @@ impl Links {
     ///
     /// # Errors
     /// When the specification contradicts itself, a link of that name exists, or the kernel refuses.
+    #[boxed]
     pub async fn attach_veth(&self, spec: &VethSpec<'_>) -> Result<Veth, LinksError> {
         check(spec)?;
         let veth = self.create_veth(spec).await?;
@@ -108,6 +110,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn find_veth(&self, host_ifname: &str) -> Result<Option<Veth>, LinksError> {
         let (host_mac, container_mac) = macs(host_ifname);
         let link = self.find(host_ifname).await?;
@@ -118,6 +121,7 @@ impl Links {
     ///
     /// # Errors
     /// When an end or the namespace is gone, or the kernel refuses.
+    #[boxed]
     pub async fn set_veth_mtu(
         &self,
         netns: &NetNs,
@@ -141,6 +145,7 @@ impl Links {
     /// # Errors
     /// When the specification contradicts itself, the veth pair is gone, or the kernel refuses. When a
     /// new network is to have the default route, and the container has one of its own.
+    #[boxed]
     pub async fn reattach_veth(
         &self,
         spec: &VethSpec<'_>,
@@ -184,6 +189,7 @@ impl Links {
     ///
     /// # Errors
     /// When the interface or the namespace is gone, or the kernel refuses.
+    #[boxed]
     pub async fn route_from(
         netns: &NetNs,
         ifname: &str,
@@ -198,6 +204,7 @@ impl Links {
     ///
     /// # Errors
     /// When the namespace is gone, or the kernel refuses.
+    #[boxed]
     pub async fn set_local_route(
         netns: &NetNs,
         address: Ipv4Addr,
@@ -222,6 +229,7 @@ impl Links {
     ///
     /// # Errors
     /// When the kernel refuses.
+    #[boxed]
     pub async fn detach_veth(&self, host_ifname: &str) -> Result<(), LinksError> {
         self.remove(host_ifname).await
     }

@@ -7,7 +7,7 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
 };
-use shoal_common::spawn_blocking;
+use shoal_common::{boxed, spawn_blocking};
 use std::{
     collections::BTreeSet,
     io,
@@ -63,6 +63,7 @@ pub struct NetClient {
 
 impl NetClient {
     /// Connects to the process that listens at `socket`.
+    #[boxed]
     pub async fn connect(socket: &Path) -> Result<NetClient, NetClientError> {
         let stream = UnixStream::connect(socket).await?;
         let pid = stream.peer_cred()?.pid().and_then(Pid::from_raw);
@@ -81,6 +82,7 @@ impl NetClient {
     /// # Errors
     /// [`NetClientError::Timeout`] when it does not answer `within` that time;
     /// [`NetClientError::Io`] when it has ended.
+    #[boxed]
     pub async fn ping(&mut self, within: Duration) -> Result<(), NetClientError> {
         match self.ask_within(Request::Ping, within).await {
             // An earlier version does not know the request, but responds.
@@ -98,6 +100,7 @@ impl NetClient {
     }
 
     /// Replaces the table. Returns when the data plane uses it. Only the first table is sent whole.
+    #[boxed]
     pub async fn apply(&mut self, table: NetTable) -> Result<(), NetClientError> {
         if let Some(change) = self.sent.as_ref().map(|sent| sent.change_to(&table))
             && self.change(change).await?
@@ -114,6 +117,7 @@ impl NetClient {
     }
 
     /// Replaces a part of the last table. Returns false if [`NetClient::apply`] is needed.
+    #[boxed]
     pub async fn apply_part(
         &mut self,
         before: &NetTable,
@@ -138,6 +142,7 @@ impl NetClient {
     }
 
     /// State and counters.
+    #[boxed]
     pub async fn status(&mut self) -> Result<NetStatus, NetClientError> {
         match self.ask(Request::Status).await? {
             Reply::Status(status) => Ok(*status),
@@ -147,6 +152,7 @@ impl NetClient {
 
     /// Public keys of the unresponsive peers. Returns when they differ from `known`, or after some
     /// seconds. The connection serves no other request meanwhile.
+    #[boxed]
     pub async fn unresponsive_peers(
         &mut self,
         known: &BTreeSet<String>,
@@ -159,6 +165,7 @@ impl NetClient {
 
     /// Probes the paths to all peers, and returns the status with the results. Peers without a
     /// session are waited for only some seconds, others for 18 s at most.
+    #[boxed]
     pub async fn probe_paths(&mut self) -> Result<NetStatus, NetClientError> {
         let start = Instant::now();
         match self.ask(Request::ProbePaths).await? {
@@ -178,6 +185,7 @@ impl NetClient {
 
     /// Stops the process, because the node leaves the cluster. Returns when the process has ended
     /// and the overlay device is gone.
+    #[boxed]
     pub async fn stop(&mut self) -> Result<(), NetClientError> {
         match self.ask(Request::Stop).await? {
             Reply::Done => {}

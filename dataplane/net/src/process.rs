@@ -20,7 +20,7 @@ use rustix::{
     fs::{FlockOperation, flock},
     net::listen as listen_again,
 };
-use shoal_common::spawn;
+use shoal_common::{boxed, spawn};
 use shoal_dns::{DomainResolver, Forwarder, NameServerState};
 use shoal_links::Links;
 use shoal_overlay::{EngineConfig, Offload, PrivateKey};
@@ -163,6 +163,7 @@ pub(crate) struct Applied {
 ///
 /// # Errors
 /// When it cannot start.
+#[boxed]
 pub async fn run(arguments: NetArguments) -> Result<(), NetError> {
     let at = |path: &Path| {
         let path = path.to_owned();

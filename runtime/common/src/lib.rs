@@ -27,12 +27,17 @@ pub use journal::Journal;
 pub use panics::has_panicked;
 pub use paths::clean_path;
 pub use repeated_errors::RepeatedErrors;
+pub use shoal_boxed::boxed;
 pub use sizes::parse_size;
 pub use supervised::supervised;
 pub use tasks::{Boxed, Work, boxed, spawn, spawn_blocking, spawn_to_end};
 pub use timers::timer;
 
 use std::error::Error;
+
+// `#[boxed]` names this crate.
+#[cfg(test)]
+extern crate self as shoal_common;
 
 /// The text of an error with those of its causes, outermost first.
 pub fn chain(error: &dyn Error) -> String {

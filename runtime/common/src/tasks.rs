@@ -63,6 +63,7 @@ impl<T: 'static> Future for Work<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::sync::Arc;
     use tokio::sync::oneshot;
 
     #[tokio::test]
@@ -70,6 +71,21 @@ mod tests {
         assert_eq!(spawn_blocking(|| "done").await.unwrap(), "done");
         assert_eq!(spawn_to_end(async { 7 }).await.unwrap(), 7);
         assert!(spawn_blocking::<()>(|| panic!("on purpose")).await.unwrap_err().is_panic());
+    }
+
+    #[tokio::test]
+    async fn a_boxed_function_holds_unused_arguments_until_it_ends() {
+        struct Holder(usize, #[expect(dead_code, reason = "it is only held")] Arc<()>);
+        impl Holder {
+            #[crate::boxed]
+            async fn count(self, _: Arc<()>, _unused: Arc<()>, shared: &Arc<()>) -> usize {
+                self.0 + Arc::strong_count(shared)
+            }
+        }
+        let shared = Arc::new(());
+        let mut count = Holder(10, shared.clone()).count(shared.clone(), shared.clone(), &shared);
+        assert_eq!((&mut count).await, 14);
+        assert_eq!(Arc::strong_count(&shared), 1);
     }
 
     #[tokio::test]

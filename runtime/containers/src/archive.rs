@@ -1,7 +1,7 @@
 //! Copies files out of containers and into them, as tars. A thread for each copy reads or writes
 //! the files. It ends when the receiver of a tar is dropped, or the sender of one.
 
-use shoal_common::spawn;
+use shoal_common::{boxed, spawn};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -49,6 +49,7 @@ impl Runtime {
     ///
     /// # Errors
     /// [`RuntimeError::FileNotFound`] if there is no file.
+    #[boxed]
     pub async fn stat_path(&self, reference: &str, path: &str) -> Result<PathStat, RuntimeError> {
         let container = self.shared.find(reference)?;
         let asked = AskedPath::new(reference, path);
@@ -60,6 +61,7 @@ impl Runtime {
     ///
     /// # Errors
     /// [`RuntimeError::FileNotFound`] if there is no file.
+    #[boxed]
     pub async fn archive(
         &self,
         reference: &str,
@@ -84,6 +86,7 @@ impl Runtime {
     ///
     /// # Errors
     /// When the root cannot be opened.
+    #[boxed]
     pub async fn export(&self, reference: &str) -> Result<ByteStream, RuntimeError> {
         let container = self.shared.find(reference)?;
         let (found, ready) = oneshot::channel();

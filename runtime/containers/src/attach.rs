@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use rustix::net::{Shutdown, shutdown};
-use shoal_common::{short_id, spawn};
+use shoal_common::{boxed, short_id, spawn};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -64,6 +64,7 @@ type Connection = Arc<Mutex<OwnedWriteHalf>>;
 
 impl AttachInput {
     /// Sends bytes to the container's standard input. Waits while the container does not read.
+    #[boxed]
     pub async fn write(&self, bytes: &[u8]) -> io::Result<()> {
         let connection = self.connected().await?;
         let mut stream = connection.lock().await;
@@ -76,6 +77,7 @@ impl AttachInput {
     /// Ends the client's input. Dropping all clones has the same effect. This closes the
     /// container's standard input if the container has no terminal and its specification has
     /// `stdin_once`.
+    #[boxed]
     pub async fn close(&self) -> io::Result<()> {
         let connection = self.connected().await?;
         write_frame(&mut *connection.lock().await, Kind::Stdin, &[]).await
@@ -104,6 +106,7 @@ impl Runtime {
     /// an attachment is lost if the daemon ends before the start.
     ///
     /// While a client reads slowly, the container blocks when it writes output, as in Docker.
+    #[boxed]
     pub async fn attach(
         &self,
         reference: &str,

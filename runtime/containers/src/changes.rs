@@ -1,5 +1,6 @@
 //! What a container has changed in its root file system.
 
+use shoal_common::boxed;
 use std::sync::Arc;
 
 use shoal_images::{Cancel, Change};
@@ -14,6 +15,7 @@ impl Runtime {
     ///
     /// # Errors
     /// When the files cannot be read.
+    #[boxed]
     pub async fn changes(&self, reference: &str) -> Result<Vec<Change>, RuntimeError> {
         let (shared, container) = (Arc::clone(&self.shared), self.shared.find(reference)?);
         let cancel = Cancel::default();

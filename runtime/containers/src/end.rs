@@ -38,6 +38,7 @@ impl Runtime {
     /// # Errors
     /// An error if the container was killed but has not ended. None of its processes executes user
     /// code then.
+    #[boxed]
     pub async fn stop(&self, reference: &str, grace: Option<Duration>) -> Result<(), RuntimeError> {
         self.stop_with(reference, grace, None).await
     }
@@ -46,6 +47,7 @@ impl Runtime {
     ///
     /// # Errors
     /// As for [`Runtime::stop`].
+    #[boxed]
     pub async fn stop_with(
         &self,
         reference: &str,
@@ -61,6 +63,7 @@ impl Runtime {
     ///
     /// # Errors
     /// The error of one container that did not end. The others are stopped in any case.
+    #[boxed]
     pub async fn stop_all(&self) -> Result<(), RuntimeError> {
         let mut stops: JoinSet<Result<(), RuntimeError>> = JoinSet::new();
         for container in self.shared.table.all() {
@@ -79,6 +82,7 @@ impl Runtime {
     ///
     /// # Errors
     /// The reason why the container still exists. The removal is then repeated until it succeeds.
+    #[boxed]
     pub async fn remove(&self, reference: &str, force: bool) -> Result<(), RuntimeError> {
         self.remove_with(reference, force, false).await
     }
@@ -87,6 +91,7 @@ impl Runtime {
     ///
     /// # Errors
     /// As for [`Runtime::remove`].
+    #[boxed]
     pub async fn remove_with_volumes(
         &self,
         reference: &str,

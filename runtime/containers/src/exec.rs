@@ -1,6 +1,6 @@
 //! Execs: additional processes in a running container, from the daemon's side.
 
-use shoal_common::spawn;
+use shoal_common::{boxed, spawn};
 use std::io;
 use std::sync::Arc;
 
@@ -47,6 +47,7 @@ pub struct ExecInput {
 
 impl ExecInput {
     /// Sends bytes to the process's standard input. Waits while the process does not read.
+    #[boxed]
     pub async fn write(&self, bytes: &[u8]) -> io::Result<()> {
         let mut stream = self.stream.lock().await;
         for chunk in bytes.chunks(CHUNK) {
@@ -56,16 +57,19 @@ impl ExecInput {
     }
 
     /// Closes the process's standard input.
+    #[boxed]
     pub async fn close(&self) -> io::Result<()> {
         write_frame(&mut *self.stream.lock().await, Kind::Stdin, &[]).await
     }
 
     /// Kills the process, but not its children.
+    #[boxed]
     pub async fn kill(&self) -> io::Result<()> {
         write_frame(&mut *self.stream.lock().await, Kind::Kill, &[]).await
     }
 
     /// Sets the terminal size in characters.
+    #[boxed]
     pub async fn resize(&self, rows: u16, columns: u16) -> io::Result<()> {
         let size = serde_json::to_vec(&TerminalSize { rows, columns })?;
         write_frame(&mut *self.stream.lock().await, Kind::Resize, &size).await
@@ -75,6 +79,7 @@ impl ExecInput {
 impl Runtime {
     /// Starts an additional process in a running container. The process is running when this
     /// returns. Publishes no event: the caller has the exec's id.
+    #[boxed]
     pub async fn exec(&self, reference: &str, spec: ExecSpec) -> Result<ExecSession, RuntimeError> {
         self.start_process(reference, spec, false).await
     }
@@ -120,6 +125,7 @@ impl Runtime {
     ///
     /// # Errors
     /// [`RuntimeError::Exec`] if a name is unknown or a number out of range.
+    #[boxed]
     pub async fn check_user(&self, reference: &str, user: &str) -> Result<(), RuntimeError> {
         let container = self.shared.find(reference)?;
         if !container.running() {

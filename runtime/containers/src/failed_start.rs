@@ -3,6 +3,7 @@
 //! As in Docker, the container keeps the times of its last run, and has exit code and error of the
 //! failed start. A container that has never run still counts as created.
 
+use shoal_common::boxed;
 use std::sync::Arc;
 
 use chrono::Utc;
@@ -22,6 +23,7 @@ impl Runtime {
     ///
     /// # Errors
     /// If the container was removed, or its files cannot be written.
+    #[boxed]
     pub async fn record_failed_start(
         &self,
         before: &ContainerInfo,

@@ -2,6 +2,7 @@
 //! container are in its version 2 cgroup, also on a hybrid host. The state is in the cgroup, so a
 //! new daemon finds it there.
 
+use shoal_common::boxed;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -26,6 +27,7 @@ impl Runtime {
     ///
     /// # Errors
     /// An error if a process cannot be suspended within 10 s. The container then continues.
+    #[boxed]
     pub async fn pause(&self, reference: &str) -> Result<(), RuntimeError> {
         let (shared, container) = (Arc::clone(&self.shared), self.shared.find(reference)?);
         run_to_completion(async move {
@@ -55,6 +57,7 @@ impl Runtime {
     }
 
     /// Continues a paused container.
+    #[boxed]
     pub async fn unpause(&self, reference: &str) -> Result<(), RuntimeError> {
         let (shared, container) = (Arc::clone(&self.shared), self.shared.find(reference)?);
         run_to_completion(async move {

@@ -1,5 +1,6 @@
 //! Gives containers other names.
 
+use shoal_common::boxed;
 use std::sync::Arc;
 
 use crate::error::RuntimeError;
@@ -9,6 +10,7 @@ use crate::start::check_name;
 impl Runtime {
     /// Renames a container. The old name is free when this returns. A running container keeps its
     /// host name, and the name in the entries of its log, until it is started again.
+    #[boxed]
     pub async fn rename(&self, reference: &str, name: &str) -> Result<(), RuntimeError> {
         let (shared, container) = (Arc::clone(&self.shared), self.shared.find(reference)?);
         let name = name.strip_prefix('/').unwrap_or(name).to_owned();

@@ -17,7 +17,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
-use shoal_common::{short_id, spawn, spawn_blocking, spawn_to_end};
+use shoal_common::{boxed, short_id, spawn, spawn_blocking, spawn_to_end};
 use shoal_images::{Image, ImageStore};
 use shoal_options::LogDriver;
 use shoal_volumes::Volumes;
@@ -198,6 +198,7 @@ impl Container {
 impl Runtime {
     /// Opens the runtime and loads existing containers. Running containers are watched again. For
     /// containers that ended while no daemon was running, the exit status is read.
+    #[boxed]
     pub async fn open(
         config: RuntimeConfig,
         images: Arc<ImageStore>,
@@ -242,6 +243,7 @@ impl Runtime {
     }
 
     /// Resolves image and command of a specification without creating a container.
+    #[boxed]
     pub async fn resolve(&self, spec: ContainerSpec) -> Result<Resolved, RuntimeError> {
         let shared = Arc::clone(&self.shared);
         blocking(move || {
@@ -254,6 +256,7 @@ impl Runtime {
 
     /// Creates a container: checks the specification, resolves image and command, and stores the
     /// result. Starts no process.
+    #[boxed]
     pub async fn create(&self, mut spec: ContainerSpec) -> Result<ContainerInfo, RuntimeError> {
         self.defaults().apply(&mut spec)?;
         let shared = Arc::clone(&self.shared);
@@ -261,6 +264,7 @@ impl Runtime {
     }
 
     /// Starts a container. When this returns, its program was found and is being executed.
+    #[boxed]
     pub async fn start(&self, reference: &str) -> Result<(), RuntimeError> {
         let (shared, container) = (Arc::clone(&self.shared), self.shared.find(reference)?);
         run_to_completion(async move { start::start(shared, container).await }).await
@@ -268,6 +272,7 @@ impl Runtime {
 
     /// Waits while a container is being started. cAdvisor inspects a container as soon as its
     /// control group appears, and ignores it if it does not run yet.
+    #[boxed]
     pub async fn wait_for_start(&self, reference: &str) -> Result<(), RuntimeError> {
         let container = self.shared.find(reference)?;
         // A volume's plugin may inspect the container whose start waits for the plugin.
@@ -276,6 +281,7 @@ impl Runtime {
     }
 
     /// Sets the size of a container's terminal in characters.
+    #[boxed]
     pub async fn resize(
         &self,
         reference: &str,

@@ -1,5 +1,6 @@
 //! Sends signals to a container's first process.
 
+use shoal_common::boxed;
 use std::sync::Arc;
 
 use crate::end::kill;
@@ -15,6 +16,7 @@ impl Runtime {
     ///
     /// # Errors
     /// An error if the container does not run, or was killed but has not ended.
+    #[boxed]
     pub async fn signal(&self, reference: &str, signal: i32) -> Result<(), RuntimeError> {
         let container = self.shared.find(reference)?;
         if signal != libc::SIGKILL {

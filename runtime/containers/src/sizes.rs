@@ -1,5 +1,6 @@
 //! Disk space of a container.
 
+use shoal_common::boxed;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ impl Runtime {
     ///
     /// # Errors
     /// When the files cannot be read.
+    #[boxed]
     pub async fn sizes(&self, reference: &str) -> Result<Sizes, RuntimeError> {
         let (shared, container) = (Arc::clone(&self.shared), self.shared.find(reference)?);
         let cancel = Cancel::default();

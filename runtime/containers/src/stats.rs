@@ -1,6 +1,7 @@
 //! What a container uses of the host: CPU, memory, disk and network, from its cgroup and the network
 //! namespace of its first process.
 
+use shoal_common::boxed;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -118,6 +119,7 @@ impl Runtime {
     ///
     /// # Errors
     /// [`RuntimeError::NotRunning`] if it does not run.
+    #[boxed]
     pub async fn stats(&self, reference: &str) -> Result<Stats, RuntimeError> {
         let (shared, container) = (Arc::clone(&self.shared), self.shared.find(reference)?);
         let stopped = || RuntimeError::NotRunning { id: container.id().to_owned() };

@@ -1,5 +1,6 @@
 //! The processes of a container, as the host's `ps` shows them.
 
+use shoal_common::boxed;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
@@ -36,6 +37,7 @@ impl Runtime {
     /// # Errors
     /// [`RuntimeError::NotRunning`] if it does not run, [`RuntimeError::Invalid`] if `ps` refuses
     /// the arguments or prints no process ids.
+    #[boxed]
     pub async fn top(&self, reference: &str, ps_args: &str) -> Result<Top, RuntimeError> {
         let container = self.shared.find(reference)?;
         if first_process(&container).await.is_none() {

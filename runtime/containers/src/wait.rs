@@ -4,6 +4,7 @@ use crate::error::RuntimeError;
 use crate::info::{ContainerState, ExitStatus};
 use crate::lifecycle::Lifecycle;
 use crate::runtime::Runtime;
+use shoal_common::boxed;
 
 /// What [`Runtime::wait_for`] waits for. A removal ends every wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +35,7 @@ impl Runtime {
     /// Waits until a container has ended and returns its exit status. Returns at once if it has
     /// already ended. For a container that was never started, waits until it was started and has
     /// ended.
+    #[boxed]
     pub async fn wait(&self, reference: &str) -> Result<ExitStatus, RuntimeError> {
         let mut life = self.shared.find(reference)?.life.subscribe();
         let ended = |l: &Lifecycle| matches!(l.state, ContainerState::Exited(_)) || l.removed;

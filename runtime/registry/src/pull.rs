@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use shoal_common::{short_id, spawn_blocking};
+use shoal_common::{boxed, short_id, spawn_blocking};
 use shoal_images::{
     Blob, Cancel, ImageError, ImageStore, Intake, NewImage, Reference, in_own_thread,
 };
@@ -85,6 +85,7 @@ impl Puller {
     ///
     /// # Errors
     /// Why the image, or the first of several, could not be pulled.
+    #[boxed]
     pub async fn pull(
         &self,
         request: &PullRequest,
@@ -108,6 +109,7 @@ impl Puller {
     ///
     /// # Errors
     /// Why the registry did not answer, or the image could not be pulled. The stored image remains.
+    #[boxed]
     pub async fn update(
         &self,
         request: &PullRequest,
@@ -142,6 +144,7 @@ impl Puller {
     ///
     /// # Errors
     /// If the disk returns an error.
+    #[boxed]
     pub async fn sync(&self) -> Result<(), RegistryError> {
         let images = self.images.clone();
         blocking(move || images.sync()).await

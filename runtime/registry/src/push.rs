@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use reqwest::{Method, header};
 use serde_json::{Value, json};
-use shoal_common::short_id;
+use shoal_common::{boxed, short_id};
 use shoal_images::{Blob, ImageError, ImageStore, Reference};
 use tokio::time::sleep;
 
@@ -78,6 +78,7 @@ impl Pusher {
     ///
     /// # Errors
     /// Why the image, or the first of several, could not be pushed.
+    #[boxed]
     pub async fn push(
         &self,
         request: &PushRequest,

@@ -1,6 +1,7 @@
 //! Addresses of registries: mirrors first, TLS before plain HTTP, and plain HTTP only where it is
 //! allowed.
 
+use shoal_common::boxed;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +56,7 @@ impl Registries {
     ///
     /// # Errors
     /// Why the registry did not return it.
+    #[boxed]
     pub async fn inspect(
         &self,
         image: &Reference,
@@ -90,6 +92,7 @@ impl Registries {
     ///
     /// # Errors
     /// Why they are refused.
+    #[boxed]
     pub async fn login(&self, credentials: &Credentials) -> Result<(), RegistryError> {
         let registry = registry_of(&credentials.serveraddress);
         let mut last = None;

@@ -3,6 +3,7 @@
 
 use reqwest::StatusCode;
 use serde_json::Value;
+use shoal_common::boxed;
 
 use crate::credentials::Credentials;
 use crate::error::RegistryError;
@@ -29,6 +30,7 @@ impl Registries {
     ///
     /// # Errors
     /// If the registry does not answer, or has no search.
+    #[boxed]
     pub async fn search(
         &self,
         term: &str,

@@ -1,6 +1,7 @@
 //! Debian's `docker-registry` on loopback, filled without Shoal's client, for tests. It is
 //! killed when its guard is dropped.
 
+use shoal_common::boxed;
 use std::error::Error;
 use std::fs;
 use std::io;
@@ -93,6 +94,7 @@ impl TestRegistry {
     ///
     /// # Errors
     /// When the registry refuses it.
+    #[boxed]
     pub async fn push(
         &self,
         image: &str,

@@ -1,10 +1,10 @@
 //! Messages between hosts: a length, then postcard. The store's transport uses them, too.
 
 use crate::far::{Link, Way};
-use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
 use rand::{SeedableRng as _, rngs::SmallRng};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use shoal_common::boxed;
 use shoal_store::{RaftCall, Transport, TransportError};
 use std::{
     collections::BTreeMap,
@@ -164,7 +164,7 @@ impl Calls {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Transport for Calls {
     async fn call(
         &self,

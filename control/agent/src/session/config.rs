@@ -4,7 +4,7 @@ use crate::managers::{self, Attempt, ManagerSelector};
 use anyhow::{Context, Result, bail};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
-use shoal_common::spawn_blocking;
+use shoal_common::{boxed, spawn_blocking};
 use shoal_identity::{NodeCertificate, client_config, connect_measured};
 use shoal_model::{NodeDescription, Role};
 use shoal_rpc::{
@@ -133,6 +133,7 @@ impl SessionConfig {
 
     /// Tells the leader why no more heartbeats follow. Returns whether it has heard that within
     /// `limit`; if not, it treats the node as any silent one.
+    #[boxed]
     pub async fn say(&self, farewell: Farewell, limit: Duration) -> bool {
         let news = match farewell {
             Farewell::DaemonEnds => News::DaemonEnds,

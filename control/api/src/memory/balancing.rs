@@ -5,6 +5,7 @@ use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
+use shoal_common::boxed;
 use shoal_model::{
     BackendState, BalancedPort, BalancedService, BalancedTask, BalancedTraffic, BalancedVip,
     Balancer, BanOutcome, BanRequest, ControlError, Flow, FlowEnd, FlowLine, FlowTrace, ListedBan,
@@ -13,7 +14,7 @@ use shoal_model::{
 use shoal_network::PortBinding;
 use std::{collections::BTreeMap, sync::Arc};
 
-#[async_trait::async_trait]
+#[boxed]
 impl Balancing for MemorySwarm {
     fn bans(&self) -> Vec<ListedBan> {
         self.inner().state.bans.list().listed(true, now()).collect()

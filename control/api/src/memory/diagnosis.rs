@@ -2,7 +2,7 @@
 //! has all ports free but one.
 use super::{MemorySwarm, now};
 use crate::Diagnosis;
-use async_trait::async_trait;
+use shoal_common::boxed;
 use shoal_cores::{
     HealthReports, HostFacts, OwnMembership, OwnNode, check_host, cluster_status, explain_service,
     node_status,
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The UDP port that another program uses.
 const BUSY_PORT: u16 = 1_024;
 
-#[async_trait]
+#[boxed]
 impl Diagnosis for MemorySwarm {
     async fn status(&self, _probe: bool) -> ClusterStatus {
         match self.manager() {

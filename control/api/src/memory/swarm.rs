@@ -2,8 +2,8 @@
 
 use super::{Inner, MemorySwarm, now};
 use crate::backend::{LocalState, LogStream, Swarm, SwarmInfo};
-use async_trait::async_trait;
 use futures_util::StreamExt;
+use shoal_common::boxed;
 use shoal_cores::{
     DependencyError, Revision, dependency_object, new_dependency, relabel, revise, roll_back,
     take_rebalance_once,
@@ -16,7 +16,7 @@ use shoal_model::{
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::watch;
 
-#[async_trait]
+#[boxed]
 impl Swarm for MemorySwarm {
     fn info(&self) -> SwarmInfo {
         self.inner().info.clone()

@@ -1,10 +1,10 @@
 //! An overlay with one reachable and one unreachable peer.
 use super::MemorySwarm;
 use crate::Tunnel;
-use async_trait::async_trait;
+use shoal_common::boxed;
 use shoal_model::{ControlError, Overlay, OverlayPeer};
 
-#[async_trait]
+#[boxed]
 impl Tunnel for MemorySwarm {
     async fn overlay(&self, probe: bool) -> Result<Overlay, ControlError> {
         let reachable = OverlayPeer {

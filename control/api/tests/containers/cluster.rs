@@ -1,11 +1,11 @@
 //! The containers of two nodes at one endpoint, through the real `docker`.
-use async_trait::async_trait;
 use axum::{Router, body::Body, http::Request};
 use futures_util::StreamExt;
 use shoal_api::{
     Listener, NodeApis, cluster_routers, memory::MemorySwarm, router, serve_connection, serve_each,
     testserver::TestServer,
 };
+use shoal_common::boxed;
 use shoal_containers::{ContainerSpec, new_id};
 use shoal_images::testimage::busybox_archive;
 use shoal_model::{Balancer, ControlError, ErrorKind, FlowLine, Node};
@@ -24,7 +24,7 @@ struct Nodes {
     handle: Handle,
 }
 
-#[async_trait]
+#[boxed]
 impl NodeApis for Nodes {
     async fn connect(&self, node: &Node) -> Result<DuplexStream, ControlError> {
         if node.hostname() != "beta" {
@@ -97,7 +97,11 @@ pub(crate) fn docker_works_on_the_containers_of_all_nodes() {
         let _runtime = manager.handle.enter();
         Listener::Unix(UnixListener::bind(&socket).unwrap())
     };
-    manager.handle.spawn(serve_each(vec![(listener, cluster)], manager.ctx.clone(), pending()));
+    manager.handle.spawn(serve_each(
+        vec![(listener, cluster)],
+        manager.ctx.clone(),
+        boxed(pending()),
+    ));
 
     let host = format!("unix://{}", socket.display());
     let docker = |args: &[&str], input: &str| {

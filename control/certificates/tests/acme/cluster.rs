@@ -8,6 +8,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 use shoal_certificates::{Inputs, Record, Records, entries, statuses};
+use shoal_common::boxed;
 use shoal_routes::{CertificateStatus, Entry, KeyedChain, Resolver, WantedCertificate};
 use std::{
     collections::BTreeMap,
@@ -114,7 +115,7 @@ pub(crate) struct Cluster {
     proxy: Arc<Proxy>,
 }
 
-#[async_trait::async_trait]
+#[boxed]
 impl shoal_certificates::Cluster for Cluster {
     fn records(&self) -> Records {
         self.state.lock().unwrap().records.clone()

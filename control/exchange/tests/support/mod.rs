@@ -4,6 +4,7 @@
 use futures_util::{StreamExt, stream, stream::BoxStream};
 use serde_json::json;
 use sha2::{Digest, Sha256};
+use shoal_common::boxed;
 use shoal_exchange::{Exchange, Wanted};
 use shoal_identity::{
     JoinToken, Members, MembershipStatus, NodeCertificate, NodeKey, Trust, client_config, connect,
@@ -290,7 +291,7 @@ pub(crate) struct FakeNode {
 
 struct FakeLayers(Box<Answer>, Arc<AtomicUsize>);
 
-#[tonic::async_trait]
+#[boxed]
 impl Layers for FakeLayers {
     type FetchStream = BoxStream<'static, Result<ContentPiece, Status>>;
 

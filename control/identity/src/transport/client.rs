@@ -4,6 +4,7 @@ use super::{CONNECT_TIMEOUT, CONNECTION_WINDOW, STREAM_WINDOW, chain, round_trip
 use crate::{IdentityError, RootCertificate, RootDigest, tls::unverified_client_config};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, pki_types::ServerName};
+use shoal_common::boxed;
 use shoal_rpc::{RootReply, RootRequest, certificates_client::CertificatesClient};
 use std::{
     io,
@@ -59,6 +60,7 @@ const BULK_READ: usize = 64 << 10;
 const NO_BUFFER: usize = 1;
 
 /// Connects to the manager at `addr`. The channel reconnects by itself when the connection breaks.
+#[boxed]
 pub async fn connect(addr: SocketAddr, tls: Arc<ClientConfig>) -> Result<Channel, IdentityError> {
     connect_within(CONNECT_TIMEOUT, Some(CLIENT_KEEPALIVE_TIMEOUT), addr, tls).await
 }
@@ -66,6 +68,7 @@ pub async fn connect(addr: SocketAddr, tls: Arc<ClientConfig>) -> Result<Channel
 /// Connects with the timeout `limit`. Afterwards the connection is closed when a ping is not
 /// answered within `keepalive_timeout`; `None` disables pings. Both timeouts are longer for a
 /// manager that is far away.
+#[boxed]
 pub async fn connect_within(
     limit: Duration,
     keepalive_timeout: Option<Duration>,
@@ -77,6 +80,7 @@ pub async fn connect_within(
 }
 
 /// Like [`connect_within`] without pings. Also returns the network's round trip to the manager.
+#[boxed]
 pub async fn connect_measured(
     limit: Duration,
     addr: SocketAddr,
@@ -87,6 +91,7 @@ pub async fn connect_measured(
 
 /// Like [`connect_within`], for answers that may be read slowly or not at all: up to
 /// [`MAX_STREAMS`] of them do not block other calls on the connection.
+#[boxed]
 pub async fn connect_for_streams(
     limit: Duration,
     keepalive_timeout: Option<Duration>,
@@ -100,6 +105,7 @@ pub async fn connect_for_streams(
 }
 
 /// Connects to a node for large transfers.
+#[boxed]
 pub async fn connect_for_bulk(
     addr: SocketAddr,
     tls: Arc<ClientConfig>,
@@ -190,6 +196,7 @@ fn no_answer(within: Duration) -> io::Error {
 
 /// Requests the cluster's root certificate from the manager at `addr`, and accepts it only if it
 /// has the digest in the join token.
+#[boxed]
 pub async fn fetch_root(
     addr: SocketAddr,
     expected: RootDigest,
@@ -204,6 +211,7 @@ pub async fn fetch_root(
 /// Asks the manager at `addr` for its time, and returns the seconds by which this host's clock is
 /// ahead of it. The answer is for messages only: the manager's certificate is not checked. `None`:
 /// the manager is of an earlier version.
+#[boxed]
 pub async fn fetch_clock_offset(addr: SocketAddr) -> Result<Option<i64>, IdentityError> {
     let time = request_root(addr).await?.time;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

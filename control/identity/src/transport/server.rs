@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{AdaptiveSemaphore, IdentityError, Members};
 use rustls::ServerConfig;
+use shoal_common::{Boxed, boxed};
 use std::{future::Future, panic::resume_unwind, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     net::TcpListener,
@@ -47,7 +48,19 @@ pub async fn serve(
     routes: Routes,
     raft: Option<RaftListener>,
     members: Arc<dyn Members>,
-    shutdown: impl Future<Output = ()>,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<(), IdentityError> {
+    serve_until(listener, tls, routes, raft, members, boxed(shutdown)).await
+}
+
+#[boxed]
+async fn serve_until(
+    listener: TcpListener,
+    tls: watch::Receiver<Arc<ServerConfig>>,
+    routes: Routes,
+    raft: Option<RaftListener>,
+    members: Arc<dyn Members>,
+    shutdown: Boxed<'_, ()>,
 ) -> Result<(), IdentityError> {
     let handshake_permits = AdaptiveSemaphore::new(HANDSHAKES);
     // A node's logs may be read slowly or not at all, and must not block its other streams.

@@ -1,6 +1,7 @@
 //! TLS and gRPC on loopback: accepted and refused connections.
 
 use crate::common::{DAY, TestCluster, before, now};
+use shoal_common::boxed;
 use shoal_identity::{
     IdentityError, Members, MembershipStatus, NodeCertificate, Peer, RaftListener, client_config,
     connect, fetch_clock_offset, fetch_root, peer_config, raft_client_config, serve, server_config,
@@ -34,7 +35,7 @@ struct Manager {
     root: String,
 }
 
-#[tonic::async_trait]
+#[boxed]
 impl Certificates for Manager {
     async fn root(&self, _: Request<RootRequest>) -> Result<Response<RootReply>, Status> {
         // Its clock is behind by a long time.
@@ -50,7 +51,7 @@ impl Certificates for Manager {
     }
 }
 
-#[tonic::async_trait]
+#[boxed]
 impl Dispatcher for Manager {
     type SessionStream = tokio_stream::Pending<Result<ManagerMessage, Status>>;
     type WatchBansStream = tokio_stream::Pending<Result<shoal_rpc::BanPart, Status>>;

@@ -3,6 +3,7 @@ use crate::{
     Manager, clock,
     error::{from_store, invalid, not_found, out_of_sequence, refuse},
 };
+use shoal_common::boxed;
 use shoal_cores::{
     DependencyError, check_dependency_unneeded, dependency_object, new_dependency, relabel,
 };
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 impl Manager {
     /// Creates a secret or a config, and returns its id.
+    #[boxed]
     pub async fn create_dependency(
         &self,
         kind: DependencyKind,
@@ -34,6 +36,7 @@ impl Manager {
     }
 
     /// Changes the labels of a secret or a config. `version` is the one the user read.
+    #[boxed]
     pub async fn update_dependency(
         &self,
         kind: DependencyKind,
@@ -54,6 +57,7 @@ impl Manager {
     }
 
     /// Removes a secret or a config, unless a service refers to it or needs it for a rollback.
+    #[boxed]
     pub async fn remove_dependency(
         &self,
         kind: DependencyKind,

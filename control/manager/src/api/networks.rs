@@ -5,6 +5,7 @@ use crate::{
     clock,
     error::{from_store, invalid, not_found, refuse},
 };
+use shoal_common::boxed;
 use shoal_cores::{
     NetworkUser, SubnetError, allocate_subnet, check_network_unneeded, network_user,
 };
@@ -21,6 +22,7 @@ const MAX_ATTEMPTS: usize = 20;
 
 impl Manager {
     /// Creates an overlay network and returns its id.
+    #[boxed]
     pub async fn create_network(
         &self,
         spec: docker::NetworkCreateRequest,
@@ -72,6 +74,7 @@ impl Manager {
     /// Removes a network that no service, no task and no rollback needs. Stopping tasks do not count
     /// as users: their nodes keep the network until they have ended. After the removal of the
     /// ingress network, nodes keep their addresses until another one is created.
+    #[boxed]
     pub async fn remove_network(&self, id: &str) -> Result<(), ControlError> {
         self.store().read(|state| {
             let network =

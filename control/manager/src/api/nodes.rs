@@ -5,6 +5,7 @@ use crate::{
     edit,
     error::{from_store, not_found, out_of_sequence, refuse},
 };
+use shoal_common::boxed;
 use shoal_model::{
     Availability, Change, ControlError, ErrorKind, NodeState, Object, ObjectKind, Role, State,
     Timestamp,
@@ -21,6 +22,7 @@ impl Manager {
     /// user read. A promoted or demoted node receives its new role in its session.
     /// [`RaftMembers`](crate::leader::raft_members::RaftMembers) removes the vote of a demoted
     /// node.
+    #[boxed]
     pub async fn update_node(
         &self,
         id: &str,
@@ -73,6 +75,7 @@ impl Manager {
 
     /// Removes a node from the cluster. A ready node is removed only with `force`. All managers
     /// refuse the node's certificate from then on.
+    #[boxed]
     pub async fn remove_node(&self, id: &str, force: bool) -> Result<(), ControlError> {
         self.store().read(|state| {
             let node = state.nodes.get(id).ok_or_else(|| not_found(ObjectKind::Node, id))?;

@@ -1,6 +1,7 @@
 //! The paths between the nodes.
 use crate::{Manager, leader::Term, sessions::paths::REPORT_TIMEOUT};
 use futures_util::future::join_all;
+use shoal_common::boxed;
 use shoal_cores::NODE_LEFT;
 use shoal_identity::node_config;
 use shoal_model::{ControlError, Node, NodeState, Overlay};
@@ -17,6 +18,7 @@ impl Manager {
     /// Makes all nodes probe their paths to the other nodes, at the same time. Returns the results
     /// by node id. For a node that cannot report, [`Overlay::error`] has the reason. Nodes that have
     /// left the cluster are left out, and so are the paths to them.
+    #[boxed]
     pub async fn probe_paths(&self) -> Result<BTreeMap<String, Overlay>, ControlError> {
         let term = &*self.term()?;
         let (nodes, left) = self.store().read(|state| {

@@ -11,6 +11,7 @@ use crate::{
     error::{from_store, invalid, not_found, out_of_sequence, refuse},
     sessions::{broker::LogStream, images::image_name},
 };
+use shoal_common::boxed;
 use shoal_cores::{
     Revision, check_existence, check_ports, check_ports_unneeded, endpoint_without_allocation,
     revise, roll_back, take_rebalance_once,
@@ -27,11 +28,13 @@ const MAX_NAME_ATTEMPTS: usize = 8;
 
 impl Manager {
     /// Creates a service and returns its id. The reconciler then creates its tasks.
+    #[boxed]
     pub async fn create_service(&self, spec: docker::ServiceSpec) -> Result<String, ControlError> {
         self.create_service_with(spec, RegistryAuth::Present).await
     }
 
     /// Creates a service, with registry credentials for its image.
+    #[boxed]
     pub async fn create_service_with(
         &self,
         mut spec: docker::ServiceSpec,
@@ -95,6 +98,7 @@ impl Manager {
     /// Replaces a service's specification by `spec`. With `rollback`, restores the previous
     /// specification and ignores `spec`. An update in progress is cancelled, and a job runs again.
     /// `version` is the version that the user read.
+    #[boxed]
     pub async fn update_service(
         &self,
         id: &str,
@@ -106,6 +110,7 @@ impl Manager {
     }
 
     /// [`update_service`](Self::update_service), with other credentials for its image.
+    #[boxed]
     pub async fn update_service_with(
         &self,
         id: &str,
@@ -190,6 +195,7 @@ impl Manager {
     }
 
     /// Removes a service. Its tasks are stopped after that, and removed when they have ended.
+    #[boxed]
     pub async fn remove_service(&self, id: &str) -> Result<(), ControlError> {
         if !self.store().read(|state| state.services.contains_key(id)) {
             return Err(not_found(ObjectKind::Service, id));

@@ -2,6 +2,7 @@
 //! nodes report their health to it.
 use crate::{Control, Manager, api::forward::ManagerCall, clock, error::not_found};
 use futures_util::future::join_all;
+use shoal_common::boxed;
 use shoal_cores::{
     HealthReports, ManagerContact, cluster_status, explain_service, versions_in_use,
 };
@@ -62,6 +63,7 @@ impl Manager {
 impl Control {
     /// The cluster's status. With `probe` the nodes first probe their paths to each other, which
     /// takes some seconds. Fails without a leader.
+    #[boxed]
     pub async fn status(&self, probe: bool) -> Result<ClusterStatus, ControlError> {
         match self.0.call_leader(ManagerCall::Status { probe }.into()).await {
             // The leader is of an earlier version, to which the nodes report nothing.
@@ -79,6 +81,7 @@ impl Control {
     }
 
     /// Explains what a service waits for.
+    #[boxed]
     pub async fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ControlError> {
         match self.0.call_leader(ManagerCall::ExplainService { id: id.to_owned() }.into()).await {
             // The leader is of an earlier version.
@@ -97,6 +100,7 @@ impl Control {
     }
 
     /// Tries to connect to the other managers, for a few seconds at most.
+    #[boxed]
     pub async fn contact_managers(&self) -> Vec<ManagerContact> {
         let manager = &self.0;
         let others = manager.store().members().into_iter();

@@ -5,6 +5,7 @@ use crate::{
     cluster,
     error::{from_store, out_of_sequence, refuse},
 };
+use shoal_common::boxed;
 use shoal_identity::JoinToken;
 use shoal_model::{Change, ControlError, ErrorKind, Object, Rotations, docker};
 use shoal_store::UnlockKey;
@@ -12,6 +13,7 @@ use shoal_store::UnlockKey;
 impl Manager {
     /// Changes the cluster's settings, and replaces the tokens and keys that `rotate` names.
     /// `version` is the version that the user read.
+    #[boxed]
     pub async fn update_swarm(
         &self,
         version: u64,

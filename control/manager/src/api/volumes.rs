@@ -3,12 +3,14 @@ use crate::{
     Manager, clock, edit,
     error::{from_store, not_found, refuse},
 };
+use shoal_common::boxed;
 use shoal_cores::choose_copy;
 use shoal_model::{ControlError, ErrorKind, ObjectKind};
 
 impl Manager {
     /// Makes the copy on the node with this id the current one, or without a node an empty volume.
     /// Returns the host name of the node that has the current copy from now on.
+    #[boxed]
     pub async fn choose_volume(
         &self,
         name: &str,

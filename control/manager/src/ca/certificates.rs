@@ -10,6 +10,7 @@ use crate::{
     manager::Shared,
 };
 use serde::{Deserialize, Serialize};
+use shoal_common::boxed;
 use shoal_identity::{Identity, JoinToken, NodeCertificate, Peer, id, unknown_node};
 use shoal_model::{
     Availability, Change, ControlError, JoinTokens, Meta, Node, NodeOverlay, NodeState, NodeStatus,
@@ -60,7 +61,7 @@ pub(crate) struct Reply {
 /// The gRPC service.
 pub(crate) struct CertificatesService(pub(crate) Arc<Shared>);
 
-#[tonic::async_trait]
+#[boxed]
 impl Certificates for CertificatesService {
     async fn root(&self, _: tonic::Request<RootRequest>) -> Result<Response<RootReply>, Status> {
         // The present root, whose digest is in the join tokens. The state may have a newer one than

@@ -9,6 +9,7 @@
 use crate::{
     Manager, ManagerError, ca::authority::Authority, clock, cluster::node_validity, error::invalid,
 };
+use shoal_common::boxed;
 use shoal_identity::{Identity, NodeCertificate, NodeKey};
 use shoal_model::{Cluster, Role, State};
 
@@ -19,6 +20,7 @@ impl Manager {
     /// # Errors
     /// When this manager's state does not list it as a manager, or the root's key is with an
     /// external CA that does not sign.
+    #[boxed]
     pub async fn renew_expired_certificate(&self) -> Result<NodeCertificate, ManagerError> {
         let present = self.certificate();
         let identity = present.identity();

@@ -1,8 +1,8 @@
 //! The task that orders certificates while the proxy is on, and what it knows of the cluster.
 use super::{Http, stored};
 use crate::{edit, error::from_store};
-use async_trait::async_trait;
 use shoal_certificates::{Cluster, Record, Records};
+use shoal_common::boxed;
 use shoal_model::{DependencyKind, State};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::timeout};
@@ -32,7 +32,7 @@ pub(crate) async fn run(http: Arc<Http>, stop: CancellationToken) {
     stop.run_until_cancelled(work).await;
 }
 
-#[async_trait]
+#[boxed]
 impl Cluster for Http {
     fn records(&self) -> Records {
         Records::clone(&self.published.borrow().records)

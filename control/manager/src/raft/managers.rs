@@ -9,6 +9,7 @@ use crate::{
     raft::for_distance,
 };
 use prost::Message;
+use shoal_common::boxed;
 use shoal_identity::{Peer, client_config, connect};
 use shoal_model::{ControlError, ErrorKind, Node, Role, State};
 use shoal_rpc::{
@@ -32,7 +33,7 @@ const RETRY: Duration = Duration::from_millis(300);
 /// The gRPC service.
 pub(crate) struct ManagersService(pub(crate) Arc<Shared>);
 
-#[tonic::async_trait]
+#[boxed]
 impl Managers for ManagersService {
     async fn join(
         &self,

@@ -4,10 +4,9 @@
 //! A task of its own opens each connection, so a call that is given up does not end the attempt. The
 //! store's pings keep those for Raft open, and [`Peers::keep_open`] those for other calls.
 use crate::raft::appends::{AppendStream, Appended};
-use async_trait::async_trait;
 use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
-use shoal_common::spawn;
+use shoal_common::{boxed, spawn};
 use shoal_identity::{
     CLIENT_KEEPALIVE_TIMEOUT, NodeCertificate, connect_for_streams, connect_within, peer_config,
     raft_client_config,
@@ -294,7 +293,7 @@ impl Peers {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Transport for Peers {
     async fn call(
         &self,

@@ -61,7 +61,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// The gRPC service. Only the leader answers.
 pub(crate) struct DispatcherService(pub(crate) Arc<Shared>);
 
-#[tonic::async_trait]
+#[boxed]
 impl Dispatcher for DispatcherService {
     type SessionStream = BoxStream<'static, Outgoing>;
     type WatchBansStream = ReceiverStream<Result<BanPart, Status>>;

@@ -195,7 +195,7 @@ impl Manager {
 /// The gRPC service.
 pub(crate) struct ImagesService(pub(crate) Arc<Shared>);
 
-#[tonic::async_trait]
+#[boxed]
 impl Images for ImagesService {
     type ShareStream = BoxStream<'static, Answer>;
 

@@ -1,6 +1,7 @@
 //! How the leader makes nodes probe their paths.
 
 use crate::support::*;
+use shoal_common::boxed;
 use shoal_model::{NodeDescription, NodeState, Overlay};
 use shoal_peer::{KnownManagers, NodePaths, PeerServer, paths_server};
 use shoal_rpc::{Description, PathReport, agent_message, manager_message::Kind};
@@ -56,7 +57,7 @@ impl KnownManagers for Prober {
     }
 }
 
-#[tonic::async_trait]
+#[boxed]
 impl NodePaths for Prober {
     async fn probe(&self) -> Result<Overlay, String> {
         Ok(Overlay { mtu: 1_380, ..Overlay::default() })

@@ -2,6 +2,7 @@
 use super::NodePlane;
 use crate::{BRIDGE, tables::LocalEndpoint};
 use anyhow::Result;
+use shoal_common::boxed;
 use shoal_links::{Links, is_global_unicast};
 use shoal_model::HostNetworks;
 use shoal_net::{DomainResolver, host_resolvers};
@@ -19,6 +20,7 @@ impl NodePlane {
     ///
     /// # Errors
     /// When the kernel refuses to list the routes.
+    #[boxed]
     pub async fn host_networks(&self) -> Result<HostNetworks> {
         let routes = Links::new()?.reached_networks().await?.into_keys().collect();
         let of_domains = self.config.domain_resolvers.iter().map(DomainResolver::address);

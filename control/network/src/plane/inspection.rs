@@ -2,6 +2,7 @@
 use super::{NET_CHECK_INTERVAL, Plane, firewall};
 use crate::inspect::{Ejected, Names, Standing, StatusInput, TraceInput, balancer, trace};
 use anyhow::{Context, Result, bail};
+use shoal_common::boxed;
 use shoal_lb::{PortShares, id, model::Route};
 use shoal_links::route_to;
 use shoal_model::{Balancer, ControlError, ErrorKind, FlowTrace, Timestamp, TraceRequest};
@@ -14,6 +15,7 @@ use tokio::time::sleep;
 
 impl Plane {
     /// Publishes flows while there are listeners. Returns if the load balancer has no events.
+    #[boxed]
     pub async fn publish_flows(self: Arc<Self>, hostname: String) {
         self.opened().await;
         let Some(mut events) = self.lb.lock().as_mut().and_then(|lb| lb.take_events()) else {

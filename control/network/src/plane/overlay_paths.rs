@@ -3,6 +3,7 @@
 use super::Plane;
 use crate::inspect;
 use anyhow::Result;
+use shoal_common::boxed;
 use shoal_model::Overlay;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -16,6 +17,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 impl Plane {
     /// The overlay as the `shoal net` process sees it. With `probe_paths` the paths are probed and
     /// their problems listed.
+    #[boxed]
     pub async fn overlay(&self, node: &str, probe_paths: bool) -> Result<Overlay> {
         let mut net = self.net.connect().await?;
         let (before, start) = (net.status().await?, Instant::now());
@@ -37,6 +39,7 @@ impl Plane {
     }
 
     /// Probes the paths once, as soon as there are other nodes, and logs their problems.
+    #[boxed]
     pub async fn log_path_problems(self: Arc<Plane>, node: String) {
         while self.net_status().peers.is_empty() {
             sleep(SETTLE_TIME).await;

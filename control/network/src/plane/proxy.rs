@@ -143,6 +143,7 @@ impl Plane {
     }
 
     /// The metrics of this node's proxy, in Prometheus's text format.
+    #[boxed]
     pub async fn proxy_metrics(&self) -> Option<String> {
         let proxy = self.proxy.handle.lock().clone()?;
         proxy.metrics().await
@@ -157,6 +158,7 @@ impl Plane {
     }
 
     /// Gives the proxy its routes and certificates, and returns when they are in force.
+    #[boxed]
     pub async fn set_proxy_entries(&self, entries: Entries) {
         let mut known = self.proxy.entries.lock().await;
         let entries = known.insert(entries);
@@ -243,6 +245,7 @@ impl Plane {
 
     /// Runs the proxy whenever the table has an address for it. Never returns. If it is cancelled, the
     /// proxy goes on.
+    #[boxed]
     pub async fn run_proxy(self: Arc<Self>) {
         let (mut applied, mut process) = (self.applied(), JoinSet::new());
         let (mut reserved, mut bans) = (Vec::new(), self.bans.changes());

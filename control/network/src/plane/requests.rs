@@ -91,12 +91,14 @@ impl Plane {
     }
 
     /// The metrics of the proxy between services, in Prometheus's text format.
+    #[boxed]
     pub async fn request_metrics(&self) -> Option<String> {
         let proxy = self.requests.handle.lock().clone()?;
         proxy.metrics().await
     }
 
     /// Whether a proxy between services has a connection to this local task.
+    #[boxed]
     pub async fn has_requests(&self, task: &str) -> bool {
         let table = Arc::clone(&self.desired.lock().table);
         let mut services = table.services.iter().filter(|service| {

@@ -1,7 +1,7 @@
 //! Keeps the load balancer's tables free of ended connections, and of UDP flows to ended tasks.
 
 use super::Plane;
-use shoal_common::spawn_blocking;
+use shoal_common::{boxed, spawn_blocking};
 use shoal_lb::{FlowSweeper, LbError};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, interval, sleep};
@@ -13,6 +13,7 @@ const CPU_SHARE: u32 = 10;
 
 impl Plane {
     /// Returns when the node has left the cluster.
+    #[boxed]
     pub async fn sweep_flows(self: Arc<Self>) {
         self.opened().await;
         // Each ends when there is no load balancer any more.

@@ -1,6 +1,7 @@
 //! Nodes that do not answer, and sockets whose peer is gone.
 use super::{DesiredState, NET_CHECK_INTERVAL, Plane};
 use crate::tables::lost_addresses;
+use shoal_common::boxed;
 use shoal_links::{Connected, LinksError, NetNs, Transport, destroy_sockets};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,6 +32,7 @@ impl Plane {
     /// Follows which nodes are unresponsive. Meanwhile this node does not use their tasks as
     /// backends. It reacts sooner than the manager, which first has to mark the nodes as down.
     /// Never returns.
+    #[boxed]
     pub async fn watch_unresponsive_nodes(self: Arc<Self>) {
         loop {
             if let Ok(mut client) = self.net.connect().await {

@@ -12,7 +12,7 @@ use crate::{
     ports::task_bindings,
 };
 use anyhow::{Context, Result};
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, boxed, replace_file};
 use shoal_dns::NAME_SERVER;
 use shoal_links::{
     Attachment, HOST_VETH_ADDRESSES, NetNs, VETH_PREFIX, VethSpec, announce, has_ipv6, host_ifname,
@@ -65,6 +65,7 @@ impl Plane {
     /// Creates the network namespace and interfaces of a task's container. Returns when the data
     /// plane contains the container's addresses, so that its packets are forwarded. `node_local` is
     /// what [`Plane::node_local_requests`] has returned.
+    #[boxed]
     pub async fn attach(
         &self,
         assigned: &AssignedTask,
@@ -347,6 +348,7 @@ impl Plane {
     }
 
     /// Removes the veth pair and namespace of a task or single container, if they exist.
+    #[boxed]
     pub async fn detach(&self, task: &str) {
         self.ports.lock().release(task);
         let endpoint = self.desired.lock().local.remove(task);

@@ -1,6 +1,7 @@
 //! Tells the leader whether the tunnels of silent nodes answer this node.
 use super::{OVERLAY, Plane};
 use anyhow::{Context, Result};
+use shoal_common::boxed;
 use shoal_net::NetStatus;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
@@ -19,6 +20,7 @@ const MAX_LOOKS: usize = 5;
 impl Plane {
     /// Sends an echo request to each of these nodes that is a peer. Returns those from which
     /// something authentic arrives.
+    #[boxed]
     pub async fn answering_tunnels(&self, nodes: &[String]) -> Result<Vec<String>> {
         let table = self.desired.lock().table.clone();
         let own = table.overlay.context("this node has no overlay address")?;

@@ -2,7 +2,7 @@
 use super::{BUFFER, Connection, QUEUE, copy::copy};
 use crate::ConnectError;
 use rustls::ClientConfig;
-use shoal_common::spawn;
+use shoal_common::{boxed, spawn};
 use shoal_identity::{CONNECT_TIMEOUT, connect_for_streams};
 use shoal_rpc::engine_client::EngineClient;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -17,6 +17,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// If the node cannot be reached or refuses.
+#[boxed]
 pub async fn connect(addr: SocketAddr, tls: Arc<ClientConfig>) -> Result<Connection, ConnectError> {
     let channel = connect_for_streams(CONNECT_TIMEOUT, Some(PING_TIMEOUT), addr, tls).await?;
     let (pieces, queued) = mpsc::channel(QUEUE);

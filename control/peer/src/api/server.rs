@@ -1,7 +1,7 @@
 //! A node's side.
 use super::{BUFFER, Connection, QUEUE, copy::copy};
 use crate::managers::{KnownManagers, check_caller};
-use shoal_common::spawn;
+use shoal_common::{boxed, spawn};
 use shoal_rpc::{
     ConnectionData,
     engine_server::{Engine, EngineServer},
@@ -31,7 +31,7 @@ pub fn api_server(api: Arc<dyn NodeApi>) -> ApiServer {
     EngineServer::new(Connections(api))
 }
 
-#[tonic::async_trait]
+#[boxed]
 impl Engine for Connections {
     type OpenStream = ReceiverStream<Result<ConnectionData, Status>>;
 

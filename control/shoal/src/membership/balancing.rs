@@ -3,16 +3,16 @@ use super::{
     Membership,
     errors::{NO_MEMBER, unavailable, unknown},
 };
-use async_trait::async_trait;
 use futures_util::{StreamExt, stream::BoxStream};
 use shoal_api::Balancing;
+use shoal_common::boxed;
 use shoal_model::{
     Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, TraceRequest,
 };
 use shoal_network::PortBinding;
 use std::sync::Arc;
 
-#[async_trait]
+#[boxed]
 impl Balancing for Membership {
     fn flows(&self, one_in: u32) -> Result<BoxStream<'static, Arc<FlowLine>>, ControlError> {
         let flows = self.with_agent(|agent| agent.flows(one_in));

@@ -2,8 +2,8 @@
 //! cluster. If none does, the status is what this node knows.
 use super::{JoinTask, Membership};
 use crate::{addresses::remotes, host_check};
-use async_trait::async_trait;
 use shoal_api::Diagnosis;
+use shoal_common::boxed;
 use shoal_cores::{OwnMembership, OwnNode, check_host, node_status, without_leader};
 use shoal_model::{
     ClusterStatus, ControlError, HostCheckRequest, NodeHealth, ServiceExplanation, Timestamp,
@@ -11,7 +11,7 @@ use shoal_model::{
 use shoal_routes::RequestOverview;
 use std::time::SystemTime;
 
-#[async_trait]
+#[boxed]
 impl Diagnosis for Membership {
     async fn status(&self, probe: bool) -> ClusterStatus {
         let Ok(control) = self.control() else { return self.own_status() };

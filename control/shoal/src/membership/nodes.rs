@@ -3,13 +3,13 @@ use super::{
     Membership,
     errors::{NO_SWARM, unavailable, unknown},
 };
-use async_trait::async_trait;
 use shoal_api::NodeApis;
+use shoal_common::boxed;
 use shoal_identity::node_config;
 use shoal_model::{ControlError, Node};
 use tokio::io::DuplexStream;
 
-#[async_trait]
+#[boxed]
 impl NodeApis for Membership {
     async fn connect(&self, node: &Node) -> Result<DuplexStream, ControlError> {
         let member = self.member().ok_or_else(|| unavailable(NO_SWARM))?;

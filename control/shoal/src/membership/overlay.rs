@@ -3,11 +3,11 @@ use super::{
     Membership,
     errors::{NO_MEMBER, unavailable, unknown},
 };
-use async_trait::async_trait;
 use shoal_api::Tunnel;
+use shoal_common::boxed;
 use shoal_model::{ControlError, Overlay};
 
-#[async_trait]
+#[boxed]
 impl Tunnel for Membership {
     async fn overlay(&self, probe_paths: bool) -> Result<Overlay, ControlError> {
         let member = self.member().ok_or_else(|| unavailable(NO_MEMBER))?;

@@ -4,8 +4,8 @@ use super::{
     JoinTask, Membership,
     errors::{is_wrong_key, not_resumed, unknown},
 };
-use async_trait::async_trait;
 use shoal_api::{LocalState, LogStream, Swarm, SwarmInfo};
+use shoal_common::boxed;
 use shoal_model::{
     Availability, ControlCall, ControlError, ErrorKind, LogOptions, LogSelector, Role, State,
     docker,
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 const REMEDY: &str =
     "fix this, and the manager starts again by itself, or at once if you restart the daemon";
 
-#[async_trait]
+#[boxed]
 impl Swarm for Membership {
     fn info(&self) -> SwarmInfo {
         let joining = self.join_task.lock().as_ref().and_then(JoinTask::info);

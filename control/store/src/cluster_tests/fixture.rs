@@ -3,7 +3,7 @@
 use crate::{
     Member, RaftCall, Store, StoreConfig, StoreError, Transport, TransportError, tests::put,
 };
-use async_trait::async_trait;
+use shoal_common::boxed;
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
@@ -52,7 +52,7 @@ struct End {
     net: Weak<Net>,
 }
 
-#[async_trait]
+#[boxed]
 impl Transport for End {
     async fn call(
         &self,

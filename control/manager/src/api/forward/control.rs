@@ -10,6 +10,7 @@ use crate::{
     sessions::broker::LogStream,
 };
 use futures_util::StreamExt;
+use shoal_common::boxed;
 use shoal_model::{ControlCall, ControlError, ErrorKind, LogOptions, LogSelector, Overlay};
 use shoal_rpc::control_client::ControlClient;
 use std::{collections::BTreeMap, time::Duration};
@@ -25,6 +26,7 @@ pub struct Control(pub(crate) Manager);
 impl Control {
     /// Waits until this manager's state contains every change that was acknowledged before this
     /// call. Reads after it see all of them.
+    #[boxed]
     pub async fn catch_up(&self) -> Result<(), ControlError> {
         let limit = for_distance(self.0.store(), CATCH_UP_TIMEOUT);
         let deadline = Instant::now() + limit;
@@ -48,17 +50,20 @@ impl Control {
     }
 
     /// Changes the cluster. Returns the id of the object that was created, or an empty text.
+    #[boxed]
     pub async fn call(&self, call: ControlCall) -> Result<String, ControlError> {
         let created: Option<String> = self.0.call_leader(Call::User(call)).await?;
         Ok(created.unwrap_or_default())
     }
 
     /// Makes all nodes probe their paths to the other nodes. Returns the results by node id.
+    #[boxed]
     pub async fn probe_paths(&self) -> Result<BTreeMap<String, Overlay>, ControlError> {
         self.0.call_leader(ManagerCall::ProbePaths.into()).await
     }
 
     /// Removes this manager's vote before its node leaves the cluster.
+    #[boxed]
     pub async fn retire(&self) -> Result<(), ControlError> {
         let node_id = self.0.node_id();
         self.0.check_quorum_without(node_id).or_else(|refusal| {
@@ -72,6 +77,7 @@ impl Control {
     }
 
     /// Streams the logs of tasks. The leader collects the lines from the tasks' nodes.
+    #[boxed]
     pub async fn service_logs(
         &self,
         of: LogSelector,

@@ -6,6 +6,7 @@ use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
+use shoal_common::boxed;
 use shoal_rpc::{
     ForwardReply, ForwardRequest, ForwardedLine, LogsRequest, control_server, forward_reply,
 };
@@ -15,7 +16,7 @@ use tonic::{Request, Response, Status};
 /// The gRPC service for calls that other managers forward.
 pub(crate) struct ControlService(pub(crate) Arc<Shared>);
 
-#[tonic::async_trait]
+#[boxed]
 impl control_server::Control for ControlService {
     type LogsStream = BoxStream<'static, Result<ForwardedLine, Status>>;
 
