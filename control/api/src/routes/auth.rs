@@ -1,11 +1,11 @@
 //! Registry credentials: checking them, and storing them with a service.
-use super::ok;
+use super::{methods::post, ok};
 use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
     params::{self, Params},
 };
-use axum::{Router, body::Body, extract::State, http::HeaderMap, routing::post};
+use axum::{Router, body::Body, extract::State, http::HeaderMap};
 use serde_json::json;
 use shoal_model::RegistryAuth;
 use shoal_registry::Credentials;

@@ -1,4 +1,5 @@
 //! The load balancer of this node, for operators. These routes are not part of Docker's API.
+use super::methods::get;
 use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
@@ -10,7 +11,6 @@ use axum::{
     extract::{Path, State},
     http::{StatusCode, header},
     response::IntoResponse,
-    routing::get,
 };
 use futures_util::{StreamExt, future::ready};
 use shoal_common::spawn_blocking;

@@ -1,16 +1,11 @@
 //! Clients that are kept from all published ports. These routes are not part of Docker's API.
+use super::methods::{get, post};
 use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
     params,
 };
-use axum::{
-    Json, Router,
-    body::Body,
-    extract::State,
-    response::IntoResponse,
-    routing::{get, post},
-};
+use axum::{Json, Router, body::Body, extract::State, response::IntoResponse};
 use serde::{Deserialize, de::DeserializeOwned};
 use shoal_common::spawn_blocking;
 use shoal_model::{BanAction, BanRequest, ClientPrefix};

@@ -1,5 +1,8 @@
 //! The volumes of all nodes, and their moves. Not part of Docker's API.
-use super::{nodes, ok};
+use super::{
+    methods::{delete, get, post},
+    nodes, ok,
+};
 use crate::{
     cluster::Cluster,
     context::ApiContext,
@@ -9,7 +12,6 @@ use crate::{
 use axum::{
     Extension, Router,
     extract::{Path, State},
-    routing::{delete, get, post},
 };
 use serde_json::{Value, json};
 use shoal_model::{ControlCall, MoveRequest, Node, VolumeCall};

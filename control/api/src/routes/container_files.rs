@@ -1,5 +1,5 @@
 //! Files of containers: copies in both directions, changes, export.
-use super::{done, ok_blocking};
+use super::{done, methods::get, ok_blocking};
 use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
@@ -11,7 +11,6 @@ use axum::{
     extract::{Path, State},
     http::{StatusCode, header},
     response::IntoResponse,
-    routing::get,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use chrono::SecondsFormat;

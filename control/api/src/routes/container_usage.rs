@@ -1,5 +1,5 @@
 //! What containers use of the host: statistics, processes and disk space.
-use super::ok;
+use super::{methods::get, ok};
 use crate::{
     api_version::ApiVersion,
     context::ApiContext,
@@ -12,7 +12,6 @@ use axum::{
     Extension, Router,
     body::Bytes,
     extract::{Path, State},
-    routing::get,
 };
 use futures_util::stream::unfold;
 use serde_json::json;

@@ -10,12 +10,13 @@ mod views;
 mod wait;
 mod websocket;
 
-use super::{created, exec, no_content, ok};
-use crate::{context::ApiContext, error::ApiError};
-use axum::{
-    Router,
-    routing::{any, delete, get, post},
+use super::{
+    created, exec,
+    methods::{any, delete, get, post},
+    no_content, ok,
 };
+use crate::{context::ApiContext, error::ApiError};
+use axum::Router;
 pub(super) use prune::Pruning;
 pub(crate) use views::linked_path;
 pub(super) use views::{views, without_images};

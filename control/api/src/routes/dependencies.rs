@@ -1,5 +1,9 @@
 //! Secrets and configs. Only a config's content is returned.
-use super::{created, done, labels, no_content, ok, ok_blocking};
+use super::{
+    created, done, labels,
+    methods::{get, post},
+    no_content, ok, ok_blocking,
+};
 use crate::{
     context::ApiContext,
     convert::dependencies::dependency,
@@ -12,7 +16,6 @@ use axum::{
     Router,
     body::Body,
     extract::{Path, State},
-    routing::{get, post},
 };
 use serde_json::json;
 use shoal_labels::Place;

@@ -1,5 +1,6 @@
 //! What is wrong with the cluster, a service or this host. These routes are not part of Docker's
 //! API.
+use super::methods::{get, post};
 use crate::{
     cluster::Cluster,
     context::ApiContext,
@@ -12,7 +13,6 @@ use axum::{
     body::Body,
     extract::{Path, State},
     response::IntoResponse,
-    routing::{get, post},
 };
 
 const DOCKER_USER_RULES: &str = "/shoal/docker-user-rules";

@@ -1,4 +1,5 @@
 //! The stream of events.
+use super::methods::get;
 use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
@@ -12,7 +13,6 @@ use axum::{
     extract::State,
     http::{StatusCode, header},
     response::IntoResponse,
-    routing::get,
 };
 use futures_util::{StreamExt, stream};
 use shoal_model::Timestamp;

@@ -5,7 +5,11 @@
 mod launch;
 mod table;
 
-use super::{created, done, ok};
+use super::{
+    created, done,
+    methods::{get, post},
+    ok,
+};
 use crate::{
     api_version::ApiVersion,
     context::ApiContext,
@@ -18,7 +22,6 @@ use axum::{
     Extension, Router,
     body::Body,
     extract::{Path, Request, State},
-    routing::{get, post},
 };
 use launch::Launch;
 use serde_json::json;

@@ -1,5 +1,9 @@
 //! Guests of networks. Not part of Docker's API.
-use super::{created, no_content, ok};
+use super::{
+    created,
+    methods::{delete, get},
+    no_content, ok,
+};
 use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
@@ -9,7 +13,6 @@ use axum::{
     Router,
     body::Body,
     extract::{Path, State},
-    routing::{delete, get},
 };
 use serde_json::json;
 use shoal_common::spawn_to_end;

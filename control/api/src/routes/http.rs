@@ -1,16 +1,12 @@
 //! The cluster's HTTP proxy. These routes are not part of Docker's API.
+use super::methods::{get, post};
 use crate::{
     context::ApiContext,
     error::Answer,
     params::{self, Params},
 };
 use axum::{
-    Router,
-    body::Body,
-    extract::State,
-    http::header::CONTENT_TYPE,
-    response::IntoResponse,
-    routing::{get, post},
+    Router, body::Body, extract::State, http::header::CONTENT_TYPE, response::IntoResponse,
 };
 use shoal_model::{ControlCall, HttpCall};
 

@@ -11,7 +11,11 @@ mod usage;
 pub(super) use commit::import;
 pub(super) use reference::reference;
 
-use super::{auth, created, ok, progress};
+use super::{
+    auth, created,
+    methods::{any, get, post},
+    ok, progress,
+};
 use crate::{
     api_version::ApiVersion,
     context::ApiContext,
@@ -28,7 +32,6 @@ use axum::{
     extract::{Path, State},
     http::{HeaderMap, StatusCode, header},
     response::IntoResponse,
-    routing::{any, get, post},
 };
 use filter::ImageFilter;
 use serde_json::{Value, json};

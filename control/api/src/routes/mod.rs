@@ -14,6 +14,7 @@ mod guests;
 mod http;
 mod images;
 mod labels;
+mod methods;
 mod networks;
 mod nodes;
 mod overlay;

@@ -3,7 +3,11 @@ mod node_local;
 mod overlay;
 mod prune;
 
-use super::{containers, created, done, labels, no_content, ok};
+use super::{
+    containers, created, done, labels,
+    methods::{get, post},
+    no_content, ok,
+};
 use crate::{
     context::ApiContext,
     convert::{self, containers::ContainerView, node_networks},
@@ -17,7 +21,6 @@ use axum::{
     body::Body,
     extract::{Path, State},
     http::StatusCode,
-    routing::{get, post},
 };
 use serde_json::{Value, json};
 use shoal_containers::ContainerState;

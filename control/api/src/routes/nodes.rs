@@ -1,5 +1,9 @@
 //! Nodes.
-use super::{done, labels, ok, ok_blocking};
+use super::{
+    done, labels,
+    methods::{get, post},
+    ok, ok_blocking,
+};
 use crate::{
     cluster::Cluster,
     context::ApiContext,
@@ -13,7 +17,6 @@ use axum::{
     Extension, Router,
     body::Body,
     extract::{Path, State},
-    routing::{get, post},
 };
 use serde_json::{Value, json};
 use shoal_labels::Place;

@@ -1,6 +1,7 @@
 //! The overlay between the nodes, for operators. This route is not part of Docker's API.
+use super::methods::get;
 use crate::{context::ApiContext, error::Answer, params::Params};
-use axum::{Json, Router, extract::State, response::IntoResponse, routing::get};
+use axum::{Json, Router, extract::State, response::IntoResponse};
 
 pub(super) fn routes() -> Router<ApiContext> {
     Router::new().route("/shoal/overlay", get(overlay))

@@ -3,7 +3,10 @@
 //!
 //! Plugins that run as programs of their own are found by their sockets and used at once. `GET
 //! /info` has their names.
-use super::ok;
+use super::{
+    methods::{any, get, post},
+    ok,
+};
 use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
@@ -14,7 +17,6 @@ use axum::{
     Router,
     extract::Path,
     http::{Method, StatusCode},
-    routing::{any, get, post},
 };
 use serde_json::json;
 

@@ -2,6 +2,7 @@
 use super::{
     auth,
     images::{self, blocking, reference},
+    methods::{get, post},
     ok, progress,
 };
 use crate::{
@@ -16,7 +17,6 @@ use axum::{
     body::Body,
     extract::{Path, State},
     http::HeaderMap,
-    routing::{get, post},
 };
 use serde_json::{Value, json};
 use shoal_images::{Image, ImageError, Reference};

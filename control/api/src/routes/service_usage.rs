@@ -1,5 +1,5 @@
 //! What tasks use: those of this node, and those of a service on all nodes. Not part of Docker's API.
-use super::ok;
+use super::{methods::get, ok};
 use crate::{
     cluster::Cluster,
     context::ApiContext,
@@ -10,7 +10,6 @@ use crate::{
 use axum::{
     Extension, Router,
     extract::{Path, State},
-    routing::get,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

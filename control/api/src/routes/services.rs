@@ -1,5 +1,9 @@
 //! Services.
-use super::{auth, created, done, labels, networks, ok, ok_blocking, pull, tasks};
+use super::{
+    auth, created, done, labels,
+    methods::{get, post},
+    networks, ok, ok_blocking, pull, tasks,
+};
 use crate::{
     api_version::ApiVersion,
     cluster::Cluster,
@@ -15,7 +19,6 @@ use axum::{
     body::Body,
     extract::{Path, State},
     http::HeaderMap,
-    routing::{get, post},
 };
 use serde_json::json;
 use shoal_cores::{changed_addresses, check_port_addresses, ports_left_out, slow_start_warning};

@@ -1,5 +1,9 @@
 //! Creating, joining, changing and leaving a cluster.
-use super::{done, labels, ok};
+use super::{
+    done, labels,
+    methods::{get, post},
+    ok,
+};
 use crate::{
     context::ApiContext,
     convert,
@@ -12,7 +16,6 @@ use axum::{
     extract::State,
     http::{StatusCode, header},
     response::IntoResponse,
-    routing::{get, post},
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::json;

@@ -1,5 +1,5 @@
 //! Ping, version, info.
-use super::ok;
+use super::{methods::get, ok};
 use crate::{
     api_version::{API_VERSION, ApiVersion, ENGINE_VERSION, MIN_API_VERSION},
     context::ApiContext,
@@ -13,7 +13,6 @@ use axum::{
     extract::State,
     http::{Method, header},
     response::IntoResponse,
-    routing::get,
 };
 use serde_json::{Map, Value, json};
 use shoal_common::spawn_blocking;

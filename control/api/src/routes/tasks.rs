@@ -1,5 +1,5 @@
 //! Tasks, and the logs of tasks and services.
-use super::{ok, ok_blocking};
+use super::{methods::get, ok, ok_blocking};
 use crate::{
     api_version::ApiVersion,
     context::ApiContext,
@@ -14,7 +14,6 @@ use axum::{
     Extension, Router,
     body::Bytes,
     extract::{Path, State},
-    routing::get,
 };
 use bytes::BytesMut;
 use futures_util::StreamExt;

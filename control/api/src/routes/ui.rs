@@ -1,5 +1,6 @@
 //! The web page for operators (`--ui`): four files, compiled into the program. What it shows comes
 //! from the API's other routes.
+use super::methods::get;
 use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
@@ -9,7 +10,6 @@ use axum::{
     extract::State,
     http::{Uri, header},
     response::{IntoResponse, Redirect},
-    routing::get,
 };
 
 const HTML: &str = include_str!("ui/page.html");

@@ -1,10 +1,10 @@
 //! Docker's calls that this version does not support. The refusal names the feature.
-use super::ok;
+use super::{methods::post, ok};
 use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
 };
-use axum::{Router, routing::post};
+use axum::Router;
 use serde_json::json;
 
 pub(super) fn routes() -> Router<ApiContext> {

@@ -1,5 +1,5 @@
 //! Backups of this node's volumes. Not part of Docker's API.
-use super::ok;
+use super::{methods::get, ok};
 use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
@@ -11,7 +11,6 @@ use axum::{
     extract::{Path, State},
     http::header,
     response::IntoResponse,
-    routing::get,
 };
 use bytes::{Buf as _, Bytes};
 use futures_util::{StreamExt as _, stream};

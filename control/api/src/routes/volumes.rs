@@ -1,5 +1,9 @@
 //! Volumes of this node.
-use super::{created, labels, no_content, ok};
+use super::{
+    created, labels,
+    methods::{get, post},
+    no_content, ok,
+};
 use crate::{
     api_version::ApiVersion,
     context::ApiContext,
@@ -13,7 +17,6 @@ use axum::{
     Extension, Router,
     body::Body,
     extract::{Path, State},
-    routing::{get, post},
 };
 use serde_json::{Value, json};
 use shoal_common::spawn_blocking;
