@@ -8,7 +8,7 @@ use std::{
 };
 
 /// The package that gives a build of some packages the features of the whole workspace.
-pub(crate) const FEATURES: &str = "shoal-features";
+const FEATURES: &str = "shoal-features";
 
 /// Returns a cargo command in the root of the clone.
 pub(crate) fn command(args: &[&str]) -> Command {
@@ -24,6 +24,29 @@ pub(crate) fn command(args: &[&str]) -> Command {
         {
             cargo.env_remove(&name);
         }
+    }
+    cargo
+}
+
+/// Whether a build keeps what makes the next one quick. That costs two fifths more the first time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Incremental {
+    Always,
+    /// Only for crates that already have such state.
+    IfBegun,
+}
+
+/// Returns a cargo command for the one build that the demo and all tests share. `xtask/rustc` adds the
+/// lints. Cargo keeps the output of different wrappers apart, so a command without it compiles the
+/// workspace's crates again.
+pub(crate) fn shared(args: &[&str], incremental: Incremental) -> Command {
+    let mut cargo = command(args);
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", workspace::root().join("xtask/rustc"));
+    if !args.contains(&"--workspace") {
+        cargo.args(["--package", FEATURES]);
+    }
+    if incremental == Incremental::IfBegun {
+        cargo.env("SHOAL_BEGIN_INCREMENTAL", "no");
     }
     cargo
 }

@@ -155,6 +155,7 @@ fn run(task: Task) -> anyhow::Result<()> {
     match task {
         Task::Setup => {
             setup::run(setup::Purpose::Tests)?;
+            setup::checkers()?;
             println!("All that building and testing need is here.");
             Ok(())
         }

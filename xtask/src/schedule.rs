@@ -13,7 +13,7 @@ const LONG_TESTS: [(&str, usize); 26] = [
     ("guests::", 6),
     ("routine::", 5),
     ("silence::", 5),
-    ("upheaval::none_of_a_hundred_thousand_requests", 15),
+    ("upheaval::no_request", 15),
     ("transcripts::docker_itself", 10),
     // It waits for a timeout of 20 s.
     ("control::a_join_without_a_manager", 4),
@@ -36,11 +36,13 @@ const LONG_TESTS: [(&str, usize); 26] = [
 ];
 
 /// Other programs that take long and mostly wait. They begin first.
-const FIRST: [&str; 4] = [
+const FIRST: [&str; 6] = [
     "runtime/containers: runtime",
     "control/manager: over_grpc",
     "ebpf/packet-tests: packets",
-    "dataplane/overlay",
+    "dataplane/http: proxy",
+    "dataplane/overlay: overlay",
+    "control/certificates: acme",
 ];
 /// Programs that compute all the time, in simulated time and on several cores. They run at the
 /// lowest priority beside all others: they use what those leave, and disturb no test that depends
@@ -60,20 +62,26 @@ pub(crate) enum Kind {
     Simulation,
 }
 
-/// What each thread runs: the first kind, then what is left of the next ones.
-pub(crate) fn threads() -> Vec<&'static [Kind]> {
-    const CLUSTERS: &[Kind] = &[Kind::WithCluster, Kind::Other, Kind::Simulation];
-    const OTHERS: &[Kind] = &[Kind::Other, Kind::WithCluster, Kind::Simulation];
-    const BACKGROUND: &[Kind] = &[Kind::Simulation];
-    let mut threads = vec![CLUSTERS; clusters()];
-    threads.extend([OTHERS, BACKGROUND]);
+/// What each thread runs.
+pub(crate) fn threads() -> Vec<Kind> {
+    let mut threads = vec![Kind::WithCluster; clusters()];
+    threads.extend([Kind::Other, Kind::Other, Kind::Simulation]);
     threads
 }
 
+fn cores() -> usize {
+    thread::available_parallelism().map_or(2, usize::from)
+}
+
 /// Number of clusters, with one run of multi-node tests each, that are there at the same time.
-/// There is one more when the other programs have ended.
 fn clusters() -> usize {
-    thread::available_parallelism().map_or(2, usize::from).clamp(2, 6)
+    (cores() + 1).min(6)
+}
+
+/// Number of a program's tests that run at a time, if it is not that of the cores.
+pub(crate) fn test_threads(program: &str) -> Option<usize> {
+    // The runtime's tests have a harness of their own.
+    (rank(program) < FIRST.len() && !program.starts_with("runtime/")).then(|| cores() + 2)
 }
 
 /// Number of runs that the multi-node tests are divided into.
@@ -117,7 +125,7 @@ pub(crate) fn divide<'a>(tests: impl Iterator<Item = &'a str>, parts: usize) -> 
 fn module(test: &str) -> &str {
     match test.rsplit_once("::").map_or("", |(module, _)| module) {
         // Their tests use the cluster of `managers`, so that it is made once.
-        "events" | "faults" | "lock" | "rotation" => "managers",
+        "events" | "faults" | "lock" | "rotation" | "status::of_managers" => "managers",
         "http::asleep" | "http::certificates" | "http::clients" | "http::import" => "http",
         module => module,
     }

@@ -1,7 +1,8 @@
 //! Installs what the build needs, and builds.
 
 use crate::{
-    cargo, docker,
+    cargo::{self, Incremental},
+    docker,
     needs::Selection,
     object,
     packages::{self, Package},
@@ -51,7 +52,6 @@ pub(crate) fn run(purpose: Purpose) -> anyhow::Result<()> {
     if purpose == Purpose::Tests {
         // The tests compare the eBPF objects in the sources with freshly built ones.
         toolchain::prepare()?;
-        checkers()?;
     }
     Ok(())
 }
@@ -70,7 +70,13 @@ pub(crate) fn checkers() -> anyhow::Result<()> {
 pub(crate) fn build(purpose: Purpose, release: bool) -> anyhow::Result<()> {
     run(purpose)?;
     object::provide()?;
-    let mut cargo = cargo::command(&["build", "--package", "shoal"]);
+    let mut cargo = match release {
+        true => cargo::command(&["build", "--release", "--package", "shoal"]),
+        false if purpose == Purpose::Demo => {
+            cargo::shared(&["build", "--package", "shoal"], Incremental::IfBegun)
+        }
+        false => cargo::shared(&["build", "--package", "shoal"], Incremental::Always),
+    };
     let programs: &[&str] = match purpose {
         Purpose::Build => &["shoal"],
         Purpose::Demo => &["shoal", "shoal-demo", "shoal-guardian", "shoal-load"],
@@ -82,16 +88,6 @@ pub(crate) fn build(purpose: Purpose, release: bool) -> anyhow::Result<()> {
         cargo.args(["--package", "shoal-tests"]);
     }
     cargo.args(programs.iter().flat_map(|program| ["--bin", program]));
-    if purpose == Purpose::Demo {
-        // With the tests' features, a later test run reuses the dependencies.
-        cargo.args(["--package", cargo::FEATURES]);
-        // The workspace's own crates compile a fourth quicker so. The tests build them again in any
-        // case, with lints.
-        cargo.args(["--config=profile.dev.debug=false", "--config=profile.dev.incremental=false"]);
-    }
-    if release {
-        cargo.arg("--release");
-    }
     process::run(&mut cargo)
 }
 

@@ -52,6 +52,13 @@ impl Tally {
         format!("seconds: {} in total; slowest: {}", all.as_secs(), slowest(&self.times))
     }
 
+    /// Returns a line for each multi-node test, with its seconds and its name.
+    pub(crate) fn times_of_tests(&self) -> String {
+        let line =
+            |(time, test): &(Duration, String)| format!("{:.1} {test}\n", time.as_secs_f32());
+        self.tests.iter().map(line).collect()
+    }
+
     /// Returns the slowest multi-node tests, in seconds. `None` if none has run.
     pub(crate) fn slowest_tests(&self) -> Option<String> {
         let tests = (!self.tests.is_empty()).then(|| slowest(&self.tests))?;

@@ -1,7 +1,8 @@
 //! Runs every check and test of the project and prints the totals.
 
 use crate::{
-    cargo, earlier, examples, machine,
+    cargo::{self, Incremental},
+    earlier, examples, machine,
     needs::{self, Selection},
     object::{self, Comparison},
     process, setup,
@@ -21,6 +22,11 @@ use std::{
 
 /// Crate of the multi-node tests.
 const MULTI_NODE: &str = "shoal-tests";
+/// Cargo's arguments for those tests with their programs, and for everything.
+const CLUSTERS: &[&str] =
+    &["build", "--package", MULTI_NODE, "--package=shoal", "--test=*", "--bin=shoal"];
+const ALL: &[&str] = &["build", "--workspace", "--bins", "--tests", "--examples"];
+const NO_PANIC: &str = "the thread does not panic";
 /// If this variable is set, a test fails without the program that it needs, if this command
 /// should have provided the program.
 const REQUIRE_ALL: &str = "SHOAL_REQUIRE_ALL";
@@ -93,14 +99,11 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     machine::announce_skips();
     let installs_all = is_whole && process::can_be_root();
     setup::run(if installs_all { setup::Purpose::Tests } else { setup::Purpose::Build })?;
-    if is_whole {
-        setup::checkers()?;
-    }
     tally.took(began, "setup");
     object::provide()?;
     let start = Instant::now();
     let (programs, mut environment) = if is_whole {
-        prepare_all(&mut tally)?
+        prepare_all()?
     } else {
         tally.skipped.push("format, lints, dependencies: only some tests are selected".to_owned());
         prepare_some(options)?
@@ -122,13 +125,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     environment.extend(seeds(*fresh)?);
     environment.push(("SHOAL_LONG", u8::from(*long).to_string()));
-    for _ in 0..clusters.map_or(1, NonZeroU32::get) {
-        test_runs::run(&programs, filter.as_deref(), &environment, &mut tally)?;
-    }
-    if is_whole && examples::are_in(&programs)? {
-        heading("examples in the documentation");
-        let mut cargo = linting(&["test", "--quiet", "--workspace", "--doc"]);
-        test_runs::stream(&mut cargo, "examples in the documentation", &mut tally)?;
+    if is_whole {
+        run_all(&programs, &environment, &mut tally)?;
+    } else {
+        for _ in 0..clusters.map_or(1, NonZeroU32::get) {
+            test_runs::run(&programs, filter.as_deref(), &environment, &mut tally)?;
+        }
     }
     tally.skipped.extend(fs::read_to_string(&skips).unwrap_or_default().lines().map(str::to_owned));
     // The file belongs to root if tests ran through sudo, and the directory has the sticky bit. So
@@ -140,6 +142,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     if let Some(tests) = tally.slowest_tests() {
         println!("{tests}");
+        fs::write(workspace::target().join("test-times.txt"), tally.times_of_tests())?;
     }
     println!("{}", tally.longest(began.elapsed()));
     for line in &tally.failures {
@@ -152,38 +155,68 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Builds all tests and runs the checks of the sources. Returns the test programs, and the
-/// environment variables that name what they need.
-fn prepare_all(tally: &mut Tally) -> anyhow::Result<(Vec<TestProgram>, Environment)> {
-    let (built, provided, checked) = thread::scope(|scope| {
-        // Downloads wait, and most checks use one core.
+/// Builds the multi-node tests, and gets what all tests need meanwhile.
+fn prepare_all() -> anyhow::Result<(Vec<TestProgram>, Environment)> {
+    thread::scope(|scope| {
         let provided = scope.spawn(|| Selection::All.provide());
-        let checked = scope.spawn(checks);
-        let built = build_tests(&["--workspace", "--all-targets"]);
-        let join = "it does not panic";
-        (built, provided.join().expect(join), checked.join().expect(join))
-    });
-    let Built { programs, warnings } = built?;
-    tally.merge(checked?);
-    tally_lints(warnings, tally);
-    tally.check(needs::stale_entries(&programs)?);
-    Ok((programs, provided?))
+        let built = build(CLUSTERS, Incremental::IfBegun);
+        Ok((built?.programs, provided.join().expect(NO_PANIC)?))
+    })
+}
+
+/// Runs the multi-node tests, which wait much. The other tests are built, and the sources are checked,
+/// with the CPU time that they leave.
+fn run_all(
+    multi_node: &[TestProgram],
+    environment: &Environment,
+    tally: &mut Tally,
+) -> anyhow::Result<()> {
+    thread::scope(|scope| {
+        let start = Instant::now();
+        let clusters = scope.spawn(|| {
+            let mut tally = Tally::default();
+            test_runs::run(multi_node, None, environment, &mut tally).map(|()| tally)
+        });
+        let built = scope.spawn(|| in_background(build_all));
+        let Built { mut programs, warnings } = built.join().expect(NO_PANIC)?;
+        tally.took(start, "building the other tests");
+        let checked = scope.spawn(|| in_background(checks));
+        tally_lints(warnings, tally);
+        tally.check(needs::stale_entries(&programs)?);
+        programs.retain(|program| !program.multi_node);
+        test_runs::run(&programs, None, environment, tally)?;
+        if examples::are_in(&programs)? {
+            const WHAT: &str = "examples in the documentation";
+            heading(WHAT);
+            let args = ["test", "--quiet", "--workspace", "--doc"];
+            test_runs::stream(&mut cargo::shared(&args, Incremental::IfBegun), WHAT, tally)?;
+        }
+        tally.merge(checked.join().expect(NO_PANIC)?);
+        tally.merge(clusters.join().expect(NO_PANIC)?);
+        Ok(())
+    })
+}
+
+/// Gives the calling thread the lowest priority for good, which the programs that it starts inherit.
+fn in_background<T>(work: fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let thread = fs::read_link("/proc/thread-self")?;
+    process::output(Command::new("renice").args(["19", "-p"]).args(thread.file_name()))?;
+    work()
 }
 
 /// Builds the selected tests and gets what they need, and nothing else.
 fn prepare_some(options: &Options) -> anyhow::Result<(Vec<TestProgram>, Environment)> {
-    let features = ["--package", cargo::FEATURES];
+    let build = |args: &[&str]| build(args, Incremental::Always);
     let programs = if options.clusters.is_some() {
-        let packages = ["--package", MULTI_NODE, "--package", "shoal"];
-        build_tests(&[&features[..], &packages, &["--test", "*", "--bin", "shoal"]].concat())?
+        build(CLUSTERS)?
     } else if let Some(package) = &options.package {
         if package == MULTI_NODE {
-            build_tests(&[&features[..], &["--package", "shoal", "--bin", "shoal"]].concat())?;
+            build(CLUSTERS)?;
         }
         let targets = if options.lib { "--lib" } else { "--tests" };
-        build(&[&["test", "--no-run"], &features[..], &["--package", package, targets]].concat())?
+        build(&["test", "--no-run", "--package", package, targets])?
     } else {
-        build_tests(&["--workspace", "--all-targets"])?
+        build(ALL)?
     }
     .programs;
     let environment = Selection::of(&programs, options.filter.as_deref())?.provide()?;
@@ -210,6 +243,7 @@ fn seeds(fresh: bool) -> anyhow::Result<Environment> {
 fn checks() -> anyhow::Result<Tally> {
     let mut tally = Tally::default();
     ebpf_objects(&mut tally)?;
+    setup::checkers()?;
     static_checks(&mut tally)?;
     tally.check(cargo::missing_features()?);
     Ok(tally)
@@ -324,30 +358,15 @@ pub(crate) struct Built {
     warnings: u64,
 }
 
-/// Returns a cargo command with clippy's driver as the compiler. It lints while compiling. A
-/// separate `cargo clippy` would read the source of all dependencies a second time.
-///
-/// Cargo keeps the output of different compilers apart. Later commands that use the workspace's
-/// crates must use this function too, or they compile everything again.
-fn linting(args: &[&str]) -> Command {
-    let mut cargo = cargo(args);
-    let driver = Path::new(env!("CARGO")).with_file_name("clippy-driver");
-    cargo.env(
-        "RUSTC_WORKSPACE_WRAPPER",
-        if driver.is_file() { &driver } else { Path::new("clippy-driver") },
-    );
-    cargo
-}
-
-/// Builds all given targets in one cargo run, so that each dependency is compiled once.
-pub(crate) fn build_tests(what: &[&str]) -> anyhow::Result<Built> {
-    build(&[&["build"], what].concat())
+/// Builds all programs and tests.
+pub(crate) fn build_all() -> anyhow::Result<Built> {
+    build(ALL, Incremental::IfBegun)
 }
 
 /// Runs a cargo command that builds test programs.
-fn build(args: &[&str]) -> anyhow::Result<Built> {
+fn build(args: &[&str], incremental: Incremental) -> anyhow::Result<Built> {
     heading("building, with lints");
-    let mut cargo = linting(args);
+    let mut cargo = cargo::shared(args, incremental);
     cargo.args(["--message-format", "json"]).stdout(Stdio::piped());
     let mut child = cargo.spawn().context("cannot start cargo")?;
     let mut built = Built { programs: Vec::new(), warnings: 0 };

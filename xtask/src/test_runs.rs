@@ -59,21 +59,19 @@ pub(crate) fn list(program: &TestProgram, filter: Option<&str>) -> anyhow::Resul
     Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
 }
 
-/// Each thread takes the first run that is left of the kinds that it is for.
+/// Each thread takes the first run that is left of its kind.
 fn run_side_by_side(
     runs: Vec<TestRun<'_>>,
     environment: &[(&str, String)],
     tally: &mut Tally,
 ) -> anyhow::Result<()> {
     let waiting = Mutex::new(runs);
-    // The lock also keeps the output of test programs apart.
     let tally = Mutex::new(tally);
-    let work = &|kinds: &[Kind]| -> anyhow::Result<()> {
+    let work = &|kind: Kind| -> anyhow::Result<()> {
         loop {
             let next = {
                 let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
-                let first = |kind: &Kind| waiting.iter().position(|run| run.kind == *kind);
-                let next = kinds.iter().find_map(first);
+                let next = waiting.iter().position(|run| run.kind == kind);
                 next.map(|next| waiting.remove(next))
             };
             let Some(run) = next else { return Ok(()) };
@@ -82,8 +80,8 @@ fn run_side_by_side(
             let mut command = command(run.program, &run.arguments, environment)?;
             let Captured { end, output, tests } = capture(&mut command, &run.name, MAX_SILENCE)?;
             let mut tally = tally.lock().unwrap_or_else(PoisonError::into_inner);
-            heading(&run.name);
-            print!("{output}");
+            // One call keeps the output together.
+            heading(&format!("{}\n{}", run.name, output.trim_end()));
             tally.took(start, &run.name);
             if run.program.multi_node {
                 tally.tests.extend(tests);
@@ -96,7 +94,7 @@ fn run_side_by_side(
     };
     thread::scope(|scope| {
         let workers = schedule::threads().into_iter();
-        let workers: Vec<_> = workers.map(|kinds| scope.spawn(move || work(kinds))).collect();
+        let workers: Vec<_> = workers.map(|kind| scope.spawn(move || work(kind))).collect();
         let ended = workers.into_iter().map(|worker| worker.join().expect("it does not panic"));
         ended.collect::<anyhow::Result<()>>()
     })
@@ -135,6 +133,8 @@ fn command(
         Kind::WithCluster | Kind::Other => machine::for_tests(&machine::runner(), environment)?,
     };
     command.current_dir(&program.directory).arg(&program.executable).args(arguments);
+    command
+        .args(schedule::test_threads(&program.name).map(|count| format!("--test-threads={count}")));
     Ok(command)
 }
 

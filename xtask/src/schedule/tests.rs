@@ -33,9 +33,8 @@ fn programs_that_wait_begin_first_and_simulations_are_of_another_kind() {
 }
 
 #[test]
-fn no_thread_is_idle_while_there_are_tests_except_that_of_the_simulations() {
-    let threads = threads();
-    let helping = threads.iter().filter(|kinds| kinds.len() == 3).count();
-    assert_eq!((helping, threads.len()), (clusters() + 1, clusters() + 2));
-    assert_eq!(threads.last(), Some(&&[Kind::Simulation][..]));
+fn each_kind_has_a_thread() {
+    for kind in [Kind::WithCluster, Kind::Other, Kind::Simulation] {
+        assert!(threads().contains(&kind), "{kind:?}");
+    }
 }
