@@ -44,14 +44,17 @@ enum Task {
         #[arg(long)]
         release: bool,
     },
-    /// Make a Debian package, a tarball and a bill of materials below `target/package`
+    /// Make a Debian package and a bill of materials below `target/package`
     Package {
         #[command(flatten)]
         given: package::Given,
         /// For this architecture instead of this machine's, below `target/package/ARCH`
         #[arg(long)]
         arch: Option<Architecture>,
-        /// Then install it in bare Debian roots, upgrade, return and remove it: some minutes
+        /// Also make a tarball with a static program, which is linked a second time
+        #[arg(long)]
+        tarball: bool,
+        /// Then install both in bare Debian roots, upgrade, return and remove them: some minutes
         #[arg(long)]
         check: bool,
         /// Upgrade from the last release, or from this release, commit, program or package
@@ -160,8 +163,8 @@ fn run(task: Task) -> anyhow::Result<()> {
             Ok(())
         }
         Task::Build { release } => setup::build(setup::Purpose::Build, release),
-        Task::Package { given, arch, check, earlier } => {
-            package::run(&given, Architecture::or_native(arch)?, check, earlier.as_deref())
+        Task::Package { given, arch, tarball, check, earlier } => {
+            package::run(&given, Architecture::or_native(arch)?, tarball, check, earlier.as_deref())
         }
         Task::Release(options) => release::run(&options),
         Task::Demo { keep, stop } => demo::demo(keep, stop),

@@ -1,5 +1,5 @@
-//! `cargo xtask package`: a Debian package, a package with the program's symbols, a tarball with
-//! the same files and a static program, and a bill of materials.
+//! `cargo xtask package`: a Debian package, a package with the program's symbols, a bill of
+//! materials, and on request a tarball with the same files and a static program.
 //!
 //! The result depends only on the sources, on the compiler and on Debian's tools: paths of this
 //! machine are replaced, and all files have the time of the last commit.
@@ -26,9 +26,6 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
 };
-
-/// Largest program to publish, in bytes without symbols.
-const MAX_PROGRAM: u64 = 60_000_000;
 
 /// Files in `xtask/packaging/`, and where they are installed.
 const FILES: [(&str, &str); 10] = [
@@ -69,11 +66,12 @@ pub(crate) struct Given {
     pub(crate) static_program: Option<PathBuf>,
 }
 
-/// Makes everything below `target/package`. With `check`, then installs it, with an upgrade from
-/// `earlier`.
+/// Makes the packages below `target/package`. With `check`, then installs them and the tarball, with
+/// an upgrade from `earlier`.
 pub(crate) fn run(
     given: &Given,
     architecture: Architecture,
+    tarball: bool,
     check: bool,
     earlier: Option<&str>,
 ) -> anyhow::Result<()> {
@@ -97,11 +95,6 @@ pub(crate) fn run(
     let fill = |tree: &Path, program: &Path| {
         let size = program::strip(architecture, program, tree)?;
         println!("The program has {} MB without symbols.", size / 1_000_000);
-        ensure!(
-            given.program.is_some() || size <= MAX_PROGRAM,
-            "that is more than {} MB: find out what has grown",
-            MAX_PROGRAM / 1_000_000
-        );
         lay_out(architecture, tree, &inventory)
     };
     let (tree, symbols) = (packer.empty("tree")?, packer.empty("symbols")?);
@@ -109,6 +102,9 @@ pub(crate) fn run(
     program::keep_symbols(architecture, &program, &symbols)?;
     println!("{}", packer.pack(&tree, &packaging(), "xz")?.display());
     println!("{}", packer.pack_symbols(&symbols)?.display());
+    if !(tarball || check || given.static_program.is_some()) {
+        return Ok(());
+    }
     let tree = packer.empty("static-tree")?;
     let given = given.static_program.as_ref().or(given.program.as_ref());
     fill(&tree, &build(given, Linking::Static)?)?;

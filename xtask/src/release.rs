@@ -101,7 +101,7 @@ fn arguments(step: Step, options: &Options, program: Option<&Path>) -> Option<Ve
             let static_program = options.given.static_program.as_deref();
             (&["package", "--check", "--earlier", earlier], program, static_program)
         }
-        Step::Arm64 => (&["package", "--arch", "arm64"], None, None),
+        Step::Arm64 => (&["package", "--arch", "arm64", "--tarball"], None, None),
         Step::Mixed => {
             (&["test", "--clusters=1", "--filter", "upgrade", "--earlier", earlier], program, None)
         }
@@ -196,7 +196,7 @@ mod tests {
         let lines: Vec<String> = Step::value_variants().iter().filter_map(line).collect();
         let expected = [
             "package --check --earlier last-release --program=FILE --static-program=FILE",
-            "package --arch arm64",
+            "package --arch arm64 --tarball",
             "test --clusters=1 --filter upgrade --earlier last-release --program=FILE",
             "vm --kernel 6.1",
             "vm --kernel 6.1 --demo --program=FILE",

@@ -1,7 +1,7 @@
 //! Builds the program for the packages, and separates it from its symbols.
 
 use super::{cross, read};
-use crate::{architecture::Architecture, object, packages, process, setup, workspace};
+use crate::{architecture::Architecture, cargo, object, packages, process, setup, workspace};
 use anyhow::{Context as _, ensure};
 use std::{
     fs,
@@ -36,10 +36,9 @@ pub(super) fn build(
     sysroot.current_dir(workspace::root()).args(["--print", "sysroot"]);
     let sysroot = process::output(&mut sysroot)?;
     let mut target = directory.join("build");
-    let mut cargo = Command::new(env!("CARGO"));
+    let mut cargo =
+        cargo::command(&["rustc", "--release", "--locked", "--package", "shoal", "--bin", "shoal"]);
     cargo
-        .current_dir(workspace::root())
-        .args(["rustc", "--release", "--locked", "--package", "shoal", "--bin", "shoal"])
         .arg("--target-dir")
         .arg(&target)
         .arg("--config")
@@ -52,8 +51,6 @@ pub(super) fn build(
         target.push(architecture.rust_target());
     }
     cargo.args(["--", "-L"]).arg(libraries(directory, architecture, linking)?);
-    // Optimised as a whole, the program has one copy of the generic code that many crates use.
-    cargo.arg("-Clto=fat");
     if architecture == Architecture::Amd64 {
         // Generic code often compiles to the same bytes for many types. Only LLVM's linker, which
         // Rust uses there, can keep one copy of them.
