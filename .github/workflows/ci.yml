@@ -7,6 +7,8 @@ on:
     tags: ["v*"]
   pull_request:
   workflow_dispatch:
+  schedule:
+    - cron: "17 2 * * *"
 
 permissions:
   contents: read
@@ -22,10 +24,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # Tags and runs by hand check a release, too.
+        # Tags and runs by hand check a release, too. Each night the long tests run, and those that need no root.
         command: >-
           ${{ fromJSON((github.ref_type == 'tag' || github.event_name == 'workflow_dispatch')
-          && '[".ci/run", "cargo xtask release"]' || '[".ci/run"]') }}
+          && '[".ci/run", "cargo xtask release"]'
+          || github.event_name == 'schedule'
+          && '["cargo xtask test --long", "SHOAL_TEST_AS=nobody .ci/run", "SHOAL_TEST_AS=container .ci/run"]'
+          || '[".ci/run"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:

@@ -42,6 +42,8 @@ pub(crate) struct Options {
 enum Step {
     /// The table of releases against the program, the tag and the history
     Version,
+    /// All tests, with further seeds, rounds and sizes
+    Long,
     /// Installation, upgrade from the earlier release and back, removal
     Packages,
     /// The packages for arm64
@@ -97,6 +99,7 @@ fn arguments(step: Step, options: &Options, program: Option<&Path>) -> Option<Ve
     let earlier = options.earlier.as_str();
     let (words, program, static_program): (&[&str], _, _) = match step {
         Step::Version => return None,
+        Step::Long => (&["test", "--long"], program, None),
         Step::Packages => {
             let static_program = options.given.static_program.as_deref();
             (&["package", "--check", "--earlier", earlier], program, static_program)
@@ -195,6 +198,7 @@ mod tests {
         };
         let lines: Vec<String> = Step::value_variants().iter().filter_map(line).collect();
         let expected = [
+            "test --long --program=FILE",
             "package --check --earlier last-release --program=FILE --static-program=FILE",
             "package --arch arm64 --tarball",
             "test --clusters=1 --filter upgrade --earlier last-release --program=FILE",
