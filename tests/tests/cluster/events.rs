@@ -118,7 +118,7 @@ fn every_manager_tells_what_happens_in_the_cluster_and_one_that_restarts_tells_n
     })
     .unwrap();
     // Another manager becomes leader, and a node goes down.
-    let writes = Writes::new("mgr-event");
+    let writes = Writes::sparse("mgr-event");
     let reported = writes.during(&cluster, &[other], || {
         manager.kill_daemon()?;
         let reported = wait_for("the events of the loss", patiently(), || {

@@ -75,7 +75,7 @@ fn clocks_that_jump_cost_neither_nodes_nor_tasks_nor_writes() {
     let traffic = Traffic::start(&cluster, &elsewhere);
     let before = tasks(&cluster);
     let other = (first + 1) % MANAGERS;
-    let writes = Writes::new("mgr-clock");
+    let writes = Writes::sparse("mgr-clock");
     let jumped = writes.during(&cluster, &[0, 1, 2], || {
         // The leader's clock goes forward and then behind all others. The worker's does the
         // opposite.

@@ -216,7 +216,7 @@ fn sealed(node: &Node) -> anyhow::Result<(bool, bool)> {
 fn a_manager_that_was_down_during_rotations_takes_the_key_it_was_told_last_and_no_other() {
     let cluster = cluster();
     let keys = Keys::begin(&cluster);
-    let writes = Writes::new("mgr-lock");
+    let writes = Writes::sparse("mgr-lock");
     let seen = writes.during(&cluster, &[0, 1, 2], || {
         // The leader comes first. When it is killed for the second time, it is a follower.
         let first = super::managers::leader(&cluster, 0)?;
@@ -286,7 +286,7 @@ fn managers_killed_in_the_middle_of_rotations_open_with_a_key_of_that_time_and_w
  {
     let cluster = cluster();
     let keys = Keys::begin(&cluster);
-    let writes = Writes::new("mgr-relock");
+    let writes = Writes::sparse("mgr-relock");
     let mut known = [keys.newest(); MANAGERS];
     let seen = writes.during(&cluster, &[0, 1, 2], || {
         keys.rotating(|| {

@@ -5,6 +5,7 @@ use crate::{fixture::Shared, logs::pause_many_readers};
 use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use shoal_common::effort::short_or_long;
 use shoal_tests::{
     Cluster, Node, Priority, RequestLoop, WEB_IMAGE, patiently, wait_for, web_image,
 };
@@ -126,6 +127,7 @@ const AT_ONCE: usize = 8;
 /// with their times.
 pub(super) struct Writes {
     prefix: &'static str,
+    pause: Duration,
     acknowledged: Mutex<Vec<(String, Instant)>>,
     /// Responses to writes that were not acknowledged.
     failed: Mutex<Vec<String>>,
@@ -135,7 +137,18 @@ pub(super) struct Writes {
 impl Writes {
     pub(super) fn new(prefix: &'static str) -> Self {
         let stop = AtomicBool::new(false);
-        Self { prefix, acknowledged: Mutex::default(), failed: Mutex::default(), stop }
+        Self {
+            prefix,
+            pause: PAUSE,
+            acknowledged: Mutex::default(),
+            failed: Mutex::default(),
+            stop,
+        }
+    }
+
+    /// Fewer writes, for a test that takes long and puts no limit on the time between two.
+    pub(super) fn sparse(prefix: &'static str) -> Self {
+        Self { pause: short_or_long(PAUSE * 10, PAUSE), ..Self::new(prefix) }
     }
 
     /// Writes until stopped.
@@ -150,7 +163,7 @@ impl Writes {
                 Ok((201, _)) => self.acknowledged.lock().push((name, Instant::now())),
                 other => self.failed.lock().push(format!("{name}: {other:?}")),
             }
-            thread::sleep(PAUSE);
+            thread::sleep(self.pause);
         }
     }
 
