@@ -21,6 +21,7 @@ mod lines;
 mod moment;
 mod paths;
 mod reference;
+mod sequence;
 mod session;
 mod settings;
 mod signals;

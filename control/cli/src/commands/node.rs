@@ -6,6 +6,7 @@ use crate::{
     args::{Listing, NodeCommand},
     client::Client,
     error::{CliError, CliResult},
+    sequence::in_sequence,
     table::Table,
     text::{at, escape, sort_by_name, title},
 };
@@ -44,35 +45,41 @@ pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> 
             } else if move_volumes {
                 volume_move::all_from(client, &node).await?;
             }
-            let current: Value = client.get(&format!("/nodes/{}", escape(&node))).await?;
-            let mut spec = current["Spec"].clone();
-            for (key, value) in [("Availability", availability), ("Role", role)] {
-                if let Some(value) = value {
-                    spec[key] = value.into();
+            // A node also changes by itself, for example when it reports its volumes.
+            let update = || async {
+                let current: Value = client.get(&format!("/nodes/{}", escape(&node))).await?;
+                let mut spec = current["Spec"].clone();
+                for (key, value) in [("Availability", &availability), ("Role", &role)] {
+                    if let Some(value) = value {
+                        spec[key] = value.as_str().into();
+                    }
                 }
-            }
-            if !spec["Labels"].is_object() {
-                spec["Labels"] = json!({});
-            }
-            for (key, value) in pairs(&label_add) {
-                spec["Labels"][key] = value.into();
-            }
-            if let Some(labels) = spec["Labels"].as_object_mut() {
-                labels.retain(|key, _| !label_rm.contains(key));
-            }
-            let (id, version) = (at(&current, "/ID"), &current["Version"]["Index"]);
-            client.post(&format!("/nodes/{id}/update?version={version}"), &spec).await?;
-            println!("{node}");
-            if drains
-                && !spec["Labels"][DRAIN_MOVES_LABEL].as_str().is_some_and(shoal_labels::is_true)
-            {
-                current_volumes::warn_of_those_on(client, id).await;
-            }
-            Ok(())
+                if !spec["Labels"].is_object() {
+                    spec["Labels"] = json!({});
+                }
+                for (key, value) in pairs(&label_add) {
+                    spec["Labels"][key] = value.into();
+                }
+                if let Some(labels) = spec["Labels"].as_object_mut() {
+                    labels.retain(|key, _| !label_rm.contains(key));
+                }
+                let (id, version) = (at(&current, "/ID"), &current["Version"]["Index"]);
+                client.post(&format!("/nodes/{id}/update?version={version}"), &spec).await?;
+                println!("{node}");
+                if drains
+                    && !spec["Labels"][DRAIN_MOVES_LABEL]
+                        .as_str()
+                        .is_some_and(shoal_labels::is_true)
+                {
+                    current_volumes::warn_of_those_on(client, id).await;
+                }
+                Ok(())
+            };
+            in_sequence(update).await
         }
         NodeCommand::Promote { nodes } => {
             each(&nodes, async |node| {
-                match set_role(client, node, "manager").await? {
+                match in_sequence(|| set_role(client, node, "manager")).await? {
                     true => println!("Node {node} promoted to a manager in the swarm."),
                     false => println!("Node {node} is already a manager."),
                 }
@@ -82,7 +89,7 @@ pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> 
         }
         NodeCommand::Demote { nodes } => {
             each(&nodes, async |node| {
-                match set_role(client, node, "worker").await? {
+                match in_sequence(|| set_role(client, node, "worker")).await? {
                     true => println!("Manager {node} demoted in the swarm."),
                     false => println!("Node {node} is already a worker."),
                 }

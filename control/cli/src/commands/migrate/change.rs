@@ -11,6 +11,7 @@ use crate::{
     credentials::Credentials,
     demux::{Demux, Origin},
     error::{CliError, CliResult},
+    sequence::in_sequence,
     text::{at, escape, list, number},
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -30,8 +31,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const STEADY: Duration = Duration::from_secs(3);
 /// Time in which a node reports a new volume to the managers.
 const REPORT_TIME: Duration = Duration::from_secs(10);
-/// How often an update is tried if its object changes meanwhile.
-const UPDATE_TRIES: usize = 5;
 /// States of tasks that do not run any more.
 const ENDED: [&str; 6] = ["complete", "shutdown", "failed", "rejected", "orphaned", "remove"];
 /// Largest content of a secret that is read from a container; managers accept 500 kB.
@@ -289,21 +288,6 @@ impl Changes<'_> {
     }
 }
 
-/// Runs `update`, which reads an object and writes it. Repeats it if the object has changed in
-/// between: managers write to nodes and services by themselves, as when a node reports a new volume.
-async fn in_sequence<T, F>(update: impl Fn() -> F) -> CliResult<T>
-where
-    F: Future<Output = CliResult<T>>,
-{
-    for _ in 1..UPDATE_TRIES {
-        match update().await {
-            Err(error) if error.is_out_of_sequence() => {}
-            done => return done,
-        }
-    }
-    update().await
-}
-
 /// Reads a file in a container with the container's own `cat`: the API copies no files that are
 /// mounted from memory, as secrets are.
 async fn read_file(docker: &Client, container: &str, path: &str) -> CliResult<Vec<u8>> {
@@ -334,30 +318,5 @@ async fn read_file(docker: &Client, container: &str, path: &str) -> CliResult<Ve
             let advice = "give the content with --secret NAME=FILE";
             Err(failed(io::Error::other(format!("{reason}; {advice}"))))
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::cell::Cell;
-
-    /// Whether an update succeeds that is refused so many times, and how often it is tried.
-    async fn refused(times: usize, message: &str) -> (bool, usize) {
-        let tries = Cell::new(0);
-        let update = || async {
-            tries.set(tries.get() + 1);
-            let refusal = CliError::Daemon { status: 500, message: message.to_owned() };
-            if tries.get() > times { Ok(()) } else { Err(refusal) }
-        };
-        (in_sequence(update).await.is_ok(), tries.get())
-    }
-
-    #[tokio::test]
-    async fn only_an_update_out_of_sequence_is_repeated_and_not_for_ever() {
-        let changed = "rpc error: code = Unknown desc = update out of sequence";
-        assert_eq!(refused(2, changed).await, (true, 3));
-        assert_eq!(refused(100, changed).await, (false, UPDATE_TRIES));
-        assert_eq!(refused(1, "no such node").await, (false, 1));
     }
 }
