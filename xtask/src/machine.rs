@@ -61,7 +61,7 @@ pub(crate) fn runner() -> PathBuf {
 /// Returns a command that runs as root if it can, with the variables that [`runner`] reads.
 pub(crate) fn for_tests(program: &Path, environment: &[(&str, String)]) -> anyhow::Result<Command> {
     let mut environment = environment.to_vec();
-    for name in ["CI", "SHOAL_TEST_AS"] {
+    for name in ["CARGO", "CI", "SHOAL_TEST_AS"] {
         environment.extend(env::var(name).map(|value| (name, value)));
     }
     if process::can_be_root() {

@@ -31,6 +31,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("openssl", "makes and checks certificates"),
     ("curl", "an HTTP client"),
     ("nghttp2-client", "load over HTTP/2"),
+    ("python3", "writes to a mapped file"),
     ("python3-yaml", "reads the cases of Traefik's labels"),
     ("python3-grpcio", "servers and clients of gRPC"),
     ("python3-gunicorn", "a server of HTTP"),

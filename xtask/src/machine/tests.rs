@@ -46,7 +46,7 @@ fn a_test_that_lacks_something_is_named_and_does_not_pass_while_the_others_run()
 
 #[test]
 fn only_selected_tests_count_as_skipped() {
-    let (succeeded, output) = run("crate program:: docker", &[], &["--exact"]);
+    let (succeeded, output) = run("crate program/ docker", &[], &["--exact"]);
     assert!(
         succeeded && output.contains("\n1 skipped") && output.contains(" 0 passed"),
         "{output}"
