@@ -12,8 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a program may print nothing. The simulations are silent for minutes, since they get
-/// only the CPU time that the other tests leave.
+/// How long a program may print nothing.
 pub(crate) const MAX_SILENCE: Duration = Duration::from_mins(15);
 /// How often a silent program is checked for its end.
 const POLL: Duration = Duration::from_millis(500);

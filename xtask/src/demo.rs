@@ -1,6 +1,6 @@
 //! Runs programs of the `tests/` crate: the demo and the benchmarks.
 
-use crate::{cargo, docker, machine, object, process, setup, toolchain, workspace};
+use crate::{cargo, docker, machine, object, process, setup, simulate, toolchain, workspace};
 use anyhow::Context as _;
 use std::{os::unix::process::CommandExt as _, process::Command};
 
@@ -48,9 +48,8 @@ pub(crate) fn bench(
         environment.push(("SHOAL_TRAEFIK", traefik.display().to_string()));
     }
     if name == "mesh" && part.as_deref().is_none_or(|part| part == "releases") {
-        // The simulator is optimised in the ordinary profile, too.
         let build = ["build", "--package", "shoal-simulator", "--bin", "shoal-simulate"];
-        process::run(&mut cargo::command(&build))?;
+        process::run(cargo::command(&build).args(simulate::optimised()))?;
         let simulator = workspace::target().join("debug/shoal-simulate");
         environment.push(("SHOAL_SIMULATE", simulator.display().to_string()));
     }

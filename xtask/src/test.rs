@@ -5,7 +5,7 @@ use crate::{
     earlier, examples, machine,
     needs::{self, Selection},
     object::{self, Comparison},
-    process, setup,
+    process, setup, simulate,
     tally::Tally,
     test_runs, toolchain, workspace,
 };
@@ -126,7 +126,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     environment.extend(seeds(*fresh)?);
     environment.push(("SHOAL_LONG", u8::from(*long).to_string()));
     if is_whole {
-        run_all(&programs, &environment, &mut tally)?;
+        run_all(&programs, *long, &environment, &mut tally)?;
     } else {
         for _ in 0..clusters.map_or(1, NonZeroU32::get) {
             test_runs::run(&programs, filter.as_deref(), &environment, &mut tally)?;
@@ -159,7 +159,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 fn prepare_all() -> anyhow::Result<(Vec<TestProgram>, Environment)> {
     thread::scope(|scope| {
         let provided = scope.spawn(|| Selection::All.provide());
-        let built = build(CLUSTERS, Incremental::IfBegun);
+        let built = build(CLUSTERS, Incremental::IfBegun, false);
         Ok((built?.programs, provided.join().expect(NO_PANIC)?))
     })
 }
@@ -168,6 +168,7 @@ fn prepare_all() -> anyhow::Result<(Vec<TestProgram>, Environment)> {
 /// with the CPU time that they leave.
 fn run_all(
     multi_node: &[TestProgram],
+    long: bool,
     environment: &Environment,
     tally: &mut Tally,
 ) -> anyhow::Result<()> {
@@ -177,7 +178,7 @@ fn run_all(
             let mut tally = Tally::default();
             test_runs::run(multi_node, None, environment, &mut tally).map(|()| tally)
         });
-        let built = scope.spawn(|| in_background(build_all));
+        let built = scope.spawn(|| in_background(|| build_all(long)));
         let Built { mut programs, warnings } = built.join().expect(NO_PANIC)?;
         tally.took(start, "building the other tests");
         let checked = scope.spawn(|| in_background(checks));
@@ -198,7 +199,7 @@ fn run_all(
 }
 
 /// Gives the calling thread the lowest priority for good, which the programs that it starts inherit.
-fn in_background<T>(work: fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+fn in_background<T>(work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let thread = fs::read_link("/proc/thread-self")?;
     process::output(Command::new("renice").args(["19", "-p"]).args(thread.file_name()))?;
     work()
@@ -206,7 +207,7 @@ fn in_background<T>(work: fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
 
 /// Builds the selected tests and gets what they need, and nothing else.
 fn prepare_some(options: &Options) -> anyhow::Result<(Vec<TestProgram>, Environment)> {
-    let build = |args: &[&str]| build(args, Incremental::Always);
+    let build = |args: &[&str]| build(args, Incremental::Always, options.long);
     let programs = if options.clusters.is_some() {
         build(CLUSTERS)?
     } else if let Some(package) = &options.package {
@@ -359,14 +360,17 @@ pub(crate) struct Built {
 }
 
 /// Builds all programs and tests.
-pub(crate) fn build_all() -> anyhow::Result<Built> {
-    build(ALL, Incremental::IfBegun)
+pub(crate) fn build_all(long: bool) -> anyhow::Result<Built> {
+    build(ALL, Incremental::IfBegun, long)
 }
 
 /// Runs a cargo command that builds test programs.
-fn build(args: &[&str], incremental: Incremental) -> anyhow::Result<Built> {
+fn build(args: &[&str], incremental: Incremental, long: bool) -> anyhow::Result<Built> {
     heading("building, with lints");
     let mut cargo = cargo::shared(args, incremental);
+    if long {
+        cargo.args(simulate::optimised());
+    }
     cargo.args(["--message-format", "json"]).stdout(Stdio::piped());
     let mut child = cargo.spawn().context("cannot start cargo")?;
     let mut built = Built { programs: Vec::new(), warnings: 0 };

@@ -78,7 +78,9 @@ fn run_side_by_side(
             println!("started: {}", run.name);
             let start = Instant::now();
             let mut command = command(run.program, &run.arguments, environment)?;
-            let Captured { end, output, tests } = capture(&mut command, &run.name, MAX_SILENCE)?;
+            // The simulations get only the CPU time that the other tests leave.
+            let silence = MAX_SILENCE * if kind == Kind::Simulation { 3 } else { 1 };
+            let Captured { end, output, tests } = capture(&mut command, &run.name, silence)?;
             let mut tally = tally.lock().unwrap_or_else(PoisonError::into_inner);
             // One call keeps the output together.
             heading(&format!("{}\n{}", run.name, output.trim_end()));

@@ -254,7 +254,7 @@ impl Root {
     fn tests(&self, filter: Option<&str>) -> anyhow::Result<String> {
         // Builds all tests, like `cargo xtask test`. A part of them would be compiled again with
         // other features.
-        let mut programs = test::build_all()?.programs;
+        let mut programs = test::build_all(false)?.programs;
         programs.retain(|program| {
             let of_crate = |directory| program.directory == workspace::root().join(directory);
             program.name == WIREGUARD || CRATES.iter().any(of_crate)
