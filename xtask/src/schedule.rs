@@ -5,18 +5,16 @@ use std::{cmp::Reverse, collections::BTreeMap, thread};
 
 /// Multi-node tests that take much longer than others, by the beginning of their names, and about
 /// how many others take as long. `cargo xtask test` lists the slowest tests at its end.
-const LONG_TESTS: [(&str, usize); 26] = [
-    ("http::cases::", 20),
+const LONG_TESTS: [(&str, usize); 25] = [
+    ("http::cases::", 14),
     ("http::", 3),
     ("databases::", 10),
     ("moves::", 8),
     ("guests::", 6),
     ("routine::", 5),
     ("silence::", 5),
-    ("upheaval::no_request", 15),
+    ("upheaval::no_request", 7),
     ("transcripts::docker_itself", 10),
-    // It waits for a timeout of 20 s.
-    ("control::a_join_without_a_manager", 4),
     ("far::", 8),
     ("faults::", 5),
     ("killed::", 5),
@@ -51,7 +49,11 @@ const SIMULATIONS: [&str; 2] = ["tests/simulator", "tests/raft"];
 
 /// Number of runs that one cluster's share is divided into. The runs end at about the same time,
 /// although their durations are estimates.
-const PARTS_PER_CLUSTER: usize = 3;
+const PARTS_PER_CLUSTER: usize = 2;
+
+/// Modules with a shared cluster of their own. Each gets a run, since such a cluster would stay, and
+/// use CPU time, to the end of a longer one.
+const OWN_RUN: [&str; 3] = ["http", "managers", "silence"];
 
 /// Kinds of test runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +111,7 @@ pub(crate) fn divide<'a>(tests: impl Iterator<Item = &'a str>, parts: usize) -> 
         *length += duration(test);
         of_module.push(test);
     }
+    let own: Vec<_> = OWN_RUN.iter().filter_map(|name| modules.remove(name)).collect();
     let mut modules: Vec<_> = modules.into_values().collect();
     modules.sort_by_key(|(length, _)| Reverse(*length));
     let mut divided: Vec<(usize, Vec<&str>)> = vec![(0, Vec::new()); parts];
@@ -118,6 +121,7 @@ pub(crate) fn divide<'a>(tests: impl Iterator<Item = &'a str>, parts: usize) -> 
             shortest.1.extend(tests);
         }
     }
+    divided.extend(own);
     divided.sort_by_key(|(length, _)| Reverse(*length));
     divided.into_iter().map(|(_, tests)| tests).collect()
 }
@@ -126,7 +130,7 @@ fn module(test: &str) -> &str {
     match test.rsplit_once("::").map_or("", |(module, _)| module) {
         // Their tests use the cluster of `managers`, so that it is made once.
         "events" | "faults" | "lock" | "rotation" | "status::of_managers" => "managers",
-        "http::asleep" | "http::certificates" | "http::clients" | "http::import" => "http",
+        module if module.starts_with("http::") && module != "http::cases" => "http",
         module => module,
     }
 }

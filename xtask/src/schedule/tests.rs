@@ -14,7 +14,11 @@ fn modules_that_share_a_cluster_stay_together_and_a_long_test_counts_as_several(
     let divided = divide(tests.into_iter(), 2);
     assert_eq!(
         divided,
-        [vec!["faults::1", "managers::1"], vec!["single::killed::1", "single::run::1", "vip::1"]]
+        [
+            vec!["faults::1", "managers::1"],
+            vec!["single::killed::1"],
+            vec!["single::run::1", "vip::1"]
+        ]
     );
 }
 
