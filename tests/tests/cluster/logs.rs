@@ -93,7 +93,9 @@ fn a_service_s_log_goes_on_through_scaling_updates_and_restarts_on_any_node() {
     scene.docker(&["service", "update", "-d", "--force", "--update-parallelism", "0", "log-talk"]);
     follower.has_received(6);
     let task = cluster.running_tasks("log-talk").unwrap().remove(0);
-    cluster.exec(&task, "kill -TERM 1").unwrap().ok().unwrap();
+    let killing = cluster.exec(&task, "kill -TERM 1").unwrap();
+    // The end of the container kills the shell, unless that has ended first.
+    assert!(matches!(killing.status.code(), Some(0 | 137)), "{killing:?}");
     follower.has_received(7);
     assert!(follower.client.try_wait().unwrap().is_none(), "it has ended by itself");
     // Without -f the command ends after printing the whole log.
