@@ -138,7 +138,10 @@ pub(super) fn title(text: &str) -> String {
 pub(super) fn pad<'a>(machine: &mut Machine<'a>, values: &[Value<'a>]) -> Made<'a> {
     let [text, before, after] = exactly(values)?;
     let (text, before, after) = (bytes(text)?, size(before)?, size(after)?);
-    let spaces = |to: &mut Buffer, n: usize| (0..n).try_for_each(|_| to.text(" "));
+    let spaces = |to: &mut Buffer, n: usize| match n > to.max_len() {
+        true => Err(Full),
+        false => to.text(&" ".repeat(n)),
+    };
     write(machine, &[], |to, _| match text.is_empty() {
         true => Ok(()),
         false => spaces(to, before).and_then(|()| to.push(text)).and_then(|()| spaces(to, after)),
