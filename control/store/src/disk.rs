@@ -10,6 +10,7 @@ use crate::{
     bugs::{self, Bug},
     environment,
     error::{DiskError, StoreError},
+    join_index::JoinIndex,
     keys::Keys,
     snapshots::Snapshots,
     types::{LogId, ManagerId, SnapshotMeta, Vote},
@@ -45,6 +46,8 @@ const COMMITTED: &str = "committed";
 const SNAPSHOT: &str = "snapshot";
 /// Generation of the [`WriteAheadLog`].
 const WAL_GENERATION: &str = "tail";
+/// The [`JoinIndex`].
+const JOIN_INDEX: &str = "join-index";
 /// Node id of the store's owner.
 const NODE_ID: &str = "node-id";
 
@@ -61,6 +64,7 @@ pub(crate) struct Disk {
     wal: Mutex<WriteAheadLog>,
     wal_path: PathBuf,
     end_note: EndNote,
+    pub(crate) join_index: JoinIndex,
     /// Held while the snapshot is replaced. The last entry of the newest snapshot that was saved
     /// since the store was opened.
     snapshot: Mutex<Option<LogId>>,
@@ -142,6 +146,7 @@ impl Disk {
             wal: Mutex::new(wal.map_err(at("read", &wal_path))?),
             wal_path,
             end_note: EndNote::open(&end_path).map_err(at("open", &end_path))?,
+            join_index: JoinIndex::default(),
             snapshot: Mutex::default(),
             closed: watch::Sender::new(()),
         };
@@ -158,6 +163,7 @@ impl Disk {
         }
         drop(disk.all_in_database()?);
         disk.lock_committed().committed = disk.value(COMMITTED)?;
+        disk.join_index.set(disk.value(JOIN_INDEX)?.unwrap_or(0));
         let current: Option<String> = disk.value(SNAPSHOT)?;
         disk.snapshots.remove_others(current.as_deref());
         if disk.vault.changing() {
@@ -220,7 +226,8 @@ impl Disk {
     }
 
     pub(crate) fn save_vote(&self, vote: &Vote) -> Result<(), DiskError> {
-        self.save_value(VOTE, vote)
+        let join_index = encode(JOIN_INDEX, &self.join_index.get())?;
+        self.save_values(&[(VOTE, encode(VOTE, vote)?), (JOIN_INDEX, join_index)])
     }
 
     pub(crate) fn snapshot(&self) -> Result<Option<(SnapshotMeta, Vec<u8>)>, DiskError> {
@@ -268,9 +275,14 @@ impl Disk {
     }
 
     fn save_value(&self, name: &'static str, value: &impl Serialize) -> Result<(), DiskError> {
-        let bytes = encode(name, value)?;
+        self.save_values(&[(name, encode(name, value)?)])
+    }
+
+    fn save_values(&self, values: &[(&str, Vec<u8>)]) -> Result<(), DiskError> {
         let transaction = self.database.begin_write()?;
-        transaction.open_table(VALUES)?.insert(name, bytes.as_slice())?;
+        for (name, bytes) in values {
+            transaction.open_table(VALUES)?.insert(name, bytes.as_slice())?;
+        }
         Ok(transaction.commit()?)
     }
 

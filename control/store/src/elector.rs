@@ -18,6 +18,7 @@
 
 use crate::{
     environment::random,
+    join_index::JoinIndex,
     leadership::Metrics,
     network::Network,
     pace::{HEARTBEAT, MIN_LEASE, Pace},
@@ -198,6 +199,7 @@ struct HeartbeatCalls {
 }
 
 pub(crate) struct Elector {
+    pub(crate) join_index: JoinIndex,
     pub(crate) raft: Raft,
     pub(crate) network: Network,
 }
@@ -244,11 +246,7 @@ impl Elector {
                 timer.skip(check.elapsed());
             }
             let voters = now.membership_config.membership().voter_ids().collect::<BTreeSet<_>>();
-            // A founder that joins again is the only voter by the beginning of the log, and no
-            // other voter would refuse it for what it lacks.
-            let committed = self.network.contacts.leader_commit.load(Ordering::Relaxed);
-            let is_behind = voters.len() == 1 && now.last_log_index.unwrap_or(0) < committed;
-            if !voters.contains(&now.id) || is_behind {
+            if !voters.contains(&now.id) || !self.join_index.is_reached(now.last_log_index) {
                 timer.reset(Instant::now());
                 continue;
             }

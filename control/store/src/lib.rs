@@ -31,6 +31,7 @@ mod environment;
 pub mod environment;
 mod error;
 mod format;
+mod join_index;
 mod keys;
 mod leadership;
 mod leadership_transfer;
@@ -107,6 +108,7 @@ struct Inner {
     proposals: Proposals,
     replica: Arc<Replica>,
     network: Network,
+    join_index: join_index::JoinIndex,
     disk: Weak<Disk>,
     leadership: watch::Receiver<Leadership>,
     failed: Failure,

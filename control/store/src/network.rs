@@ -76,8 +76,6 @@ pub(crate) struct Contacts {
     pub(crate) paused: AtomicBool,
     /// The furthest position in a snapshot that has arrived here, bytes.
     pub(crate) snapshot_received: AtomicU64,
-    /// The highest index that a leader has called committed.
-    pub(crate) leader_commit: AtomicU64,
     candidacy: Mutex<Candidacy>,
 }
 

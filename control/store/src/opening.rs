@@ -142,6 +142,7 @@ impl Store {
         environment::opened(&disk);
         let disk = Arc::new(disk);
         let disk_closed = disk.closed();
+        let join_index = disk.join_index.clone();
         let writer = Writer::new(disk.clone())?;
         let machine = Machine::load(node_id, disk.clone(), writer.written()).await?;
         let replica = machine.replica();
@@ -171,7 +172,11 @@ impl Store {
         let compaction =
             compaction::run(raft.clone(), replica.clone(), compaction_config, seen.clone());
         tasks::spawn(&failed, "snapshots", compaction);
-        let elector = Elector { raft: raft.clone(), network: network.clone() };
+        let elector = Elector {
+            raft: raft.clone(),
+            network: network.clone(),
+            join_index: join_index.clone(),
+        };
         tasks::spawn(&failed, "elections", elector.run(seen, failed.subscribe()));
         tasks::spawn(&failed, "round trips", round_trips::measure(network.clone(), raft.metrics()));
         let leadership = leadership::start(raft.metrics(), contacts.clone(), &failed);
@@ -183,6 +188,7 @@ impl Store {
             proposals,
             replica,
             network,
+            join_index,
             disk: weak_disk,
             leadership,
             failed,
@@ -210,6 +216,12 @@ impl Store {
             (voters, _) if voters.is_empty() => Err(StoreError::Missing { dir }),
             (_, false) => Err(StoreError::Removed { dir, node_id: own.into() }),
             (voters, true) if voters.len() == 1 && voters.contains(&own) => {
+                let log = self.0.disk.upgrade().ok_or(DiskError::Ending)?;
+                let [_, last] = environment::blocking(move || log.log_ends()).await??;
+                if !self.0.join_index.is_reached(last.map(|id| id.index)) {
+                    // That membership is an old one, and this manager has to join again.
+                    return Err(StoreError::Removed { dir, node_id: own.into() });
+                }
                 self.become_leader().await
             }
             _ => Ok(()), // the managers elect a leader

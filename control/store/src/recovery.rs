@@ -50,6 +50,8 @@ fn forget_others(disk: &Disk, id: ManagerId, addr: String) -> Result<bool, Store
     let term = voted.max(last.leader_id.term) + 1;
     let nodes = BTreeMap::from([(id, Peer { addr })]);
     let membership = Membership::new(vec![BTreeSet::from([id])], nodes);
+    // The entries that it has not received are given up.
+    disk.join_index.set(0);
     // The vote first: alone it changes nothing.
     disk.save_vote(&Vote::new(term, id))?;
     disk.append(&[Entry {

@@ -57,8 +57,12 @@ impl Store {
                 let id = caller.check(&request.vote)?;
                 let leader_call =
                     self.leads(&request.vote).then(|| self.contacts().begin_leader_call(id));
-                let committed = request.leader_commit.map_or(0, |id| id.index);
-                self.contacts().leader_commit.fetch_max(committed, Ordering::Relaxed);
+                if let Some(committed) = request.leader_commit
+                    && leader_call.is_some()
+                    && self.raft().data_metrics().borrow().last_log.is_none()
+                {
+                    self.0.join_index.set(committed.index);
+                }
                 let (vote, last) = (request.vote, request.entries.last().map(|entry| entry.log_id));
                 let answer = self.raft().append_entries(request).await;
                 if let Ok(AppendEntriesResponse::Success) = answer {

@@ -69,26 +69,58 @@ async fn a_manager_that_ended_before_it_received_a_membership_can_still_join() {
     assert!(matches!(again.err(), Some(StoreError::Exists { .. })), "it is one now");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_founder_that_joins_again_does_not_lead_by_the_beginning_of_the_log() {
-    use crate::{types::Types, wire};
+/// The manager "b" has received only the first entry of the log, by which these managers vote.
+async fn joining_by_an_old_membership(voters: &[&str]) -> Cluster {
+    use crate::{
+        types::{ManagerId, Peer, Types},
+        wire,
+    };
     use openraft::{Entry, EntryPayload, LogId, Membership, raft::AppendEntriesRequest};
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeMap;
     let cluster = Cluster::of(&["a"]).await;
     cluster.write("first").await;
     cluster.join("b").await;
-    let [leader, own] = ["a", "b"].map(|n| cluster.store(n).raft().metrics().borrow().clone());
-    let peer = leader.membership_config.membership().get_node(&leader.id).unwrap().clone();
-    let alone = Membership::new(vec![BTreeSet::from([own.id])], BTreeMap::from([(own.id, peer)]));
+    let leader = cluster.store("a").raft().metrics().borrow().clone();
+    let node =
+        |name: &&str| (ManagerId::try_from((*name).to_owned()).unwrap(), Peer { addr: addr(name) });
+    let nodes: BTreeMap<ManagerId, Peer> = voters.iter().map(node).collect();
+    let old = Membership::new(vec![nodes.keys().copied().collect()], nodes);
     let call = AppendEntriesRequest::<Types> {
         vote: leader.vote,
         prev_log_id: None,
-        entries: vec![Entry { log_id: LogId::default(), payload: EntryPayload::Membership(alone) }],
+        entries: vec![Entry { log_id: LogId::default(), payload: EntryPayload::Membership(old) }],
         leader_commit: leader.last_applied,
     };
     cluster.store("b").handle("a", RaftCall::Append, &wire::encode(&call).unwrap()).await.unwrap();
+    cluster
+}
+
+async fn assert_no_election(cluster: &Cluster) {
+    let vote = |name: &str| cluster.store(name).raft().metrics().borrow().vote;
+    let before = vote("a");
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(cluster.store("b").raft().metrics().borrow().vote, leader.vote);
+    assert_eq!(vote("b"), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_founder_that_joins_again_does_not_lead_by_the_beginning_of_the_log() {
+    let cluster = joining_by_an_old_membership(&["b"]).await;
+    assert_no_election(&cluster).await;
+    cluster.stop("b").await;
+    let opened = Store::open(cluster.store_config("b"), cluster.end("b")).await;
+    assert!(matches!(opened.err(), Some(StoreError::Removed { .. })), "nor after a restart");
+    let forced = Store::force_new_cluster(cluster.store_config("b"), "b:1", cluster.end("b")).await;
+    assert!(forced.unwrap().is_leader(), "unless the operator gives up the other managers");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_former_managers_that_join_again_do_not_elect_one_of_them() {
+    let cluster = joining_by_an_old_membership(&["a", "b", "c"]).await;
+    cluster.join("c").await;
+    assert_no_election(&cluster).await;
+    cluster.stop("b").await;
+    cluster.start("b").await;
+    assert_no_election(&cluster).await;
 }
 
 /// Requests a membership change until the leader uses it, and then stops waiting. Returns whether
