@@ -59,6 +59,8 @@ pub struct NetClient {
     process: OwnedFd,
     /// The last table that was sent.
     sent: Option<NetTable>,
+    /// Requests whose replies have not been read. A caller may give up while it waits.
+    unanswered: usize,
 }
 
 impl NetClient {
@@ -69,7 +71,7 @@ impl NetClient {
         let pid = stream.peer_cred()?.pid().and_then(Pid::from_raw);
         let pid = pid.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
         let process = pidfd_open(pid, PidfdFlags::empty()).map_err(io::Error::from)?;
-        Ok(NetClient { frames: Framed::new(stream, codec()), process, sent: None })
+        Ok(NetClient { frames: Framed::new(stream, codec()), process, sent: None, unanswered: 0 })
     }
 
     /// Process id of the listening process.
@@ -214,9 +216,16 @@ impl NetClient {
     ) -> Result<Reply, NetClientError> {
         let request = serde_json::to_vec(&request).map_err(io::Error::other)?;
         let exchange = async {
-            self.frames.send(Bytes::from(request)).await?;
-            let reply = self.frames.next().await;
-            reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))
+            self.frames.feed(Bytes::from(request)).await?;
+            self.unanswered += 1;
+            SinkExt::<Bytes>::flush(&mut self.frames).await?;
+            loop {
+                let reply = self.frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
+                self.unanswered -= 1;
+                if self.unanswered == 0 {
+                    return io::Result::Ok(reply);
+                }
+            }
         };
         let reply = timeout(limit, exchange).await.map_err(|_| NetClientError::Timeout)??;
         match serde_json::from_slice(&reply).map_err(|_| NetClientError::Protocol)? {
@@ -236,6 +245,20 @@ fn is_probed(peer: &PeerReport, waited: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_late_reply_to_a_request_that_was_given_up_does_not_answer_the_next_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("socket");
+        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+        let mut client = NetClient::connect(&socket).await.unwrap();
+        let mut process = Framed::new(listener.accept().await.unwrap().0, codec());
+        assert!(timeout(Duration::from_millis(10), client.status()).await.is_err());
+        for reply in [Reply::Refused("late".to_owned()), Reply::Done] {
+            process.send(Bytes::from(serde_json::to_vec(&reply).unwrap())).await.unwrap();
+        }
+        client.apply(NetTable::default()).await.unwrap();
+    }
 
     #[test]
     fn a_peer_whose_session_has_ended_is_not_waited_for_longer_than_one_without() {
