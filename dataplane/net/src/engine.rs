@@ -57,7 +57,7 @@ impl AnyEngine {
             // take it over, the device belongs to another program.
             Err(busy @ OverlayError::DeviceBusy(..)) => match KernelEngine::start(config.clone()) {
                 Ok(left) => {
-                    drop(left);
+                    left.remove_device();
                     UserspaceEngine::start(config).map(AnyEngine::Userspace)
                 }
                 Err(_) => Err(busy),
@@ -130,6 +130,13 @@ impl AnyEngine {
     pub(crate) fn settle_in(&self) {
         if let AnyEngine::Userspace(engine) = self {
             engine.replace_programs();
+        }
+    }
+
+    /// A TUN device ends with the process by itself.
+    pub(crate) fn remove_device(&self) {
+        if let AnyEngine::Kernel(engine) = self {
+            engine.remove_device();
         }
     }
 

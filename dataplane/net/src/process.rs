@@ -286,6 +286,7 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
             },
         }
     }
+    process.engine.remove_device();
     // The node has left the cluster, so a later process must not find the table.
     let _ = fs::remove_file(&process.table_file);
     let _ = fs::remove_file(&arguments.socket);

@@ -27,13 +27,13 @@ enum Request {
     Status(SyncSender<EngineStatus>),
     Unresponsive(SyncSender<Vec<[u8; 32]>>),
     ProbePaths(SyncSender<()>),
-    /// The engine ends. Whether the device stays.
-    Stop {
-        leave_device: bool,
-    },
+    /// The engine ends.
+    RemoveDevice(SyncSender<()>),
+    /// The engine ends, and its device stays.
+    Stop,
 }
 
-/// WireGuard in the kernel.
+/// WireGuard in the kernel. Its device outlives it, since another process may be using that, too.
 pub struct KernelEngine {
     device: String,
     listen_port: u16,
@@ -91,7 +91,12 @@ impl KernelEngine {
 
     /// Ends the engine but not the device, which still carries packets.
     pub fn leave_device(&self) {
-        let _ = self.requests.send(Request::Stop { leave_device: true });
+        let _ = self.requests.send(Request::Stop);
+    }
+
+    /// Ends the engine, and returns when the device is gone.
+    pub fn remove_device(&self) {
+        self.call(Request::RemoveDevice);
     }
 
     /// Sends a request and waits for the reply. None if the thread has ended.
@@ -144,7 +149,7 @@ impl Engine for KernelEngine {
 impl Drop for KernelEngine {
     fn drop(&mut self) {
         // Fails if the thread has ended already, as after `leave_device`.
-        let _ = self.requests.send(Request::Stop { leave_device: false });
+        let _ = self.requests.send(Request::Stop);
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
             tracing::error!(device = self.device, "the thread of the overlay had panicked");
         }

@@ -112,11 +112,12 @@ impl Monitor {
                         self.probe_paths();
                         let _ = reply.send(());
                     }
-                    None | Some(Request::Stop { leave_device: true }) => return,
-                    Some(Request::Stop { leave_device: false }) => {
+                    None | Some(Request::Stop) => return,
+                    Some(Request::RemoveDevice(reply)) => {
                         if let Err(error) = self.device.remove().await {
                             tracing::warn!(%error, "cannot remove the overlay device");
                         }
+                        let _ = reply.send(());
                         return;
                     }
                 },

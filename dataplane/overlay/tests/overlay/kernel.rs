@@ -70,9 +70,8 @@ fn the_kernel_and_our_engine_understand_each_other() {
         ours.status_of(&theirs).rx_packets == before
     });
 
-    // The sessions outlive an engine that leaves its device.
+    // The sessions outlive an engine, such as a successor that fails to start.
     let before = theirs.status_of(&ours).last_handshake.unwrap();
-    theirs.engine.leave_device();
     drop(theirs);
     assert!(ours.pings("10.77.0.2".parse().unwrap()));
     let theirs = Node::over(net.node(1).into(), 1, start(net.node(1), &key).unwrap(), key);
@@ -109,6 +108,6 @@ fn the_kernel_and_our_engine_understand_each_other() {
     theirs.engine.set_peers(vec![]).unwrap();
     assert!(!ours.pings(theirs.overlay4()));
     let namespace = theirs.namespace.clone();
-    drop(theirs);
+    theirs.engine.remove_device();
     assert!(!try_run(&format!("ip -n {namespace} link show {DEVICE}")).status.success());
 }
