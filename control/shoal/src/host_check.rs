@@ -32,6 +32,7 @@ pub(crate) fn of_machine(hostname: String, kernel: &HostProbe, disk: &Path) -> H
         hostname,
         missing: missing.map(|problem| (problem.what, problem.remedy)).collect(),
         missing_controllers: missing_controllers(&enabled_controllers()),
+        lacks_landlock: !shoal_confine::has_landlock(),
         subnet_size: SUBNET_SIZE,
         docker: docker_presence(),
         disk: nearly_full_disk(disk, Timestamp::default()),

@@ -1,8 +1,8 @@
 //! Limits files by Landlock, for code that needs some in several places of the host.
 
 use landlock::{
-    ABI, Access as _, AccessFs, BitFlags, PathBeneath, Ruleset, RulesetAttr as _,
-    RulesetCreatedAttr as _, RulesetError, RulesetStatus,
+    ABI, Access as _, AccessFs, BitFlags, CompatLevel, Compatible as _, PathBeneath, Ruleset,
+    RulesetAttr as _, RulesetCreatedAttr as _, RulesetError, RulesetStatus,
 };
 use rustix::fs::{Mode, OFlags};
 use std::{io, os::fd::OwnedFd, path::Path};
@@ -37,6 +37,12 @@ pub fn keep_files(paths: &[(&Path, Access)]) -> io::Result<Option<Vec<OwnedFd>>>
         RulesetStatus::NotEnforced => None,
         _ => Some(files.into_iter().map(|(file, _)| file).collect()),
     })
+}
+
+/// Whether [`keep_files`] has any effect on this kernel.
+pub fn has_landlock() -> bool {
+    let rules = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
+    rules.handle_access(AccessFs::ReadFile).and_then(Ruleset::create).is_ok()
 }
 
 fn restrict(files: &[(OwnedFd, Access)]) -> Result<RulesetStatus, RulesetError> {

@@ -13,7 +13,7 @@ mod root;
 #[cfg(test)]
 mod tests;
 
-pub use files::{Access, keep_files};
+pub use files::{Access, has_landlock, keep_files};
 pub use privileges::{NOBODY, act_as_nobody};
 pub use profiles::{DECODER, DECOMPRESSOR, KEEPER, NET, PROXY, Profile, UNPACKER};
 pub use root::{empty_directory, enter_root, with_path_to};

@@ -95,6 +95,7 @@ fn landlock_leaves_only_the_named_files() {
         let mut skips = File::options().create(true).append(true).open(skips).unwrap();
         return writeln!(skips, "the test of Landlock: this kernel has none").unwrap();
     };
+    assert!(has_landlock());
     let denied = Some(ErrorKind::PermissionDenied);
     assert_eq!(errors, [[None, None], [None, denied], [denied, denied]]);
 }
@@ -107,6 +108,7 @@ fn a_kernel_without_landlock_is_no_error() {
         let call = libseccomp::ScmpSyscall::from(libc::SYS_landlock_create_ruleset as i32);
         filter.add_rule(ScmpAction::Errno(libc::EOPNOTSUPP), call).unwrap();
         filter.load().unwrap();
+        assert!(!has_landlock());
         keep_files(&[("/dev".as_ref(), Access::Read)])
     };
     assert!(thread::spawn(work).join().unwrap().unwrap().is_none());

@@ -44,6 +44,8 @@ pub struct HostFacts {
     pub missing: Vec<(String, String)>,
     /// Missing cgroup controllers.
     pub missing_controllers: Vec<String>,
+    /// Whether the kernel cannot limit the files of a process.
+    pub lacks_landlock: bool,
     /// Ports that the node needs and another program uses, as `2377/tcp`.
     pub busy_ports: Vec<String>,
     /// An address that the node is to advertise and the host does not have, and the host's own.
@@ -83,6 +85,15 @@ pub fn check_host(facts: &HostFacts, now: Timestamp) -> ClusterStatus {
             "boot the kernel without cgroup_disable, and with cgroup_enable=memory where it is off by \
              default"
                 .to_owned(),
+        );
+    }
+    if facts.lacks_landlock {
+        add(
+            Severity::Notice,
+            Fault::HostUnsuitable,
+            "Landlock is off, so the process that reads the tunnel's packets can use all files"
+                .to_owned(),
+            "boot a kernel that has it, with landlock in its parameter lsm=".to_owned(),
         );
     }
     for port in &facts.busy_ports {

@@ -30,6 +30,7 @@ const HOST_CASES: &[HostCase] = &[
         Fault::HostUnsuitable,
         "cgroup_enable=memory",
     ),
+    (|f| f.lacks_landlock = true, Severity::Notice, Fault::HostUnsuitable, "lsm="),
     (
         |f| f.busy_ports.push("51820/udp".to_owned()),
         Severity::Critical,
