@@ -13,7 +13,7 @@ use tonic::service::Routes;
 
 /// Pause after the port could not be bound: a former manager on this node may still be shutting
 /// down.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY: Duration = Duration::from_millis(200);
 /// Timeout for the port to become free.
 const FREE_WAIT: Duration = Duration::from_secs(5);
 /// How long nodes wait for a connection.
@@ -64,7 +64,7 @@ impl PeerServer {
         mut certificate: watch::Receiver<Arc<NodeCertificate>>,
     ) {
         let has_role = |role: Role| move |c: &Arc<NodeCertificate>| c.identity().role == role;
-        let mut failed = false;
+        let mut waited = Duration::ZERO;
         loop {
             if certificate.borrow_and_update().identity().role == Role::Manager {
                 self.addr.send_replace(Some(advertise));
@@ -75,20 +75,20 @@ impl PeerServer {
             let listener = match TcpListener::bind(listen).await {
                 Ok(listener) => listener,
                 Err(error) => {
-                    if !failed {
+                    if waited == FREE_WAIT {
                         tracing::warn!(
                             %listen, %error,
                             "cannot serve images and requests of other nodes, because the port \
                              cannot be bound; free the port, or join with another --listen-addr"
                         );
                     }
-                    failed = true;
-                    self.addr.send_replace(None);
+                    waited += RETRY;
+                    self.addr.send_if_modified(|addr| addr.take().is_some());
                     sleep(RETRY).await;
                     continue;
                 }
             };
-            failed = false;
+            waited = Duration::ZERO;
             self.listening.send_replace(true);
             self.addr.send_replace(Some(advertise));
             let promoted = certificate.clone();
