@@ -176,7 +176,10 @@ impl<T> Summed<T> {
 
     fn add(&mut self, bytes: &[u8]) -> usize {
         self.crc.update(bytes);
-        let zeros = bytes.iter().rev().take_while(|byte| **byte == 0).count();
+        // Databases' files have long runs of zeros, which are faster to compare in blocks.
+        let blocks = bytes.rchunks_exact(BLOCK as usize).take_while(|b| *b == [0; BLOCK as usize]);
+        let rest = &bytes[..bytes.len() - blocks.count() * BLOCK as usize];
+        let zeros = bytes.len() - rest.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
         self.zeros = zeros as u64 + if zeros == bytes.len() { self.zeros } else { 0 };
         self.bytes += bytes.len() as u64;
         bytes.len()
