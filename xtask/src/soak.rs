@@ -1,11 +1,11 @@
 //! Runs a real cluster under random actions and faults, for as long as asked.
 
-use crate::{earlier, machine, needs::Selection, object, setup, test};
+use crate::{earlier, machine, needs::Selection, object, setup, tally::Tally, test, test_runs};
 use anyhow::{Context as _, ensure};
-use std::process::Command;
 
 /// The name of the test program, and of its test that is the run.
 const SOAK: &str = "soak";
+const ARGUMENTS: [&str; 4] = ["--ignored", "--nocapture", "--exact", SOAK];
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -44,18 +44,33 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         arguments.extend(names.iter().map(|names| format!("--{flag}={names}")));
     }
     environment.push(("SHOAL_SOAK", arguments.join(" ")));
-    let status = command(&programs, &environment)?.status().context("cannot start the run")?;
+    let program = program(&programs)?;
+    let mut command = machine::for_tests(&program.executable, &environment)?;
+    let status = command
+        .current_dir(&program.directory)
+        .args(ARGUMENTS)
+        .status()
+        .context("cannot start the run")?;
     ensure!(status.success(), "seed {} has failed: see above", options.seed);
     Ok(())
 }
 
-fn command(
+/// Runs the default seed for three minutes, as one test of a whole run.
+pub(crate) fn as_test(
     programs: &[test::TestProgram],
     environment: &[(&str, String)],
-) -> anyhow::Result<Command> {
+    tally: &mut Tally,
+) -> anyhow::Result<()> {
+    let program = program(programs)?;
+    // It was passed over among the other tests, so that it has the machine to itself now.
+    tally.skipped.retain(|line| !line.starts_with(&program.name));
+    let mut command = machine::for_tests(&machine::runner(), environment)?;
+    command.current_dir(&program.directory).arg(&program.executable).args(ARGUMENTS);
+    test::heading(SOAK);
+    test_runs::stream(&mut command, SOAK, tally)
+}
+
+fn program(programs: &[test::TestProgram]) -> anyhow::Result<&test::TestProgram> {
     let program = programs.iter().find(|program| program.multi_node && program.name.contains(SOAK));
-    let program = program.context("cargo has not built the program")?;
-    let mut command = machine::for_tests(&program.executable, environment)?;
-    command.current_dir(&program.directory).args(["--ignored", "--nocapture", "--exact", SOAK]);
-    Ok(command)
+    program.context("cargo has not built the program")
 }

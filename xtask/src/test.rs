@@ -5,7 +5,7 @@ use crate::{
     earlier, examples, machine,
     needs::{self, Selection},
     object::{self, Comparison},
-    process, setup, simulate,
+    process, setup, simulate, soak,
     tally::Tally,
     test_runs, toolchain, workspace,
 };
@@ -127,6 +127,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     environment.push(("SHOAL_LONG", u8::from(*long).to_string()));
     if is_whole {
         run_all(&programs, *long, &environment, &mut tally)?;
+        if env::var_os("CI").is_some() {
+            soak::as_test(&programs, &environment, &mut tally)?;
+        }
     } else {
         for _ in 0..clusters.map_or(1, NonZeroU32::get) {
             test_runs::run(&programs, filter.as_deref(), &environment, &mut tally)?;
