@@ -23,10 +23,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # Each night the long tests run, and those that need no root.
+        # Each night the long tests run, those that need no root, the fuzzers, and the soak test with a new seed.
         command: >-
           ${{ fromJSON(github.event_name == 'schedule'
-          && '["cargo xtask test --long", "SHOAL_TEST_AS=nobody .ci/run", "SHOAL_TEST_AS=container .ci/run"]'
+          && '["cargo xtask test --long", "SHOAL_TEST_AS=nobody .ci/run", "SHOAL_TEST_AS=container .ci/run",
+          "cargo xtask fuzz --for 10m", "cargo xtask soak --for 1h --seed $GITHUB_RUN_NUMBER"]'
           || '[".ci/run"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 300
