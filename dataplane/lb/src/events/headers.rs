@@ -10,6 +10,8 @@ const UDP: u8 = 17;
 const SCTP: u8 = 132;
 /// IPv6's fragment header (RFC 8200, 4.5).
 const FRAGMENT: u8 = 44;
+/// Length of an IPv4 header without options (RFC 791).
+const MIN_IP_HEADER: usize = 20;
 /// Length of a header of UDP and of Geneve without options (RFC 768, RFC 8926).
 const UDP_HEADER: usize = 8;
 const GENEVE_HEADER: usize = 8;
@@ -62,7 +64,7 @@ fn internet(ip: &[u8]) -> Option<(Headers, Option<&[u8]>)> {
             }
             _ => return None,
         };
-    let payload = ip.get(header..).filter(|_| first);
+    let payload = ip.get(header..).filter(|_| first && header >= MIN_IP_HEADER);
     let has_ports = matches!(protocol, TCP | UDP | SCTP);
     let port = |at: usize| {
         let bytes = payload.filter(|_| has_ports)?.get(at..)?.first_chunk()?;
@@ -105,6 +107,13 @@ mod tests {
         frame.extend(v4(1, &[8, 0, 0, 0]));
         let found = headers(&frame, true).unwrap();
         assert_eq!((found.protocol, found.source.port()), (1, 0));
+    }
+
+    #[test]
+    fn a_header_that_claims_to_be_too_short_has_no_ports() {
+        let mut ip = v4(TCP, &[1, 2, 3, 4]);
+        ip[0] = 0x44;
+        assert_eq!(headers(&ip, false).unwrap().destination, "10.0.0.2:0".parse().unwrap());
     }
 
     #[test]
