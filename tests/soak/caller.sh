@@ -17,9 +17,12 @@ names() {
 }
 closed() { [ "$(get 1 "http://$1/")" != vault ] || { echo "$1 answers" && false; }; }
 
+# A server that cannot start, as on a full disk, has to end so that it is replaced.
+set -e
 mkdir -p /site
 echo vault >/site/vault
 httpd -p 80 -h /site
+set +e
 
 set -f
 trap 'exit 0' TERM

@@ -1,9 +1,12 @@
 # Answers with its first argument at two ports. Reports datagrams, since all that are sent are forbidden.
+# A server that cannot start, as on a full disk, has to end so that it is replaced.
+set -e
 mkdir -p /site
 echo "$1" >/site/index.html
 echo "$1" >/site/vault
 httpd -p 80 -h /site
 httpd -p 81 -h /site
+set +e
 
 seen=0
 look() {
