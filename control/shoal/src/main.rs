@@ -95,6 +95,8 @@ fn main() -> ExitCode {
     if cfg!(target_feature = "crt-static") {
         name_services::use_only_built_in();
     }
+    #[cfg(target_env = "gnu")]
+    memory::return_large_blocks();
     // Before any thread exists: the shim must not have threads, and the proxy gives up its privileges.
     let mut args = std::env::args_os().skip(1);
     match args.next().as_deref().and_then(OsStr::to_str) {

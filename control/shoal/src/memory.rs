@@ -26,6 +26,18 @@ pub(crate) fn withstand_pressure() {
     }
 }
 
+/// Lets glibc return large blocks to the kernel when they are freed. By default it raises these
+/// thresholds to the largest block so far, and each thread's arena then keeps up to 64 MiB unused.
+/// Call this before any thread is started.
+#[cfg(target_env = "gnu")]
+#[expect(unsafe_code, reason = "the standard library cannot configure the allocator")]
+pub(crate) fn return_large_blocks() {
+    for threshold in [libc::M_MMAP_THRESHOLD, libc::M_TRIM_THRESHOLD] {
+        // SAFETY: the call takes no pointer, and no other thread reads the setting yet.
+        unsafe { libc::mallopt(threshold, 4 << 20) };
+    }
+}
+
 /// Start and length of the read-only mappings of files, from a table in the format of proc(5).
 fn code(maps: &str) -> impl Iterator<Item = (usize, usize)> {
     maps.lines().filter(|line| line.contains(" /")).filter_map(|line| {

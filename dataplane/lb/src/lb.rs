@@ -116,7 +116,7 @@ impl Lb {
         for Shape { name, .. } in SHAPES {
             loader.map_pin_path(name, dir.join(name));
         }
-        let mut ebpf = loader.load(OBJECT).map_err(|e| LbError::Load(Box::new(e)))?;
+        let mut ebpf = crate::heap::load_and_trim(loader, OBJECT)?;
         maps::check_shapes(&dir, config.flows.size)?;
         flows::set_timeouts(&mut ebpf, &config.flows)?;
         flows::copy_old(&dir)?;

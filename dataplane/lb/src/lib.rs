@@ -26,6 +26,7 @@ mod events;
 mod filter;
 mod firewall;
 mod flows;
+mod heap;
 mod host;
 mod ids;
 mod incremental;

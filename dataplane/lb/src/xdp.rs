@@ -80,7 +80,7 @@ impl XdpProgram {
         for name in PINNED.into_iter().chain(SHARED) {
             loader.map_pin_path(name, dir.join(name));
         }
-        let mut ebpf = loader.load(OBJECT).map_err(|e| LbError::Load(Box::new(e)))?;
+        let mut ebpf = crate::heap::load_and_trim(loader, OBJECT)?;
         xdp(&mut ebpf)?
             .load()
             .map_err(|e| LbError::Program { program: PROGRAM, source: Box::new(e) })?;

@@ -1,10 +1,11 @@
-//! Published ports of single containers while their nodes join and leave a swarm.
+//! Single containers' published ports, and the daemon's memory, while nodes join and leave a swarm.
 
 use super::Docker;
 use parking_lot::Mutex;
-use shoal_tests::{Cluster, Page, in_network_of, patiently, wait_for, web_image};
+use shoal_tests::{Cluster, Page, in_network_of, patiently, usage::mib, wait_for, web_image};
 use std::{
     collections::BTreeSet,
+    fs,
     io::{Read as _, Write as _},
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream},
     sync::{
@@ -132,4 +133,18 @@ fn published_ports_and_names_work_while_their_nodes_join_and_leave_a_swarm() {
         let addresses = BTreeSet::from(names.map(|name| docker.address(name, "single-app")));
         assert_eq!(addresses.len(), names.len(), "an address was given twice: {addresses:?}");
     }
+}
+
+#[test]
+fn a_daemon_keeps_no_memory_of_the_swarms_that_it_has_left() {
+    let cluster = Cluster::builder().nodes(1).start().unwrap();
+    let docker = Docker::on(cluster.node(0));
+    let status = format!("/proc/{}/status", docker.node.daemon_pid().unwrap());
+    let sizes = [(); 4].map(|()| {
+        cluster.form_swarm(1).unwrap();
+        docker.outcome(&["swarm", "leave", "--force"]).ok().unwrap();
+        mib(&fs::read_to_string(&status).unwrap(), "RssAnon:").unwrap()
+    });
+    // One copy of the kernel's BTF, which is read for each membership, would exceed this.
+    assert!(sizes[3] < 30.0, "MiB after each membership: {sizes:?}");
 }
