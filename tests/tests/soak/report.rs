@@ -40,9 +40,10 @@ impl Report {
         Ok(Self { seed, directory, known: BTreeSet::new() })
     }
 
-    /// Prints the new violations, and saves the history. No step may be under way.
+    /// Prints new violations, and saves the history if there are any. No step may be under way.
     pub(crate) fn progress(&mut self, world: &World) -> anyhow::Result<()> {
         let history = world.history.all();
+        let known = self.known.len();
         for (check, judge) in checks::ALL {
             let mut new = judge(&history);
             new.retain(|(at, what)| self.known.insert((*at, *check, what.clone())));
@@ -54,8 +55,13 @@ impl Report {
                 );
             }
         }
+        // A long history takes seconds to write, so that waits until there is something to look up.
+        if self.known.len() > known { self.write(&history) } else { Ok(()) }
+    }
+
+    fn write(&self, history: &[Entry]) -> anyhow::Result<()> {
         let mut file = BufWriter::new(File::create(self.directory.join("history.jsonl"))?);
-        for entry in &history {
+        for entry in history {
             writeln!(file, "{}", serde_json::to_string(entry)?)?;
         }
         Ok(file.flush()?)
@@ -73,6 +79,7 @@ impl Report {
         }
         self.progress(world)?;
         let history = world.history.all();
+        self.write(&history)?;
         let violated: BTreeSet<&str> = self.known.iter().map(|violation| violation.1).collect();
         let expected: BTreeSet<&str> = planted.iter().copied().collect();
         if violated != expected {
