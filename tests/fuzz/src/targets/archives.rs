@@ -110,7 +110,7 @@ fn check(tar: &[u8]) -> bool {
     let mut archive = Archive::new(tar);
     for ((entry, content), theirs) in ours.iter().zip(archive.entries().unwrap()) {
         let Some(mut theirs) = theirs.ok() else { break };
-        if has_other_rules(&mut theirs) {
+        if has_other_rules(&mut theirs) || has_odd_sparse_flag(tar, &theirs) {
             break;
         }
         let name = |bytes: &[u8]| bytes.split(|byte| *byte == 0).next().unwrap().to_vec();
@@ -150,4 +150,14 @@ fn has_other_rules(entry: &mut tar::Entry<'_, &[u8]>) -> bool {
         _ => {}
     }
     entry.pax_extensions().unwrap().into_iter().flatten().any(is_odd_record)
+}
+
+/// In Go, any flag but 0 says that a sparse file's map goes on in the next block. The crate wants 1.
+fn has_odd_sparse_flag(tar: &[u8], entry: &tar::Entry<'_, &[u8]>) -> bool {
+    const FLAG_OF_NEXT_BLOCK: usize = BLOCK + 504;
+    let first = entry.header().as_gnu().map(|gnu| &gnu.isextended[0]);
+    let header = usize::try_from(entry.raw_header_position()).unwrap();
+    let further = tar.iter().skip(header + FLAG_OF_NEXT_BLOCK).step_by(BLOCK);
+    let last = first.into_iter().chain(further).find(|flag| **flag != 1);
+    entry.header().entry_type().is_gnu_sparse() && last.is_some_and(|flag| *flag > 1)
 }
