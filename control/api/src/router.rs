@@ -59,10 +59,8 @@ async fn linearizable(State(ctx): State<ApiContext>, request: Request, next: Nex
     // Creating an object reads nothing from this manager's state.
     let of_cluster = !path.ends_with("/create") && CLUSTER_OBJECTS.contains(&kind)
         || matches!(path, "swarm" | "swarm/update" | "swarm/unlockkey");
-    if of_cluster
-        && ctx.swarm.info().control_available
-        && let Err(refusal) = ctx.swarm.catch_up().await
-    {
+    // A node that does not manage refuses here, since it might begin to before the handler reads.
+    if of_cluster && let Err(refusal) = ctx.swarm.catch_up().await {
         return ApiError::from(refusal).into_response();
     }
     next.run(request).await

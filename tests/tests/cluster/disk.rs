@@ -54,6 +54,16 @@ fn a_manager_with_a_full_disk_says_so_and_has_all_that_was_acknowledged_when_the
     assert!(output.contains("the manager's store has failed"), "{output}");
     assert!(output.contains("No space left on device"), "{output}");
     assert!(output.contains("restart the daemon"), "{output}");
+    // With other managers, its state would be outdated by now.
+    for path in ["/services/service-0", "/nodes", "/swarm"] {
+        let answer = node.api("GET", path, "").unwrap();
+        assert_eq!(answer.status, 503, "{path}");
+        assert!(answer.body.contains("No space left on device"), "{answer:?}");
+    }
+    // The operator needs these to make room.
+    for command in [&["network", "ls"][..], &["system", "df"], &["system", "prune", "-f"]] {
+        node.docker(command).unwrap().ok().unwrap();
+    }
 
     run(&["mount", "-o", "remount,size=64m", &directory]);
     node.restart_daemon().unwrap();

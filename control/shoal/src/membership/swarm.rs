@@ -2,10 +2,11 @@
 
 use super::{
     JoinTask, Membership,
-    errors::{is_wrong_key, not_resumed, unknown},
+    errors::{is_wrong_key, not_resumed, unavailable, unknown},
 };
 use shoal_api::{LocalState, LogStream, Swarm, SwarmInfo};
 use shoal_common::boxed;
+use shoal_manager::Manager;
 use shoal_model::{
     Availability, ControlCall, ControlError, ErrorKind, LogOptions, LogSelector, Role, State,
     docker,
@@ -15,6 +16,17 @@ use tokio::sync::watch;
 /// Advice for a failed manager part.
 const REMEDY: &str =
     "fix this, and the manager starts again by itself, or at once if you restart the daemon";
+
+impl Membership {
+    /// A failed manager still has its state in memory, but misses all that the others change.
+    fn working_manager(&self) -> Result<Manager, ControlError> {
+        let manager = self.manager()?;
+        match manager.failure() {
+            Some(reason) => Err(unavailable(&format!("{reason}; {REMEDY}"))),
+            None => Ok(manager),
+        }
+    }
+}
 
 #[boxed]
 impl Swarm for Membership {
@@ -67,12 +79,12 @@ impl Swarm for Membership {
     }
 
     fn read(&self, look: &mut dyn FnMut(&State)) -> Result<(), ControlError> {
-        self.manager()?.store().read(look);
+        self.working_manager()?.store().read(look);
         Ok(())
     }
 
     async fn catch_up(&self) -> Result<(), ControlError> {
-        self.control()?.catch_up().await
+        self.working_manager()?.control().catch_up().await
     }
 
     fn progress(&self) -> Option<(watch::Receiver<u64>, Option<String>)> {
