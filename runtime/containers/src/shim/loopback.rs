@@ -6,20 +6,21 @@ use std::fs::File;
 use std::io;
 use std::net::UdpSocket;
 use std::os::fd::{AsFd, AsRawFd};
-use std::thread;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// Sets up `lo` in the network namespace of a process.
+///
+/// This must not use another thread. Even after a join, a thread shares the root directory for a
+/// moment, and the kernel then refuses the change of the mount namespace that follows.
 pub(super) fn set_up(pid: i32) -> io::Result<()> {
-    let netns = File::open(format!("/proc/{pid}/ns/net"))?;
-    let work = || {
-        // Changes only the namespace of this thread, which ends afterwards.
-        move_into_link_name_space(netns.as_fd(), Some(LinkNameSpaceType::Network))?;
-        raise("lo")
-    };
-    thread::scope(|scope| scope.spawn(work).join())
-        .unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
+    let network = Some(LinkNameSpaceType::Network);
+    let own = File::open("/proc/thread-self/ns/net")?;
+    let other = File::open(format!("/proc/{pid}/ns/net"))?;
+    move_into_link_name_space(other.as_fd(), network)?;
+    let raised = raise("lo");
+    move_into_link_name_space(own.as_fd(), network)?;
+    raised
 }
 
 fn raise(name: &str) -> io::Result<()> {
