@@ -232,14 +232,18 @@ fn a_copy_is_chosen_by_its_times_and_a_move_ends_as_soon_as_the_task_serves() {
     sh(
         one,
         "shoal service create -d --init --name app --mount src=data,dst=/d --health-cmd 'test -e /up' \
-             --health-interval 1h --health-retries 1 shoal-web:1 sh -c 'sleep 1; cp /d/row /up && exec sleep 999'",
+             --health-interval 1h --health-retries 1 --restart-delay 100ms shoal-web:1 \
+             sh -c 'sleep 1; ! rm /d/crash && cp /d/row /up && exec sleep 999'",
     );
     sh_until(one, "shoal status", "`shoal volume use data NODE`");
     sh(one, "shoal volume use data node1");
     sh_until(one, "shoal ps", "app.1");
     assert!(!sh(one, "shoal status || true").contains("volume use"));
 
-    sh(one, "shoal volume move data node2");
+    // The first task on the new copy fails, and its replacement serves.
+    sh_until(one, "shoal ps", "(healthy)");
+    let moved = sh(one, "touch volumes/data/_data/crash; shoal volume move data node2 2>&1");
+    assert!(moved.contains("a task has failed on node2"), "{moved}");
     assert!(sh(two, "shoal ps").contains("(healthy)"));
     sh(two, "rm volumes/data/_data/row");
     sh_fails(one, "shoal volume move data node1", "its task does not run on node1");

@@ -10,8 +10,6 @@ use crate::{
 const RECOVERY: Millis = 60_000;
 /// The time for traffic to leave a dead host, which may have been the leader.
 const FAILOVER: Millis = 12_000;
-/// `volume move` waits for the new task, and rightly fails with these words if that is killed.
-const TASK_FAILED: &str = "has moved, but its task does not run";
 
 struct Excuse {
     harm: Harm,
@@ -43,7 +41,7 @@ pub(super) fn check(history: &[Entry]) -> Vec<Violation> {
             Harm::Any => true,
             Harm::Control => is_control,
             Harm::Database => *path == Path::Database,
-            Harm::Traffic => !is_control || *path == Path::Command && error.contains(TASK_FAILED),
+            Harm::Traffic => !is_control,
             Harm::Entrance(at) => {
                 at == *node && matches!(path, Path::Database | Path::Published | Path::Route)
             }
@@ -93,18 +91,5 @@ fn a_harm_explains_only_its_own_paths_nodes_and_time() {
             entry(at, at, failed),
         ];
         assert_eq!(check(&history).is_empty(), is_explained, "{harm:?} {path:?} {at}");
-    }
-}
-
-#[test]
-fn a_killed_container_explains_only_the_command_that_reports_its_task() {
-    for (harm, error, found) in [
-        (Harm::Traffic, TASK_FAILED, 0),
-        (Harm::Traffic, "cannot move the volume", 1),
-        (Harm::Database, TASK_FAILED, 1),
-    ] {
-        let request = Event::Request { path: Path::Command, node: 0, error: Some(error.into()) };
-        let history = [entry(0, 9, request), entry(5, 5, Event::Harm(harm))];
-        assert_eq!(check(&history).len(), found, "{harm:?}: {error}");
     }
 }

@@ -32,9 +32,11 @@ impl Followers {
         Ok(Followers { services, earlier, from: from.unwrap_or_default() })
     }
 
-    /// Fails if a task fails on the new copy, or is not started. A health check takes as long as it may.
+    /// Fails if a task fails for good on the new copy, or is not started.
+    /// A health check takes as long as it may.
     pub(super) async fn wait(&self, client: &Client, to: &VolumeCopy) -> CliResult<()> {
         let (began, mut is_announced) = (Instant::now(), false);
+        let mut reported: BTreeSet<String> = BTreeSet::new();
         loop {
             let mut all = patiently(async || tasks(client, &self.services).await).await?;
             all.retain(|task| self.follows(task, &to.node_id));
@@ -43,7 +45,9 @@ impl Followers {
                     && at(task, "/Status/State") != "starting"
                     && began.elapsed() > PATIENCE
             };
-            if let Some(task) = all.iter().find(|task| has_failed(task) || is_stuck(task)) {
+            if let Some(task) =
+                all.iter().find(|task| has_failed_for_good(task, &all) || is_stuck(task))
+            {
                 let why = match at(task, "/Status/Err") {
                     "" => at(task, "/Status/Message"),
                     err => err,
@@ -51,6 +55,15 @@ impl Followers {
                 let what =
                     format!("{} has moved, but its task does not run on {}", to.name, to.node);
                 return Err(CliError::io(what, why));
+            }
+            for task in all.iter().filter(|task| has_failed(task)) {
+                if reported.insert(at(task, "/ID").to_owned()) {
+                    eprintln!(
+                        "WARNING: a task has failed on {}: {}",
+                        to.node,
+                        at(task, "/Status/Err")
+                    );
+                }
             }
             if !all.iter().any(is_awaited) {
                 if is_announced {
@@ -66,10 +79,7 @@ impl Followers {
     }
 
     fn follows(&self, task: &Value, to: &str) -> bool {
-        let precedes = |old: &Value| {
-            at(old, "/NodeID") == self.from
-                && ["ServiceID", "Slot"].iter().all(|&key| old[key] == task[key])
-        };
+        let precedes = |old: &Value| at(old, "/NodeID") == self.from && has_same_slot(old, task);
         let is_history = self.earlier.iter().any(|old| old["ID"] == task["ID"] && has_failed(old));
         match at(task, "/NodeID") {
             "" => !is_history && self.earlier.iter().any(precedes),
@@ -90,7 +100,20 @@ fn has_failed(task: &Value) -> bool {
     matches!(at(task, "/Status/State"), "failed" | "rejected")
 }
 
-fn is_awaited(task: &Value) -> bool {
+/// One failure may have nothing to do with the move, so a task's replacement gets its chance.
+fn has_failed_for_good(task: &Value, all: &[Value]) -> bool {
+    let slot = || all.iter().filter(|other| has_same_slot(other, task));
+    has_failed(task) && (slot().filter(|one| has_failed(one)).count() > 1 || !slot().any(is_wanted))
+}
+
+fn has_same_slot(one: &Value, other: &Value) -> bool {
+    ["ServiceID", "Slot"].iter().all(|&key| one[key] == other[key])
+}
+
+fn is_wanted(task: &Value) -> bool {
     matches!(at(task, "/DesiredState"), "ready" | "running")
-        && !matches!(at(task, "/Status/State"), "running" | "complete")
+}
+
+fn is_awaited(task: &Value) -> bool {
+    is_wanted(task) && !matches!(at(task, "/Status/State"), "running" | "complete")
 }
