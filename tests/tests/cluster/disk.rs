@@ -60,6 +60,8 @@ fn a_manager_with_a_full_disk_says_so_and_has_all_that_was_acknowledged_when_the
         assert_eq!(answer.status, 503, "{path}");
         assert!(answer.body.contains("No space left on device"), "{answer:?}");
     }
+    let answer = node.api("POST", "/configs/create", r#"{"Name":"c","Data":"MA=="}"#).unwrap();
+    assert!(answer.body.contains("No space left on device"), "{answer:?}");
     // The operator needs these to make room.
     for command in [&["network", "ls"][..], &["system", "df"], &["system", "prune", "-f"]] {
         node.docker(command).unwrap().ok().unwrap();

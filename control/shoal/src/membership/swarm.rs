@@ -137,7 +137,14 @@ impl Swarm for Membership {
     }
 
     async fn call(&self, call: ControlCall) -> Result<String, ControlError> {
-        self.control()?.call(call).await
+        let manager = self.manager()?;
+        manager.control().call(call).await.map_err(|mut refusal| {
+            // The first part stays, since it says whether the change may have been made.
+            if let Some(reason) = manager.failure() {
+                refusal.message = format!("{} On this node, {reason}; {REMEDY}", refusal.message);
+            }
+            refusal
+        })
     }
 
     async fn service_logs(
