@@ -7,6 +7,7 @@ pub(crate) mod geneve;
 pub(crate) mod icmp_error;
 pub(crate) mod label;
 pub(crate) mod mss;
+pub(crate) mod omitted;
 #[cfg(test)]
 pub(crate) mod samples;
 pub(crate) mod segment;

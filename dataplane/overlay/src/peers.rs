@@ -16,7 +16,7 @@ pub(crate) mod validation;
 use crate::{
     address::OuterHeader,
     drops::{DropReason, Drops},
-    packet::{ecn, mss},
+    packet::{ecn, mss, omitted::Checksums},
     worker::batch::Batch,
 };
 use echo::OverlayAddresses;
@@ -275,7 +275,7 @@ impl PeerTable {
         datagram: &mut [u8],
         out: &mut Batch,
         now: Instant,
-    ) -> Option<usize> {
+    ) -> Option<(usize, Checksums)> {
         let result = match Message::parse(datagram) {
             Some(Message::Data { receiver, counter }) => {
                 self.handle_data(from, (receiver, counter), datagram, out, now)
@@ -302,12 +302,12 @@ impl PeerTable {
         datagram: &mut [u8],
         out: &mut Batch,
         now: Instant,
-    ) -> Result<Option<usize>, DropReason> {
+    ) -> Result<Option<(usize, Checksums)>, DropReason> {
         let peer = peer_of_index(message.0);
         let session = self.sessions.get_mut(&peer).ok_or(DropReason::UnknownSession)?;
         match session.handle_data(from, message, datagram, out, now)? {
             Received::Keepalive => Ok(None),
-            Received::Packet(len, source)
+            Received::Packet(len, source, checksums)
                 if self.last_routes[1].peer_of(source, &self.routes) == Some(peer) =>
             {
                 let packet = &mut datagram[HEADER..HEADER + len];
@@ -322,7 +322,10 @@ impl PeerTable {
                         if from.ecn == ecn::MARKED {
                             ecn::mark(packet);
                         }
-                        Ok(Some(len))
+                        if checksums == Checksums::Present {
+                            session.waive_checksums(len, out, now);
+                        }
+                        Ok(Some((len, checksums)))
                     }
                     Consumed::Yes => Ok(None),
                     Consumed::WorkerKeys(keys) => {

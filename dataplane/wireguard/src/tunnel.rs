@@ -162,6 +162,27 @@ impl Tunnel {
         self.peer_is_shoal = true;
     }
 
+    /// Whether the peer is known to run this implementation. Only that has another cipher.
+    #[must_use]
+    pub fn is_peer_shoal(&self) -> bool {
+        self.peer_is_shoal
+            || self.session_cipher().is_some_and(|cipher| cipher != Cipher::default())
+    }
+
+    /// Records that the peer needs no checksums in the packets of one session.
+    pub fn set_checksums_waived(&mut self, receiver: u32) {
+        if let Some(session) = self.session(receiver) {
+            session.are_checksums_waived = true;
+        }
+    }
+
+    /// Whether a message that begins at `now` is in such a session.
+    #[must_use]
+    pub fn are_checksums_waived(&self, now: Instant) -> bool {
+        self.current.as_ref().is_some_and(|session| session.are_checksums_waived)
+            && self.age(now).is_some()
+    }
+
     /// The cipher of the current session.
     #[must_use]
     pub fn session_cipher(&self) -> Option<Cipher> {

@@ -68,13 +68,19 @@ pub(crate) fn pseudo_header(ip: &[u8], protocol: u8, length: usize) -> u64 {
 /// Sets the length, and for IPv4 the checksum, in the IP header at the start of `ip`. The header
 /// has `header_len` bytes, the packet `total` bytes.
 pub(crate) fn set_ip_length(ip: &mut [u8], header_len: usize, total: usize) {
+    set_ip_length_alone(ip, total);
     if ip[0] >> 4 == 4 {
-        ip[2..4].copy_from_slice(&(total as u16).to_be_bytes());
         ip[10..12].fill(0);
         let checksum = !fold(sum(&ip[..header_len]));
         ip[10..12].copy_from_slice(&checksum.to_ne_bytes());
-    } else {
-        ip[4..6].copy_from_slice(&((total - 40) as u16).to_be_bytes());
+    }
+}
+
+/// As [`set_ip_length`], without the checksum.
+pub(crate) fn set_ip_length_alone(ip: &mut [u8], total: usize) {
+    match ip[0] >> 4 {
+        4 => ip[2..4].copy_from_slice(&(total as u16).to_be_bytes()),
+        _ => ip[4..6].copy_from_slice(&((total - 40) as u16).to_be_bytes()),
     }
 }
 

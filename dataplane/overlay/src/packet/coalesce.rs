@@ -13,6 +13,7 @@
 use crate::packet::{
     checksum::{TCP, UDP, fold, pseudo_header, set_ip_length, sum},
     geneve,
+    omitted::{self, Checksums},
     vnet::{Gso, Kind, TUNNEL_LEN, Vnet},
 };
 use shoal_maps::GENEVE_PORT;
@@ -30,36 +31,45 @@ const MAX_PACKET: usize = 65_535;
 /// Merges `packets`, ranges in `buf`, and calls `write` for each result in order. `write` gets the
 /// pieces of one packet: a virtio header of `vnet_len` bytes, then the IP packet. `kinds` are the
 /// kinds of GSO packets that the kernel accepts. `node` is this node's overlay address, the
-/// destination of the routing mesh's packets.
+/// destination of the routing mesh's packets. A packet that stays alone gets the checksums that its
+/// sender omitted.
 pub(crate) fn merge(
     buf: &mut [u8],
-    packets: &[Range<usize>],
+    packets: &[(Range<usize>, Checksums)],
     vnet_len: usize,
     kinds: &[Kind],
     node: Option<Ipv4Addr>,
     mut write: impl FnMut(&[IoSlice<'_>]),
 ) {
     let mut rest = packets;
-    while let Some((head, followers)) = rest.split_first() {
+    while let Some(((head, checksums), followers)) = rest.split_first() {
         // The last packet can't be merged with a following one: don't parse it.
-        let layout = Some(head)
+        let mut run = Some(head)
             .filter(|_| !followers.is_empty())
-            .and_then(|head| Layout::of(&buf[head.clone()], node))
-            .filter(|layout| kinds.contains(&layout.kind));
-        let Some(layout) = layout else {
+            .and_then(|head| Layout::of(&buf[head.clone()], *checksums, node))
+            .filter(|layout| kinds.contains(&layout.kind))
+            .map(|layout| Run::start(layout, &buf[head.clone()]));
+        let added = run.as_mut().map_or(0, |run| {
+            let followers = followers.iter();
+            followers
+                .take_while(|(at, checksums)| run.add(&buf[at.clone()], *checksums, node))
+                .count()
+        });
+        let (tail, others) = followers.split_at(added);
+        rest = others;
+        let Some(run) = run.filter(|_| added > 0) else {
+            if *checksums == Checksums::Omitted {
+                omitted::complete(&mut buf[head.clone()]);
+            }
             write(&[IoSlice::new(&[0; TUNNEL_LEN][..vnet_len]), IoSlice::new(&buf[head.clone()])]);
-            rest = followers;
             continue;
         };
-        let mut run = Run::start(layout, &buf[head.clone()]);
-        let added = followers.iter().take_while(|at| run.add(&buf[(*at).clone()], node)).count();
-        let (tail, others) = followers.split_at(added);
+        let headers = run.layout.headers;
         let vnet = run.finish(&mut buf[head.clone()]);
         let mut pieces = Vec::with_capacity(2 + added);
         pieces.extend([IoSlice::new(&vnet[..vnet_len]), IoSlice::new(&buf[head.clone()])]);
-        pieces.extend(tail.iter().map(|at| IoSlice::new(&buf[at.start + layout.headers..at.end])));
+        pieces.extend(tail.iter().map(|(at, _)| IoSlice::new(&buf[at.start + headers..at.end])));
         write(&pieces);
-        rest = others;
     }
 }
 
@@ -80,11 +90,11 @@ struct Layout {
 impl Layout {
     /// None for packets that must stay unmerged: fragments, IP options, SYN, FIN, RST, pure ACKs,
     /// missing or wrong checksums, and malformed packets.
-    fn of(packet: &[u8], node: Option<Ipv4Addr>) -> Option<Layout> {
+    fn of(packet: &[u8], checksums: Checksums, node: Option<Ipv4Addr>) -> Option<Layout> {
         let Some(inner) = node.and_then(|node| geneve::payload(packet, node)) else {
-            return Layout::plain(packet);
+            return Layout::plain(packet, checksums);
         };
-        let layout = Layout::plain(inner)?;
+        let layout = Layout::plain(inner, checksums)?;
         let outer = packet.len() - inner.len();
         Some(Layout {
             network: outer,
@@ -95,7 +105,7 @@ impl Layout {
     }
 
     /// The layout of a packet without Geneve.
-    fn plain(packet: &[u8]) -> Option<Layout> {
+    fn plain(packet: &[u8], checksums: Checksums) -> Option<Layout> {
         let be = |at: usize| usize::from(u16::from_be_bytes([packet[at], packet[at + 1]]));
         let (v4, transport, protocol, total) = match packet.first()? >> 4 {
             4 if packet.len() > 20 => (true, 20, packet[9], be(2)),
@@ -127,9 +137,11 @@ impl Layout {
         // The kernel computes a new checksum for a merged packet, which would hide a wrong one. So
         // the sender's is verified first (some 20 ns for 1,420 bytes).
         let l4 = packet.len() - transport;
-        let intact = headers < packet.len()
-            && fold(sum(&packet[transport..]) + pseudo_header(packet, protocol, l4)) == 0xffff
-            && (!v4 || fold(sum(&packet[..20])) == 0xffff);
+        let are_right = || {
+            fold(sum(&packet[transport..]) + pseudo_header(packet, protocol, l4)) == 0xffff
+                && (!v4 || fold(sum(&packet[..20])) == 0xffff)
+        };
+        let intact = headers < packet.len() && (checksums == Checksums::Omitted || are_right());
         intact.then_some(Layout { network: 0, v4, kind, transport, headers })
     }
 }
@@ -171,13 +183,13 @@ impl Run {
     }
 
     /// Adds the packet if it continues the run.
-    fn add(&mut self, packet: &[u8], node: Option<Ipv4Addr>) -> bool {
+    fn add(&mut self, packet: &[u8], checksums: Checksums, node: Option<Ipv4Addr>) -> bool {
         // The checksum takes the longest, and is verified again when the packet starts a run of its
         // own. So it comes last.
         let continues = !self.closed
             && packet.len() > self.layout.headers
             && self.continues(packet)
-            && Layout::of(packet, node) == Some(self.layout);
+            && Layout::of(packet, checksums, node) == Some(self.layout);
         if !continues {
             return false;
         }
@@ -219,9 +231,6 @@ impl Run {
 
     /// Turns the first packet's headers into those of the merged packet. Returns the virtio header.
     fn finish(&self, head: &mut [u8]) -> [u8; TUNNEL_LEN] {
-        if self.count == 1 {
-            return [0; TUNNEL_LEN];
-        }
         let Layout { network, v4, kind, transport, headers } = self.layout;
         let total = headers + self.payload;
         if network > 0 {

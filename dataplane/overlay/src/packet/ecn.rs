@@ -1,14 +1,16 @@
 //! Congestion marks (ECN, RFC 3168) of a packet and the datagram that carries it (RFC 6040). A
 //! router marks the datagram. Without these functions the sender of the packet would not slow down.
 
+use crate::packet::omitted;
+
 /// The bits that a router sets: "congestion experienced".
 pub(crate) const MARKED: u8 = 3;
 
 /// The two ECN bits of a packet, which its datagram gets, too. Zero for other data.
 pub(crate) fn bits(packet: &[u8]) -> u8 {
     match packet {
-        [first, second, ..] if first >> 4 == 4 => second & 3,
-        [first, second, ..] if first >> 4 == 6 => second >> 4 & 3,
+        [first, second, ..] if (first & !omitted::MARK) >> 4 == 4 => second & 3,
+        [first, second, ..] if (first & !omitted::MARK) >> 4 == 6 => second >> 4 & 3,
         _ => 0,
     }
 }

@@ -1,9 +1,10 @@
-//! Segments GSO packets from the TUN device and computes all checksums, as a network card does for
+//! Segments GSO packets from the TUN device and computes checksums, as a network card does for
 //! TCP and UDP segmentation offload. Also inside one UDP tunnel (Geneve).
 
 use crate::packet::{
-    checksum::{TCP, UDP, finish, pseudo_header, set_ip_length, sum},
+    checksum::{TCP, UDP, finish, pseudo_header, set_ip_length, set_ip_length_alone, sum},
     geneve::OVERHEAD,
+    omitted::{self, Checksums},
     vnet::{Gso, Kind, Tunnel, Vnet},
 };
 
@@ -25,10 +26,13 @@ const MAX_HEADERS: usize = 448;
 /// TCP segments longer than `mtu` are split further, because a redirect by BPF into the device does
 /// not check the MTU. UDP datagrams cannot be split. If they are too long, the outer packet is
 /// fragmented.
+///
+/// `checksums`: whether the receiver needs them in the TCP segments of a GSO packet.
 pub(crate) fn split(
     vnet: &Vnet,
     packet: &mut [u8],
     mtu: usize,
+    checksums: Checksums,
     mut emit: impl FnMut(&[u8]),
 ) -> Result<(), Malformed> {
     let Some(gso) = &vnet.gso else {
@@ -38,7 +42,7 @@ pub(crate) fn split(
         emit(packet);
         return Ok(());
     };
-    let segmenter = Segmenter::new(vnet, gso, packet).ok_or(Malformed)?;
+    let segmenter = Segmenter::new(vnet, gso, packet, checksums).ok_or(Malformed)?;
     let size = match gso.kind {
         Kind::Tcp => gso.size.min(mtu.saturating_sub(segmenter.headers).max(1)),
         Kind::Udp => gso.size,
@@ -72,11 +76,12 @@ struct Segmenter {
     /// Length of all headers. The payload starts there.
     headers: usize,
     payload: usize,
+    omits_checksums: bool,
 }
 
 impl Segmenter {
     /// None if the headers contradict the packet or each other.
-    fn new(vnet: &Vnet, gso: &Gso, packet: &[u8]) -> Option<Segmenter> {
+    fn new(vnet: &Vnet, gso: &Gso, packet: &[u8], checksums: Checksums) -> Option<Segmenter> {
         let network = match gso.tunnel {
             None => 0,
             Some(tunnel) => {
@@ -106,7 +111,18 @@ impl Segmenter {
         let mut head = [0; MAX_HEADERS];
         head[..headers].copy_from_slice(&packet[..headers]);
         let (Gso { kind, tunnel, .. }, payload) = (*gso, packet.len() - headers);
-        Some(Segmenter { head, kind, tunnel, network, transport, headers, payload })
+        let omits_checksums = (checksums, kind) == (Checksums::Omitted, Kind::Tcp)
+            && omitted::headers(packet) == Some((network, transport));
+        Some(Segmenter {
+            head,
+            kind,
+            tunnel,
+            network,
+            transport,
+            headers,
+            payload,
+            omits_checksums,
+        })
     }
 
     /// Makes the segment with the payload bytes `from..to`. Overwrites payload before `from`.
@@ -117,12 +133,15 @@ impl Segmenter {
         if let Some(tunnel) = self.tunnel {
             fix_outer(index, tunnel.outer_transport, segment);
         }
+        if self.omits_checksums {
+            segment[0] |= omitted::MARK;
+        }
         segment
     }
 
     fn fix_inner(&self, index: u16, from: usize, to: usize, ip: &mut [u8]) {
         let (len, transport) = (ip.len(), self.transport - self.network);
-        fix_ip(index, transport, ip);
+        fix_id(index, ip);
         let l4 = &mut ip[transport..];
         let (protocol, csum_at) = match self.kind {
             Kind::Tcp => {
@@ -135,9 +154,13 @@ impl Segmenter {
                 (UDP, 6)
             }
         };
+        if self.omits_checksums {
+            return set_ip_length_alone(ip, len);
+        }
         l4[csum_at..csum_at + 2].fill(0);
         let checksum = finish(sum(l4) + pseudo_header(ip, protocol, len - transport));
         ip[transport + csum_at..transport + csum_at + 2].copy_from_slice(&checksum);
+        set_ip_length(ip, transport, len);
     }
 }
 
@@ -151,14 +174,12 @@ fn ip_header_min(packet: &[u8], at: usize) -> Option<usize> {
     (packet.len() >= at + len).then_some(len)
 }
 
-/// Sets length and checksum. For IPv4 also the identification, which increases as if each segment
-/// had been sent by itself.
-fn fix_ip(index: u16, header_len: usize, ip: &mut [u8]) {
+/// Sets IPv4's identification, which increases as if each segment had been sent by itself.
+fn fix_id(index: u16, ip: &mut [u8]) {
     if ip[0] >> 4 == 4 {
         let id = u16::from_be_bytes([ip[4], ip[5]]).wrapping_add(index);
         ip[4..6].copy_from_slice(&id.to_be_bytes());
     }
-    set_ip_length(ip, header_len, ip.len());
 }
 
 fn fix_tcp(tcp: &mut [u8], offset: u32, first: bool, last: bool) {
@@ -175,7 +196,8 @@ fn fix_tcp(tcp: &mut [u8], offset: u32, first: bool, last: bool) {
 /// Sets the tunnel's own headers. The outer UDP checksum may be absent (zero) over IPv4, as Geneve
 /// recommends, and not over IPv6 (RFC 8200, section 8.1).
 fn fix_outer(index: u16, transport: usize, packet: &mut [u8]) {
-    fix_ip(index, transport, packet);
+    fix_id(index, packet);
+    set_ip_length(packet, transport, packet.len());
     let length = packet.len() - transport;
     let wanted = packet[0] >> 4 == 6 || packet[transport + 6..transport + 8] != [0, 0];
     let udp = &mut packet[transport..];

@@ -1,11 +1,15 @@
 //! The state of one peer at one worker: the tunnel, the address, and whether the peer responds.
 
 mod timers;
+mod waiver;
 
 use crate::{
     address::OuterHeader,
     drops::{DropReason, Drops},
-    packet::ecn,
+    packet::{
+        ecn,
+        omitted::{self, Checksums},
+    },
     peers::{
         announcement::WorkerAnnouncement,
         echo::{ICMP, OverlayAddresses},
@@ -56,7 +60,7 @@ pub(crate) enum Consumed {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Received {
     /// An IP packet of that length behind the [header](HEADER), and its source address.
-    Packet(usize, IpAddr),
+    Packet(usize, IpAddr, Checksums),
     /// Nothing for the kernel.
     Keepalive,
 }
@@ -93,6 +97,8 @@ pub(crate) struct PeerSession {
     nat: Nat,
     /// Whether a packet from the kernel was sent since the last tick.
     used_since_tick: bool,
+    /// Whether a [waiver] was sent since the last tick.
+    waived_since_tick: bool,
     /// The state of the peer at the first worker. Only the other workers have it, since they send
     /// to the address that the first one has learned.
     first_worker: Option<Arc<PeerRecord>>,
@@ -118,6 +124,7 @@ impl PeerSession {
             path: None,
             nat: Nat::default(),
             used_since_tick: false,
+            waived_since_tick: false,
             first_worker: None,
         }
     }
@@ -335,24 +342,29 @@ impl PeerSession {
     ) -> Result<Received, DropReason> {
         let key = self.tunnel.receiving_key(index, counter, now).map_err(reason)?;
         key.open(counter, &mut datagram[HEADER..]).map_err(|_| DropReason::NotAuthentic)?;
-        let text = &datagram[HEADER..datagram.len() + HEADER - OVERHEAD];
+        let end = datagram.len() + HEADER - OVERHEAD;
+        let checksums = omitted::take_mark(&mut datagram[HEADER..end]);
+        let text = &datagram[HEADER..end];
         let is_packet = !text.is_empty();
         let accepted = self.tunnel.accept(index, counter, is_packet, now).map_err(reason)?;
         self.authentic(from, datagram.len());
         let received = match text {
             [] => Received::Keepalive,
             _ => source(text)
-                .map(|(len, from)| Received::Packet(len, from))
+                .map(|(len, from)| Received::Packet(len, from, checksums))
                 .ok_or(DropReason::Malformed)?,
         };
         // A peer sends liveness requests when it has received nothing from this node. So a request
         // is no sign that this node's packets arrive, and does not count as a response.
         let is_request = |addresses: OverlayAddresses| match received {
-            Received::Packet(len, _) => addresses.is_request(&text[..len]),
+            Received::Packet(len, ..) => addresses.is_request(&text[..len]),
             Received::Keepalive => false,
         };
         if !self.addresses.is_some_and(is_request) {
             self.liveness.received();
+        }
+        if let Received::Packet(len, ..) = received {
+            self.handle_waiver(index, text.split_at(len));
         }
         if accepted.is_confirmation {
             self.record.handshake_completed(self.tunnel.session_cipher(), now);

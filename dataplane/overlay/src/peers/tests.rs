@@ -1,6 +1,7 @@
 //! Two peer tables that exchange datagrams through memory.
 
 mod day;
+mod waiver;
 
 use super::*;
 use crate::{
@@ -131,7 +132,7 @@ impl Node {
             return None;
         }
         let (mut datagram, now) = (datagram.to_vec(), Instant::now());
-        let len = self.peers.handle_datagram(from, &mut datagram, &mut self.out, now)?;
+        let (len, _) = self.peers.handle_datagram(from, &mut datagram, &mut self.out, now)?;
         Some(datagram[HEADER..HEADER + len].to_vec())
     }
 

@@ -8,6 +8,7 @@ use crate::{
     packet::{
         coalesce, icmp_error,
         label::{HEADROOM, Labelled},
+        omitted::Checksums,
         segment,
         vnet::{Kind, TUNNEL_LEN, Vnet},
     },
@@ -34,7 +35,7 @@ pub(crate) struct DataPath {
     /// Datagrams that must be sent with DF set.
     pub(crate) unfragmented: Batch,
     /// Positions of the packets for the kernel in the receive buffer.
-    packets: Vec<Range<usize>>,
+    packets: Vec<(Range<usize>, Checksums)>,
     /// ICMP errors that may still be sent in this tick.
     icmp_errors_left: u32,
     /// Batches in a row of which the kernel refused every merged packet.
@@ -92,14 +93,14 @@ impl DataPath {
                         true => icmp_error::too_long_in_mesh,
                         false => icmp_error::too_long,
                     };
-                    let mut error = None;
+                    let (mut error, checksums) = (None, session.checksums(now));
                     let send = |segment: &[u8]| {
                         if segment.len() > mtu && reports_errors && error.is_none() {
                             error = too_long(segment, mtu);
                         }
                         session.send_packet(segment, mtu, out, drops, now);
                     };
-                    let split = segment::split(&vnet, packet, mtu, send);
+                    let split = segment::split(&vnet, packet, mtu, checksums, send);
                     if let Some(error) = error {
                         self.icmp_errors_left -= 1;
                         let header = IoSlice::new(&[0; TUNNEL_LEN][..tun.vnet_len()]);
@@ -165,8 +166,8 @@ impl DataPath {
     ) {
         let start = at.start + HEADER;
         let (peers, out) = (&mut context.peers, &mut self.out);
-        if let Some(len) = peers.handle_datagram(from, &mut buf[at], out, now) {
-            self.packets.push(start..start + len);
+        if let Some((len, checksums)) = peers.handle_datagram(from, &mut buf[at], out, now) {
+            self.packets.push((start..start + len, checksums));
         }
         if self.out.is_full() {
             context.socket.send(&mut self.out, &context.drops);

@@ -32,6 +32,7 @@ pub(super) struct Session {
     has_received: bool,
     /// The peer has begun it and has sent nothing in it yet.
     is_unconfirmed: bool,
+    pub(super) are_checksums_waived: bool,
 }
 
 impl Session {
@@ -46,6 +47,7 @@ impl Session {
             has_sent: false,
             has_received: false,
             is_unconfirmed: !is_initiator,
+            are_checksums_waived: false,
         }
     }
 

@@ -9,6 +9,7 @@ use crate::{
         ecn, geneve, icmp_error,
         label::{HEADROOM, Labelled},
         mss,
+        omitted::Checksums,
         segment::split,
         vnet::{Gso, Kind, TUNNEL_LEN, Tunnel, Vnet},
     },
@@ -103,7 +104,9 @@ fn sent(input: &[u8]) -> bool {
     assert!(error.is_none_or(|error| Frame::from_ip(&error).payload.len() <= packet.len()));
 
     let (original, mut segments) = (packet.to_vec(), Vec::new());
-    if split(&vnet, packet, MTU, |segment| segments.push(segment.to_vec())).is_err() {
+    if split(&vnet, packet, MTU, Checksums::Present, |segment| segments.push(segment.to_vec()))
+        .is_err()
+    {
         assert!(segments.is_empty());
         return false;
     }
@@ -130,7 +133,7 @@ fn received(input: &[u8]) -> bool {
             mend(&mut packet);
         }
         inspect(&packet);
-        places.push(buffer.len()..buffer.len() + packet.len());
+        places.push((buffer.len()..buffer.len() + packet.len(), Checksums::Present));
         buffer.extend(&packet);
         before.push(meaning(&packet));
     }
@@ -141,7 +144,10 @@ fn received(input: &[u8]) -> bool {
         if let Some(gso) = vnet.gso.as_mut().filter(|_| geneve::payload(&whole, OWN).is_some()) {
             gso.tunnel = Some(Tunnel { outer_transport: 20, inner_network: geneve::OVERHEAD });
         }
-        split(&vnet, &mut whole, usize::MAX, |segment| after.push(meaning(segment))).unwrap();
+        split(&vnet, &mut whole, usize::MAX, Checksums::Present, |segment| {
+            after.push(meaning(segment))
+        })
+        .unwrap();
     });
     assert_eq!(before, after);
     !after.is_empty()

@@ -1,6 +1,7 @@
 use super::*;
 use crate::packet::{
     checksum::{TCP, pseudo_header},
+    omitted::Checksums,
     samples::{is_right, packet, transport},
     segment::split,
     vnet::Kind,
@@ -50,7 +51,7 @@ fn segments(packet: &[u8], kind: Kind, gso: Option<usize>) -> Vec<Vec<u8>> {
     };
     let (vnet, packet) = found.encapsulate(vnet, &mut raw, HEADROOM);
     let mut all = vec![];
-    split(&vnet, packet, 1_420, |segment| all.push(segment.to_vec())).unwrap();
+    split(&vnet, packet, 1_420, Checksums::Present, |segment| all.push(segment.to_vec())).unwrap();
     all
 }
 

@@ -20,17 +20,34 @@ fn vnet_for(p: &[u8], kind: Kind, size: usize) -> Vnet {
 }
 
 fn split_all(vnet: &Vnet, p: &[u8], mtu: usize) -> Result<Vec<Vec<u8>>, Malformed> {
+    split_with(vnet, p, mtu, Checksums::Present)
+}
+
+fn split_with(
+    vnet: &Vnet,
+    p: &[u8],
+    mtu: usize,
+    checksums: Checksums,
+) -> Result<Vec<Vec<u8>>, Malformed> {
     let mut out = vec![];
-    split(vnet, &mut p.to_vec(), mtu, |s| out.push(s.to_vec()))?;
+    split(vnet, &mut p.to_vec(), mtu, checksums, |s| out.push(s.to_vec()))?;
     Ok(out)
 }
 
 /// Merges packets. Returns the virtio header and the packet of each write.
 fn merge_all(packets: &[Vec<u8>]) -> Vec<(Vec<u8>, Vec<u8>)> {
+    merge_with(packets, |_| Checksums::Present)
+}
+
+fn merge_with(
+    packets: &[Vec<u8>],
+    checksums: fn(&mut [u8]) -> Checksums,
+) -> Vec<(Vec<u8>, Vec<u8>)> {
     let (mut buf, mut places, mut out) = (vec![], vec![], vec![]);
     for p in packets {
-        places.push(buf.len()..buf.len() + p.len());
+        let start = buf.len();
         buf.extend_from_slice(p);
+        places.push((start..buf.len(), checksums(&mut buf[start..])));
     }
     merge(&mut buf, &places, PLAIN_LEN, &[Kind::Tcp, Kind::Udp], Some(NODE), |pieces| {
         let packet = pieces[1..].iter().flat_map(|piece| piece.to_vec()).collect();
@@ -180,6 +197,7 @@ fn merged_geneve_without_its_outer_headers_is_a_gso_packet() {
 fn udp_is_not_merged_for_a_kernel_without_udp_gso() {
     let p = packet(true, Kind::Udp, &[1; 100], 0, 0);
     let (mut buf, places) = ([p.clone(), p.clone()].concat(), [0..p.len(), p.len()..2 * p.len()]);
+    let places = places.map(|at| (at, Checksums::Present));
     let mut writes = 0;
     merge(&mut buf, &places, TUNNEL_LEN, &[Kind::Tcp], Some(NODE), |pieces| {
         writes += 1;
@@ -195,6 +213,19 @@ fn packets_with_wrong_checksums_stay_unchanged() {
     bad[60] ^= 1;
     let out = merge_all(&[good.clone(), bad.clone()]);
     assert_eq!(out.iter().map(|(_, p)| p.clone()).collect::<Vec<_>>(), [good, bad]);
+}
+
+#[test]
+fn a_corrupt_packet_among_segments_without_checksums_stays_corrupt() {
+    let whole = packet(true, Kind::Tcp, &[1; 500], 0x10, 0);
+    let vnet = vnet_for(&whole, Kind::Tcp, 100);
+    let mut sent = split_with(&vnet, &whole, 1420, Checksums::Omitted).unwrap();
+    let mut bad = packet(true, Kind::Tcp, &[1; 100], 0x10, 200);
+    bad[60] ^= 1;
+    let forwarded = Vnet { needs_checksum: false, gso: None, ..vnet };
+    sent[2] = split_with(&forwarded, &bad, 1420, Checksums::Omitted).unwrap().remove(0);
+    let out = merge_with(&sent, omitted::take_mark);
+    assert_eq!((out.len(), &out[1]), (3, &(vec![0; PLAIN_LEN], bad)));
 }
 
 #[test]
@@ -226,6 +257,48 @@ fn correct(p: &mut [u8], outer: bool) {
 }
 
 proptest! {
+    #[test]
+    fn the_kernel_gets_the_same_bytes_whether_checksums_were_omitted_or_not(
+        v4: bool,
+        outer_v4: Option<bool>,
+        kind in kinds(),
+        payload in prop::collection::vec(any::<u8>(), 1..800),
+        flags in prop_oneof![Just(PSH_ACK), Just(0x99)],
+        lost: u8,
+    ) {
+        let mut p = packet(v4, kind, &payload, flags, 0);
+        let mut vnet = vnet_for(&p, kind, 100);
+        if let Some(outer_v4) = outer_v4 {
+            p = in_geneve(outer_v4, &p);
+            let tunnel = Tunnel { outer_transport: transport(&p), inner_network: transport(&p) + 16 };
+            vnet.csum_start += tunnel.inner_network;
+            vnet.gso = Some(Gso { kind, size: 100, tunnel: Some(tunnel) });
+        }
+        let [with, without] = [Checksums::Present, Checksums::Omitted].map(|checksums| {
+            let all = split_with(&vnet, &p, 1420, checksums).unwrap().into_iter().enumerate();
+            Vec::from_iter(all.filter(|(at, _)| lost >> at & 1 == 0).map(|(_, segment)| segment))
+        });
+        let may_omit = kind == Kind::Tcp && outer_v4 != Some(false);
+        prop_assert!(without.iter().all(|s| (s[0] & omitted::MARK != 0) == may_omit));
+        prop_assert_eq!(merge_with(&without, omitted::take_mark), merge_all(&with));
+    }
+
+    #[test]
+    fn a_mark_on_a_cut_or_changed_packet_never_panics(
+        v4: bool,
+        outer: bool,
+        length in 1usize..130,
+        (at, value) in (0usize..100, any::<u8>()),
+    ) {
+        let inner = packet(v4, Kind::Tcp, &[1; 50], 0x10, 0);
+        let mut p = if outer { in_geneve(true, &inner) } else { inner };
+        p[at] = value;
+        p[0] |= omitted::MARK;
+        p.truncate(length);
+        let out = merge_with(&[p.clone(), p.clone()], omitted::take_mark);
+        prop_assert_eq!(Vec::from_iter(out.iter().map(|(_, p)| p.len())), [p.len(); 2]);
+    }
+
     #[test]
     fn split_then_merge_gives_the_same_stream(
         v4: bool,

@@ -85,6 +85,7 @@ impl PeerSession {
             let request = WorkerAnnouncement::encode(true, &node.worker_keys, addresses);
             self.send_own_packet(&request, out, drops, now);
         }
+        self.waived_since_tick = false;
         self.send_probes(unfragmented, drops, now);
         if std::mem::take(&mut self.sent_since_tick) {
             self.last_sent = Some(now);
