@@ -67,7 +67,7 @@ impl Measured {
     }
 
     /// Returns the lowest and the highest run, if there were several.
-    fn spread(&self) -> Option<[f64; 2]> {
+    pub fn spread(&self) -> Option<[f64; 2]> {
         let runs = || self.runs.iter().copied();
         let spread = [runs().reduce(f64::min)?, runs().reduce(f64::max)?];
         (self.runs.len() > 1).then_some(spread)

@@ -1,7 +1,10 @@
 //! Runs programs of the `tests/` crate: the demo and the benchmarks.
 
-use crate::{cargo, docker, machine, object, process, setup, simulate, toolchain, workspace};
-use anyhow::Context as _;
+use crate::{
+    cargo, docker, earlier::Earlier, machine, object, process, setup, simulate, toolchain,
+    workspace,
+};
+use anyhow::{Context as _, ensure};
 use std::{os::unix::process::CommandExt as _, process::Command};
 
 pub(crate) fn demo(keep: bool, stop: bool) -> anyhow::Result<()> {
@@ -15,9 +18,14 @@ pub(crate) fn demo(keep: bool, stop: bool) -> anyhow::Result<()> {
 pub(crate) fn bench(
     name: &str,
     part: Option<String>,
-    json: Option<String>,
+    earlier: Option<&str>,
+    values: &[(&str, Option<String>)],
     flags: &[(bool, &str)],
 ) -> anyhow::Result<()> {
+    let runs_kernel =
+        |wanted: &str| name == "kernel" && part.as_deref().is_none_or(|part| part == wanted);
+    ensure!(earlier.is_none() || runs_kernel("nodes"), "--earlier is of `kernel nodes` alone");
+    let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.
     let alone = name == "placement";
     let mut environment = Vec::new();
@@ -53,6 +61,14 @@ pub(crate) fn bench(
         let simulator = workspace::target().join("debug/shoal-simulate");
         environment.push(("SHOAL_SIMULATE", simulator.display().to_string()));
     }
+    if runs_kernel("apps") {
+        docker::applications()?;
+        let postgres = docker::postgres().context("there is no PostgreSQL to measure")?;
+        environment.push(("SHOAL_POSTGRES", postgres.display().to_string()));
+    }
+    if let Some(earlier) = earlier {
+        environment.push(("SHOAL_EARLIER", earlier.optimised_program()?.display().to_string()));
+    }
     if name == "dns" {
         docker::unbound()?;
     }
@@ -64,7 +80,9 @@ pub(crate) fn bench(
     }
     let mut args = vec![name.to_owned()];
     args.extend(part);
-    args.extend(json.map(|file| format!("--json={file}")));
+    args.extend(
+        values.iter().filter_map(|(flag, value)| Some(format!("{flag}={}", value.as_ref()?))),
+    );
     args.extend(flags.iter().filter(|(given, _)| *given).map(|(_, flag)| (*flag).to_owned()));
     let program = "release/shoal-bench";
     if alone {

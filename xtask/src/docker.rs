@@ -133,6 +133,15 @@ pub(crate) fn http_peers() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Gets the servers and clients of `bench kernel apps`, but for PostgreSQL.
+pub(crate) fn applications() -> anyhow::Result<()> {
+    packages::install(&[
+        Package::new("redis-tools", "Redis and its benchmark; starts no server"),
+        Package::new("wrk", "sends requests to nginx"),
+    ])?;
+    nginx().map(drop).context("there is no nginx to measure")
+}
+
 /// Debian's nginx, which a test runs in a container. It is only unpacked.
 pub(crate) fn nginx() -> Option<PathBuf> {
     let program = peers_directory().join("usr/sbin/nginx");

@@ -60,14 +60,15 @@ impl Earlier {
                 process::run(Command::new("dpkg-deb").arg("-x").arg(package).arg(&unpacked))?;
                 Ok(unpacked.join("usr/bin/shoal"))
             }
-            Self::Commit(commit) => {
-                let target = directory(commit)?.join("build");
-                let program = target.join("debug/shoal");
-                if !program.is_file() {
-                    build(commit, &target)?;
-                }
-                Ok(program)
-            }
+            Self::Commit(commit) => build(commit, false),
+        }
+    }
+
+    /// The same for a benchmark: that of a commit is built as a release.
+    pub(crate) fn optimised_program(&self) -> anyhow::Result<PathBuf> {
+        match self {
+            Self::Commit(commit) => build(commit, true),
+            _ => self.program(),
         }
     }
 }
@@ -92,17 +93,23 @@ pub(crate) fn sources(commit: &str) -> anyhow::Result<PathBuf> {
     Ok(sources)
 }
 
-/// Builds the program of a commit in a target directory of its own.
-fn build(commit: &str, target: &Path) -> anyhow::Result<()> {
+/// Builds the program of a commit in a target directory of its own, unless it is there.
+fn build(commit: &str, release: bool) -> anyhow::Result<PathBuf> {
+    let target = directory(commit)?.join("build");
+    let program = target.join(if release { "release/shoal" } else { "debug/shoal" });
+    if program.is_file() {
+        return Ok(program);
+    }
     println!("Building the program of {commit}: some minutes, once.");
     let mut cargo = Command::new(env!("CARGO"));
     cargo
         .current_dir(sources(commit)?)
         .args(["build", "--locked", "--package", "shoal", "--bin", "shoal", "--target-dir"])
         .arg(target)
+        .args(release.then_some("--release"))
         // It would name the commit of these sources.
         .env_remove("SHOAL_GIT_COMMIT");
-    process::run(&mut cargo)
+    process::run(&mut cargo).map(|()| program)
 }
 
 fn directory(name: &str) -> anyhow::Result<PathBuf> {

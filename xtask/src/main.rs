@@ -141,7 +141,7 @@ enum Task {
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
         /// `throughput`, `links`, `latency` or `peers`, of `runtime` `pull`, `spread`, `start`,
         /// `bundle`, `run`, `memory` or `move`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
-        /// `rates` or `syns`
+        /// `apps`, `nodes`, `rates` or `syns`
         part: Option<String>,
         /// Also write the results to this file
         #[arg(long, value_name = "FILE")]
@@ -155,6 +155,15 @@ enum Task {
         /// Run at full size (only `scale`)
         #[arg(long, conflicts_with = "quick")]
         full: bool,
+        /// Of `kernel apps` or `kernel nodes`: only these workloads, such as `redis` or `nginx-16k-32`
+        #[arg(long, value_name = "NAME,…")]
+        only: Option<String>,
+        /// Of the same: only some of `vxlan`, `engine`, `default`, `trusted` and `earlier`
+        #[arg(long, value_name = "SIDE,…")]
+        sides: Option<String>,
+        /// Of `kernel nodes`: also compare bytes with the last release, or with this commit or program
+        #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
+        earlier: Option<String>,
     },
 }
 
@@ -197,9 +206,10 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Simulate { arguments } => simulate::run(&arguments),
         Task::Soak(options) => soak::run(&options),
-        Task::Bench { name, part, json, check, quick, full } => {
+        Task::Bench { name, part, json, check, quick, full, only, sides, earlier } => {
             let flags = [(check, "--check"), (quick, "--quick"), (full, "--full")];
-            demo::bench(&name, part, json, &flags)
+            let values = [("--json", json), ("--only", only), ("--sides", sides)];
+            demo::bench(&name, part, earlier.as_deref(), &values, &flags)
         }
     }
 }

@@ -1,35 +1,73 @@
 //! Shoal's paths against those that Docker builds from the kernel's parts: a bridge, VXLAN without
 //! encryption, DNAT and masquerade.
 
+mod apps;
+mod comparison;
+mod counters;
+mod nodes;
+mod sides;
+
 use crate::{
     congestion::use_cubic,
     report::{Aim, Row, middle},
     vip::IPERF_PORT,
 };
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use shoal_tests::{
     Churn, Cluster, EchoServer, Ending, Host, Outcome, Paths, echo, in_network_of, start_logging,
 };
 use std::{
     io,
-    net::{IpAddr, TcpStream},
+    net::{IpAddr, Ipv4Addr, TcpStream},
     process::Command,
     time::{Duration, Instant},
 };
 
+/// The address of the first container of [`bridged`].
+const BRIDGED_SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 9, 0, 12));
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Run only this part
+    part: Option<Part>,
+    /// Of `apps` or `nodes`: only these workloads, such as `redis` or `nginx-16k-32`
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    only: Vec<String>,
+    /// Of `apps` or `nodes`: only these sides
+    #[arg(long, value_name = "SIDE,…", value_delimiter = ',')]
+    sides: Vec<sides::Kind>,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Part {
-    /// Bytes, requests and connections a second
+enum Part {
+    /// Redis, PostgreSQL and nginx between two nodes (directories: SHOAL_PEERS, SHOAL_POSTGRES)
+    Apps,
+    /// Requests, connections and bytes between two nodes (an earlier program: SHOAL_EARLIER)
+    Nodes,
+    /// Requests, connections and bytes on the paths of one node
     Rates,
     /// SYNs that a million connections on each path have to repeat
     Syns,
 }
 
-pub(crate) fn run(part: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
+pub(crate) fn run(options: &Options, quick: bool) -> anyhow::Result<Vec<Row>> {
+    let selects = !options.only.is_empty() || !options.sides.is_empty();
+    ensure!(
+        !selects || matches!(options.part, Some(Part::Apps | Part::Nodes)),
+        "--only and --sides need the part `apps` or `nodes`"
+    );
+    let is_wanted = |part| options.part.is_none_or(|wanted| wanted == part);
+    let runs = if quick { 1 } else { 5 };
     // Each part has its own cluster, since it leaves sockets in TIME-WAIT and changes settings.
     let start = || Cluster::builder().nodes(2).clients(2).swarm().start();
     let mut rows = Vec::new();
-    if part != Some(Part::Rates) {
+    if is_wanted(Part::Apps) {
+        rows.extend(comparison::rows(apps::workloads(), options, runs)?);
+    }
+    if is_wanted(Part::Nodes) {
+        rows.extend(comparison::rows(nodes::workloads(), options, runs)?);
+    }
+    if is_wanted(Part::Syns) {
         let cluster = start()?;
         let ours = Paths::on(&cluster)?;
         let count = if quick { 30_000 } else { 1_000_000 };
@@ -39,9 +77,9 @@ pub(crate) fn run(part: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
             rows.push(Row { what, unit: "", ours, aim: Aim::AtMost(0.0) });
         }
     }
-    if part != Some(Part::Syns) {
+    if is_wanted(Part::Rates) {
         let cluster = start()?;
-        rows.extend(rates(&cluster, &Paths::on(&cluster)?, if quick { 1 } else { 5 })?);
+        rows.extend(rates(&cluster, &Paths::on(&cluster)?, runs)?);
     }
     Ok(rows)
 }
@@ -51,8 +89,7 @@ fn rates(cluster: &Cluster, ours: &Paths, runs: usize) -> anyhow::Result<Vec<Row
     (0..2).try_for_each(|index| {
         cluster.node(index).restart_daemon_with(&["--host-firewall=false"])
     })?;
-    let hosts = Cluster::builder().nodes(5).clients(1).without_daemons().start()?;
-    let [server, near, far] = bridged(&hosts)?;
+    let (hosts, [server, near, _]) = bridged()?;
     let outside = hosts.client(0).holder();
     let _servers =
         [EchoServer::start(server, Paths::PORT)?, EchoServer::start(outside, Paths::PORT)?];
@@ -60,22 +97,21 @@ fn rates(cluster: &Cluster, ours: &Paths, runs: usize) -> anyhow::Result<Vec<Row
         use_cubic(pid)?;
         start_logging(iperf(hosts.client(0), pid).arg("-s"), &hosts.directory().join("iperf.log"))?;
     }
-    let (task, node) = (IpAddr::from([10, 9, 0, 12]), hosts.node(0).addr());
+    let (task, node) = (BRIDGED_SERVER, hosts.node(0).addr());
     let mut rows = Vec::new();
-    for (name, ours, from, to, aims) in [
-        ("one node / a bridge", ours.one_node, near, task, [1.0; 3]),
-        ("two nodes, encrypted / plain VXLAN", ours.two_nodes, far, task, [0.75, 0.75, 0.55]),
-        ("published port / DNAT", ours.published, outside, node, [1.0; 3]),
-        ("to the outside / masquerade", ours.outside, near, ours.outside.to.ip(), [1.0; 3]),
+    for (name, ours, from, to) in [
+        ("one node / a bridge", ours.one_node, near, task),
+        ("published port / DNAT", ours.published, outside, node),
+        ("to the outside / masquerade", ours.outside, near, ours.outside.to.ip()),
     ] {
         let both = [ours, Churn { from, to: (to, Paths::PORT).into() }];
         both.iter().try_for_each(|path| use_cubic(path.from))?;
         let kinds: [(_, _, _, &dyn Fn(Churn) -> _); 3] = [
             ("requests", "1/s", 10, &requests),
             ("connections", "1/s", 10, &connections),
-            ("bytes", "Gbit/s", 1, &|path| gigabits(hosts.client(0), path)),
+            ("bytes", "Gbit/s", 1, &|path| gigabits(hosts.client(0), path, "-t2")),
         ];
-        for ((kind, unit, turns, measure), least) in kinds.into_iter().zip(aims) {
+        for (kind, unit, turns, measure) in kinds {
             let run = |_| {
                 (0..turns).try_fold([0.0; 2], |[ours, peer], _| {
                     let share = |path| measure(path).map(|rate| rate / f64::from(turns));
@@ -87,7 +123,7 @@ fn rates(cluster: &Cluster, ours: &Paths, runs: usize) -> anyhow::Result<Vec<Row
                 what: format!("{name}: {kind}"),
                 unit,
                 ours,
-                aim: Aim::Ratio { peer, least },
+                aim: Aim::Ratio { peer, least: 1.0 },
             });
         }
     }
@@ -96,7 +132,8 @@ fn rates(cluster: &Cluster, ours: &Paths, runs: usize) -> anyhow::Result<Vec<Row
 
 /// Joins the first two hosts by VXLAN and makes the others their containers: two of the first, one of
 /// the second. Returns a process of each container.
-fn bridged(hosts: &Cluster) -> anyhow::Result<[u32; 3]> {
+fn bridged() -> anyhow::Result<(Cluster, [u32; 3])> {
+    let hosts = Cluster::builder().nodes(5).clients(1).without_daemons().start()?;
     let sh = |host: usize, script: String| hosts.node(host).run(&["sh", "-ec", &script])?.ok();
     for host in 0..2 {
         let (gateway, other) = (host + 1, hosts.node(1 - host).addr());
@@ -127,7 +164,8 @@ fn bridged(hosts: &Cluster) -> anyhow::Result<[u32; 3]> {
         );
         sh(container, script).map(|_| pid)
     };
-    Ok([attach(2, 0)?, attach(3, 0)?, attach(4, 1)?])
+    let containers = [attach(2, 0)?, attach(3, 0)?, attach(4, 1)?];
+    Ok((hosts, containers))
 }
 
 /// Calls a second, within one turn. No slow call is left out.
@@ -158,8 +196,9 @@ fn iperf(owner: &Host, pid: u32) -> Command {
     command
 }
 
-fn gigabits(owner: &Host, path: Churn) -> anyhow::Result<f64> {
-    let arguments = ["-J", "-t2", "-P4", "-c", &path.to.ip().to_string()];
+/// The rate of 4 streams. `limit`: iperf3's flag for the time or the bytes.
+fn gigabits(owner: &Host, path: Churn, limit: &str) -> anyhow::Result<f64> {
+    let arguments = ["-J", limit, "-P4", "-c", &path.to.ip().to_string()];
     let report = Outcome::of(iperf(owner, path.from).args(arguments))?.ok()?;
     let report: serde_json::Value = serde_json::from_str(&report)?;
     let bits = report["end"]["sum_received"]["bits_per_second"].as_f64();

@@ -68,10 +68,7 @@ enum Bench {
         config: String,
     },
     /// Every path, compared with a bridge, plain VXLAN, DNAT and masquerade
-    Kernel {
-        /// Run only this part
-        part: Option<kernel::Part>,
-    },
+    Kernel(kernel::Options),
     /// The load balancer per packet, connection and update, compared with peers in the same run
     Lb {
         /// Run only this part
@@ -184,7 +181,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::Http => http::run(options.quick)?,
         Bench::HttpProxy { config } if http::serve(&config) == ExitCode::SUCCESS => return Ok(()),
         Bench::HttpProxy { .. } => bail!("the proxy has failed"),
-        Bench::Kernel { part } => kernel::run(part, options.quick)?,
+        Bench::Kernel(chosen) => kernel::run(&chosen, options.quick)?,
         Bench::Lb { part } => lb::run(part, options.quick)?,
         Bench::Mesh { part } => mesh::run(part, options.quick)?,
         Bench::MeshTask { slot, delay_ms } => {
