@@ -213,6 +213,7 @@ impl HealthMonitor {
             firewall: plane.firewall_health(),
             kept_ports: plane.kept_ports(),
             paths: self.faulty_paths(now),
+            plain: None,
             ejected,
             failing_ports: ports.unwrap_or_default(),
             frozen: frozen_tasks(&self.sources.runtime, now),

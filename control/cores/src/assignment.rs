@@ -4,11 +4,12 @@
 //! differences, without reading the whole state.
 use crate::{liveness::serves, spec::node_local_networks, volumes::own_volumes};
 use ipnetwork::IpNetwork;
+use sha2::{Digest as _, Sha256};
 use shoal_model::{
     AssignedTask, ContainerAttachment, Content, DependencyKind, MeshPorts, Meta, NetAddresses,
     NodeAssignment, NodeTable, Payload, PublishedPort, Service, ServiceOptions, State,
-    TableNetwork, TablePeer, TableService, TableTask, Task, TaskState, TaskStatus, TaskTimes,
-    Timestamp,
+    TableNetwork, TablePeer, TableService, TableTask, TableTrust, Task, TaskState, TaskStatus,
+    TaskTimes, Timestamp, TrustedSubnets,
     bugs::{self, Bug},
     needs, node_options,
 };
@@ -231,9 +232,6 @@ fn networks(state: &State, joined: &BTreeSet<&str>) -> Vec<TableNetwork> {
 }
 
 pub(crate) fn network(state: &State, network: &shoal_model::Network) -> TableNetwork {
-    let subnets = |of: &shoal_model::Network| {
-        std::iter::once(IpNetwork::V4(of.subnet)).chain(of.subnet6.map(IpNetwork::V6))
-    };
     let all = state.networks_of_tasks().filter(|of| network.ingress && !of.is_node_local());
     TableNetwork {
         overlays: all.flat_map(subnets).collect(),
@@ -245,7 +243,25 @@ pub(crate) fn network(state: &State, network: &shoal_model::Network) -> TableNet
         subnet6: network.subnet6,
         // A manager of an earlier version accepts any labels.
         multicast_rate: shoal_model::multicast_rate(&network.spec).unwrap_or(0),
+        trust: network.ingress.then(|| trust(state)).flatten().map(Box::new),
     }
+}
+
+fn subnets(of: &shoal_model::Network) -> impl Iterator<Item = IpNetwork> + use<> {
+    std::iter::once(IpNetwork::V4(of.subnet)).chain(of.subnet6.map(IpNetwork::V6))
+}
+
+fn trust(state: &State) -> Option<TableTrust> {
+    let cluster = state.cluster.as_ref()?;
+    let trusted = TrustedSubnets::of(&cluster.spec).ok().filter(|t| !t.subnets.is_empty())?;
+    // As with Docker, the option counts whatever its value is.
+    let may_be_plain = |of: &&shoal_model::Network| {
+        !of.is_node_local() && !of.spec.options.iter().any(|all| all.contains_key("encrypted"))
+    };
+    // Managers of all versions keep this secret, and an operator can replace it.
+    let key = Sha256::new_with_prefix("trusted subnets").chain_update(&cluster.join_tokens.manager);
+    let overlays = state.networks_of_tasks().filter(may_be_plain).flat_map(subnets).collect();
+    Some(TableTrust { trusted, key: key.finalize().into(), overlays })
 }
 
 fn peers(state: &State, node_id: &str, joined: &BTreeSet<&str>, all: bool) -> Vec<TablePeer> {

@@ -104,6 +104,9 @@ pub struct TableNetwork {
     /// Packets of multicast and broadcast a second that each node sends to the others; 0: none.
     #[serde(default)]
     pub multicast_rate: u32,
+    /// Only for the routing mesh, whose row all nodes get: the cluster's trusted subnets, if it has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trust: Option<Box<crate::TableTrust>>,
 }
 
 impl TableNetwork {

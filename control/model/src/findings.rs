@@ -68,6 +68,10 @@ pub enum Fault {
     FirewallBypassed,
     /// A host reaches subnets by policies of IPsec, which its containers cannot use.
     BehindIpsec,
+    /// A node sends packets to others without encryption, within a trusted subnet.
+    PlainPaths,
+    /// Nodes within a trusted subnet use WireGuard, because plain packets do not arrive.
+    PlainPathClosed,
     /// A link between nodes does not pass long packets.
     SmallMtu,
     /// Packets between nodes get lost.

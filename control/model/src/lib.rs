@@ -52,6 +52,7 @@ mod task;
 mod templates;
 mod time;
 mod trace;
+mod trust;
 mod verification;
 mod volumes;
 
@@ -144,6 +145,7 @@ pub use task::{
 };
 pub use time::Timestamp;
 pub use trace::{FlowTrace, TraceProtocol, TraceRequest, TraceStage};
+pub use trust::{PlainHealth, TableTrust, TrustError, TrustedSubnets};
 pub use verification::{Tolerance, VERIFY_LABEL, Verification};
 pub use volumes::{
     CopyMark, CopyStanding, CurrentVolume, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, VolumeClaim,

@@ -31,6 +31,9 @@ pub struct NodeHealth {
     pub kept_ports: Vec<KeptPort>,
     /// Paths to other nodes with a problem.
     pub paths: Vec<FaultyPath>,
+    /// Its paths within trusted subnets, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plain: Option<crate::PlainHealth>,
     /// Tasks that this node has ejected repeatedly.
     pub ejected: Vec<EjectedTask>,
     /// Ports of services at which no task accepts this node's connections.

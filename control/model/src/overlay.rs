@@ -44,6 +44,8 @@ pub struct OverlayPeer {
     /// Whether the last session has AES-256-GCM, and not WireGuard's own cipher.
     #[serde(rename = "AES")]
     pub aes: bool,
+    /// Whether packets to it are sent without encryption, within a trusted subnet.
+    pub plain: bool,
     /// Mean round-trip time of probes.
     pub round_trip_seconds: Option<f64>,
     /// Share of probes without an answer, 0 to 1.

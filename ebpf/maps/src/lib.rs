@@ -25,6 +25,7 @@ mod flow;
 mod hash;
 mod label;
 mod names;
+pub mod plain;
 mod policy;
 mod port_tasks;
 mod requests;
@@ -88,8 +89,8 @@ pub use service::{
     port_address,
 };
 pub use tail_calls::{
-    ANSWER, AnswerKind, EGRESS, FLOOD, GROUP, ICMP_CONTAINER, ICMP_OVERLAY, ICMP_UPLINK,
-    MAX_PROGRAMS, MESH, NO_ENDPOINT, SEGMENT, SERVICE,
+    ANSWER, AnswerKind, EGRESS, FLOOD, FROM_PLAIN, GROUP, ICMP_CONTAINER, ICMP_OVERLAY,
+    ICMP_UPLINK, MAX_PROGRAMS, MESH, NO_ENDPOINT, SEGMENT, SERVICE, TO_PLAIN,
 };
 pub use tcp::{HANDSHAKE_BUCKETS, HANDSHAKE_FIRST, MAX_TCP_STATS, TcpKey, TcpSide, TcpStats};
 pub use workers::{
@@ -364,6 +365,7 @@ mod pod {
     pod!(
         Address,
         NodeConfig,
+        plain::PlainConfig,
         Endpoint,
         CallerKey,
         Caller,

@@ -19,6 +19,10 @@ pub const SERVICE: u32 = 5;
 pub const EGRESS: u32 = 6;
 /// Index of `mesh`: TCP and UDP of the routing mesh, from the tunnel.
 pub const MESH: u32 = 7;
+/// Index of `to_plain`: packets for other nodes, while this one is in a trusted subnet.
+pub const TO_PLAIN: u32 = 8;
+/// Index of `from_plain`: plain packets of other nodes, without their outer headers.
+pub const FROM_PLAIN: u32 = 9;
 /// Index of `segment`: frames from containers that are not forwarded by their destination address.
 pub const SEGMENT: u32 = 12;
 /// Index of `flood`: frames for all containers of a network.

@@ -165,6 +165,10 @@ labels! {
         SHM_SIZE "shoal.shm-size" [Tasks] PLAIN Form("such as `1g`"), "`64m`", "the size of `/dev/shm`";
     }
     "objects" {
+        TRUSTED_SUBNETS "shoal.trusted.subnets" [Cluster] PLAIN Form("up to 64 prefixes"), "none",
+            "nodes within one of them [do not encrypt](networking.md#trusted-subnets) their packets to each other";
+        TRUSTED_PORT "shoal.trusted.port" [Cluster] PLAIN Form("`1024` to `65535`"), "`4789`",
+            "the UDP port of those packets";
         DRAIN_MOVES "shoal.drain.move-volumes" [Node] PLAIN FLAG, "`false`",
             "a drain [moves its volumes](databases.md#draining-and-rebooting-a-host)";
         MULTICAST "shoal.multicast" [Network] PLAIN FLAG, "`false`",

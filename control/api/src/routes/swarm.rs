@@ -121,8 +121,9 @@ fn is_set(text: &Option<String>) -> bool {
     text.as_ref().is_some_and(|text| !text.is_empty())
 }
 
-/// Refuses settings that this version does not support.
+/// Refuses settings that are invalid, or that this version does not support.
 fn check(spec: &docker::SwarmSpec) -> Result<(), ApiError> {
+    shoal_model::TrustedSubnets::of(spec).map_err(|error| ApiError::bad(error.to_string()))?;
     let log_driver = spec.task_defaults.as_ref().and_then(|d| d.log_driver.as_ref());
     if log_driver.is_some_and(|d| is_set(&d.name)) {
         return Err(ApiError::unsupported("a default log driver (TaskDefaults.LogDriver) is"));

@@ -117,7 +117,7 @@ impl Tables {
         for id in &networks {
             self.update_network(state, id);
         }
-        if !networks.is_empty() {
+        if cluster || !networks.is_empty() {
             self.update_mesh_subnets(state);
         }
         let mut more = BTreeSet::new();

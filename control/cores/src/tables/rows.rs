@@ -69,7 +69,7 @@ impl Tables {
         }
     }
 
-    /// The row of the routing mesh contains the subnets of all networks.
+    /// The row of the routing mesh contains the subnets of all networks, and the trusted ones.
     pub(super) fn update_mesh_subnets(&mut self, state: &State) {
         let Some(mesh) = self.ingress.as_ref().and_then(|id| state.networks.get(id)) else {
             return;

@@ -45,6 +45,7 @@ fn input(services: Vec<TableService>) -> Input {
         subnet6: None,
         overlays: vec![],
         multicast_rate: 0,
+        trust: None,
     };
     let table = NodeTable {
         networks: vec![network].into(),

@@ -30,6 +30,7 @@ pub fn overlay(
             endpoint: peer.endpoint,
             handshake_seconds: peer.last_handshake,
             aes: peer.aes,
+            plain: false,
             round_trip_seconds: peer.round_trip,
             loss: peer.loss,
             mtu: peer.mtu,

@@ -506,6 +506,7 @@ mod tests {
             subnet6: None,
             overlays: vec![],
             multicast_rate: 0,
+            trust: None,
         };
         let service = |name: &str, vip: NetAddresses, tasks| TableService {
             id: format!("{name}id"),

@@ -35,6 +35,7 @@ fn node_table() -> NodeTable {
         subnet6: None,
         overlays: vec![],
         multicast_rate: 0,
+        trust: None,
     };
     let web = TableService {
         id: "s".into(),

@@ -223,6 +223,7 @@ pub(crate) fn with_own_networks(table: &Arc<NodeTable>, local: &Endpoints) -> Ar
         subnet6: network.subnet6,
         overlays: Vec::new(),
         multicast_rate: 0,
+        trust: None,
     }));
     Arc::new(table)
 }
@@ -280,6 +281,7 @@ pub(crate) fn with_containers(
         subnet6: child.at.v6.map(Into::into),
         overlays: Vec::new(),
         multicast_rate: 0,
+        trust: None,
     }));
     Arc::new(table)
 }

@@ -30,6 +30,7 @@ pub(crate) fn table(tasks: Vec<TableTask>) -> NodeTable {
         subnet6: None,
         overlays: vec![],
         multicast_rate: 0,
+        trust: None,
     };
     NodeTable {
         overlay: Some([10, 0, 0, 2].into()),

@@ -79,6 +79,7 @@ fn network() -> impl Strategy<Value = Row> {
             subnet6: None,
             overlays: vec![],
             multicast_rate: 0,
+            trust: None,
         })
     })
 }
