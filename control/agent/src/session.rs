@@ -20,7 +20,7 @@ use anyhow::{Context, Result, bail};
 use prost::Message;
 use shoal_common::{RepeatedErrors, boxed};
 use shoal_identity::{IdentityError, NodeCertificate, chain};
-use shoal_model::{NodeDescription, manager_timeout};
+use shoal_model::{NodeDescription, RowUnpacker, manager_timeout};
 use shoal_rpc::{
     AgentMessage, Applied, Description, Heartbeat, Hello, ManagerMessage, ManagersInfo, Resync,
     TaskStatus, TaskStatuses, Tls, Tunnels, agent_message, dispatcher_client::DispatcherClient,
@@ -156,6 +156,7 @@ impl<B: SessionHandler> Session<B> {
             known,
             generation: self.handler.generation(),
             reports_paths: true,
+            unpacks_rows: true,
         };
         let hello = match B::ONLY_FOLLOWS {
             true => agent_message::Kind::Follow(hello),
@@ -177,8 +178,14 @@ impl<B: SessionHandler> Session<B> {
         let receive = async {
             let mut next = Some(first);
             let mut subscriptions = Subscriptions::new(manager, max_retry_delay);
-            while let Some(received) = next {
+            let mut unpacker = RowUnpacker::default();
+            while let Some(mut received) = next {
                 last_received.send_replace(Instant::now());
+                if let Some(Kind::Assignment(part)) = &mut received.kind
+                    && !part.packed.is_empty()
+                {
+                    part.rows.push(unpacker.unpack(&part.packed)?.into());
+                }
                 match received.kind {
                     Some(Kind::CheckTunnels(tunnels)) => drop(ask.send_replace(tunnels.nodes)),
                     _ => {

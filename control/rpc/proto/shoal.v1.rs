@@ -113,6 +113,9 @@ pub struct Hello {
     /// IPv4 addresses of its containers
     #[prost(fixed32, repeated, tag = "15")]
     pub addresses: ::prost::alloc::vec::Vec<u32>,
+    /// it reads `Assignment.packed`
+    #[prost(bool, tag = "16")]
+    pub unpacks_rows: bool,
 }
 /// The node's certificate and the roots it trusts. Sent again when they change.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -272,6 +275,9 @@ pub struct Assignment {
     /// removes all other rows.
     #[prost(string, repeated, tag = "7")]
     pub kept: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// model::RowPacker, in place of `rows`
+    #[prost(bytes = "vec", tag = "8")]
+    pub packed: ::prost::alloc::vec::Vec<u8>,
 }
 /// No node balances to these tasks any more: they may get their stop signal.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -17,7 +17,7 @@ use crate::{
     sessions::{
         Outgoing, QUEUE, SessionHandle, Sessions, attachments, bans,
         generations::Generations,
-        messages::messages,
+        messages::{messages, next_packed},
         publisher::{AssignmentPublisher, CommonSettings},
         registrations::RegistrationLimiter,
         update_limiter::{UpdateLimiter, UpdatePermit},
@@ -29,7 +29,7 @@ use serde::Serialize;
 use shoal_common::boxed;
 use shoal_cores::{HOST_SHUT_DOWN, NODE_LEFT, Report, Subscriber, daemon_ends};
 use shoal_identity::{Peer, unknown_node};
-use shoal_model::{NodeDescription, NodeState, NodeTls, TaskStatus, Timestamp};
+use shoal_model::{NodeDescription, NodeState, NodeTls, RowPacker, TaskStatus, Timestamp};
 use shoal_rpc::{
     AgentMessage, Announcement, AnnouncementAck, Assignment, AttachReply, AttachRequest, BanPart,
     ChangeBansReply, ChangeBansRequest, ContainerReport, ContainerReportAck, FindNetworkReply,
@@ -87,6 +87,7 @@ impl Dispatcher for DispatcherService {
             session,
             assignments,
             unsent: VecDeque::new(),
+            packer: None,
             generations: Generations::default(),
             sent_settings: None,
         };
@@ -256,6 +257,8 @@ struct SessionTask {
     /// Messages of the present difference that are still to be sent. Their number is bounded by the
     /// size of the node's whole assignment.
     unsent: VecDeque<Assignment>,
+    /// `None` for a node of an earlier version.
+    packer: Option<RowPacker>,
     generations: Generations,
     /// The settings and the role that were last sent to the node.
     sent_settings: Option<(Arc<CommonSettings>, &'static str)>,
@@ -299,6 +302,7 @@ impl SessionTask {
         };
         let known = hello.known.iter().map(|s| (s.network.clone(), s.digest));
         self.subscriber.set_known_sections(known.collect());
+        self.packer = hello.unpacks_rows.then(RowPacker::default);
         if matches!(first, Some(FromAgent::Follow(_))) {
             self.session.follower = Some(Arc::default());
             self.generations = self.generations_after(hello.generation).await?;
@@ -626,7 +630,12 @@ impl SessionTask {
 
     /// Sends the next message of the difference.
     fn send_next_part(&mut self) {
-        if let Some(part) = self.unsent.pop_front() {
+        // Rows are packed only now, since the node must get all that was packed.
+        let next = match &mut self.packer {
+            Some(packer) => next_packed(&mut self.unsent, packer),
+            None => self.unsent.pop_front(),
+        };
+        if let Some(part) = next {
             let message = ManagerMessage { kind: Some(Kind::Assignment(part)) };
             // The channel has room: this task is its only sender.
             let _ = self.assignments.try_send(Ok(message));

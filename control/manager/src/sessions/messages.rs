@@ -1,5 +1,6 @@
 //! Splits a difference into messages of bounded size. Pure.
 use shoal_cores::{CHUNK_SIZE, EncodedDifference};
+use shoal_model::RowPacker;
 use shoal_rpc::Assignment;
 use std::collections::VecDeque;
 
@@ -7,6 +8,9 @@ use std::collections::VecDeque;
 /// message that it has sent. A larger row is sent alone. The control API refuses services whose
 /// rows a node could not receive.
 const MAX_BYTES: usize = CHUNK_SIZE;
+
+/// Most messages that are packed into one.
+const MAX_JOINED: usize = 8;
 
 /// Splits a difference into messages, at least one.
 pub(crate) fn messages(delta: &EncodedDifference) -> serde_json::Result<VecDeque<Assignment>> {
@@ -41,10 +45,49 @@ pub(crate) fn messages(delta: &EncodedDifference) -> serde_json::Result<VecDeque
     Ok(messages)
 }
 
+/// Takes the next message of a difference and packs its rows. Those of further messages join it while it
+/// is less than half full.
+pub(crate) fn next_packed(
+    unsent: &mut VecDeque<Assignment>,
+    packer: &mut RowPacker,
+) -> Option<Assignment> {
+    let mut message = unsent.pop_front()?;
+    let mut rows = std::mem::take(&mut message.rows);
+    for joined in 1.. {
+        rows.iter().for_each(|row| packer.pack(row, &mut message.packed));
+        let has_room = joined < MAX_JOINED && message.packed.len() < MAX_BYTES / 2;
+        if !has_room || unsent.front().is_none_or(|next| !next.gone.is_empty()) {
+            break;
+        }
+        let next = unsent.pop_front()?;
+        (rows, message.more) = (next.rows, next.more);
+    }
+    Some(message)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::RowKey;
+    use shoal_model::{RowKey, RowUnpacker};
+
+    #[test]
+    fn packed_messages_are_fewer_and_have_all_keys_and_rows_in_order() {
+        let delta = EncodedDifference {
+            gone: (0..2_000).map(|n| RowKey::Task(n.to_string())).collect(),
+            rows: [1, MAX_BYTES, 2, MAX_BYTES, 3]
+                .map(|length| vec![length as u8; length].into())
+                .into(),
+            ..EncodedDifference::default()
+        };
+        let (mut unsent, mut packer) = (messages(&delta).unwrap(), RowPacker::default());
+        let (plain, mut unpacker) = (unsent.len(), RowUnpacker::default());
+        let sent = Vec::from_iter(std::iter::from_fn(|| next_packed(&mut unsent, &mut packer)));
+        assert!(sent.len() < plain && sent.iter().all(|m| m.rows.is_empty()));
+        assert_eq!(sent.iter().position(|m| !m.more), Some(sent.len() - 1));
+        assert_eq!(sent.iter().flat_map(|m| &m.gone).count(), 2_000);
+        let rows = sent.iter().flat_map(|m| unpacker.unpack(&m.packed).unwrap());
+        assert!(rows.eq(delta.rows.concat()));
+    }
 
     #[test]
     fn a_large_difference_is_split_into_full_messages_and_keeps_its_order() {

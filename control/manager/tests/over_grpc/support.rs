@@ -110,6 +110,7 @@ pub(crate) fn hello(node: &Identity) -> AgentMessage {
         known: Vec::new(),
         generation: 0,
         reports_paths: true,
+        unpacks_rows: false,
     }))
 }
 

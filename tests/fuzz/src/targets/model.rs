@@ -31,6 +31,10 @@ fn json(input: &[u8]) -> bool {
 
 /// Nodes compare rows by the digests of their encodings, so a row has only one.
 fn rows(input: &[u8]) -> bool {
+    let (mut packed, mut unpacker) = (Vec::new(), shoal_model::RowUnpacker::default());
+    shoal_model::RowPacker::default().pack(input, &mut packed);
+    assert_eq!(unpacker.unpack(&packed).unwrap(), input);
+    drop(unpacker.unpack(input));
     let Ok(rows) = Row::read_all(input).collect::<Result<Vec<_>, _>>() else { return false };
     assert_eq!(Vec::from_iter(Row::split(input).flatten()).concat(), input);
     for row in &rows {
