@@ -10,7 +10,7 @@ use std::{
 };
 
 /// A file of fewer bytes is quickly written whole, and gets no journal.
-const MIN_FILE: usize = 256 << 10;
+const MIN_FILE: usize = 64 << 10;
 
 /// The journal of a file. The default one takes no changes.
 #[derive(Debug, Default)]
