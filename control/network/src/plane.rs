@@ -56,7 +56,10 @@ use std::{
     fs,
     net::IpAddr,
     path::PathBuf,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 use tokio::{
@@ -112,6 +115,8 @@ pub struct Plane {
     /// Number of the last requested update, and of the last applied one.
     requested: watch::Sender<u64>,
     completed: watch::Sender<u64>,
+    /// How many of the requests were for the manager's table alone. Those do not read the host again.
+    table_requests: AtomicU64,
     /// Why the last update failed.
     last_error: Mutex<Option<String>>,
     /// Errors of what [`Plane::run`] repeats.
@@ -247,6 +252,7 @@ impl Plane {
             firewall: Mutex::default(),
             requested: watch::channel(1).0,
             completed: watch::channel(0).0,
+            table_requests: AtomicU64::new(0),
             last_error: Mutex::default(),
             errors: RepeatedErrors::default(),
             status: Mutex::default(),
@@ -322,7 +328,10 @@ impl Plane {
         }
         desired.table = Arc::new(table.clone());
         drop(desired);
-        self.request_update();
+        self.requested.send_modify(|n| {
+            *n += 1;
+            self.table_requests.fetch_add(1, Ordering::Relaxed);
+        });
     }
 
     /// Starts the `shoal net` process, which creates the overlay device. Returns its status, which
@@ -436,10 +445,15 @@ impl Plane {
         let (mut failed, mut ticks) = (false, 0_u64);
         let mut host = host_events::HostEvents::subscribe();
         let mut tick = Instant::now() + NET_CHECK_INTERVAL;
+        let mut others_seen = 0;
         loop {
-            let desired = *requested.borrow_and_update();
+            let (desired, others) = {
+                let all = requested.borrow_and_update();
+                (*all, *all - self.table_requests.load(Ordering::Relaxed))
+            };
             if *self.completed.borrow() < desired {
-                match self.apply_desired().await {
+                let reads_host = std::mem::replace(&mut others_seen, others) != others || failed;
+                match self.apply_desired(reads_host).await {
                     Ok(generation) => {
                         // `applied` is set first. As soon as `completed` is set,
                         // [`Plane::set_table`] may set a newer generation.

@@ -4,7 +4,10 @@ use crate::{
     links::{errno, netlink},
     sysctl,
 };
-use rtnetlink::{LinkUnspec, packet_route::link::LinkAttribute};
+use rtnetlink::{
+    LinkUnspec,
+    packet_route::link::{LinkAttribute, LinkFlags},
+};
 use shoal_common::boxed;
 use std::net::IpAddr;
 
@@ -24,8 +27,19 @@ impl Links {
     ) -> Result<u32, LinksError> {
         let link = self.find(device).await?.ok_or_else(|| LinksError::NoLink(device.into()))?;
         let index = link.header.index;
-        sysctl::set_overlay(device)?;
         let has_mtu = link.attributes.contains(&LinkAttribute::Mtu(mtu));
+        let present = self.addresses(Some(index)).await?;
+        let alone = |address: &IpAddr| (*address, if address.is_ipv4() { 32 } else { 128 });
+        // The kernel gives notice of an address that is set again, and the daemon then reads the host.
+        if has_mtu
+            && link.header.flags.contains(LinkFlags::Up)
+            && !addresses.is_empty()
+            && present.len() == addresses.len()
+            && addresses.iter().all(|address| present.contains(&(index, alone(address))))
+        {
+            return Ok(index);
+        }
+        sysctl::set_overlay(device)?;
         let change = LinkUnspec::new_with_index(index);
         let change = if has_mtu { change } else { change.mtu(mtu) };
         self.handle
@@ -34,10 +48,8 @@ impl Links {
             .execute()
             .await
             .map_err(netlink("set up", device))?;
-        let present = self.addresses(Some(index)).await?;
         for address in addresses {
-            let length = if address.is_ipv4() { 32 } else { 128 };
-            self.add_address(index, (*address, length)).await?;
+            self.add_address(index, alone(address)).await?;
         }
         for (_, (address, length)) in present {
             if !addresses.contains(&address) {

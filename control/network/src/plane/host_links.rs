@@ -292,14 +292,15 @@ impl Plane {
             let desired = self.desired.lock();
             let node = &desired.node;
             let known = (node.masquerade.clone(), node.gateways.clone(), node.overlay_mtu);
-            (known, node.addresses.clone())
+            let uplink = (desired.uplink.clone(), node.outer_ifindex, desired.uplink_address);
+            (known, node.addresses.clone(), uplink)
         };
         let (uplink, address) = self.uplink().await?;
         let Egress { masquerade, gateways, .. } = self.egress(address, &uplink).await?;
         // An address may come without a route or an interface, as that of a virtual router does.
         let addresses = self.host_addresses(&uplink).await?;
         let present = (Some(masquerade), gateways, overlay_mtu(uplink.mtu));
-        if known != (present, addresses) {
+        if known != (present, addresses, (Some(uplink.ifname), uplink.ifindex, Some(address))) {
             self.request_update();
         }
         Ok(())

@@ -21,8 +21,10 @@ impl DesiredState {
 
 impl Plane {
     /// Returns the generation that is in force.
-    pub(super) async fn apply_desired(&self) -> Result<u64> {
-        self.update_host_links().await?;
+    pub(super) async fn apply_desired(&self, reads_host: bool) -> Result<u64> {
+        if reads_host {
+            self.update_host_links().await?;
+        }
         self.update_mtus().await;
         let (next, clients) = {
             let desired = self.desired.lock();

@@ -351,6 +351,15 @@ fn the_overlay_device_has_exactly_the_given_addresses() {
         let shown = ip(&host.netns, "addr show dev ov0");
         assert!(shown.contains("10.0.0.3/32"), "{shown}");
         assert!(!shown.contains("10.0.0.2/32") && !shown.contains("fd00"), "{shown}");
+        // An address that is set again loses its metric.
+        for (command, expected) in
+            [("addr change 10.0.0.3/32 dev ov0 metric 7", "metric 7"), ("link set ov0 down", ",UP")]
+        {
+            ip(&host.netns, command);
+            links.set_up("ov0", 1_380, &["10.0.0.3".parse().unwrap()]).await.unwrap();
+            let shown = ip(&host.netns, "addr show dev ov0");
+            assert!(shown.contains(expected), "{expected} in {shown}");
+        }
         assert!(matches!(links.set_up("none0", 1_380, &[]).await, Err(LinksError::NoLink(_))));
     });
 }

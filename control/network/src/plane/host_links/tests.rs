@@ -77,6 +77,8 @@ fn an_address_that_the_host_gets_without_a_route_is_noticed() {
             desired.node.gateways = gateways;
             desired.node.overlay_mtu = overlay_mtu(uplink.mtu);
             desired.node.addresses = addresses;
+            desired.node.outer_ifindex = uplink.ifindex;
+            (desired.uplink, desired.uplink_address) = (Some(uplink.ifname), Some(address));
         }
         let mut noticed = Vec::new();
         for command in ["link show up0", "address add 192.0.2.50/32 dev up0"] {
