@@ -54,6 +54,8 @@ pub struct Tables {
 #[derive(Debug, Default)]
 struct AffectedNodes {
     all: bool,
+    /// Whether nothing but its list of subnets may have changed on the routing mesh's network.
+    only_subnets: bool,
     nodes: BTreeSet<String>,
     /// All nodes on these networks.
     networks: BTreeSet<String>,

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `dispatcher` | the gRPC service, and the task of each session |
 //! | `publisher` | what each node is sent: computed once for all sessions |
+//! | `pace` | how often nodes are updated |
 //! | `update_limiter`, `registrations` | how many nodes are updated, and register, at a time |
 //! | `messages`, `generations` | assignments as messages, and their numbers |
 //! | `follower` | whether a supervisor keeps up with its tables |
@@ -25,6 +26,7 @@ mod generations;
 pub(crate) mod health;
 pub(crate) mod images;
 mod messages;
+mod pace;
 pub(crate) mod paths;
 pub(crate) mod publisher;
 pub(crate) mod registrations;

@@ -23,6 +23,8 @@ pub struct Touched {
     /// Whether all nodes may have changed rows: after a change of published services, or of a node
     /// while any service is published.
     pub affects_all_nodes: bool,
+    /// Whether that is only the list of the cluster's subnets, for which no task waits.
+    pub only_subnets: bool,
 }
 
 /// Objects to process.
@@ -104,6 +106,8 @@ impl Tables {
         };
         touched.affects_all_nodes =
             affected.all || affected.networks.iter().any(|id| is_for_all_nodes(&id));
+        let has_other_peers = uses_routing_mesh && affected.networks.contains(ALL_NODES);
+        touched.only_subnets = affected.only_subnets && !affected.all && !has_other_peers;
         touched.affected_nodes = affected.nodes;
         let networks = affected.networks.iter().filter(|id| !is_for_all_nodes(id));
         let networks = networks.filter_map(|id| self.networks.get(id));
@@ -116,9 +120,6 @@ impl Tables {
         self.affected.all |= cluster;
         for id in &networks {
             self.update_network(state, id);
-        }
-        if cluster || !networks.is_empty() {
-            self.update_mesh_subnets(state);
         }
         let mut more = BTreeSet::new();
         for id in &nodes {
@@ -136,6 +137,11 @@ impl Tables {
         }
         for needed in &dependencies {
             self.update_dependency(state, needed);
+        }
+        if cluster || !networks.is_empty() {
+            self.affected.only_subnets =
+                self.ingress.as_ref().is_some_and(|id| !self.affected.networks.contains(id));
+            self.update_mesh_subnets(state);
         }
         Touched { tasks, nodes, ..Touched::default() }
     }
@@ -174,5 +180,32 @@ impl Tables {
         self.origin != 0
             && self.ingress.as_deref() == state.ingress().map(|n| n.id.as_str())
             && self.data_path_port == state.cluster.as_ref().map(|c| c.data_path_port)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::World;
+    use shoal_model::docker::{EndpointPortConfig, EndpointSpec};
+
+    #[test]
+    fn a_new_network_does_not_hide_that_a_published_task_stops() {
+        let (mut world, mut tables) = (World::new(), Tables::default());
+        world.node("n1");
+        world.service("web", 2, &[], |spec| {
+            let port = EndpointPortConfig { target_port: Some(80), ..Default::default() };
+            spec.endpoint_spec = Some(EndpointSpec { mode: None, ports: Some(vec![port]) });
+        });
+        world.run();
+        tables.update(&world.state);
+        world.network("a", "10.0.1.0/24");
+        let touched = tables.update(&world.state);
+        assert!(touched.affects_all_nodes && touched.only_subnets);
+        world.network("b", "10.0.2.0/24");
+        world.scale("web", 1);
+        world.settle();
+        let touched = tables.update(&world.state);
+        assert!(touched.affects_all_nodes && !touched.only_subnets);
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! One tokio task ([`AssignmentPublisher::run`]) follows the changes of the state. Each session
 //! reads from the publisher what has changed for its node, and reports what the node has applied.
+use super::pace::{self, CommonUpdates};
 use crate::{ca::authority::AuthorityCache, raft::managers::managers_info, sessions::Sessions};
 use parking_lot::{Mutex, MutexGuard};
 use shoal_common::spawn_blocking;
@@ -25,16 +26,6 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
-
-/// Minimum time between two updates. Changes that arrive together are sent together, and a single
-/// change is sent at once.
-const UPDATE_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Minimum time between two updates for all nodes, per session: ten thousand nodes get one a
-/// second. Without this limit, every node would get a message for every other node that joins.
-/// Nodes that share a network with a changed node are updated earlier, with the changes of the
-/// network.
-const COMMON_INTERVAL_PER_NODE: Duration = Duration::from_micros(100);
 
 /// Objects read in one step of a full pass. A step holds the state's lock for one or two
 /// milliseconds.
@@ -174,7 +165,7 @@ impl AssignmentPublisher {
     /// Replaces the tables by complete ones from a full pass, and updates these.
     fn replace(&self, mut tables: Tables, state: &State) -> (u64, Touched) {
         let mut touched = tables.update(state);
-        (touched.all, touched.affects_all_nodes) = (true, true);
+        (touched.all, touched.affects_all_nodes, touched.only_subnets) = (true, true, false);
         let mut core = self.core();
         core.tables = tables;
         let Core { tables, drains } = &mut *core;
@@ -192,11 +183,10 @@ impl AssignmentPublisher {
             self.sessions.close_all();
         }
         let mut versions = self.store.watch();
-        // When all nodes may be updated again, and whether they have to be.
-        let (mut common_due, mut common_changed) = (Instant::now(), false);
+        let mut for_all = CommonUpdates::default();
         let mut settings = self.common();
         loop {
-            let next = Instant::now() + UPDATE_INTERVAL;
+            let began = Instant::now();
             versions.borrow_and_update();
             let Some((version, touched)) = self.follow(&stop).await else { return };
             self.send_released();
@@ -204,20 +194,21 @@ impl AssignmentPublisher {
             self.sessions.notify(&touched.affected_nodes);
             // A new manager changes no row of a node that shares no network with it.
             let before = std::mem::replace(&mut settings, self.common());
-            common_changed |= touched.affects_all_nodes || !Arc::ptr_eq(&before, &settings);
-            if common_changed && Instant::now() >= common_due {
-                let sessions = u32::try_from(self.sessions.count()).unwrap_or(u32::MAX);
-                common_due = Instant::now() + COMMON_INTERVAL_PER_NODE * sessions;
-                common_changed = false;
+            let has_same_settings = Arc::ptr_eq(&before, &settings);
+            if touched.affects_all_nodes || !has_same_settings {
+                let only_subnets = touched.only_subnets && has_same_settings;
+                for_all.handle_change(only_subnets, self.sessions.count(), began);
+            }
+            if for_all.poll(Instant::now()) {
                 self.sessions.notify_all();
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = sleep_until(next) => {}
+                () = sleep_until(began + pace::interval(touched.affected_nodes.len())) => {}
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = sleep_until(common_due), if common_changed => {}
+                () = sleep_until(for_all.due.unwrap_or(began)), if for_all.due.is_some() => {}
                 changed = versions.changed() => if changed.is_err() { return },
             }
         }
