@@ -2,7 +2,7 @@
 use crate::{edit, error::chain, sessions::Sessions};
 use shoal_cores::{Report, accept};
 use shoal_store::{Store, StoreError};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -12,6 +12,11 @@ const QUEUE: usize = 1_000;
 
 /// Maximum number of reports in one proposal.
 const BATCH: usize = 200;
+
+/// After reports of so many nodes at once, the next ones are collected for [`PAUSE`]. The log has the whole
+/// task for each state that is stored, and of those in one proposal only the last is.
+const MANY_NODES: usize = 16;
+const PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) type Sender = mpsc::Sender<Report>;
 pub(crate) type Receiver = mpsc::Receiver<Report>;
@@ -33,26 +38,27 @@ impl StatusWriter {
     pub(crate) async fn run(self, stop: CancellationToken) {
         let mut reports = self.reports.lock().await;
         loop {
-            let first = tokio::select! {
-                () = stop.cancelled() => return,
-                report = reports.recv() => report,
-            };
-            let Some(first) = first else { return };
-            // Reports that arrive during a proposal share the next one. No report is delayed to
-            // wait for others.
-            let mut batch = vec![first];
-            while batch.len() < BATCH
-                && let Ok(report) = reports.try_recv()
-            {
-                batch.push(report);
+            // Reports that arrive during a proposal share the next one.
+            let mut all = Vec::new();
+            let received = stop.run_until_cancelled(reports.recv_many(&mut all, QUEUE)).await;
+            if received.unwrap_or(0) == 0 {
+                return;
             }
-            self.write(batch).await;
+            let nodes = BTreeSet::from_iter(all.iter().map(|report| &report.node)).len();
+            let pause =
+                (nodes >= MANY_NODES && all.len() < QUEUE).then(|| tokio::time::sleep(PAUSE));
+            self.write(all).await;
+            if let Some(pause) = pause {
+                stop.run_until_cancelled(pause).await;
+            }
         }
     }
 
-    /// Writes reports in one proposal. If they are too large for one, writes each half separately.
-    async fn write(&self, batch: Vec<Report>) {
-        let mut rest = vec![batch];
+    /// Writes reports in proposals of [`BATCH`]. Of one that is too large, writes each half separately.
+    async fn write(&self, mut all: Vec<Report>) {
+        // This brings the reports of a task together, and keeps the order of each node's.
+        all.sort_by(|a, b| a.node.cmp(&b.node));
+        let mut rest: Vec<Vec<Report>> = all.chunks(BATCH).rev().map(<[Report]>::to_vec).collect();
         while let Some(mut batch) = rest.pop() {
             let written = edit::change(&self.store, |state| {
                 let changes = accept(state, &batch);
@@ -123,6 +129,31 @@ mod tests {
             host_ports: vec![],
             host_addresses: None,
         }
+    }
+
+    #[tokio::test]
+    async fn of_the_waiting_reports_of_a_task_only_the_last_is_stored() {
+        let (_dir, store) = new_store().await;
+        let ids = Vec::from_iter((0..BATCH).map(|number| format!("t{number}")));
+        let new = ids.iter().map(|id| Task { node_id: Some(id.clone()), ..task(id) });
+        let new = new.map(|task| Change::Put(Object::Task(task.into()))).collect();
+        let before = store.propose(new).await.unwrap();
+        let (sender, receiver) = channel();
+        for state in [TaskState::Preparing, TaskState::Running] {
+            for id in &ids {
+                let report =
+                    Report { node: id.clone(), task: id.clone(), status: status(state, "") };
+                sender.try_send(report).unwrap();
+            }
+        }
+        drop(sender);
+        let reports = Arc::new(Mutex::new(receiver));
+        let writer = StatusWriter { store: store.clone(), sessions: Arc::default(), reports };
+        writer.run(CancellationToken::new()).await;
+        store.read(|state| {
+            assert!(state.tasks.values().all(|task| task.status.state == TaskState::Running));
+            assert_eq!(state.touched_since(before).unwrap().count(), BATCH);
+        });
     }
 
     #[tokio::test]
