@@ -308,8 +308,10 @@ pub(crate) fn encode(state: &StateSnapshot) -> Result<Vec<u8>, DiskError> {
         if state.format() == DataFormat::V7 {
             out.write_all(FORMAT_7.as_bytes())?;
         }
-        serde_json::to_writer(&mut out, state)?;
-        out.finish()
+        // serde writes a few bytes at a time, and each call of the compressor has its price.
+        let mut buffered = io::BufWriter::new(out);
+        serde_json::to_writer(&mut buffered, state)?;
+        buffered.into_inner().map_err(io::IntoInnerError::into_error)?.finish()
     };
     compressed().map_err(format)
 }
