@@ -35,7 +35,9 @@ use shoal_model::{
     NodeAssignment, NodeDescription, NodeHealth, Overlay, Role, TaskState, TraceRequest,
 };
 use shoal_net::NetStatus;
-use shoal_network::{ClusterSettings, Ends, FIRST_MTU, NodePlane, OpenConnections, PortBinding};
+use shoal_network::{
+    BackendCounts, ClusterSettings, Ends, FIRST_MTU, NodePlane, OpenConnections, PortBinding,
+};
 use shoal_peer::PeerServer;
 use shoal_registry::Puller;
 use std::{
@@ -340,6 +342,11 @@ impl Agent {
     /// When the maps cannot be read.
     pub fn balancer(&self) -> Result<Balancer> {
         self.context.plane.balancer(&self.context.description.hostname)
+    }
+
+    /// How many tasks of each service are in each state, by these readings.
+    pub fn backend_counts(&self, counters: &Counters, flows: &FlowUsage) -> BackendCounts {
+        self.context.plane.backend_counts(counters, flows)
     }
 
     /// The connections that this node's containers have open.

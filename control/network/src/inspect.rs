@@ -14,5 +14,6 @@ pub use ejected::{Ejected, EjectedPort, Standing};
 pub use flows::Flows;
 pub(crate) use names::Names;
 pub use overlay::overlay;
-pub(crate) use service_status::{StatusInput, balancer};
+pub use service_status::BackendCounts;
+pub(crate) use service_status::{StatusInput, backend_counts, balancer};
 pub(crate) use trace::{TraceInput, trace};

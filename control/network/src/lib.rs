@@ -39,7 +39,7 @@ pub use bans::Bans;
 pub use error::NetworkError;
 pub use guests::Guests;
 pub use inspect::{
-    Ejected, EjectedPort, Flows, OpenConnections, Standing, overlay as overlay_state,
+    BackendCounts, Ejected, EjectedPort, Flows, OpenConnections, Standing, overlay as overlay_state,
 };
 pub use networks::{
     BRIDGE, ContainerLink, DataPlane, Endpoint, EndpointNetwork, EndpointRequest, IpamChoices,

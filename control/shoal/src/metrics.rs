@@ -10,6 +10,7 @@ mod node;
 mod page;
 mod requests;
 mod usage;
+mod written;
 
 use crate::membership::Membership;
 use build::of_build;
@@ -17,7 +18,7 @@ use cluster::of_manager;
 use findings::of_status;
 use node::of_agent;
 use prometheus::{
-    CounterVec, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector,
+    CounterVec, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, core::Collector,
 };
 use requests::{of_pairs, of_spans};
 use shoal_agent::Agent;
@@ -34,6 +35,7 @@ use tokio::{
     task::{JoinHandle, block_in_place},
     time::sleep,
 };
+use written::Written;
 
 pub(crate) use requests::PairCounters;
 
@@ -72,8 +74,8 @@ async fn listen(address: SocketAddr) -> Option<TcpListener> {
 
 /// All metrics in the text exposition format.
 fn text(membership: &Membership) -> String {
-    let registry = Registry::new();
-    let gathered = membership.with_agent(|agent| of_agent(&registry, agent));
+    let (registry, mut written) = (Registry::new(), Written::default());
+    let gathered = membership.with_agent(|agent| of_agent(&registry, &mut written, agent));
     let used = membership.with_agent(|agent| {
         let read =
             block_in_place(|| Handle::current().block_on(task_usage(membership.runtime(), None)));
@@ -92,7 +94,7 @@ fn text(membership: &Membership) -> String {
             tracing::warn!("metrics are not complete: {error:#}");
         }
     }
-    let own = TextEncoder::new().encode_to_string(&registry.gather()).unwrap_or_else(|error| {
+    let own = written.with(&registry).unwrap_or_else(|error| {
         tracing::warn!(%error, "metrics cannot be written");
         String::new()
     });

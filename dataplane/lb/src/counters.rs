@@ -28,7 +28,7 @@ impl Counters {
     pub(crate) fn read(maps: &Maps, contents: &Contents) -> Result<Counters, LbError> {
         let mut counters = Counters::default();
         let counted = contents.stats.tasks().iter();
-        counters.backends.extend(counted.map(|(index, task)| (*task, maps.stats.read(*index))));
+        counters.backends = counted.map(|(index, task)| (*task, maps.stats.read(*index))).collect();
         for entry in maps.traffic.iter() {
             let (task, of_cpus) = entry.map_err(failed("read", "TRAFFIC"))?;
             counters.traffic.insert(task, sum(of_cpus.iter()));

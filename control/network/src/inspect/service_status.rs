@@ -46,7 +46,7 @@ pub(crate) fn balancer(input: &StatusInput<'_>, time: Timestamp) -> Balancer {
 
 fn service(input: &StatusInput<'_>, service: &TableService) -> BalancedService {
     let network = |id: &str| {
-        let found = input.table.networks.iter().find(|network| network.id == id);
+        let found = input.table.networks.get(id);
         found.map_or_else(|| id.to_owned(), |network| network.name.clone())
     };
     let vips = service.vips.iter().flat_map(|vip| {
@@ -118,32 +118,54 @@ fn options(options: &ServiceOptions) -> BTreeMap<String, String> {
     labels
 }
 
+/// The numbers of each service's tasks in the order of [`BackendState::ALL`], by the service's name.
+pub type BackendCounts = BTreeMap<String, [u64; BackendState::ALL.len()]>;
+
+/// Counts the tasks that [`balancer`] would list.
+pub(crate) fn backend_counts(input: &StatusInput<'_>) -> BackendCounts {
+    let count = |service: &TableService| {
+        let all = Vec::from_iter(service.tasks.iter().filter_map(|task| standing(input, task)));
+        let count = |wanted| all.iter().filter(|(state, _)| *state == wanted).count() as u64;
+        (service.name.clone(), BackendState::ALL.map(count))
+    };
+    input.table.services.iter().filter(|service| !service.is_container()).map(count).collect()
+}
+
+/// A task's state and its open connections. `None`: it is in no map.
+fn standing(input: &StatusInput<'_>, task: &TableTask) -> Option<(BackendState, u64)> {
+    let hash = id(&task.id);
+    let published = input.published.get(&hash).copied().unwrap_or(0);
+    let active = u64::try_from(input.counters.backends.get(&hash)?.active).unwrap_or(0) + published;
+    let here = task.node_id == input.node.node_id;
+    let serving =
+        task.serving && (!here || input.local.get(&task.id).is_some_and(|local| local.serving));
+    let of_task = input.counters.ejections.range((hash, 0)..=(hash, u16::MAX));
+    let ejected = of_task.map(|(_, ejection)| ejection.until).any(|until| until > input.now);
+    let state = match (serving, active) {
+        (true, _) if ejected => BackendState::Ejected,
+        (true, _) => BackendState::Serving,
+        (false, 0) => BackendState::Out,
+        (false, _) => BackendState::Draining,
+    };
+    Some((state, active))
+}
+
 fn backend(input: &StatusInput<'_>, task: &TableTask) -> BalancedTask {
     let hash = id(&task.id);
     let stats = input.counters.backends.get(&hash).copied().unwrap_or_default();
     let tcp = |side| input.counters.tcp.get(&(hash, side)).copied().unwrap_or_default();
     let (client, server) = (tcp(TcpSide::Client), tcp(TcpSide::Server));
     let here = task.node_id == input.node.node_id;
-    let peer = input.table.peers.iter().find(|peer| peer.node_id == task.node_id);
+    let peer = input.table.peers.get(&task.node_id);
     let node = if here { input.hostname } else { peer.map_or(&*task.node_id, |p| &p.hostname) };
-    let published = input.published.get(&hash).copied().unwrap_or(0);
-    let active = u64::try_from(stats.active).unwrap_or(0) + published;
-    let serving =
-        task.serving && (!here || input.local.get(&task.id).is_some_and(|local| local.serving));
-    let of_task = input.counters.ejections.range((hash, 0)..=(hash, u16::MAX));
-    let ejected = of_task.map(|(_, ejection)| ejection.until).any(|until| until > input.now);
+    let (state, active) = standing(input, task).unwrap_or_default();
     let handshakes: u64 = client.handshakes.iter().sum();
     BalancedTask {
         id: task.id.clone(),
         name: task.name.clone(),
         node: node.to_owned(),
         addresses: task.networks.iter().flat_map(addresses).collect(),
-        state: match (serving, active) {
-            (true, _) if ejected => BackendState::Ejected,
-            (true, _) => BackendState::Serving,
-            (false, 0) => BackendState::Out,
-            (false, _) => BackendState::Draining,
-        },
+        state,
         connections: stats.connections,
         active,
         refused: client.refused,

@@ -1,12 +1,12 @@
 //! Inspection of the data plane: flows, service status, traces.
 use super::{NET_CHECK_INTERVAL, Plane, firewall};
 use crate::inspect::{
-    Ejected, EjectedPort, Names, OpenConnections, Sockets, Standing, StatusInput, TraceInput,
-    balancer, ejected_ports, open_connections, trace,
+    BackendCounts, Ejected, EjectedPort, Names, OpenConnections, Sockets, Standing, StatusInput,
+    TraceInput, backend_counts, balancer, ejected_ports, open_connections, trace,
 };
 use anyhow::{Context, Result, bail};
 use shoal_common::boxed;
-use shoal_lb::{PortShares, id, model::Route};
+use shoal_lb::{Counters, FlowUsage, PortShares, id, model::Route};
 use shoal_links::{NetNs, established, listeners, route_to};
 use shoal_model::{Balancer, ControlError, ErrorKind, FlowTrace, Timestamp, TraceRequest};
 use std::{
@@ -122,6 +122,21 @@ impl Plane {
             published: &flows.published,
         };
         Ok(balancer(&input, time))
+    }
+
+    /// How many tasks of each service are in each state, by these readings.
+    pub fn backend_counts(&self, counters: &Counters, flows: &FlowUsage) -> BackendCounts {
+        let desired = self.desired.lock();
+        backend_counts(&StatusInput {
+            table: &desired.table,
+            node: &desired.node,
+            local: &desired.local,
+            hostname: "",
+            counters,
+            now: now(),
+            shares: &PortShares::default(),
+            published: &flows.published,
+        })
     }
 
     /// The connections that this node's containers have open. Blocks while it enters each one's

@@ -1,7 +1,8 @@
 //! Metrics of the load balancer.
-use super::{Families, histogram::Histograms};
+use super::{Families, Written, histogram::Histograms};
 use shoal_lb::{Counters, FlowUsage, HANDSHAKE_FIRST, TcpSide, id};
-use shoal_model::{BackendState, Balancer, NodeAssignment};
+use shoal_model::{BackendState, NodeAssignment};
+use shoal_network::BackendCounts;
 use std::collections::BTreeMap;
 
 /// Labels of connection metrics.
@@ -24,6 +25,7 @@ pub(super) fn backends(assignment: &NodeAssignment) -> BTreeMap<u64, Backend<'_>
 
 pub(super) fn load_balancer(
     families: &Families<'_>,
+    written: &mut Written,
     counters: &Counters,
     backends: &BTreeMap<u64, Backend<'_>>,
 ) -> anyhow::Result<()> {
@@ -37,12 +39,24 @@ pub(super) fn load_balancer(
         "Connections of this node's containers open to a backend through a VIP.",
         &LABELS,
     )?;
-    for (task, stats) in &counters.backends {
-        let Some(backend) = backends.get(task) else { continue };
-        let labels = [backend.service, backend.task, backend.node];
-        connections.with_label_values(&labels).inc_by(stats.connections);
-        active.with_label_values(&labels).set(stats.active.max(0));
-    }
+    let mut all = Vec::from_iter(counters.backends.iter().filter_map(|(task, stats)| {
+        let backend = backends.get(task)?;
+        Some(([backend.task, backend.node, backend.service], stats.connections, stats.active))
+    }));
+    all.sort_by_key(|(labels, ..)| *labels);
+    // A single container may have the name of one that is being removed.
+    all.dedup_by(|next, first| {
+        let is_same = next.0 == first.0;
+        if is_same {
+            (first.1, first.2) = (first.1 + next.1, next.2);
+        }
+        is_same
+    });
+    written.add(&connections, all.iter().map(|(labels, total, _)| (*labels, *total)));
+    written.add(
+        &active,
+        all.iter().map(|(labels, _, open)| (*labels, u64::try_from(*open).unwrap_or(0))),
+    );
     let ejections = families.counter(
         "shoal_lb_ejections_total",
         "Times this node ejected a backend because it refused a connection or did not answer.",
@@ -97,19 +111,23 @@ pub(super) fn load_balancer(
 }
 
 /// Tasks of each service by whether they get new connections.
-pub(super) fn service_status(families: &Families<'_>, balancer: &Balancer) -> anyhow::Result<()> {
+pub(super) fn service_status(
+    families: &Families<'_>,
+    written: &mut Written,
+    counts: &BackendCounts,
+) -> anyhow::Result<()> {
     let backends = families.gauge(
         "shoal_lb_backends",
         "Tasks of a service by whether this node gives them new connections.",
         &["service", "state"],
     )?;
-    for service in &balancer.services {
-        for state in BackendState::ALL {
-            let count = service.backends.iter().filter(|task| task.state == state).count();
-            let labels = [service.name.as_str(), state.as_str()];
-            backends.with_label_values(&labels).set(i64::try_from(count)?);
-        }
-    }
+    let mut states =
+        Vec::from_iter(BackendState::ALL.map(BackendState::as_str).into_iter().zip(0_usize..));
+    states.sort_unstable();
+    let series = counts.iter().flat_map(|(service, counts)| {
+        states.iter().map(move |(state, at)| ([service.as_str(), *state], counts[*at]))
+    });
+    written.add(&backends, series);
     Ok(())
 }
 
@@ -172,4 +190,55 @@ pub(super) fn connection_table(families: &Families<'_>, flows: &FlowUsage) -> an
         connections.with_label_values(&[state]).set(i64::try_from(*count)?);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prometheus::{Registry, TextEncoder};
+
+    #[test]
+    fn the_text_of_backends_is_that_of_the_library() {
+        let tasks = [
+            ["web", "web.2.b", "n1"],
+            ["a\"\\\n", "z", "n2"],
+            ["web", "web.10.c", "n3"],
+            ["web", "web.2.b", "n1"],
+        ];
+        let (mut counters, mut backends) = (Counters::default(), BTreeMap::new());
+        for (hash, [service, task, node]) in (0_u64..).zip(tasks) {
+            backends.insert(hash, Backend { service, task, node });
+            let stats = counters.backends.entry(hash).or_default();
+            (stats.connections, stats.active) = ((hash + 1) << 40, hash as i64 - 2);
+        }
+        counters.drops.insert("denied", 3);
+        let counts = BackendCounts::from([("web".into(), [1, 2, 3, 4]), ("db".into(), [0; 4])]);
+        let (registry, mut written) = (Registry::new(), Written::default());
+        load_balancer(&Families(&registry), &mut written, &counters, &backends).unwrap();
+        service_status(&Families(&registry), &mut written, &counts).unwrap();
+        let text = written.with(&registry).unwrap();
+
+        let library = Registry::new();
+        let families = Families(&library);
+        let help = |name: &str| {
+            text.lines().find_map(|line| line.strip_prefix(&format!("# HELP {name} "))).unwrap()
+        };
+        let counter =
+            |name: &str, labels: &[&str]| families.counter(name, help(name), labels).unwrap();
+        let gauge = |name: &str, labels: &[&str]| families.gauge(name, help(name), labels).unwrap();
+        counter("shoal_lb_drops_total", &["reason"]).with_label_values(&["denied"]).inc_by(3);
+        let total = counter("shoal_lb_connections_total", &LABELS);
+        let active = gauge("shoal_lb_active_connections", &LABELS);
+        for (labels, stats) in tasks.iter().zip(counters.backends.values()) {
+            total.with_label_values(labels).inc_by(stats.connections);
+            active.with_label_values(labels).set(stats.active.max(0));
+        }
+        let by_state = gauge("shoal_lb_backends", &["service", "state"]);
+        for (service, counts) in &counts {
+            for (state, count) in BackendState::ALL.iter().zip(counts) {
+                by_state.with_label_values(&[service.as_str(), state.as_str()]).set(*count as i64);
+            }
+        }
+        assert_eq!(text, TextEncoder::new().encode_to_string(&library.gather()).unwrap());
+    }
 }

@@ -1,6 +1,6 @@
 //! Metrics of the node: tasks, overlay, DNS.
 use super::{
-    Families,
+    Families, Written,
     balancer::{backends, connection_table, load_balancer, service_status},
 };
 use prometheus::Registry;
@@ -9,15 +9,19 @@ use shoal_model::TaskState;
 use shoal_net::NetStatus;
 use std::collections::BTreeMap;
 
-pub(super) fn of_agent(registry: &Registry, agent: &Agent) -> anyhow::Result<()> {
+pub(super) fn of_agent(
+    registry: &Registry,
+    written: &mut Written,
+    agent: &Agent,
+) -> anyhow::Result<()> {
     let families = Families(registry);
     tasks(&families, &agent.tasks_by_state())?;
     let assignment = agent.assignment().unwrap_or_default();
     let (mut counters, flows) = (agent.counters()?, agent.flow_use()?);
     counters.tables.extend(&flows.tables);
-    load_balancer(&families, &counters, &backends(&assignment))?;
+    load_balancer(&families, written, &counters, &backends(&assignment))?;
     connection_table(&families, &flows)?;
-    service_status(&families, &agent.balancer()?)?;
+    service_status(&families, written, &agent.backend_counts(&counters, &flows))?;
     of_net(&families, &agent.net_status())
 }
 

@@ -281,9 +281,9 @@ fn docs_metrics_has_every_metric() {
 fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     tasks(families, &BTreeMap::new())?;
     of_tasks(families, &[], &[])?;
-    load_balancer(families, &Default::default(), &BTreeMap::new())?;
+    load_balancer(families, &mut Default::default(), &Default::default(), &BTreeMap::new())?;
     connection_table(families, &Default::default())?;
-    service_status(families, &Default::default())?;
+    service_status(families, &mut Default::default(), &Default::default())?;
     of_net(families, &Default::default())?;
     sizes(families, BTreeMap::new(), BTreeMap::new(), &[])?;
     certificates(families, Vec::new())?;
