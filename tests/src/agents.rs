@@ -37,7 +37,7 @@ pub struct Progress {
     pub messages: u64,
     /// Rows in these messages.
     pub rows: u64,
-    /// Bytes of these rows.
+    /// Bytes of these rows, unpacked.
     pub bytes: u64,
     /// The largest number of peers in one table, among the nodes that assemble tables.
     #[serde(rename = "most_peers")]
@@ -153,6 +153,15 @@ impl Agents {
     /// Returns the program's process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
+    }
+
+    /// Returns the bytes of all IPv4 packets that the nodes' host has received.
+    pub fn received_bytes(&self) -> anyhow::Result<u64> {
+        let text = fs::read_to_string(format!("/proc/{}/net/netstat", self.pid()))?;
+        let mut lines = text.lines().filter(|line| line.starts_with("IpExt:"));
+        let (names, values) = lines.next().zip(lines.next()).context("IP has no counters")?;
+        let found = names.split(' ').zip(values.split(' ')).find(|(name, _)| *name == "InOctets");
+        Ok(found.context("IP counts no bytes")?.1.parse()?)
     }
 
     /// Waits until the progress fulfils a condition.

@@ -61,6 +61,7 @@ const MIB_PER_TASK: f64 = 0.008;
 const JOINS_AIM: f64 = 100.0;
 const TASKS_AIM: f64 = 1_000.0;
 const CPU_PER_TASK_AIM_MS: f64 = 1.0;
+const BYTES_PER_TASK_AIM_KB: f64 = 21.5;
 /// Share of a core for 1,000 heartbeats per second.
 const IDLE_AIM: f64 = 0.2;
 const WRITE_AIM_S: f64 = 1.0;
@@ -87,7 +88,7 @@ fn of(size: Size, managers: usize) -> anyhow::Result<Vec<Row>> {
     let load = Load::of(size);
     let before = Usage::of(&cluster, leader)?;
     say(&format!("{} nodes, no tasks: {:.0} MiB", size.nodes, before.rss_mib));
-    let start = Instant::now();
+    let (start, received) = (Instant::now(), agents.received_bytes()?);
     load.create(&cluster, &agents)?;
     say(&format!("{} services created in {:.1} s", load.services, start.elapsed().as_secs_f64()));
     let wanted = load.tasks() as u64;
@@ -96,11 +97,18 @@ fn of(size: Size, managers: usize) -> anyhow::Result<Vec<Row>> {
     let done = agents.wait("all tasks to run", TIMEOUT, all_run)?;
     let taken = start.elapsed().as_secs_f64();
     verify(&cluster, wanted)?;
+    let sent = (agents.received_bytes()? - received) as f64 / 1_000.0 / wanted as f64;
     let after = Usage::of(&cluster, leader)?;
     say(&format!("{wanted} tasks run after {taken:.1} s: {done:?}"));
     rows.add("tasks started until all run", "1/s", wanted as f64 / taken, Aim::AtLeast(TASKS_AIM));
     let per_task = (after.cpu_s - before.cpu_s) * 1_000.0 / wanted as f64;
     rows.add("leader's CPU per task", "ms", per_task, Aim::AtMost(CPU_PER_TASK_AIM_MS));
+    rows.add(
+        "sent to nodes per task, with all headers",
+        "kB",
+        sent,
+        Aim::AtMost(BYTES_PER_TASK_AIM_KB),
+    );
 
     thread::sleep(QUIET);
     let quiet = Usage::of(&cluster, leader)?;

@@ -1,5 +1,5 @@
 //! What one more task costs a real node, in a large cluster and in a small one. The node has the HTTP
-//! proxy and every network has routes, so its table has all tasks.
+//! proxy and every network has routes, so its table has all tasks. Also what a scrape of that node costs.
 
 use super::{
     PORT, QUIET, TIMEOUT,
@@ -7,7 +7,7 @@ use super::{
     say,
 };
 use crate::{
-    report::{Aim, Row, middle},
+    report::{Aim, Row, median, middle},
     usage::Threads,
 };
 use anyhow::{Context as _, ensure};
@@ -23,6 +23,8 @@ const REPLICAS: usize = 10;
 const ON_A_NETWORK: usize = 10;
 /// Tasks that are added in a turn, and the time that each one gets to start and reach the node.
 const TURN: (u32, Duration) = (4, Duration::from_millis(500));
+const TASK_AIM_MS: f64 = 10.0;
+const SCRAPE_AIM_MS: f64 = 500.0;
 
 pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
     let (services, runs) = if quick { (500, 1) } else { (5_000, 5) };
@@ -33,14 +35,25 @@ pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
         ("with a route, elsewhere", "s0"),
         ("on the node", "own"),
     ];
-    let row = |(kind, name)| {
+    let (mut rows, mut elsewhere) = (Vec::new(), Vec::new());
+    for (kind, name) in kinds {
         say(&format!("adding tasks {kind}"));
         let run = |_| Ok([both[0].cost(name)?, both[1].cost(name)?]);
-        let [ours, peer] = middle((0..runs).map(run).collect::<anyhow::Result<_>>()?)?;
+        let costs: Vec<[f64; 2]> = (0..runs).map(run).collect::<anyhow::Result<_>>()?;
+        if name != "own" {
+            elsewhere.extend(costs.iter().map(|[large, _]| *large));
+        }
+        let [ours, peer] = middle(costs)?;
         let what = format!("a node's CPU time for a task {kind}: {services} services / 50");
-        Ok(Row { what, unit: "ms", ours, aim: Aim::RatioAtMost { peer, most: 2.0 } })
-    };
-    kinds.into_iter().map(row).collect()
+        rows.push(Row { what, unit: "ms", ours, aim: Aim::RatioAtMost { peer, most: 2.0 } });
+    }
+    let what = format!("a node's CPU time for any task elsewhere: {services} services");
+    rows.push(Row { what, unit: "ms", ours: median(elsewhere)?, aim: Aim::AtMost(TASK_AIM_MS) });
+    let backends = services * REPLICAS;
+    let scrapes = (0..runs).map(|_| both[0].scrape(backends)).collect::<anyhow::Result<_>>()?;
+    let what = format!("a node's CPU time for a scrape of {backends} backends");
+    rows.push(Row { what, unit: "ms", ours: median(scrapes)?, aim: Aim::AtMost(SCRAPE_AIM_MS) });
+    Ok(rows)
 }
 
 struct Fleet {
@@ -98,6 +111,18 @@ impl Fleet {
             Ok(())
         })?;
         Ok(Fleet { _agents: agents, cluster })
+    }
+
+    /// Milliseconds of the node's processes for one scrape.
+    fn scrape(&self, backends: usize) -> anyhow::Result<f64> {
+        let node = self.cluster.node(1);
+        let pids = node.processes()?;
+        let before = Threads::of(&pids);
+        let text = node.metrics()?;
+        let used = Threads::of(&pids).cpu_seconds_since(&before);
+        let series = text.matches("\nshoal_lb_connections_total{").count();
+        ensure!(series >= backends, "the scrape has only {series} backends");
+        Ok(used * 1e3)
     }
 
     /// Milliseconds for each task, of the processes that ran before, beyond what they use when idle.
