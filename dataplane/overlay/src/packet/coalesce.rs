@@ -188,8 +188,10 @@ impl Run {
         // own. So it comes last.
         let continues = !self.closed
             && packet.len() > self.layout.headers
-            && self.continues(packet)
-            && Layout::of(packet, checksums, node) == Some(self.layout);
+            && self.has_room(packet.len() - self.layout.headers)
+            && (checksums == Checksums::Omitted && self.is_sibling(packet)
+                || self.continues(packet)
+                    && Layout::of(packet, checksums, node) == Some(self.layout));
         if !continues {
             return false;
         }
@@ -200,6 +202,24 @@ impl Run {
         self.pushed = is_pushed(&self.layout, packet);
         self.closed = self.pushed || size < self.size;
         true
+    }
+
+    fn has_room(&self, size: usize) -> bool {
+        let Layout { kind, headers, .. } = self.layout;
+        let bound = if kind == Kind::Tcp { MAX_TCP_SEGMENTS } else { MAX_UDP_SEGMENTS };
+        size <= self.size && headers + self.payload + size <= MAX_PACKET && self.count < bound
+    }
+
+    /// Whether it is the next TCP segment, and its headers differ from the first one's only in IP id
+    /// and sequence number. So do most segments of one GSO packet, which then need not be parsed.
+    fn is_sibling(&self, packet: &[u8]) -> bool {
+        let Layout { network, v4, kind, transport, headers } = self.layout;
+        let same = |range: Range<usize>| packet[range.clone()] == self.head[range];
+        (network, kind, packet.len()) == (0, Kind::Tcp, headers + self.size)
+            && if v4 { same(0..4) && same(6..20) } else { same(0..40) }
+            && same(transport..transport + 4)
+            && sequence(&self.layout, packet) == self.next_sequence
+            && same(transport + 8..headers)
     }
 
     /// Whether the headers equal the first packet's, except for lengths, checksums, IP id, sequence
@@ -222,11 +242,7 @@ impl Run {
             }
             Kind::Udp => true,
         };
-        let bound = if kind == Kind::Tcp { MAX_TCP_SEGMENTS } else { MAX_UDP_SEGMENTS };
-        let size = packet.len() - headers;
-        let fits =
-            size <= self.size && headers + self.payload + size <= MAX_PACKET && self.count < bound;
-        fits && same_outer && same_ip && same(transport..transport + 4) && same_flow
+        same_outer && same_ip && same(transport..transport + 4) && same_flow
     }
 
     /// Turns the first packet's headers into those of the merged packet. Returns the virtio header.

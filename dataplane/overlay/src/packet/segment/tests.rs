@@ -229,6 +229,21 @@ fn a_corrupt_packet_among_segments_without_checksums_stays_corrupt() {
 }
 
 #[test]
+fn segments_without_checksums_are_not_merged_if_their_headers_differ() {
+    // The IP id and the checksums may differ.
+    for (v4, free) in [(true, &[4, 5, 10, 11, 36, 37][..]), (false, &[56, 57][..])] {
+        let whole = packet(v4, Kind::Tcp, &[1; 200], 0x10, 0);
+        let vnet = vnet_for(&whole, Kind::Tcp, 100);
+        for at in 0..whole.len() - 200 {
+            let mut sent = split_with(&vnet, &whole, 1420, Checksums::Omitted).unwrap();
+            sent[1][at] ^= 1;
+            let is_merged = merge_with(&sent, omitted::take_mark).len() == 1;
+            assert_eq!(is_merged, free.contains(&at), "byte {at}, IPv4: {v4}");
+        }
+    }
+}
+
+#[test]
 fn a_truncated_packet_continues_no_flow() {
     for kind in [Kind::Tcp, Kind::Udp] {
         let [first, second] = [0, 100].map(|offset| packet(true, kind, &[1; 100], 0x10, offset));
