@@ -22,11 +22,12 @@ use std::{
 };
 
 /// Environment variables with the paths of the eBPF objects, for the tests.
-const OBJECTS: [(&str, &str); 4] = [
+const OBJECTS: [(&str, &str); 5] = [
     ("SHOAL_BPF_OBJECT", "shoal"),
     ("SHOAL_XDP_OBJECT", "xdp"),
     ("SHOAL_WORKERS_OBJECT", "workers"),
     ("SHOAL_NAMES_OBJECT", "names"),
+    ("SHOAL_LANE_OBJECT", "lane"),
 ];
 
 /// Directories of crates with tests that depend on the kernel.

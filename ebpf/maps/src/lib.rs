@@ -24,6 +24,7 @@ pub mod firewall;
 mod flow;
 mod hash;
 mod label;
+pub mod lane;
 mod names;
 pub mod plain;
 mod policy;
@@ -419,5 +420,7 @@ mod pod {
         TcpStats,
         NameKey,
         NameAnswer,
+        lane::Config,
+        lane::Work,
     );
 }

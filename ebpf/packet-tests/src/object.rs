@@ -52,6 +52,15 @@ pub fn load_workers() -> Ebpf {
     open("SHOAL_WORKERS_OBJECT", "workers.bpf.o")
 }
 
+/// Loads the programs of the lane in the same way, from `SHOAL_LANE_OBJECT`.
+///
+/// # Panics
+///
+/// As [`load`].
+pub fn load_lane() -> Ebpf {
+    open("SHOAL_LANE_OBJECT", "lane.bpf.o")
+}
+
 /// Loads the program that answers DNS queries in the same way, from `SHOAL_NAMES_OBJECT`.
 ///
 /// # Panics

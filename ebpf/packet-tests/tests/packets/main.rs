@@ -12,6 +12,7 @@ mod from_container;
 mod from_uplink;
 mod host;
 mod host_ports;
+mod lane;
 mod model;
 mod names;
 mod node;
