@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
-use zeroize::Zeroize as _;
+use zeroize::{Zeroize as _, Zeroizing};
 
 /// Where an initiation and a response hold their Noise messages.
 const INITIATION_NOISE: std::ops::Range<usize> = 8..116;
@@ -99,9 +99,14 @@ impl InitiatedHandshake {
     /// Returns the keys. None if the message is not authentic: the peer's response may still
     /// arrive.
     pub(crate) fn finish(&mut self, message: &[u8; RESPONSE_LEN]) -> Option<Keys> {
-        self.state.read_message(&message[RESPONSE_NOISE], &mut []).ok()?;
-        let [sending, receiving] = split(&mut self.state, self.cipher);
+        let [sending, receiving] = self.finish_raw(message)?.map(|key| Key::new(self.cipher, &key));
         Some(Keys { sending, receiving, peer_index: read_index(message, 4) })
+    }
+
+    /// The same, with the keys as bytes.
+    pub(crate) fn finish_raw(&mut self, message: &[u8; RESPONSE_LEN]) -> Option<RawKeys> {
+        self.state.read_message(&message[RESPONSE_NOISE], &mut []).ok()?;
+        Some(split(&mut self.state))
     }
 }
 
@@ -160,20 +165,34 @@ impl Initiation {
 
     /// Writes the response but for its MACs, the last 32 bytes. `index`: of the session at this
     /// node.
-    pub(crate) fn answer(mut self, index: u32, message: &mut [u8; RESPONSE_LEN]) -> Option<Keys> {
+    pub(crate) fn answer(self, index: u32, message: &mut [u8; RESPONSE_LEN]) -> Option<Keys> {
+        let (cipher, peer_index) = (self.cipher, self.peer_index);
+        let [receiving, sending] =
+            self.answer_raw(index, message)?.map(|key| Key::new(cipher, &key));
+        Some(Keys { sending, receiving, peer_index })
+    }
+
+    /// The same, with the keys as bytes.
+    pub(crate) fn answer_raw(
+        mut self,
+        index: u32,
+        message: &mut [u8; RESPONSE_LEN],
+    ) -> Option<RawKeys> {
         message[..4].copy_from_slice(&RESPONSE);
         message[4..8].copy_from_slice(&index.to_le_bytes());
         message[8..12].copy_from_slice(&self.peer_index.to_le_bytes());
         self.state.write_message(&[], &mut message[RESPONSE_NOISE]).ok()?;
-        let [receiving, sending] = split(&mut self.state, self.cipher);
-        Some(Keys { sending, receiving, peer_index: self.peer_index })
+        Some(split(&mut self.state))
     }
 }
 
 /// The initiator's sending key, then the responder's.
-fn split(state: &mut HandshakeState, cipher: Cipher) -> [Key; 2] {
+/// They are boxed, so that a move leaves no copy.
+type RawKeys = [Box<Zeroizing<[u8; 32]>>; 2];
+
+fn split(state: &mut HandshakeState) -> RawKeys {
     let (mut first, mut second) = state.dangerously_get_raw_split();
-    let keys = [&first, &second].map(|key| Key::new(cipher, key));
+    let keys = [&first, &second].map(|key| Box::new(Zeroizing::new(*key)));
     first.zeroize();
     second.zeroize();
     keys

@@ -14,6 +14,7 @@ mod curve;
 mod handshake;
 mod message;
 mod noise;
+mod one_way;
 mod tunnel;
 mod window;
 
@@ -21,5 +22,6 @@ pub use cookie::{Admission, HandshakeLimiter};
 pub use curve::{Identity, Secret};
 pub use handshake::{EARLIER_LAG, Initiation};
 pub use message::{COOKIE_LEN, INITIATION_LEN, Message, OVERHEAD, RESPONSE_LEN};
+pub use one_way::{OneWayHandshake, OneWayKey};
 pub use shoal_cipher::{Cipher, has_aes_instructions};
 pub use tunnel::{Accepted, Due, MAX_QUEUED, REJECT_AFTER_TIME, Refused, Sending, Tunnel};
