@@ -46,6 +46,11 @@ pub struct OverlayPeer {
     pub aes: bool,
     /// Whether packets to it are sent without encryption, within a trusted subnet.
     pub plain: bool,
+    /// Whether eBPF programs can encrypt short packets to it: `ready`, `untried`, `off`,
+    /// `unsupported`, `peer-lacks`, `blocked` or `full`. Earlier versions leave it empty.
+    pub lane: String,
+    /// Packets that they have sent to it.
+    pub lane_packets: u64,
     /// Mean round-trip time of probes.
     pub round_trip_seconds: Option<f64>,
     /// Share of probes without an answer, 0 to 1.

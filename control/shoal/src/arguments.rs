@@ -153,6 +153,10 @@ pub(crate) struct DaemonArguments {
     /// trips between nodes longer
     #[arg(long)]
     pub(crate) overlay_without_polling: bool,
+    /// Do not encrypt short packets between nodes in eBPF, with Shoal's own code for ChaCha20-Poly1305. The library ring
+    /// then encrypts all packets, and round trips take longer
+    #[arg(long)]
+    pub(crate) overlay_without_lane: bool,
     /// Attach an XDP program to the uplink: it drops malformed and spoofed packets early, and sends traffic of services
     /// with label shoal.lb.transport=direct between nodes without the tunnel
     #[arg(long)]
@@ -450,6 +454,9 @@ pub(crate) struct NetCommand {
     /// Do not poll for packets
     #[arg(long)]
     without_polling: bool,
+    /// Do not encrypt short packets in eBPF
+    #[arg(long)]
+    without_lane: bool,
     /// Take over from the process that listens on the socket, without interrupting traffic
     #[arg(long)]
     replace: bool,
@@ -471,6 +478,7 @@ impl From<NetCommand> for NetArguments {
             cipher: command.cipher,
             without_offloads: command.without_offloads,
             without_polling: command.without_polling,
+            without_lane: command.without_lane,
             replace: command.replace,
         }
     }

@@ -262,6 +262,7 @@ pub(crate) fn plane_config(
             arguments.overlay_cipher,
             &arguments.overlay_without_offloads,
             arguments.overlay_without_polling,
+            arguments.overlay_without_lane,
         ),
         resolvers: arguments
             .containers
@@ -289,6 +290,7 @@ fn net_program(
     cipher: CipherChoice,
     without_offloads: &[Offload],
     without_polling: bool,
+    without_lane: bool,
 ) -> Vec<OsString> {
     let (engine, cipher) = (engine.to_string(), cipher.to_string());
     let program = ["/proc/self/exe", "net", "--engine", &engine, "--cipher", &cipher];
@@ -297,6 +299,7 @@ fn net_program(
         program.extend(["--without-offload".into(), offload.to_string().into()]);
     }
     program.extend(without_polling.then(|| "--without-polling".into()));
+    program.extend(without_lane.then(|| "--without-lane".into()));
     program
 }
 

@@ -50,7 +50,7 @@ pub use ipsec::ipsec_destinations;
 pub use links::Links;
 pub use netns::{NetNs, namespaces};
 pub use offload::turn_off_lro;
-pub use routes::{HostRoutes, RouteSource, Routes, is_routed, route_to};
+pub use routes::{HostRoutes, RouteSource, Routes, is_routed, route_of_host, route_to};
 pub use sockets::{
     Connected, Established, Listener, Transport, destroy_sockets, established, listeners,
 };

@@ -120,6 +120,18 @@ pub fn route_to(from: IpAddr, to: IpAddr) -> Option<(u32, IpAddr)> {
     Some((hop.link?, hop.source?))
 }
 
+/// The interface and the source address of the host's own packets to `to`. They are from `from`, or
+/// from the address that the kernel chooses. Asks in the calling thread's network namespace.
+pub fn route_of_host(from: Option<IpAddr>, to: IpAddr) -> Option<(u32, IpAddr)> {
+    let alone = if to.is_ipv4() { 32 } else { 128 };
+    let mut question = RouteMessageBuilder::<IpAddr>::new().destination_prefix(to, alone).ok()?;
+    if let Some(from) = from {
+        question = question.source_prefix(from, alone).ok()?;
+    }
+    let hop = ask(question.build(), to).ok()?;
+    Some((hop.link?, from.or(hop.source)?))
+}
+
 /// Asks for the route of one packet. The error is the kernel's, if it has one.
 fn ask(question: RouteMessage, to: IpAddr) -> Result<Hop, Option<i32>> {
     let mut request = NetlinkMessage::from(RouteNetlinkMessage::GetRoute(question));

@@ -133,6 +133,13 @@ impl AnyEngine {
         }
     }
 
+    /// Call it before the process ends.
+    pub(crate) fn close_lanes(&self) {
+        if let AnyEngine::Userspace(engine) = self {
+            engine.close_lanes();
+        }
+    }
+
     /// A TUN device ends with the process by itself.
     pub(crate) fn remove_device(&self) {
         if let AnyEngine::Kernel(engine) = self {

@@ -80,6 +80,8 @@ pub struct NetArguments {
     pub without_offloads: Vec<Offload>,
     /// Whether the overlay's threads always sleep while they wait for a packet.
     pub without_polling: bool,
+    /// Whether these threads carry all packets, and eBPF programs encrypt none.
+    pub without_lane: bool,
     /// Take over from the process that listens at the socket, if there is one.
     pub replace: bool,
 }
@@ -203,6 +205,7 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
         accepts_aes: arguments.cipher.allows_aes(),
         disabled_offloads: arguments.without_offloads,
         polls: !arguments.without_polling,
+        lane: !arguments.without_lane,
         responsiveness_changed: Some(Arc::new(move || peer_changes_sender.send_replace(()))),
     };
     let (engine, lock, servers, previous) = match resources {
@@ -252,40 +255,42 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
     shoal_confine::NET.filter_process().map_err(NetError::Confine)?;
     loop {
         tokio::select! {
-            () = process.stop.notified() => break,
-            () = tokio::time::sleep(LIFE_CHECK) => {
-                if !process.engine.is_running() {
-                    return Err(NetError::EngineEnded(process.device.clone()));
+                    () = process.stop.notified() => break,
+                    () = tokio::time::sleep(LIFE_CHECK) => {
+                        if !process.engine.is_running() {
+                            return Err(NetError::EngineEnded(process.device.clone()));
+                        }
+                        // While a table is being applied, it is saved afterwards.
+                        if let Ok(mut state) = process.state.try_lock() {
+                            process.follow_host(&mut state);
+                            process.save(&mut state);
+                        }
+                    }
+                    Some(stream) = handover_requests.recv() => {
+                        tools.iter_mut().for_each(Socket::step_aside);
+                        let own = [lock.as_fd(), listener.as_fd()];
+                        let Err(error) = handover::hand_over(&process, own, stream).await else {
+        process.engine.close_lanes();
+                            return Ok(());
+                        };
+                        tracing::warn!(
+                            %error,
+                            "a new shoal net process failed to take over; this one continues"
+                        );
+                        process.engine.take_up()?;
+                        process.restart_name_servers().await;
+                        tools.iter_mut().for_each(Socket::come_back);
+                    }
+                    accepted = listener.accept() => match accepted {
+                        Ok((stream, _)) => drop(spawn(requests::serve(Arc::clone(&process), stream))),
+                        Err(error) => {
+                            tracing::warn!(%error, "cannot accept on the control socket");
+                            tokio::time::sleep(Duration::from_millis(100)).await;
+                        }
+                    },
                 }
-                // While a table is being applied, it is saved afterwards.
-                if let Ok(mut state) = process.state.try_lock() {
-                    process.follow_host(&mut state);
-                    process.save(&mut state);
-                }
-            }
-            Some(stream) = handover_requests.recv() => {
-                tools.iter_mut().for_each(Socket::step_aside);
-                let own = [lock.as_fd(), listener.as_fd()];
-                let Err(error) = handover::hand_over(&process, own, stream).await else {
-                    return Ok(());
-                };
-                tracing::warn!(
-                    %error,
-                    "a new shoal net process failed to take over; this one continues"
-                );
-                process.engine.take_up()?;
-                process.restart_name_servers().await;
-                tools.iter_mut().for_each(Socket::come_back);
-            }
-            accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => drop(spawn(requests::serve(Arc::clone(&process), stream))),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept on the control socket");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-            },
-        }
     }
+    process.engine.close_lanes();
     process.engine.remove_device();
     // The node has left the cluster, so a later process must not find the table.
     let _ = fs::remove_file(&process.table_file);

@@ -138,6 +138,10 @@ pub struct PeerReport {
     pub handshakes: u64,
     /// Whether the last session has AES-256-GCM.
     pub aes: bool,
+    /// The name of the [state](shoal_overlay::LaneState) of the lane to it.
+    pub lane: String,
+    /// Packets sent in that lane.
+    pub lane_packets: u64,
     /// Bytes received, as UDP payload.
     pub rx_bytes: u64,
     /// Bytes sent, as UDP payload.

@@ -6,6 +6,11 @@ use crate::{
     drops::Drops,
     handover::{InheritedState, relay::RelayState},
     handshakes::{HandshakeThread, HandshakeThreadMessage, demux::HandshakeDemux},
+    lane::{
+        LaneState,
+        programs::Programs,
+        thread::{LaneMessage, LaneThread},
+    },
     offload::Offload,
     peers::{
         PeerTable,
@@ -25,6 +30,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fd::{AsFd as _, OwnedFd};
 use serde::{Deserialize, Serialize};
 use shoal_maps::MAX_WORKERS;
+use shoal_wireguard::Identity;
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -97,6 +103,8 @@ pub struct EngineConfig {
     /// Whether a thread polls for a packet that it expects at once, instead of sleeping. That uses
     /// idle CPU time to shorten round trips.
     pub polls: bool,
+    /// Whether eBPF programs encrypt and decrypt short TCP segments, where they can.
+    pub lane: bool,
     /// Called by one of the engine's threads after a peer became unresponsive or responds again. It
     /// must not block.
     pub responsiveness_changed: Option<Arc<dyn Fn() + Send + Sync>>,
@@ -119,7 +127,10 @@ pub struct UserspaceEngine {
     label_key: u64,
     peers: Arc<Mutex<PeerSet>>,
     pub(crate) handshakes: MessageSender<HandshakeThreadMessage>,
-    /// One for each thread; the last is the handshake thread's.
+    /// The lane's thread, or why there is none.
+    lane: Result<MessageSender<LaneMessage>, LaneState>,
+    lane_drops: Arc<Drops>,
+    /// One for each other thread; the last is the handshake thread's.
     pub(crate) drops: Vec<Arc<Drops>>,
     /// Copies of the threads' descriptors, for an engine that replaces this one: queues, sockets,
     /// sending sockets.
@@ -211,7 +222,8 @@ impl UserspaceEngine {
         let handles = handles.map(|(identity, sender)| WorkerHandle { identity, sender }).collect();
         let peers = Arc::new(Mutex::new(PeerSet::new(handles, next_number, peers)));
         let (handshakes, messages) = channel().map_err(thread_failed)?;
-        let threads = Threads { workers: Arc::from(senders), handshakes: handshakes.clone() };
+        let mut threads =
+            Threads { workers: Arc::from(senders), handshakes: handshakes.clone(), lane: None };
 
         let mut engine = UserspaceEngine {
             device_config,
@@ -219,10 +231,16 @@ impl UserspaceEngine {
             label_key,
             peers: Arc::clone(&peers),
             handshakes,
+            lane: Err(LaneState::Off),
+            lane_drops: Arc::default(),
             drops: Vec::from_iter((0..=keys.len()).map(|_| Arc::default())),
             descriptors,
             threads: Vec::new(),
         };
+        if config.lane {
+            engine.start_lane(&keys[0], &threads, mtu, relay.is_some())?;
+            threads.lane = engine.lane.clone().ok();
+        }
         let mut sockets = sockets.into_iter();
         let relay_state = RelayState { is_reading: relay.is_none(), hands_over: false, relay };
         let handshake_thread = HandshakeThread {
@@ -260,6 +278,54 @@ impl UserspaceEngine {
             engine.spawn(format!("overlay-{number}"), || worker.run())?;
         }
         Ok(engine)
+    }
+
+    fn start_lane(
+        &mut self,
+        identity: &Arc<Identity>,
+        threads: &Threads,
+        mtu: u16,
+        is_paused: bool,
+    ) -> Result<(), OverlayError> {
+        let (programs, routes) = match Programs::load(self.device()) {
+            Ok(loaded) => loaded,
+            Err(error) => {
+                tracing::info!(%error, "the kernel cannot encrypt short packets; that needs Linux 6.6");
+                self.lane = Err(LaneState::Unsupported);
+                return Ok(());
+            }
+        };
+        self.peers().lane_routes = Some(routes);
+        let (sender, messages) =
+            channel().map_err(|e| OverlayError::Thread(self.device().into(), e))?;
+        self.lane = Ok(sender);
+        let thread = LaneThread {
+            programs,
+            identity: Arc::clone(identity),
+            peers: Arc::clone(&self.peers),
+            messages,
+            first_worker: threads.workers[0].clone(),
+            drops: Arc::clone(&self.lane_drops),
+            port: self.listen_port(),
+            mtu,
+            is_paused,
+        };
+        self.spawn("overlay-lane".into(), || thread.run())
+    }
+
+    /// Do not hold the lock of the peers, for which the thread may be waiting.
+    pub(crate) fn tell_lane(&self, message: LaneMessage) {
+        // It fails only if the thread has ended, which `is_running` reports.
+        let _ = self.lane.as_ref().map(|lane| lane.send(message));
+    }
+
+    /// Overwrites the keys that the lane has in the kernel, for a process that ends without dropping
+    /// its engine.
+    pub fn close_lanes(&self) {
+        let (done, is_done) = std::sync::mpsc::channel();
+        self.tell_lane(LaneMessage::Close(done));
+        // Nothing is sent: the channel closes when the thread has dropped the sender.
+        let _ = is_done.recv();
     }
 
     fn spawn(
@@ -341,6 +407,7 @@ impl Engine for UserspaceEngine {
 
     fn set_mtu(&self, mtu: u32) -> Result<(), OverlayError> {
         let mtu = check_mtu(mtu)?;
+        self.tell_lane(LaneMessage::SetMtu(mtu));
         let sent = self.peers().broadcast(|| WorkerMessage::SetMtu(mtu));
         sent.map_err(|WorkerEnded| OverlayError::Stopped(self.device().into()))
     }
@@ -350,8 +417,12 @@ impl Engine for UserspaceEngine {
     }
 
     fn status(&self) -> EngineStatus {
-        let peers = self.peers().status(Instant::now());
+        let mut peers = self.peers().status(Instant::now());
+        if let Err(state) = self.lane {
+            peers.iter_mut().for_each(|peer| peer.lane = state);
+        }
         let mut drops = BTreeMap::new();
+        self.lane_drops.add_to(&mut drops);
         self.drops.iter().for_each(|of_thread| of_thread.add_to(&mut drops));
         debug_assert_eq!(drops.len(), DropReason::ALL.len(), "two reasons have the same name");
         EngineStatus { peers, drops }
@@ -362,6 +433,7 @@ impl Engine for UserspaceEngine {
     }
 
     fn probe_paths(&self) -> Result<(), OverlayError> {
+        self.tell_lane(LaneMessage::Check);
         let sent = self.peers().probe_paths();
         sent.map_err(|WorkerEnded| OverlayError::Stopped(self.device().into()))
     }
@@ -382,6 +454,7 @@ impl Engine for UserspaceEngine {
 impl Drop for UserspaceEngine {
     fn drop(&mut self) {
         let _ = self.handshakes.send(HandshakeThreadMessage::Stop);
+        self.tell_lane(LaneMessage::Stop);
         self.peers().stop();
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {

@@ -16,6 +16,7 @@ use crate::{
     Engine as _, EngineConfig, OverlayError, UserspaceEngine,
     engine::DeviceConfig,
     handshakes::HandshakeThreadMessage,
+    lane::thread::LaneMessage,
     offload::Offload,
     peers::set::WorkerMessage,
     worker::{steering::steer, tun::TunQueue, udp::Socket},
@@ -102,6 +103,7 @@ impl UserspaceEngine {
         let own = self.descriptors.iter().map(OwnedFd::try_clone);
         let descriptors: io::Result<Vec<_>> = std::iter::once(Ok(theirs)).chain(own).collect();
         let descriptors = descriptors.map_err(failed)?;
+        self.tell_lane(LaneMessage::SetPaused(true));
         self.broadcast(
             || WorkerMessage::HandOver(relay.clone()),
             || HandshakeThreadMessage::HandOver(relay.clone()),
@@ -179,6 +181,7 @@ impl UserspaceEngine {
     /// Starts to carry packets. Also undoes [`UserspaceEngine::hand_over`] if the other engine
     /// failed: then peers get new sessions, since they may have changed to the other engine's.
     pub fn resume(&self) -> Result<(), OverlayError> {
+        self.tell_lane(LaneMessage::SetPaused(false));
         self.broadcast(|| WorkerMessage::Resume, || HandshakeThreadMessage::Resume)
     }
 

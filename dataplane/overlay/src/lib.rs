@@ -15,7 +15,8 @@
 //! [announce](peers::announcement) their workers to each other. For all other peers a worker passes
 //! its packets to the first one.
 //!
-//! The [handshake thread](handshakes) receives the handshakes that peers begin.
+//! The [handshake thread](handshakes) receives the handshakes that peers begin. Short TCP
+//! segments to a busy peer take the [lane], and reach no worker.
 //!
 //! Sessions have WireGuard's cipher, or AES-256-GCM with peers that the caller knows to have it
 //! ([`Peer::cipher`]). The node that begins a session chooses. It never changes the cipher because
@@ -43,6 +44,7 @@ mod handover;
 mod handshakes;
 mod kernel;
 mod key;
+mod lane;
 mod offload;
 mod packet;
 mod peers;
@@ -54,6 +56,7 @@ pub use error::{KeyError, OverlayError};
 pub use handover::{EngineState, HandoverState};
 pub use kernel::KernelEngine;
 pub use key::{PrivateKey, decode_public_key, encode_public_key, load_or_create_key};
+pub use lane::LaneState;
 pub use offload::Offload;
 pub use peers::{
     echo::OverlayAddresses,

@@ -232,6 +232,19 @@ impl PeerTable {
         self.sessions.get_mut(&peer).into_iter().for_each(PeerSession::expect_response);
     }
 
+    /// Sends a packet of the lane's thread.
+    pub(crate) fn send_for_lane(
+        &mut self,
+        peer: u32,
+        packet: &[u8],
+        out: &mut Batch,
+        now: Instant,
+    ) {
+        if let Some(session) = self.sessions.get_mut(&peer) {
+            session.send_for_lane(packet, out, &self.drops, now);
+        }
+    }
+
     /// Finds the session, or the worker, that sends `packet` from the kernel.
     pub(crate) fn route(
         &mut self,

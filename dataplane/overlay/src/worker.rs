@@ -17,6 +17,7 @@ use crate::{
     drops::{DropReason, Drops},
     handover::relay::{RelayClosed, RelayState},
     handshakes::HandshakeThreadMessage,
+    lane::thread::LaneMessage,
     packet::{geneve::OVERHEAD, label::HEADROOM},
     peers::{PeerTable, liveness::CHECK_INTERVAL, set::WorkerMessage},
 };
@@ -64,6 +65,7 @@ pub(crate) struct Threads {
     /// All workers, including the one that holds this.
     pub(crate) workers: Arc<[MessageSender<WorkerMessage>]>,
     pub(crate) handshakes: MessageSender<HandshakeThreadMessage>,
+    pub(crate) lane: Option<MessageSender<LaneMessage>>,
 }
 
 /// The resources of a worker, its own and shared ones.
@@ -265,6 +267,10 @@ impl Worker {
                 }
                 WorkerMessage::Packet(mut packet) => {
                     data_path.send_packet(context, &mut packet, now);
+                    next_liveness_check.get_or_insert(now + CHECK_INTERVAL);
+                }
+                WorkerMessage::OfLane(peer, packet) => {
+                    context.peers.send_for_lane(peer, &packet, &mut data_path.out, now);
                     next_liveness_check.get_or_insert(now + CHECK_INTERVAL);
                 }
                 WorkerMessage::ExpectResponse(peer) => {

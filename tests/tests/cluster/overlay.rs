@@ -321,6 +321,45 @@ fn a_link_that_is_down_for_a_moment_counts_as_an_interruption() {
 }
 
 #[test]
+fn requests_of_containers_take_the_lane_until_a_node_turns_it_off() {
+    let cluster = cluster();
+    let _heartbeats = LongHeartbeats::new(&cluster);
+    let mut scene = Scene::on(&cluster);
+    scene.network("lane-app", &[]);
+    scene.begin("lane-web", 3, &["--network", "lane-app"], &[]);
+    let probe = scene.probe("lane-probe", "lane-app");
+    scene.tasks("lane-web", 3);
+    let node = cluster.node(probe.node);
+    let script = "for n in $(seq 30); do timeout 9 wget -q -O - http://lane-web/ || exit; done";
+    let sent_in_lanes = || -> anyhow::Result<u64> {
+        cluster.exec(&probe, script)?.ok()?;
+        let listed = node.shoal(&["overlay", "ls", "--output", "json"])?.ok()?;
+        let listed: serde_json::Value = serde_json::from_str(&listed)?;
+        let peers = listed["Peers"].as_array().into_iter().flatten();
+        Ok(peers.filter_map(|peer| peer["LanePackets"].as_u64()).sum())
+    };
+    let before = wait_for("answers", patiently(), sent_in_lanes).unwrap();
+    wait_for("packets in a lane", patiently(), || {
+        ensure!(sent_in_lanes()? > before);
+        Ok(())
+    })
+    .unwrap();
+
+    node.restart_daemon_with(&["--overlay-without-lane"]).unwrap();
+    let turned_off = wait_for("the engine to carry all", patiently(), || {
+        let report = node.shoal(&["overlay", "check"])?.ok()?;
+        ensure!(
+            report.contains("short packets: the sender has --overlay-without-lane"),
+            "{report}"
+        );
+        sent_in_lanes()
+    });
+    node.restart_daemon_with(&[]).unwrap();
+    cluster.wait_until_ready(MEMBERS).unwrap();
+    assert_eq!(turned_off.unwrap(), 0);
+}
+
+#[test]
 fn nothing_is_interrupted_while_every_daemon_restarts() {
     nothing_is_lost_while("calm", 8141, |cluster| {
         for node in &cluster.nodes()[..MEMBERS] {

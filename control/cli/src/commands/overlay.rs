@@ -18,6 +18,7 @@ pub(crate) async fn run(client: &Client, command: OverlayCommand) -> CliResult<(
     let overlay: Overlay = supported(client.get(path).await)?;
     match output {
         Output::Json => println!("{}", pretty(&overlay)),
+        Output::Text if checks => print!("{}{}", text(&overlay), without_lane(&overlay)),
         Output::Text => print!("{}", text(&overlay)),
     }
     let failing = overlay.peers.iter().filter(|peer| !peer.problems.is_empty()).count();
@@ -44,6 +45,7 @@ async fn check_all(client: &Client, output: Output) -> CliResult<()> {
             for (from, to) in paths() {
                 to.problems.iter().for_each(|problem| println!("{from} to {}: {problem}", to.node));
             }
+            nodes.iter().for_each(|node| print!("{}", without_lane(node)));
         }
     }
     let (all, count) = (paths().count(), nodes.len());
@@ -103,4 +105,22 @@ fn row(peer: &OverlayPeer) -> Vec<String> {
         traffic(peer.received_bytes, peer.received_bytes_per_second),
         traffic(peer.sent_bytes, peer.sent_bytes_per_second),
     ]
+}
+
+/// A line for each reason why short packets to some peers are not encrypted in eBPF.
+fn without_lane(overlay: &Overlay) -> String {
+    const REASONS: [(&str, &str); 5] = [
+        ("off", "the sender has --overlay-without-lane, or uses the kernel's WireGuard"),
+        ("unsupported", "the sender needs Linux 6.6"),
+        ("peer-lacks", "the receiver has it off, or has an earlier Shoal or kernel"),
+        ("blocked", "a host's NAT, IPsec, routes or firewall would not apply to it, or drop it"),
+        ("full", "one of the nodes has too many busy peers"),
+    ];
+    let line = |(state, reason): (&str, &str)| {
+        let peers = overlay.peers.iter().filter(|peer| peer.lane == state && !peer.plain);
+        let (from, to) = (&overlay.node, Vec::from_iter(peers.map(|peer| &*peer.node)).join(", "));
+        (!to.is_empty())
+            .then(|| format!("{from} to {to}: no fast lane for short packets: {reason}\n"))
+    };
+    REASONS.into_iter().filter_map(line).collect()
 }

@@ -35,6 +35,8 @@ pub fn overlay(
             loss: peer.loss,
             mtu: peer.mtu,
             clock_ahead_seconds: peer.clock_ahead,
+            lane: peer.lane.clone(),
+            lane_packets: peer.lane_packets,
             received_bytes: peer.rx_bytes,
             sent_bytes: peer.tx_bytes,
             received_bytes_per_second: received as f64 / between.as_secs_f64(),

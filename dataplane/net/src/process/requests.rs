@@ -124,6 +124,8 @@ impl Process {
                 last_handshake: peer.last_handshake.map(|age| age.as_secs_f64()),
                 handshakes: peer.handshakes,
                 aes: peer.cipher == Some(Cipher::Aes256Gcm),
+                lane: peer.lane.name().to_owned(),
+                lane_packets: peer.lane_packets,
                 rx_bytes: peer.rx_bytes,
                 tx_bytes: peer.tx_bytes,
                 unresponsive: peer.unresponsive,

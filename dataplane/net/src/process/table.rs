@@ -266,6 +266,7 @@ mod tests {
             accepts_aes: false,
             disabled_offloads: Vec::new(),
             polls: true,
+            lane: false,
             responsiveness_changed: None,
         };
         Process {

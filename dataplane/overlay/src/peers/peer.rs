@@ -1,6 +1,7 @@
 //! The configuration and the state of peers.
 
 use crate::{
+    LaneState,
     drops::add,
     peers::{echo::OverlayAddresses, path::PathReport},
 };
@@ -56,6 +57,10 @@ pub struct PeerStatus {
     pub rx_packets: u64,
     /// Datagrams sent to it.
     pub tx_packets: u64,
+    /// Whether short packets to it can take the lane.
+    pub lane: LaneState,
+    /// Those of the sent datagrams that took it.
+    pub lane_packets: u64,
     /// Workers that have had a session with it.
     pub workers: usize,
     /// Whether it was sent a packet and has sent nothing authentic for half a second.
@@ -88,6 +93,16 @@ pub(crate) struct PeerRecord {
     /// Written rarely: after a handshake, a change of the peer's address, a measurement of its
     /// path.
     latest: Mutex<Latest>,
+    /// Written by the lane's thread, and only in the first worker's record.
+    lane: Mutex<Lane>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Lane {
+    state: Option<LaneState>,
+    /// Packets and bytes.
+    sent: (u64, u64),
+    received: (u64, u64),
 }
 
 #[derive(Clone, Copy, Default)]
@@ -165,6 +180,20 @@ impl PeerRecord {
         self.latest.lock().source
     }
 
+    pub(crate) fn set_lane(&self, state: LaneState) {
+        self.lane.lock().state = Some(state);
+    }
+
+    pub(crate) fn lane_sent(&self, packets: u64, bytes: u64) {
+        let sent = &mut self.lane.lock().sent;
+        *sent = (sent.0 + packets, sent.1 + bytes);
+    }
+
+    pub(crate) fn lane_received(&self, packets: u64, bytes: u64) {
+        let received = &mut self.lane.lock().received;
+        *received = (received.0 + packets, received.1 + bytes);
+    }
+
     /// Adds the counters of this worker to those of others.
     pub(crate) fn add_to(&self, status: &mut PeerStatus) {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -176,7 +205,7 @@ impl PeerRecord {
     }
 
     pub(crate) fn status(&self, public_key: [u8; 32], now: Instant) -> PeerStatus {
-        let latest = *self.latest.lock();
+        let (latest, lane) = (*self.latest.lock(), *self.lane.lock());
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         PeerStatus {
             public_key,
@@ -184,10 +213,12 @@ impl PeerRecord {
             last_handshake: latest.handshake.map(|then| now.saturating_duration_since(then)),
             handshakes: read(&self.handshakes),
             cipher: latest.cipher,
-            rx_bytes: read(&self.rx_bytes),
-            tx_bytes: read(&self.tx_bytes),
-            rx_packets: read(&self.rx_packets),
-            tx_packets: read(&self.tx_packets),
+            rx_bytes: read(&self.rx_bytes) + lane.received.1,
+            tx_bytes: read(&self.tx_bytes) + lane.sent.1,
+            rx_packets: read(&self.rx_packets) + lane.received.0,
+            tx_packets: read(&self.tx_packets) + lane.sent.0,
+            lane: lane.state.unwrap_or(LaneState::Untried),
+            lane_packets: lane.sent.0,
             workers: usize::from(read(&self.handshakes) > 0),
             unresponsive: self.is_unresponsive(),
             path: latest.path.map(|(path, then)| (path, now.saturating_duration_since(then))),

@@ -6,13 +6,14 @@ mod waiver;
 use crate::{
     address::OuterHeader,
     drops::{DropReason, Drops},
+    lane,
     packet::{
         ecn,
         omitted::{self, Checksums},
     },
     peers::{
         announcement::WorkerAnnouncement,
-        echo::{ICMP, OverlayAddresses},
+        echo::{ICMP, OverlayAddresses, REQUEST},
         liveness::{Liveness, LivenessCheck},
         nat::Nat,
         path::PathProber,
@@ -281,6 +282,23 @@ impl PeerSession {
         self.send_padded(packet, padded_length(packet.len(), mtu), out, drops, now);
     }
 
+    /// Encrypts a message about a lane. Requests stand in for the lane's packets, which no worker
+    /// sees: they need a response, and keep the path measured.
+    pub(crate) fn send_for_lane(
+        &mut self,
+        packet: &[u8],
+        out: &mut Batch,
+        drops: &Drops,
+        now: Instant,
+    ) {
+        let Some(addresses) = self.addresses.filter(|_| self.is_up(now)) else { return };
+        if lane::message::kind_of(packet, addresses.peer) == Some(REQUEST) {
+            self.liveness.sent();
+            self.used_since_tick = true;
+        }
+        self.send_own_packet(packet, out, drops, now);
+    }
+
     /// Encrypts a packet of the engine's own. It is not counted as one that needs a response.
     fn send_own_packet(&mut self, packet: &[u8], out: &mut Batch, drops: &Drops, now: Instant) {
         self.send_padded(packet, padded_length(packet.len(), usize::MAX), out, drops, now);
@@ -355,9 +373,13 @@ impl PeerSession {
                 .ok_or(DropReason::Malformed)?,
         };
         // A peer sends liveness requests when it has received nothing from this node. So a request
-        // is no sign that this node's packets arrive, and does not count as a response.
+        // is no sign that this node's packets arrive, and does not count as a response. Nor do
+        // its requests for a lane.
         let is_request = |addresses: OverlayAddresses| match received {
-            Received::Packet(len, ..) => addresses.is_request(&text[..len]),
+            Received::Packet(len, ..) => {
+                addresses.is_request(&text[..len])
+                    || lane::message::kind_of(text, addresses.own) == Some(REQUEST)
+            }
             Received::Keepalive => false,
         };
         if !self.addresses.is_some_and(is_request) {

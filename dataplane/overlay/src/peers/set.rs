@@ -5,6 +5,7 @@ use crate::{
     AddressMove, Peer, PeerStatus,
     address::OuterHeader,
     handover::{PeerState, relay::Relay},
+    lane::{routes::LaneRoutes, thread::LanePeer},
     peers::{
         PeerTableUpdate, PeerUpdate, echo::OverlayAddresses, peer::PeerRecord, routes::Routes,
         session::PeerSession,
@@ -20,8 +21,8 @@ use std::{
     time::Instant,
 };
 
-/// A session index has 20 bits for the peer.
-const MAX_NUMBERS: u32 = 1 << 20;
+/// A session index has 20 bits for the peer. The highest is set only in the lane's.
+const MAX_NUMBERS: u32 = 1 << 19;
 
 /// A message to a worker, from the engine or another thread.
 pub(crate) enum WorkerMessage {
@@ -43,6 +44,8 @@ pub(crate) enum WorkerMessage {
     /// A packet from the kernel with its virtio header. Another worker has no session with the
     /// peer. For the first worker.
     Packet(Vec<u8>),
+    /// A packet of the lane's thread to a peer. For the first worker.
+    OfLane(u32, Vec<u8>),
     /// Another worker waits for a response of a peer.
     ExpectResponse(u32),
     /// Start a measurement of the path to every peer. For the first worker.
@@ -78,6 +81,7 @@ pub(crate) struct WorkerEnded;
 pub(crate) struct PeerSet {
     workers: Vec<WorkerHandle>,
     routes: Arc<Routes>,
+    pub(crate) lane_routes: Option<LaneRoutes>,
     /// By public key.
     peers: BTreeMap<[u8; 32], PeerEntry>,
     /// The peer's number and its worker's, by the worker's public key.
@@ -120,6 +124,7 @@ impl PeerSet {
         PeerSet {
             workers,
             routes: Arc::default(),
+            lane_routes: None,
             peers: BTreeMap::new(),
             worker_keys: HashMap::new(),
             numbers: HashMap::new(),
@@ -133,6 +138,7 @@ impl PeerSet {
     pub(crate) fn set(&mut self, peers: Vec<Peer>) -> Result<(), WorkerEnded> {
         let (mut routes, mut new_sessions) = (Routes::default(), Vec::new());
         let (mut updates, mut entries) = (Vec::with_capacity(peers.len()), BTreeMap::new());
+        let mut owners = HashMap::new();
         for peer in peers {
             let before = self.peers.remove(&peer.public_key);
             let has_moved = before.as_ref().is_none_or(|before| before.endpoint != peer.endpoint);
@@ -160,6 +166,7 @@ impl PeerSet {
             };
             for net in peer.allowed_ips {
                 routes.insert(net, entry.number);
+                owners.insert(net, entry.number);
             }
             updates.push(PeerUpdate {
                 number: entry.number,
@@ -170,6 +177,7 @@ impl PeerSet {
             });
             entries.insert(peer.public_key, entry);
         }
+        self.lane_routes.iter_mut().for_each(|lane| lane.set(&owners));
         self.peers = entries;
         self.numbers = self.peers.iter().map(|(key, peer)| (peer.number, *key)).collect();
         self.worker_keys = HashMap::new();
@@ -201,6 +209,11 @@ impl PeerSet {
                 None => None,
             };
             routes.move_address(*address, to)?;
+        }
+        if let Some(lane) = &mut self.lane_routes {
+            moves
+                .iter()
+                .for_each(|&(address, _)| lane.put(address.into(), routes.peer_of(address)));
         }
         let routes = Arc::new(routes);
         self.routes = Arc::clone(&routes);
@@ -329,6 +342,18 @@ impl PeerSet {
     pub(crate) fn peer_by_worker_key(&self, key: &[u8; 32], worker: usize) -> Option<u32> {
         let found = self.worker_keys.get(key).filter(|(_, of)| *of == worker);
         found.map(|(number, _)| *number)
+    }
+
+    /// The numbers of all peers.
+    pub(crate) fn numbers(&self) -> Vec<u32> {
+        self.peers.values().map(|peer| peer.number).collect()
+    }
+
+    /// None if the peer is gone, or has no overlay address for the lane's messages.
+    pub(crate) fn lane_peer(&self, number: u32) -> Option<LanePeer> {
+        let (key, peer) = self.peers.get_key_value(self.numbers.get(&number)?)?;
+        let record = Arc::clone(&peer.records[0]);
+        Some(LanePeer { number, key: *key, addresses: peer.addresses?, record })
     }
 
     pub(crate) fn status(&self, now: Instant) -> Vec<PeerStatus> {

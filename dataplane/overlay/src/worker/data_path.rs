@@ -5,6 +5,7 @@ use crate::{
     address::OuterHeader,
     drops::DropReason,
     handshakes::HandshakeThreadMessage,
+    lane::{self, thread::LaneMessage},
     packet::{
         coalesce, icmp_error,
         label::{HEADROOM, Labelled},
@@ -14,6 +15,8 @@ use crate::{
     },
     peers::{SendVia, session::HEADER, set::WorkerMessage},
 };
+use shoal_maps::peer_of_index;
+use shoal_wireguard::Message;
 use std::{
     io::{self, IoSlice},
     ops::Range,
@@ -166,7 +169,9 @@ impl DataPath {
     ) {
         let start = at.start + HEADER;
         let (peers, out) = (&mut context.peers, &mut self.out);
-        if let Some((len, checksums)) = peers.handle_datagram(from, &mut buf[at], out, now) {
+        if let Some((len, checksums)) = peers.handle_datagram(from, &mut buf[at.clone()], out, now)
+            && pass_to_lane(context, &buf[at], len).is_none()
+        {
             self.packets.push((start..start + len, checksums));
         }
         if self.out.is_full() {
@@ -210,4 +215,14 @@ impl DataPath {
             let _ = threads.handshakes.try_send(HandshakeThreadMessage::SetWorkerKeys(peer, keys));
         }
     }
+}
+
+/// Gives the packet in a decrypted datagram to the lane's thread. None if it is not for that.
+fn pass_to_lane(context: &WorkerContext, datagram: &[u8], len: usize) -> Option<()> {
+    let (thread, packet) = (context.threads.lane.as_ref()?, &datagram[HEADER..HEADER + len]);
+    lane::message::kind_of(packet, context.peers.own_address()?)?;
+    let peer = peer_of_index(Message::parse(datagram)?.receiver()?);
+    let sent = thread.try_send(LaneMessage::Packet(peer, packet.to_vec()));
+    context.drops.count(DropReason::UnderLoad, u64::from(!sent));
+    Some(())
 }

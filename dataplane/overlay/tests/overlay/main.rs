@@ -12,6 +12,7 @@ mod handover;
 mod impaired_network;
 mod interop;
 mod kernel;
+mod lane;
 mod noise;
 mod paths;
 mod support;

@@ -126,6 +126,7 @@ pub(crate) fn config(key: &PrivateKey) -> EngineConfig {
         accepts_aes: true,
         disabled_offloads: Vec::new(),
         polls: true,
+        lane: true,
         responsiveness_changed: None,
     }
 }

@@ -130,6 +130,7 @@ pub(crate) fn serve(key: &Path) -> anyhow::Result<()> {
         accepts_aes: false,
         disabled_offloads: Vec::new(),
         polls: true,
+        lane: false,
         responsiveness_changed: None,
     })?;
     let peer = |number: u16| Peer {

@@ -290,6 +290,7 @@ pub(crate) fn carry(
         accepts_aes: aes,
         disabled_offloads: Vec::new(),
         polls: !without_polling,
+        lane: false,
         responsiveness_changed: None,
     })?;
     engine.set_peers(vec![Peer {
