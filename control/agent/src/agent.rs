@@ -400,6 +400,11 @@ impl Agent {
         self.context.plane.net_status()
     }
 
+    /// The paths within this node's trusted subnets.
+    pub fn plain_paths(&self) -> Vec<shoal_network::PlainPath> {
+        self.context.plane.plain_paths().into_values().collect()
+    }
+
     /// State of the overlay's peers. Takes a second, to measure rates. With `probe_paths` the paths
     /// to the peers are probed, which takes some seconds, and their problems are listed.
     ///

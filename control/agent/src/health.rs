@@ -175,6 +175,7 @@ impl HealthMonitor {
                 present.get(&one.task).is_some_and(|task| task.standing != Standing::Recovered)
             });
         }
+        reading.plain = plane.plain_health();
         if plane.last_error().is_empty() {
             (reading.data_plane_error, reading.data_plane_failed_since) = (String::new(), None);
         }
@@ -213,7 +214,7 @@ impl HealthMonitor {
             firewall: plane.firewall_health(),
             kept_ports: plane.kept_ports(),
             paths: self.faulty_paths(now),
-            plain: None,
+            plain: plane.plain_health(),
             ejected,
             failing_ports: ports.unwrap_or_default(),
             frozen: frozen_tasks(&self.sources.runtime, now),
@@ -348,6 +349,7 @@ fn withdraw(report: &mut NodeHealth, reading: &NodeHealth) -> bool {
     rest.oom_kills.retain(|one| reading.oom_kills.contains(one));
     rest.ejected.retain(|one| reading.ejected.contains(one));
     rest.failing_ports.retain(|one| reading.failing_ports.contains(one));
+    rest.plain.clone_from(&reading.plain);
     let has_changed = rest != *report;
     *report = rest;
     has_changed

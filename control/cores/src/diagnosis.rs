@@ -30,6 +30,7 @@ mod oom_kills;
 mod overlaps;
 mod own_node;
 mod paths;
+mod plain;
 mod ports;
 mod reports;
 mod requests;

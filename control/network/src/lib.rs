@@ -26,6 +26,7 @@ mod names;
 mod networks;
 mod node_plane;
 mod own_networks;
+mod plain;
 mod plane;
 mod ports;
 mod services;
@@ -52,8 +53,8 @@ pub use own_networks::definition::PREDEFINED;
 pub use own_networks::options::{DefaultOption, HOST_BINDING, is_ifname};
 pub use own_networks::{NetworkEvent, OwnNetworks};
 pub use plane::{
-    CallerNode, ClosedPort, EdgeConfig, Ends, HostFirewall, Plane, ProbeError, ProxyReport,
-    closed_to_nodes,
+    CallerNode, ClosedPort, EdgeConfig, Ends, HostFirewall, PlainPath, Plane, ProbeError,
+    ProxyReport, closed_to_nodes,
 };
 pub use ports::InUse;
 pub use tables::gateway;

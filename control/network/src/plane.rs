@@ -16,6 +16,7 @@ mod inspection;
 mod node_local;
 mod node_ports;
 mod overlay_paths;
+mod plain;
 mod ports;
 mod proxy;
 mod requests;
@@ -31,6 +32,8 @@ pub(crate) use children::{remove_parents, update_parents};
 pub use drains::{CallerNode, Ends};
 pub use edge::{EdgeConfig, HostFirewall};
 pub use node_ports::{ClosedPort, ProbeError, closed_to_nodes};
+pub(crate) use plain::PLAIN_DEVICE;
+pub use plain::PlainPath;
 pub use proxy::ProxyReport;
 pub(crate) use proxy::launch;
 
@@ -103,6 +106,7 @@ pub struct Plane {
     pub(crate) proxy: proxy::ProxyState,
     requests: requests::RequestState,
     routed: routed::Given,
+    plain: Mutex<plain::PlainState>,
     ports: Mutex<HostPorts>,
     /// Where the daemon serves, by IP protocol number.
     pub(crate) daemon_ports: Vec<(u8, std::net::SocketAddr)>,
@@ -139,6 +143,7 @@ struct DesiredState {
     /// The address that other nodes know in its place, if a router translates it.
     public_address: Option<IpAddr>,
     uplink: Option<String>,
+    uplink_mtu: u32,
     /// The node's address on the uplink.
     uplink_address: Option<IpAddr>,
     /// Public keys of unresponsive nodes.
@@ -223,6 +228,7 @@ impl Plane {
             proxy: proxy::ProxyState::default(),
             requests: requests::RequestState::default(),
             routed: routed::Given::default(),
+            plain: Mutex::default(),
             ports: Mutex::new(ports),
             daemon_ports: Vec::new(),
             desired: Mutex::new(DesiredState {
@@ -233,6 +239,7 @@ impl Plane {
                 data_path_addr,
                 public_address: None,
                 uplink: None,
+                uplink_mtu: 0,
                 uplink_address: None,
                 unresponsive: BTreeSet::new(),
                 unresponsive_since: BTreeMap::new(),
@@ -264,7 +271,8 @@ impl Plane {
     /// Opens the load balancer if it is not open. The kernel takes seconds to verify its programs.
     pub(crate) fn open(&self) -> Result<()> {
         if !*self.opened.borrow() {
-            let lb = tokio::task::block_in_place(|| Lb::open(&self.lb_config))?;
+            let mut lb = tokio::task::block_in_place(|| Lb::open(&self.lb_config))?;
+            self.plain.lock().maps = lb.take_plain();
             let map = lb.ban_map()?;
             tokio::task::block_in_place(|| self.bans.enforce_by(map));
             *self.lb.lock() = Some(lb);
@@ -349,6 +357,9 @@ impl Plane {
         self.remove_proxy().await;
         self.release_routed_containers().await;
         self.remove_requests().await;
+        if let Err(error) = self.remove_plain().await {
+            tracing::warn!("cannot remove the paths of the trusted subnet: {error:#}");
+        }
         for task in self.attached_tasks() {
             self.detach(&task).await;
         }
@@ -382,6 +393,7 @@ impl Plane {
     /// Frees what another data plane of this node needs. The caller has ended the loops.
     pub(crate) fn end(&self) {
         self.requests.end();
+        self.plain.lock().maps = None;
         *self.ports.lock() = HostPorts::default();
         drop(self.lb.lock().take());
     }

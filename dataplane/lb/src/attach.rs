@@ -59,6 +59,8 @@ pub(crate) const FROM_HOST: &str = "from_host";
 pub(crate) const TO_LINK: &str = "to_link";
 /// Program on the uplinks while a service has transport `direct`.
 pub(crate) const FROM_NODE: &str = "from_node";
+/// Program on the device for plain packets, while the node is in a trusted subnet.
+pub(crate) const FROM_PLAIN: &str = "from_plain";
 
 /// Start of the name of a pinned link.
 const LINK: &str = "link-";
@@ -67,8 +69,16 @@ const FILTER: &str = "filter-";
 
 /// Programs on interfaces. The order must not change: a filter's handle contains the program's
 /// index in this list.
-pub(crate) const AT_INTERFACES: [&str; 7] =
-    [FROM_CONTAINER, FROM_OVERLAY, FROM_UPLINK, FROM_LINK, FROM_NODE, FROM_HOST, TO_LINK];
+pub(crate) const AT_INTERFACES: [&str; 8] = [
+    FROM_CONTAINER,
+    FROM_OVERLAY,
+    FROM_UPLINK,
+    FROM_LINK,
+    FROM_NODE,
+    FROM_HOST,
+    TO_LINK,
+    FROM_PLAIN,
+];
 
 /// Whether a program gets the incoming or the outgoing packets of its interface.
 pub(crate) fn direction(program: &str) -> TcAttachType {
@@ -80,7 +90,7 @@ pub(crate) fn direction(program: &str) -> TcAttachType {
 }
 
 /// Programs that are reached by tail calls, with their indexes in `PROGRAMS`.
-const TAIL_CALLED: [(u32, &str); 11] = [
+const TAIL_CALLED: [(u32, &str); 13] = [
     (shoal_maps::NO_ENDPOINT, "no_endpoint"),
     (shoal_maps::ANSWER, "answer"),
     (shoal_maps::ICMP_CONTAINER, "icmp_container"),
@@ -92,6 +102,8 @@ const TAIL_CALLED: [(u32, &str); 11] = [
     (shoal_maps::SEGMENT, "segment"),
     (shoal_maps::FLOOD, "flood"),
     (shoal_maps::GROUP, "group"),
+    (shoal_maps::TO_PLAIN, "to_plain"),
+    (shoal_maps::FROM_PLAIN, FROM_PLAIN),
 ];
 
 /// Loads all programs into the kernel. From then on, tail calls of programs that are already

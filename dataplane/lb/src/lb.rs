@@ -4,7 +4,7 @@ mod release;
 
 use crate::{
     Contents, Counters, DirectTable, Ejection, Events, FlowSettings, FlowSweeper, FlowUsage, Hook,
-    Hop, LbError, LbTable, XdpUplink, attach, batch, bpffs, contents,
+    Hop, LbError, LbTable, PlainMaps, XdpUplink, attach, batch, bpffs, contents,
     counters::{forget_ended_tasks, read_ejections},
     direct::XdpContents,
     flows,
@@ -54,6 +54,7 @@ pub struct Lb {
     flows: FlowSettings,
     /// `None` once taken.
     events: Option<Events>,
+    plain: Option<PlainMaps>,
     /// Contents of the maps. `None` at first and after a failed write.
     current: Option<Contents>,
     /// Addresses of removed tasks since the last [`Lb::take_removed_addresses`].
@@ -148,6 +149,7 @@ impl Lb {
             flows: config.flows.clone(),
             current: None,
             events,
+            plain: Some(PlainMaps::take(&mut ebpf)?),
             removed_addresses: BTreeSet::new(),
             direct: None,
             former,
@@ -269,6 +271,19 @@ impl Lb {
     /// As [`Lb::attach_overlay`].
     pub fn attach_outgoing(&mut self, ifnames: &[String]) -> Result<(), LbError> {
         self.attach_only(attach::TO_LINK, ifnames)
+    }
+
+    /// Attaches to the device for plain packets, or detaches from it.
+    ///
+    /// # Errors
+    /// As [`Lb::attach_overlay`].
+    pub fn attach_plain(&mut self, ifname: Option<&str>) -> Result<(), LbError> {
+        self.attach_only(attach::FROM_PLAIN, ifname.map(str::to_owned).as_slice())
+    }
+
+    /// The maps for plain packets; `None` once taken.
+    pub fn take_plain(&mut self) -> Option<PlainMaps> {
+        self.plain.take()
     }
 
     fn attach_only(&mut self, program: &'static str, ifnames: &[String]) -> Result<(), LbError> {

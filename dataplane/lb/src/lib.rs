@@ -36,6 +36,7 @@ mod loopback;
 mod maps;
 pub mod model;
 mod options;
+mod plain;
 mod plan;
 mod port_shares;
 mod port_tasks;
@@ -69,6 +70,7 @@ pub use lb::{Lb, LbConfig};
 pub use loopback::attach_to_loopback;
 pub use maps::Maps;
 pub use options::{Algorithm, AllowedPort, CanaryEntry, PolicyEntry, ServiceEntry};
+pub use plain::{PlainMaps, PlainReading};
 pub use plan::{Change, plan};
 pub use port_shares::PortShares;
 pub use port_tasks::port_task;
@@ -86,5 +88,5 @@ pub use xdp::XdpUplink;
 pub use shoal_maps::{
     BackendStats, DROP_REASONS, Ejection, EventHook, EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS,
     MAX_HOST_PORTS, MAX_HTTP_PORTS, OUTSIDE, TcpSide, TcpStats, Traffic, firewall as firewall_tags,
-    id,
+    id, plain as plain_packets,
 };

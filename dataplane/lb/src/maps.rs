@@ -32,7 +32,7 @@ use shoal_maps::{
     FLOATING, FloatingAddresses, MAX_MACS, MAX_SEGMENTS, MacKey, Member, MemberKey, Segment,
     SegmentSubnet, Station,
 };
-use shoal_maps::{HTTP_FILTER_WORDS, HttpPortKey, MAX_HTTP_PORTS};
+use shoal_maps::{HTTP_FILTER_WORDS, HttpPortKey, MAX_HTTP_PORTS, plain};
 use std::{path::Path, sync::Arc};
 
 /// `BPF_NOEXIST`: an existing counter stays.
@@ -54,7 +54,7 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 55] = [
+pub(crate) const SHAPES: [Shape; 60] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
     shape::<CallerKey, Caller>("CALLERS", MAX_CALLERS),
@@ -110,6 +110,11 @@ pub(crate) const SHAPES: [Shape; 55] = [
     shape::<HttpPortKey, Address>("HTTP_PORTS", MAX_HTTP_PORTS),
     shape::<u64, u32>("LISTENERS", MAX_CALLERS),
     shape::<u32, u64>("PROXY_CGROUP", 1),
+    shape::<u32, plain::PlainConfig>("PLAIN_CONFIG", 1),
+    shape::<u32, plain::PlainPeer>("PLAIN_PEERS", plain::MAX_PEERS),
+    shape::<Address, u32>("PLAIN_NODES", plain::MAX_PEERS),
+    shape::<Address, u32>("PLAIN_OWNERS", MAX_ENDPOINTS),
+    shape::<lpm_trie::Key<[u8; 16]>, u32>("PLAIN_SUBNETS", MAX_ROUTES),
 ];
 
 /// Refuses pinned maps of another shape. They may come from a build whose sources differ although

@@ -33,6 +33,7 @@ mod routes;
 mod sockets;
 pub mod sysctl;
 mod veth;
+mod vxlan;
 
 pub use announce::announce;
 pub use children::{ChildKind, ChildSpec, IpVlanMode, MacVlanMode, child_mac};

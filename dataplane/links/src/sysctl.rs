@@ -14,7 +14,8 @@
 //! MAC address its addresses have now.
 //!
 //! On the host's end of a veth: IPv6 off, so that the host neither listens there nor sends router solicitations into a
-//! container. On the overlay device: no link-local address, for the same reason.
+//! container. On the overlay device: no link-local address, for the same reason. On the device for plain packets: IPv6
+//! off and `rp_filter` on, so that the host takes none of them.
 //!
 //! On the loopback device: `accept_local`, `route_localnet`. Answers of published ports to the host's own processes
 //! arrive on it from an address of the host, which the kernel otherwise drops as forged. Packets from other hosts never
@@ -57,6 +58,11 @@ pub(crate) fn announce_addresses(ifname: &str) -> Result<(), LinksError> {
 /// Disables IPv6 on an interface.
 pub(crate) fn disable_ipv6(ifname: &str) -> Result<(), LinksError> {
     set(&format!("ipv6/conf/{ifname}/disable_ipv6"), "1")
+}
+
+/// Makes the host refuse the packets of an interface without addresses, also while no program is attached.
+pub(crate) fn keep_from_host(ifname: &str) -> Result<(), LinksError> {
+    set(&format!("ipv4/conf/{ifname}/rp_filter"), "1").and_then(|()| disable_ipv6(ifname))
 }
 
 /// Enables IPv6 on an interface.

@@ -182,6 +182,16 @@ impl Node {
         self.links.extend(links);
     }
 
+    /// Adds the device for plain packets, on VXLAN's port.
+    pub fn plain_device(&mut self, family: Family) {
+        let (vni, own) = (shoal_maps::plain::VNI, family.outside(1));
+        ip(&format!(
+            "link add shoal-plain up type vxlan id {vni} dstport 4789 local {own} nolearning"
+        ));
+        crate::allow_route_lookups();
+        self.links.extend(attach(&mut self.tables, "from_plain", &["shoal-plain"]));
+    }
+
     /// Adds another uplink, on which the node has the first address and a host the second.
     ///
     /// # Panics

@@ -39,7 +39,7 @@ fn index(task: u64) -> u32 {
 
 /// Programs that others reach by tail calls, with their indexes in `PROGRAMS`, and the calling
 /// program; empty: all.
-const TAIL_CALLED: [(u32, &str, &str); 11] = [
+const TAIL_CALLED: [(u32, &str, &str); 13] = [
     (shoal_maps::EGRESS, "egress", "from_container"),
     (shoal_maps::NO_ENDPOINT, "no_endpoint", "from_container"),
     (shoal_maps::ANSWER, "answer", ""),
@@ -51,6 +51,8 @@ const TAIL_CALLED: [(u32, &str, &str); 11] = [
     (shoal_maps::SEGMENT, "segment", "from_container"),
     (shoal_maps::FLOOD, "flood", "from_container"),
     (shoal_maps::GROUP, "group", "from_overlay"),
+    (shoal_maps::TO_PLAIN, "to_plain", "from_plain"),
+    (shoal_maps::FROM_PLAIN, "from_plain", "from_plain"),
 ];
 
 /// The maps of a loaded object.
@@ -73,9 +75,10 @@ impl Tables {
     ///
     /// When one does not load.
     pub fn program(&mut self, name: &str) -> &mut SchedClassifier {
-        for (index, tail_called, of) in TAIL_CALLED {
+        let reached = TAIL_CALLED.into_iter().filter(|(.., of)| of.is_empty() || *of == name);
+        for (index, tail_called, _) in reached {
             let program = self.object.classifier(tail_called);
-            if program.fd().is_ok() || !of.is_empty() && of != name {
+            if program.fd().is_ok() {
                 continue;
             }
             program.load().unwrap_or_else(|error| panic!("{tail_called}: {error}"));

@@ -8,7 +8,7 @@
 //! destination is a VIP ─ ping ─> answered here
 //!                      ─ TCP, UDP ─> choose a backend, translate, then as below
 //! destination is an endpoint of the same network ─ here ─> into the container
-//!                                                ─ elsewhere ─> into the tunnel
+//!                                                ─ elsewhere ─> into the tunnel, or `to_plain`
 //! any other destination ─> `no_endpoint`; ICMP ─> `errors`
 //! ```
 use aya_ebpf::programs::TcContext;
@@ -27,7 +27,7 @@ use crate::{
     maps::{self, found},
     mss,
     packet::{Packet, Syn, TCP},
-    ping, policy, retry,
+    ping, plain, policy, retry,
     rewrite::{self, End},
     segment, tail_calls, too_big,
 };
@@ -150,6 +150,7 @@ fn forward(packet: &mut Packet<'_>, sender: &Endpoint, is_answer: bool) -> Resul
                 return Err(tail_calls::too_big(packet, mtu));
             }
             load::write_to_syn_ack(packet, sender);
+            plain::send::offer(packet, Some(sender.task), None);
             deliver::into_tunnel(config)
         }
         _ => {
@@ -287,6 +288,7 @@ pub(crate) fn mesh_reply(packet: &mut Packet<'_>, flow: &Flow) -> Result<i32, Re
     }
     // The VNI names the replying task, because the client's node may have moved the connection to
     // another task.
+    plain::send::offer(packet, Some(flow.task), Some((&flow.node, FROM_TASK | flow.ingress_task)));
     geneve::to_node(packet, config, &flow.node, FROM_TASK | flow.ingress_task)?;
     deliver::into_tunnel(config)
 }

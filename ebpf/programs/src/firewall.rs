@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// `PACKET_HOST`.
-const FOR_THIS_HOST: u32 = 0;
+pub(crate) const FOR_THIS_HOST: u32 = 0;
 
 /// Whether the firewall has admitted this packet. A probe passes on to the firewall from here.
 #[inline(always)]

@@ -29,7 +29,7 @@ pub(crate) const PORT: [u8; 2] = GENEVE_PORT.to_be_bytes();
 
 /// IPv4 header of 20 bytes, TTL 64, not to be fragmented (RFC 791).
 const VERSION_LENGTH: u8 = 0x45;
-const TTL: u8 = 64;
+pub(crate) const TTL: u8 = 64;
 const DONT_FRAGMENT: [u8; 2] = [0x40, 0];
 /// Bytes of an IPv4 header without options and of an IPv6 header (RFC 791, 3.1; RFC 8200, 3).
 const V4_HEADER: u32 = 20;
@@ -161,21 +161,8 @@ fn outer(packet: &Packet<'_>, from: [u8; 4], to: [u8; 4], vni: u32) -> Outer {
     // is segmented.
     let total = (packet.length + OVERHEAD).min(u32::from(u16::MAX)) as u16;
     let vni = vni.to_be_bytes();
-    let mut ip = Ipv4 {
-        version_length: VERSION_LENGTH,
-        service: 0,
-        total_length: total.to_be_bytes(),
-        id: [0; 2],
-        fragment: DONT_FRAGMENT,
-        ttl: TTL,
-        protocol: UDP,
-        checksum: [0; 2],
-        source: from,
-        destination: to,
-    };
-    ip.checksum = header_checksum(&ip);
     Outer {
-        ip,
+        ip: ip_header(from, to, total, 0),
         udp: Udp {
             source: entropy(packet),
             destination: PORT,
@@ -191,6 +178,25 @@ fn outer(packet: &Packet<'_>, from: [u8; 4], to: [u8; 4], vni: u32) -> Outer {
             reserved: 0,
         },
     }
+}
+
+/// The IPv4 header of a datagram between nodes.
+#[inline(always)]
+pub(crate) fn ip_header(from: [u8; 4], to: [u8; 4], total: u16, service: u8) -> Ipv4 {
+    let mut ip = Ipv4 {
+        version_length: VERSION_LENGTH,
+        service,
+        total_length: total.to_be_bytes(),
+        id: [0; 2],
+        fragment: DONT_FRAGMENT,
+        ttl: TTL,
+        protocol: UDP,
+        checksum: [0; 2],
+        source: from,
+        destination: to,
+    };
+    ip.checksum = header_checksum(&ip);
+    ip
 }
 
 /// RFC 1071 over a header without options.
@@ -215,7 +221,7 @@ pub(crate) fn header_checksum(ip: &Ipv4) -> [u8; 2] {
 /// balance by ports then keep each flow together. The answers get the same port, and so the same
 /// worker of the overlay engine.
 #[inline(always)]
-fn entropy(packet: &Packet<'_>) -> [u8; 2] {
+pub(crate) fn entropy(packet: &Packet<'_>) -> [u8; 2] {
     let port = |port| u64::from(u16::from_be_bytes(port));
     let ports = port(packet.source_port) + port(packet.destination_port);
     (0xc000 | (mix(ports) as u16 & 0x3fff)).to_be_bytes()
@@ -285,7 +291,7 @@ fn decapsulate_without_flags(packet: &Packet<'_>) -> i64 {
 
 /// Removes bytes before the inner IP header.
 #[inline(always)]
-fn shrink(packet: &Packet<'_>, bytes: u32, family: u32) -> i64 {
+pub(crate) fn shrink(packet: &Packet<'_>, bytes: u32, family: u32) -> i64 {
     // GSO segments keep their size: larger ones would not fit the uplink.
     let flags = u64::from(BPF_F_ADJ_ROOM_FIXED_GSO | family);
     // SAFETY: the helper removes the bytes or fails.
@@ -293,7 +299,7 @@ fn shrink(packet: &Packet<'_>, bytes: u32, family: u32) -> i64 {
 }
 
 #[inline(always)]
-fn v4(address: &Address) -> [u8; 4] {
+pub(crate) fn v4(address: &Address) -> [u8; 4] {
     let a = &address.0;
     [a[12], a[13], a[14], a[15]]
 }

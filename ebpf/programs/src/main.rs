@@ -11,6 +11,7 @@
 //! | tcx egress, uplinks and other interfaces | `to_link` | [`to_link`] |
 //! | tcx egress, loopback device | `from_host` | [`host`] |
 //! | tcx ingress, uplinks, for transport `direct` | `from_node` | [`direct`] |
+//! | tcx ingress, `shoal-plain`; tail calls within trusted subnets | `from_plain`, `to_plain` | [`plain`] |
 //! | tail calls | `service`, `no_endpoint`, `answer`, `icmp_*` | [`container`], [`no_endpoint`], [`tail_calls`], [`errors`] |
 //! | tail calls for frames that are switched or flooded | `segment`, `flood`, `group` | [`mod@segment`], [`mod@flood`] |
 //! | tail call from `from_overlay` | `mesh` | [`overlay`] |
@@ -53,6 +54,7 @@ mod no_endpoint;
 mod overlay;
 mod packet;
 mod ping;
+mod plain;
 mod policy;
 mod ports;
 mod random;
@@ -218,6 +220,18 @@ pub fn from_uplink(ctx: TcContext) -> i32 {
 #[classifier]
 pub fn from_node(ctx: TcContext) -> i32 {
     verdict(&ctx, EventHook::Uplink, direct::handle(&ctx))
+}
+
+/// Packets for other nodes, while this one is in a trusted subnet.
+#[classifier]
+pub fn to_plain(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Container, plain::send::handle(&ctx))
+}
+
+/// Plain packets from other nodes.
+#[classifier]
+pub fn from_plain(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Uplink, plain::receive::handle(&ctx))
 }
 
 /// `connect()` of an IPv4 socket.

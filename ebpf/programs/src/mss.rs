@@ -18,17 +18,23 @@ const MAXIMUM_SEGMENT_SIZE_LENGTH: u8 = 4;
 /// first.
 const MAX_OPTIONS: u32 = 16;
 /// TCP's header without options, bytes.
-const TCP_HEADER: u32 = 20;
+pub(crate) const TCP_HEADER: u32 = 20;
 /// Offset of the header's length (RFC 9293, 3.1: data offset).
-const DATA_OFFSET: u32 = 12;
+pub(crate) const DATA_OFFSET: u32 = 12;
 /// Lowest MSS that is written: every host must accept segments of this size (RFC 9293, 3.7.1).
 const SMALLEST: u32 = 536;
 
 /// Lowers the segment size in a SYN or SYN-ACK to what fits the tunnel.
 #[inline(always)]
 pub(crate) fn clamp(packet: &Packet<'_>, config: &NodeConfig) -> Result<(), Refusal> {
+    clamp_to(packet, geneve::inner_mtu(config))
+}
+
+/// The same for packets of `mtu` bytes.
+#[inline(always)]
+pub(crate) fn clamp_to(packet: &Packet<'_>, mtu: u32) -> Result<(), Refusal> {
     let ip = if packet.v6 { 40 } else { 20 };
-    let limit = geneve::inner_mtu(config).saturating_sub(ip + TCP_HEADER);
+    let limit = mtu.saturating_sub(ip + TCP_HEADER);
     let limit = limit.clamp(SMALLEST, u32::from(u16::MAX));
     match lower_in_header(packet.skb(), packet.transport, limit) {
         0 => Ok(()),

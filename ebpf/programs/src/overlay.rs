@@ -15,8 +15,10 @@ use crate::{
     geneve::{self, Inner},
     load,
     maps::found,
-    packet::{Packet, TCP},
-    ping, policy, retry,
+    packet::{ETHERNET, Packet, TCP},
+    ping,
+    plain::receive::{NOT_PLAIN, of_mesh},
+    policy, retry,
     rewrite::{self, End},
     source, tail_calls,
 };
@@ -26,37 +28,49 @@ use crate::{
 pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     let mut packet = Packet::unread(ctx);
     packet.read_ip(0)?;
-    let sender = match found!(ENDPOINTS, &packet.source) {
-        // An address of a task on this node cannot be the source of a packet from another node.
-        Some(endpoint) if endpoint.ifindex == 0 => endpoint,
-        Some(_) => return Err(DropReason::SpoofedSource.into()),
-        // The tunnel learns of a task before the maps do.
-        None => return Err(DropReason::NoEndpoint.into()),
-    };
+    let sender = remote_endpoint(&packet.source)?;
     if packet.destination == deliver::config()?.overlay {
         return from_node(&mut packet, sender);
     }
+    to_container(&mut packet, sender)
+}
+
+/// The sender of a packet from another node.
+#[inline(always)]
+pub(crate) fn remote_endpoint(source: &Address) -> Result<&'static Endpoint, Refusal> {
+    match found!(ENDPOINTS, source) {
+        // An address of a task on this node cannot be the source of a packet from another node.
+        Some(endpoint) if endpoint.ifindex == 0 => Ok(endpoint),
+        Some(_) => Err(DropReason::SpoofedSource.into()),
+        // The tunnel learns of a task before the maps do.
+        None => Err(DropReason::NoEndpoint.into()),
+    }
+}
+
+/// Delivers a packet if networks and policies allow it.
+#[inline(always)]
+pub(crate) fn to_container(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
     let receiver = local_endpoint(&packet.destination)?;
     let is_foreign = receiver.network != sender.network;
-    if is_foreign && !policy::is_proxied(&packet, sender, receiver) {
+    if is_foreign && !policy::is_proxied(packet, sender, receiver) {
         return Err(DropReason::OtherNetwork.into());
     }
-    fragments::restore_ports(&mut packet)?;
+    fragments::restore_ports(packet)?;
     if !is_foreign {
-        policy::check_policy(&packet, sender, receiver)?;
+        policy::check_policy(packet, sender, receiver)?;
     }
     if packet.has_ports() {
-        if let Some(flow) = Entry::of(&packet)?.track(&packet)? {
+        if let Some(flow) = Entry::of(packet)?.track(packet)? {
             if flows::is(flow, FlowAction::VipReply) {
-                retry::reply(&mut packet, flow)?;
+                retry::reply(packet, flow)?;
             }
         }
-        retry::handle_syn_answer(&packet, sender.task)?;
-        load::read_from_syn_ack(&packet, sender);
-    } else if ping::is_icmp(&packet) {
-        return Err(tail_calls::tail_call(&packet, ICMP_OVERLAY));
+        retry::handle_syn_answer(packet, sender.task)?;
+        load::read_from_syn_ack(packet, sender);
+    } else if ping::is_icmp(packet) {
+        return Err(tail_calls::tail_call(packet, ICMP_OVERLAY));
     }
-    deliver::into_container(&mut packet, receiver)
+    deliver::into_container(packet, receiver)
 }
 
 /// Packets for this node itself: those of the routing mesh, multicast of containers, and the
@@ -83,13 +97,18 @@ fn from_node(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal>
 }
 
 /// Program `mesh`: Geneve packets for this node, after [`handle`] has checked that a node sent
-/// them.
+/// them. Also the plain packets of the routing mesh.
 #[inline(always)]
 pub(crate) fn from_mesh(ctx: &TcContext) -> Result<i32, Refusal> {
     let mut packet = Packet::unread(ctx);
-    packet.read_ip(0)?;
+    let Inner { vni, base } = match of_mesh(&mut packet) {
+        NOT_PLAIN => {
+            packet.read_ip(0)?;
+            geneve::inner(&packet)?
+        }
+        vni => Inner { vni: vni as u32, base: ETHERNET },
+    };
     let node = packet.source;
-    let Inner { vni, base } = geneve::inner(&packet)?;
     packet.read_ip(base)?;
     let packet = &mut packet;
     if packet.fragment {
@@ -109,6 +128,12 @@ pub(crate) fn from_mesh(ctx: &TcContext) -> Result<i32, Refusal> {
         return to_client(packet, vni & !FROM_TASK);
     }
     to_task(packet, &node, vni)
+}
+
+/// Removes the headers of Geneve. A plain packet has none.
+#[inline(always)]
+fn unwrap(packet: &mut Packet<'_>) -> Result<(), Refusal> {
+    if packet.base == ETHERNET { Ok(()) } else { geneve::decapsulate(packet) }
 }
 
 /// Delivers a client's packet to a task of this node.
@@ -133,7 +158,7 @@ pub(crate) fn to_task(packet: &mut Packet<'_>, node: &Address, vni: u32) -> Resu
     }
     let address = if packet.v6 { task.v6 } else { task.v4 };
     let receiver = local_endpoint(&address)?;
-    geneve::decapsulate(packet)?;
+    unwrap(packet)?;
     translate_to_task(packet, node, (task.task, vni), &address, port.target_port)?;
     deliver::into_container(packet, receiver)
 }
@@ -205,7 +230,7 @@ fn to_client(packet: &mut Packet<'_>, key: u32) -> Result<i32, Refusal> {
     let ifindex = flow.ingress_task;
     // The reply may be a late one, of a task that the connection was moved away from.
     retry::handle_syn_answer(packet, found!(INGRESS_TASKS, &key).map_or(0, |task| task.task))?;
-    geneve::decapsulate(packet)?;
+    unwrap(packet)?;
     egress::to_client(packet, ifindex)
 }
 

@@ -28,13 +28,28 @@ pub(crate) fn too_big(packet: &Packet<'_>, mtu: u32) -> Refusal {
 
 #[inline(always)]
 fn answer(packet: &Packet<'_>, kind: AnswerKind, number: u32) -> Refusal {
+    with_arguments(packet, ANSWER, kind as u32, number)
+}
+
+/// As [`tail_call`], with two words that the program reads by [`arguments`].
+#[inline(always)]
+pub(crate) fn with_arguments(packet: &Packet<'_>, index: u32, first: u32, second: u32) -> Refusal {
     // SAFETY: the context is valid for the run of the program, which may use these words as it
     // likes.
     unsafe {
-        (&raw mut (*packet.skb()).cb[0]).write_volatile(kind as u32);
-        (&raw mut (*packet.skb()).cb[1]).write_volatile(number);
+        (&raw mut (*packet.skb()).cb[0]).write_volatile(first);
+        (&raw mut (*packet.skb()).cb[1]).write_volatile(second);
     }
-    tail_call(packet, ANSWER)
+    tail_call(packet, index)
+}
+
+#[inline(always)]
+pub(crate) fn arguments(ctx: &TcContext) -> (u32, u32) {
+    let skb = ctx.skb.skb;
+    // SAFETY: as above.
+    unsafe {
+        ((&raw const (*skb).cb[0]).read_volatile(), (&raw const (*skb).cb[1]).read_volatile())
+    }
 }
 
 /// Program `answer`: turns the packet into its answer and sends that back to the sender.
@@ -42,11 +57,7 @@ fn answer(packet: &Packet<'_>, kind: AnswerKind, number: u32) -> Refusal {
 pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     const RESET: u32 = AnswerKind::Reset as u32;
     const TOO_BIG: u32 = AnswerKind::TooBig as u32;
-    // SAFETY: as above.
-    let (kind, number) = unsafe {
-        let skb = ctx.skb.skb;
-        ((&raw const (*skb).cb[0]).read_volatile(), (&raw const (*skb).cb[1]).read_volatile())
-    };
+    let (kind, number) = arguments(ctx);
     let mut packet = Packet::unread(ctx);
     packet.read_untagged()?;
     // A container or process of this node has connected to the node itself.

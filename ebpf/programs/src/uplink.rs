@@ -14,7 +14,7 @@ use crate::{
     maps::found,
     masquerade_ports, mss, overlay,
     packet::{Packet, TCP},
-    ping, ports, retry, route, source, tail_calls, too_big, vlan,
+    ping, plain, ports, retry, route, source, tail_calls, too_big, vlan,
 };
 
 /// Handles one packet, whose link header has so many bytes.
@@ -37,6 +37,7 @@ pub(crate) fn handle(ctx: &TcContext, link_header: u32) -> Result<i32, Refusal> 
             Err(Refusal::Pass)
         };
     }
+    plain::receive::at_uplink(&packet)?;
     let entry = Entry::of(&packet)?;
     let known = entry.find();
     if let Some(flow) = known
@@ -239,6 +240,7 @@ fn to_node(packet: &mut Packet<'_>, task: &IngressTask, vni: u32) -> Result<i32,
     if packet.syn()?.is_some() {
         mss::clamp(packet, config)?;
     }
+    plain::send::offer(packet, None, Some((&task.node, vni)));
     geneve::to_node(packet, config, &task.node, vni)?;
     deliver::into_tunnel(config)
 }

@@ -76,6 +76,7 @@ mod status;
 mod traces;
 mod traefik;
 mod transcripts;
+mod trusted;
 mod ui;
 mod update;
 mod upgrade;

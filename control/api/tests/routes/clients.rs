@@ -528,7 +528,7 @@ fn networks_of_dockers_manual_are_made() {
     let (warning, shown) = create("range", options, config.clone());
     assert_eq!(shown, config);
     assert!(warning.contains("com.docker.network.bridge.name has no effect"), "{warning}");
-    assert!(warning.contains("all overlays are encrypted"), "{warning}");
+    assert!(warning.contains("the network is always encrypted"), "{warning}");
 }
 
 #[test]

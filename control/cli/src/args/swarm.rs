@@ -2,6 +2,7 @@
 
 use super::{SwarmBackup, SwarmRestore};
 use clap::{Args, Subcommand};
+use shoal_model::ClientPrefix;
 use std::path::PathBuf;
 
 /// Commands on the cluster.
@@ -166,6 +167,15 @@ pub struct SwarmUpdate {
     /// Change manager autolocking setting (true|false)
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub autolock: Option<bool>,
+    /// Let the nodes within this subnet exchange packets without encryption
+    #[arg(long, value_name = "PREFIX", value_delimiter = ',')]
+    pub trusted_subnet: Vec<ClientPrefix>,
+    /// Encrypt the packets within this subnet again
+    #[arg(long, value_name = "PREFIX", value_delimiter = ',')]
+    pub trusted_subnet_rm: Vec<ClientPrefix>,
+    /// UDP port of the packets without encryption (default 4789)
+    #[arg(long, value_name = "PORT")]
+    pub trusted_port: Option<u16>,
     /// Validity period for node certificates (ns|us|ms|s|m|h)
     #[arg(long, value_parser = crate::durations::parse)]
     pub cert_expiry: Option<i64>,

@@ -42,6 +42,7 @@ async fn check_all(client: &Client, output: Output) -> CliResult<()> {
             for node in nodes.iter().filter(|node| !node.error.is_empty()) {
                 println!("{}: its paths could not be probed: {}", node.node, node.error);
             }
+            nodes.iter().filter_map(plain_peers).for_each(|line| print!("{line}"));
             for (from, to) in paths() {
                 to.problems.iter().for_each(|problem| println!("{from} to {}: {problem}", to.node));
             }
@@ -81,12 +82,21 @@ fn text(overlay: &Overlay) -> String {
     ]);
     overlay.peers.iter().for_each(|peer| table.row(row(peer)));
     let mut out = table.render();
+    out.extend(plain_peers(overlay));
     for peer in &overlay.peers {
         peer.problems
             .iter()
             .for_each(|problem| out.push_str(&format!("{}: {problem}\n", peer.node)));
     }
     out
+}
+
+/// A line with the peers to which a node sends without encryption.
+fn plain_peers(overlay: &Overlay) -> Option<String> {
+    let plain = overlay.peers.iter().filter(|peer| peer.plain).map(|peer| peer.node.as_str());
+    let plain = Vec::from_iter(plain).join(", ");
+    (!plain.is_empty())
+        .then(|| format!("{} to {plain}: plain, in a trusted subnet\n", overlay.node))
 }
 
 fn row(peer: &OverlayPeer) -> Vec<String> {

@@ -8,6 +8,8 @@ use crate::{
     text::at,
 };
 use serde_json::{Value, json};
+use shoal_labels::{TRUSTED_PORT, TRUSTED_SUBNETS};
+use shoal_model::{ClientPrefix, TrustedSubnets};
 
 /// Docker's port for connections to managers.
 const PORT: u16 = 2377;
@@ -113,6 +115,7 @@ async fn update(client: &Client, update: SwarmUpdate) -> CliResult<()> {
     let swarm: Value = client.get("/swarm").await?;
     let mut spec = swarm["Spec"].clone();
     set(&mut spec, &update.settings, update.cert_expiry)?;
+    let given_up = set_trust(&mut spec, &update)?;
     let locked = spec.pointer("/EncryptionConfig/AutoLockManagers").and_then(Value::as_bool);
     if let Some(autolock) = update.autolock {
         spec["EncryptionConfig"] = json!({ "AutoLockManagers": autolock });
@@ -120,10 +123,50 @@ async fn update(client: &Client, update: SwarmUpdate) -> CliResult<()> {
     let version = &swarm["Version"]["Index"];
     client.post(&format!("/swarm/update?version={version}"), &spec).await?;
     println!("Swarm updated.");
+    print!("{given_up}");
     if update.autolock == Some(true) && locked != Some(true) {
         show_unlock(&key(client).await?);
     }
     Ok(())
+}
+
+/// Writes the changes of the trusted subnets into the cluster's labels. Returns the lines for the operator.
+fn set_trust(spec: &mut Value, update: &SwarmUpdate) -> CliResult<String> {
+    fn list<'a>(all: impl IntoIterator<Item = &'a ClientPrefix>, between: &str) -> String {
+        Vec::from_iter(all.into_iter().map(ToString::to_string)).join(between)
+    }
+    if let Some(port) = update.trusted_port {
+        spec["Labels"][TRUSTED_PORT] = port.to_string().into();
+    }
+    if update.trusted_subnet.is_empty() && update.trusted_subnet_rm.is_empty() {
+        return Ok(String::new());
+    }
+    let labels = serde_json::from_value(json!({ "Labels": spec["Labels"] })).unwrap_or_default();
+    let TrustedSubnets { mut subnets, port } =
+        TrustedSubnets::of(&labels).map_err(|error| CliError::usage(error.to_string()))?;
+    if let Some(unknown) = update.trusted_subnet_rm.iter().find(|one| !subnets.contains(*one)) {
+        let known = if subnets.is_empty() { "none".to_owned() } else { list(&subnets, ", ") };
+        return Err(CliError::usage(format!(
+            "{unknown} is no trusted subnet; the swarm has {known}"
+        )));
+    }
+    subnets.retain(|one| !update.trusted_subnet_rm.contains(one));
+    subnets.extend(&update.trusted_subnet);
+    if subnets.is_empty() {
+        if let Some(labels) = spec["Labels"].as_object_mut() {
+            labels.remove(TRUSTED_SUBNETS);
+        }
+        return Ok("No subnet is trusted: all overlay networks are encrypted.\n".to_owned());
+    }
+    spec["Labels"][TRUSTED_SUBNETS] = list(&subnets, ",").into();
+    Ok(format!(
+        "Packets between the nodes within {} are not encrypted.\n\
+         Whoever can listen there can read and change the containers' traffic, and can send\n\
+         packets in a container's name, past networks and policies.\n\
+         Networks created with --opt encrypted stay in WireGuard.\n\
+         These nodes need port {port}/udp. 'shoal overlay check --all' shows which paths are plain.\n",
+        list(&subnets, ", and those within ")
+    ))
 }
 
 pub(super) async fn key(client: &Client) -> CliResult<String> {

@@ -38,6 +38,7 @@ pub(super) fn of_node(name: &str, health: &NodeHealth, now: Timestamp) -> Vec<Fi
         health.disks.iter().map(|disk| nearly_full(&object, name, disk)).collect();
     found.extend(super::oom_kills::findings(name, health));
     found.extend(super::firewall::findings(name, &health.firewall));
+    found.extend(health.plain.iter().flat_map(|plain| super::plain::findings(&object, plain)));
     if let Some(end) = health.certificate_ends {
         let (severity, what) = match now < end {
             true => (

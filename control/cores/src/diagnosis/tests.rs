@@ -441,6 +441,26 @@ const CASES: &[Case] = &[
         "earlier version",
     ),
     (
+        "a node in a trusted subnet",
+        |s| s.report("c", |h| h.plain.get_or_insert_default().open = vec!["host-a".into()]),
+        Severity::Notice,
+        Fault::PlainPaths,
+        "node host-c",
+        "host-a are not encrypted",
+    ),
+    (
+        "a trusted subnet that drops plain packets",
+        |s| {
+            let (closed, remedy) = (vec!["host-a".into()], "open port 4789/udp".into());
+            let plain = shoal_model::PlainHealth { closed, remedy, ..Default::default() };
+            s.report("c", |h| h.plain = Some(plain.clone()));
+        },
+        Severity::Notice,
+        Fault::PlainPathClosed,
+        "node host-c",
+        "host-a get no answer",
+    ),
+    (
         "a host with a policy of IPsec",
         |s| s.report("c", |h| h.firewall.behind_ipsec = vec!["10.9.0.0/16".parse().unwrap()]),
         Severity::Notice,

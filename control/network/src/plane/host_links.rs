@@ -175,6 +175,7 @@ impl Plane {
         desired.node.masquerade = Some(masquerade);
         desired.node.gateways = gateways;
         desired.uplink = Some(uplink.ifname.clone());
+        desired.uplink_mtu = uplink.mtu;
         desired.node.overlay_ifindex = overlay;
         desired.node.label_key = label_key;
         desired.node.uplink_ifindex = own_ifindex;
@@ -291,7 +292,7 @@ impl Plane {
         let known = {
             let desired = self.desired.lock();
             let node = &desired.node;
-            let known = (node.masquerade.clone(), node.gateways.clone(), node.overlay_mtu);
+            let known = (node.masquerade.clone(), node.gateways.clone(), desired.uplink_mtu);
             let uplink = (desired.uplink.clone(), node.outer_ifindex, desired.uplink_address);
             (known, node.addresses.clone(), uplink)
         };
@@ -299,7 +300,7 @@ impl Plane {
         let Egress { masquerade, gateways, .. } = self.egress(address, &uplink).await?;
         // An address may come without a route or an interface, as that of a virtual router does.
         let addresses = self.host_addresses(&uplink).await?;
-        let present = (Some(masquerade), gateways, overlay_mtu(uplink.mtu));
+        let present = (Some(masquerade), gateways, uplink.mtu);
         if known != (present, addresses, (Some(uplink.ifname), uplink.ifindex, Some(address))) {
             self.request_update();
         }

@@ -21,6 +21,7 @@ impl Plane {
     pub async fn overlay(&self, node: &str, probe_paths: bool) -> Result<Overlay> {
         let mut net = self.net.connect().await?;
         let (before, start) = (net.status().await?, Instant::now());
+        let plain_before = self.plain_paths();
         let now = match probe_paths {
             true => net.probe_paths().await?,
             false => {
@@ -28,7 +29,24 @@ impl Plane {
                 net.status().await?
             }
         };
-        Ok(inspect::overlay(node, &before, &now, start.elapsed(), probe_paths))
+        let (plain, between) = (self.plain_paths(), start.elapsed());
+        let mut overlay = inspect::overlay(node, &before, &now, between, probe_paths);
+        for peer in &mut overlay.peers {
+            let Some(path) = plain.get(&peer.public_key) else { continue };
+            let (was, is) =
+                (plain_before.get(&peer.public_key).unwrap_or(path).reading, path.reading);
+            let rate = |is: u64, was| is.saturating_sub(was) as f64 / between.as_secs_f64();
+            peer.plain = is.is_open;
+            peer.received_bytes += is.received;
+            peer.sent_bytes += is.sent;
+            peer.received_bytes_per_second += rate(is.received, was.received);
+            peer.sent_bytes_per_second += rate(is.sent, was.sent);
+            if let Some(remedy) = path.remedy.as_ref().filter(|_| probe_paths) {
+                let what = "plain packets get no answer, so WireGuard is used";
+                peer.problems.push(format!("{what}: {remedy}"));
+            }
+        }
+        Ok(overlay)
     }
 
     /// The longest measured round trip to another node, a second at most. Zero if none is known.

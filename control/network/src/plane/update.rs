@@ -38,6 +38,9 @@ impl Plane {
         let of_tasks = part.as_ref().filter(|part| part.is_of_tasks);
         // The peers are set first, because the tunnel must reach every endpoint in the maps.
         self.update_net(&next, of_tasks).await.context("shoal net")?;
+        if generation != 0 {
+            self.update_plain(&next).context("trusted subnets")?;
+        }
         self.with_lb(|lb| lb.add_client_rules(&clients)).context("lists of clients")?;
         block_in_place(|| self.balance(next, part.as_ref())).context("load balancer")?;
         // A restarted daemon knows the ports of its tasks before it knows their lists.

@@ -27,15 +27,7 @@ impl Plane {
         let peers: Vec<_> = table.peers.iter().filter(|p| nodes.contains(&p.node_id)).collect();
         let mut net = self.net.connect().await?;
         let before = received(net.status().await?);
-        // Bound to the device, so that no route is needed.
-        let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4))?;
-        socket.set_header_included_v4(true)?;
-        socket.bind_device(Some(OVERLAY.as_bytes()))?;
-        socket.set_nonblocking(true)?;
-        for peer in &peers {
-            let to = SocketAddrV4::new(peer.overlay, 0);
-            socket.send_to(&echo_request(own, peer.overlay), &to.into())?;
-        }
+        send_echoes(own, peers.iter().map(|peer| peer.overlay))?;
         let mut answering = Vec::new();
         for _ in 0..MAX_LOOKS {
             sleep(LOOK_INTERVAL).await;
@@ -49,6 +41,20 @@ impl Plane {
         }
         Ok(answering)
     }
+}
+
+/// Sends echo requests through the tunnel, between the overlay addresses of nodes.
+pub(super) fn send_echoes(own: Ipv4Addr, peers: impl IntoIterator<Item = Ipv4Addr>) -> Result<()> {
+    // Bound to the device, so that no route is needed.
+    let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4))?;
+    socket.set_header_included_v4(true)?;
+    socket.bind_device(Some(OVERLAY.as_bytes()))?;
+    socket.set_nonblocking(true)?;
+    for peer in peers {
+        let to = SocketAddrV4::new(peer, 0);
+        socket.send_to(&echo_request(own, peer), &to.into())?;
+    }
+    Ok(())
 }
 
 /// Bytes received from each peer, by its key.

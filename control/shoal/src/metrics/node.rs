@@ -22,6 +22,7 @@ pub(super) fn of_agent(
     load_balancer(&families, written, &counters, &backends(&assignment))?;
     connection_table(&families, &flows)?;
     service_status(&families, written, &agent.backend_counts(&counters, &flows))?;
+    of_plain(&families, &agent.plain_paths())?;
     of_net(&families, &agent.net_status())
 }
 
@@ -33,6 +34,29 @@ pub(super) fn tasks(
     for state in TaskState::ALL {
         let count = by_state.get(&state).copied().unwrap_or(0);
         tasks.with_label_values(&[state.as_str()]).set(i64::try_from(count)?);
+    }
+    Ok(())
+}
+
+/// The paths within trusted subnets.
+pub(super) fn of_plain(
+    families: &Families<'_>,
+    paths: &[shoal_network::PlainPath],
+) -> anyhow::Result<()> {
+    let open = families.gauge(
+        "shoal_overlay_peer_plain",
+        "Whether packets to a peer in a trusted subnet are sent without encryption.",
+        &["peer"],
+    )?;
+    let bytes = families.counter(
+        "shoal_overlay_plain_bytes_total",
+        "Bytes of packets without encryption by peer and direction.",
+        &["peer", "direction"],
+    )?;
+    for path in paths {
+        open.with_label_values(&[&path.node]).set(path.reading.is_open.into());
+        bytes.with_label_values(&[path.node.as_str(), "rx"]).inc_by(path.reading.received);
+        bytes.with_label_values(&[path.node.as_str(), "tx"]).inc_by(path.reading.sent);
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use super::{
     build::of_build,
     cluster::{certificates, sizes},
     findings::of_status,
-    node::{of_net, tasks},
+    node::{of_net, of_plain, tasks},
     requests::{of_pairs, of_spans},
     usage::of_tasks,
 };
@@ -284,6 +284,7 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     load_balancer(families, &mut Default::default(), &Default::default(), &BTreeMap::new())?;
     connection_table(families, &Default::default())?;
     service_status(families, &mut Default::default(), &Default::default())?;
+    of_plain(families, &[])?;
     of_net(families, &Default::default())?;
     sizes(families, BTreeMap::new(), BTreeMap::new(), &[])?;
     certificates(families, Vec::new())?;

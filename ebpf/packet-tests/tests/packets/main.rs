@@ -18,6 +18,7 @@ mod names;
 mod node;
 mod odd_packets;
 mod path_mtu;
+mod plain;
 mod policy;
 mod refused;
 mod retry;

@@ -39,7 +39,9 @@ pub(super) fn check(request: &docker::NetworkCreateRequest) -> Result<BTreeSet<S
         match key.as_str() {
             // Docker encrypts whatever the value is.
             "encrypted" if ["0", "f", "false"].contains(&value.to_ascii_lowercase().as_str()) => {
-                warnings.insert(format!("{key}={value} has no effect: all overlays are encrypted"));
+                warnings.insert(format!(
+                    "{key}={value} counts as true: the network is always encrypted"
+                ));
             }
             "encrypted" => {}
             MTU_OPTION => check_mtu(request, value)?,
@@ -102,7 +104,7 @@ mod tests {
     #[test]
     fn options_without_effect_are_named() {
         for (field, value, words) in [
-            ("Options", json!({ "encrypted": "false" }), "all overlays are encrypted"),
+            ("Options", json!({ "encrypted": "false" }), "the network is always encrypted"),
             (
                 "Options",
                 json!({ "com.docker.network.driver.overlay.vxlanid_list": "9" }),

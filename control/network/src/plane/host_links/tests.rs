@@ -1,7 +1,7 @@
 //! Tests with real links. Each of them creates a namespace that acts as the host.
 use super::{AttachedLinks, Egress};
 use crate::plane::{
-    PlaneNode, overlay_mtu,
+    PlaneNode,
     veths::tests::{ip, on_host, plane_of},
 };
 use shoal_links::{InterfaceAddress, Uplink};
@@ -75,7 +75,7 @@ fn an_address_that_the_host_gets_without_a_route_is_noticed() {
             let mut desired = plane.desired.lock();
             desired.node.masquerade = Some(masquerade);
             desired.node.gateways = gateways;
-            desired.node.overlay_mtu = overlay_mtu(uplink.mtu);
+            desired.uplink_mtu = uplink.mtu;
             desired.node.addresses = addresses;
             desired.node.outer_ifindex = uplink.ifindex;
             (desired.uplink, desired.uplink_address) = (Some(uplink.ifname), Some(address));

@@ -71,7 +71,7 @@ function pathTable(page, concerns) {
   const figure = (heading, key, write) => [heading, (row) => typeof row[key] === 'number' && write(row[key]), (row) => row[key]];
   return table('paths', rows.sort(worstFirst), [
     ['Path', (row) => [row.name, detail(row.Endpoint)], (row) => row.name],
-    ['State', badge],
+    ['State', (row) => [badge(row), row.Plain && detail('plain, not encrypted')]],
     figure('Round trip', 'RoundTripSeconds', (seconds) => latency(seconds * 1e6)),
     figure('Loss', 'Loss', percent),
     figure('MTU', 'MTU', String),
@@ -81,10 +81,10 @@ function pathTable(page, concerns) {
   ], page.data.paths ? 'None.' : 'Asking the nodes …');
 }
 
-function pathState({ Node, Silent, Loss, MTU, HandshakeSeconds }, fullMtu, down) {
+function pathState({ Node, Silent, Loss, MTU, Plain, HandshakeSeconds }, fullMtu, down) {
   if (Silent || Loss === 1) return { tone: 'bad', state: 'no answer' };
   if (down.has(Node)) return { tone: 'warning', state: 'node is down' };
   if (Loss >= MAX_LOSS) return { tone: 'warning', state: 'loses packets' };
   if (MTU && MTU < fullMtu) return { tone: 'warning', state: 'small MTU' };
-  return typeof HandshakeSeconds === 'number' ? { tone: 'good', state: 'up' } : { tone: 'idle', state: 'not used yet' };
+  return Plain || typeof HandshakeSeconds === 'number' ? { tone: 'good', state: 'up' } : { tone: 'idle', state: 'not used yet' };
 }
