@@ -31,4 +31,7 @@ repeat Mesh 0.7 "web 81" &
 repeat Name 1.5 names &
 repeat Closed 2 "closed vault" &
 repeat Closed 1 "closed tasks.vault" &
+# For the checks of the wire: bursts on the encrypted network, with enough packets to open a lane.
+burst=$(yes http://sealed/vault | head -n 40)
+while sleep 25; do timeout 5 wget -q -O /dev/null $burst 2>/dev/null; done &
 wait

@@ -43,16 +43,24 @@ services:
   caller:
     <<: *task
     command: sh /soak/caller.sh
+    networks: {default: {}, sealed: {aliases: [sealed]}}
     deploy:
       mode: global
       restart_policy: {delay: 1s}
       labels:
         traefik.enable: "true"
+        traefik.swarm.network: shop_default
         traefik.http.routers.vault.rule: Host(`shop.example`) && PathPrefix(`/vault`)
         traefik.http.routers.vault.entrypoints: web
         traefik.http.routers.vault.middlewares: office
         traefik.http.middlewares.office.ipallowlist.sourcerange: 203.0.113.1/32
         traefik.http.services.vault.loadbalancer.server.port: "80"
+
+networks:
+  default: {}
+  sealed:
+    driver_opts: {encrypted: ""}
+    ipam: {config: [{subnet: 10.200.0.0/24}]}
 
 secrets:
   password: {file: "${PASSWORD}"}

@@ -34,7 +34,7 @@ impl Segment {
     }
 
     /// Returns the locally administered Ethernet address of the host with this index.
-    pub(crate) fn mac(self, index: usize) -> String {
+    pub fn mac(self, index: usize) -> String {
         format!("02:00:00:00:{:02x}:{index:02x}", self.number())
     }
 

@@ -156,8 +156,15 @@ impl Node {
 
     /// Stops the daemon and starts another program file, like an upgrade.
     pub fn upgrade_daemon(&self, program: &Path) -> anyhow::Result<()> {
+        self.upgrade_daemon_with(program, &[])
+    }
+
+    /// The same with additional arguments.
+    pub fn upgrade_daemon_with(&self, program: &Path, arguments: &[&str]) -> anyhow::Result<()> {
         self.stop_daemon()?;
-        self.start_daemon_of(program)
+        let mut command = self.daemon_command_of(program);
+        command.args(arguments);
+        self.start(command)
     }
 
     fn start(&self, mut command: Command) -> anyhow::Result<()> {

@@ -12,6 +12,8 @@ mod roll_back;
 mod rotate_ca;
 mod rotate_secret;
 mod scale;
+mod switch_lane;
+pub(crate) mod trust;
 mod update;
 mod update_database;
 pub(crate) mod upgrade;
@@ -31,6 +33,8 @@ pub(crate) const ALL: &[Step] = &[
     ("rotate-ca", rotate_ca::run),
     ("rotate-secret", rotate_secret::run),
     ("scale", scale::run),
+    ("switch-lane", switch_lane::run),
+    ("trust", trust::run),
     ("update", update::run),
     ("update-database", update_database::run),
     ("upgrade", upgrade::run),

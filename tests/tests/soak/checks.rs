@@ -5,6 +5,8 @@ mod convergence;
 mod growth;
 pub(crate) mod leftovers;
 mod logs;
+mod nonces;
+mod plain;
 mod register;
 mod requests;
 mod rows;
@@ -23,6 +25,8 @@ pub(crate) const ALL: &[Check] = &[
     ("growth", growth::check),
     ("leftovers", leftovers::check),
     ("logs", logs::check),
+    ("nonces", nonces::check),
+    ("plain", plain::check),
     ("register", register::check),
     ("requests", requests::check),
     ("rows", rows::check),

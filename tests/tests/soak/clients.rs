@@ -6,6 +6,7 @@ pub(crate) mod register;
 pub(crate) mod rows;
 mod sizes;
 pub(crate) mod status;
+pub(crate) mod wire;
 mod writers;
 
 use crate::world::{NODES, World};
@@ -21,7 +22,7 @@ use std::{
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn start<'scope>(scope: &'scope Scope<'scope, '_>, world: &'scope World) {
-    let watchers: [fn(&World); 4] = [inside::run, sizes::run, status::run, writers::run];
+    let watchers: [fn(&World); 5] = [inside::run, sizes::run, status::run, wire::run, writers::run];
     for watcher in watchers {
         scope.spawn(move || watcher(world));
     }

@@ -51,6 +51,15 @@ pub(crate) enum Event {
     Writers(Vec<String>),
     /// The warnings and critical findings of `shoal status`.
     Status(Vec<String>),
+    /// From now on the trusted subnet has these nodes.
+    Trust(Vec<usize>),
+    /// So many such packets went from one node to another.
+    Packets {
+        from: usize,
+        to: usize,
+        kind: Carried,
+        count: usize,
+    },
     /// All faults are healed, and the cluster is as asked for.
     Settled,
     /// A step or the cluster has not come to its end.
@@ -65,6 +74,27 @@ pub(crate) enum Event {
     },
     /// What the nodes have without any service: before the run, and after it.
     Inventory(BTreeMap<String, u64>),
+}
+
+/// What is on the wire between two nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) enum Carried {
+    /// A data message of WireGuard from the engine, or from the lane.
+    Engine,
+    Lane,
+    /// One of those with a nonce that its session has had before.
+    Repeated {
+        index: u32,
+        nonce: u64,
+    },
+    /// A packet of a container or a client, as trusted subnets have them.
+    Plain,
+    /// The same from the encrypted network.
+    Secret,
+    /// A probe of a plain path, which has no content.
+    Probe,
+    /// Any other datagram, or a packet with an address of the overlay.
+    Bare,
 }
 
 /// The ways by which clients use the cluster.

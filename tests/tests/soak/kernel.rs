@@ -1,5 +1,5 @@
-//! Two system calls that no library of the workspace offers.
-#![expect(unsafe_code, reason = "an ioctl and bpf(2)")]
+//! System calls that no library of the workspace offers.
+#![expect(unsafe_code, reason = "an ioctl, a socket option and bpf(2)")]
 
 use aya::maps::MapInfo;
 use std::{
@@ -44,4 +44,15 @@ pub(crate) fn count_keys(map: &MapInfo) -> anyhow::Result<u64> {
         count += 1;
     }
     Ok(count)
+}
+
+/// Keeps the frames that leave an interface from a packet socket.
+pub(crate) fn ignore_outgoing(socket: &socket2::Socket) -> io::Result<()> {
+    const PACKET_IGNORE_OUTGOING: libc::c_int = 23;
+    let (fd, on) = (socket.as_raw_fd(), 1_i32);
+    // SAFETY: the call reads four bytes, which outlive it.
+    let result = unsafe {
+        libc::setsockopt(fd, libc::SOL_PACKET, PACKET_IGNORE_OUTGOING, (&raw const on).cast(), 4)
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -1,16 +1,17 @@
 //! For each check something that it must find, done to the real cluster behind the history's back.
 
 use crate::{
-    clients::{register, rows},
+    actions::trust,
+    clients::{register, rows, wire},
     disk,
     history::{Answer, Event, Harm},
     settle::settle,
     workload::DEPLOY_SHOP,
     world::World,
 };
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use shoal_tests::WEB_IMAGE;
-use std::{fs, io::Write as _, thread, time::Duration};
+use std::{fs, io::Write as _, net::UdpSocket, thread, time::Duration};
 
 /// The name of a check, and its fault.
 pub(crate) type Plant = (&'static str, fn(&World) -> anyhow::Result<()>);
@@ -21,6 +22,8 @@ const ALL: &[Plant] = &[
     ("writers", start_a_second_writer),
     ("requests", close_the_port),
     ("closed", open_the_vault),
+    ("nonces", repeat_a_message),
+    ("plain", trust_unasked),
     ("status", claim_a_dead_host),
     ("logs", log_a_panic),
     ("leftovers", leave_a_link),
@@ -84,6 +87,25 @@ fn open_the_vault(world: &World) -> anyhow::Result<()> {
         world,
         "--label-rm shoal.policy.allow-clients --label-rm shoal.policy.allow-from shop_vault",
     )
+}
+
+fn repeat_a_message(world: &World) -> anyhow::Result<()> {
+    let (from, to, message) = world.last_message.lock().clone().context("nothing was encrypted")?;
+    let socket = world.node(from).in_network(|| UdpSocket::bind("0.0.0.0:0"))??;
+    // After restarts, a few sessions may have this index.
+    for _ in 0..4 {
+        socket.send_to(&message, (world.node(to).addr(), wire::TUNNEL_PORT))?;
+    }
+    sleep(3);
+    Ok(())
+}
+
+fn trust_unasked(world: &World) -> anyhow::Result<()> {
+    trust::set(world, "")?;
+    settle(world)?;
+    world.insist(&format!("swarm update --trusted-subnet {}", trust::ALL_NODES))?;
+    sleep(8);
+    trust::set(world, "")
 }
 
 /// To the check, a status that overlooks a dead host is the same as this.

@@ -2,7 +2,7 @@
 
 use crate::{
     Options, checks,
-    history::{Entry, Event, Millis, Path},
+    history::{Carried, Entry, Event, Millis, Path},
     inventory::entries,
     world::{NODES, World, name},
 };
@@ -159,6 +159,8 @@ fn summary(history: &[Entry]) {
     let mut count = |group: &'static str, kind: &str| {
         *groups.entry(group).or_default().entry(kind.to_lowercase()).or_default() += 1;
     };
+    let mut packets =
+        BTreeMap::from([Carried::Engine, Carried::Lane, Carried::Plain].map(|kind| (kind, 0)));
     let mut slowest: Millis = 0;
     for entry in history {
         match &entry.event {
@@ -175,10 +177,15 @@ fn summary(history: &[Entry]) {
             }
             Event::Inserted(_) => count("rows", "acknowledged"),
             Event::Write { answer, .. } => count("writes to the API", &format!("{answer:?}")),
+            Event::Packets { kind, count, .. } => {
+                packets.entry(*kind).and_modify(|sum| *sum += count);
+            }
             Event::Settled => slowest = slowest.max(entry.end - entry.begin),
             _ => {}
         }
     }
+    let named = packets.into_iter().map(|(kind, sum)| (format!("{kind:?}").to_lowercase(), sum));
+    groups.insert("packets between nodes", named.collect());
     for (group, kinds) in groups {
         let each = Vec::from_iter(kinds.iter().map(|(kind, count)| format!("{kind} {count}")));
         println!("{} {group}: {}", kinds.values().sum::<usize>(), each.join(", "));

@@ -43,6 +43,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         clients::start(scope, &world);
         settle(&world)?;
         upgrade_all(&world)?;
+        // So even a short run has both kinds of paths.
+        actions::trust::set(&world, actions::trust::MOST_NODES)?;
         let start = Instant::now();
         while start.elapsed() < options.duration {
             play(&world, plan.round())?;

@@ -97,6 +97,7 @@ pub(crate) fn remove_stack(world: &World, stack: &str) -> anyhow::Result<()> {
 
 /// Removes all that [`deploy`] and the actions have made.
 pub(crate) fn remove(world: &World) -> anyhow::Result<()> {
+    crate::actions::trust::set(world, "")?;
     world.command("service rm db")?;
     world.command("config rm register")?;
     remove_stack(world, "extra")?;

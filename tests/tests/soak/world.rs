@@ -34,6 +34,10 @@ pub(crate) struct World {
     /// Whoever writes this keeps the clients of the API waiting.
     pub(crate) api_clients: RwLock<()>,
     pub(crate) is_over: AtomicBool,
+    /// The capture of the switch.
+    pub(crate) wire: socket2::Socket,
+    /// Sender, receiver and bytes of the last encrypted message there.
+    pub(crate) last_message: Mutex<Option<(usize, usize, Vec<u8>)>>,
     hosts: [Mutex<()>; NODES],
     turn: AtomicUsize,
 }
@@ -57,6 +61,8 @@ impl World {
         }
         Ok(Self {
             directory: cluster.directory().to_owned(),
+            wire: crate::clients::wire::open(&cluster)?,
+            last_message: Mutex::default(),
             cluster: RwLock::new(cluster),
             history: Recorder::start(),
             wanted: Mutex::new(Wanted::at_first()),

@@ -27,7 +27,10 @@ fn measure(world: &World, index: usize) -> anyhow::Result<()> {
         world.history.add(Event::Size { of: format!("{}: {what}", name(index)), size, slack });
     };
     for (map, count) in maps(&node)? {
-        add(format!("entries of {map}"), count, SLACK_ENTRIES);
+        // These maps are in use only while the node is in a trusted subnet.
+        if count > 0 || !map.starts_with("PLAIN_") {
+            add(format!("entries of {map}"), count, SLACK_ENTRIES);
+        }
     }
     let running = processes(&node)?;
     let has_daemon = running.iter().any(|process| process.1 == "daemon");
