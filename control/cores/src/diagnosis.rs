@@ -67,7 +67,17 @@ pub type HealthReports = BTreeMap<String, Arc<NodeHealth>>;
 
 /// The status of the whole cluster. Reads all services and their tasks once.
 pub fn cluster_status(state: &State, health: &HealthReports, now: Timestamp) -> ClusterStatus {
-    let mut findings = reports::findings(state, health, now);
+    cluster_status_at(state, health, now, now)
+}
+
+/// The same where the state's time, `now`, may be ahead of the time of day.
+pub fn cluster_status_at(
+    state: &State,
+    health: &HealthReports,
+    now: Timestamp,
+    wall: Timestamp,
+) -> ClusterStatus {
+    let mut findings = reports::findings(state, health, wall);
     findings.extend(unanswering::findings(state, health, |_| true));
     findings.extend(ports::findings(state, |_| true));
     findings.extend(labels::findings(state));
@@ -96,7 +106,7 @@ pub fn cluster_status(state: &State, health: &HealthReports, now: Timestamp) -> 
         running_tasks,
     };
     let versions = versions_in_use(state);
-    ClusterStatus { versions, ..ClusterStatus::new(now, Some(counts), findings) }
+    ClusterStatus { versions, ..ClusterStatus::new(wall, Some(counts), findings) }
 }
 
 /// A finding without a time.

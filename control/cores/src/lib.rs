@@ -56,8 +56,8 @@ pub use dependencies::{
 };
 pub use diagnosis::{
     DockerPresence, FailingRequests, HealthReports, HostFacts, ManagerContact, ManagerProbe,
-    NODE_LEFT, OwnMembership, OwnNode, Returns, check_host, cluster_status, explain_service,
-    node_status, versions_in_use, without_leader,
+    NODE_LEFT, OwnMembership, OwnNode, Returns, check_host, cluster_status, cluster_status_at,
+    explain_service, node_status, versions_in_use, without_leader,
 };
 pub use drains::Drains;
 pub use images::{HeldImage, ImageAnswer, ImageDirectory, ImageSource, MAX_UPLOADS};

@@ -230,7 +230,7 @@ async fn start(
     let http = Http::new(store.clone());
     supervisor.start("routes", http.clone(), http::publisher::run);
     supervisor.start("certificates", http.clone(), http::certificates::run);
-    let requests = Requests::new(traffic.clone());
+    let requests = Requests::new(traffic.clone(), store.clone());
     supervisor.start("requests", requests.clone(), Requests::run);
     let scaler = ScalerTask::new(store.clone(), traffic.clone(), http.clone());
     supervisor.start("scaling", scaler.clone(), ScalerTask::run);

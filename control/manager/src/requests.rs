@@ -5,6 +5,7 @@ use shoal_common::boxed;
 use shoal_cores::FailingRequests;
 use shoal_model::{ControlError, Finding, NodeState, State, TaskState};
 use shoal_routes::{RequestHistory, RequestOverview, RouteTable};
+use shoal_store::Store;
 use std::{sync::Arc, time::Instant};
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
@@ -12,15 +13,17 @@ use tokio_util::sync::CancellationToken;
 /// The requests of one term.
 pub(crate) struct Requests {
     reports: Arc<Reports>,
+    store: Store,
     began: Instant,
     history: Mutex<RequestHistory>,
     failing: Mutex<FailingRequests>,
 }
 
 impl Requests {
-    pub(crate) fn new(reports: Arc<Reports>) -> Arc<Requests> {
+    pub(crate) fn new(reports: Arc<Reports>, store: Store) -> Arc<Requests> {
         Arc::new(Requests {
             reports,
+            store,
             began: Instant::now(),
             history: Mutex::default(),
             failing: Mutex::default(),
@@ -29,7 +32,7 @@ impl Requests {
 
     /// The routes and services whose requests all fail.
     pub(crate) fn findings(&self, state: &State, routes: &RouteTable) -> Vec<Finding> {
-        self.failing.lock().findings(state, routes, clock::now())
+        self.failing.lock().findings(state, routes, self.store.time(state, clock::now()))
     }
 
     /// Counts reports until `stop` is cancelled.
@@ -38,7 +41,8 @@ impl Requests {
         while let Some(report) = stop.run_until_cancelled(reports.recv()).await {
             match report {
                 Ok(report) => {
-                    self.failing.lock().handle_report(&report.traffic, clock::now());
+                    let now = self.store.read(|state| self.store.time(state, clock::now()));
+                    self.failing.lock().handle_report(&report.traffic, now);
                     self.history.lock().handle_report(&report.traffic, self.began.elapsed());
                 }
                 Err(RecvError::Lagged(lost)) => tracing::debug!(lost, "reports were not counted"),

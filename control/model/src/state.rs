@@ -128,6 +128,11 @@ impl State {
         Ok(())
     }
 
+    /// The time of the last transaction.
+    pub fn latest(&self) -> Timestamp {
+        self.latest
+    }
+
     /// Forgets removed networks on which no task holds an address.
     fn forget_networks(&mut self, index: u64) {
         let unused = |id: &&String| self.claims.addresses(id).is_none();

@@ -20,6 +20,7 @@ mod backup;
 mod bugs;
 #[cfg(feature = "seeded-bugs")]
 pub mod bugs;
+mod clock;
 mod compaction;
 mod config;
 mod disk;
@@ -88,7 +89,7 @@ use crate::{
     types::{ManagerId, Raft},
 };
 use shoal_common::boxed;
-use shoal_model::{BanChange, Change, State};
+use shoal_model::{BanChange, Change, State, Timestamp};
 use std::{
     sync::{Arc, Weak},
     time::Duration,
@@ -106,6 +107,7 @@ struct Inner {
     node_id: ManagerId,
     raft: Raft,
     proposals: Proposals,
+    clock: parking_lot::Mutex<clock::StateClock>,
     replica: Arc<Replica>,
     network: Network,
     join_index: join_index::JoinIndex,
@@ -127,6 +129,12 @@ impl Store {
         self.0.replica.read(f)
     }
 
+    /// The time with which a change would be stamped when the time of day is `wall`. It is later if a
+    /// leader's clock was ahead. Compare the times in the state with this one.
+    pub fn time(&self, state: &State, wall: Timestamp) -> Timestamp {
+        wall.after(self.0.clock.lock().lead(state.latest(), wall, tokio::time::Instant::now()))
+    }
+
     /// Proposes changes, which are applied whole or not at all, and returns the state's version
     /// with them. Only the leader accepts proposals. Waits while many others are in progress. An
     /// empty list returns the present version and writes no log entry.
@@ -135,13 +143,15 @@ impl Store {
         if changes.is_empty() {
             return Ok(self.read(|state| state.version));
         }
-        self.0.proposals.propose(changes, None).await
+        let now = self.read(|state| self.time(state, clock::wall()));
+        self.0.proposals.propose(now, changes, None).await
     }
 
     /// Proposes a change of the bans, as [`Store::propose`] does. The state refuses none.
     #[boxed]
     pub async fn propose_bans(&self, change: BanChange) -> Result<(), StoreError> {
-        self.0.proposals.propose(Vec::new(), Some(change)).await.map(drop)
+        // Bans end by the time of day.
+        self.0.proposals.propose(clock::wall(), Vec::new(), Some(change)).await.map(drop)
     }
 
     /// Returns when everything acknowledged before the call can be read here. Only on the leader,

@@ -186,6 +186,7 @@ impl Store {
             node_id,
             raft,
             proposals,
+            clock: Default::default(),
             replica,
             network,
             join_index,

@@ -5,7 +5,6 @@
 
 use crate::{
     bugs::{self, Bug},
-    environment,
     error::StoreError,
     leadership::{Leadership, not_leader, while_leading},
     network::Contacts,
@@ -65,10 +64,11 @@ impl Proposals {
 
     pub(crate) async fn propose(
         &self,
+        now: Timestamp,
         changes: Vec<Change>,
         bans: Option<BanChange>,
     ) -> Result<u64, StoreError> {
-        let transaction = Transaction { now: now(), changes, bans };
+        let transaction = Transaction { now, changes, bans };
         let transaction: Arc<[u8]> = transaction.encode().map_err(StoreError::raft)?.into();
         let bytes = transaction.len();
         if bytes > MAX_PROPOSAL_BYTES {
@@ -183,8 +183,4 @@ fn answer(
             }
         }
     }
-}
-
-fn now() -> Timestamp {
-    Timestamp::default().after(environment::now())
 }

@@ -53,6 +53,12 @@ fn a_service_starts(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     let docker = |args: &[&str]| cluster.node(0).docker(args)?.ok();
     docker(&["service", "create", "-d", "--name", name, "--replicas", "2", WEB_IMAGE])?;
     cluster.wait_for_tasks(name, 2, patiently())?;
+    docker(&["service", "update", "--detach", "--force", "--update-monitor", "1ms", name])?;
+    wait_for("the rollout to end", patiently(), || {
+        let status = docker(&["service", "inspect", "--format", "{{json .UpdateStatus}}", name])?;
+        ensure!(status.contains("update completed"), "{status}");
+        Ok(())
+    })?;
     docker(&["service", "rm", name]).map(drop)
 }
 

@@ -388,7 +388,7 @@ impl<'a> Case<'a> {
             (TaskState::Assigned..TaskState::Running).contains(&task.status.state)
                 && task.desired == TaskState::Running
                 && !slots::is_stranded(self.state, task)
-                && self.now.since(task.status.since) >= START_TOLERANCE
+                && self.now.since(task.status.since.max(task.meta.created)) >= START_TOLERANCE
         };
         let task = self.live().filter(starting).min_by_key(|task| task.status.since)?;
         let node = task.node_id.as_ref().and_then(|id| self.state.nodes.get(id))?.hostname();

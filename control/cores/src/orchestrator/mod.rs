@@ -94,9 +94,21 @@ impl Orchestrator {
         now: Timestamp,
         new_id: &mut dyn FnMut() -> String,
     ) -> Vec<Change> {
+        self.orchestrate_at(state, now, now, new_id)
+    }
+
+    /// The same where the state's time, `now`, may be ahead of the time of day, which schedules follow.
+    pub fn orchestrate_at(
+        &mut self,
+        state: &State,
+        now: Timestamp,
+        wall: Timestamp,
+        new_id: &mut dyn FnMut() -> String,
+    ) -> Vec<Change> {
         self.work_queue.follow(state, now);
         self.work_queue.queue_due(now);
         let mut plan = Plan::new(state, now, new_id);
+        plan.wall = wall;
         let mut nodes = self.work_queue.take_nodes(state, self.batch_size);
         for task in self.work_queue.take_changed_tasks() {
             nodes.extend(enforcer::node_to_check(&mut plan, &task).map(str::to_owned));

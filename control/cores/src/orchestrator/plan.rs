@@ -74,7 +74,10 @@ impl NewTask<'_> {
 
 pub(super) struct Plan<'a> {
     pub(super) state: &'a State,
+    /// By the state's time.
     pub(super) now: Timestamp,
+    /// The time of day, which may be earlier.
+    pub(super) wall: Timestamp,
     new_id: &'a mut dyn FnMut() -> String,
     changes: Vec<Change>,
     pub(super) claims: ClaimEdits,
@@ -100,6 +103,7 @@ impl<'a> Plan<'a> {
         Plan {
             state,
             now,
+            wall: now,
             new_id,
             changes: Vec::new(),
             claims: ClaimEdits::default(),

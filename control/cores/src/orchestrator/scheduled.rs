@@ -19,7 +19,7 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
     let Ok(Some(schedule)) = Schedule::of(plan.state, &service.spec) else {
         return service.schedule().inspect(|_| end_schedule(plan, service)).is_some();
     };
-    let (mut job, now) = (service.job_status.unwrap_or_default(), plan.now);
+    let (mut job, now) = (service.job_status.unwrap_or_default(), plan.wall);
     let mut status = job.schedule.unwrap_or_default();
     let next = || schedule.after(now).unwrap_or(Timestamp(i64::MAX));
     if job.schedule.is_none()
@@ -47,7 +47,7 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
             reaper::reap(plan, service, &slots);
         }
         // Times that have passed without a leader give one run together.
-        if plan.is_due(status.next) {
+        if has_come(plan, status.next) {
             status.next = next();
             let running = earlier + usize::from(status.is_running);
             match (schedule.overlap, running) {
@@ -66,6 +66,13 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
         plan.put_service(Service { job_status, update_status: None, ..service.clone() });
     }
     true
+}
+
+/// [`Plan::is_due`] for a time of day.
+fn has_come(plan: &mut Plan<'_>, at: Timestamp) -> bool {
+    // While the state's time is ahead it runs slower, so a long wait by it would end too late.
+    let is_ahead = plan.now > plan.wall;
+    plan.is_due(if is_ahead { plan.now.after(at.since(plan.wall).min(CRONJOB_CHECK)) } else { at })
 }
 
 /// Stops what may not go on of earlier runs. Returns how many of them have not ended.
@@ -89,7 +96,7 @@ fn earlier_runs(plan: &mut Plan<'_>, service: &Service, overlap: Overlap) -> usi
 
 /// A job runs once more, as after any update. Another service loses the tasks of its runs first.
 fn end_schedule(plan: &mut Plan<'_>, service: &Service) {
-    let (state, last_execution) = (plan.state, plan.now);
+    let (state, last_execution) = (plan.state, plan.wall);
     let job = service.job_status.filter(|_| Mode::of(&service.spec).is_job());
     if job.is_none() {
         state.tasks_of_service(&service.id).for_each(|task| plan.remove(task));

@@ -4,7 +4,8 @@ use crate::{Control, Manager, api::forward::ManagerCall, clock, error::not_found
 use futures_util::future::join_all;
 use shoal_common::boxed;
 use shoal_cores::{
-    HealthReports, ManagerContact, cluster_status, explain_service, versions_in_use,
+    HealthReports, ManagerContact, cluster_status, cluster_status_at, explain_service,
+    versions_in_use,
 };
 use shoal_model::{
     ClusterStatus, ControlError, ErrorKind, Node, ObjectKind, ServiceExplanation, State, Timestamp,
@@ -17,13 +18,18 @@ impl Manager {
         let term = self.0.term.borrow().clone()?;
         let status = self.store().read(|state| {
             let reports = term.health_reports.of_members(state);
-            term.image_sources.complete(state, cluster_status(state, &reports, clock::now()))
+            term.image_sources.complete(state, self.status_of(state, &reports))
         });
         Some(
             status
                 .with_findings(term.http.findings(&term.requests, clock::now()))
                 .with_findings(term.scaler.findings()),
         )
+    }
+
+    fn status_of(&self, state: &State, reports: &HealthReports) -> ClusterStatus {
+        let wall = clock::now();
+        cluster_status_at(state, reports, self.store().time(state, wall), wall)
     }
 
     /// The first name and the end of each certificate of the HTTP proxy, in seconds since 1970. Only the
@@ -47,7 +53,7 @@ impl Manager {
                 Arc::make_mut(report).paths = overlay.faulty_paths(now);
             }
             term.image_sources
-                .complete(state, cluster_status(state, &reports, now).with_findings(others))
+                .complete(state, self.status_of(state, &reports).with_findings(others))
         }))
     }
 
@@ -55,7 +61,8 @@ impl Manager {
         let term = self.term()?;
         let explanation = self.store().read(|state| {
             let reports = term.health_reports.of_members(state);
-            let mut explained = explain_service(state, &reports, id, clock::now())?;
+            let now = self.store().time(state, clock::now());
+            let mut explained = explain_service(state, &reports, id, now)?;
             let object = format!("service {}", explained.name);
             let failing = term.requests.findings(state, &Default::default()).into_iter();
             explained.findings.extend(failing.filter(|finding| finding.object == object));

@@ -304,7 +304,7 @@ async fn a_leader_without_a_resolvers_program_says_so_before_any_order() {
     let (leader, directory) = (Leader::start().await, tempfile::tempdir().unwrap());
     let program = directory.path().join("set");
     let install = || std::os::unix::fs::symlink("/bin/true", &program).unwrap();
-    let requests = crate::requests::Requests::new(Arc::default());
+    let requests = crate::requests::Requests::new(Arc::default(), leader.http.store.clone());
     let is_named = || {
         leader
             .http

@@ -81,7 +81,7 @@ pub(crate) async fn run((store, strays): (Store, Strays), stop: CancellationToke
                 RETRY
             }
         };
-        let now = clock::now();
+        let now = store.read(|state| store.time(state, clock::now()));
         let release = store.read(next_release);
         let due = cores.orchestrator.next_due(now).into_iter().chain(release).min();
         let sleep = due.map_or(MAX_SLEEP, |due| due.since(now).min(MAX_SLEEP));
@@ -113,10 +113,13 @@ type Core<'a> = dyn FnMut(&State, Timestamp) -> Vec<Change> + Send + 'a;
 async fn settle(store: &Store, strays: &Strays, cores: &mut Cores) -> Result<(), StoreError> {
     let Cores { orchestrator, allocator, scheduler, knows_strays } = cores;
     for _ in 0..MAX_ROUNDS {
-        let now = clock::now();
+        let (wall, now) = store.read(|state| {
+            let wall = clock::now();
+            (wall, store.time(state, wall))
+        });
         let mut quiet = true;
         let cores: [&mut Core<'_>; 3] = [
-            &mut |state, now| orchestrator.orchestrate(state, now, &mut id::new),
+            &mut |state, now| orchestrator.orchestrate_at(state, now, wall, &mut id::new),
             &mut |state, now| {
                 *knows_strays = *knows_strays || StrayAddresses::are_reported(state);
                 match knows_strays {

@@ -98,3 +98,15 @@ fn swarm_cronjob_keeps_its_jobs_as_long_as_it_is_there() {
     after(&mut world, 1);
     assert_eq!(after(&mut world, 1).len(), 1);
 }
+
+#[test]
+fn a_schedule_follows_the_time_of_day_while_the_states_time_is_ahead() {
+    let world = scheduled("ReplicatedJob", &[MINUTELY]);
+    let mut orchestrator = crate::Orchestrator::default();
+    for (passed, runs) in [(0, false), (60, true)] {
+        let [wall, now] =
+            [0, 3_000].map(|lead| world.now.after(super::Duration::from_secs(passed + lead)));
+        let changes = orchestrator.orchestrate_at(&world.state, now, wall, &mut String::new);
+        assert_eq!(!changes.is_empty(), runs);
+    }
+}
