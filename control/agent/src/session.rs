@@ -20,7 +20,8 @@ use anyhow::{Context, Result, bail};
 use prost::Message;
 use shoal_common::{RepeatedErrors, boxed};
 use shoal_identity::{IdentityError, NodeCertificate, chain};
-use shoal_model::{NodeDescription, RowUnpacker, manager_timeout};
+use shoal_model::{NodeDescription, manager_timeout};
+use shoal_packing::RowUnpacker;
 use shoal_rpc::{
     AgentMessage, Applied, Description, Heartbeat, Hello, ManagerMessage, ManagersInfo, Resync,
     TaskStatus, TaskStatuses, Tls, Tunnels, agent_message, dispatcher_client::DispatcherClient,

@@ -127,8 +127,8 @@ pub use progress::{
 pub use readiness::{Expectation, MAX_AWAITED_PORTS, START_TIMEOUT_LABEL, start_timeout};
 pub use reconnect::{manager_timeout, max_reconnect_interval, reconnect_spread};
 pub use rows::{
-    ALL_NODES, BadPacking, Difference, MemberRow, PeerRow, Row, RowKey, RowPacker, RowUnpacker,
-    Rows, ServiceRow, UnreadableRow, WrongBase, row_digest,
+    ALL_NODES, Difference, MemberRow, PeerRow, Row, RowKey, Rows, ServiceRow, UnreadableRow,
+    WrongBase, row_digest,
 };
 pub use scaling::{
     MAX_REPLICAS, SCALE_CPU_LABEL, Scaling, ScalingError, replicas_of, scaling_warnings,

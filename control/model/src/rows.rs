@@ -4,7 +4,6 @@
 //! section is a network (services and tasks there, and their nodes) or the list of all nodes. The
 //! manager keeps the rows of a section once for all nodes that get them. A node builds its
 //! [`NodeAssignment`] from its rows.
-mod packing;
 mod table;
 mod wire;
 
@@ -14,7 +13,6 @@ use crate::{
     objects::NetAddresses,
     task::PublishedPort,
 };
-pub use packing::{BadPacking, RowPacker, RowUnpacker};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},

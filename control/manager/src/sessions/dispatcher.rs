@@ -29,7 +29,8 @@ use serde::Serialize;
 use shoal_common::boxed;
 use shoal_cores::{HOST_SHUT_DOWN, NODE_LEFT, Report, Subscriber, daemon_ends};
 use shoal_identity::{Peer, unknown_node};
-use shoal_model::{NodeDescription, NodeState, NodeTls, RowPacker, TaskStatus, Timestamp};
+use shoal_model::{NodeDescription, NodeState, NodeTls, TaskStatus, Timestamp};
+use shoal_packing::RowPacker;
 use shoal_rpc::{
     AgentMessage, Announcement, AnnouncementAck, Assignment, AttachReply, AttachRequest, BanPart,
     ChangeBansReply, ChangeBansRequest, ContainerReport, ContainerReportAck, FindNetworkReply,

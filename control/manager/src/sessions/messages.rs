@@ -1,6 +1,6 @@
 //! Splits a difference into messages of bounded size. Pure.
 use shoal_cores::{CHUNK_SIZE, EncodedDifference};
-use shoal_model::RowPacker;
+use shoal_packing::RowPacker;
 use shoal_rpc::Assignment;
 use std::collections::VecDeque;
 
@@ -68,7 +68,8 @@ pub(crate) fn next_packed(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::{RowKey, RowUnpacker};
+    use shoal_model::RowKey;
+    use shoal_packing::RowUnpacker;
 
     #[test]
     fn packed_messages_are_fewer_and_have_all_keys_and_rows_in_order() {

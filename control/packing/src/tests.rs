@@ -1,6 +1,6 @@
 use super::*;
-use crate::{MemberRow, NetAddresses, PeerRow, TableNetwork, row_digest};
 use proptest::prelude::*;
+use shoal_model::{MemberRow, NetAddresses, PeerRow, Row, TableNetwork, row_digest};
 
 #[derive(Default)]
 struct Session(RowPacker, RowUnpacker);
@@ -62,6 +62,7 @@ fn mesh(subnets: impl Iterator<Item = u8>) -> Vec<u8> {
         subnet6: None,
         overlays: subnets.map(|n| format!("10.1.{n}.0/24").parse().unwrap()).collect(),
         multicast_rate: 0,
+        trust: None,
     };
     Row::Network(row).write()
 }

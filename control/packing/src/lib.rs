@@ -6,7 +6,8 @@
 //!
 //! Packed rows are instructions, each a varint with its kind in the two lowest bits. They yield the
 //! very bytes that were packed. Only the packer knows what rows are, so it may change without the nodes.
-use super::Row;
+//!
+//! This is a crate of its own so that debug builds optimise it. Otherwise it delays their heartbeats.
 use prost::encoding::{WireType, decode_key, decode_varint, encode_varint};
 use std::{
     hash::{BuildHasher as _, Hasher as _, RandomState},
@@ -62,7 +63,8 @@ impl RowPacker {
     pub fn pack(&mut self, rows: &[u8], packed: &mut Vec<u8>) {
         self.packed = std::mem::take(packed);
         let mut done = 0;
-        for row in Row::split(rows).flatten() {
+        while let Some(next) = field(rows, done, 1) {
+            let row = &rows[done..next.end];
             if self.row(row).is_none() {
                 self.literal(row);
             }
@@ -72,7 +74,7 @@ impl RowPacker {
         *packed = std::mem::take(&mut self.packed);
     }
 
-    /// The tags are those of [`super::wire`]. `None`: nothing was written.
+    /// The tags are those of `rows/wire.rs` in the model. `None`: nothing was written.
     fn row(&mut self, row: &[u8]) -> Option<()> {
         let at = field(row, 0, 1)?.start;
         let kind = u32::from(*row.get(at)? >> 3);
