@@ -222,7 +222,7 @@ pub struct WrongBase {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Rows {
     generation: u64,
-    rows: BTreeMap<Arc<RowKey>, Row>,
+    rows: BTreeMap<Arc<RowKey>, Arc<Row>>,
     builder: table::TableBuilder,
 }
 
@@ -247,7 +247,7 @@ impl Rows {
             }
         }
         for row in difference.rows {
-            let key = Arc::new(row.key());
+            let (key, row) = (Arc::new(row.key()), Arc::new(row));
             self.remove(&key);
             self.builder.add(&key, &row);
             self.rows.insert(key, row);
@@ -295,7 +295,7 @@ impl Rows {
     pub fn assignment(&self) -> NodeAssignment {
         let (mut tasks, mut dependencies) = (Vec::new(), Vec::new());
         for (_, row) in self.rows.range(RowKey::Task(String::new())..) {
-            match row {
+            match &**row {
                 Row::Task(task) => tasks.push((**task).clone()),
                 Row::Dependency(payload) => dependencies.push(Arc::clone(payload)),
                 _ => {}

@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-type AllRows = BTreeMap<Arc<RowKey>, Row>;
+type ByKey = BTreeMap<Arc<RowKey>, Arc<Row>>;
 
 /// Tell it of each row that comes or goes, then call `update`.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -24,42 +24,42 @@ pub(super) struct TableBuilder {
 /// The rows of each service, or of each node.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct Groups {
-    keys: BTreeMap<String, BTreeSet<Arc<RowKey>>>,
+    rows: BTreeMap<String, ByKey>,
     changed: BTreeSet<String>,
 }
 
 impl Groups {
-    fn change(&mut self, id: &str, change: &impl Fn(&mut BTreeSet<Arc<RowKey>>) -> bool) {
-        let keys = self.keys.entry(id.to_owned()).or_default();
-        change(keys);
-        if keys.is_empty() {
-            self.keys.remove(id);
+    fn change(&mut self, id: &str, change: &impl Fn(&mut ByKey)) {
+        let rows = self.rows.entry(id.to_owned()).or_default();
+        change(rows);
+        if rows.is_empty() {
+            self.rows.remove(id);
         }
         self.changed.insert(id.to_owned());
     }
 
     /// Those of the service or node itself come before those of its tasks.
-    fn rows<'a>(&self, id: &str, all: &'a AllRows) -> Vec<&'a Row> {
-        self.keys.get(id).into_iter().flatten().map(|key| &all[key]).collect()
+    fn rows(&self, id: &str) -> Vec<&Row> {
+        self.rows.get(id).into_iter().flatten().map(|(_, row)| &**row).collect()
     }
 }
 
 impl TableBuilder {
-    pub(super) fn add(&mut self, key: &Arc<RowKey>, row: &Row) {
-        self.change(row, |keys| keys.insert(Arc::clone(key)));
-        if let Row::Network(network) = row {
+    pub(super) fn add(&mut self, key: &Arc<RowKey>, row: &Arc<Row>) {
+        self.change(row, |rows| drop(rows.insert(Arc::clone(key), Arc::clone(row))));
+        if let Row::Network(network) = &**row {
             self.table.networks.set(&network.id, Some(network.clone()));
         }
     }
 
     pub(super) fn remove(&mut self, key: &RowKey, row: &Row) {
-        self.change(row, |keys| keys.remove(key));
+        self.change(row, |rows| drop(rows.remove(key)));
         if let Row::Network(network) = row {
             self.table.networks.set(&network.id, None);
         }
     }
 
-    fn change(&mut self, row: &Row, change: impl Fn(&mut BTreeSet<Arc<RowKey>>) -> bool) {
+    fn change(&mut self, row: &Row, change: impl Fn(&mut ByKey)) {
         match row {
             Row::Peer(peer) => self.peers.change(&peer.node_id, &change),
             Row::Service(service) => self.services.change(&service.id, &change),
@@ -69,23 +69,23 @@ impl TableBuilder {
             }
             Row::Network(network) if !network.is_node_local() => {}
             Row::Node { .. } | Row::Network(_) => {
-                self.peers.changed.extend(self.peers.keys.keys().cloned());
+                self.peers.changed.extend(self.peers.rows.keys().cloned());
             }
             Row::Task(_) | Row::Dependency(_) => {}
         }
     }
 
-    pub(super) fn update(&mut self, all: &AllRows) {
+    pub(super) fn update(&mut self, all: &ByKey) {
         let table = &mut self.table;
-        (table.overlay, table.data_path_port) = match all.get(&RowKey::Node) {
+        (table.overlay, table.data_path_port) = match all.get(&RowKey::Node).map(|row| &**row) {
             Some(Row::Node { overlay, data_path_port }) => (*overlay, *data_path_port),
             _ => (None, 0),
         };
         for id in mem::take(&mut self.services.changed) {
-            table.services.set(&id, service(&self.services.rows(&id, all)));
+            table.services.set(&id, service(&self.services.rows(&id)));
         }
         for id in mem::take(&mut self.peers.changed) {
-            let peer = peer(&self.peers.rows(&id, all), table);
+            let peer = peer(&self.peers.rows(&id), table);
             table.peers.set(&id, peer);
         }
     }
