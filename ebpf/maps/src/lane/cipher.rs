@@ -181,6 +181,7 @@ impl State {
     }
 
     #[inline(always)]
+    #[expect(clippy::needless_range_loop, reason = "the index selects from four arrays")]
     fn add_input(&mut self, counter: u32) {
         for i in 0..16 {
             self.stream[i] = self.stream[i].wrapping_add(match i {

@@ -15,7 +15,8 @@ use shoal_maps::lane::{
 };
 
 use crate::{
-    DEMAND_WORDS, ETHERNET, LANE_DEMAND, LANE_ROUTES, LANE_SESSIONS, ip_header, work::Taken,
+    DEMAND_WORDS, ETHERNET, LANE_DEMAND, LANE_LAST, LANE_ROUTES, LANE_SESSIONS, ip_header,
+    work::Taken,
 };
 
 /// EtherTypes, in the order of the network.
@@ -120,6 +121,13 @@ pub(crate) fn count_demand(peer: u32, period: u64, most: u64) -> Option<u64> {
     Some(count_in_period(word, period, most))
 }
 
+/// Replaces a peer's entry of [`LANE_LAST`].
+#[inline(always)]
+pub(crate) fn replace_last(peer: u32, entry: [u64; 2]) -> Option<[u64; 2]> {
+    // SAFETY: it is an array's entry, and any mix of two CPUs' words is valid.
+    Some(unsafe { LANE_LAST.get_ptr_mut(peer % DEMAND_WORDS)?.replace(entry) })
+}
+
 /// Nanoseconds of a clock that also runs while the host is suspended.
 #[inline(always)]
 pub(crate) fn now() -> u64 {
@@ -159,14 +167,14 @@ impl Skb {
         unsafe { helpers::bpf_get_socket_cookie(self.0.cast()) }
     }
 
-    /// The first byte that the peer has not acknowledged to the sending socket. `None` without such
-    /// a socket, and after a timeout.
+    /// The first byte that the peer has not acknowledged to the sending socket, and its round trip in
+    /// microseconds. `None` without such a socket, and after a timeout.
     #[inline(always)]
-    pub(crate) fn first_unacknowledged(self) -> Option<u32> {
+    pub(crate) fn connection(self) -> Option<(u32, u32)> {
         unsafe {
             let socket = (*self.0).__bindgen_anon_2.sk.as_mut()?;
             let tcp = helpers::bpf_tcp_sock(socket).as_ref()?;
-            (tcp.icsk_retransmits == 0).then_some(tcp.snd_una)
+            (tcp.icsk_retransmits == 0).then_some((tcp.snd_una, tcp.srtt_us >> 3))
         }
     }
 

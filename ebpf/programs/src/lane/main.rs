@@ -52,7 +52,10 @@ static LANE_RECEIVERS: HashMap<u32, u64> = HashMap::with_max_entries(2 * MAX_SES
 /// Packets to each peer that a lane could carry.
 #[map]
 static LANE_DEMAND: Array<u64> = Array::with_max_entries(DEMAND_WORDS, 0);
-/// Peers that get enough of them. Its size is that of the largest pages.
+/// When each peer last got a segment that gains little, and the ports of its flow.
+#[map]
+static LANE_LAST: Array<[u64; 2]> = Array::with_max_entries(DEMAND_WORDS, 0);
+/// Peers that are worth a lane. Its size is that of the largest pages.
 #[map]
 static LANE_WANTED: RingBuf = RingBuf::with_byte_size(65_536, 0);
 

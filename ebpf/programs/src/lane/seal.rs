@@ -18,6 +18,12 @@ const DEMAND: (u64, u32) = (8, 28);
 /// A lane takes this many packets within 2²⁰ ns, a millisecond. It is one flow, so one CPU of the
 /// peer decrypts it. The engine spreads the rest over its workers.
 const RATE: (u64, u32) = (256, 20);
+/// A segment gains little from the lane if it has more bytes than this, which the engine encrypts
+/// faster, or if its connection's round trip has more microseconds than this.
+const LONG: u32 = 640;
+const SLOW: u32 = 1_500;
+/// Such segments of different flows within so many nanoseconds are cheaper in the engine's batches.
+const BATCH: u64 = 500_000;
 /// Linux's default.
 const TTL: u32 = 64;
 
@@ -65,10 +71,18 @@ fn segment<const IP: usize>(
     let is_syn = flags & TCP_SYN != 0;
     // Earlier data of the flow may still be in the engine. Only a bare acknowledgement may overtake it.
     let is_bare = length.checked_sub(headers)? == 0 && flags & (TCP_FIN | TCP_RST) == 0;
-    if !is_syn && !is_bare && skb.first_unacknowledged()? != sequence {
-        return None;
+    let mut gains_little = length > LONG;
+    if !is_syn && !is_bare {
+        let (unacknowledged, round_trip) = skb.connection()?;
+        (unacknowledged == sequence).then_some(())?;
+        gains_little |= round_trip > SLOW;
     }
     let (peer, now) = (kernel::peer_of(to)?, kernel::now());
+    if gains_little {
+        let ports = u64::from(work.words()[IP]);
+        let [then, last_ports] = kernel::replace_last(peer, [now, ports])?;
+        (last_ports == ports || now.wrapping_sub(then) > BATCH).then_some(())?;
+    }
     if kernel::count_demand(peer, now >> DEMAND.1, DEMAND.0)? == DEMAND.0 - 1 {
         // If the buffer is full, the next period reports the peer again.
         let _ = LANE_WANTED.output::<u32>(peer, 0);

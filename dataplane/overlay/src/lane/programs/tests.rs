@@ -386,6 +386,21 @@ fn replayed_cut_changed_and_foreign_messages_are_dropped_and_counted() {
 }
 
 #[test]
+fn long_segments_of_several_flows_at_once_are_left_to_the_engines_batches() {
+    on_both_uplinks(|node| {
+        let _session = node.session(Direction::Sending);
+        for (data, is_left) in [(500, false), (700, true)] {
+            let mut packet = segment(true, data, TCP_SYN);
+            for port in 0..100 {
+                packet[20] = port;
+                send(&packet);
+            }
+            assert_eq!((0..100).filter(|_| node.way() == Way::Engine).count() > 0, is_left);
+        }
+    });
+}
+
+#[test]
 fn a_routers_mark_reaches_packets_that_use_ecn() {
     on_both_uplinks(|node| {
         let _session = node.session(Direction::Receiving);
