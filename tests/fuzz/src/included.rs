@@ -47,6 +47,29 @@ pub(crate) mod images {
     pub(crate) mod tar_reader;
 }
 
+#[path = "../../../dataplane/overlay/src/lane"]
+pub(crate) mod lane {
+    mod message;
+
+    use crate::peers::echo::OverlayAddresses;
+    use message::{Control, Renewal};
+
+    pub(crate) fn seeds(sender: OverlayAddresses) -> [Vec<u8>; 2] {
+        [Control::Open([1; _]), Control::Renew(Renewal { index: 1, age: 2 })]
+            .map(|message| message.encode(sender))
+    }
+
+    /// Whether it is a message. Then it reads the same after it was written again.
+    pub(crate) fn check(packet: &[u8], receiver: OverlayAddresses) -> bool {
+        let kind = message::kind_of(packet, receiver.own);
+        let Some(read) = Control::parse(packet, receiver) else { return false };
+        let again = read.encode(OverlayAddresses { own: receiver.peer, peer: receiver.own });
+        assert_eq!(kind, message::kind_of(&again, receiver.own));
+        assert_eq!(Control::parse(&again, receiver), Some(read));
+        true
+    }
+}
+
 #[path = "../../../dataplane/overlay/src"]
 pub(crate) mod overlay {
     pub(crate) mod packet;

@@ -2,14 +2,14 @@
 
 use super::Part;
 use crate::{
-    included::events,
+    included::{events, lane},
     input::{number, record, records},
     packet::{
         coalesce::merge,
         ecn, geneve, icmp_error,
         label::{HEADROOM, Labelled},
         mss,
-        omitted::Checksums,
+        omitted::{self, Checksums},
         segment::split,
         vnet::{Gso, Kind, TUNNEL_LEN, Tunnel, Vnet},
     },
@@ -24,7 +24,8 @@ use std::{net::Ipv4Addr, time::UNIX_EPOCH};
 
 /// A virtio header and a packet, as they come from the TUN device.
 pub(super) const SENT: Part = Part { seeds: sent_seeds, start: || Box::new(sent) };
-/// A peer's packets. Those of an odd kind get right lengths and checksums first.
+/// A peer's packets. Those of an odd kind get right lengths and checksums first. The kind's second
+/// bit marks the checksums as omitted.
 pub(super) const RECEIVED: Part = Part { seeds: received_seeds, start: || Box::new(received) };
 
 const OWN: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
@@ -110,6 +111,13 @@ fn sent(input: &[u8]) -> bool {
         assert!(segments.is_empty());
         return false;
     }
+    let mut expected = segments.iter();
+    split(&vnet, &mut original.clone(), MTU, Checksums::Omitted, |segment| {
+        let expected = expected.next().unwrap();
+        assert!(segment == expected || completed(segment) == *expected);
+    })
+    .unwrap();
+    assert_eq!(expected.next(), None);
     let Some(Gso { kind, size, tunnel }) = vnet.gso else { return segments.len() == 1 };
     let (network, start) = (tunnel.map_or(0, |tunnel| tunnel.inner_network), vnet.csum_start);
     let (protocol, headers) = match kind {
@@ -124,6 +132,15 @@ fn sent(input: &[u8]) -> bool {
     true
 }
 
+/// The packet with the checksums that its sender has omitted.
+fn completed(packet: &[u8]) -> Vec<u8> {
+    let mut packet = packet.to_vec();
+    if omitted::take_mark(&mut packet) == Checksums::Omitted {
+        omitted::complete(&mut packet);
+    }
+    packet
+}
+
 /// Segmenting what was merged gives the same packets again.
 fn received(input: &[u8]) -> bool {
     let (mut buffer, mut places, mut before) = (Vec::new(), Vec::new(), Vec::new());
@@ -133,9 +150,13 @@ fn received(input: &[u8]) -> bool {
             mend(&mut packet);
         }
         inspect(&packet);
-        places.push((buffer.len()..buffer.len() + packet.len(), Checksums::Present));
+        if let Some(first) = packet.first_mut().filter(|_| kind & 2 == 2) {
+            *first |= omitted::MARK;
+        }
+        before.push(meaning(&completed(&packet)));
+        let checksums = omitted::take_mark(&mut packet);
+        places.push((buffer.len()..buffer.len() + packet.len(), checksums));
         buffer.extend(&packet);
-        before.push(meaning(&packet));
     }
     let mut after = Vec::new();
     merge(&mut buffer, &places, TUNNEL_LEN, &[Kind::Tcp, Kind::Udp], Some(OWN), |pieces| {
@@ -176,6 +197,8 @@ fn inspect(packet: &[u8]) {
         let reply = probe::parse(&probe::reply(asked, UNIX_EPOCH, PEER.into(), HERE), THERE);
         assert!(matches!(reply, Some(Probe::Reply(answered, _)) if answered == asked));
     }
+    let is_of_lane = lane::check(packet, HERE);
+    assert!(!is_of_lane || packet[12..16] == PEER.octets(), "a message of another sender");
     let ends = events::ends(packet, false);
     assert_eq!(ends, events::ends(&[&[0; 12][..], &[8, 0], packet].concat(), true));
 
@@ -236,6 +259,7 @@ fn sent_seeds() -> Vec<Vec<u8>> {
 fn received_seeds() -> Vec<Vec<u8>> {
     let probes = [probe::request(1, 0, THERE), probe::reply(1, UNIX_EPOCH, OWN.into(), THERE)];
     let mut all = vec![probes.map(|probe| record(0, &probe)).concat()];
+    all.push(lane::seeds(THERE).map(|message| record(0, &message)).concat());
     for frame in frames() {
         let run = [0, 4, 8].map(|sent| Frame {
             payload: vec![7; 4],
@@ -243,7 +267,9 @@ fn received_seeds() -> Vec<Vec<u8>> {
             ..frame.clone()
         });
         let wrapped = run.each_ref().map(|inner| Frame::geneve(PEER.into(), OWN.into(), 5, inner));
-        all.extend([run, wrapped].map(|run| run.map(|frame| record(1, &frame.ip())).concat()));
+        for (run, kind) in [(&run, 1), (&run, 3), (&wrapped, 1), (&wrapped, 3)] {
+            all.push(run.each_ref().map(|frame| record(kind, &frame.ip())).concat());
+        }
     }
     all
 }
