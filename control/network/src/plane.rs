@@ -165,6 +165,8 @@ struct DesiredState {
     configurations: Vec<Configuration>,
     /// The lists of clients of this node's tasks, by their ids.
     task_clients: BTreeMap<String, ClientPolicy>,
+    /// Those of the table's services with ports in the routing mesh, by their ids.
+    service_clients: BTreeMap<String, ClientPolicy>,
 }
 
 impl DesiredState {
@@ -250,6 +252,7 @@ impl Plane {
                 assigned,
                 configurations: Vec::new(),
                 task_clients: BTreeMap::new(),
+                service_clients: BTreeMap::new(),
             }),
             applied_input: Mutex::default(),
             index: Mutex::default(),
@@ -334,6 +337,7 @@ impl Plane {
         {
             desired.node.proxies = Proxies::of(table, &desired.node.node_id);
         }
+        desired.follow_service_clients(table);
         desired.table = Arc::new(table.clone());
         drop(desired);
         self.requested.send_modify(|n| {

@@ -1,8 +1,6 @@
 //! Keeps a node's table equal to its rows. Only services and peers with changed rows are built again.
 use super::{MemberRow, PeerRow, Row, RowKey};
-use crate::{
-    NetAddresses, NodeTable, ServiceOptions, TableNetwork, TablePeer, TableService, TableTask,
-};
+use crate::{NetAddresses, NodeTable, ServiceOptions, TablePeer, TableService, TableTask};
 use ipnetwork::IpNetwork;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -84,8 +82,10 @@ impl TableBuilder {
         for id in mem::take(&mut self.services.changed) {
             table.services.set(&id, service(&self.services.rows(&id)));
         }
+        let node_local = table.networks.iter().filter(|network| network.is_node_local());
+        let node_local = node_local.map(|network| network.id.as_str()).collect();
         for id in mem::take(&mut self.peers.changed) {
-            let peer = peer(&self.peers.rows(&id), table);
+            let peer = peer(&self.peers.rows(&id), table, &node_local);
             table.peers.set(&id, peer);
         }
     }
@@ -124,12 +124,10 @@ fn service(rows: &[&Row]) -> Option<TableService> {
 }
 
 /// The node itself is none.
-fn peer(rows: &[&Row], table: &NodeTable) -> Option<TablePeer> {
+fn peer(rows: &[&Row], table: &NodeTable, node_local: &BTreeSet<&str>) -> Option<TablePeer> {
     let Row::Peer(first) = rows.first()? else { return None };
     let mut peer = (Some(first.overlay) != table.overlay).then(|| of_peer(first))?;
-    let by_tunnel = |at: &&NetAddresses| {
-        !table.networks.get(&at.network_id).is_some_and(TableNetwork::is_node_local)
-    };
+    let by_tunnel = |at: &&NetAddresses| !node_local.contains(at.network_id.as_str());
     let addresses = members(rows).into_iter().map(|row| &row.at);
     peer.allowed_ips.extend(addresses.filter(by_tunnel).flat_map(sources));
     Some(peer)

@@ -1,20 +1,30 @@
 //! Which clients the published ports admit, by the labels of their services and containers.
 use super::{DesiredState, Plane};
 use shoal_lb::ClientRules;
-use shoal_model::{AssignedTask, ClientPolicy};
+use shoal_model::{AssignedTask, ClientPolicy, NodeTable};
 use std::collections::BTreeMap;
 
 impl DesiredState {
+    /// Call it before `next` becomes the table.
+    pub(super) fn follow_service_clients(&mut self, next: &NodeTable) {
+        for id in self.table.services.changed(&next.services) {
+            let policy =
+                next.services.get(id).filter(|s| s.has_ports()).map(|s| &s.options.clients);
+            match policy.filter(|policy| !policy.is_open()) {
+                Some(policy) => self.service_clients.insert(id.to_owned(), policy.clone()),
+                None => self.service_clients.remove(id),
+            };
+        }
+    }
+
     pub(super) fn client_rules(&self) -> ClientRules {
-        let in_mesh = self.table.services.iter().filter(|service| service.has_ports());
-        let in_mesh = in_mesh.map(|service| (&service.id, &service.options.clients));
         let with_ports = self.local.iter().filter(|(_, endpoint)| !endpoint.ports.is_empty());
         let local = with_ports.filter_map(|(id, endpoint)| match &endpoint.container {
             Some(container) => Some((id, &container.clients)),
             None => Some((id, self.task_clients.get(id)?)),
         });
         let mut rules = ClientRules::default();
-        for (owner, policy) in in_mesh.chain(local) {
+        for (owner, policy) in self.service_clients.iter().chain(local) {
             policy.rules().for_each(|(prefix, admit)| rules.insert(owner, prefix.parts(), admit));
         }
         rules
