@@ -11,6 +11,7 @@ mod listeners;
 mod reports;
 pub(crate) mod snapshot;
 pub(crate) mod system;
+mod targets;
 
 use crate::{
     Tuning,

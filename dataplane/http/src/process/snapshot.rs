@@ -4,6 +4,7 @@ use super::{
     certificates::{Certificates, Keyring, Unusable},
     destinations::{self, Destinations},
     health::{Check, Health},
+    targets::Targets,
 };
 use crate::{
     cores::{
@@ -36,7 +37,7 @@ pub(crate) struct Snapshot {
     pub(crate) pools: Vec<Arc<PoolPlan>>,
     pub(crate) destinations: Destinations,
     /// Those of all pools, and of the destinations that have not left.
-    pub(crate) targets: HashSet<Arc<Target>>,
+    pub(crate) targets: Targets,
     /// The ids of their services.
     pub(crate) services: HashSet<String>,
     /// By the ids of the services that have one.
@@ -191,7 +192,7 @@ impl Builder {
             bans: Arc::default(),
             pools: Vec::new(),
             destinations: Destinations::new(),
-            targets: HashSet::new(),
+            targets: Targets::default(),
             services: HashSet::new(),
             gaps: HashMap::new(),
             silent: HashSet::new(),
@@ -253,8 +254,7 @@ impl Builder {
         };
         let present = destinations.values().filter(|plan| plan.left.is_none());
         let all = present.flat_map(|plan| &plan.branches).map(|branch| &branch.pool).chain(&pools);
-        let targets =
-            all.clone().flat_map(|pool| &pool.members).map(|m| m.target.clone()).collect();
+        let targets = old.targets.with_pools(all.clone());
         let services = all.flat_map(|pool| &pool.service).map(|own| own.id.clone()).collect();
         let bans = bans.map_or(old.bans.clone(), |change| {
             change.apply(&mut self.bans);
