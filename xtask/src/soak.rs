@@ -1,7 +1,10 @@
 //! Runs a real cluster under random actions and faults, for as long as asked.
 
-use crate::{earlier, machine, needs::Selection, object, setup, tally::Tally, test, test_runs};
+use crate::{
+    earlier, machine, needs::Selection, object, setup, tally::Tally, test, test_runs, workspace,
+};
 use anyhow::{Context as _, ensure};
+use std::path::PathBuf;
 
 /// The name of the test program, and of its test that is the run.
 const SOAK: &str = "soak";
@@ -27,6 +30,9 @@ pub(crate) struct Options {
     /// Begin with the last release, or with this commit or program, and upgrade from it
     #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
     earlier: Option<String>,
+    /// Let the nodes run this program, such as a release build
+    #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
+    program: Option<PathBuf>,
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
@@ -38,6 +44,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if let Some(given) = &options.earlier {
         environment.push(("SHOAL_EARLIER", earlier::program(given)?.display().to_string()));
     }
+    environment
+        .extend(options.program.iter().map(|file| (test::PROGRAM, file.display().to_string())));
     let mut arguments = vec![format!("--seed={} --for={}", options.seed, options.duration)];
     let lists = [("only", &options.only), ("without", &options.without), ("plant", &options.plant)];
     for (flag, names) in lists {

@@ -33,7 +33,7 @@ const REQUIRE_ALL: &str = "SHOAL_REQUIRE_ALL";
 /// Program of an earlier version, for the tests of upgrades.
 const EARLIER: &str = "SHOAL_EARLIER";
 /// Program that the nodes of clusters run, if it is not that of this build.
-const PROGRAM: &str = "SHOAL_PROGRAM";
+pub(crate) const PROGRAM: &str = "SHOAL_PROGRAM";
 /// Default seed of randomised tests. It is fixed, so that a new failure is caused by a change and
 /// not by chance.
 const SEED: u64 = 7_290_341;
