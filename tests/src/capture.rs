@@ -7,11 +7,13 @@ use std::{
     io::{BufRead as _, BufReader, Read as _},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 /// If the file's size stays the same for this many polls, tcpdump has written everything.
 const QUIET_POLLS: u32 = 5;
+/// On a busy wire a recording goes on for this time, so that it has the packets that were under way.
+const SETTLING: Duration = Duration::from_millis(500);
 
 /// A recording that runs until it is [finished](Capture::finish).
 #[derive(Debug)]
@@ -66,13 +68,17 @@ impl Capture {
     /// Ends the recording. Returns an error if packets were lost, as such a recording proves
     /// nothing.
     pub fn finish(mut self) -> anyhow::Result<Recording> {
-        // The file has all packets queued in the kernel once it stops growing.
-        let (mut size, mut same) = (0, 0);
+        // The file has all packets queued in the kernel once it stops growing, or has a later one.
+        // The wire is never quiet while a lane is open.
+        let (mut size, mut same, end) = (0, 0, UNIX_EPOCH.elapsed()?);
         wait_for("the capture to be written", Duration::from_secs(10), || {
             let now = fs::metadata(&self.file)?.len();
             same = if now == size { same + 1 } else { 0 };
             size = now;
-            if same > QUIET_POLLS { Ok(()) } else { bail!("the file is still growing") }
+            if same > QUIET_POLLS || last_packet(&fs::read(&self.file)?) > Some(end + SETTLING) {
+                return Ok(());
+            }
+            bail!("the file is still growing")
         })?;
         let pid = rustix::process::Pid::from_child(&self.tcpdump);
         rustix::process::kill_process(pid, rustix::process::Signal::INT)?;
@@ -87,6 +93,18 @@ impl Capture {
         let bytes = fs::read(&self.file)?;
         Ok(Recording { file: self.file.clone(), bytes })
     }
+}
+
+/// Returns the time of the last packet in a pcap file of this machine, since 1970.
+fn last_packet(file: &[u8]) -> Option<Duration> {
+    const FILE_HEADER: usize = 24;
+    let (mut rest, mut last) = (file.get(FILE_HEADER..)?, None);
+    while let Some((header, after)) = rest.split_first_chunk::<16>() {
+        let word = |at: usize| u32::from_ne_bytes([0, 1, 2, 3].map(|byte| header[at + byte]));
+        last = Some(Duration::from_secs(word(0).into()) + Duration::from_micros(word(4).into()));
+        rest = after.get(word(8) as usize..).unwrap_or_default();
+    }
+    last
 }
 
 impl Drop for Capture {
