@@ -13,7 +13,7 @@ use super::{
     updater::Settings,
 };
 use shoal_model::{
-    MadeBy, NodeState, Service, Task, TaskState, Timestamp, UpdateState,
+    MadeBy, NodeState, Service, Task, TaskState, Timestamp, UpdateState, UpdateStatus,
     bugs::{self, Bug},
 };
 use std::time::Duration;
@@ -178,7 +178,8 @@ fn restart_after_failed_successor(
 }
 
 /// Stops all live tasks but the chosen one. With `start-first`, an older one continues until the
-/// newer one runs, and in a verified update until that has passed. Returns whether an outdated task still runs.
+/// newer one runs, in a verified update until that has passed, and while a node would not learn of the
+/// newer one. Returns whether an outdated task still runs.
 fn retire_others(
     plan: &mut Plan<'_>,
     service: &Service,
@@ -190,14 +191,19 @@ fn retire_others(
     let task = live[chosen];
     let first = task.made_by == MadeBy::Rebalance || Settings::of(service).start_first;
     let is_unproven = task.status.state != TaskState::Running || is_unproven(service, task);
-    let overlap = first && is_unproven && !bugs::active(Bug::StopFirstAlways);
+    let first = first && !bugs::active(Bug::StopFirstAlways);
+    let is_updating = service.update_status.as_ref().is_some_and(UpdateStatus::in_progress);
     for (at, other) in live.iter().enumerate().filter(|(at, _)| *at != chosen) {
         // Tasks that do not run yet belong to an update that was replaced.
-        let kept = at > chosen && overlap && other.status.state == TaskState::Running;
+        let may_stay = first && at > chosen && other.status.state == TaskState::Running;
+        let is_replaced = current[chosen] && !current[at];
+        let kept = may_stay
+            && (is_unproven
+                || is_updating && is_replaced && plan.holds_update(service, other).is_some());
         if !kept || plan.is_lost(other) {
             plan.retire(other);
         } else {
-            overlaps |= current[chosen] && !current[at];
+            overlaps |= is_replaced;
         }
     }
     overlaps

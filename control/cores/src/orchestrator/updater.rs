@@ -217,9 +217,16 @@ fn continue_update<'a>(
     let before = outdated.iter().filter(|o| o.overlaps && !begun(o)).count();
     let under_way = mine.iter().filter(|t| plan.is_under_way(t, settings.delay)).count() + before;
     let overlap = outdated.iter().any(|o| o.overlaps);
+    // The orchestrator looks at a service again after each change only if its message has the reason.
+    let held = outdated.iter().filter(|o| o.overlaps).find_map(|o| {
+        running(&slots[&o.slot_id]).skip(1).find_map(|old| plan.holds_update(service, old))
+    });
     let is_started = |o: &Outdated<'_>| o.overlaps || begun(o);
     let mut left: Vec<Outdated<'_>> = outdated.into_iter().filter(|o| !is_started(o)).collect();
     if left.is_empty() && under_way == 0 {
+        if let Some(status) = with_reason(status, held.as_deref()) {
+            return set_status(plan, service, status);
+        }
         // The successor of a lost task does not belong to the update, and may wait for long.
         if status.in_progress() && !overlap {
             monitor_replaced(plan, service, status, &settings, &mine);
@@ -241,16 +248,20 @@ fn continue_update<'a>(
             break;
         }
         let slot = &slots[&outdated.slot_id];
-        let mut running = live(slot).filter(|task| task.status.state == TaskState::Running);
-        reason = running.find_map(|old| plan.holds_update(service, old));
+        reason = running(slot).find_map(|old| plan.holds_update(service, old));
         if reason.is_some() {
             break;
         }
         replace(plan, service, &settings, outdated, slot);
     }
-    if let Some(status) = with_reason(status, reason.as_deref()) {
+    if let Some(status) = with_reason(status, reason.or(held).as_deref()) {
         set_status(plan, service, status);
     }
+}
+
+/// The live tasks of a slot that run, the newest first.
+fn running<'a>(slot: &[&'a Task]) -> impl Iterator<Item = &'a Task> {
+    live(slot).filter(|task| task.status.state == TaskState::Running)
 }
 
 /// Number of new tasks that run and are past their delay, but hold back further slots, because no

@@ -87,6 +87,41 @@ fn an_update_keeps_the_old_task_while_a_node_would_not_learn_of_the_new_one() {
 }
 
 #[test]
+fn a_task_outlasts_the_start_of_its_successor_while_a_node_would_not_learn_of_that() {
+    for (end, replicas) in ENDS.into_iter().flat_map(|end| [(end, 1), (end, 2)]) {
+        let mut world = world();
+        world.set_node("n2", follows);
+        world.service("shop", replicas, &["app"], |spec| {
+            let order = Some(docker::ServiceSpecUpdateConfigOrderEnum::START_FIRST);
+            spec.update_config =
+                Some(docker::ServiceSpecUpdateConfig { order, ..Default::default() });
+        });
+        world.run();
+        let old = Vec::from_iter(world.tasks("shop").iter().map(|task| task.id.clone()));
+        let serving = |world: &World| {
+            let tasks = old.iter().map(|id| world.state.tasks.get(id).unwrap());
+            tasks.filter(|task| is_backend(&world.state, task)).count()
+        };
+        world.update("shop");
+        world.settle();
+        world.set_node("n2", daemon_ends);
+        world.run();
+        assert_eq!((serving(&world), world.running("shop").len()), (old.len(), old.len() + 1));
+        let reason = update_waits(world.of("shop")).unwrap();
+        assert!(reason.ends_with("n2: it would not learn of the new tasks"));
+        world.set_node("n2", end);
+        for _ in 0..3 {
+            world.run();
+            assert_eq!(update_waits(world.of("shop")), None);
+            world.pass(6_000);
+        }
+        world.run();
+        assert_eq!(serving(&world), 0);
+        assert_eq!(world.of("shop").update_status.as_ref().unwrap().message, "update completed");
+    }
+}
+
+#[test]
 fn an_update_leaves_a_database_in_service_until_its_daemon_is_back() {
     let mut world = world();
     world.set_node("n2", |node| node.description.as_mut().unwrap().volumes.push("rows".into()));
