@@ -255,40 +255,40 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
     shoal_confine::NET.filter_process().map_err(NetError::Confine)?;
     loop {
         tokio::select! {
-                    () = process.stop.notified() => break,
-                    () = tokio::time::sleep(LIFE_CHECK) => {
-                        if !process.engine.is_running() {
-                            return Err(NetError::EngineEnded(process.device.clone()));
-                        }
-                        // While a table is being applied, it is saved afterwards.
-                        if let Ok(mut state) = process.state.try_lock() {
-                            process.follow_host(&mut state);
-                            process.save(&mut state);
-                        }
-                    }
-                    Some(stream) = handover_requests.recv() => {
-                        tools.iter_mut().for_each(Socket::step_aside);
-                        let own = [lock.as_fd(), listener.as_fd()];
-                        let Err(error) = handover::hand_over(&process, own, stream).await else {
-        process.engine.close_lanes();
-                            return Ok(());
-                        };
-                        tracing::warn!(
-                            %error,
-                            "a new shoal net process failed to take over; this one continues"
-                        );
-                        process.engine.take_up()?;
-                        process.restart_name_servers().await;
-                        tools.iter_mut().for_each(Socket::come_back);
-                    }
-                    accepted = listener.accept() => match accepted {
-                        Ok((stream, _)) => drop(spawn(requests::serve(Arc::clone(&process), stream))),
-                        Err(error) => {
-                            tracing::warn!(%error, "cannot accept on the control socket");
-                            tokio::time::sleep(Duration::from_millis(100)).await;
-                        }
-                    },
+            () = process.stop.notified() => break,
+            () = tokio::time::sleep(LIFE_CHECK) => {
+                if !process.engine.is_running() {
+                    return Err(NetError::EngineEnded(process.device.clone()));
                 }
+                // While a table is being applied, it is saved afterwards.
+                if let Ok(mut state) = process.state.try_lock() {
+                    process.follow_host(&mut state);
+                    process.save(&mut state);
+                }
+            }
+            Some(stream) = handover_requests.recv() => {
+                tools.iter_mut().for_each(Socket::step_aside);
+                let own = [lock.as_fd(), listener.as_fd()];
+                let Err(error) = handover::hand_over(&process, own, stream).await else {
+                    process.engine.close_lanes();
+                    return Ok(());
+                };
+                tracing::warn!(
+                    %error,
+                    "a new shoal net process failed to take over; this one continues"
+                );
+                process.engine.take_up()?;
+                process.restart_name_servers().await;
+                tools.iter_mut().for_each(Socket::come_back);
+            }
+            accepted = listener.accept() => match accepted {
+                Ok((stream, _)) => drop(spawn(requests::serve(Arc::clone(&process), stream))),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept on the control socket");
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+            },
+        }
     }
     process.engine.close_lanes();
     process.engine.remove_device();
