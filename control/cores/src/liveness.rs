@@ -120,9 +120,11 @@ pub fn daemon_ends(node: &mut Node) {
     }
 }
 
-/// Whether the node is expected to confirm tables, by its daemon or by its supervisor.
+/// Whether the node is expected to confirm tables, by its daemon or by its supervisor. A node whose
+/// tunnel answers still sends connections, and its daemon may just be starting.
 pub(crate) fn applies_tables(node: &Node) -> bool {
-    node.status.state != NodeState::Down || node.grace.is_some_and(|grace| grace.follows)
+    node.status.state != NodeState::Down
+        || node.grace.is_some_and(|grace| grace.follows || grace.tunnel)
 }
 
 /// Whether the node's time is over.

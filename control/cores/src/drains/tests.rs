@@ -146,13 +146,22 @@ fn a_task_that_never_served_is_released_at_once() {
 }
 
 #[test]
-fn a_drain_waits_for_a_supervisor_as_long_as_that_follows() {
-    let mut cluster = Cluster::new(true);
-    let grace = |follows| Some(shoal_model::Grace { announced: true, tunnel: true, follows });
-    cluster.world.set_node("n3", |n| (n.status.state, n.grace) = (NodeState::Down, grace(true)));
-    let (task, _) = cluster.stop_one();
-    assert_eq!(cluster.waits_for(&task), ["n1", "n2", "n3"]);
-    cluster.world.set_node("n3", |n| n.grace = grace(false));
-    cluster.follow();
-    assert_eq!(cluster.waits_for(&task), ["n1", "n2"]);
+fn a_drain_waits_for_a_node_without_a_daemon_while_its_supervisor_or_its_tunnel_answers() {
+    let grace = |(tunnel, follows)| Some(shoal_model::Grace { announced: true, tunnel, follows });
+    let signs_of_life = [(true, true), (true, false), (false, true)];
+    for at_first in signs_of_life {
+        let mut cluster = Cluster::new(true);
+        cluster
+            .world
+            .set_node("n3", |n| (n.status.state, n.grace) = (NodeState::Down, grace(at_first)));
+        let (task, _) = cluster.stop_one();
+        for later in signs_of_life {
+            cluster.world.set_node("n3", |n| n.grace = grace(later));
+            cluster.follow();
+            assert_eq!(cluster.waits_for(&task), ["n1", "n2", "n3"], "{at_first:?}, {later:?}");
+        }
+        cluster.world.set_node("n3", |n| n.grace = grace((false, false)));
+        cluster.follow();
+        assert_eq!(cluster.waits_for(&task), ["n1", "n2"]);
+    }
 }
