@@ -24,7 +24,10 @@ pub(crate) fn bench(
 ) -> anyhow::Result<()> {
     let runs_kernel =
         |wanted: &str| name == "kernel" && part.as_deref().is_none_or(|part| part == wanted);
-    ensure!(earlier.is_none() || runs_kernel("nodes"), "--earlier is of `kernel nodes` alone");
+    ensure!(
+        earlier.is_none() || runs_kernel("nodes") || ["scale", "change"].contains(&name),
+        "only `kernel nodes`, `scale` and `change` take --earlier"
+    );
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.
     let alone = name == "placement";

@@ -161,7 +161,8 @@ enum Task {
         /// Of the same: only some of `vxlan`, `engine`, `default`, `trusted` and `earlier`
         #[arg(long, value_name = "SIDE,…")]
         sides: Option<String>,
-        /// Of `kernel nodes`: also compare bytes with the last release, or with this commit or program
+        /// Of `kernel nodes`, `scale` or `change`: compare with the last release, or with this commit
+        /// or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
     },

@@ -168,6 +168,11 @@ fn main() -> ExitCode {
     }
 }
 
+/// The program that `cargo xtask bench --earlier` provides.
+fn earlier_program() -> Option<PathBuf> {
+    std::env::var_os("SHOAL_EARLIER").map(PathBuf::from)
+}
+
 fn run(options: Options) -> anyhow::Result<()> {
     if options.full && !matches!(options.bench, Bench::Scale { .. }) {
         bail!("--full is of `scale` alone");
@@ -199,9 +204,17 @@ fn run(options: Options) -> anyhow::Result<()> {
             let given = |given: Option<usize>, default| given.unwrap_or(default);
             let size =
                 scale::Size { nodes: given(nodes, size.nodes), tasks: given(tasks, size.tasks) };
-            scale::run(size, managers)?
+            match earlier_program() {
+                Some(earlier) => {
+                    scale::earlier::compare(&earlier, size, managers.unwrap_or(3), options.quick)?
+                }
+                None => scale::run(size, managers)?,
+            }
         }
-        Bench::Change => scale::change::run(options.quick)?,
+        Bench::Change => match earlier_program() {
+            Some(earlier) => scale::change::compare(&earlier, options.quick)?,
+            None => scale::change::run(options.quick)?,
+        },
         Bench::Placement => placement::rows(options.quick)?,
         Bench::Place { nodes, services, tasks } => return placement::place(nodes, services, tasks),
         Bench::Accept { port } => return traffic::accept(port),

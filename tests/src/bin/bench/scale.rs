@@ -2,6 +2,7 @@
 //! its own host. `shoal-agents` simulates the nodes on another host.
 
 pub(crate) mod change;
+pub(crate) mod earlier;
 mod load;
 mod process;
 
@@ -9,9 +10,12 @@ use crate::report::{Aim, Row};
 use anyhow::{Context as _, bail, ensure};
 use load::{Load, post, service};
 use process::Usage;
-use shoal_tests::{Agents, Cluster, keep_to_managers_processors, metric_sum, patiently, wait_for};
+use shoal_tests::{
+    Agents, Cluster, keep_to_managers_processors, metric_sum, patiently, shoal, wait_for,
+};
 use std::{
     net::SocketAddr,
+    path::Path,
     thread,
     time::{Duration, Instant},
 };
@@ -78,37 +82,14 @@ pub(crate) fn run(size: Size, managers: Option<usize>) -> anyhow::Result<Vec<Row
 }
 
 fn of(size: Size, managers: usize) -> anyhow::Result<Vec<Row>> {
-    let cluster = form(managers, size)?;
+    let cluster = form(&shoal()?, managers, size)?;
     let mut rows = Rows { rows: Vec::new(), size, managers };
     let leader = 0;
     let idle = Usage::of(&cluster, leader)?;
     say(&format!("{managers} managers without nodes: {:.0} MiB", idle.rss_mib));
 
     let mut agents = join(&cluster, size, &mut rows)?;
-    let load = Load::of(size);
-    let before = Usage::of(&cluster, leader)?;
-    say(&format!("{} nodes, no tasks: {:.0} MiB", size.nodes, before.rss_mib));
-    let (start, received) = (Instant::now(), agents.received_bytes()?);
-    load.create(&cluster, &agents)?;
-    say(&format!("{} services created in {:.1} s", load.services, start.elapsed().as_secs_f64()));
-    let wanted = load.tasks() as u64;
-    // Also requires that the sampled nodes know the nodes of all tasks in their tables.
-    let all_run = |p: &shoal_tests::Progress| p.running >= wanted && p.tasks_without_peer == 0;
-    let done = agents.wait("all tasks to run", TIMEOUT, all_run)?;
-    let taken = start.elapsed().as_secs_f64();
-    verify(&cluster, wanted)?;
-    let sent = (agents.received_bytes()? - received) as f64 / 1_000.0 / wanted as f64;
-    let after = Usage::of(&cluster, leader)?;
-    say(&format!("{wanted} tasks run after {taken:.1} s: {done:?}"));
-    rows.add("tasks started until all run", "1/s", wanted as f64 / taken, Aim::AtLeast(TASKS_AIM));
-    let per_task = (after.cpu_s - before.cpu_s) * 1_000.0 / wanted as f64;
-    rows.add("leader's CPU per task", "ms", per_task, Aim::AtMost(CPU_PER_TASK_AIM_MS));
-    rows.add(
-        "sent to nodes per task, with all headers",
-        "kB",
-        sent,
-        Aim::AtMost(BYTES_PER_TASK_AIM_KB),
-    );
+    let (before, wanted) = start_tasks(&cluster, &mut agents, &mut rows)?;
 
     thread::sleep(QUIET);
     let quiet = Usage::of(&cluster, leader)?;
@@ -132,6 +113,40 @@ fn of(size: Size, managers: usize) -> anyhow::Result<Vec<Row>> {
     let left = cluster.remove();
     ensure!(left.0.is_empty(), "not removed: {}", left.0.join(", "));
     Ok(rows.rows)
+}
+
+/// Starts all tasks. Returns what the leader had used before, and the number of tasks.
+fn start_tasks(
+    cluster: &Cluster,
+    agents: &mut Agents,
+    rows: &mut Rows,
+) -> anyhow::Result<(Usage, u64)> {
+    let (size, leader) = (rows.size, 0);
+    let load = Load::of(size);
+    let before = Usage::of(cluster, leader)?;
+    say(&format!("{} nodes, no tasks: {:.0} MiB", size.nodes, before.rss_mib));
+    let (start, received) = (Instant::now(), agents.received_bytes()?);
+    load.create(cluster, agents)?;
+    say(&format!("{} services created in {:.1} s", load.services, start.elapsed().as_secs_f64()));
+    let wanted = load.tasks() as u64;
+    // Also requires that the sampled nodes know the nodes of all tasks in their tables.
+    let all_run = |p: &shoal_tests::Progress| p.running >= wanted && p.tasks_without_peer == 0;
+    let done = agents.wait("all tasks to run", TIMEOUT, all_run)?;
+    let taken = start.elapsed().as_secs_f64();
+    verify(cluster, wanted)?;
+    let sent = (agents.received_bytes()? - received) as f64 / 1_000.0 / wanted as f64;
+    let after = Usage::of(cluster, leader)?;
+    say(&format!("{wanted} tasks run after {taken:.1} s: {done:?}"));
+    rows.add("tasks started until all run", "1/s", wanted as f64 / taken, Aim::AtLeast(TASKS_AIM));
+    let per_task = (after.cpu_s - before.cpu_s) * 1_000.0 / wanted as f64;
+    rows.add("leader's CPU per task", "ms", per_task, Aim::AtMost(CPU_PER_TASK_AIM_MS));
+    rows.add(
+        "sent to nodes per task, with all headers",
+        "kB",
+        sent,
+        Aim::AtMost(BYTES_PER_TASK_AIM_KB),
+    );
+    Ok((before, wanted))
 }
 
 /// Returns the KiB per node or task.
@@ -160,11 +175,18 @@ impl Rows {
     }
 }
 
+/// Starts daemons of this program, and a host for the simulated nodes.
+fn hosts(program: &Path, daemons: usize) -> anyhow::Result<Cluster> {
+    let cluster = Cluster::builder().nodes(daemons).clients(1).without_daemons().start()?;
+    cluster.nodes().iter().try_for_each(|node| node.start_daemon_of(program))?;
+    Ok(cluster)
+}
+
 /// Starts managers that run no tasks. The first one is the leader.
-fn form(managers: usize, size: Size) -> anyhow::Result<Cluster> {
+fn form(program: &Path, managers: usize, size: Size) -> anyhow::Result<Cluster> {
     // A daemon starts one thread for each CPU it may use.
     keep_to_managers_processors(std::process::id())?;
-    let cluster = Cluster::builder().nodes(managers).clients(1).start()?;
+    let cluster = hosts(program, managers)?;
     let first = cluster.node(0);
     let addr = first.addr().to_string();
     // The first subnet is for the routing mesh, which needs an address for every node.

@@ -3,7 +3,7 @@
 use super::{
     Options,
     counters::{segments, with_cpu_seconds},
-    sides::{Kind, Side, earlier_program},
+    sides::{Kind, Side},
 };
 use crate::report::{Aim, Row, middle};
 use anyhow::{Context as _, ensure};
@@ -91,7 +91,7 @@ pub(super) fn rows(
     workloads.retain(|workload| only.is_empty() || only.iter().any(|name| workload.is(name)));
     let mut kinds = Kind::value_variants().to_vec();
     kinds.retain(|kind| match chosen.is_empty() {
-        true => *kind != Kind::Earlier || earlier_program().is_some(),
+        true => *kind != Kind::Earlier || crate::earlier_program().is_some(),
         false => chosen.contains(kind),
     });
     kinds.retain(|kind| workloads.iter().any(|workload| workload.runs_on(*kind)));

@@ -1,15 +1,13 @@
 //! The sides of a comparison: two nodes each, with a container for servers and one for clients.
 
 use super::{BRIDGED_SERVER, bridged};
-use crate::congestion::use_cubic;
+use crate::{congestion::use_cubic, earlier_program};
 use anyhow::{Context as _, ensure};
 use serde_json::json;
 use shoal_tests::{Churn, Cluster, EchoServer, Ending, Paths, in_network_of, patiently, wait_for};
 use std::{
     any::Any,
-    env,
     ffi::OsStr,
-    path::PathBuf,
     process::Command,
     thread,
     time::{Duration, Instant},
@@ -44,10 +42,6 @@ impl Kind {
             Kind::Trusted => "trusted subnet",
         }
     }
-}
-
-pub(super) fn earlier_program() -> Option<PathBuf> {
-    env::var_os("SHOAL_EARLIER").map(PathBuf::from)
 }
 
 pub(super) struct Side {

@@ -2,7 +2,7 @@
 //! proxy and every network has routes, so its table has all tasks. Also what a scrape of that node costs.
 
 use super::{
-    PORT, QUIET, TIMEOUT,
+    PORT, QUIET, TIMEOUT, hosts,
     load::{make_room, network, post, service},
     say,
 };
@@ -12,8 +12,9 @@ use crate::{
 };
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use shoal_tests::{Agents, Cluster, Node, metric_sum, patiently, wait_for, web_image};
+use shoal_tests::{Agents, Cluster, Node, metric_sum, patiently, shoal, wait_for, web_image};
 use std::{
+    path::Path,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -25,10 +26,13 @@ const ON_A_NETWORK: usize = 10;
 const TURN: (u32, Duration) = (4, Duration::from_millis(500));
 const TASK_AIM_MS: f64 = 10.0;
 const SCRAPE_AIM_MS: f64 = 500.0;
+/// Aims against 0.3.0.
+const TASK_AIM: f64 = 1.0 / 3.0;
+const SCRAPE_AIM: f64 = 0.2;
 
 pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
-    let (services, runs) = if quick { (500, 1) } else { (5_000, 5) };
-    let both = [Fleet::start(services)?, Fleet::start(50)?];
+    let (services, runs) = services_and_runs(quick);
+    let both = [Fleet::start(&shoal()?, services)?, Fleet::start(&shoal()?, 50)?];
     sleep(QUIET);
     let kinds = [
         ("with a policy, elsewhere", "s1"),
@@ -56,6 +60,30 @@ pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
     Ok(rows)
 }
 
+/// Compares the large cluster with one of an earlier version.
+pub(crate) fn compare(earlier: &Path, quick: bool) -> anyhow::Result<Vec<Row>> {
+    let (services, runs) = services_and_runs(quick);
+    let both = [Fleet::start(&shoal()?, services)?, Fleet::start(earlier, services)?];
+    sleep(QUIET);
+    let row = |what: &str, most: f64, measure: &dyn Fn(&Fleet) -> anyhow::Result<f64>| {
+        say(&format!("measuring {what}"));
+        let run = |_| Ok([measure(&both[0])?, measure(&both[1])?]);
+        let [ours, peer] = middle((0..runs).map(run).collect::<anyhow::Result<_>>()?)?;
+        let what =
+            format!("a node's CPU time for {what}: {services} services / the earlier version");
+        anyhow::Ok(Row { what, unit: "ms", ours, aim: Aim::RatioAtMost { peer, most } })
+    };
+    Ok(vec![
+        row("a task with a policy, elsewhere", TASK_AIM, &|fleet| fleet.cost("s1"))?,
+        row("a task with a route, elsewhere", TASK_AIM, &|fleet| fleet.cost("s0"))?,
+        row("a scrape", SCRAPE_AIM, &|fleet| fleet.scrape(services * REPLICAS))?,
+    ])
+}
+
+fn services_and_runs(quick: bool) -> (usize, usize) {
+    if quick { (500, 1) } else { (5_000, 5) }
+}
+
 struct Fleet {
     _agents: Agents,
     cluster: Cluster,
@@ -80,8 +108,9 @@ fn spec(index: usize) -> Value {
 }
 
 impl Fleet {
-    fn start(services: usize) -> anyhow::Result<Fleet> {
-        let cluster = Cluster::builder().nodes(2).clients(1).swarm().start()?;
+    fn start(program: &Path, services: usize) -> anyhow::Result<Fleet> {
+        let cluster = hosts(program, 2)?;
+        cluster.form_swarm(2)?;
         cluster.load_image(&web_image()?)?;
         let (manager, node) = (cluster.node(0), cluster.node(1));
         manager.docker(&["node", "update", "--availability", "drain", manager.name()])?.ok()?;
