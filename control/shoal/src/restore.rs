@@ -74,6 +74,10 @@ pub(crate) async fn run(arguments: &SwarmRestore) -> Result<()> {
     if let Some(aside) = aside {
         println!("Its earlier state is in {}: remove it when all is well.", aside.display());
     }
+    eprintln!(
+        "WARNING: tasks that have started since the backup will be replaced. Requests to their \
+         services may fail until the new tasks run."
+    );
     println!("Start the daemon: the node is then the swarm's only manager.");
     if locked {
         println!("Then unlock it with `shoal swarm unlock`.");

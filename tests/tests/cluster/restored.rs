@@ -1,8 +1,9 @@
-//! Managers whose data is restored from a copy while containers continue to run. The test has its
+//! Managers whose data is restored from a copy while containers continue to run. Each test has its
 //! own cluster.
 
 use anyhow::ensure;
-use shoal_tests::{Cluster, Node, RunningTask, WEB_IMAGE, patiently, wait_for, web_image};
+use shoal_tests::{Cluster, Node, Outcome, RunningTask, WEB_IMAGE, patiently, wait_for, web_image};
+use std::collections::BTreeSet;
 
 /// Number of changes after the copy. Each creates a new version of the state that nodes receive.
 const CHANGES: usize = 40;
@@ -93,4 +94,35 @@ fn nodes_obey_managers_that_were_put_back_from_a_copy_and_whose_state_is_older()
         Ok(())
     })
     .unwrap();
+}
+
+#[test]
+fn a_backup_during_a_rollout_has_the_new_tasks_so_its_restore_replaces_none() {
+    let cluster = Cluster::builder().swarm().start().unwrap();
+    cluster.load_image(&web_image().unwrap()).unwrap();
+    let node = cluster.node(0);
+    let shoal = |line: &str| node.shoal(&Vec::from_iter(line.split(' ')));
+    let flags = "--replicas=2 --update-delay=3s --update-monitor=500ms --no-resolve-image";
+    shoal(&format!("service create -d --name web {flags} {WEB_IMAGE}")).unwrap().ok().unwrap();
+    let tasks = || {
+        let running = cluster.wait_for_tasks("web", 2, patiently()).unwrap();
+        BTreeSet::from_iter(running.into_iter().map(|task| task.container))
+    };
+    let old = tasks();
+    shoal("service update -d --force web").unwrap().ok().unwrap();
+    let file = cluster.directory().join("state").display().to_string();
+    shoal(&format!("swarm backup {file}")).unwrap().ok().unwrap();
+    assert_eq!(cluster.object("/services/web").unwrap()["UpdateStatus"]["State"], "completed");
+    let new = tasks();
+    assert!(new.is_disjoint(&old));
+
+    node.stop_daemon().unwrap();
+    let mut restore = node.shoal_command().unwrap();
+    restore.args(["swarm", "restore", &file, "--data-root"]).arg(node.data_root());
+    let restored = Outcome::of(&mut restore).unwrap();
+    assert!(restored.stderr.contains("started since the backup"), "{}", restored.stderr);
+    restored.ok().unwrap();
+    node.start_daemon().unwrap();
+    cluster.wait_until_ready(1).unwrap();
+    assert_eq!(tasks(), new);
 }
