@@ -259,6 +259,9 @@ impl Shared {
         image_mounts::release(&self.images, id, &stored.spec.mounts)?;
         volumes::release(&self.volumes, id, &stored.spec.mounts, volumes);
         remove_tree(&moved)?;
+        // Otherwise a power cut would bring the container back, and its restart policy might start it.
+        let root = &self.config.data_root;
+        fs::File::open(root).and_then(|directory| directory.sync_all()).at("sync", root)?;
         self.table.remove(id);
         // The streams of clients that waited for a start end.
         container.clients.lock().clear();

@@ -152,7 +152,9 @@ pub(crate) fn delete(root: &Path, name: &str) -> Result<(), VolumeError> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other.at("remove the volume", &from)?,
     }
-    remove_directory(&to)
+    // Otherwise a power cut would bring the volume back. A failing disk still gets its room.
+    let synced = crate::incoming::sync_directory(root);
+    remove_directory(&to).and(synced)
 }
 
 /// Deletes a volume's own content, but no files of other file systems that are mounted there.

@@ -11,6 +11,7 @@ mod inventory;
 mod kernel;
 mod plan;
 mod plants;
+mod power_cuts;
 mod report;
 mod run;
 mod settle;

@@ -90,6 +90,10 @@ impl SavedBans {
     fn remove(&self) -> io::Result<()> {
         match fs::remove_file(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            // Otherwise a power cut would bring the last bans back.
+            Ok(()) if self.durability == Durability::PowerCut => {
+                self.path.parent().map_or(Ok(()), |directory| fs::File::open(directory)?.sync_all())
+            }
             removed => removed,
         }
     }

@@ -5,10 +5,10 @@ use super::{
     errors::{NO_MEMBER, unavailable, unknown},
 };
 use crate::{record::Record, role};
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use shoal_identity::CertificateDir;
 use shoal_model::{ControlError, Node, NodeState, Role, State};
-use std::time::Duration;
+use std::{fs::File, io::ErrorKind, path::Path, time::Duration};
 
 /// How long a leaving manager waits until the others have removed it from the Raft cluster.
 const DEMOTE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,8 +77,18 @@ impl Membership {
     /// Removes the cluster's state from this node.
     pub(super) fn remove_state(&self) -> Result<()> {
         Record::remove(&self.host.state_dir)?;
+        // After a power cut the node must not be a member again, nor have a record without its keys.
+        sync_removals(&self.host.state_dir)?;
         CertificateDir::new(&self.host.data_root).remove()?;
-        role::remove_store(&self.host.state_dir)
+        role::remove_store(&self.host.state_dir)?;
+        sync_removals(&self.host.state_dir)
+    }
+}
+
+fn sync_removals(directory: &Path) -> Result<()> {
+    match File::open(directory).and_then(|opened| opened.sync_all()) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        synced => synced.with_context(|| format!("sync {}", directory.display())),
     }
 }
 
