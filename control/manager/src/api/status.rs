@@ -8,9 +8,15 @@ use shoal_cores::{
     versions_in_use,
 };
 use shoal_model::{
-    ClusterStatus, ControlError, ErrorKind, Node, ObjectKind, ServiceExplanation, State, Timestamp,
+    ClusterStatus, ControlError, ErrorKind, Fault, Finding, Node, ObjectKind, ServiceExplanation,
+    Severity, State, Timestamp,
 };
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
+
+/// In a small cluster, each node has connected to a new leader or is down after this time.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
+const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Manager {
     /// The cluster's status by the nodes' last reports. `None` on a manager that does not lead.
@@ -42,9 +48,12 @@ impl Manager {
 
     /// The cluster's status, on the leader. With `probe` the nodes first probe their paths.
     pub(crate) async fn fresh_status(&self, probe: bool) -> Result<ClusterStatus, ControlError> {
+        let deadline = Instant::now() + RETURN_TIMEOUT;
         let probed = if probe { self.probe_paths().await? } else { Default::default() };
+        let awaited = self.wait_for_nodes(deadline).await?;
         let (term, now) = (self.term()?, clock::now());
-        let others = [term.http.findings(&term.requests, now), term.scaler.findings()].concat();
+        let others =
+            [term.http.findings(&term.requests, now), term.scaler.findings(), awaited].concat();
         Ok(self.store().read(|state| {
             let mut reports = term.health_reports.of_members(state);
             let probed = probed.into_iter().filter(|(_, overlay)| overlay.error.is_empty());
@@ -55,6 +64,21 @@ impl Manager {
             term.image_sources
                 .complete(state, self.status_of(state, &reports).with_findings(others))
         }))
+    }
+
+    /// A new leader's state lists nodes as ready that may have died while there was no quorum. Waits
+    /// until each has returned or is down, and returns a finding if some are left.
+    async fn wait_for_nodes(&self, deadline: Instant) -> Result<Vec<Finding>, ControlError> {
+        loop {
+            let term = self.term()?;
+            let left =
+                self.store().read(|state| term.session_context.heartbeats.unconfirmed(state));
+            let Some(first) = left.first() else { return Ok(Vec::new()) };
+            if Instant::now() >= deadline {
+                return Ok(vec![not_returned(first, left.len() - 1)]);
+            }
+            sleep(RETURN_POLL_INTERVAL).await;
+        }
     }
 
     pub(crate) fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ControlError> {
@@ -70,6 +94,18 @@ impl Manager {
         });
         let explanation = explanation.map(|service| term.scaler.explain(service));
         explanation.ok_or_else(|| not_found(ObjectKind::Service, id))
+    }
+}
+
+fn not_returned(node: &str, others: usize) -> Finding {
+    let others = if others == 0 { String::new() } else { format!(", like {others} more") };
+    Finding {
+        severity: Severity::Warning,
+        fault: Fault::NodeDown,
+        object: format!("node {node}"),
+        what: format!("it has not connected to the new leader yet{others}"),
+        remedy: "ask again in some seconds: it will have connected, or count as down".to_owned(),
+        since: None,
     }
 }
 

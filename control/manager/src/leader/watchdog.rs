@@ -66,6 +66,8 @@ struct Returns {
     /// Nodes that have lost their session meanwhile. Their return gives nobody more time, or one
     /// unsteady node could hide the loss of another for ever.
     again: BTreeSet<String>,
+    /// Nodes that have sent nothing in this term, also the former leader and those that are down.
+    unheard: BTreeSet<String>,
     /// When one of `awaited` last arrived.
     latest: Option<Timestamp>,
 }
@@ -84,6 +86,7 @@ impl Heartbeats {
         self.set(node, now);
         let mut returns = self.returns.lock();
         returns.again.remove(node);
+        returns.unheard.remove(node);
         if returns.awaited.remove(node) {
             returns.latest = Some(now);
         }
@@ -105,7 +108,19 @@ impl Heartbeats {
     /// A node that is far away has this much `more` time.
     pub(crate) fn expect_return(&self, node: &str, more: Duration) {
         self.returns.lock().awaited.insert(node.to_owned());
+        self.returns.lock().unheard.insert(node.to_owned());
         self.set(node, self.return_deadline.after(more));
+    }
+
+    /// Host names of the nodes that are not known to be away, but have sent nothing to this leader.
+    pub(crate) fn unconfirmed(&self, state: &State) -> Vec<String> {
+        let returns = self.returns.lock();
+        let nodes = returns.unheard.iter().filter_map(|id| state.nodes.get(id));
+        // One without a description has never had a session.
+        let nodes = nodes.filter(|node| node.description.is_some());
+        let nodes =
+            nodes.filter(|n| matches!(n.status.state, NodeState::Ready | NodeState::Unknown));
+        nodes.map(|node| node.hostname().to_owned()).collect()
     }
 
     /// Records the end of the node's session. While all nodes reconnect, managers may refuse the
@@ -133,7 +148,7 @@ impl Heartbeats {
         let (clocks, now) = (Clocks::of(state), earlier(self.uptime.now(), allowance));
         let (mut last, mut tunnels) = (self.last.lock(), self.tunnels.lock());
         last.retain(|id, _| state.nodes.contains_key(id));
-        let Returns { awaited, again, latest } = &mut *self.returns.lock();
+        let Returns { awaited, again, latest, .. } = &mut *self.returns.lock();
         for nodes in [awaited, again] {
             nodes.retain(|id| {
                 state.nodes.get(id).is_some_and(|n| n.status.state != NodeState::Down)

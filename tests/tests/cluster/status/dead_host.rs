@@ -1,4 +1,4 @@
-//! The manual's page on replacing a dead host, and what the status advises then. The test has its own
+//! The manual's page on replacing a dead host, and what the status advises then. Each test has its own
 //! cluster.
 
 use super::{advised, healthy};
@@ -6,7 +6,7 @@ use crate::{
     fixture::{own_swarm, sh, sh_until},
     managers::whole,
 };
-use shoal_tests::Cluster;
+use shoal_tests::{Cluster, patiently, wait_for};
 use std::fs;
 
 const PAGE: &str = include_str!("../../../../docs/dead-host.md");
@@ -83,4 +83,21 @@ fn dead_hosts_are_replaced_by_the_commands_of_the_manual_and_of_the_status() {
     );
     advised(one, "node-down", "node node4").follow("shoal node rm --force *", &[]);
     has_its_rows(&cluster);
+}
+
+#[test]
+fn a_new_leaders_first_status_names_a_host_that_died_while_nobody_led() {
+    let cluster = own_swarm(2);
+    cluster.node(0).kill_daemon().unwrap();
+    cluster.node(1).power_off().unwrap();
+    cluster.node(0).start_daemon().unwrap();
+    let first = wait_for("a status of the cluster", patiently(), || {
+        let status = cluster.object("/shoal/status")?;
+        anyhow::ensure!(status["Cluster"].is_object(), "{status}");
+        Ok(status)
+    })
+    .unwrap();
+    let findings = first["Findings"].as_array().into_iter().flatten();
+    let down = findings.filter(|finding| finding["Fault"] == "node-down");
+    assert_eq!(Vec::from_iter(down.map(|finding| &finding["Object"])), ["node node2"], "{first}");
 }
