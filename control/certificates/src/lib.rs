@@ -30,7 +30,7 @@ pub use fitness::{Unfit, check_resolver, default_entry};
 pub use records::{entries, imported, own_root};
 pub use status::statuses;
 pub use task::run;
-pub use web::use_proxies_of;
+pub use web::{client as web_client, use_proxies_of};
 
 use shoal_common::boxed;
 pub use shoal_labels::CERTIFICATE as OWN_LABEL;

@@ -4,6 +4,7 @@ use crate::{
     needs::Need,
     records::{Managed, Stored},
 };
+pub(crate) use shoal_common::programs::unquoted;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{Mutex, MutexGuard};
 use zeroize::Zeroizing;
@@ -140,10 +141,4 @@ pub(crate) fn key_of(name: &str, text: &str) -> Result<Zeroizing<Vec<u8>>, Strin
     }));
     let key = BASE64_STANDARD_NO_PAD.decode(&*plain).ok().filter(|key| !key.is_empty());
     key.map(Zeroizing::new).ok_or_else(|| format!("secret {name} is not a key in base64"))
-}
-
-/// The text without a pair of quotes around it.
-pub(crate) fn unquoted(text: &str) -> &str {
-    let within = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
-    within('"').or_else(|| within('\'')).unwrap_or(text)
 }

@@ -28,7 +28,7 @@ pub fn use_proxies_of(config: &RegistryConfig) {
 
 /// A client for the server of `url`, which trusts the host's roots and these. It uses the proxies of
 /// the daemon or of the environment, except for a server on this host.
-pub(crate) fn client(url: &str, roots: Option<&str>) -> Result<Client, String> {
+pub fn client(url: &str, roots: Option<&str>) -> Result<Client, String> {
     let parsed = Url::parse(url).ok().filter(|_| url.parse::<http::Uri>().is_ok());
     let parsed = parsed.ok_or_else(|| format!("{url} is not a URL"))?;
     let roots = roots.unwrap_or_default().replace('\u{feff}', "");

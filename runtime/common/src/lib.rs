@@ -13,6 +13,7 @@ mod journal;
 mod messages;
 mod panics;
 mod paths;
+pub mod programs;
 mod repeated_errors;
 mod sizes;
 mod supervised;

@@ -1,6 +1,5 @@
 //! A user's program that sets records, called as lego's provider `exec` calls one.
 use super::Change;
-use crate::store::unquoted;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::{
     fs::{MemfdFlags, memfd_create},
@@ -115,15 +114,8 @@ async fn drain(pipe: &mut pipe::Receiver, output: &mut Vec<u8>) {
 
 /// Reads lines `NAME=VALUE`, as files for a shell or for Compose have them.
 pub(crate) fn variables(lines: &str) -> Result<Vec<(&str, &str)>, String> {
-    let lines = lines.lines().map(str::trim).zip(1..);
-    let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
-    let read = lines.map(|(line, number): (&str, usize)| {
-        let pair = line.strip_prefix("export ").unwrap_or(line).split_once('=');
-        let pair = pair.map(|(name, value)| (name.trim(), unquoted(value.trim())));
-        pair.filter(|(name, _)| !name.is_empty())
-            .ok_or_else(|| format!("line {number} of the program's secret is not NAME=VALUE"))
-    });
-    read.collect()
+    shoal_common::programs::variables(lines)
+        .map_err(|number| format!("line {number} of the program's secret is not NAME=VALUE"))
 }
 
 #[cfg(test)]
