@@ -14,7 +14,7 @@ use xattr::FileExt;
 /// Each host's policy sets this extended attribute itself.
 const SELINUX: &str = "security.selinux";
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Attributes {
     /// With the kind of file.
     pub(crate) mode: u32,

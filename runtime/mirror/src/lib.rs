@@ -3,7 +3,8 @@
 //! A [`Sender`] remembers the digests of what it has sent. Each pass gives batches of steps, which a
 //! [`Receiver`] carries out in their order, on this host or another. After a pass during which nothing
 //! was written, the copy is exact: content, owners, modes, times, links, holes and extended
-//! attributes. After a break, the receiver's [`inventory`] tells a new sender what it has.
+//! attributes. After a break, the receiver's [`inventory`] tells a new sender what it has. A
+//! [`Replica`] keeps a copy exact at all times.
 //!
 //! Everything here blocks. Neither side follows a symbolic link or leaves its directory, whatever a
 //! container does to the original and whatever the other side sends.
@@ -11,7 +12,9 @@
 mod attributes;
 mod index;
 mod receiver;
+mod replica;
 mod sender;
+mod spool;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -19,5 +22,7 @@ mod tree;
 
 pub use index::{Digests, inventory};
 pub use receiver::{Progress, Receiver, check_room};
-pub use sender::{Pass, Sender};
+pub use replica::{Intake, Replica};
+pub use sender::{Clones, Pass, Sender};
+pub use spool::Spool;
 pub use tree::disk_usage;

@@ -227,7 +227,7 @@ fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "what was sent is damaged")
 }
 
-fn free_space(directory: &File) -> io::Result<u64> {
+pub(crate) fn free_space(directory: &File) -> io::Result<u64> {
     let disk = fstatvfs(directory)?;
     let reserve = (disk.f_blocks * disk.f_frsize / RESERVE_PART).min(MAX_RESERVE);
     Ok((disk.f_bavail * disk.f_frsize).saturating_sub(reserve))

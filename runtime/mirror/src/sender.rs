@@ -1,5 +1,9 @@
 //! Walks the original, and sends what differs from the copy.
 
+mod clones;
+
+pub use clones::Clones;
+
 use crate::{
     attributes::{Attributes, Subject},
     index::{Content, Digests, Entries, Known, Piece, Stamp, decode},
@@ -46,6 +50,9 @@ pub enum Pass {
     Last,
 }
 
+/// Takes the batches of a pass.
+type Sink<'a> = dyn FnMut(Vec<u8>) -> io::Result<()> + 'a;
+
 /// The side of the original. After an error it cannot be used again.
 pub struct Sender {
     original: PathBuf,
@@ -72,29 +79,19 @@ impl Sender {
     ///
     /// # Errors
     /// Those of reading, with the file's path, and those of `send`.
-    pub fn pass(
+    pub fn pass(&mut self, pass: Pass, send: &mut Sink<'_>) -> io::Result<()> {
+        self.walk(pass, None, send)
+    }
+
+    fn walk(
         &mut self,
         pass: Pass,
-        send: &mut dyn FnMut(Vec<u8>) -> io::Result<()>,
+        clones: Option<&mut Clones>,
+        send: &mut Sink<'_>,
     ) -> io::Result<()> {
         let top = open_directory(CWD, &self.original)?;
-        let mut walk = Walk {
-            pass,
-            settled: if pass == Pass::Live { settle(&top)? } else { i64::MIN },
-            digests: &self.digests,
-            descriptors: File::open("/proc/self/fd")?,
-            path: PathBuf::new(),
-            first_names: HashMap::new(),
-            files: 0,
-            buffer: vec![0; BATCH.max(self.digests.block() as usize)],
-            out: Batches {
-                send,
-                batch: Vec::new(),
-                since: Instant::now(),
-                reached: 0,
-                failed: false,
-            },
-        };
+        let settled = if pass == Pass::Live { settle(&top)? } else { i64::MIN };
+        let mut walk = Walk { clones, ..Walk::new(pass, settled, &self.digests, send)? };
         match walk.directory(&top, take(&mut self.known), 0) {
             Ok(known) => self.known = known,
             Err(error) if walk.out.failed => return Err(error),
@@ -152,10 +149,37 @@ struct Walk<'a> {
     first_names: HashMap<(u64, u64), PathBuf>,
     files: u64,
     buffer: Vec<u8>,
+    clones: Option<&'a mut Clones>,
     out: Batches<'a>,
 }
 
-impl Walk<'_> {
+impl<'a> Walk<'a> {
+    fn new(
+        pass: Pass,
+        settled: i64,
+        digests: &'a Digests,
+        send: &'a mut Sink<'a>,
+    ) -> io::Result<Self> {
+        Ok(Walk {
+            pass,
+            settled,
+            digests,
+            descriptors: File::open("/proc/self/fd")?,
+            path: PathBuf::new(),
+            first_names: HashMap::new(),
+            files: 0,
+            buffer: vec![0; BATCH.max(digests.block() as usize)],
+            clones: None,
+            out: Batches {
+                send,
+                batch: Vec::new(),
+                since: Instant::now(),
+                reached: 0,
+                failed: false,
+            },
+        })
+    }
+
     fn directory(&mut self, directory: &File, known: Known, depth: usize) -> io::Result<Known> {
         check_depth(depth)?;
         let (stat, names) = (fstat(directory)?, names(directory)?);
@@ -253,22 +277,31 @@ impl Walk<'_> {
             _ => (true, Vec::new()),
         };
         self.out.push(&Step::Open { name, is_new })?;
-        let (size, mut offset) = (stat.st_size as u64, 0);
+        let (size, attributes) =
+            (stat.st_size as u64, Attributes::read(Subject::Open(&file), &stat)?);
+        let is_cloned =
+            self.clones.as_mut().is_some_and(|all| all.add(&self.path, &file, size, &attributes));
+        let pieces = if is_cloned { before } else { self.content(&file, size, &before)? };
+        self.check_rest(&file, &stat)?;
+        self.out.push(&Step::Close { size, attributes })?;
+        Ok(Some(self.known(&stat, Content::Pieces(pieces))))
+    }
+
+    /// Sends the data and holes by which a file differs from `before`, and returns its pieces.
+    fn content(&mut self, file: &File, size: u64, before: &[Piece]) -> io::Result<Vec<Piece>> {
+        let mut offset = 0;
         let mut pieces = Vec::with_capacity(before.len().max(1));
         while offset < size {
-            let data = next_data(&file, offset..size)?;
+            let data = next_data(file, offset..size)?;
             let next =
                 before.partition_point(|p| p.offset.saturating_add(p.length.into()) <= offset);
             if data.start > offset && before.get(next).is_some_and(|p| p.offset < data.start) {
                 self.out.push(&Step::Hole { offset, length: data.start - offset })?;
             }
             offset = data.end;
-            self.data(&file, data, &before, &mut pieces)?;
+            self.data(file, data, before, &mut pieces)?;
         }
-        self.check_rest(&file, &stat)?;
-        let attributes = Attributes::read(Subject::Open(&file), &stat)?;
-        self.out.push(&Step::Close { size, attributes })?;
-        Ok(Some(self.known(&stat, Content::Pieces(pieces))))
+        Ok(pieces)
     }
 
     /// Adds the pieces of a range to `pieces`, and sends those that are not in `before`.

@@ -1,3 +1,5 @@
+mod rounds;
+
 use crate::{Digests, Pass, Receiver, Sender, disk_usage, inventory, step::Step};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use rustix::fs::{CWD, FallocateFlags, FileType, Mode, fallocate, mknodat};
@@ -46,14 +48,15 @@ impl Pair {
     /// Makes the last pass, and has GNU tar compare the two sides. Returns the bytes sent.
     fn finish(&mut self) -> usize {
         let sent = self.pass(Pass::Last, || Ok(())).unwrap();
-        let [original, copy] = [&self.original, &self.copy].map(|directory| {
-            let options = "-c --sort=name --xattrs --pax-option=delete=atime,delete=ctime .";
-            let tar = Command::new("tar").args(options.split(' ')).current_dir(directory).output();
-            Some(tar.unwrap()).filter(|tar| tar.status.success()).unwrap().stdout
-        });
-        assert!(original == copy, "the copy differs");
+        assert!(archive(&self.original) == archive(&self.copy), "the copy differs");
         sent
     }
+}
+
+fn archive(directory: &Path) -> Vec<u8> {
+    let options = "-c --sort=name --xattrs --pax-option=delete=atime,delete=ctime .";
+    let tar = Command::new("tar").args(options.split(' ')).current_dir(directory).output();
+    Some(tar.unwrap()).filter(|tar| tar.status.success()).unwrap().stdout
 }
 
 fn ends(original: &Path, copy: &Path) -> (Sender, Receiver) {
