@@ -24,7 +24,7 @@ pub(crate) const INCOMING: &str = ".incoming";
 #[derive(Debug)]
 pub struct Incoming {
     name: String,
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
     /// Whether it is deleted with this value.
     is_temporary: bool,
 }
@@ -82,7 +82,11 @@ impl Volumes {
         self.begin(name, BTreeMap::new())
     }
 
-    fn begin(&self, name: &str, labels: BTreeMap<String, String>) -> Result<Incoming, VolumeError> {
+    pub(crate) fn begin(
+        &self,
+        name: &str,
+        labels: BTreeMap<String, String>,
+    ) -> Result<Incoming, VolumeError> {
         check_name(name)?;
         let directory = self.shared.root.join(format!("{MAKING}{}", anonymous_name()));
         let incoming = Incoming { name: name.to_owned(), directory, is_temporary: true };
@@ -125,7 +129,7 @@ impl Volumes {
         }
     }
 
-    fn trash(&self) -> PathBuf {
+    pub(crate) fn trash(&self) -> PathBuf {
         self.shared.root.join(format!("{REMOVING}{}", anonymous_name()))
     }
 
@@ -172,8 +176,7 @@ impl Volumes {
         // A move brings a later state of what was handed over, but an archive may have anything.
         let is_move = !incoming.is_temporary;
         let is_spare = is_empty || is_move && self.mark(name).copied.is_some();
-        let time = Utc::now().format("%Y%m%d-%H%M%S%.3f");
-        let kept = (!is_spare).then(|| format!("{name:.200}.replaced-{time}"));
+        let kept = (!is_spare).then(|| crate::standby::aside(name, "replaced"));
         self.forget_handover(name)?;
         // The former content gets its place first, so that no crash leaves it among the unfinished.
         let other = kept.as_ref().map_or_else(|| self.trash(), |kept| self.directory(kept));
@@ -194,7 +197,7 @@ impl Volumes {
     }
 
     /// Makes a complete directory a volume.
-    fn add(&self, name: &str, directory: &Path) -> Result<(), VolumeError> {
+    pub(crate) fn add(&self, name: &str, directory: &Path) -> Result<(), VolumeError> {
         let record = record::read(directory)?.ok_or_else(|| refusal(name, "the copy is gone"))?;
         let (volume, to) =
             (Volume::new(name.to_owned(), record, Mark::read(directory)), self.directory(name));
@@ -216,7 +219,7 @@ pub(crate) fn sync_directory(path: &Path) -> Result<(), VolumeError> {
     File::open(path).and_then(|directory| directory.sync_all()).at("sync", path)
 }
 
-fn discard(directory: &Path) {
+pub(crate) fn discard(directory: &Path) {
     match shoal_common::remove_tree(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::warn!(%error, "{} stays until the daemon's next start", directory.display());
@@ -229,6 +232,6 @@ pub(crate) fn refusal(name: &str, reason: &str) -> VolumeError {
     VolumeError::Invalid { action: "volume", name: name.to_owned(), reason: reason.to_owned() }
 }
 
-fn in_use(name: &str, container: &str) -> VolumeError {
+pub(crate) fn in_use(name: &str, container: &str) -> VolumeError {
     refusal(name, &format!("container {container:.12} uses it: stop it, or scale its service to 0"))
 }

@@ -97,6 +97,7 @@ pub(crate) fn load(root: &Path) -> Result<Vec<(String, Record)>, VolumeError> {
             }
         } else if path.is_dir()
             && directory != crate::incoming::INCOMING
+            && directory != crate::STANDBY_DIRECTORY
             && let Some(name) = name_of(&directory)
         {
             match read(&path) {
