@@ -14,7 +14,7 @@ use std::{
 const ADVERTISEMENT: [u8; 8] = [136, 0, 0, 0, 0x20, 0, 0, 0];
 const TARGET_MAC: [u8; 2] = [2, 1];
 /// Receivers drop neighbour discovery with another hop limit (RFC 4861, 7.1.2).
-const HOP_LIMIT: u32 = 255;
+pub(crate) const HOP_LIMIT: u32 = 255;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// Announces the addresses of those attachments that have their neighbours on the link. `ifname` and
@@ -57,7 +57,7 @@ impl Links {
     }
 }
 
-fn advertise(index: u32, address: Ipv6Addr, mac: [u8; 6]) -> io::Result<()> {
+pub(crate) fn advertise(index: u32, address: Ipv6Addr, mac: [u8; 6]) -> io::Result<()> {
     let socket = Socket::new(Domain::IPV6, Type::from(libc::SOCK_RAW), Some(Protocol::ICMPV6))?;
     socket.set_multicast_hops_v6(HOP_LIMIT)?;
     socket.set_multicast_loop_v6(false)?;

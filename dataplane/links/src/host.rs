@@ -275,7 +275,7 @@ pub fn is_global_unicast(address: IpAddr) -> bool {
 
 /// Whether the link is one of Shoal's: a container's, a network's own parent, the host veth, or the
 /// overlay's tunnel.
-fn is_made(link: &LinkMessage) -> bool {
+pub(crate) fn is_made(link: &LinkMessage) -> bool {
     let name = name(link).unwrap_or_default();
     [VETH_PREFIX, DUMMY_PREFIX].iter().any(|prefix| name.starts_with(prefix))
         || [HOST_VETH, HOST_VETH_PEER].contains(&name.as_str())

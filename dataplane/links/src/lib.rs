@@ -18,6 +18,7 @@ mod egress;
 mod error;
 mod events;
 mod firewall;
+mod floating;
 mod gateways;
 mod guest;
 mod hops;
@@ -26,6 +27,7 @@ mod ipsec;
 mod links;
 mod listener;
 mod messages;
+mod neighbours;
 mod netns;
 mod offload;
 mod reached;
@@ -45,6 +47,7 @@ pub use events::Events;
 pub use firewall::{
     EgressRule, PriorityTag, set_egress_rule, set_firewall_rules, set_precedence_over_nat,
 };
+pub use floating::Lan;
 pub use hops::NextHop;
 pub use host::{AdvertiseError, HostAddress, Uplink, choose_advertise_address, is_global_unicast};
 pub use ipsec::ipsec_destinations;
