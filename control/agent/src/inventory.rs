@@ -70,6 +70,7 @@ pub(crate) fn describe_volumes(volumes: &Volumes, description: &mut NodeDescript
     replace(&mut description.volumes, names)
         | replace(&mut description.disposable_volumes, disposable)
         | replace(&mut description.volume_marks, Some(marks))
+        | replace(&mut description.has_standby_duties, volumes.standby_directory().exists())
 }
 
 fn reported(Mark { generation, superseded, copied, standing }: Mark) -> CopyMark {

@@ -38,7 +38,7 @@ use tokio::io::DuplexStream;
 const NODE_HEADER: &str = "shoal-node";
 
 /// Shoal's own routes that may have that header.
-const OF_ONE_NODE: &[&str] = &["/shoal/volumes/", "/shoal/guests"];
+const OF_ONE_NODE: &[&str] = &["/shoal/volumes/", "/shoal/guests", "/shoal/ended-logs/"];
 
 /// Connections to the API of the cluster's other nodes.
 #[boxed]

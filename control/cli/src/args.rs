@@ -1,6 +1,7 @@
 //! Commands and flags, with Docker's names and defaults.
 
 mod backup;
+mod backups;
 mod balancer;
 mod ban;
 mod bundle;
@@ -9,6 +10,7 @@ mod container;
 mod container_flags;
 mod context;
 mod dependency;
+mod failover;
 mod http;
 mod image;
 mod migrate;
@@ -32,6 +34,7 @@ pub use backup::SwarmRestore;
 pub use connection::Connection;
 
 pub(crate) use backup::SwarmBackup;
+pub(crate) use backups::*;
 pub(crate) use balancer::*;
 pub(crate) use ban::*;
 pub(crate) use bundle::*;
@@ -39,6 +42,7 @@ pub(crate) use container::*;
 pub(crate) use container_flags::*;
 pub(crate) use context::*;
 pub(crate) use dependency::*;
+pub(crate) use failover::*;
 pub(crate) use http::*;
 pub(crate) use image::*;
 pub(crate) use migrate::*;
@@ -127,6 +131,15 @@ pub enum Command {
     /// Manage the proxy that routes HTTP and HTTPS to services by their labels
     #[command(subcommand)]
     Http(Box<HttpCommand>),
+    /// Manage scheduled backups of volumes and of the cluster's state
+    #[command(subcommand)]
+    Backup(BackupCommand),
+    /// Manage who is told when something is wrong
+    #[command(subcommand)]
+    Alert(AlertCommand),
+    /// Manage floating addresses, which move to another node when theirs fails
+    #[command(subcommand)]
+    Address(AddressCommand),
     /// Keep clients from all published ports, on all nodes
     Ban(Ban),
     /// Lift bans

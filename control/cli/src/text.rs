@@ -128,6 +128,11 @@ pub(crate) fn ago(time: &str, now: DateTime<Utc>) -> String {
     format!("{} ago", durations::words(span))
 }
 
+/// RFC 3339, cut to whole seconds.
+pub(crate) fn utc(time: shoal_model::Timestamp) -> String {
+    DateTime::from_timestamp_nanos(time.0).to_rfc3339_opts(chrono::SecondsFormat::Secs, true)
+}
+
 /// An RFC 3339 time as Go prints it.
 pub(crate) fn go_time(time: &str) -> String {
     let Ok(time) = DateTime::parse_from_rfc3339(time) else { return String::new() };

@@ -46,7 +46,9 @@ mod volumes;
 pub use explanation::explain_service;
 pub use host::{DockerPresence, HostFacts, ManagerProbe, check_host};
 pub use nodes::NODE_LEFT;
-pub use own_node::{ManagerContact, OwnMembership, OwnNode, node_status, without_leader};
+pub use own_node::{
+    ManagerContact, OwnMembership, OwnNode, node_status, quorum_lost, without_leader,
+};
 pub use requests::FailingRequests;
 pub use returns::Returns;
 pub use versions::versions_in_use;
@@ -110,7 +112,7 @@ pub fn cluster_status_at(
 }
 
 /// A finding without a time.
-fn finding(
+pub(crate) fn finding(
     severity: Severity,
     fault: Fault,
     object: &str,

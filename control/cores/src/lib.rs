@@ -9,14 +9,17 @@
 //! and the node's agent does all later ones. [`orchestrate`] sets `Orphaned` when the node is gone.
 
 mod addresses;
+pub mod alerts;
 mod allocator;
 mod assignment;
+pub mod backups;
 mod budget;
 mod constraints;
 mod dependencies;
 mod diagnosis;
 mod drains;
 mod filters;
+pub mod floating;
 mod generic;
 mod images;
 mod ipam;
@@ -25,6 +28,7 @@ mod networks;
 mod orchestrator;
 mod own_ports;
 mod ports;
+mod protection;
 #[cfg(test)]
 mod random_events;
 mod registrations;
@@ -37,6 +41,7 @@ mod schedules;
 mod slow_start;
 mod spec;
 mod stale_nodes;
+pub mod standby;
 mod strays;
 mod subnets;
 mod tables;
@@ -57,7 +62,7 @@ pub use dependencies::{
 pub use diagnosis::{
     DockerPresence, FailingRequests, HealthReports, HostFacts, ManagerContact, ManagerProbe,
     NODE_LEFT, OwnMembership, OwnNode, Returns, check_host, cluster_status, cluster_status_at,
-    explain_service, node_status, versions_in_use, without_leader,
+    explain_service, node_status, quorum_lost, versions_in_use, without_leader,
 };
 pub use drains::Drains;
 pub use images::{HeldImage, ImageAnswer, ImageDirectory, ImageSource, MAX_UPLOADS};
@@ -73,6 +78,7 @@ pub use ports::{
     PortError, changed_addresses, check_port_addresses, check_ports, ports_kept, ports_left_out,
     ports_unreachable,
 };
+pub use protection::{check_managers, utc, wants_protection};
 pub use registrations::RegistrationWindow;
 pub use reports::{Report, accept};
 pub use rollbacks::{

@@ -20,7 +20,7 @@ pub(crate) enum Overlap {
     Allow,
 }
 
-enum Times {
+pub(crate) enum Times {
     Cron(Box<Cron>, TimeZone),
     Every(Duration),
 }
@@ -32,7 +32,7 @@ pub(crate) struct Schedule {
     pub(crate) replicas: u64,
 }
 
-fn label<'a>(spec: &'a docker::ServiceSpec, key: &str) -> Option<&'a str> {
+pub(crate) fn label<'a>(spec: &'a docker::ServiceSpec, key: &str) -> Option<&'a str> {
     let value = spec.labels.as_ref()?.get(key)?.trim().trim_matches(['"', '\'']);
     Some(value).filter(|value| !value.is_empty())
 }
@@ -103,7 +103,7 @@ impl Schedule {
 }
 
 impl Times {
-    fn parse(text: &str, zone: &str) -> Result<Times, String> {
+    pub(crate) fn parse(text: &str, zone: &str) -> Result<Times, String> {
         let with_zone = text.strip_prefix("CRON_TZ=").or(text.strip_prefix("TZ="));
         let (zone, text) = with_zone.and_then(|rest| rest.split_once(' ')).unwrap_or((zone, text));
         let zone = TimeZone::get(zone).map_err(|_| {
@@ -129,7 +129,7 @@ impl Times {
         Ok(Times::Cron(Box::new(cron.map_err(|error| error.to_string())?), zone))
     }
 
-    fn after(&self, time: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn after(&self, time: Timestamp) -> Option<Timestamp> {
         let second = jiff::Timestamp::from_second(time.0 / 1_000_000_000).ok()?;
         let next = match self {
             Times::Every(interval) => second.checked_add(*interval).ok()?,

@@ -354,3 +354,37 @@ impl World {
         self.tasks(service).into_iter().filter(runs).collect()
     }
 }
+
+impl World {
+    /// Three nodes. On `n1` runs PostgreSQL as `db`, with the volume `rows` and labels such as `a=1;b=2`.
+    pub(crate) fn with_database(labels: &str) -> World {
+        let mut world = World::new();
+        world.apply(vec![world.state.migration(shoal_model::DataFormat::V7)]);
+        for id in ["n1", "n2", "n3"] {
+            world.node(id);
+            world.set_node(id, |node| node.description.as_mut().unwrap().knows_failover = true);
+        }
+        world.give_volume("n1");
+        world.service("db", 1, &[], |spec| {
+            let pairs = labels.split(';').filter_map(|label| label.split_once('='));
+            spec.labels =
+                Some(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
+            let container = spec.task_template.as_mut().unwrap().container_spec.as_mut().unwrap();
+            (container.image, container.mounts) =
+                (Some("postgres:17".to_owned()), Some(vec![volume("rows")]));
+        });
+        world.run();
+        world
+    }
+
+    pub(crate) fn give_volume(&mut self, node: &str) {
+        self.set_node(node, |node| {
+            node.description.as_mut().unwrap().volumes = vec!["rows".to_owned()]
+        });
+    }
+
+    pub(crate) fn lose(&mut self, node: &str) {
+        self.set_node(node, |node| (node.status.state, node.grace) = (NodeState::Down, None));
+        self.settle();
+    }
+}

@@ -26,7 +26,10 @@ pub mod starts;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use choice::pass_to_standby;
 pub use choice::{VolumeError, choose_copy, current_volumes, strand_volumes, volume_copies};
-pub(crate) use claims::{ClaimEdits, claimed_node, has_data, is_missing, is_tied};
-pub(crate) use mounts::{local_volumes, mounts_volumes, own_volumes};
-pub(crate) use placement::{Placement, Volumes};
+pub(crate) use claims::{
+    ClaimEdits, claimed_node, has_data, is_missing, is_tied, of_service as claim_of_service,
+};
+pub(crate) use mounts::{local_volumes, mounts_volumes, own_volumes, owned_by_slot};
+pub(crate) use placement::{Constraints, Placement, Volumes};

@@ -72,6 +72,10 @@ pub const METHODS: &[(&str, Caller)] = &[
     ("/shoal.v1.Volumes/Discard", Caller::Manager),
     ("/shoal.v1.Volumes/Mark", Caller::Manager),
     ("/shoal.v1.Volumes/Fetch", Caller::AnyNode),
+    ("/shoal.v1.Standby/Direct", Caller::Manager),
+    ("/shoal.v1.Standby/Lease", Caller::AnyNode),
+    ("/shoal.v1.Standby/Follow", Caller::AnyNode),
+    ("/shoal.v1.Addresses/Direct", Caller::Manager),
 ];
 
 /// Whether `caller` (`None`: without a certificate) may call the method at `path`. For methods of
@@ -226,6 +230,10 @@ mod tests {
             ("/shoal.v1.Volumes/Discard", managers),
             ("/shoal.v1.Volumes/Mark", managers),
             ("/shoal.v1.Volumes/Fetch", nodes),
+            ("/shoal.v1.Standby/Direct", managers),
+            ("/shoal.v1.Standby/Lease", nodes),
+            ("/shoal.v1.Standby/Follow", nodes),
+            ("/shoal.v1.Addresses/Direct", managers),
             ("/shoal.v1.Dispatcher/session", [false; 5]),
             ("/shoal.v1.Dispatcher/Session/", [false; 5]),
             ("/shoal.v1.Raft/Append", [false; 5]),

@@ -27,6 +27,19 @@ pub(crate) async fn change(
     }
 }
 
+/// Applies a step of a core, or returns its refusal to the user. Repeats like [`change`].
+pub(crate) async fn step(
+    store: &Store,
+    mut step: impl FnMut(&State) -> Result<Vec<Change>, String>,
+) -> Result<(), ControlError> {
+    let mut refusal = None;
+    let changes = |state: &State| {
+        step(state).map_err(|why| refusal = Some(why)).ok().filter(|all| !all.is_empty())
+    };
+    change(store, changes).await.map_err(from_store)?;
+    refusal.map_or(Ok(()), |why| Err(ControlError::new(ErrorKind::FailedPrecondition, why)))
+}
+
 /// Writes or removes records, which must not depend on each other. Repeats like [`change`].
 pub(crate) async fn records(
     store: &Store,

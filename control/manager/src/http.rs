@@ -161,6 +161,23 @@ impl Http {
         statuses.collect()
     }
 
+    /// Those of these nodes that are known to lack the proxy, while that is on.
+    pub(crate) fn without_proxy<'a>(
+        &self,
+        state: &State,
+        nodes: impl Iterator<Item = &'a String>,
+    ) -> BTreeSet<String> {
+        let (is_on, reports) =
+            (state.nodes.values().any(placement::has_proxy), self.reports.lock());
+        let lacks = |id: &&String| {
+            !state.nodes.get(*id).is_some_and(placement::has_proxy)
+                || reports
+                    .get(*id)
+                    .is_some_and(|report| !report.listens && !report.error.is_empty())
+        };
+        nodes.filter(|_| is_on).filter(lacks).cloned().collect()
+    }
+
     /// Ids of the services that routes lead to.
     pub(crate) fn routed_services(&self) -> BTreeSet<String> {
         let routes = self.published.borrow().routes.clone();

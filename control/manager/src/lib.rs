@@ -2,8 +2,8 @@
 //! and does all I/O for them.
 //!
 //! [`Manager`] holds the replicated store and serves gRPC to the nodes and the other managers. It
-//! runs two tokio tasks: the server, and one that watches the leadership. [`Manager::shutdown`]
-//! ends both.
+//! runs three tokio tasks: the server, one that watches the leadership, and one for alerts.
+//! [`Manager::shutdown`] ends them.
 //!
 //! | module | content |
 //! |---|---|
@@ -14,6 +14,7 @@
 //! | `api` | the control API: checks, forwarding to the leader, proposals |
 //! | `ca` | the certificate authority, and which callers are members |
 //! | `requests` | who calls whom, from the nodes' reports |
+//! | `alerts` | sends findings to receivers outside the cluster |
 //! | `restore` | a manager from a backup |
 //!
 //! The leader's tasks start and end with its term. One that panics is restarted. When the server or
@@ -22,6 +23,7 @@
 //! The control API checks requests and proposes changes. [`Control`] offers it on every manager;
 //! the methods of [`Manager`] work on the leader only. Errors have Docker's texts.
 
+mod alerts;
 mod api;
 mod ca;
 mod clock;

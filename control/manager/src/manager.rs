@@ -13,6 +13,7 @@ use crate::{
         threads::RaftThreads,
     },
     sessions::{dispatcher::DispatcherService, images::ImagesService},
+    supervise::Supervisor,
 };
 use parking_lot::Mutex;
 use shoal_common::{boxed, has_panicked, spawn_blocking};
@@ -74,6 +75,8 @@ pub struct ManagerConfig {
     pub unlock_key: Option<String>,
     /// gRPC services that this node offers at the same address whether it is a manager or not.
     pub routes: Routes,
+    /// A unix socket of this node's API, as for `--host`. Scheduled backups use it.
+    pub api_host: String,
 }
 
 impl ManagerConfig {
@@ -95,6 +98,9 @@ pub(crate) struct Shared {
     pub(crate) peers: Arc<Peers>,
     /// Directory of the store.
     pub(crate) dir: PathBuf,
+    pub(crate) api_host: String,
+    /// Why the last request to a receiver of alerts has failed, by its name.
+    pub(crate) alert_errors: Mutex<std::collections::BTreeMap<String, String>>,
     /// The present term while this manager is the leader.
     pub(crate) term: watch::Sender<Option<Arc<Term>>>,
     /// Held while it is checked whether a manager may be demoted, until the state has its new role.
@@ -475,6 +481,8 @@ impl Start {
             advertise: self.config.advertise,
             peers: self.peers,
             dir: self.config.store_dir(),
+            api_host: self.config.api_host,
+            alert_errors: Mutex::default(),
             term: watch::Sender::new(None),
             demoting: tokio::sync::Mutex::default(),
             budget: Mutex::default(),
@@ -500,6 +508,8 @@ impl Start {
                 leading.failure.send_replace(Some("the manager's task that leads has panicked"));
             }
         }));
+        let supervisor = Supervisor { tasks: &shared.tasks, stop: &shared.stop };
+        supervisor.start("alerts", Manager(shared.clone()), crate::alerts::run);
         Manager(shared)
     }
 }

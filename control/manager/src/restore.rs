@@ -13,7 +13,10 @@ use crate::{
 };
 use shoal_common::boxed;
 use shoal_identity::{Identity, NodeCertificate, NodeKey};
-use shoal_model::{Change, Cluster, ControlError, Node, Object, Role, State};
+use shoal_model::{
+    Change, Cluster, ControlError, JoinTokens, Node, Object, Role, State,
+    backups::{Repository, SETTINGS, Settings},
+};
 use shoal_store::{Backup, SealedBackup, StoreConfig, StoreError, UnlockKey};
 use std::{net::SocketAddr, path::Path};
 
@@ -33,6 +36,7 @@ impl Manager {
 pub struct Restore {
     backup: Backup,
     unlock_key: Option<UnlockKey>,
+    repository: Option<Repository>,
 }
 
 impl Restore {
@@ -45,12 +49,27 @@ impl Restore {
     pub fn read(content: &[u8], unlock_key: Option<&str>) -> Result<Restore, ManagerError> {
         let unlock_key = unlock_key.map(UnlockKey::parse).transpose().map_err(StoreError::from)?;
         let backup = SealedBackup::parse(content)?.open(unlock_key.as_ref())?;
-        Ok(Restore { backup, unlock_key })
+        Ok(Restore { backup, unlock_key, repository: None })
     }
 
     /// Id of the manager's node.
     pub fn node_id(&self) -> &str {
         &self.backup.node_id
+    }
+
+    /// Makes the cluster use the repository that this backup came from, which may have moved.
+    pub fn set_repository(&mut self, repository: Repository) {
+        self.repository = Some(repository);
+    }
+
+    /// Host name of the manager's node.
+    pub fn hostname(&self) -> &str {
+        self.backup.state.nodes.get(self.node_id()).map_or("", Node::hostname)
+    }
+
+    /// The tokens with which new hosts join.
+    pub fn join_tokens(&self) -> Result<&JoinTokens, ManagerError> {
+        Ok(&self.cluster()?.join_tokens)
     }
 
     /// Id of the cluster.
@@ -97,11 +116,16 @@ impl Restore {
     }
 
     /// Creates the manager's store in a directory that has none. The nodes of the other managers
-    /// become workers. [`Manager::restart`] starts the manager.
+    /// become workers, and scheduled backups pause. [`Manager::restart`] starts the manager.
     #[boxed]
     pub async fn write(self, dir: &Path, advertise: SocketAddr) -> Result<(), ManagerError> {
-        let Restore { mut backup, unlock_key } = self;
-        let changes = demotions(&backup.state, &backup.node_id);
+        let Restore { mut backup, unlock_key, repository } = self;
+        let mut changes = demotions(&backup.state, &backup.node_id);
+        if let Some(settings) = shoal_cores::backups::settings(&backup.state) {
+            let repository = repository.unwrap_or(settings.repository);
+            let paused = Settings { repository, paused: true, ..settings };
+            changes.extend(SETTINGS.put(&backup.state, "", &paused).map_err(invalid)?);
+        }
         if !changes.is_empty() {
             let version = backup.state.version + 1;
             let applied = backup.state.apply(version, clock::now(), changes);

@@ -58,6 +58,22 @@ pub struct AssignedTask {
     pub own_volumes: Vec<String>,
 }
 
+impl AssignedTask {
+    /// What another node needs to fetch the task's image ahead of time.
+    pub fn for_image(service: &crate::Service, task: &Task) -> AssignedTask {
+        AssignedTask {
+            task: task.clone(),
+            service_name: service.name().to_owned(),
+            service_labels: BTreeMap::new(),
+            service_removed: false,
+            networks: Vec::new(),
+            registry_auth: service.registry_auth.clone(),
+            image_id: service.image_id.clone(),
+            own_volumes: Vec::new(),
+        }
+    }
+}
+
 fn without_credentials<S: Serializer>(tasks: &[AssignedTask], to: S) -> Result<S::Ok, S::Error> {
     to.collect_seq(tasks.iter().map(|task| match task.registry_auth {
         None => Cow::Borrowed(task),

@@ -127,6 +127,18 @@ bugs! {
     KeepTargetCopy,
     /// A restored state is trusted, whatever marks the copies have.
     IgnoreMarks,
+    /// A standby takes over without waiting for the writer's lease.
+    SkipFence,
+    /// A standby grants leases while it takes over.
+    GrantWhileFencing,
+    /// A lease counts from the arrival of its grant, however late that is.
+    CountLeaseFromGrant,
+    /// A standby takes over from a writer that has not heard of its lease.
+    TakeOverWithoutLease,
+    /// A node needs no lease after a takeover, before its copy is marked as superseded.
+    ReleaseOldWriter,
+    /// A node without a leader keeps a floating address that another one has taken over.
+    KeepMovedAddress,
 }
 
 /// Whether the bug is switched on.

@@ -48,6 +48,14 @@ pub enum ControlCall {
     },
     /// Moves volumes, or removes their old copies.
     Volume(crate::VolumeCall),
+    /// Lists the standby copies of volumes, or lets one take over.
+    Standby(crate::standby::StandbyCall),
+    /// Reads or changes the scheduled backups, or runs one.
+    Backup(crate::backups::BackupCall),
+    /// Reads or changes the receivers of alerts.
+    Alert(crate::alerts::AlertCall),
+    /// Reads or changes the floating addresses.
+    Address(crate::floating::AddressCall),
     /// Reads or changes the HTTP proxy.
     Http(HttpCall),
     /// Creates a service.

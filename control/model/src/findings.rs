@@ -102,6 +102,26 @@ pub enum Fault {
     VolumeSplit,
     /// A copy of a volume is newer than the cluster's state knows.
     VolumeDisputed,
+    /// A volume is out of reach, and its standby could take over.
+    TakeoverDue,
+    /// A standby has taken over, and the last writes are lost.
+    VolumeTakenOver,
+    /// A volume has no standby that could take over as its labels ask.
+    StandbyMissing,
+    /// The rounds of a standby copy fail, or take too long.
+    StandbyStale,
+    /// A scheduled backup has failed, or the test of its restore.
+    BackupFailed,
+    /// Scheduled backups are not made.
+    BackupOverdue,
+    /// Volumes of databases have neither a standby nor backups.
+    VolumesUnprotected,
+    /// No node holds a floating address.
+    AddressDown,
+    /// Another host has a floating address.
+    AddressTaken,
+    /// A receiver does not accept alerts.
+    AlertFailed,
     /// No node may take a task, for other reasons.
     NoSuitableNode,
     /// Tasks fail their health check.

@@ -4,7 +4,9 @@
 //! Docker's Engine API ([`docker`]), so that `inspect` returns what was requested. Everything that
 //! the cluster derives has its own types here.
 
+pub mod alerts;
 mod assignment;
+pub mod backups;
 mod balancer;
 mod bans;
 pub mod bugs;
@@ -18,6 +20,7 @@ mod failure;
 mod failures;
 mod findings;
 mod firewall;
+pub mod floating;
 mod generic;
 pub mod gojson;
 mod guests;
@@ -46,6 +49,7 @@ mod reconnect;
 mod rows;
 mod scaling;
 mod shared;
+pub mod standby;
 mod state;
 mod table_list;
 mod task;

@@ -226,6 +226,12 @@ pub struct NodeDescription {
     /// Whether it sends and receives volumes, and as a manager keeps their moves.
     #[serde(default)]
     pub knows_moves: bool,
+    /// Whether it knows standby copies, scheduled backups, alerts and floating addresses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_failover: bool,
+    /// Whether it has a standby copy or a lease. A restored state may know of neither.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_standby_duties: bool,
     /// The newest data format that it reads as a manager. 0: one before 7.
     #[serde(default)]
     pub data_format: u32,
@@ -615,5 +621,13 @@ impl Node {
     /// Whether its tasks are likely to run and to be reached, if only without their daemon.
     pub fn is_alive(&self) -> bool {
         self.status.state != NodeState::Down || self.grace.is_some_and(|grace| grace.tunnel)
+    }
+
+    /// Whether it has this label, given as `KEY` or `KEY=VALUE`.
+    pub fn has_label(&self, label: &str) -> bool {
+        match label.split_once('=') {
+            Some((key, value)) => self.labels.get(key).is_some_and(|own| own == value),
+            None => self.labels.contains_key(label),
+        }
     }
 }

@@ -16,6 +16,7 @@ fn the_generated_code_is_that_of_the_protocol() {
         ".shoal.v1.ContentPiece.data",
         ".shoal.v1.ConnectionData.data",
         ".shoal.v1.VolumePiece.data",
+        ".shoal.v1.StandbyPiece.data",
     ];
     let builder = tonic_prost_build::configure().btree_map(".shoal.v1.LogLine.attributes");
     let builder = shared.iter().fold(builder, |b, path| b.bytes(path));

@@ -90,6 +90,11 @@ pub(crate) struct DaemonArguments {
     pub(crate) node_generic_resources: Vec<String>,
     #[command(flatten)]
     pub(crate) image_gc: crate::image_gc::ImageGcArguments,
+    #[command(flatten)]
+    pub(crate) kept_logs: crate::kept_logs::KeptLogArguments,
+    /// Program that tells a cloud to route a floating address, its argument, to this host
+    #[arg(long, value_name = "FILE")]
+    pub(crate) address_command: Option<PathBuf>,
     /// UDP port for the guests that this node invites; open only while it has some
     #[arg(long, value_name = "PORT", default_value_t = 4790, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) guest_port: u16,

@@ -4,7 +4,7 @@ use crate::{
     arguments::{DNS_PORT, DaemonArguments},
     description,
     docker_host::{self, DockerHost},
-    forwarding::ForwardedApi,
+    forwarding::{ForwardedApi, OnceStarted},
     generic,
     image_gc::ImageGc,
     installation, limits,
@@ -21,6 +21,7 @@ use shoal_api::{ApiContext, Authorization, Events, LocalState, cluster_routers, 
 use shoal_common::{boxed, spawn};
 use shoal_containers::{Runtime, RuntimeConfig};
 use shoal_exchange::Exchange;
+use shoal_floating::Holder;
 use shoal_images::{ImageStore, Recovery};
 use shoal_lb::FlowSettings;
 use shoal_links::Links;
@@ -29,7 +30,7 @@ use shoal_network::{Guests, NodePlane, NodePlaneConfig};
 use shoal_peer::{PeerServer, api_server, drains_server, paths_server};
 use shoal_registry::Puller;
 use shoal_standalone::{Standalone, StandaloneConfig};
-use shoal_transfer::Transfers;
+use shoal_transfer::{Standbys, Transfers};
 use shoal_volumes::PluginDirectories;
 use std::{
     env,
@@ -66,6 +67,12 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     memory::withstand_pressure();
     let pulse = presence::early_pulse(&arguments.data_root, &arguments.exec_root);
     crate::supervisor::keeper::start(&arguments)?;
+    let (forwarded, chores) = (Arc::new(ForwardedApi::default()), &mut JoinSet::new());
+    // This comes early, since the supervisor no longer renews the addresses.
+    let holder =
+        Holder::new(Links::new()?, &arguments.exec_root, arguments.address_command.clone());
+    let asked = Arc::clone(&forwarded);
+    chores.spawn(boxed(Arc::clone(&holder).run(Box::new(move || asked.contact()))));
     let settings = arguments.settings()?;
     let mut plane = plane_config(&arguments, firewall)?;
     let docker_host =
@@ -77,8 +84,13 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         hosts.push(sockets::DEFAULT_HOST.to_owned());
         hosts.extend(docker_host.iter().map(|_| docker_host::SOCKET.to_owned()));
     }
+    // Scheduled backups need a socket. If the operator has named none, root alone gets one.
+    let spare = format!("unix://{}", arguments.exec_root.join("own.sock").display());
+    let api_host = hosts.iter().find(|host| host.starts_with("unix://")).unwrap_or(&spare).clone();
+    hosts.extend((!hosts.contains(&api_host)).then(|| spare.clone()));
     let (mut listeners, mut socket_files) = (Vec::new(), Vec::new());
     for host in hosts.iter().chain(&arguments.cluster_hosts) {
+        let group = group.filter(|_| *host != spare);
         let (listener, file) = sockets::listen(host, group, &access).await?;
         listeners.push(listener);
         socket_files.extend(file);
@@ -111,6 +123,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         arguments.cgroup_parent.clone(),
     );
     runtime.open_files = open_files;
+    runtime.kept_logs = Some(arguments.kept_logs.into());
     runtime.cdi_directories =
         arguments.cdi_spec_dirs.iter().filter(|path| !path.is_empty()).map(Into::into).collect();
     runtime.defaults = arguments.containers.defaults()?;
@@ -125,6 +138,9 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let authorization = Authorization::new(plugin_directories, arguments.authorization_plugins);
     let runtime = Runtime::open(runtime, Arc::clone(&images)).await?;
     shoal_transfer::thaw_all(&runtime).await;
+    let standbys = Standbys::open(runtime.clone(), Arc::clone(&forwarded) as _)?;
+    chores.spawn(boxed(Arc::clone(&standbys).run()));
+    chores.spawn(boxed(crate::kept_logs::trim(runtime.clone())));
     daemon.warnings.extend(description::warnings(&runtime));
     let daemon = Arc::new(daemon);
     let running = runtime.list();
@@ -149,19 +165,20 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let guests = Guests::open(Arc::clone(&plane) as _, state_dir.clone(), arguments.guest_port);
     let (addr, served_at) = watch::channel(None);
     let exchange = Exchange::new(Arc::clone(&images), served_at);
-    let forwarded = Arc::new(ForwardedApi::default());
     let transfers = Transfers::new(runtime.clone(), Arc::clone(&forwarded) as _);
-    let chores = &mut JoinSet::new();
     chores.spawn(boxed(Arc::clone(&transfers).clean_up()));
     // What every node serves to other nodes.
     let services = Routes::default()
         .add_service(exchange.service())
         .add_service(transfers.service())
+        .add_service(standbys.service())
+        .add_service(holder.service(Arc::new(OnceStarted(Arc::clone(&forwarded)))))
         .add_service(api_server(Arc::clone(&forwarded) as _))
         .add_service(drains_server(Arc::clone(&forwarded) as _))
         .add_service(paths_server(Arc::clone(&forwarded) as _));
     let membership = Membership::resume(Host {
         state_dir,
+        api_host,
         data_root: arguments.data_root.clone(),
         plane: Arc::clone(&plane),
         default_advertise: arguments.swarm_default_advertise_addr,

@@ -83,6 +83,8 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         knows_drains: true,
         knows_http: true,
         knows_moves: true,
+        knows_failover: true,
+        has_standby_duties: false,
         data_format: shoal_model::DataFormat::NEWEST.into(),
         grants: Vec::new(),
         round_trip_ms: 0,

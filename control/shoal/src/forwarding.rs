@@ -7,6 +7,7 @@ use crate::membership::Membership;
 use axum::Router;
 use shoal_api::{Swarm, Tunnel, serve_connection};
 use shoal_common::{boxed, spawn};
+use shoal_floating::Contact;
 use shoal_identity::NodeCertificate;
 use shoal_model::{AssignedTask, Overlay};
 use shoal_network::Ends;
@@ -24,6 +25,18 @@ impl ForwardedApi {
     pub(crate) fn start(&self, routes: Router, membership: &Arc<Membership>) {
         let _ = self.0.set((routes, Arc::downgrade(membership)));
     }
+
+    pub(crate) fn contact(&self) -> Contact {
+        let Some(membership) = self.0.get().and_then(|(_, it)| it.upgrade()) else {
+            return Contact::None;
+        };
+        match membership.member() {
+            Some(member) if member.agent.session().connected => Contact::Session,
+            // While a membership is being restarted it has no member, but still its record.
+            None if membership.is_unrecorded() => Contact::Left,
+            _ => Contact::None,
+        }
+    }
 }
 
 impl KnownManagers for ForwardedApi {
@@ -31,6 +44,15 @@ impl KnownManagers for ForwardedApi {
         let Some((_, membership)) = self.0.get() else { return true }; // all calls are refused
         let managers = membership.upgrade().map(|membership| membership.info().remote_managers);
         managers.into_iter().flatten().any(|(known, _)| known == node_id)
+    }
+}
+
+/// The same for a service that does not itself refuse all calls while the daemon starts.
+pub(crate) struct OnceStarted(pub(crate) Arc<ForwardedApi>);
+
+impl KnownManagers for OnceStarted {
+    fn is_manager(&self, node_id: &str) -> bool {
+        self.0.0.get().is_some() && self.0.is_manager(node_id)
     }
 }
 
@@ -64,6 +86,10 @@ impl NodeDrains for ForwardedApi {
 impl shoal_transfer::Member for ForwardedApi {
     fn certificate(&self) -> Option<Arc<NodeCertificate>> {
         Some(self.0.get()?.1.upgrade()?.member()?.certificate.borrow().clone())
+    }
+
+    fn has_left(&self) -> bool {
+        self.contact() == Contact::Left
     }
 
     async fn provide_image(&self, task: &AssignedTask) -> Result<(), String> {

@@ -32,7 +32,7 @@ pub(crate) struct ImageGcArguments {
     image_gc_min_age: Duration,
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let nanos = shoal_common::durations::parse(text)?;
     nanos.try_into().map(Duration::from_nanos).map_err(|_| "it is negative".to_owned())
 }

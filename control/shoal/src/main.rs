@@ -3,7 +3,8 @@
 //! Tokio tasks of the daemon, besides those of the crates that it composes:
 //!
 //! - Until it ends: the server of metrics, the reload of the configuration at SIGHUP, the sender of spans, and
-//!   those that delete unused images and the remains of moves.
+//!   those that delete unused images, old logs and the remains of moves, and those for standby copies and
+//!   floating addresses.
 //! - Once after its start: loading the BPF programs, and starting containers by their restart policy.
 //! - For a membership: one that follows role and certificate (`role`), one while the node joins
 //!   (`membership::join_task`), and one while it cannot be resumed (`membership::resume`).
@@ -26,6 +27,7 @@ mod generic;
 mod host_check;
 mod image_gc;
 mod installation;
+mod kept_logs;
 mod limits;
 mod logging;
 #[cfg(test)]

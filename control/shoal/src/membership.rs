@@ -59,6 +59,8 @@ pub(crate) struct Host {
     /// Directory of the cluster's state.
     pub(crate) state_dir: PathBuf,
     pub(crate) data_root: PathBuf,
+    /// A unix socket of the API, as for `--host`.
+    pub(crate) api_host: String,
     /// The node's data plane, also without a cluster.
     pub(crate) plane: Arc<NodePlane>,
     /// Default address or interface to advertise.
@@ -286,9 +288,21 @@ impl Membership {
         self.locked.lock()
     }
 
+    /// Whether the disk says that this host is in no cluster.
+    pub(crate) fn is_unrecorded(&self) -> bool {
+        matches!(Record::load(&self.host.state_dir), Ok(None))
+    }
+
     fn manager_config(&self, listen: SocketAddr, advertise: SocketAddr) -> ManagerConfig {
         let state_dir = self.host.state_dir.clone();
         let routes = self.host.server.routes();
-        ManagerConfig { state_dir, listen, advertise, unlock_key: None, routes }
+        ManagerConfig {
+            state_dir,
+            listen,
+            advertise,
+            unlock_key: None,
+            routes,
+            api_host: self.host.api_host.clone(),
+        }
     }
 }

@@ -8,11 +8,14 @@ use crate::{
     daemon,
     record::Record,
 };
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use shoal_cli::SwarmRestore;
+use shoal_cores::{backups::choose_snapshot, utc};
 use shoal_identity::{CertificateDir, Identity, KeyLock};
 use shoal_links::Links;
 use shoal_manager::Restore;
+use shoal_model::backups::STATE;
+use shoal_restic::{Restic, ResticError};
 use std::{
     fs,
     io::{self, ErrorKind},
@@ -21,16 +24,20 @@ use std::{
     path::{Path, PathBuf},
     time::{SystemTime, UNIX_EPOCH},
 };
+use zeroize::Zeroizing;
 
 /// Restores this host's manager.
 pub(crate) async fn run(arguments: &SwarmRestore) -> Result<()> {
-    let file = arguments.file.display();
-    let content = fs::read(&arguments.file).with_context(|| format!("read {file}"))?;
+    let restic = arguments.source.read()?.map(|repository| Restic { repository, cache: None });
+    let (file, content) = fetch(arguments, restic.as_ref()).await?;
     let unlock_key = match Restore::is_locked(&content).with_context(|| file.to_string())? {
         true => Some(ask_unlock_key()?),
         false => None,
     };
-    let backup = Restore::read(&content, unlock_key.as_deref())?;
+    let mut backup = Restore::read(&content, unlock_key.as_deref())?;
+    if let Some(restic) = &restic {
+        backup.set_repository(restic.repository.clone());
+    }
     let others = backup.other_managers();
     if !others.is_empty() && !arguments.force_new_cluster {
         bail!(
@@ -59,6 +66,7 @@ pub(crate) async fn run(arguments: &SwarmRestore) -> Result<()> {
     let certificate = backup.certificate(earlier.as_ref()).await?;
 
     let (node, locked) = (backup.node_id().to_owned(), lock.is_some());
+    let (tokens, former) = (backup.join_tokens()?.clone(), backup.hostname().to_owned());
     let (store, restored) = (state_dir.join("raft"), state_dir.join("raft.restored"));
     // An interrupted attempt may have left it.
     ignore_missing(fs::remove_dir_all(&restored))
@@ -82,10 +90,36 @@ pub(crate) async fn run(arguments: &SwarmRestore) -> Result<()> {
     if locked {
         println!("Then unlock it with `shoal swarm unlock`.");
     }
-    if !others.is_empty() {
+    if restic.is_some() && !is_node {
+        println!(
+            "This host takes the place of {former}, with its labels. Let the other hosts join:"
+        );
+        println!("  as managers: shoal join {} {}", tokens.manager, record.advertise);
+        println!("  as workers:  shoal join {} {}", tokens.worker, record.advertise);
+        println!("Then bring the volumes back with `shoal backup recover`.");
+    } else if !others.is_empty() {
         println!("Promote others with `shoal node promote`: they were {}.", others.join(", "));
     }
     Ok(())
+}
+
+/// The name of the backup, and its content.
+async fn fetch(
+    arguments: &SwarmRestore,
+    restic: Option<&Restic>,
+) -> Result<(String, Zeroizing<Vec<u8>>)> {
+    let Some(restic) = restic else {
+        let file = arguments.file.as_ref().context("name a file or a repository")?;
+        let content = fs::read(file).with_context(|| format!("read {}", file.display()))?;
+        return Ok((file.display().to_string(), content.into()));
+    };
+    let explained = |error: ResticError| anyhow!("{error}; {}", error.remedy());
+    restic.reach(false).await.map_err(explained)?;
+    let all = restic.snapshots().await.map_err(explained)?;
+    let snapshot = choose_snapshot(all, STATE, arguments.snapshot.as_deref(), "")
+        .map_err(|why| anyhow!(why))?;
+    let name = format!("snapshot {:.8} of {}", snapshot.id, utc(snapshot.time));
+    Ok((name, restic.read(&snapshot).await.map_err(explained)?))
 }
 
 /// The key is read from standard input, so that it is not in the shell's history.

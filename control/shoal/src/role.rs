@@ -42,6 +42,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(600);
 pub(crate) struct RoleContext {
     data_root: PathBuf,
     state_dir: PathBuf,
+    api_host: String,
     server: Arc<PeerServer>,
 }
 
@@ -50,6 +51,7 @@ impl RoleContext {
         RoleContext {
             data_root: host.data_root.clone(),
             state_dir: host.state_dir.clone(),
+            api_host: host.api_host.clone(),
             server: Arc::clone(&host.server),
         }
     }
@@ -61,6 +63,7 @@ impl RoleContext {
             advertise: member.record.advertise,
             unlock_key: member.unlock_key(),
             routes: self.server.routes(),
+            api_host: self.api_host.clone(),
         }
     }
 }

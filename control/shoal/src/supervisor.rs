@@ -19,6 +19,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use shoal_agent::{Follower, FollowerConfig, uplink};
 use shoal_common::{RepeatedErrors, spawn_blocking};
+use shoal_floating::{Contact, Holder};
 use shoal_identity::CertificateDir;
 use shoal_network::{ClusterSettings, NodePlane, OwnNetworks};
 use std::{env, ffi::OsString, io, process, sync::Arc, thread, time::Duration};
@@ -70,6 +71,7 @@ async fn stand_in(arguments: &DaemonArguments, turn: Turn) -> Result<()> {
         let _ = runtime.block_on(async { timeout(LAST_STEP, handed_over.shutdown()).await });
         process::exit(0)
     });
+    keep_failover(arguments)?;
     let errors = RepeatedErrors::default();
     let _tasks = loop {
         match start(arguments, &plane).await.map_err(|error| format!("{error:#}")) {
@@ -83,6 +85,20 @@ async fn stand_in(arguments: &DaemonArguments, turn: Turn) -> Result<()> {
     };
     tracing::info!("no daemon runs; the supervisor has the data plane");
     std::future::pending().await
+}
+
+/// Renews the floating addresses and the leases, until the process ends.
+fn keep_failover(
+    DaemonArguments { data_root, exec_root, address_command, .. }: &DaemonArguments,
+) -> Result<()> {
+    let holder = Holder::new(shoal_links::Links::new()?, exec_root, address_command.clone());
+    shoal_common::spawn(holder.run(Box::new(|| Contact::None)));
+    if let Ok(Some(certificate)) = CertificateDir::new(data_root).load() {
+        let duties = data_root.join("volumes").join(shoal_volumes::STANDBY_DIRECTORY);
+        let leases = shoal_containers::Leases::beside(&exec_root.join("containers"));
+        shoal_common::spawn(shoal_transfer::renew_saved_leases(duties, leases, certificate));
+    }
+    Ok(())
 }
 
 async fn start(arguments: &DaemonArguments, plane: &Arc<NodePlane>) -> Result<JoinSet<()>> {

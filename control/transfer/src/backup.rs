@@ -171,3 +171,18 @@ pub fn restore(
     unpack_exactly(&incoming.data(), tar)?;
     Ok(runtime.volumes().install(&mut incoming, None)?)
 }
+
+/// Unpacks a tar of this many bytes like [`restore`], and discards the result.
+///
+/// # Errors
+/// See [`BackupError`]. A test must not fill the disk, so it is refused unless half the room stays free.
+pub fn try_restore(
+    runtime: &Runtime,
+    name: &str,
+    size: u64,
+    tar: impl Read + Send + 'static,
+) -> Result<(), BackupError> {
+    let trial = runtime.volumes().temporary(name)?;
+    check_room(&trial.data(), size.saturating_mul(2))?;
+    Ok(unpack_exactly(&trial.data(), tar)?)
+}

@@ -1,4 +1,4 @@
-//! A node's part in the moves of volumes, and their backups.
+//! A node's part in the moves of volumes, their standby copies and their backups.
 //!
 //! The leader directs a move (`leader/moves.rs` in the manager). It has the source offer the volume to
 //! the target, and orders the target to fetch it pass by pass. No node decides which copy is current.
@@ -9,8 +9,10 @@
 mod backup;
 mod service;
 mod source;
+mod standby;
 mod target;
 mod writers;
 
-pub use backup::{BackupError, Moment, is_frozen_for_backup, restore, thaw_all};
+pub use backup::{BackupError, Moment, is_frozen_for_backup, restore, thaw_all, try_restore};
 pub use service::{Member, Transfers};
+pub use standby::{StandbyService, Standbys, renew_saved_leases};

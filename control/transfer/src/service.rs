@@ -41,6 +41,8 @@ const CLEAN_INTERVAL: Duration = Duration::from_secs(3_600);
 pub trait Member: KnownManagers {
     /// Its certificate.
     fn certificate(&self) -> Option<Arc<NodeCertificate>>;
+    /// Whether it is known to be in no cluster.
+    fn has_left(&self) -> bool;
     /// Gets the image of a task that will come to this node. The error is for users.
     async fn provide_image(&self, task: &AssignedTask) -> Result<(), String>;
 }

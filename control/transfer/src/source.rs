@@ -6,6 +6,7 @@ use shoal_common::spawn_blocking;
 use shoal_containers::Runtime;
 use shoal_mirror::{Digests, Pass, Sender, disk_usage};
 use shoal_rpc::{FetchOrder, VolumeOffer, VolumePiece, fetch_order::Kind};
+use shoal_volumes::Volumes;
 use std::{
     collections::BTreeMap,
     fmt::Display,
@@ -21,17 +22,26 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_secs(2);
 /// Batches that wait for the network.
 const QUEUE: usize = 8;
 /// Largest inventory of an unfinished copy, bytes: some 50 for each file.
-const MAX_INVENTORY: usize = 2 << 30;
+pub(crate) const MAX_INVENTORY: usize = 2 << 30;
 /// How long the last pass waits for containers whose tasks count as ended.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What the target learns first.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Description {
     /// Disk space of the volume, bytes.
     pub(crate) size: u64,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) digests: Digests,
+}
+
+impl Description {
+    pub(crate) fn of(volumes: &Volumes, name: &str) -> Result<Description, Status> {
+        let labels = volumes.inspect(name).map_err(refused)?.labels;
+        let size = disk_usage(&volumes.content(name).map_err(refused)?);
+        let size = size.map_err(|error| refused(format!("cannot read {name}: {error}")))?;
+        Ok(Description { size, labels, digests: Digests::for_size(size) })
+    }
 }
 
 /// An error after which the leader does not try again.
@@ -73,9 +83,7 @@ impl Source {
         let (volumes, name) = (self.runtime.volumes().clone(), self.offer.volume.clone());
         let unreadable = |error| refused(format!("cannot read {name}: {error}"));
         let content = volumes.content(&name).map_err(refused)?;
-        let labels = volumes.inspect(&name).map_err(refused)?.labels;
-        let size = disk_usage(&content).map_err(unreadable)?;
-        let description = Description { size, labels, digests: Digests::for_size(size) };
+        let description = Description::of(&volumes, &name)?;
         self.send(serde_json::to_vec(&description).map_err(refused)?)?;
         let (mut inventory, mut order) = (Vec::new(), self.order()?);
         while let Kind::Inventory(part) = order {

@@ -37,6 +37,8 @@ pub struct RuntimeConfig {
     pub cdi_directories: Vec<PathBuf>,
     /// Defaults for specifications.
     pub defaults: ContainerDefaults,
+    /// Which logs outlive their containers.
+    pub kept_logs: Option<crate::KeptLogs>,
 }
 
 impl RuntimeConfig {
@@ -59,6 +61,7 @@ impl RuntimeConfig {
             volumes,
             cdi_directories: Vec::new(),
             defaults: ContainerDefaults::default(),
+            kept_logs: None,
         }
     }
 }

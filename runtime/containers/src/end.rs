@@ -233,7 +233,11 @@ async fn remove(
 ) -> Result<(), RuntimeError> {
     drop(container.root.lock().await);
     let (own, it) = (Arc::clone(shared), Arc::clone(container));
-    blocking(move || own.remove(&it, volumes)).await
+    blocking(move || {
+        own.keep_log(&it);
+        own.remove(&it, volumes)
+    })
+    .await
 }
 
 /// Parses the directory name of a container whose removal was started: its id, and whether its

@@ -5,25 +5,27 @@
 //! log ends for its reader (`end.rs`).
 
 mod end;
+mod kept;
 mod turns;
 
 use shoal_common::spawn;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use futures_util::stream;
 use serde::Deserialize;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::error::{IoContext, RuntimeError};
 use crate::info::Stream;
+use crate::lifecycle::Lifecycle;
 use crate::logfile::LogFile;
-use crate::runtime::{Container, Runtime, blocking};
+use crate::runtime::{Runtime, Shared, blocking};
 use end::End;
+pub use kept::{EndedLog, KeptLogs};
 pub(crate) use turns::Turns;
 
 /// Maximum number of entries that are read at once, and that are queued for a slow reader.
@@ -95,25 +97,34 @@ impl Runtime {
         if !container.stored().spec.log.kept {
             return Err(RuntimeError::LogNotKept);
         }
-        let end = End::new(&container.life.borrow(), options.follow);
-        let (sender, receiver) = mpsc::channel(BATCH);
-        spawn(read(container, options, end, self.shared.log_turns.clone(), sender));
-        Ok(stream::unfold(receiver, async |mut receiver| {
-            receiver.recv().await.map(|entry| (entry, receiver))
-        }))
+        let (path, life) = (container.dirs.log(container.id()), container.life.subscribe());
+        Ok(entries(path, life, options, &self.shared))
     }
 }
 
+fn entries(
+    path: PathBuf,
+    life: watch::Receiver<Lifecycle>,
+    options: LogOptions,
+    shared: &Shared,
+) -> impl futures_util::Stream<Item = Result<LogEntry, RuntimeError>> + use<> {
+    let end = End::new(&life.borrow(), options.follow);
+    let (sender, receiver) = mpsc::channel(BATCH);
+    spawn(read(path, life, options, end, shared.log_turns.clone(), sender));
+    stream::unfold(receiver, async |mut receiver| {
+        receiver.recv().await.map(|entry| (entry, receiver))
+    })
+}
+
 async fn read(
-    container: Arc<Container>,
+    path: PathBuf,
+    mut life: watch::Receiver<Lifecycle>,
     options: LogOptions,
     mut end: End,
     turns: Turns,
     to: mpsc::Sender<Result<LogEntry, RuntimeError>>,
 ) {
-    let path = container.dirs.log(container.id());
     let tail = options.tail;
-    let mut life = container.life.subscribe();
     let mut reader = match blocking(move || Reader::open(path, tail)).await {
         Ok(reader) => reader,
         Err(e) => return drop(to.send(Err(e)).await),

@@ -162,7 +162,9 @@ pub(crate) fn recover(shared: &Shared, container: &Container) -> Result<Recovere
         (None, true)
     });
     if lock.is_none() {
-        let paused = is_frozen(&shared.cgroups.v2_node(&container.cgroup));
+        let node = shared.cgroups.v2_node(&container.cgroup);
+        crate::hold::release(&dirs.bundle, &node);
+        let paused = is_frozen(&node);
         return Ok(Recovered { state: ContainerState::Running, started, paused });
     }
     let exit = dirs.read_exit().unwrap_or_else(|error| {

@@ -20,7 +20,7 @@ const FREEZE: Duration = Duration::from_secs(10);
 const INTERVAL: Duration = Duration::from_millis(2);
 
 /// The requested state of a cgroup: 1 for frozen. Writable.
-const REQUEST: &str = "cgroup.freeze";
+pub(crate) const REQUEST: &str = "cgroup.freeze";
 
 impl Runtime {
     /// Suspends all processes of a container. Health checks rest meanwhile.
@@ -111,15 +111,15 @@ pub(crate) fn is_frozen(node: &Path) -> bool {
 fn freeze(node: &Path) -> io::Result<()> {
     let request = node.join(REQUEST);
     fs::write(&request, "1")?;
-    let frozen = wait_until_frozen(node);
+    let frozen = wait_until_frozen(node, FREEZE);
     if frozen.is_err() {
         fs::write(&request, "0")?;
     }
     frozen
 }
 
-fn wait_until_frozen(node: &Path) -> io::Result<()> {
-    let deadline = Instant::now() + FREEZE;
+pub(crate) fn wait_until_frozen(node: &Path, limit: Duration) -> io::Result<()> {
+    let deadline = Instant::now() + limit;
     loop {
         let events = fs::read_to_string(node.join("cgroup.events"))?;
         if events.lines().any(|line| line == "frozen 1") {

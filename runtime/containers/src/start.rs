@@ -315,6 +315,8 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
     let text = |words: &[std::ffi::OsString]| {
         words.iter().map(|w| w.to_string_lossy().into_owned()).collect::<Vec<_>>()
     };
+    let leases = crate::Leases::beside(&shared.config.exec_root);
+    let written = volumes::volumes(&spec.mounts).filter(|volume| !volume.read_only);
     let shim = ShimConfig {
         id: spec.id.clone(),
         data: dirs.data.clone(),
@@ -338,6 +340,7 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
         isolated: spec.netns.is_none(),
         temporary: spec.temporary,
         last_end: container.life.borrow().finished_at(),
+        leases: written.map(|volume| (volume.name.clone(), leases.path(&volume.name))).collect(),
     };
     write_json(&dirs.bundle.join("shim.json"), &shim)?;
     dirs.delete_last_run()?;

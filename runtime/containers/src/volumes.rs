@@ -37,7 +37,7 @@ pub(crate) fn pins(dirs: &Dirs) -> PathBuf {
     dirs.bundle.join("volumes")
 }
 
-fn volumes(mounts: &[Mount]) -> impl Iterator<Item = &VolumeMount> {
+pub(crate) fn volumes(mounts: &[Mount]) -> impl Iterator<Item = &VolumeMount> {
     mounts.iter().filter_map(|mount| match mount {
         Mount::Volume(volume) => Some(volume),
         _ => None,

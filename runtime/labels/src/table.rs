@@ -128,6 +128,18 @@ labels! {
         SCALE_DOWN_AFTER "shoal.scale.down-after" [Service] PLAIN Form("`1s` to `24h`"), "`5m`",
             "how long fewer replicas, or none, must have been enough";
     }
+    "data" {
+        STANDBY "shoal.standby" [Service] GUARD Form("`1s` to `24h`"), "none",
+            "a second node keeps a [copy of its volumes](standby.md), with this time between two rounds";
+        STANDBY_TAKEOVER "shoal.standby.takeover" [Service] GUARD Form("two rounds and at least `30s`, up to `168h`"), "only by hand",
+            "that node [takes over by itself](standby.md#automatic-takeover) if its copy is no older than this";
+        STANDBY_PAUSE "shoal.standby.pause" [Service] PLAIN Form("`1ms` to `1m`"), "`2s`",
+            "a round that would freeze the task for longer fails";
+        BACKUP "shoal.backup" [Service] GUARD Form("as `shoal.schedule`, in UTC or after `CRON_TZ=ZONE`; `none`"), "`none`",
+            "when its volumes are [backed up](backups.md)";
+        BACKUP_KEEP "shoal.backup.keep" [Service] GUARD Form("such as `daily=7,weekly=4`; `all`"), "that of `shoal backup enable`",
+            "which [snapshots stay](backups.md#retention)";
+    }
     "schedules" {
         SCHEDULE "shoal.schedule" [Service] PLAIN
             Form("cron's five fields; six with seconds first; `@daily` and the like; `@every 1h30m`"), "none",

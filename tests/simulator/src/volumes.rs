@@ -11,11 +11,10 @@ mod leader;
 mod operator;
 mod transfers;
 
-pub(crate) use disks::{Marks, describe, volume_of};
+pub(crate) use disks::{Marks, VolumeCopy, describe, volume_of};
 pub(crate) use leader::Movers;
 
 use crate::{invariants::Lineage, world::World};
-use disks::VolumeCopy;
 use shoal_cores::course::Outcome;
 use std::collections::BTreeMap;
 use transfers::Call;

@@ -2,7 +2,7 @@
 use super::{Order, RunnerContext, Stop, check_stop, stop_requested};
 use crate::container::task_of;
 use shoal_containers::{ContainerInfo, ContainerState, HealthStatus};
-use shoal_cores::starts::{Leaver, obstacle};
+use shoal_cores::starts::{Leaver, Obstacle, obstacle};
 use shoal_model::{AssignedTask, TaskState};
 use std::{pin::pin, time::Duration};
 use tokio::{sync::watch, time::sleep};
@@ -23,6 +23,9 @@ impl RunnerContext {
             let Order::Assigned(assigned) = order else { return Err(Stop::Requested) };
             let leavers = if assigned.own_volumes.is_empty() { Vec::new() } else { self.leavers() };
             let found = obstacle(&assigned, &leavers, |name| volumes.mark(name).superseded);
+            let leases = self.runtime.leases();
+            let unleased = assigned.own_volumes.iter().find(|name| leases.has_ended(name));
+            let found = found.or(unleased.map(|name| Obstacle::Lease(name)));
             let Some(message) = found.map(|found| found.to_string()) else {
                 return check_stop(orders);
             };

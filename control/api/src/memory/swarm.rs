@@ -111,6 +111,13 @@ impl Swarm for MemorySwarm {
                 ErrorKind::FailedPrecondition,
                 "a cluster in memory stores no data",
             )),
+            ControlCall::Standby(_)
+            | ControlCall::Backup(_)
+            | ControlCall::Alert(_)
+            | ControlCall::Address(_) => Err(ControlError::new(
+                ErrorKind::FailedPrecondition,
+                "no host of a cluster in memory fails",
+            )),
             ControlCall::Http(_) => Err(ControlError::new(
                 ErrorKind::FailedPrecondition,
                 "no node of a cluster in memory has an HTTP proxy",

@@ -31,6 +31,8 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/containers/{id}/{alias}", delete(life::remove_link))
         .route("/containers/{id}/json", get(list::inspect))
         .route("/containers/{id}/logs", get(logs::logs))
+        .route("/shoal/ended-logs/{service}", get(logs::ended_tasks))
+        .route("/shoal/ended-logs/{service}/{id}", get(logs::of_ended_task))
         .route("/containers/{id}/start", post(life::start))
         .route("/containers/{id}/stop", post(life::stop))
         .route("/containers/{id}/restart", post(life::restart))

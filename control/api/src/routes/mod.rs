@@ -10,6 +10,7 @@ mod dependencies;
 mod diagnosis;
 mod events;
 mod exec;
+mod failover;
 mod guests;
 mod hosts;
 mod http;
@@ -70,6 +71,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(volumes::routes())
         .merge(cluster_volumes::routes())
         .merge(volume_archives::routes())
+        .merge(failover::routes())
         .merge(plugins::routes())
         .merge(balancer::routes())
         .merge(bans::routes())

@@ -30,7 +30,9 @@ const QUEUE: usize = 8;
 const STALL: Duration = Duration::from_secs(300);
 
 pub(super) fn routes() -> Router<ApiContext> {
-    Router::new().route("/shoal/volumes/{name}/archive", get(backup).put(restore))
+    Router::new()
+        .route("/shoal/volumes/{name}/archive", get(backup).put(restore))
+        .route("/shoal/volumes/{name}/trial/archive", axum::routing::put(trial))
 }
 
 async fn backup(State(ctx): State<ApiContext>, Path(name): Path<String>, params: Params) -> Answer {
@@ -55,19 +57,41 @@ async fn backup(State(ctx): State<ApiContext>, Path(name): Path<String>, params:
 }
 
 async fn restore(State(ctx): State<ApiContext>, Path(name): Path<String>, body: Body) -> Answer {
-    let (pieces, queued) = mpsc::channel(QUEUE);
-    let restored = in_own_thread(move || {
-        let restored =
-            shoal_transfer::restore(&ctx.runtime, &name, FromClient(queued, Bytes::new()));
-        restored.map_err(|error| refusal("restore", &name, error))
+    let restored = unpack(body, move |tar| {
+        shoal_transfer::restore(&ctx.runtime, &name, tar)
+            .map_err(|error| refusal("restore", &name, error))
     });
+    Ok(ok(json!({ "Replaced": restored.await? })))
+}
+
+/// It has a path of its own, since an earlier version would ignore a parameter and restore the volume.
+async fn trial(
+    State(ctx): State<ApiContext>,
+    Path(name): Path<String>,
+    params: Params,
+    body: Body,
+) -> Answer {
+    let tried = unpack(body, move |tar| {
+        let size = params.number("size")?.unwrap_or(0);
+        shoal_transfer::try_restore(&ctx.runtime, &name, size, tar)
+            .map_err(|error| refusal("unpack", &name, error))
+    });
+    tried.await.map(|()| ok(json!({})))
+}
+
+async fn unpack<T: Send + 'static>(
+    body: Body,
+    work: impl FnOnce(FromClient) -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let (pieces, queued) = mpsc::channel(QUEUE);
+    let unpacked = in_own_thread(move || work(FromClient(queued, Bytes::new())));
     let mut chunks = body.into_data_stream();
     while let Some(Ok(chunk)) = chunks.next().await {
         // After an error the rest is read all the same, or the client would not see the response.
         let _ = pieces.send(chunk).await;
     }
     drop(pieces);
-    Ok(ok(json!({ "Replaced": restored.await? })))
+    unpacked.await
 }
 
 fn refusal(action: &str, name: &str, error: BackupError) -> ApiError {

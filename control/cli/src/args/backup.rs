@@ -1,13 +1,13 @@
 //! `swarm backup` and `swarm restore`.
 
-use super::{Command, SwarmCommand};
+use super::{Command, RepositoryFlags, SwarmCommand};
 use clap::Args;
 use std::path::PathBuf;
 
 /// `swarm backup`.
 #[derive(Args, Clone, Debug)]
 pub struct SwarmBackup {
-    /// File to write. It contains the swarm's secrets and the key of its root CA: only its owner may read it
+    /// File to write, or - for STDOUT. It contains the swarm's secrets and the key of its root CA: only its owner may read it
     pub file: PathBuf,
 }
 
@@ -15,7 +15,14 @@ pub struct SwarmBackup {
 #[derive(Args, Clone, Debug)]
 pub struct SwarmRestore {
     /// Backup to restore from
-    pub file: PathBuf,
+    #[arg(required_unless_present = "repository", conflicts_with = "repository")]
+    pub file: Option<PathBuf>,
+    /// The scheduled backups to restore from instead.
+    #[command(flatten)]
+    pub source: RepositoryFlags,
+    /// This snapshot of the repository, instead of the newest
+    #[arg(long, value_name = "ID", conflicts_with = "file")]
+    pub snapshot: Option<String>,
     /// Create a new cluster although the backup has other managers. They must be lost for good
     #[arg(long)]
     pub force_new_cluster: bool,

@@ -82,6 +82,9 @@ pub enum ServiceCommand {
         /// Which lines.
         #[command(flatten)]
         lines: LogLines,
+        /// Show the tasks that have ended, also those of a removed service or stack
+        #[arg(long, conflicts_with = "follow")]
+        ended: bool,
         /// Do not map IDs to Names in output
         #[arg(long)]
         no_resolve: bool,

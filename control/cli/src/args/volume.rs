@@ -32,6 +32,9 @@ pub enum VolumeCommand {
         /// Restore it on this node, instead of the one with its current copy
         #[arg(long)]
         node: Option<String>,
+        /// Only unpack an archive of this size, and discard the result; for `backup test`
+        #[arg(long, hide = true, value_name = "BYTES")]
+        trial: Option<u64>,
     },
     /// Create a volume
     Create(VolumeCreate),
@@ -83,6 +86,14 @@ pub enum VolumeCommand {
         volume: String,
         /// NODE
         node: String,
+    },
+    /// Go on with a volume's standby copy, and lose the writes since its last round
+    Takeover {
+        /// VOLUME
+        volume: String,
+        /// Do not prompt for confirmation
+        #[arg(short, long)]
+        force: bool,
     },
     /// Give up a volume's data, so that the task that waits for it starts with an empty one
     StartEmpty {

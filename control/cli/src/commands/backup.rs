@@ -4,7 +4,9 @@ use super::balancer::supported;
 use crate::{
     args::SwarmBackup,
     client::Client,
+    demux::Origin,
     error::{CliError, CliResult},
+    output::put,
     text::at,
 };
 use http_body_util::BodyExt;
@@ -32,6 +34,9 @@ pub(crate) async fn run(client: &Client, backup: SwarmBackup) -> CliResult<()> {
     };
     let content = response.into_body().collect().await.map_err(CliError::connection_lost)?;
     let (file, content) = (&backup.file, content.to_bytes());
+    if file.as_os_str() == "-" {
+        return put(Origin::Out, &content);
+    }
     replace_file(file, &content, Durability::PowerCut)
         .map_err(|e| CliError::io(format!("write {}", file.display()), e))
 }

@@ -6,7 +6,8 @@ use crate::{
     text::{at, escape},
 };
 use serde_json::Value;
-use shoal_model::CurrentVolume;
+use shoal_common::durations;
+use shoal_model::{CurrentVolume, standby::StandbyStatus};
 
 const PATH: &str = "/shoal/current-volumes";
 
@@ -16,19 +17,35 @@ pub(crate) async fn list(client: &Client) -> CliResult<()> {
         ("NODE", "Node"),
         ("SERVICES", "Services"),
         ("OLD COPIES", "OldCopies"),
+        ("STANDBY", "Standby"),
     ];
-    let mut table = Table::of(&columns, &[]);
+    let mut pairs: Vec<StandbyStatus> = match client.get(super::takeover::PATH).await {
+        // A daemon of an earlier version.
+        Err(error) if error.is_not_found() => Vec::new(),
+        pairs => pairs?,
+    };
+    pairs.retain(|pair| pair.state != "taken-over");
+    let count = columns.len() - usize::from(pairs.is_empty());
+    let mut table = Table::of(&columns[..count], &[]);
     for volume in client.get::<Vec<CurrentVolume>>(PATH).await? {
         let removed = if volume.node_id.is_empty() { " (removed)" } else { "" };
         let node = format!("{}{removed}", volume.node);
-        table.row(vec![
-            volume.name,
-            node,
-            volume.services.join(", "),
-            volume.old_copies.join(", "),
-        ]);
+        let writer = if volume.node_id.is_empty() { "" } else { &volume.node };
+        let pair =
+            pairs.iter().find(|pair| pair.node == writer && pair.volumes.contains(&volume.name));
+        let standby = pair.map(standby).unwrap_or_default();
+        let cells =
+            [volume.name, node, volume.services.join(", "), volume.old_copies.join(", "), standby];
+        table.row(cells[..count].to_vec());
     }
     table.print_as(None)
+}
+
+fn standby(pair: &StandbyStatus) -> String {
+    let age = pair.age.map(|age| durations::go((age as i64).saturating_mul(1_000_000_000)));
+    let age = age.map_or("no complete copy".to_owned(), |age| format!("{age} old"));
+    let step = if ["fencing", "installing"].contains(&&*pair.state) { ", taking over" } else { "" };
+    format!("{} ({age}{step})", pair.standby)
 }
 
 pub(crate) async fn choose(client: &Client, volume: &str, node: &str) -> CliResult<()> {

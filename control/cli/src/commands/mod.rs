@@ -1,7 +1,10 @@
 //! One file per kind of object.
+mod address;
+mod alert;
 mod archive;
 mod attach;
 mod backup;
+mod backups;
 mod balancer;
 mod ban;
 mod bundle;
@@ -16,6 +19,7 @@ mod current_volumes;
 mod dependency;
 mod dial;
 mod disk;
+mod ended_logs;
 mod events;
 mod exec;
 mod explain;
@@ -54,6 +58,7 @@ mod stats;
 mod status;
 mod swarm;
 mod system;
+mod takeover;
 mod task;
 mod top;
 mod update;
@@ -140,6 +145,9 @@ pub(crate) async fn run(
         Command::Flows(flows) => flows::run(client, flows).await?,
         Command::Lb(command) => balancer::run(client, command).await?,
         Command::Http(command) => http::run(client, *command).await?,
+        Command::Backup(command) => backups::run(client, command).await?,
+        Command::Alert(command) => alert::run(client, command).await?,
+        Command::Address(command) => address::run(client, command).await?,
         Command::Ban(args) => ban::ban(client, args).await?,
         Command::Unban(args) => ban::unban(client, args).await?,
         Command::Overlay(command) => overlay::run(client, command).await?,

@@ -123,7 +123,7 @@ fn print_total(bytes: i64) {
 }
 
 /// Asks, unless `force` is given.
-fn confirm(force: bool, warning: &str) -> CliResult<()> {
+pub(super) fn confirm(force: bool, warning: &str) -> CliResult<()> {
     let question = format!("WARNING! {warning}\nAre you sure you want to continue?");
     match force || confirmed(&question) {
         true => Ok(()),

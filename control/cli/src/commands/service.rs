@@ -64,9 +64,20 @@ pub(crate) async fn run(client: &Client, command: ServiceCommand) -> CliResult<(
             })
             .await
         }
-        ServiceCommand::Logs { reference, lines, no_resolve, no_task_ids, no_trunc, raw } => {
+        ServiceCommand::Logs {
+            reference,
+            lines,
+            ended,
+            no_resolve,
+            no_task_ids,
+            no_trunc,
+            raw,
+        } => {
             let format = LineFormat { no_resolve, no_task_ids, no_trunc, raw };
-            logs(client, &reference, &lines, format).await
+            match ended {
+                true => super::ended_logs::run(client, &reference, &lines, format).await,
+                false => logs(client, &reference, &lines, format).await,
+            }
         }
     }
 }

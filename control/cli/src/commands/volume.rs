@@ -26,8 +26,11 @@ pub(crate) async fn run(client: &Client, command: VolumeCommand) -> CliResult<()
             volume_backup::backup(client, &volume, node.as_deref(), output.as_deref(), in_place)
                 .await
         }
-        VolumeCommand::Restore { volume, input, node } => {
-            volume_backup::restore(client, &volume, node.as_deref(), input.as_deref()).await
+        VolumeCommand::Restore { volume, input, node, trial } => {
+            volume_backup::restore(client, &volume, node.as_deref(), input.as_deref(), trial).await
+        }
+        VolumeCommand::Takeover { volume, force } => {
+            super::takeover::run(client, &volume, force).await
         }
         VolumeCommand::Where => current_volumes::list(client).await,
         VolumeCommand::Use { volume, node } => {

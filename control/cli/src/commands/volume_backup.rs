@@ -29,11 +29,16 @@ pub(super) async fn restore(
     volume: &str,
     node: Option<&str>,
     input: Option<&Path>,
+    trial: Option<u64>,
 ) -> CliResult<()> {
     if input.is_none() && stdin().is_terminal() {
         return Err(CliError::usage("give the archive with -i, or on standard input"));
     }
     let (client, tar) = (at_its_node(client, volume, node).await?, upload::open(input).await?);
+    if let Some(size) = trial {
+        let path = format!("/shoal/volumes/{}/trial/archive?size={size}", escape(volume));
+        return client.upload(Method::PUT, &path, upload::chunks(tar)).await.map(drop);
+    }
     let path = format!("/shoal/volumes/{}/archive", escape(volume));
     let answer = client.upload(Method::PUT, &path, upload::chunks(tar)).await?;
     let answer = Lines::new(answer).next_value().await?.unwrap_or_default();

@@ -92,15 +92,13 @@ pub(super) async fn all_from(client: &Client, node: &str) -> CliResult<()> {
 
 /// Shows the progress until the move is over. Returns the reason if it has failed.
 async fn watch(client: &Client, begun: &MoveStatus) -> CliResult<Option<String>> {
-    let (is_terminal, mut shown) = (stdout().is_terminal(), String::new());
+    let mut shown = String::new();
     loop {
         sleep(POLL).await;
         let all: Vec<MoveStatus> = patiently(async || client.get(PATH).await).await?;
         let now =
             all.into_iter().find(|one| one.volumes == begun.volumes && one.from == begun.from);
-        if is_terminal {
-            put(Origin::Out, b"\r\x1b[K")?;
-        }
+        draw_bar(0, 0)?;
         let now = match now {
             Some(now) if now.state != "failed" => now,
             over => return Ok(over.map(|failed| failed.error)),
@@ -115,23 +113,31 @@ async fn watch(client: &Client, begun: &MoveStatus) -> CliResult<Option<String>>
             println!("{step}");
             shown = step;
         }
-        if is_terminal && now.total > 0 {
-            let share = (now.done as f64 / now.total as f64).min(1.0);
-            let filled = "=".repeat((share * BAR as f64) as usize);
-            let bar =
-                format!("[{filled:BAR$}] {}/{}", size(now.done as i64), size(now.total as i64));
-            put(Origin::Out, bar.as_bytes())?;
-        }
+        draw_bar(now.done, now.total)?;
     }
 }
 
-async fn patiently<T>(ask: impl AsyncFn() -> CliResult<T>) -> CliResult<T> {
+/// Replaces the terminal's last line by a bar, by the bytes so far without a total, or by nothing.
+pub(super) fn draw_bar(done: u64, total: u64) -> CliResult<()> {
+    let line = match (done, total) {
+        _ if !stdout().is_terminal() => return Ok(()),
+        (0, 0) => String::new(),
+        (_, 0) => size(done as i64),
+        _ => {
+            let filled = "=".repeat(((done as f64 / total as f64).min(1.0) * BAR as f64) as usize);
+            format!("[{filled:BAR$}] {}/{}", size(done as i64), size(total as i64))
+        }
+    };
+    put(Origin::Out, format!("\r\x1b[K{line}").as_bytes())
+}
+
+pub(super) async fn patiently<T>(ask: impl AsyncFn() -> CliResult<T>) -> CliResult<T> {
     let began = Instant::now();
     loop {
         match ask().await {
             Err(_) if began.elapsed() < PATIENCE => sleep(POLL).await,
             answer => {
-                return answer.map_err(|error| CliError::io("the move goes on unwatched", error));
+                return answer.map_err(|error| CliError::io("it goes on unwatched", error));
             }
         }
     }

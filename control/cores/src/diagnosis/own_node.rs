@@ -60,6 +60,12 @@ pub fn without_leader(
 ) -> ClusterStatus {
     // Its agent gets no answer from a leader, either.
     let mut findings = own_findings(&OwnNode { session_error: "", ..node.clone() }, now);
+    findings.push(quorum_lost(others, since));
+    ClusterStatus::new(now, None, findings)
+}
+
+/// The finding of a manager without a leader, which has tried to reach these others.
+pub fn quorum_lost(others: &[ManagerContact], since: Option<Timestamp>) -> Finding {
     let unresponsive: Vec<String> = others
         .iter()
         .filter_map(|manager| {
@@ -87,8 +93,7 @@ pub fn without_leader(
         ),
     };
     let lost = finding(Severity::Critical, Fault::QuorumLost, "cluster", what, remedy);
-    findings.push(Finding { since, ..lost });
-    ClusterStatus::new(now, None, findings)
+    Finding { since, ..lost }
 }
 
 fn own_findings(node: &OwnNode<'_>, now: Timestamp) -> Vec<Finding> {

@@ -127,19 +127,50 @@ pub fn choose_copy<'a>(
     let mut changes = edits.into_changes();
     changes
         .extend(without_stranded(state, |c| c.volume == volume && services.contains(&*c.service)));
-    for (_, task) in users {
-        let mut task = task.clone();
-        match task.occupied_node() {
-            Some(node) if node != chosen.id && given_up(node) => {
-                (task.desired, task.times.stop_requested) = (TaskState::Shutdown, Some(now));
-            }
-            // A placement that was decided before this choice is refused by the task's version.
-            None if task.status.state <= TaskState::Pending => task.status.err.clear(),
-            _ => continue,
-        }
-        changes.push(Change::Put(Object::Task(task.into())));
-    }
+    let is_left = |node: &str| node != chosen.id && given_up(node);
+    changes.extend(users.iter().filter_map(|(_, task)| displaced(task, is_left, now)));
     Ok((changes, chosen))
+}
+
+/// Makes a standby's copies the current ones instead of those on `from`, or on a removed node. `None`
+/// if it has no room for the claims.
+pub(crate) fn pass_to_standby(
+    state: &State,
+    volumes: &[String],
+    from: Option<&Node>,
+    to: &Node,
+    now: Timestamp,
+) -> Option<Vec<Change>> {
+    let (mut edits, from) = (ClaimEdits::default(), from.map(|node| node.id.as_str()));
+    for volume in volumes {
+        let generation = generations::Copies::of(state, volume).chosen(now);
+        for (claim, at) in claims::current(state, volume) {
+            if at.map(|node| node.id.as_str()) == from {
+                edits.claim(state, to, volume, &claim.service, generation).then_some(())?;
+            }
+        }
+    }
+    let mut changes = edits.into_changes();
+    changes.extend(without_stranded(state, |c| from.is_none() && volumes.contains(&c.volume)));
+    let tasks =
+        volumes.iter().flat_map(|name| users(state, name)).map(|(_, task)| (&task.id, task));
+    let tasks = BTreeMap::from_iter(tasks).into_values();
+    changes.extend(tasks.filter_map(|task| displaced(task, |node| Some(node) == from, now)));
+    Some(changes)
+}
+
+/// Stops a task on a node whose copy is left behind.
+fn displaced(task: &Task, is_left: impl Fn(&str) -> bool, now: Timestamp) -> Option<Change> {
+    let mut task = task.clone();
+    match task.occupied_node() {
+        Some(node) if is_left(node) => {
+            (task.desired, task.times.stop_requested) = (TaskState::Shutdown, Some(now));
+        }
+        // A placement that was decided before this choice is refused by the task's version.
+        None if task.status.state <= TaskState::Pending => task.status.err.clear(),
+        _ => return None,
+    }
+    Some(Change::Put(Object::Task(task.into())))
 }
 
 /// The wanted tasks that mount the volume.

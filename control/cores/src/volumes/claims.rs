@@ -25,7 +25,11 @@ pub(super) fn current<'a>(state: &'a State, volume: &str) -> Vec<Claim<'a>> {
     claims
 }
 
-fn of_service<'a>(state: &'a State, service: &Service, volume: &str) -> Option<Claim<'a>> {
+pub(crate) fn of_service<'a>(
+    state: &'a State,
+    service: &Service,
+    volume: &str,
+) -> Option<Claim<'a>> {
     current(state, volume).into_iter().find(|(claim, _)| claim.service == service.name())
 }
 

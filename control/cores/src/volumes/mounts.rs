@@ -122,3 +122,9 @@ pub(crate) fn own_volumes(service: &Service, task: &Task) -> Vec<String> {
     let volumes = of_slot(service, &task.spec, task.slot).into_iter();
     volumes.filter(|(_, volume)| volume.is_owned_by(service)).map(|(name, _)| name).collect()
 }
+
+/// The same for a slot, by the service's present specification.
+pub(crate) fn owned_by_slot(service: &Service, slot: u64) -> Vec<String> {
+    let volumes = service.spec.task_template.iter().flat_map(|it| of_slot(service, it, slot));
+    volumes.filter(|(_, volume)| volume.is_owned_by(service)).map(|(name, _)| name).collect()
+}

@@ -12,9 +12,9 @@ use super::{
     generations::{Copies, FIRST},
     mounts::{self, local_volumes},
 };
-use crate::filters::{Filters, takes_tasks};
+use crate::{filters::takes_tasks, protection::check_task};
 use shoal_model::{
-    Change, Load, MovePhase, MoveRequest, Node, NodeState, Object, Service, State, Task, TaskState,
+    Change, MovePhase, MoveRequest, Node, NodeState, Object, Service, State, Task, TaskState,
     Timestamp, VolumeClaim, VolumeMove,
 };
 use std::collections::BTreeSet;
@@ -288,8 +288,7 @@ fn best_target<'a>(state: &'a State, from: &Node, volumes: &[String]) -> Result<
 }
 
 fn check_target(state: &State, from: &Node, volumes: &[String], to: &Node) -> Result<(), Refusal> {
-    let (host, unused) = (to.hostname(), Load::default());
-    let load = state.load(&to.id).unwrap_or(&unused);
+    let host = to.hostname();
     check_version(to)?;
     for name in volumes {
         let arrives = |other: &Node| {
@@ -303,13 +302,7 @@ fn check_target(state: &State, from: &Node, volumes: &[String], to: &Node) -> Re
             return Err(format!("{host} has a disposable volume {name}: remove it there"));
         }
         for (service, task) in followers(state, from, name) {
-            let filters = Filters::of(state, task);
-            let is_sibling = |other: &&Task| other.service_id == service.id && other.is_wanted();
-            let siblings = || state.tasks_of_node(&to.id).filter(is_sibling).count() as u64;
-            if let Some(refusal) = filters.refusal(to, load, siblings) {
-                let why = filters.describe(refusal, task, to, load);
-                return Err(format!("{host} cannot take the task of {}: {why}", service.name()));
-            }
+            check_task(state, service, task, to)?;
         }
     }
     if takes_tasks(to) { Ok(()) } else { Err(format!("{host} is not ready and active")) }

@@ -73,16 +73,16 @@ struct Users<'a> {
 }
 
 /// The constraints of a service.
-pub(super) struct Constraints(Vec<Constraint>);
+pub(crate) struct Constraints(Vec<Constraint>);
 
 impl Constraints {
-    pub(super) fn of(service: &Service) -> Constraints {
+    pub(crate) fn of(service: &Service) -> Constraints {
         let placement = service.spec.task_template.iter().flat_map(|t| &t.placement);
         let texts = placement.flat_map(|placement| placement.constraints.iter().flatten());
         Constraints(texts.filter_map(|text| Constraint::parse(text).ok()).collect())
     }
 
-    pub(super) fn admit(&self, node: &Node) -> bool {
+    pub(crate) fn admit(&self, node: &Node) -> bool {
         self.0.iter().all(|constraint| constraint.admits(node))
     }
 }

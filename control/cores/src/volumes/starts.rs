@@ -29,6 +29,8 @@ pub enum Obstacle<'a> {
     Writer(&'a Leaver),
     /// Another node has a later generation of this volume.
     Superseded(&'a str),
+    /// The standby of this volume may be taking over.
+    Lease(&'a str),
 }
 
 /// What the task has to wait for. After each wait all has to be checked again.
@@ -58,6 +60,9 @@ impl fmt::Display for Obstacle<'_> {
             Obstacle::ServiceRemoved => f.write_str("its service is removed"),
             Obstacle::Writer(other) => {
                 write!(f, "waiting until {} has left its volume", other.name)
+            }
+            Obstacle::Lease(name) => {
+                write!(f, "waiting until the leader or the standby grants a lease on {name}")
             }
             Obstacle::Superseded(name) => write!(
                 f,

@@ -211,6 +211,7 @@ impl Cluster {
             advertise: "127.0.0.1:2377".parse().unwrap(),
             unlock_key: None,
             routes: server.routes(),
+            api_host: String::new(),
         };
         let leader = Manager::init(config, InitRequest::default()).await.unwrap();
         let (addr, certificate) = (leader.listening(), leader.certificate());

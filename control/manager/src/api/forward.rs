@@ -238,6 +238,7 @@ impl Manager {
 
     /// Carries out a user's change. Returns the id of the object that was created, or null.
     async fn change(&self, call: ControlCall) -> Result<Value, ControlError> {
+        crate::leader::format::prepare_for(self.store(), &call).await.map_err(from_store)?;
         match call {
             ControlCall::UpdateSwarm { version, spec, rotate } => {
                 self.update_swarm(version, *spec, rotate).await.map(done)
@@ -253,6 +254,12 @@ impl Manager {
                 self.choose_volume(&name, node.as_deref()).await.map(Value::from)
             }
             ControlCall::Volume(call) => self.term()?.moves.call(call).await.map(Value::from),
+            ControlCall::Standby(call) => self.term()?.standby.call(call).await.map(Value::from),
+            ControlCall::Backup(call) => {
+                self.term()?.backups.call(self, call).await.map(Value::from)
+            }
+            ControlCall::Alert(call) => self.alert_call(call).await.map(Value::from),
+            ControlCall::Address(call) => self.term()?.addresses.call(call).await.map(Value::from),
             ControlCall::Http(call) => self.term()?.http.call(call).await.map(Value::from),
             ControlCall::CreateService { spec, auth } => {
                 self.create_service_with(*spec, auth).await.map(Value::from)

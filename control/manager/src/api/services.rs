@@ -233,6 +233,8 @@ fn check_against_others(
     validate::policy_for_managers(state, id, spec)?;
     check_canary(state, id, spec)?;
     shoal_cores::check_schedule(state, spec, clock::now()).map_err(invalid)?;
+    shoal_cores::standby::check_labels(state, spec).map_err(invalid)?;
+    shoal_cores::backups::check_labels(state, spec).map_err(invalid)?;
     check_dependencies(state, spec)
 }
 

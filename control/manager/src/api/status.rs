@@ -1,15 +1,15 @@
 //! What is wrong with the cluster, and what a service waits for. The leader knows both, because the
 //! nodes report their health to it.
-use crate::{Control, Manager, api::forward::ManagerCall, clock, error::not_found};
+use crate::{Control, Manager, api::forward::ManagerCall, clock, error::not_found, leader::Term};
 use futures_util::future::join_all;
 use shoal_common::boxed;
 use shoal_cores::{
-    HealthReports, ManagerContact, cluster_status, cluster_status_at, explain_service,
-    versions_in_use,
+    HealthReports, ManagerContact, backups, cluster_status, cluster_status_at, explain_service,
+    floating, standby, versions_in_use,
 };
 use shoal_model::{
     ClusterStatus, ControlError, ErrorKind, Fault, Finding, Node, ObjectKind, ServiceExplanation,
-    Severity, State, Timestamp,
+    Severity, State, Timestamp, backups::BackupOverview, standby::StandbyStatus,
 };
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -26,11 +26,26 @@ impl Manager {
             let reports = term.health_reports.of_members(state);
             term.image_sources.complete(state, self.status_of(state, &reports))
         });
-        Some(
-            status
-                .with_findings(term.http.findings(&term.requests, clock::now()))
-                .with_findings(term.scaler.findings()),
-        )
+        Some(status.with_findings(self.findings_of(&term, clock::now())))
+    }
+
+    /// The findings that need more than the state and the nodes' health.
+    fn findings_of(&self, term: &Term, now: Timestamp) -> Vec<Finding> {
+        let all = [
+            term.http.findings(&term.requests, now),
+            term.scaler.findings(),
+            term.standby.read(|state, reports| standby::findings(state, reports, now)),
+            term.addresses.read(floating::findings),
+            self.store().read(|state| backups::findings(state, now)),
+            self.alert_findings(),
+        ];
+        all.concat()
+    }
+
+    /// The standby copies and the scheduled backups. Only the leader has them.
+    pub fn protections(&self) -> (Vec<StandbyStatus>, BackupOverview) {
+        let Ok(term) = self.term() else { return Default::default() };
+        (term.standby.statuses(), self.store().read(|state| backups::overview(state, clock::now())))
     }
 
     fn status_of(&self, state: &State, reports: &HealthReports) -> ClusterStatus {
@@ -52,8 +67,7 @@ impl Manager {
         let probed = if probe { self.probe_paths().await? } else { Default::default() };
         let awaited = self.wait_for_nodes(deadline).await?;
         let (term, now) = (self.term()?, clock::now());
-        let others =
-            [term.http.findings(&term.requests, now), term.scaler.findings(), awaited].concat();
+        let others = [self.findings_of(&term, now), awaited].concat();
         Ok(self.store().read(|state| {
             let mut reports = term.health_reports.of_members(state);
             let probed = probed.into_iter().filter(|(_, overlay)| overlay.error.is_empty());

@@ -4,7 +4,7 @@ use crate::{
     error::{from_store, not_found, refuse},
 };
 use shoal_common::boxed;
-use shoal_cores::choose_copy;
+use shoal_cores::{backups, choose_copy};
 use shoal_model::{ControlError, ErrorKind, ObjectKind, State};
 use std::time::Duration;
 
@@ -29,13 +29,14 @@ impl Manager {
         let _ = tokio::time::timeout(REPORT_TIME, reported).await;
         let mut outcome = Ok(String::new());
         let changed = edit::change(self.store(), |state| {
+            let held = if node.is_none() { backups::hold(state, name, true) } else { Vec::new() };
             let node = node.map(|id| state.nodes.get(id).ok_or(not_found(ObjectKind::Node, id)));
             let chosen = node.transpose().and_then(|node| {
                 choose_copy(state, name, node, clock::now())
                     .map_err(|error| refuse(ErrorKind::FailedPrecondition, error.to_string()))
             });
             outcome = chosen.as_ref().map(|(_, n)| n.hostname().to_owned()).map_err(Clone::clone);
-            chosen.ok().map(|(changes, _)| changes)
+            chosen.ok().map(|(changes, _)| [changes, held].concat())
         });
         changed.await.map_err(from_store)?;
         if let (Ok(_), Ok(term)) = (&outcome, self.term()) {

@@ -58,6 +58,7 @@ mod tests {
             advertise: "127.0.0.1:2377".parse().unwrap(),
             unlock_key: None,
             routes: Default::default(),
+            api_host: String::new(),
         };
         let new = cluster::create(&config, InitRequest::default()).unwrap();
         let mut state = State::default();

@@ -24,10 +24,7 @@ pub(super) fn has_proxy(node: &Node) -> bool {
 
 /// Whether the settings want the proxy on this node.
 pub(super) fn selects(settings: &Settings, node: &Node) -> bool {
-    settings.node_label.as_deref().is_none_or(|label| match label.split_once('=') {
-        Some((key, value)) => node.labels.get(key).is_some_and(|own| own == value),
-        None => node.labels.contains_key(label),
-    })
+    settings.node_label.as_deref().is_none_or(|label| node.has_label(label))
 }
 
 pub(super) fn is_of_earlier_version(node: &Node) -> bool {

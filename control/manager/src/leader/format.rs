@@ -1,8 +1,12 @@
 //! Migrates the state to the newest data format, a day after all managers have come to read it. Until
 //! then an upgrade can be taken back without a command.
 use crate::error::refuse;
-use shoal_model::{ControlError, DataFormat, ErrorKind, Node, Role, State};
-use shoal_store::Store;
+use shoal_cores::{check_managers, wants_protection};
+use shoal_model::{
+    ControlCall, ControlError, DataFormat, ErrorKind, Node, Role, State, alerts::AlertCall,
+    backups::BackupCall, floating::AddressCall,
+};
+use shoal_store::{Store, StoreError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -60,6 +64,26 @@ pub(crate) fn too_early(node: &str) -> ControlError {
          upgrade it, or run `shoal swarm format 6`"
     );
     refuse(ErrorKind::FailedPrecondition, text)
+}
+
+/// A new cluster has format 6 for its first day, too. So the first use of a feature that needs records
+/// migrates at once. With a manager of an earlier version the call itself is refused.
+pub(crate) async fn prepare_for(store: &Store, call: &ControlCall) -> Result<(), StoreError> {
+    let needs_records = match call {
+        ControlCall::CreateService { spec, .. } | ControlCall::UpdateService { spec, .. } => {
+            wants_protection(spec)
+        }
+        ControlCall::Alert(AlertCall::Add(..) | AlertCall::Mute(..))
+        | ControlCall::Backup(BackupCall::Enable(_))
+        | ControlCall::Address(AddressCall::Create(_)) => true,
+        _ => false,
+    };
+    let may_migrate =
+        |state: &State| state.format() == DataFormat::V6 && check_managers(state, "").is_ok();
+    match needs_records && store.read(may_migrate) {
+        true => store.set_format(DataFormat::V7).await,
+        false => Ok(()),
+    }
 }
 
 #[cfg(test)]

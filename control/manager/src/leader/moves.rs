@@ -13,10 +13,10 @@ use mover::Mover;
 use parking_lot::Mutex;
 use shoal_common::spawn;
 use shoal_cores::{course::MoveKey, moves};
-use shoal_identity::{CONNECT_TIMEOUT, NodeCertificate, connect_for_streams, node_config};
+use shoal_identity::NodeCertificate;
 use shoal_model::{
-    Change, ControlError, ErrorKind, MovePhase, MoveStatus, Node, NodeState, Object, State,
-    VolumeCall, VolumeMove,
+    Change, ControlError, ErrorKind, MovePhase, MoveStatus, Node, Object, State, VolumeCall,
+    VolumeMove,
 };
 use shoal_rpc::{VolumeDiscard, volumes_client::VolumesClient};
 use shoal_store::Store;
@@ -30,8 +30,6 @@ use tonic::{Status, transport::Channel};
 
 /// Time between two looks at the nodes, if no call comes.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Time for a node's answer to a ping.
-const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn all(state: &State) -> impl Iterator<Item = (&Node, &VolumeMove)> {
     state.nodes.values().flat_map(|node| node.volume_moves.iter().map(move |one| (node, one)))
@@ -84,8 +82,10 @@ impl Moves {
             VolumeCall::Moves => {}
             VolumeCall::Move(request) => {
                 let named = |why| format!("cannot move volume {}: {why}", request.volume);
-                self.change(|state| moves::begin(state, &request, clock::now()).map_err(named))
-                    .await?;
+                edit::step(&self.store, |state| {
+                    moves::begin(state, &request, clock::now()).map_err(named)
+                })
+                .await?;
             }
             VolumeCall::Cancel(volume) => self.cancel(&volume).await?,
             VolumeCall::RemoveCopy { volume, node } => self.remove_copy(&volume, &node).await?,
@@ -125,7 +125,7 @@ impl Moves {
             cancelled = Some(one.clone());
             Ok(vec![Change::Put(Object::Node(Box::new(node)))])
         };
-        self.change(without).await?;
+        edit::step(&self.store, without).await?;
         cancelled.into_iter().for_each(|one| self.discard_unfinished(one));
         Ok(())
     }
@@ -165,29 +165,8 @@ impl Moves {
         client.discard(request).await.map(drop).map_err(|status| failed(status.message()))
     }
 
-    /// Applies a step of the core.
-    async fn change(
-        &self,
-        mut step: impl FnMut(&State) -> Result<Vec<Change>, moves::Refusal>,
-    ) -> Result<(), ControlError> {
-        let mut refusal = None;
-        let changes = |state: &State| {
-            step(state).map_err(|why| refusal = Some(why)).ok().filter(|all| !all.is_empty())
-        };
-        edit::change(&self.store, changes).await.map_err(from_store)?;
-        refusal.map_or(Ok(()), |why| Err(ControlError::new(ErrorKind::FailedPrecondition, why)))
-    }
-
     async fn connect(&self, id: &str) -> Result<(VolumesClient<Channel>, SocketAddr), Status> {
-        let node = self.store.read(|state| state.nodes.get(id).cloned());
-        let node = node.ok_or_else(|| Status::failed_precondition("its node was removed"))?;
-        let away = |why: String| Status::unavailable(format!("{} {why}", node.hostname()));
-        let addr = node.description.as_ref().and_then(|said| said.control_addr);
-        let addr = addr.filter(|_| node.status.state == NodeState::Ready);
-        let addr = addr.ok_or_else(|| away("is not ready".to_owned()))?;
-        let unreachable = |error| away(format!("does not answer: {}", chain(&error)));
-        let tls = node_config(&self.certificate.borrow(), id).map_err(unreachable)?;
-        let channel = connect_for_streams(CONNECT_TIMEOUT, Some(PING_TIMEOUT), addr, tls).await;
-        Ok((VolumesClient::new(channel.map_err(unreachable)?), addr))
+        let (channel, addr) = super::polls::connect(&self.store, &self.certificate, id).await?;
+        Ok((VolumesClient::new(channel), addr))
     }
 }

@@ -283,6 +283,7 @@ mod tests {
             advertise: "127.0.0.1:2377".parse().unwrap(),
             unlock_key: None,
             routes: Default::default(),
+            api_host: String::new(),
         };
         let mut state = State::default();
         let new = cluster::create(&config, InitRequest::default()).unwrap();

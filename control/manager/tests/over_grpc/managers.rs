@@ -41,6 +41,7 @@ pub(crate) fn at(dir: &Path, addr: SocketAddr) -> ManagerConfig {
         advertise: addr,
         unlock_key: None,
         routes: Default::default(),
+        api_host: String::new(),
     }
 }
 

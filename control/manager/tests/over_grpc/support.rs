@@ -37,6 +37,7 @@ pub(crate) fn config(dir: &Path, listen: SocketAddr) -> ManagerConfig {
         advertise,
         unlock_key: None,
         routes: Default::default(),
+        api_host: String::new(),
     }
 }
 

@@ -150,6 +150,17 @@ impl<T: Serialize + DeserializeOwned> RecordKind<T> {
         read.transpose().map_err(|_| RecordError::Json(self.id(key)))
     }
 
+    /// Keys and values of all records that this version can read, in the order of the keys.
+    pub fn entries<'a>(&self, state: &'a State) -> Vec<(&'a str, T)> {
+        let read = |(key, json)| Some((key, serde_json::from_slice(json).ok()?));
+        self.all(state).into_iter().filter_map(read).collect()
+    }
+
+    /// The same without the keys.
+    pub fn values(&self, state: &State) -> Vec<T> {
+        self.entries(state).into_iter().map(|(_, value)| value).collect()
+    }
+
     /// As [`RecordKind::put_bytes`], with a value.
     pub fn put(&self, state: &State, key: &str, value: &T) -> Result<Vec<Change>, RecordError> {
         let json = to_json(value).map_err(|_| RecordError::Json(self.id(key)))?;

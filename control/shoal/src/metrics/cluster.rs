@@ -2,7 +2,7 @@
 use super::Families;
 use prometheus::Registry;
 use shoal_manager::Manager;
-use shoal_model::TaskState;
+use shoal_model::{TaskState, backups::BackupOverview, standby::StandbyStatus};
 use std::collections::BTreeMap;
 
 pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Result<()> {
@@ -24,6 +24,7 @@ pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Resu
         (tasks, nodes, objects)
     });
     certificates(&Families(registry), manager.certificate_ends())?;
+    protections(&Families(registry), manager.protections())?;
     sizes(&Families(registry), tasks, nodes, &objects)
 }
 
@@ -37,6 +38,29 @@ pub(super) fn certificates(
     for (name, end) in ends {
         let gauge = by_name.with_label_values(&[name]);
         gauge.set(end.max(gauge.get()));
+    }
+    Ok(())
+}
+
+/// The ages of standby copies, and the times of backups.
+pub(super) fn protections(
+    families: &Families<'_>,
+    (pairs, backups): (Vec<StandbyStatus>, BackupOverview),
+) -> anyhow::Result<()> {
+    let help = "Age of a volume's standby copy. Only the leader has it, once the copy is complete.";
+    let ages = families.gauge("shoal_manager_standby_age_seconds", help, &["volume", "standby"])?;
+    for pair in pairs.iter().filter(|pair| pair.state != "taken-over") {
+        for (volume, age) in pair.volumes.iter().filter_map(|name| Some((name, pair.age?))) {
+            ages.with_label_values(&[volume, &pair.standby]).set(age.try_into()?);
+        }
+    }
+    let help = "When the last backup, or test of its restore, has succeeded, since 1970; 0 for never. Only the leader has it.";
+    let times = families.gauge("shoal_manager_backup_success_seconds", help, &["name", "step"])?;
+    for one in &backups.series {
+        for (step, attempts) in [("backup", &one.history.backup), ("test", &one.history.test)] {
+            let time = attempts.succeeded.unwrap_or_default();
+            times.with_label_values(&[&*one.name, step]).set(time.0 / 1_000_000_000);
+        }
     }
     Ok(())
 }

@@ -288,6 +288,7 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     of_net(families, &Default::default())?;
     sizes(families, BTreeMap::new(), BTreeMap::new(), &[])?;
     certificates(families, Vec::new())?;
+    super::cluster::protections(families, Default::default())?;
     of_build(families)?;
     of_pairs(families, &mut Default::default(), std::time::Instant::now())?;
     of_spans(families, None)?;

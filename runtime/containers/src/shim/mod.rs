@@ -11,6 +11,7 @@ mod connect;
 mod console;
 mod container;
 mod control;
+mod deadlines;
 mod descendants;
 mod device_filter;
 mod exec;
@@ -112,6 +113,9 @@ pub(crate) struct ShimConfig {
     /// When its last run ended.
     #[serde(default)]
     pub(crate) last_end: Option<DateTime<Utc>>,
+    /// The volumes that it writes, each with the file that a lease on it would have.
+    #[serde(default)]
+    pub(crate) leases: BTreeMap<String, PathBuf>,
 }
 
 /// Information about a container that log drivers add to entries.

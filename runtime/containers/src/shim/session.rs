@@ -15,12 +15,12 @@ use rustix::process::{
 };
 
 use super::ShimConfig;
-use super::cause;
 use super::clients::Clients;
 use super::container::{self, Running, failure_of, listen};
 use super::control::{self, Process, Shared};
 use super::notes::{self, note};
 use super::output::{Outputs, Sinks};
+use super::{cause, deadlines};
 use crate::cgroup::Hierarchies;
 use crate::disk::{Dirs, read_json, write_json};
 use crate::info::{ExitStatus, Started};
@@ -126,6 +126,9 @@ struct Session {
 }
 
 fn start(config: &ShimConfig, cgroups: &Hierarchies, dirs: &Dirs) -> Result<Session, Failure> {
+    if let Some(reason) = deadlines::ended_lease(config) {
+        return Err(Failure::of_setup(reason));
+    }
     let sinks = Sinks::open(&dirs.log(&config.id), &config.log, &config.source)
         .map_err(|e| Failure::of_setup(format!("log driver {}: {e}", config.log.driver.name())))?;
     let listener = listen(Path::new(SOCKET)).map_err(|e| failure_of(&e))?;
@@ -141,6 +144,7 @@ fn start(config: &ShimConfig, cgroups: &Hierarchies, dirs: &Dirs) -> Result<Sess
     let started = Started { pid: running.pid, started_at: Utc::now(), last_end: config.last_end };
     write_json(&dirs.started(), &started).map_err(|e| failure_of(&e))?;
     // The process has several threads from here on.
+    deadlines::watch(config, cgroups.v2_node(&config.cgroup)).map_err(|e| failure_of(&e))?;
     let streams = std::mem::take(&mut running.outputs);
     let terminal = running.terminal.take();
     let stdin = match &terminal {
@@ -167,8 +171,8 @@ impl Session {
         // Read before the cgroup is deleted, since it has the counter.
         let oom_kills = cgroups.oom_kills(&config.cgroup);
         let (code, signal) = exit_code(status);
-        let status =
-            ExitStatus { code, signal, oom: oom_kills > 0, oom_kills, error: None, finished_at };
+        let error = deadlines::KILLED.get().cloned();
+        let status = ExitStatus { code, signal, oom: oom_kills > 0, oom_kills, error, finished_at };
         if let Err(e) = write_json(&dirs.early_exit(), &status) {
             note("early exit status", e);
         }

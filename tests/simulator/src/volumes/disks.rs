@@ -21,7 +21,7 @@ pub(crate) struct VolumeCopy {
 
 impl VolumeCopy {
     /// Takes a word of the managers, unless it knows better. Returns whether it has.
-    pub(super) fn set_mark(&mut self, standing: CopyStanding, generation: u64) -> bool {
+    pub(crate) fn set_mark(&mut self, standing: CopyStanding, generation: u64) -> bool {
         let mark = &mut self.mark;
         if standing != CopyStanding::Disputed {
             let superseded = standing == CopyStanding::Superseded;

@@ -196,6 +196,8 @@ fn description(index: usize) -> NodeDescription {
         os: "linux".to_owned(),
         grants: Vec::new(),
         knows_moves: true,
+        knows_failover: true,
+        has_standby_duties: false,
         data_format: shoal_model::DataFormat::NEWEST.into(),
         architecture: std::env::consts::ARCH.to_owned(),
         nano_cpus: CORES * 1_000_000_000,

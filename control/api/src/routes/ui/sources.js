@@ -24,6 +24,8 @@ const SOURCES = {
   routes: { path: 'shoal/http/routes', pause: LONG_PAUSE },
   schedules: { path: 'shoal/schedules' },
   moves: { path: 'shoal/volume-moves' },
+  standbys: { path: 'shoal/standbys' },
+  backups: { path: 'shoal/backups', pause: LONG_PAUSE },
   // Nodes walk through all files for this.
   sizes: { path: 'shoal/volume-copies?size=1', pause: 300000 },
   reservations: { path: 'shoal/load' },

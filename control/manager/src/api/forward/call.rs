@@ -6,7 +6,7 @@ use crate::{
     sessions::paths::REPORT_TIMEOUT,
 };
 use serde::{Deserialize, Serialize};
-use shoal_model::{ControlCall, ControlError, VolumeCall};
+use shoal_model::{ControlCall, ControlError, VolumeCall, backups::BackupCall};
 use std::{net::SocketAddr, time::Duration};
 
 /// Timeout for the leader's answer. A change that takes longer means that the leader has lost the
@@ -21,6 +21,9 @@ const SIGN_TIMEOUT: Duration = Duration::from_secs(13);
 
 /// Timeout for a change of the data format, for which all managers write a snapshot.
 const FORMAT_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Timeout for calls that wait for a repository. restic's own timeouts come first.
+const RESTIC_TIMEOUT: Duration = Duration::from_secs(400);
 
 /// Time for a call's transfer, added to the timeout of its work.
 const SPARE: Duration = Duration::from_secs(2);
@@ -95,6 +98,9 @@ impl Call {
                 REPORT_TIMEOUT + SPARE
             }
             Call::User(ControlCall::Volume(VolumeCall::RemoveCopy { .. })) => REMOVE_TIMEOUT,
+            Call::User(ControlCall::Backup(BackupCall::Enable(_) | BackupCall::Snapshots(_))) => {
+                RESTIC_TIMEOUT
+            }
             Call::User(ControlCall::SetFormat(_)) => FORMAT_TIMEOUT,
             _ => CALL_TIMEOUT,
         }

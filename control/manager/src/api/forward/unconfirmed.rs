@@ -89,6 +89,10 @@ fn outcome(state: &State, call: &Call, before: u64) -> Outcome {
         | ControlCall::SetFormat(_)
         | ControlCall::Http(_)
         | ControlCall::Volume(_)
+        | ControlCall::Standby(_)
+        | ControlCall::Backup(_)
+        | ControlCall::Alert(_)
+        | ControlCall::Address(_)
         | ControlCall::ChooseVolume { .. }
         | ControlCall::UpdateDependency { .. } => Outcome::Unknown,
     }

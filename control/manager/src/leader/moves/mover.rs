@@ -159,16 +159,7 @@ fn samples(state: &State, from: &str, one: &VolumeMove) -> BTreeMap<String, Vec<
     let Some(from) = state.nodes.get(from) else { return BTreeMap::new() };
     let samples = moves::occupants(state, from, one).filter_map(|task| {
         let service = state.services.get(&task.service_id)?;
-        let assigned = AssignedTask {
-            task: task.clone(),
-            service_name: service.name().to_owned(),
-            service_labels: BTreeMap::new(),
-            service_removed: false,
-            networks: Vec::new(),
-            registry_auth: service.registry_auth.clone(),
-            image_id: service.image_id.clone(),
-            own_volumes: Vec::new(),
-        };
+        let assigned = AssignedTask::for_image(service, task);
         Some((service.id.clone(), serde_json::to_vec(&assigned).ok()?))
     });
     samples.collect()

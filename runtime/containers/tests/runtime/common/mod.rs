@@ -68,6 +68,7 @@ impl Home {
                 plugins: PluginDirectories::only(vec![self.dir.path().join("plugins")]),
             },
             defaults: ContainerDefaults::default(),
+            kept_logs: None,
         }
     }
 

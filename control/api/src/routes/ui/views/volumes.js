@@ -1,9 +1,9 @@
-// The copies of the volumes on all nodes, and their moves.
-import { size, utc } from '../format.js';
+// The copies of the volumes on all nodes, their moves, standbys and backups.
+import { fromNow, size, utc } from '../format.js';
 import { worstFirst } from '../model.js';
 import { badge, card, detail, findings, joined, link, note, prose, serviceLink, table } from '../parts.js';
 
-export const isAboutVolumes = (finding) => /^(volume|move)/.test(finding.Fault);
+export const isAboutVolumes = (finding) => /^(volume|move|standby|takeover|backup)/.test(finding.Fault);
 
 export function volumes(page) {
   const keyOf = (copy) => `${copy.Name} ${copy.NodeID}`;
@@ -26,11 +26,26 @@ export function volumes(page) {
       ['Copy', (copy) => [badge(copy), copy.MovingTo && detail(`moving to ${copy.MovingTo}`)]],
       ['Node', (copy) => link('node', copy.Node), (copy) => copy.Node],
       ['Used by', (copy) => joined(copy.Services.map((name) => serviceLink(page, name)))],
+      ['Standby', (copy) => copy.State === 'current' && standby(page, copy)],
+      ['Last backup', (copy) => copy.State === 'current' && lastSuccess(page, copy, 'Backup')],
+      ['Last tested restore', (copy) => copy.State === 'current' && lastSuccess(page, copy, 'Test')],
       ['Size', ({ files }) => typeof files.Size === 'number' && size(files.Size), ({ files }) => files.Size],
       ['Created', time('CreatedAt')],
       ['Last written', time('WrittenAt')],
     ]), note('Sizes and times are read every five minutes.')),
   ];
+}
+
+function standby({ data, now }, { Name, Node }) {
+  const pair = data.standbys?.find((one) => one.State !== 'taken-over' && one.Node === Node && one.Volumes.includes(Name));
+  if (!pair) return data.standbys && 'none';
+  return [link('node', pair.Standby), detail(pair.CopiedNano ? `copied ${fromNow(pair.CopiedNano / 1e6, now)}` : 'no complete copy')];
+}
+
+function lastSuccess({ data, now }, { Name, Services }, work) {
+  const attempts = data.backups?.Series?.find((one) => Services.some((service) => one.Name === `${Name}@${service}`))?.History[work];
+  const last = attempts?.SucceededNano ? fromNow(attempts.SucceededNano / 1e6, now) : 'never';
+  return data.backups && (attempts?.Failures ? [badge({ tone: 'bad', state: 'failed' }), detail(`last success: ${last}`)] : last);
 }
 
 function copyState({ State, Node }, down) {

@@ -1,0 +1,124 @@
+//! `backup`.
+
+use super::FormatFlag;
+use clap::{Args, Subcommand};
+use shoal_model::{Content, backups::Repository};
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::PathBuf,
+};
+
+/// Most bytes of a password file or an env file.
+const MAX_FILE: usize = 64 << 10;
+
+/// Commands on scheduled backups. NAME is a volume, or `@state` for the cluster's state.
+#[derive(Subcommand, Clone, Debug)]
+pub enum BackupCommand {
+    /// Make no more backups, and forget the repository's password; its snapshots stay
+    Disable,
+    /// Back up the cluster's state, and the volumes of services with the label shoal.backup
+    Enable {
+        /// Where to.
+        #[command(flatten)]
+        repository: RepositoryFlags,
+        /// When the state is saved, besides after each volume (default @daily)
+        #[arg(long, value_name = "SCHEDULE")]
+        state: Option<String>,
+        /// Snapshots that stay unless a label says otherwise, such as daily=7,weekly=4 (default all)
+        #[arg(long, value_name = "COUNTS")]
+        keep: Option<String>,
+    },
+    /// List what is backed up, or the snapshots of one volume
+    #[command(visible_alias = "list")]
+    Ls {
+        /// A volume, or @state
+        name: Option<String>,
+        /// List all snapshots of the repository, also those of removed services and other clusters
+        #[arg(short, long, conflicts_with = "name")]
+        all: bool,
+        /// The format.
+        #[command(flatten)]
+        shown: FormatFlag,
+    },
+    /// After `swarm restore` on new hosts: remove the lost nodes, restore their volumes, resume backups
+    Recover {
+        /// Do not prompt for confirmation
+        #[arg(short, long)]
+        force: bool,
+        /// Leave the backups paused, since the original cluster still uses the repository
+        #[arg(long)]
+        trial: bool,
+    },
+    /// Give a volume the content of a snapshot; what it had is kept as another volume
+    Restore {
+        /// VOLUME
+        volume: String,
+        /// This snapshot, instead of the newest
+        #[arg(long, value_name = "ID")]
+        snapshot: Option<String>,
+        /// On this node, instead of the one with its current copy or one that suits its service
+        #[arg(long)]
+        node: Option<String>,
+        /// Into a volume of this name, so that its service can go on
+        #[arg(long = "as", value_name = "NAME")]
+        rename: Option<String>,
+    },
+    /// Make backups now
+    Run {
+        /// Volumes, or @state; all if none is given
+        names: Vec<String>,
+    },
+    /// Restore the newest snapshots for a test, and discard the result
+    Test {
+        /// Volumes, or @state; all if none is given
+        names: Vec<String>,
+    },
+}
+
+/// A repository of restic.
+#[derive(Args, Clone, Debug)]
+pub struct RepositoryFlags {
+    /// A repository of restic, such as s3:HOST/BUCKET or sftp:USER@HOST:/PATH
+    #[arg(long, value_name = "LOCATION", requires = "password_file", value_parser = location)]
+    pub repository: Option<String>,
+    /// File with its password. Keep a copy outside the cluster
+    #[arg(long, value_name = "FILE", requires = "repository")]
+    pub password_file: Option<PathBuf>,
+    /// File with lines NAME=VALUE for restic, such as the credentials of S3
+    #[arg(long, value_name = "FILE", requires = "repository")]
+    pub env_file: Option<PathBuf>,
+}
+
+/// The daemon has another working directory.
+fn location(text: &str) -> Result<String, String> {
+    let bare = text.trim().trim_start_matches("local:");
+    let is_whole = bare.starts_with('/') || bare.contains(':');
+    is_whole
+        .then(|| bare.to_owned())
+        .ok_or_else(|| "a directory needs its absolute path".to_owned())
+}
+
+impl RepositoryFlags {
+    /// Reads the files. `None` without the flags.
+    ///
+    /// # Errors
+    /// With the name of a file that cannot be read.
+    pub fn read(&self) -> io::Result<Option<Repository>> {
+        let Some(location) = self.repository.clone() else { return Ok(None) };
+        let content = |path: &Option<PathBuf>| {
+            let Some(path) = path else { return Ok(Content::default()) };
+            let mut bytes = Vec::with_capacity(MAX_FILE + 1);
+            let why = match File::open(path)
+                .and_then(|it| it.take(MAX_FILE as u64).read_to_end(&mut bytes))
+            {
+                Ok(..MAX_FILE) => return Ok(bytes.into()),
+                Ok(_) => format!("it must be under {MAX_FILE} bytes"),
+                Err(error) => error.to_string(),
+            };
+            Err(io::Error::other(format!("cannot read {}: {why}", path.display())))
+        };
+        let (password, environment) = (content(&self.password_file)?, content(&self.env_file)?);
+        Ok(Some(Repository { location: location.into_bytes().into(), password, environment }))
+    }
+}

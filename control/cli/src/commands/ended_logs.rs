@@ -1,0 +1,69 @@
+//! `service logs --ended`.
+use super::{
+    container::{Payloads, log_query},
+    service,
+    service_logs::LineFormat,
+};
+use crate::{
+    args::LogLines,
+    client::Client,
+    error::{CliError, CliResult},
+    output::put,
+    text::{at, escape, id, list},
+};
+use chrono::DateTime;
+use serde_json::Value;
+
+/// Prints one task after another, in the order of their ends.
+pub(super) async fn run(
+    client: &Client,
+    name: &str,
+    lines: &LogLines,
+    format: LineFormat,
+) -> CliResult<()> {
+    let query = format!("{}&details={}", log_query(lines, None)?, lines.details);
+    let found = service::get(client, name).await.ok();
+    let name = found.as_ref().map_or(name, |service| at(service, "/Spec/Name"));
+    let path = format!("/shoal/ended-logs/{}", escape(name));
+    let all: Value = client.get(&format!("{path}?all=1")).await?;
+    for missing in list(&all, "/Missing") {
+        eprintln!(
+            "WARNING: the logs on {} are missing: {}",
+            at(missing, "/Node"),
+            at(missing, "/Reason")
+        );
+    }
+    let nodes = all["Nodes"].as_object().into_iter().flatten();
+    let mut tasks = Vec::from_iter(nodes.flat_map(|(id, node)| {
+        list(node, "/Tasks").iter().map(move |task| (id, at(node, "/Node"), task))
+    }));
+    if tasks.is_empty() && found.is_none() {
+        return Err(CliError::usage(format!("no node has logs of a service {name}")));
+    }
+    tasks.sort_by_key(|(.., task)| DateTime::parse_from_rfc3339(at(task, "/FinishedAt")).ok());
+    for (node, host, task) in tasks {
+        let prefix = source(at(task, "/Name"), if format.no_resolve { node } else { host }, format);
+        let log = format!("{path}/{}?{query}", escape(at(task, "/ID")));
+        let mut payloads = match client.at_node(node)?.stream(&log).await {
+            // It has passed a bound since it was listed.
+            Err(error) if error.is_not_found() => continue,
+            response => Payloads::new(response?, false),
+        };
+        while let Some((origin, bytes)) = payloads.next().await? {
+            let time = bytes.iter().position(|byte| *byte == b' ').filter(|_| lines.timestamps);
+            let (time, text) = bytes.split_at(time.map_or(0, |end| end + 1));
+            put(origin, &[time, prefix.as_bytes(), text].concat())?;
+        }
+    }
+    Ok(())
+}
+
+/// A task's container is named `SERVICE.SLOT.TASK`.
+fn source(container: &str, node: &str, format: LineFormat) -> String {
+    let (slot, task) = container.rsplit_once('.').unwrap_or((container, ""));
+    match format {
+        LineFormat { raw: true, .. } => String::new(),
+        LineFormat { no_task_ids: true, .. } => format!("{slot}@{node}    | "),
+        _ => format!("{slot}.{}@{node}    | ", id(task, format.no_trunc)),
+    }
+}

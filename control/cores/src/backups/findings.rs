@@ -1,0 +1,149 @@
+//! What operators see of backups.
+use super::{Series, Work, schedule_of, series, settings};
+use crate::{
+    diagnosis::{finding, list},
+    protection::{claimed_by_slot, utc},
+    schedules::label,
+};
+use shoal_labels::{BACKUP, STANDBY};
+use shoal_model::{
+    Fault, Finding, Service, Severity, State, Timestamp,
+    backups::{BackupOverview, SeriesStatus, volume_and_service},
+};
+use std::time::Duration;
+
+/// A backup is overdue this long after its time.
+const OVERDUE: Duration = Duration::from_secs(3 * 3_600);
+/// Parts of the names of images whose volumes hold a database.
+const DATABASES: &str = "postgres postgis timescale pgvector mysql mariadb percona mongo redis valkey \
+    couchdb cassandra scylla clickhouse influxdb elasticsearch opensearch neo4j mssql cockroach etcd";
+
+/// All series, and what their backups lack.
+pub fn overview(state: &State, now: Timestamp) -> BackupOverview {
+    let Some(settings) = settings(state) else { return BackupOverview::default() };
+    let status = |one: Series| SeriesStatus {
+        next: one.next_backup(now).filter(|_| !settings.paused && !one.history.held),
+        lost: one.is_lost(),
+        name: one.name,
+        history: one.history,
+    };
+    let loaded = named(state, |service| service.image_id.is_some()).map(|names| {
+        format!("backups have no images; keep those of {names}, which were loaded into the cluster")
+    });
+    let has_several = |service: &Service| {
+        schedule_of(&service.spec).is_some()
+            && claimed_by_slot(state, service).iter().any(|slot| slot.len() > 1)
+    };
+    let several = named(state, has_several).map(|names| {
+        format!("the volumes of {names} are saved at different moments; a database needs all its files in one")
+    });
+    let is_local = [&b"/"[..], b"local:"]
+        .iter()
+        .any(|it| settings.repository.location.bytes().starts_with(it));
+    let local = is_local.then(|| {
+        "the repository is a directory: mount it on each manager, from a disk outside the cluster".to_owned()
+    });
+    BackupOverview {
+        series: series(state, &settings).into_iter().map(status).collect(),
+        warnings: [local, loaded, several].into_iter().flatten().collect(),
+    }
+}
+
+fn named(state: &State, is_meant: impl Fn(&Service) -> bool) -> Option<String> {
+    let mut names =
+        Vec::from_iter(state.services.values().filter(|it| is_meant(it)).map(Service::name));
+    names.sort_unstable();
+    (!names.is_empty()).then(|| list(&names))
+}
+
+/// Backups that have failed or are overdue, and databases that have no protection.
+pub fn findings(state: &State, now: Timestamp) -> Vec<Finding> {
+    let overdue = |what: String, remedy: &str| {
+        finding(Severity::Warning, Fault::BackupOverdue, "cluster", what, remedy)
+    };
+    let mut found = Vec::from_iter(unprotected(state));
+    match settings(state) {
+        None => found.extend(named(state, |it| schedule_of(&it.spec).is_some()).map(|names| {
+            overdue(
+                format!("backups are not enabled, and the labels of these services ask for them: {names}"),
+                "enable them: `shoal backup enable --repository LOCATION --password-file FILE`",
+            )
+        })),
+        Some(settings) if settings.paused => found.push(overdue(
+            "backups are paused since the state was restored".to_owned(),
+            "when the volumes are back, and unless this cluster is a trial: `shoal backup enable`",
+        )),
+        Some(settings) => found.extend(series(state, &settings).iter().filter_map(|one| of_series(one, now))),
+    }
+    found
+}
+
+fn of_series(series: &Series, now: Timestamp) -> Option<Finding> {
+    let Series { name, history, .. } = series;
+    let object = match volume_and_service(name) {
+        ("", _) => "cluster".to_owned(),
+        (volume, _) => format!("volume {volume}"),
+    };
+    let last = history.backup.succeeded.map_or("it has no backup".to_owned(), |time| {
+        format!("its last backup is of {}", utc(time))
+    });
+    let warning = |fault: Fault, what: &str, remedy: String| {
+        Some(finding(Severity::Warning, fault, &object, format!("{what}; {last}"), remedy))
+    };
+    let run = format!("`shoal backup run {name}`");
+    if history.held {
+        let remedy = format!("restore it, or back up the new content from now on: {run}");
+        return warning(
+            Fault::BackupOverdue,
+            "its backups are paused since it has started empty",
+            remedy,
+        );
+    }
+    let has_failed = |work: &Work| {
+        work.of(history).failures > 0 && (*work != Work::Forget || !series.keep.is_empty())
+    };
+    if let Some(work) = Work::ALL.into_iter().find(has_failed) {
+        let (step, then) = match work {
+            Work::Backup => ("its backup", format!("then try again: {run}")),
+            Work::Test => {
+                ("the test of its restore", format!("then try again: `shoal backup test {name}`"))
+            }
+            _ => ("the removal of old backups", "it is tried again within an hour".to_owned()),
+        };
+        let attempts = work.of(history);
+        let what = format!("{step} has failed: {}", attempts.error);
+        return warning(Fault::BackupFailed, &what, format!("{}; {then}", attempts.remedy));
+    }
+    let due = series.next_backup(now).filter(|due| now.since(*due) > OVERDUE)?;
+    let remedy = match series.is_lost() {
+        true => "bring back the node with the volume",
+        false => {
+            "backups run one after another: spread the schedules, or give the repository a faster link"
+        }
+    };
+    warning(Fault::BackupOverdue, &format!("its backup was due at {}", utc(due)), remedy.to_owned())
+}
+
+fn unprotected(state: &State) -> Option<Finding> {
+    let is_bare = |service: &&Service| {
+        let container =
+            service.spec.task_template.as_ref().and_then(|it| it.container_spec.as_ref());
+        let image = container.and_then(|it| it.image.as_deref()).unwrap_or_default();
+        let path = image.split_once('/').map_or(image, |(_, path)| path);
+        let name = path.split([':', '@']).next().unwrap_or_default();
+        DATABASES.split(' ').any(|database| name.contains(database))
+            && [BACKUP, STANDBY].iter().all(|key| label(&service.spec, key).is_none())
+    };
+    let bare = state.services.values().filter(is_bare);
+    let volumes = Vec::from_iter(bare.flat_map(|service| claimed_by_slot(state, service).concat()));
+    let mut names = Vec::from_iter(volumes.iter().map(|(name, _)| name.as_str()));
+    names.sort_unstable();
+    names.dedup();
+    let what =
+        format!("these volumes of databases have neither a standby nor backups: {}", list(&names));
+    let remedy = format!(
+        "label their services {BACKUP}=@daily or {STANDBY}=1m; {BACKUP}=none ends this advice"
+    );
+    (!names.is_empty())
+        .then(|| finding(Severity::Notice, Fault::VolumesUnprotected, "cluster", what, remedy))
+}

@@ -1,0 +1,115 @@
+//! What standby copies and backups share: the volumes of a service, and the nodes that could take them.
+use crate::{
+    filters::{Filters, takes_tasks},
+    volumes::{Constraints, claim_of_service, owned_by_slot},
+};
+use shoal_common::durations;
+use shoal_model::{Load, Node, Service, State, Task, Timestamp, VolumeClaim, docker};
+use std::{collections::BTreeSet, time::Duration};
+
+/// The volumes that each slot owns and has a claim on, with the claim's node unless that was removed.
+pub(crate) fn claimed_by_slot<'a>(
+    state: &'a State,
+    service: &Service,
+) -> Vec<Vec<(String, Option<&'a Node>)>> {
+    let slots = state.tasks_of_service(&service.id).map(|task| task.slot).chain([1]);
+    let names: BTreeSet<Vec<String>> = slots.map(|slot| owned_by_slot(service, slot)).collect();
+    let claimed = |name: String| {
+        let (_, node) = claim_of_service(state, service, &name)?;
+        Some((name, node))
+    };
+    names.into_iter().map(|slot| slot.into_iter().filter_map(claimed).collect()).collect()
+}
+
+/// Whether a service's labels ask for a standby or for backups.
+pub fn wants_protection(spec: &docker::ServiceSpec) -> bool {
+    crate::schedules::label(spec, shoal_labels::STANDBY)
+        .or(crate::backups::schedule_of(spec))
+        .is_some()
+}
+
+/// Refuses a label that would protect nothing.
+pub(crate) fn check_service(
+    state: &State,
+    spec: &docker::ServiceSpec,
+    label: &str,
+) -> Result<(), String> {
+    let service = Service::new(String::new(), spec.clone(), Timestamp::default());
+    if owned_by_slot(&service, 1).is_empty() {
+        return Err(format!(
+            "label {label} needs a volume that belongs to one task: a named, writable, local \
+             volume of a service with one replica, or one with {{{{.Task.Slot}}}} in its name"
+        ));
+    }
+    check_managers(state, &format!("label {label}"))
+}
+
+/// Refuses standby copies, backups, alerts and floating addresses while a leader might ignore them.
+///
+/// # Errors
+/// The message for the user, which begins with `what`.
+pub fn check_managers(state: &State, what: &str) -> Result<(), String> {
+    let mut known = state.managers().filter(|node| node.description.is_some());
+    known.try_for_each(check_version).map_err(|why| format!("{what}: {why}"))
+}
+
+pub(crate) fn check_version(node: &Node) -> Result<(), String> {
+    match node.description.as_ref().is_some_and(|said| said.knows_failover) {
+        true => Ok(()),
+        false => Err(format!("{} has an earlier version: upgrade it first", node.hostname())),
+    }
+}
+
+pub(crate) fn newest_task<'a>(state: &'a State, service: &Service) -> Option<&'a Task> {
+    state.tasks_of_service(&service.id).max_by_key(|task| task.meta.created)
+}
+
+/// Checks that a node could run the service's task with these volumes.
+pub(crate) fn check_host(
+    state: &State,
+    service: &Service,
+    volumes: &[String],
+    node: &Node,
+) -> Result<(), String> {
+    let host = node.hostname();
+    let is_taken = |name: &&String| {
+        !VolumeClaim::on(&node.volume_claims, name).is_empty()
+            || node.description.iter().any(|said| said.disposable_volumes.contains(name))
+    };
+    if let Some(name) = volumes.iter().find(is_taken) {
+        return Err(format!("{host} has a volume {name} for other tasks"));
+    }
+    // A service without tasks has constraints, too.
+    if !Constraints::of(service).admit(node) {
+        return Err(format!("the constraints of {} rule out {host}", service.name()));
+    }
+    newest_task(state, service).map_or(Ok(()), |task| check_task(state, service, task, node))?;
+    if takes_tasks(node) { Ok(()) } else { Err(format!("{host} is not ready and active")) }
+}
+
+/// Checks the task's constraints and needs against another node than its own.
+pub(crate) fn check_task(
+    state: &State,
+    service: &Service,
+    task: &Task,
+    node: &Node,
+) -> Result<(), String> {
+    let (filters, unused) = (Filters::of(state, task), Load::default());
+    let load = state.load(&node.id).unwrap_or(&unused);
+    let is_sibling = |other: &&Task| other.service_id == service.id && other.is_wanted();
+    let siblings = || state.tasks_of_node(&node.id).filter(is_sibling).count() as u64;
+    let Some(refusal) = filters.refusal(node, load, siblings) else { return Ok(()) };
+    let why = filters.describe(refusal, task, node, load);
+    Err(format!("{} cannot take the task of {}: {why}", node.hostname(), service.name()))
+}
+
+/// `1m30s`. Long ones are cut to whole seconds.
+pub(crate) fn span(time: Duration) -> String {
+    let time = if time.as_secs() > 0 { Duration::from_secs(time.as_secs()) } else { time };
+    durations::go(time.as_nanos().try_into().unwrap_or(i64::MAX))
+}
+
+/// RFC 3339, cut to whole seconds.
+pub fn utc(time: Timestamp) -> String {
+    jiff::Timestamp::from_second(time.0 / 1_000_000_000).unwrap_or_default().to_string()
+}

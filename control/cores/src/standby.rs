@@ -1,0 +1,75 @@
+//! Standby copies of volumes, and takeovers. `docs/design/standby.md` says why two writers never run.
+//!
+//! ```text
+//!             the writer is silent           all leases have ended        the copy is a volume
+//! copying ─────────────────────▶ Fencing ───────────────────▶ Installing ──────────────────▶ Done
+//!    ▲                              │                              │
+//!    └────── the writer is back ────┘                              └── it is back: a new pair
+//! ```
+//!
+//! | module | content |
+//! |---|---|
+//! | `groups` | the volumes that labels want copied, and the nodes that suit them |
+//! | `pairs` | the leader's changes of pairs, and the steps of a takeover |
+//! | `directions` | what the leader tells a node |
+//! | `node` | which directions a node follows, and when it grants a lease |
+//! | `findings` | what operators see |
+mod directions;
+mod findings;
+mod groups;
+mod node;
+mod pairs;
+#[cfg(test)]
+mod tests;
+
+pub use directions::{directed_nodes, directions};
+pub use findings::{findings, statuses};
+pub use groups::check_labels;
+pub use node::{LEASE, StandbyNode};
+pub use pairs::{plan, take_over};
+
+use shoal_model::{
+    Node, NodeState, State,
+    standby::{Pair, Report, Round, StandbyCopy, Step},
+};
+use std::collections::BTreeMap;
+
+/// Each node's last response to this leader, or why it gave none.
+pub type Reports = BTreeMap<String, Result<Report, String>>;
+
+fn report_of<'a>(reports: &'a Reports, node: &str) -> Option<&'a Report> {
+    reports.get(node)?.as_ref().ok()
+}
+
+fn copy_of<'a>(reports: &'a Reports, pair: &Pair) -> Option<&'a StandbyCopy> {
+    report_of(reports, &pair.standby)?.copies.get(&pair.id)
+}
+
+fn round_of<'a>(reports: &'a Reports, pair: &Pair) -> Option<&'a Round> {
+    copy_of(reports, pair)?.round.as_ref()
+}
+
+/// Whether the writer is known to stop when its lease ends.
+fn is_leased(reports: &Reports, pair: &Pair) -> bool {
+    pair.lease.is_some() && round_of(reports, pair).is_some_and(|round| round.lease == pair.lease)
+}
+
+fn step_of(pair: &Pair) -> Option<&Step> {
+    pair.takeover.as_ref().map(|takeover| &takeover.step)
+}
+
+fn is_done(pair: &Pair) -> bool {
+    matches!(step_of(pair), Some(Step::Done { .. }))
+}
+
+/// Whether a node is ready, and has these volumes.
+fn has_at_hand(state: &State, node: &str, volumes: &[String]) -> bool {
+    state.nodes.get(node).is_some_and(|node| {
+        let has = |name: &String| node.has_volume(name) || node.has_unreported_volumes();
+        node.status.state == NodeState::Ready && volumes.iter().all(has)
+    })
+}
+
+fn hostname<'a>(state: &'a State, node: &str) -> &'a str {
+    state.nodes.get(node).map_or("a removed node", Node::hostname)
+}

@@ -1,0 +1,107 @@
+//! What a node does for one address, each second.
+use crate::{Holder, command::Calls};
+use shoal_common::{chain, spawn_blocking};
+use shoal_cores::floating::{Conduct, ORDERS_LIFE, conduct};
+use shoal_links::{Lan, Links};
+use shoal_model::floating::{Fitness, Floating};
+use std::error::Error;
+
+/// A new holder announces itself this many times, since one packet may be lost, and then once in
+/// this many rounds, for a neighbour that has missed them all.
+const ANNOUNCEMENTS: u32 = 5;
+const REMINDER: u32 = 30;
+/// Each renewal wakes all programs that watch the host's addresses, so one in this many rounds does.
+const RENEWAL: u32 = 3;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+#[derive(Default)]
+pub(crate) struct Address {
+    /// Rounds since neighbours may have learnt of another holder.
+    rounds: u32,
+    calls: Calls,
+    /// Each address has its own socket, since the kernel refuses a second list on one that is busy.
+    links: Option<Links>,
+}
+
+impl Address {
+    pub(crate) async fn tend(&mut self, holder: &Holder, one: &Floating, is_ours: bool) -> Fitness {
+        self.try_tend(holder, one, is_ours)
+            .await
+            .unwrap_or_else(|error| Fitness::Unfit(chain(&*error)))
+    }
+
+    fn links(&mut self) -> Result<Links, Failure> {
+        let links = self.links.take().map_or_else(Links::new, Ok)?;
+        Ok(self.links.insert(links).clone())
+    }
+
+    async fn try_tend(
+        &mut self,
+        holder: &Holder,
+        one: &Floating,
+        is_ours: bool,
+    ) -> Result<Fitness, Failure> {
+        let (links, address) = (self.links()?, one.address);
+        let floats = links.floats(address).await?;
+        if floats == Some(false) {
+            return Err("it has this address in its own configuration".into());
+        }
+        let Some(lan) = links.lan_of(address, one.cloud).await? else {
+            links.drop_floating(address).await?;
+            return Err("it has no Ethernet link that is up in that subnet".into());
+        };
+        if !one.cloud && is_ours {
+            return self.defend(holder, one, lan, floats.is_some()).await;
+        }
+        if one.cloud {
+            let program = holder.command.as_ref().ok_or("its daemon has no address-command")?;
+            if is_ours {
+                self.renew(one, &lan, floats.is_some()).await?;
+            }
+            // A call without the leader's word might take the address from its next holder.
+            if self.calls.tend(program, address, is_ours && holder.age() < ORDERS_LIFE)? {
+                return Ok(Fitness::Holds);
+            }
+        }
+        Ok(Fitness::Ready(lan.mac))
+    }
+
+    async fn defend(
+        &mut self,
+        holder: &Holder,
+        one: &Floating,
+        lan: Lan,
+        holds: bool,
+    ) -> Result<Fitness, Failure> {
+        let (address, asked) = (one.address, lan.clone());
+        let rival = spawn_blocking(move || asked.probe(address)).await??;
+        let stranger = rival.filter(|mac| !one.macs.contains(mac)).map(Fitness::Taken);
+        match conduct(one, holds, holder.age(), rival) {
+            Conduct::GiveWay => {
+                self.links()?.drop_floating(address).await?;
+                return Ok(stranger.unwrap_or(Fitness::Ready(lan.mac)));
+            }
+            Conduct::Announce => self.rounds = 0,
+            Conduct::Hold => {}
+        }
+        self.renew(one, &lan, holds).await?;
+        if stranger.is_some() {
+            self.rounds = 0;
+        } else if self.rounds <= ANNOUNCEMENTS || self.rounds.is_multiple_of(REMINDER) {
+            spawn_blocking(move || lan.announce(address)).await??;
+        }
+        Ok(stranger.unwrap_or(Fitness::Holds))
+    }
+
+    async fn renew(&mut self, one: &Floating, lan: &Lan, holds: bool) -> Result<(), Failure> {
+        if !holds {
+            tracing::info!(address = %one.address, "this node takes a floating address");
+        }
+        if !holds || self.rounds.is_multiple_of(RENEWAL) {
+            self.links()?.hold_floating(lan, one.address).await?;
+        }
+        self.rounds = self.rounds.wrapping_add(1);
+        Ok(())
+    }
+}

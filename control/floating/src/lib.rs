@@ -1,0 +1,166 @@
+//! A node's part in floating addresses: it holds those that the leader gives it, and reports which
+//! others it could hold. `shoal_cores::floating` has the decisions.
+//!
+//! The daemon runs [`Holder::run`], and so does the supervisor while no daemon runs. It has one more
+//! tokio task for each run of a cloud's command.
+#![forbid(unsafe_code)]
+
+mod address;
+mod command;
+
+use address::Address;
+use futures_util::future::join_all;
+use shoal_common::{Durability, boxed, chain, replace_file};
+use shoal_links::Links;
+use shoal_model::floating::{AddressOrders, AddressReport, Fitness};
+use shoal_peer::{KnownManagers, check_caller};
+use shoal_rpc::{
+    Json,
+    addresses_server::{Addresses, AddressesServer},
+};
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::{
+    sync::{Mutex, watch},
+    time::sleep,
+};
+use tonic::{Request, Response, Status};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A leader that has had a session with the node for this long without giving orders has none for it.
+const UNWANTED: Duration = Duration::from_secs(20);
+
+/// How a node stands to its cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Contact {
+    /// It has a session with the leader.
+    Session,
+    /// It has none, or does not know yet.
+    None,
+    /// It is in no cluster.
+    Left,
+}
+
+/// The floating addresses of a node.
+pub struct Holder {
+    links: Links,
+    /// The last orders, for the next process. A reboot ends them.
+    file: PathBuf,
+    command: Option<PathBuf>,
+    /// When the leader has last given orders.
+    heard: watch::Sender<Option<Instant>>,
+    held: Mutex<Held>,
+}
+
+struct Held {
+    orders: AddressOrders,
+    addresses: BTreeMap<IpAddr, Address>,
+    report: AddressReport,
+}
+
+impl Holder {
+    /// Goes on with the orders in this run-time directory. `command` moves an address in a cloud.
+    pub fn new(links: Links, exec_root: &Path, command: Option<PathBuf>) -> Arc<Holder> {
+        let file = exec_root.join("addresses.json");
+        let orders = fs::read(&file).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let (addresses, report, heard) = Default::default();
+        let held = Held { orders: orders.unwrap_or_default(), addresses, report }.into();
+        Arc::new(Holder { links, file, command, heard, held })
+    }
+
+    /// The service for the node's server.
+    pub fn service(self: &Arc<Self>, managers: Arc<dyn KnownManagers>) -> AddressesServer<Orders> {
+        AddressesServer::new(Orders(Arc::clone(self), managers))
+    }
+
+    /// Renews and defends the addresses. Never returns.
+    #[boxed]
+    pub async fn run(self: Arc<Self>, contact: Box<dyn Fn() -> Contact + Send + Sync>) {
+        let mut in_session_since = Instant::now();
+        loop {
+            let (mut held, contact) = (self.held.lock().await, contact());
+            if contact != Contact::Session {
+                in_session_since = Instant::now();
+            }
+            if contact == Contact::Left || in_session_since.elapsed().min(self.age()) > UNWANTED {
+                self.adopt(&mut held, AddressOrders::default()).await;
+            }
+            self.tend(&mut held).await;
+            drop(held);
+            sleep(INTERVAL).await;
+        }
+    }
+
+    fn age(&self) -> Duration {
+        self.heard.borrow().map_or(Duration::MAX, |time| time.elapsed())
+    }
+
+    /// Returns whether the orders are new.
+    async fn adopt(&self, held: &mut Held, orders: AddressOrders) -> bool {
+        if held.orders == orders {
+            return false;
+        }
+        let json = serde_json::to_vec(&orders).unwrap_or_default();
+        if let Err(error) = replace_file(&self.file, &json, Durability::ProcessEnd) {
+            tracing::warn!(%error, "floating addresses will not outlast this daemon");
+        }
+        for former in &held.orders.hold {
+            if orders.hold.iter().all(|one| one.address != former.address)
+                && let Err(error) = self.links.drop_floating(former.address).await
+            {
+                tracing::warn!(
+                    error = chain(&error),
+                    "a floating address ends only with its lifetime"
+                );
+            }
+        }
+        held.orders = orders;
+        true
+    }
+
+    async fn tend(&self, Held { orders, addresses, report }: &mut Held) {
+        let all = orders
+            .hold
+            .iter()
+            .map(|one| (one, true))
+            .chain(orders.consider.iter().map(|one| (one, false)));
+        let all = BTreeMap::from_iter(all.map(|order| (order.0.address, order)));
+        *addresses = all.keys().map(|ip| (*ip, addresses.remove(ip).unwrap_or_default())).collect();
+        let mut tended = Vec::new();
+        for (address, (one, is_ours)) in addresses.values_mut().zip(all.values()) {
+            tended.push(address.tend(self, one, *is_ours));
+        }
+        let fitness = join_all(tended).await;
+        let last = std::mem::replace(report, all.into_keys().zip(fitness).collect());
+        for (address, fitness) in report.iter().filter(|(ip, now)| last.get(ip) != Some(now)) {
+            if let Fitness::Unfit(why) = fitness {
+                tracing::info!(%address, why, "this node cannot hold a floating address");
+            }
+        }
+    }
+}
+
+/// Answers the calls of [`Holder::service`].
+pub struct Orders(Arc<Holder>, Arc<dyn KnownManagers>);
+
+#[boxed]
+impl Addresses for Orders {
+    async fn direct(&self, request: Request<Json>) -> Result<Response<Json>, Status> {
+        let Orders(holder, managers) = self;
+        check_caller(&**managers, &request)?;
+        let invalid = |error: serde_json::Error| Status::invalid_argument(error.to_string());
+        let orders = serde_json::from_slice(&request.into_inner().json).map_err(invalid)?;
+        let mut held = holder.held.lock().await;
+        holder.heard.send_replace(Some(Instant::now()));
+        if holder.adopt(&mut held, orders).await {
+            holder.tend(&mut held).await;
+        }
+        Ok(Response::new(Json { json: serde_json::to_vec(&held.report).map_err(invalid)? }))
+    }
+}

@@ -1,0 +1,163 @@
+//! Runs the scheduled backups, one after another, and users' jobs beside them.
+//!
+//! Each job has a tokio task, which ends with the term, and with it its restic.
+mod work;
+
+use crate::{Manager, clock, edit, error::chain};
+use parking_lot::Mutex;
+use serde_json::json;
+use shoal_common::spawn;
+use shoal_cores::backups::{self, Series, Work};
+use shoal_model::{
+    ControlError, ErrorKind, State,
+    backups::{BackupCall, Enable, HISTORIES, Job, JobStatus, SETTINGS, is_named},
+};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use work::{Failure, Runner, Shown};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Jobs that are remembered. While all of them run, further ones are refused.
+const MAX_JOBS: usize = 16;
+
+/// The backups of one term.
+#[derive(Default)]
+pub(crate) struct Backups {
+    /// Held by whatever writes to the repository, so that no prune meets a backup.
+    turn: tokio::sync::Mutex<()>,
+    /// Cancelled when the repository changes, so that no result counts for another one.
+    present: Mutex<CancellationToken>,
+    jobs: Mutex<VecDeque<Shown>>,
+}
+
+fn refusal(why: impl ToString) -> ControlError {
+    ControlError::new(ErrorKind::FailedPrecondition, why.to_string())
+}
+
+impl Backups {
+    /// Runs until `stop`.
+    pub(crate) async fn run((own, manager): (Arc<Backups>, Manager), stop: CancellationToken) {
+        let rounds = async {
+            loop {
+                sleep(INTERVAL).await;
+                let (_turn, present) = (own.turn.lock().await, own.present.lock().clone());
+                let Ok(runner) = Runner::new(&manager, Shown::default()) else { continue };
+                if let Err(error) =
+                    edit::all(manager.store(), |state| backups::outdated(state, clock::now())).await
+                {
+                    tracing::warn!(error = %chain(&error), "cannot forget former backups");
+                }
+                if let Some((work, series)) =
+                    manager.store().read(|state| backups::due(state, clock::now()))
+                {
+                    present.run_until_cancelled(runner.recorded(work, &series)).await;
+                }
+            }
+        };
+        stop.run_until_cancelled(rounds).await;
+    }
+
+    pub(crate) async fn call(
+        self: &Arc<Self>,
+        manager: &Manager,
+        call: BackupCall,
+    ) -> Result<String, ControlError> {
+        let overview =
+            || json!(manager.store().read(|state| backups::overview(state, clock::now())));
+        let response = match call {
+            BackupCall::List => overview(),
+            BackupCall::Enable(change) => {
+                self.enable(manager, change).await.map(|()| overview())?
+            }
+            BackupCall::Disable => {
+                edit::step(manager.store(), |state| Ok(SETTINGS.remove(state, ""))).await?;
+                self.begin_anew(manager).await.map(|()| overview())?
+            }
+            BackupCall::Snapshots(name) => {
+                let runner = Runner::new(manager, Shown::default()).map_err(refusal)?;
+                let mut all = runner.snapshots().await.map_err(refusal)?;
+                all.retain(|one| name.is_empty() || is_named(&one.series, &name));
+                json!(all)
+            }
+            BackupCall::Begin(job) => json!(self.begin(manager, job)?),
+            BackupCall::Job(id) => {
+                let found =
+                    self.jobs.lock().iter().map(|job| job.lock().clone()).find(|job| job.id == id);
+                let gone = "the job has ended with its leader: run the command again";
+                json!(found.ok_or_else(|| ControlError::new(ErrorKind::NotFound, gone))?)
+            }
+        };
+        Ok(response.to_string())
+    }
+
+    async fn enable(&self, manager: &Manager, change: Enable) -> Result<(), ControlError> {
+        // A repository that has vanished must not be replaced by an empty one unasked.
+        let (store, creates) = (manager.store(), change.repository.is_some());
+        let new = store.read(|state| backups::enabled(state, change)).map_err(refusal)?;
+        let reached = work::restic(manager, new.repository.clone()).reach(creates).await;
+        reached.map_err(|error| refusal(Failure::from(error)))?;
+        let former = store.read(backups::settings).map(|it| it.repository.location);
+        edit::records(store, |state| SETTINGS.put(state, "", &new)).await?;
+        match former {
+            Some(former) if former != new.repository.location => self.begin_anew(manager).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn begin_anew(&self, manager: &Manager) -> Result<(), ControlError> {
+        std::mem::take(&mut *self.present.lock()).cancel();
+        let all = |state: &State| {
+            Ok(HISTORIES.all(state).iter().flat_map(|it| HISTORIES.remove(state, it.0)).collect())
+        };
+        edit::records(manager.store(), all).await
+    }
+
+    fn begin(self: &Arc<Self>, manager: &Manager, job: Job) -> Result<JobStatus, ControlError> {
+        let status = JobStatus { id: shoal_identity::id::new(), ..JobStatus::default() };
+        let (shown, own) = (Arc::new(Mutex::new(status.clone())), Arc::clone(self));
+        let (stop, present) = (manager.term()?.stop.clone(), self.present.lock().clone());
+        let runner = Runner::new(manager, Arc::clone(&shown)).map_err(refusal)?;
+        let mut jobs = self.jobs.lock();
+        if jobs.len() >= MAX_JOBS {
+            let ended = jobs.iter().position(|job| Arc::strong_count(job) == 1);
+            jobs.remove(ended.ok_or_else(|| refusal(format!("{MAX_JOBS} jobs run already")))?);
+        }
+        jobs.push_back(Arc::clone(&shown));
+        spawn(stop.run_until_cancelled_owned(async move {
+            let outcome = present.run_until_cancelled(own.carry_out(&runner, job)).await;
+            match outcome.unwrap_or_else(|| Err("the repository was changed".to_owned().into())) {
+                Ok(result) => shown.lock().result = Some(result),
+                Err(failure) => shown.lock().error = Some(failure.to_string()),
+            }
+        }));
+        Ok(status)
+    }
+
+    async fn carry_out(&self, runner: &Runner, job: Job) -> Result<String, Failure> {
+        let (work, name) = match job {
+            Job::Restore(request) => return runner.restore(&request).await,
+            Job::Run { .. } if runner.settings.paused => {
+                let why = "backups are paused since the state was restored; `shoal backup enable` ends that";
+                return Err(why.to_owned().into());
+            }
+            Job::Run { name } => (Work::Backup, name),
+            Job::Test { name } => (Work::Test, name),
+        };
+        let _turn = self.turn.lock().await;
+        let all: Vec<Series> =
+            runner.manager.store().read(|state| backups::series(state, &runner.settings));
+        let mut results = Vec::new();
+        for series in all.iter().filter(|one| is_named(&one.name, &name)) {
+            results.push(runner.recorded(work, series).await?);
+        }
+        match results.is_empty() {
+            true => Err(format!(
+                "no service with the label {} has a volume {name}",
+                shoal_labels::BACKUP
+            )
+            .into()),
+            false => Ok(results.join("\n")),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Calls some nodes each second: a request has the node's orders, and its response a report.
+//!
+//! Each node has a tokio task, so that one that hangs holds up no other. The leader confirms its quorum
+//! between a node's report and the next orders. So a deposed leader gives none.
+use crate::{edit, error::chain};
+use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
+use shoal_common::{Boxed, spawn};
+use shoal_identity::{CONNECT_TIMEOUT, NodeCertificate, connect_for_streams, node_config};
+use shoal_model::{Change, NodeState, State};
+use shoal_rpc::Json;
+use shoal_store::Store;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tonic::{Response, Status, transport::Channel};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two plans while there are nodes to call. A failover waits for the next one.
+const PLAN_INTERVAL: Duration = Duration::from_millis(200);
+const TIMEOUT: Duration = Duration::from_secs(8);
+/// A node's last report counts for this long, as while its daemon restarts.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Time for a node's answer to a ping.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) type Reports<T> = BTreeMap<String, Result<<T as Subject>::Report, String>>;
+
+/// A core, and the call that carries its orders.
+pub(crate) trait Subject: Sized + Send + Sync + 'static {
+    type Orders: Serialize;
+    type Report: DeserializeOwned + Send;
+
+    /// Changes that must be applied together.
+    fn plan(&self, state: &State, reports: &Reports<Self>) -> Vec<Change>;
+    fn nodes(state: &State, reports: &Reports<Self>) -> BTreeSet<String>;
+    fn orders(state: &State, reports: &Reports<Self>, node: &str) -> Self::Orders;
+    fn call(channel: Channel, orders: Json) -> Boxed<'static, Result<Response<Json>, Status>>;
+}
+
+pub(crate) struct Polls<T: Subject> {
+    pub(super) store: Store,
+    subject: T,
+    certificate: watch::Receiver<Arc<NodeCertificate>>,
+    /// Locked after the state.
+    pub(super) reports: Mutex<Reports<T>>,
+    planned: Notify,
+}
+
+impl<T: Subject> Polls<T> {
+    pub(crate) fn new(
+        subject: T,
+        store: Store,
+        certificate: watch::Receiver<Arc<NodeCertificate>>,
+    ) -> Arc<Self> {
+        Arc::new(Polls {
+            store,
+            subject,
+            certificate,
+            reports: Mutex::default(),
+            planned: Notify::new(),
+        })
+    }
+
+    pub(crate) fn read<R>(&self, read: impl FnOnce(&State, &Reports<T>) -> R) -> R {
+        self.store.read(|state| read(state, &self.reports.lock()))
+    }
+
+    /// Runs until `stop`.
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut polls: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
+        loop {
+            let mut has_changed = false;
+            let planned = edit::change(&self.store, |state| {
+                let changes = self.subject.plan(state, &self.reports.lock());
+                has_changed = !changes.is_empty();
+                has_changed.then_some(changes)
+            });
+            match planned.await {
+                Ok(()) if has_changed => self.planned.notify_waiters(),
+                Ok(()) => {}
+                Err(error) => {
+                    tracing::warn!(error = %chain(&error), "cannot store a failover's step")
+                }
+            }
+            let nodes = self.read(T::nodes);
+            polls.retain(|node, poll| nodes.contains(node) && !poll.is_finished());
+            self.reports.lock().retain(|node, _| nodes.contains(node));
+            for node in nodes {
+                let poll = Arc::clone(&self).poll(node.clone());
+                polls.entry(node).or_insert_with(|| AbortOnDropHandle::new(spawn(poll)));
+            }
+            let pause = if polls.is_empty() { INTERVAL } else { PLAN_INTERVAL };
+            if stop.run_until_cancelled(sleep(pause)).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    async fn poll(self: Arc<Self>, node: String) {
+        let (mut channel, mut answered) = (None, Instant::now());
+        loop {
+            let planned = self.planned.notified();
+            let report = timeout(TIMEOUT, self.ask(&node, &mut channel)).await;
+            let report =
+                report.unwrap_or_else(|_| Err(Status::unavailable("it does not answer in time")));
+            if report.is_ok() {
+                answered = Instant::now();
+            }
+            if report.is_ok() || answered.elapsed() > PATIENCE {
+                self.reports
+                    .lock()
+                    .insert(node.clone(), report.map_err(|it| it.message().to_owned()));
+            }
+            // Both are reasons for the next call.
+            let _ = timeout(INTERVAL, planned).await;
+        }
+    }
+
+    /// The connection is kept only after a success.
+    async fn ask(&self, node: &str, kept: &mut Option<Channel>) -> Result<T::Report, Status> {
+        let channel = match kept.take() {
+            Some(channel) => channel,
+            None => connect(&self.store, &self.certificate, node).await?.0,
+        };
+        self.store.barrier().await.map_err(|error| Status::unavailable(chain(&error)))?;
+        let unreadable = |error: serde_json::Error| Status::internal(error.to_string());
+        let json = serde_json::to_vec(&self.read(|state, reports| T::orders(state, reports, node)));
+        let report = T::call(channel.clone(), Json { json: json.map_err(unreadable)? }).await?;
+        *kept = Some(channel);
+        serde_json::from_slice(&report.get_ref().json).map_err(unreadable)
+    }
+}
+
+/// Connects to the control port of a ready node.
+pub(super) async fn connect(
+    store: &Store,
+    certificate: &watch::Receiver<Arc<NodeCertificate>>,
+    id: &str,
+) -> Result<(Channel, SocketAddr), Status> {
+    let node = store.read(|state| state.nodes.get(id).cloned());
+    let node = node.ok_or_else(|| Status::failed_precondition("its node was removed"))?;
+    let away = |why: String| Status::unavailable(format!("{} {why}", node.hostname()));
+    let addr = node.description.as_ref().and_then(|said| said.control_addr);
+    let addr = addr.filter(|_| node.status.state == NodeState::Ready);
+    let addr = addr.ok_or_else(|| away("is not ready".to_owned()))?;
+    let unreachable = |error| away(format!("does not answer: {}", chain(&error)));
+    let tls = node_config(&certificate.borrow(), id).map_err(unreachable)?;
+    let channel = connect_for_streams(CONNECT_TIMEOUT, Some(PING_TIMEOUT), addr, tls).await;
+    Ok((channel.map_err(unreachable)?, addr))
+}

@@ -1,0 +1,202 @@
+//! Standby copies of volumes: what the managers store, and what they exchange with the nodes.
+use crate::{AssignedTask, RecordKind, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
+
+/// The pairs, by their ids.
+pub const PAIRS: RecordKind<Pair> = RecordKind::new("standby-pairs");
+
+/// Another writer, standby or set of volumes gets another id, so that no round reaches a copy that was
+/// made of other data.
+pub type PairId = i64;
+
+/// The volumes of a task, the node that writes them, and the node that keeps their copy.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Pair {
+    /// Its id.
+    pub id: PairId,
+    /// Name of the service whose labels ask for it.
+    pub service: String,
+    /// Names of the volumes, in order.
+    pub volumes: Vec<String>,
+    /// Id of the node with the current copies.
+    pub writer: String,
+    /// Id of the other node.
+    pub standby: String,
+    /// The service's settings.
+    pub policy: Policy,
+    /// Since when the writer needs a lease. Only a round with the same value proves that it knows so.
+    pub lease: Option<Timestamp>,
+    /// Set while the standby takes over, and for a day afterwards.
+    pub takeover: Option<Takeover>,
+}
+
+/// What the labels of a service ask for.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Policy {
+    /// Time between two rounds.
+    pub interval: Duration,
+    /// Longest freeze of the writers in a round.
+    pub pause: Duration,
+    /// Age of the oldest copy that takes over by itself.
+    pub takeover: Option<Duration>,
+}
+
+/// A takeover. Nobody grants the writer a lease meanwhile.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Takeover {
+    /// It also tells two attempts apart.
+    pub began: Timestamp,
+    /// Whether an operator has asked for it.
+    pub by_hand: bool,
+    /// How far it is.
+    pub step: Step,
+}
+
+/// The steps of a takeover. The writer's return cancels all but the last.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum Step {
+    /// The standby waits until all leases have ended.
+    Fencing,
+    /// It turns its copies into volumes, which count as superseded by these generations.
+    Installing(BTreeMap<String, u64>),
+    /// The claims are the standby's.
+    Done {
+        /// When they have passed.
+        at: Timestamp,
+        /// The moment that its copy was of.
+        copied: Timestamp,
+    },
+}
+
+/// A node's part in a pair.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Duty {
+    /// The pair.
+    pub pair: Pair,
+    /// Control address of its other node.
+    pub peer: Option<SocketAddr>,
+}
+
+/// What a node keeps on its disk.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Duties {
+    /// The pairs whose writer it is.
+    pub writes: BTreeMap<PairId, Duty>,
+    /// The pairs whose standby it is.
+    pub keeps: BTreeMap<PairId, Duty>,
+    /// The volumes that are written only under a lease.
+    pub leased: BTreeSet<String>,
+}
+
+/// The leader's response to a node's last [`Report`], made after it has confirmed its quorum.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Directions {
+    /// That report's ticket. The node ignores directions with any other, since they may be late.
+    pub ticket: Option<u64>,
+    /// Its duties from now on.
+    pub duties: Duties,
+    /// The volumes whose leases are renewed, from the time of that report.
+    pub granted: BTreeSet<String>,
+    /// Copies to delete.
+    pub discard: Vec<PairId>,
+    /// Copies that may be the last ones of their data, and become ordinary volumes.
+    pub retire: Vec<PairId>,
+    /// Tasks whose images a takeover would need.
+    pub tasks: Vec<AssignedTask>,
+}
+
+/// A node's response to [`Directions`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// A random number.
+    pub ticket: u64,
+    /// As in its [`Duties`].
+    pub leased: BTreeSet<String>,
+    /// Its standby copies, also those of former pairs.
+    pub copies: BTreeMap<PairId, StandbyCopy>,
+    /// Why it cannot follow its directions.
+    pub error: String,
+}
+
+/// The state of a standby copy.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StandbyCopy {
+    /// The last complete round.
+    pub round: Option<Round>,
+    /// The beginning of the takeover since which all leases have ended.
+    pub fenced: Option<Timestamp>,
+    /// Whether it has become the node's volumes.
+    pub installed: bool,
+    /// Why the last round has failed, or the installation.
+    pub error: String,
+}
+
+/// A complete round.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Round {
+    /// It has all that was written before this time.
+    pub time: Timestamp,
+    /// As in its [`Pair`].
+    pub writer: String,
+    /// As in its [`Pair`].
+    pub volumes: Vec<String>,
+    /// The [`Pair::lease`] that all containers with the volumes were subject to.
+    pub lease: Option<Timestamp>,
+    /// How long they were frozen.
+    pub pause: Duration,
+    /// Bytes sent.
+    pub bytes: u64,
+}
+
+/// A user's call. The response is the JSON of all [`StandbyStatus`].
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StandbyCall {
+    /// Changes nothing.
+    List,
+    /// Begins the takeover of this volume.
+    TakeOver(String),
+}
+
+/// A pair, as the API shows it.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct StandbyStatus {
+    /// Id of the pair.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Names of the volumes.
+    pub volumes: Vec<String>,
+    /// Host name of the writer; empty if it was removed.
+    pub node: String,
+    /// Host name of the standby.
+    pub standby: String,
+    /// `copying`, `writer-away`, `fencing`, `installing` or `taken-over`.
+    pub state: String,
+    /// The moment that the copy is of. `None` before the first round, and while the standby is away.
+    #[serde(rename = "CopiedNano")]
+    pub copied: Option<Timestamp>,
+    /// Seconds since then.
+    pub age: Option<u64>,
+    /// Since when the writer is down.
+    #[serde(rename = "DownSinceNano")]
+    pub down_since: Option<Timestamp>,
+    /// Whether the writer stops by itself before a takeover.
+    pub leased: bool,
+    /// Seconds for which the last round has frozen the containers.
+    pub pause: f64,
+    /// Bytes that it has sent.
+    pub bytes: u64,
+    /// Why the last round has failed, or the installation.
+    pub error: String,
+}

@@ -1,0 +1,47 @@
+use super::*;
+use std::{os::unix::process::ExitStatusExt, process::ExitStatus};
+
+fn restic(password: &str, environment: &str) -> Restic {
+    let [location, password, environment] =
+        ["rest:https://me:in-the-url@host/", password, environment]
+            .map(|text| text.as_bytes().to_vec().into());
+    Restic { repository: Repository { location, password, environment }, cache: None }
+}
+
+#[test]
+fn a_version_that_would_store_half_an_archive_is_named() {
+    let error = check_version("restic 0.14.0 compiled with go1.19.8 on linux/amd64").unwrap_err();
+    assert_eq!(error.to_string(), "restic 0.14.0 is too old");
+    assert!(
+        ["restic 0.17.0", "restic 0.18.1-dev (x)", "restic 1.0.0"]
+            .iter()
+            .all(|it| check_version(it).is_ok())
+    );
+    assert!(check_version("").is_err());
+}
+
+#[test]
+fn files_are_read_as_people_save_them() {
+    let saved = restic("\u{feff}open sesame\r\n", "\u{feff}# S3\r\nexport KEY=\"a b\"\r\n\r\n");
+    assert_eq!(
+        (saved.password().unwrap(), saved.variables().unwrap()),
+        ("open sesame", vec![("KEY", "a b")])
+    );
+    assert!(restic("\n", "").password().is_err());
+    assert_eq!(
+        restic("a", "A=1\nhunter22").variables().unwrap_err().to_string(),
+        "line 2 of the env file is not NAME=VALUE"
+    );
+}
+
+#[tokio::test]
+async fn an_error_has_restics_words_without_secrets() {
+    let script = r#"echo '{"message":"password1 key-of-s3"}' >&2; echo in-the-url >&2; exit 1"#;
+    let running = Running::start(Command::new("sh").args(["-c", script])).unwrap();
+    let error = restic("password1", "KEY=key-of-s3").finish(running).await.unwrap_err();
+    assert_eq!(error.to_string(), "restic has failed: *** ***; ***");
+    assert!(matches!(
+        ResticError::of(ExitStatus::from_raw(11 << 8), "", [].into_iter()),
+        ResticError::Locked
+    ));
+}

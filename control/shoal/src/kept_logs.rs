@@ -1,0 +1,39 @@
+//! Bounds the logs that outlive their tasks.
+use clap::Args;
+use shoal_common::{parse_size, spawn_blocking};
+use shoal_containers::{KeptLogs, Runtime};
+use std::time::Duration;
+use tokio::time::sleep;
+
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// How long the logs of removed tasks stay.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct KeptLogArguments {
+    /// Keep the logs of removed tasks for this time; 0s for not at all
+    #[arg(long, value_name = "DURATION", default_value = "168h", value_parser = crate::image_gc::duration)]
+    ended_logs_max_age: Duration,
+    /// Most disk space for those logs
+    #[arg(long, value_name = "SIZE", default_value = "1g", value_parser = size)]
+    ended_logs_max_size: u64,
+}
+
+fn size(text: &str) -> Result<u64, &'static str> {
+    parse_size(text, 1024.0).ok_or("want a size such as 500m")
+}
+
+impl From<KeptLogArguments> for KeptLogs {
+    fn from(given: KeptLogArguments) -> KeptLogs {
+        let label = "com.docker.swarm.service.name";
+        KeptLogs { label, max_age: given.ended_logs_max_age, max_size: given.ended_logs_max_size }
+    }
+}
+
+/// Never returns.
+pub(crate) async fn trim(runtime: Runtime) {
+    loop {
+        let runtime = runtime.clone();
+        drop(spawn_blocking(move || runtime.trim_kept_logs()).await);
+        sleep(INTERVAL).await;
+    }
+}

@@ -1,0 +1,259 @@
+//! A node's part in standby copies: it follows the leader's directions, and serves its pairs.
+//!
+//! Each pair has a blocking thread on both nodes: `keeper` on the standby, which connects, and `rounds`
+//! on the writer. They end with their duty. The daemon runs [`Standbys::run`].
+mod keeper;
+mod link;
+mod renewal;
+mod rounds;
+
+pub use renewal::renew_saved_leases;
+
+use crate::{Member, source::refused};
+use keeper::{Keeper, Purpose};
+use link::{Link, Outgoing, Word};
+use parking_lot::Mutex;
+use shoal_common::{Durability, boxed, replace_file, spawn_blocking};
+use shoal_containers::{Runtime, RuntimeError, uptime};
+use shoal_cores::standby::StandbyNode;
+use shoal_identity::Peer;
+use shoal_model::{
+    AssignedTask,
+    standby::{Directions, Duties, PairId, Report, StandbyCopy, Step},
+};
+use shoal_peer::check_caller;
+use shoal_rpc::{
+    Json, LeaseRequest, StandbyPiece, VolumeAck,
+    standby_server::{Standby, StandbyServer},
+};
+use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::{Request, Response, Status, Streaming};
+
+const DUTIES: &str = "duties.json";
+/// How often a standby makes sure of a task's image, which may have been pruned, and after a failure.
+const IMAGE_INTERVALS: [Duration; 2] = [Duration::from_secs(3_600), Duration::from_secs(60)];
+
+/// The standby copies on this node, and its volumes that have one elsewhere.
+pub struct Standbys {
+    runtime: Runtime,
+    member: Arc<dyn Member>,
+    /// Held while leases are written, and never while the disk is waited for.
+    node: Mutex<StandbyNode>,
+    /// Held while directions are followed, so that they take effect in the order of their tickets.
+    keepers: Mutex<BTreeMap<PairId, Keeper>>,
+    /// Dropping one ends the rounds that this node sends.
+    senders: Mutex<BTreeMap<PairId, DropGuard>>,
+    tasks: Mutex<Vec<AssignedTask>>,
+}
+
+impl Standbys {
+    /// Reads the node's duties. No container may be started before, since it might need a lease.
+    ///
+    /// # Errors
+    /// If the leases cannot be written.
+    pub fn open(runtime: Runtime, member: Arc<dyn Member>) -> Result<Arc<Standbys>, RuntimeError> {
+        let (volumes, mut node) = (runtime.volumes(), StandbyNode::default());
+        let duties = saved_duties(&volumes.standby_directory()).unwrap_or_else(|error| {
+            tracing::error!(%error, "{DUTIES} cannot be read; volumes of tasks wait for the leader");
+            let of_tasks = volumes.held().into_iter().filter(|volume| volume.mark.is_current());
+            let unused = of_tasks.filter(|volume| crate::writers::writers(&runtime, &volume.name).is_empty() || runtime.leases().is_required(&volume.name));
+            Duties { leased: unused.map(|volume| volume.name).collect(), ..Duties::default() }
+        });
+        runtime.leases().require(&duties.leased)?;
+        node.handle_saved(duties, uptime());
+        let (keepers, senders, tasks) = Default::default();
+        Ok(Arc::new(Standbys { runtime, member, node: node.into(), keepers, senders, tasks }))
+    }
+
+    /// The service for the node's server.
+    pub fn service(self: &Arc<Self>) -> StandbyServer<StandbyService> {
+        StandbyServer::new(StandbyService(Arc::clone(self)))
+    }
+
+    /// Renews leases, keeps the rounds going without a leader, and fetches images. Never returns.
+    #[boxed]
+    pub async fn run(self: Arc<Self>) {
+        let leases = self.runtime.leases();
+        let chores = async {
+            loop {
+                let own = Arc::clone(&self);
+                drop(spawn_blocking(move || own.tend()).await);
+                sleep(renewal::INTERVAL).await;
+            }
+        };
+        tokio::join!(
+            renewal::run(&self.node, &leases, || self.member.certificate()),
+            chores,
+            self.fetch_images()
+        );
+    }
+
+    fn tend(&self) {
+        let mut keepers = self.keepers.lock();
+        let mut directions = Directions::default();
+        if self.member.has_left() {
+            directions.retire = self.copies();
+            if let Err(error) = self.adopt(&directions, Duration::ZERO) {
+                tracing::warn!(%error, "cannot drop the standby duties of the former cluster");
+            }
+        }
+        self.keep(&mut keepers, &directions);
+    }
+
+    async fn fetch_images(&self) {
+        let mut due: BTreeMap<String, Instant> = BTreeMap::new();
+        loop {
+            let tasks = self.tasks.lock().clone();
+            due.retain(|id, at| Instant::now() < *at && tasks.iter().any(|it| it.task.id == *id));
+            let Some(next) = tasks.iter().find(|it| !due.contains_key(&it.task.id)) else {
+                sleep(renewal::INTERVAL).await;
+                continue;
+            };
+            let provided = self.member.provide_image(next).await.inspect_err(|error| {
+                tracing::warn!(
+                    service = next.service_name,
+                    error,
+                    "a takeover would lack its image"
+                );
+            });
+            due.insert(
+                next.task.id.clone(),
+                Instant::now() + IMAGE_INTERVALS[usize::from(provided.is_err())],
+            );
+        }
+    }
+
+    fn follow(&self, directions: Directions) -> Report {
+        let mut keepers = self.keepers.lock();
+        let mut report = Report { ticket: rand::random(), ..Report::default() };
+        let until = self.node.lock().handle_ticket(directions.ticket, report.ticket, uptime());
+        if let Some(until) = until {
+            match self.adopt(&directions, until) {
+                Ok(()) => self.keep(&mut keepers, &directions),
+                Err(error) => report.error = format!("it cannot save its duties: {error}"),
+            }
+        }
+        for id in self.copies().into_iter().chain(keepers.keys().copied()) {
+            let round = keeper::last_round(&self.runtime, id);
+            let fenced = self.node.lock().fenced(id, uptime());
+            let progress = keepers.get(&id).map(Keeper::progress).unwrap_or_default();
+            report.copies.insert(id, StandbyCopy { round, fenced, ..progress });
+        }
+        Report { leased: self.node.lock().duties().leased.clone(), ..report }
+    }
+
+    /// A duty counts only once it is on the disk, but a full disk must end no lease.
+    fn adopt(&self, directions: &Directions, until: Duration) -> io::Result<()> {
+        let Directions { duties, granted, tasks, .. } = directions;
+        let is_same = self.node.lock().duties() == duties;
+        let saved = if is_same { Ok(()) } else { self.save(duties) };
+        let (mut node, leases) = (self.node.lock(), self.runtime.leases());
+        let leased = if saved.is_ok() { &duties.leased } else { &node.duties().leased };
+        let renewed = granted.intersection(leased).try_for_each(|name| leases.extend(name, until));
+        renewed.and_then(|()| leases.require(leased)).map_err(io::Error::other).and(saved)?;
+        node.handle_saved(duties.clone(), uptime());
+        self.senders.lock().retain(|id, _| duties.writes.contains_key(id));
+        self.tasks.lock().clone_from(tasks);
+        Ok(())
+    }
+
+    fn save(&self, duties: &Duties) -> io::Result<()> {
+        let directory = self.runtime.volumes().standby_directory();
+        fs::create_dir_all(&directory)?;
+        fs::File::open(directory.join(".."))?.sync_all()?;
+        self.runtime.volumes().note_standby_change();
+        replace_file(&directory.join(DUTIES), &serde_json::to_vec(duties)?, Durability::PowerCut)
+    }
+
+    /// Gives each copy the thread that its duty or the directions ask for.
+    fn keep(&self, keepers: &mut BTreeMap<PairId, Keeper>, directions: &Directions) {
+        let duties = self.node.lock().duties().clone();
+        let discarded = directions.discard.iter().map(|id| (*id, Purpose::Discard));
+        let retired = directions.retire.iter().map(|id| (*id, Purpose::Retire));
+        let kept = duties.keeps.iter().map(|(id, duty)| {
+            let pair = &duty.pair;
+            let purpose = match pair.takeover.as_ref().map(|takeover| &takeover.step) {
+                Some(Step::Installing(generations)) => Purpose::Install(generations.clone()),
+                _ => Purpose::Follow(keeper::Source::of(duty)),
+            };
+            (*id, purpose)
+        });
+        let wanted = BTreeMap::from_iter(discarded.chain(retired).chain(kept));
+        keepers
+            .retain(|id, keeper| wanted.contains_key(id) && keeper.is_lasting() || !keeper.end());
+        for (id, purpose) in wanted {
+            keepers.entry(id).or_default().pursue(purpose, id, &self.runtime, &self.member);
+        }
+        let (volumes, is_idle) =
+            (self.runtime.volumes(), keepers.is_empty() && duties == Duties::default());
+        if is_idle
+            && self.copies().is_empty()
+            && fs::remove_dir_all(volumes.standby_directory()).is_ok()
+        {
+            volumes.note_standby_change();
+        }
+    }
+
+    fn copies(&self) -> Vec<PairId> {
+        let entries =
+            fs::read_dir(self.runtime.volumes().standby_directory()).into_iter().flatten();
+        entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
+    }
+}
+
+fn saved_duties(directory: &Path) -> io::Result<Duties> {
+    match fs::read(directory.join(DUTIES)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Duties::default()),
+        json => Ok(serde_json::from_slice(&json?)?),
+    }
+}
+
+/// Answers the calls of [`Standbys::service`].
+pub struct StandbyService(Arc<Standbys>);
+
+#[boxed]
+impl Standby for StandbyService {
+    type FollowStream = futures_util::stream::BoxStream<'static, Result<StandbyPiece, Status>>;
+
+    async fn direct(&self, request: Request<Json>) -> Result<Response<Json>, Status> {
+        let own = Arc::clone(&self.0);
+        own.member.certificate().ok_or_else(|| Status::unavailable("its daemon is starting"))?;
+        check_caller(&*own.member, &request)?;
+        let directions = serde_json::from_slice(&request.into_inner().json).map_err(refused)?;
+        let report = spawn_blocking(move || own.follow(directions)).await.map_err(refused)?;
+        Ok(Response::new(Json { json: serde_json::to_vec(&report).map_err(refused)? }))
+    }
+
+    async fn lease(&self, request: Request<LeaseRequest>) -> Result<Response<VolumeAck>, Status> {
+        match self
+            .0
+            .node
+            .lock()
+            .grants(request.get_ref().pair, &Peer::of(&request)?.node()?.node_id)
+        {
+            true => Ok(Response::new(VolumeAck {})),
+            false => Err(Status::permission_denied("this node grants no such lease")),
+        }
+    }
+
+    async fn follow(
+        &self,
+        request: Request<Streaming<StandbyPiece>>,
+    ) -> Result<Response<Self::FollowStream>, Status> {
+        let (caller, own) = (Peer::of(&request)?.node()?.node_id.clone(), Arc::clone(&self.0));
+        let mut incoming = request.into_inner();
+        let first = incoming.message().await?.unwrap_or_default();
+        let Ok(Word::Pair(id)) = serde_json::from_slice(&first.word) else {
+            return Err(Status::invalid_argument("no pair is named"));
+        };
+        if own.node.lock().duties().writes.get(&id).is_none_or(|duty| duty.pair.standby != caller) {
+            return Err(Status::unavailable("the leader has not told the writer of this standby"));
+        }
+        let (ended, (outgoing, pieces)) = (CancellationToken::new(), Outgoing::new());
+        own.senders.lock().insert(id, ended.clone().drop_guard());
+        spawn_blocking(move || rounds::send(&own, id, Link { outgoing, incoming, ended }));
+        Ok(Response::new(pieces))
+    }
+}

@@ -1,0 +1,189 @@
+//! The writer's side of the rounds. The containers are frozen only for the last pass of each, which
+//! goes to a local file, so neither the link nor the standby can keep them waiting.
+use super::{
+    Standbys,
+    link::{Link, Received, Word, lost, unexpected},
+};
+use crate::{
+    source::{Description, MAX_INVENTORY, refused},
+    writers::writers,
+};
+use shoal_containers::{Held, Runtime, uptime};
+use shoal_labels::STANDBY_PAUSE;
+use shoal_mirror::{Clones, Pass, Sender, Spool};
+use shoal_model::standby::{Pair, PairId, Round};
+use std::{
+    collections::BTreeSet,
+    io,
+    time::{Duration, Instant, SystemTime},
+};
+use tonic::Status;
+
+/// Passes beside the running containers are repeated until one is this short, so that the last one has
+/// little to do, but no more often than this.
+const SHORT_PASS: Duration = Duration::from_secs(10);
+const MAX_LIVE_PASSES: usize = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Sends rounds until the duty or the link ends. An error goes to the standby, which reports it.
+pub(super) fn send(own: &Standbys, id: PairId, link: Link) {
+    let mut rounds = Rounds { own, id, link, senders: Vec::new(), bytes: 0 };
+    let Err(status) = rounds.run();
+    // The standby may have left.
+    let _ = rounds.link.send(Err(status));
+}
+
+struct Rounds<'a> {
+    own: &'a Standbys,
+    id: PairId,
+    link: Link,
+    senders: Vec<Sender>,
+    bytes: u64,
+}
+
+fn unreadable(error: io::Error) -> Status {
+    error
+        .downcast()
+        .unwrap_or_else(|error| refused(format!("the writer cannot make a round: {error}")))
+}
+
+fn writers_of(runtime: &Runtime, pair: &Pair) -> Vec<String> {
+    let all = pair.volumes.iter().flat_map(|name| writers(runtime, name));
+    Vec::from_iter(BTreeSet::from_iter(all.map(|container| container.id)))
+}
+
+impl Rounds<'_> {
+    fn pair(&self) -> Result<Pair, Status> {
+        let node = self.own.node.lock();
+        node.duties().writes.get(&self.id).map(|duty| duty.pair.clone()).ok_or_else(|| lost(()))
+    }
+
+    fn run(&mut self) -> Result<std::convert::Infallible, Status> {
+        self.resume()?;
+        let runtime = &self.own.runtime;
+        loop {
+            let (began, pair) = (Instant::now(), self.pair()?);
+            let mut was_written = !writers_of(runtime, &pair).is_empty();
+            self.round(&pair)?;
+            // A task that stops gets a last round, and a new lease needs one as its proof.
+            loop {
+                self.link.idle(POLL_INTERVAL)?;
+                let (now, is_written) = (self.pair()?, !writers_of(runtime, &pair).is_empty());
+                if began.elapsed() >= now.policy.interval
+                    || now.lease != pair.lease
+                    || was_written && !is_written
+                {
+                    break;
+                }
+                was_written = is_written;
+            }
+        }
+    }
+
+    /// Learns what the standby has.
+    fn resume(&mut self) -> Result<(), Status> {
+        let (volumes, names) = (self.own.runtime.volumes(), self.pair()?.volumes);
+        let all = names.iter().map(|name| Description::of(volumes, name));
+        let all: Vec<Description> = all.collect::<Result<_, _>>()?;
+        self.link.say(&Word::Volumes(all.clone()))?;
+        for (name, Description { digests, .. }) in names.iter().zip(all) {
+            let mut inventory = Vec::new();
+            loop {
+                match self.link.receive()? {
+                    Received::Data(_, part) if inventory.len() < MAX_INVENTORY => {
+                        inventory.extend_from_slice(&part)
+                    }
+                    Received::Word(Word::End) => break,
+                    _ => return Err(unexpected()),
+                }
+            }
+            let content = volumes.content(name).map_err(refused)?;
+            self.senders.push(Sender::resume(&content, digests, &inventory).map_err(refused)?);
+        }
+        Ok(())
+    }
+
+    fn round(&mut self, pair: &Pair) -> Result<(), Status> {
+        if pair.volumes.iter().any(|name| self.own.runtime.volumes().mark(name).superseded) {
+            return Err(Status::unavailable("the writer's copy is not the current one"));
+        }
+        self.bytes = 0;
+        for _ in 0..MAX_LIVE_PASSES {
+            let began = Instant::now();
+            for volume in 0..self.senders.len() {
+                self.pass(volume, |sender, send| sender.pass(Pass::Live, send))?;
+            }
+            if began.elapsed() < SHORT_PASS {
+                break;
+            }
+        }
+        let (round, rests) = loop {
+            match self.moment(pair)? {
+                Some(taken) => break taken,
+                None => self.link.idle(POLL_INTERVAL)?,
+            }
+        };
+        for (volume, (spool, clones)) in rests.into_iter().enumerate() {
+            self.pass(volume, |_, send| spool.replay(send))?;
+            self.pass(volume, |sender, send| sender.pass_over_clones(clones, send))?;
+        }
+        self.link.say(&Word::Commit(Round { bytes: self.bytes, ..round }))?;
+        matches!(self.link.receive()?, Received::Word(Word::Applied))
+            .then_some(())
+            .ok_or_else(unexpected)
+    }
+
+    fn pass(
+        &mut self,
+        volume: usize,
+        make: impl FnOnce(&mut Sender, &mut dyn FnMut(Vec<u8>) -> io::Result<()>) -> io::Result<()>,
+    ) -> Result<(), Status> {
+        let mut send = |batch: Vec<u8>| {
+            self.bytes += batch.len() as u64;
+            self.link.send_data(volume, batch).map_err(io::Error::other)
+        };
+        make(&mut self.senders[volume], &mut send).map_err(unreadable)?;
+        self.link.say(&Word::End)
+    }
+
+    /// The last pass over all volumes. `None` while a container is being started or stopped.
+    fn moment(&mut self, pair: &Pair) -> Result<Option<(Round, Rests)>, Status> {
+        let (runtime, limit) = (&self.own.runtime, pair.policy.pause);
+        let directory = runtime.volumes().standby_directory();
+        let rests = pair
+            .volumes
+            .iter()
+            .map(|_| Ok((Spool::temporary(&directory)?, Clones::prepare(&directory)?)));
+        let mut rests: Rests = rests.collect::<io::Result<_>>().map_err(unreadable)?;
+        let usages = || Vec::from_iter(pair.volumes.iter().map(|it| runtime.volumes().usage(it)));
+        let (before, ids) = (usages(), writers_of(runtime, pair));
+        let (time, began) = (SystemTime::now().into(), Instant::now());
+        let held = runtime.hold(&ids, limit, |end| {
+            self.senders.iter_mut().zip(&mut rests).try_for_each(|(sender, (spool, clones))| {
+                sender.pass_with_clones(clones, &mut |batch| match uptime() < end {
+                    true => spool.push(&batch),
+                    false => Err(io::ErrorKind::TimedOut.into()),
+                })
+            })
+        });
+        let pause = began.elapsed();
+        match held.map_err(|error| Status::unavailable(error.to_string()))? {
+            Held::Busy => return Ok(None),
+            _ if usages() != before => {
+                return Err(Status::unavailable("a container has started or ended during a round"));
+            }
+            Held::Throughout(passed) => passed.map_err(unreadable)?,
+            Held::TooLong => {
+                return Err(refused(format!(
+                    "a round would freeze the task for more than {limit:?}; raise the label \
+                     {STANDBY_PAUSE}, or put the volumes on XFS or btrfs"
+                )));
+            }
+        }
+        let lease = pair.lease.filter(|_| ids.iter().all(|id| runtime.obeys_leases(id)));
+        Ok(Some((Round { time, lease, pause, ..Round::default() }, rests)))
+    }
+}
+
+/// What is left to send of each volume after the containers go on.
+type Rests = Vec<(Spool, Clones)>;
