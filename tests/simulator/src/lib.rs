@@ -11,6 +11,7 @@ mod campaign;
 mod client;
 mod config;
 mod event;
+mod failover;
 mod faults;
 mod identity;
 mod invariants;
@@ -53,6 +54,9 @@ pub struct Outcome {
 
 /// Simulates a seed. With `print` every event is written to the standard output.
 pub fn simulate(seed: u64, print: bool) -> Outcome {
+    if seed & FAILOVER != 0 {
+        return failover::simulate(seed, print);
+    }
     let mut world = World::new(seed, print);
     let violation = world.run();
     Outcome { seed, trace: world.trace.hash(), violation, stats: world.stats.clone() }
@@ -65,8 +69,11 @@ pub fn report(outcome: &Outcome) -> String {
         Some(violation) => (violation.invariant, violation.text.as_str()),
         None => ("nothing", "all invariants hold"),
     };
-    let seed =
-        if seed & VOLUMES == 0 { seed.to_string() } else { format!("volumes:{}", seed ^ VOLUMES) };
+    let seed = match seed & (VOLUMES | FAILOVER) {
+        VOLUMES => format!("volumes:{}", seed ^ VOLUMES),
+        FAILOVER => format!("failover:{}", seed ^ FAILOVER),
+        _ => seed.to_string(),
+    };
     format!(
         "seed {seed} (trace {trace:016x}): {invariant}: {text}\n  see it again: cargo xtask simulate --seed {seed} --events"
     )
@@ -87,13 +94,16 @@ pub const FORMER: u64 = 1 << 61;
 /// This bit makes a seed whose services own volumes, which move, and whose state is restored.
 pub const VOLUMES: u64 = 1 << 60;
 
+/// This bit makes a seed with standby copies, backups, alerts and a floating address.
+pub const FAILOVER: u64 = 1 << 59;
+
 /// The number of a seed without its bits.
 pub(crate) fn number_of(seed: u64) -> u64 {
-    seed & !(PLAIN | EARLIER | FORMER | VOLUMES)
+    seed & !(PLAIN | EARLIER | FORMER | VOLUMES | FAILOVER)
 }
 
 /// Seeds that have found a fault. `plain:` stands for [`PLAIN`], `earlier:` for [`EARLIER`],
-/// `former:` for [`FORMER`], `volumes:` for [`VOLUMES`].
+/// `former:` for [`FORMER`], `volumes:` for [`VOLUMES`], `failover:` for [`FAILOVER`].
 pub fn saved_seeds() -> Vec<u64> {
     let lines = include_str!("../seeds.txt").lines();
     lines.filter_map(|line| parse_seed(line.split_whitespace().next()?)).collect()
@@ -106,6 +116,7 @@ pub fn parse_seed(word: &str) -> Option<u64> {
         Some(("earlier", number)) => (EARLIER, number),
         Some(("former", number)) => (FORMER, number),
         Some(("volumes", number)) => (VOLUMES, number),
+        Some(("failover", number)) => (FAILOVER, number),
         Some(_) => return None,
         None => (0, word),
     };

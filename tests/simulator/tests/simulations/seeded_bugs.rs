@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use shoal_common::effort::short_or_long;
 use shoal_model::bugs::{Bug, with};
-use shoal_simulator::{Outcome, VOLUMES, report, simulate, simulate_many};
+use shoal_simulator::{FAILOVER, Outcome, VOLUMES, report, simulate, simulate_many};
 use std::{
     collections::BTreeSet,
     io::{Write as _, stderr},
@@ -14,7 +14,7 @@ use std::{
 const THREADS: usize = 2;
 
 /// A bug, the invariants that may find it first, the maximum number of seeds, from 1 on, and one of
-/// them that has found it. If that one has volumes, all have.
+/// them that has found it. All are of the kind of that one.
 struct Proof(Bug, &'static [&'static str], u64, u64);
 
 const PROOFS: &[Proof] = &[
@@ -67,6 +67,12 @@ const PROOFS: &[Proof] = &[
     Proof(Bug::LeaveVolume, &["newest", "writers"], 60, VOLUMES | 1),
     Proof(Bug::KeepTargetCopy, &["newest"], 60, VOLUMES | 1),
     Proof(Bug::IgnoreMarks, &["newest", "writers"], 60, VOLUMES | 5),
+    Proof(Bug::SkipFence, &["leases"], 60, FAILOVER | 1),
+    Proof(Bug::GrantWhileFencing, &["leases"], 60, FAILOVER | 1),
+    Proof(Bug::CountLeaseFromGrant, &["leases"], 60, FAILOVER | 1),
+    Proof(Bug::TakeOverWithoutLease, &["leases"], 60, FAILOVER | 1),
+    Proof(Bug::ReleaseOldWriter, &["leases"], 60, FAILOVER | 1),
+    Proof(Bug::KeepMovedAddress, &["holders"], 60, FAILOVER | 1),
 ];
 
 /// The recorded seed if it still finds the bug, else the first one that does. A long run always
@@ -75,7 +81,7 @@ fn find(Proof(bug, invariants, budget, recorded): &Proof) -> Option<Outcome> {
     let is_due = |outcome: &Outcome| {
         outcome.violation.as_ref().is_some_and(|found| invariants.contains(&found.invariant))
     };
-    let run = |seed: u64| simulate(seed | (recorded & VOLUMES), false);
+    let run = |seed: u64| simulate(seed | (recorded & (VOLUMES | FAILOVER)), false);
     with(*bug, || {
         let recorded = short_or_long(Some(*recorded), None).map(run).filter(is_due);
         recorded.or_else(|| (1..=*budget).map(run).find(|outcome| outcome.violation.is_some()))
@@ -121,8 +127,10 @@ fn every_seeded_bug_is_found_by_its_invariant_within_its_budget_and_nothing_is_w
     assert!(missed.is_empty(), "{}", missed.join("\n"));
 
     let most = PROOFS.iter().map(|p| p.2).max().unwrap_or(0);
-    let seeds =
-        short_or_long(seeds.into_inner(), (1..=most).flat_map(|n| [n, n | VOLUMES]).collect());
+    let seeds = short_or_long(
+        seeds.into_inner(),
+        (1..=most).flat_map(|n| [n, n | VOLUMES, n | FAILOVER]).collect(),
+    );
     let campaign = simulate_many(seeds.into_iter(), THREADS, usize::MAX, |_| true);
     let reports: Vec<String> = campaign.failures.iter().map(report).collect();
     assert!(reports.is_empty(), "{}", reports.join("\n"));
