@@ -74,6 +74,9 @@ impl Host {
         let mut command = Command::new("nsenter");
         command.args(["--target", &self.holder.id().to_string(), "--net", "--mount", "--uts"]);
         command.arg("--").arg(program.as_ref());
+        if let [Ok(restic), Ok(path)] = ["SHOAL_RESTIC", "PATH"].map(std::env::var) {
+            command.env("PATH", format!("{restic}:{path}"));
+        }
         command
     }
 

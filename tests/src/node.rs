@@ -120,6 +120,8 @@ impl Node {
         // Tests only use registries that they started, on the node itself or on a host that they
         // name in `NO_PROXY`. All other requests go to a closed port.
         command.envs([("HTTP_PROXY", NO_PROXY_THERE), ("HTTPS_PROXY", NO_PROXY_THERE)]);
+        // The first host outside receives the alerts.
+        command.env("NO_PROXY", crate::address(crate::Segment::Clients, 0).0.to_string());
         if program::is_test() {
             command.env("SHOAL_HEALTH_INTERVAL", "2s");
         }

@@ -19,11 +19,12 @@ const SERVER: &str = r#"set -e; bin=$(echo /pg/usr/lib/postgresql/*/bin)
     fi
     exec $as $bin/postgres -D /data/db -h '*' -k '' -c jit=off"#;
 
-/// The database. Its clients connect to the first node.
+/// The database. Its clients connect to the first node, unless another is chosen.
 pub struct Postgres<'a> {
     cluster: &'a Cluster,
     root: &'a Path,
     programs: PathBuf,
+    entrance: usize,
 }
 
 impl<'a> Postgres<'a> {
@@ -31,7 +32,12 @@ impl<'a> Postgres<'a> {
     pub fn new(cluster: &'a Cluster, root: &'a Path) -> anyhow::Result<Self> {
         let version =
             fs::read_dir(root.join("usr/lib/postgresql"))?.next().context("no version")?;
-        Ok(Postgres { cluster, root, programs: version?.path().join("bin") })
+        Ok(Postgres { cluster, root, programs: version?.path().join("bin"), entrance: 0 })
+    }
+
+    /// Lets the clients connect to this node.
+    pub fn through(self, entrance: usize) -> Self {
+        Postgres { entrance, ..self }
     }
 
     /// Returns the path of one of its programs.
@@ -56,7 +62,9 @@ impl<'a> Postgres<'a> {
 
     fn client(&self, name: &str, seconds: u32, args: &[&str]) -> anyhow::Result<Outcome> {
         let mut command = self.cluster.client(0).command("timeout");
-        command.env("PGHOST", self.cluster.node(0).addr().to_string()).env("PGUSER", "postgres");
+        command
+            .env("PGHOST", self.cluster.node(self.entrance).addr().to_string())
+            .env("PGUSER", "postgres");
         command.env("PGCONNECT_TIMEOUT", "2").arg(seconds.to_string());
         Outcome::of(command.arg(self.program(name)).args(args))
     }
@@ -64,7 +72,7 @@ impl<'a> Postgres<'a> {
     /// Waits until it answers a query for a number.
     pub fn number(&self, query: &str) -> anyhow::Result<i64> {
         wait_for("the database", patiently() * 3, || {
-            Ok(self.client("psql", 20, &["-Atc", query])?.ok()?.parse()?)
+            Ok(self.client("psql", 20, &["-Atqc", query])?.ok()?.parse()?)
         })
     }
 
@@ -72,6 +80,15 @@ impl<'a> Postgres<'a> {
     pub fn fill(&self, scale: u32) -> anyhow::Result<()> {
         self.number("select 1")?;
         self.client("pgbench", 600, &["-iq", "-s", &scale.to_string()])?.ok().map(drop)
+    }
+
+    /// Runs pgbench with four clients, and returns its transactions a second.
+    pub fn rate(&self, seconds: u32) -> anyhow::Result<f64> {
+        self.number("select 1")?;
+        let report =
+            self.client("pgbench", seconds + 60, &["-n", "-c4", &format!("-T{seconds}")])?.ok()?;
+        let rate = report.lines().find_map(|line| line.strip_prefix("tps = ")?.split(' ').next());
+        Ok(rate.context("pgbench names no rate")?.parse()?)
     }
 
     /// Does something under pgbench's writes, and checks that all acknowledged ones are there. Also

@@ -66,6 +66,14 @@ pub(crate) fn bench(
     }
     if runs_kernel("apps") {
         docker::applications()?;
+    }
+    if name == "failover" {
+        crate::packages::install(&[crate::packages::Package::new(
+            "xfsprogs",
+            "makes a disk with reflinks",
+        )])?;
+    }
+    if runs_kernel("apps") || name == "failover" {
         let postgres = docker::postgres().context("there is no PostgreSQL to measure")?;
         environment.push(("SHOAL_POSTGRES", postgres.display().to_string()));
     }

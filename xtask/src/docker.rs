@@ -119,6 +119,28 @@ pub(crate) fn traefik() -> Option<PathBuf> {
     process::find("traefik").or_else(|| from_conda_forge("traefik"))
 }
 
+/// The directory with a restic that is new enough, which Debian 12's is not.
+pub(crate) fn restic() -> Option<PathBuf> {
+    let directory = workspace::root().join("target/restic");
+    if !directory.join("usr/bin/restic").is_file() {
+        println!("Unpacking Debian 13's restic under target/, for the backups: not installed.");
+        let unpacked = packages::unpack_from("trixie", &["restic"], &directory);
+        unpacked.inspect_err(|error| eprintln!("restic is not available: {error:#}")).ok()?;
+    }
+    Some(directory.join("usr/bin"))
+}
+
+/// Debian's Alertmanager, which checks the format of alerts. Its package would start it.
+pub(crate) fn alertmanager() -> Option<PathBuf> {
+    const PACKAGE: &str = "prometheus-alertmanager";
+    let program = peers_directory().join("usr/bin").join(PACKAGE);
+    if !program.is_file() {
+        let unpacked = packages::unpack(PACKAGE, &peers_directory());
+        unpacked.inspect_err(|error| eprintln!("{PACKAGE} is not available: {error:#}")).ok()?;
+    }
+    Some(program)
+}
+
 /// Gets the clients and peers of `bench http` and `bench mesh`, but for Traefik. nginx and HAProxy are
 /// only unpacked, as their packages would start servers.
 pub(crate) fn http_peers() -> anyhow::Result<()> {

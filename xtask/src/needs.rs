@@ -25,6 +25,8 @@ const PACKAGES: &[(&str, &str)] = &[
     ("keepalived", "moves an address between containers"),
     ("libfaketime", "sets the clock of one daemon"),
     ("e2fsprogs", "makes disks that can lose their power"),
+    ("xfsprogs", "makes a disk with reflinks"),
+    ("btrfs-progs", "the same"),
     ("rclone", "a third-party volume plugin"),
     ("fuse3", "mounts volumes for rclone"),
     ("bind9-dnsutils", "queries name servers"),
@@ -50,6 +52,7 @@ type Get = fn() -> Option<PathBuf>;
 
 /// Programs, by the environment variables that name them.
 const PROGRAMS: &[(&str, Get)] = &[
+    ("SHOAL_ALERTMANAGER", docker::alertmanager),
     ("SHOAL_BIND", docker::bind),
     ("SHOAL_CADVISOR", docker::cadvisor),
     ("SHOAL_CFSSL", docker::cfssl),
@@ -63,6 +66,7 @@ const PROGRAMS: &[(&str, Get)] = &[
     ("SHOAL_POSTGRES", docker::postgres),
     ("SHOAL_PROMETHEUS", docker::prometheus),
     ("SHOAL_RESOLVED", docker::resolved),
+    ("SHOAL_RESTIC", docker::restic),
     ("SHOAL_TRAEFIK", docker::traefik),
 ];
 

@@ -5,7 +5,9 @@ use std::{cmp::Reverse, collections::BTreeMap, thread};
 
 /// Multi-node tests that take much longer than others, by the beginning of their names, and about
 /// how many others take as long. `cargo xtask test` lists the slowest tests at its end.
-const LONG_TESTS: [(&str, usize); 29] = [
+const LONG_TESTS: [(&str, usize); 31] = [
+    ("night::standby::postgresql", 16),
+    ("night::", 5),
     ("http::cases::", 14),
     ("http::", 3),
     ("databases::", 10),

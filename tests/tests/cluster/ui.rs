@@ -191,6 +191,8 @@ fn a_browser_shows_a_shop_in_all_views_and_leads_to_its_dead_database() {
     the_service_has_its_log_in_order_and_its_texts_as_texts(&mut browser);
     the_views_show_the_healthy_shop(&mut browser);
 
+    a_volume_has_its_standby_and_its_backup(&mut browser, node);
+
     cluster.node(1).power_off().unwrap();
     // An operator opens the page when the outage has begun.
     browser.call("Page.reload", json!({})).unwrap();
@@ -250,6 +252,19 @@ fn the_views_show_the_healthy_shop(browser: &mut Browser) {
     ] {
         browser.sees(view, condition);
     }
+}
+
+fn a_volume_has_its_standby_and_its_backup(browser: &mut Browser, node: &Node) {
+    sh(node, "shoal service create -d --name mail -l shoal.standby=5s -l shoal.backup=@daily --mount src=letters,dst=/data shoal-web:1
+         echo word >key; shoal backup enable --repository $PWD/repository --password-file key");
+    for condition in [
+        "cell('volumes', 'shop_rows', 'Standby') === 'none' && cell('volumes', 'shop_rows', 'Last backup') === 'never'",
+        r"/^node\d\s+copied/.test(cell('volumes', 'letters', 'Standby'))",
+        "['Last backup', 'Last tested restore'].every((one) => cell('volumes', 'letters', one).endsWith(' ago'))",
+    ] {
+        browser.sees("volumes", condition);
+    }
+    sh(node, "shoal service rm mail; shoal backup disable");
 }
 
 fn the_views_lead_to_the_database(browser: &mut Browser) {

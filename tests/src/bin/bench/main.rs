@@ -4,6 +4,7 @@
 mod congestion;
 mod control;
 mod dns;
+mod failover;
 mod http;
 mod kernel;
 mod lb;
@@ -58,6 +59,11 @@ enum Bench {
     /// The name server of a container, compared with Docker's and with unbound (directory:
     /// SHOAL_PEERS)
     Dns,
+    /// Standby copies and floating addresses (directory: SHOAL_POSTGRES)
+    Failover {
+        /// Run only this part
+        part: Option<failover::Part>,
+    },
     /// The HTTP proxy, compared with nginx and HAProxy (directory: SHOAL_PEERS) and with Traefik
     /// (program: SHOAL_TRAEFIK)
     Http,
@@ -183,6 +189,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::Vip => vip::run(options.quick)?,
         Bench::Control { part } => control::run(part, options.quick)?,
         Bench::Dns => dns::run(options.quick)?,
+        Bench::Failover { part } => failover::run(part, options.quick)?,
         Bench::Http => http::run(options.quick)?,
         Bench::HttpProxy { config } if http::serve(&config) == ExitCode::SUCCESS => return Ok(()),
         Bench::HttpProxy { .. } => bail!("the proxy has failed"),

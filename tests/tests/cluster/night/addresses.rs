@@ -1,0 +1,95 @@
+use super::three_managers;
+use crate::{
+    fixture::{own_swarm, sh, sh_fails, sh_until},
+    managers::whole,
+    status::advised,
+};
+use anyhow::ensure;
+use shoal_tests::{Cluster, patiently, wait_for};
+use std::{net::SocketAddr, thread::sleep, time::Duration};
+
+const SITES: [&str; 2] = ["192.0.2.100:8080", "[2001:db8:0:1::100]:8080"];
+
+/// Waits until exactly one node, besides that which is away, has the address and serves a client.
+#[track_caller]
+fn holder(cluster: &Cluster, site: &str, away: Option<usize>) -> usize {
+    wait_for(site, patiently(), || {
+        let mut holders = cluster.holders(site.parse::<SocketAddr>()?.ip())?;
+        holders.retain(|node| Some(*node) != away);
+        ensure!(holders.len() == 1, "{holders:?} have it");
+        cluster.client(0).http_get(&format!("http://{site}/")).map(|_| holders[0])
+    })
+    .unwrap()
+}
+
+#[test]
+fn an_address_of_either_family_follows_a_failure_and_stays_through_a_daemons_absence() {
+    let cluster = three_managers();
+    sh(
+        cluster.node(0),
+        "shoal service create -d --name web --mode global -p 8080:80 shoal-web:1
+         shoal address create 192.0.2.100; shoal address create 2001:db8:0:1::100",
+    );
+    cluster.wait_for_tasks("web", 3, patiently()).unwrap();
+    for (site, family) in SITES.into_iter().zip(["-4", "-6"]) {
+        let first = holder(&cluster, site, None);
+        // It stays on the LAN, and learns only from there that it has to give way.
+        let rules = "table inet apart { chain in { type filter hook input priority 0; \
+                     tcp dport 2377 drop; tcp sport 2377 drop; }; }";
+        sh(cluster.node(first), &format!("nft '{rules}'"));
+        let second = holder(&cluster, site, Some(first));
+        assert_eq!(holder(&cluster, site, None), second);
+        let known = cluster.wire().run(&[
+            "ip",
+            family,
+            "neighbour",
+            "show",
+            &site.parse::<SocketAddr>().unwrap().ip().to_string(),
+        ]);
+        assert!(known.unwrap().stdout.contains(&shoal_tests::Segment::Nodes.mac(second)));
+        sh(cluster.node(first), "nft delete table inet apart");
+        whole(&cluster);
+    }
+    let kept = holder(&cluster, SITES[0], None);
+    cluster.node(kept).stop_daemon().unwrap();
+    sleep(Duration::from_secs(18));
+    assert_eq!(holder(&cluster, SITES[0], None), kept);
+    cluster.kill_host(kept).unwrap();
+    let last = SITES.map(|site| holder(&cluster, site, Some(kept)))[0];
+    sh(cluster.node(last), "shoal address rm 192.0.2.100");
+    sh_until(cluster.node(last), "ip -o address show to 192.0.2.100 | wc -l", "0");
+}
+
+#[test]
+fn an_address_that_another_host_has_is_left_to_it_and_a_command_moves_one_in_a_cloud() {
+    let cluster = own_swarm(2);
+    let one = cluster.node(0);
+    for router in ["192.0.2.254", "2001:db8:0:1::fe"] {
+        sh_fails(one, &format!("shoal address create {router}"), "another host has it");
+        assert!(cluster.holders(router.parse().unwrap()).unwrap().is_empty());
+        advised(one, "address-taken", &format!("address {router}"))
+            .follow("shoal address rm *", &[]);
+    }
+    sh_fails(one, "shoal address create 203.0.113.9", "no Ethernet link that is up in that subnet");
+    sh_fails(one, "shoal address create --cloud 203.0.113.9", "no address-command");
+    advised(one, "address-down", "address 203.0.113.9").follow("shoal address rm *", &[]);
+
+    let cloud = cluster.directory().join("cloud").display().to_string();
+    sh(
+        one,
+        &format!("printf '#!/bin/sh\\necho $1 $(uname -n) >$0.route' >{cloud}; chmod +x {cloud}"),
+    );
+    cluster
+        .nodes()
+        .iter()
+        .for_each(|node| node.restart_daemon_with(&["--address-command", &cloud]).unwrap());
+    sh(
+        one,
+        "shoal node update --label-add edge=1 node2; shoal address create --cloud --node-label edge 203.0.113.9",
+    );
+    assert_eq!(sh(one, &format!("cat {cloud}.route")), "203.0.113.9 node2");
+    sh(one, "shoal node update --label-add edge=1 node1");
+    cluster.kill_host(1).unwrap();
+    sh_until(one, &format!("cat {cloud}.route"), "203.0.113.9 node1");
+    assert!(cluster.holders("203.0.113.9".parse().unwrap()).unwrap().contains(&0));
+}
