@@ -6,6 +6,7 @@ mod drain;
 mod move_volume;
 mod promote;
 mod rejoin;
+mod restore_snapshot;
 mod restore_state;
 mod restore_volume;
 mod roll_back;
@@ -13,6 +14,7 @@ mod rotate_ca;
 mod rotate_secret;
 mod scale;
 mod switch_lane;
+mod take_over;
 pub(crate) mod trust;
 mod update;
 mod update_database;
@@ -27,6 +29,7 @@ pub(crate) const ALL: &[Step] = &[
     ("move-volume", move_volume::run),
     ("promote", promote::run),
     ("rejoin", rejoin::run),
+    ("restore-snapshot", restore_snapshot::run),
     ("restore-state", restore_state::run),
     ("restore-volume", restore_volume::run),
     ("roll-back", roll_back::run),
@@ -34,6 +37,7 @@ pub(crate) const ALL: &[Step] = &[
     ("rotate-secret", rotate_secret::run),
     ("scale", scale::run),
     ("switch-lane", switch_lane::run),
+    ("take-over", take_over::run),
     ("trust", trust::run),
     ("update", update::run),
     ("update-database", update_database::run),

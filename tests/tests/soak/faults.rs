@@ -7,7 +7,7 @@ mod full_disk;
 mod kill_daemon;
 mod kill_process;
 mod partition;
-mod power_loss;
+pub(crate) mod power_loss;
 mod stop_daemon;
 mod stop_process;
 

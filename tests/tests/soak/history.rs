@@ -34,7 +34,8 @@ pub(crate) enum Event {
     Inserted(u64),
     /// All rows of the database, as the first and last of each unbroken run.
     Rows(Vec<(u64, u64)>),
-    /// From the begin of a backup of the database to the end of its restore.
+    /// From the begin of a backup of the database to the end of its restore, or from the moment that a
+    /// standby's copy is said to be of until its takeover.
     Rewound,
     /// A read of the config that serves as a register. It begins with the value 0.
     Read {

@@ -43,6 +43,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         clients::start(scope, &world);
         settle(&world)?;
         upgrade_all(&world)?;
+        workload::float(&world)?;
         // So even a short run has both kinds of paths.
         actions::trust::set(&world, actions::trust::MOST_NODES)?;
         let start = Instant::now();

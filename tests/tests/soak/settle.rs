@@ -3,6 +3,7 @@
 use crate::{
     clients::{rows, status},
     history::{Event, Millis, Path},
+    workload::FLOATING,
     world::{NODES, PATIENCE, World, index, items, name, text},
 };
 use anyhow::{bail, ensure};
@@ -40,7 +41,14 @@ fn is_settled(world: &World) -> anyhow::Result<()> {
     let findings = status::findings(world, world.manager())?;
     ensure!(findings.is_empty(), "the status has {findings:?}");
     containers(world, &tasks(world)?)?;
-    clients(world)
+    clients(world)?;
+    if world.wanted.lock().has_address { address(world) } else { Ok(()) }
+}
+
+fn address(world: &World) -> anyhow::Result<()> {
+    let holders = world.cluster().holders(FLOATING.parse()?)?;
+    ensure!(holders.len() == 1, "{holders:?} have the floating address");
+    world.cluster().client(0).http_get(&format!("http://{FLOATING}:8080/")).map(drop)
 }
 
 fn nodes(world: &World) -> anyhow::Result<()> {

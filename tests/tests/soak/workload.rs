@@ -15,6 +15,8 @@ use std::{
 
 pub(crate) const DEPLOY_SHOP: &str = "stack deploy -d --resolve-image never -c soak/shop.yml shop";
 
+pub(crate) const FLOATING: &str = "192.0.2.100";
+
 /// What the operator has asked for.
 #[derive(Clone)]
 pub(crate) struct Wanted {
@@ -24,11 +26,19 @@ pub(crate) struct Wanted {
     pub(crate) release: u32,
     pub(crate) password: u32,
     pub(crate) has_extra: bool,
+    pub(crate) has_address: bool,
 }
 
 impl Wanted {
     pub(crate) fn at_first() -> Self {
-        Self { managers: vec![0, 1, 2], replicas: 3, release: 0, password: 0, has_extra: false }
+        Self {
+            managers: vec![0, 1, 2],
+            replicas: 3,
+            release: 0,
+            password: 0,
+            has_extra: false,
+            has_address: false,
+        }
     }
 
     /// Returns the number of tasks of each service.
@@ -83,6 +93,13 @@ pub(crate) fn deploy(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Adds the floating address, once all nodes have this version.
+pub(crate) fn float(world: &World) -> anyhow::Result<()> {
+    world.insist(&format!("address create {FLOATING}"))?;
+    world.wanted.lock().has_address = true;
+    Ok(())
+}
+
 pub(crate) fn remove_stack(world: &World, stack: &str) -> anyhow::Result<()> {
     let is_gone = || -> anyhow::Result<bool> {
         let networks = world.get("/networks")?;
@@ -98,6 +115,7 @@ pub(crate) fn remove_stack(world: &World, stack: &str) -> anyhow::Result<()> {
 /// Removes all that [`deploy`] and the actions have made.
 pub(crate) fn remove(world: &World) -> anyhow::Result<()> {
     crate::actions::trust::set(world, "")?;
+    world.command(&format!("address rm {FLOATING}"))?;
     world.command("service rm db")?;
     world.command("config rm register")?;
     remove_stack(world, "extra")?;

@@ -1,16 +1,21 @@
 //! Backs up the running database and returns to that backup, which must have all rows from before it.
 
 use crate::{
-    history::{Event, Harm},
+    history::{Event, Harm, Millis},
     plan::Dice,
     workload::remove_volumes,
     world::{World, items, until},
 };
 
 pub(super) fn run(world: &World, _: &mut Dice) -> anyhow::Result<()> {
-    let (home, file) = (world.home()?, world.file("rows.tar"));
-    let begin = world.history.now();
+    let (begin, file) = (world.history.now(), world.file("rows.tar"));
     world.insist(&format!("volume backup -o {file} rows"))?;
+    rewind(world, begin, &format!("volume restore -i {file} rows"))
+}
+
+/// Stops the database for a command that restores a backup from after `begin`.
+pub(super) fn rewind(world: &World, begin: Millis, restore: &str) -> anyhow::Result<()> {
+    let home = world.home()?;
     world.harming(&[Harm::Database], || {
         world.insist("service scale -d db=0")?;
         until("the database to stop", || {
@@ -19,7 +24,7 @@ pub(super) fn run(world: &World, _: &mut Dice) -> anyhow::Result<()> {
                 .iter()
                 .all(|one| one["Labels"]["com.docker.swarm.service.name"] != "db"))
         })?;
-        world.insist(&format!("volume restore -i {file} rows"))?;
+        world.insist(restore)?;
         world.history.since(begin, Event::Rewound);
         world.insist("service scale -d db=1").map(drop)
     })?;

@@ -20,7 +20,7 @@ pub(super) fn run(world: &World, dice: &mut Dice) -> anyhow::Result<()> {
     world.harming(&[Harm::Host(node)], || switch_on(world, node))
 }
 
-pub(super) fn switch_off(world: &World, node: usize) -> anyhow::Result<()> {
+pub(crate) fn switch_off(world: &World, node: usize) -> anyhow::Result<()> {
     world.history.note(format!("{} loses its power", name(node)));
     // Otherwise the kernel would close the connections, and the eBPF programs would go on.
     world.cluster().cut(node)?;
@@ -29,7 +29,7 @@ pub(super) fn switch_off(world: &World, node: usize) -> anyhow::Result<()> {
     keep_logs(world, node)
 }
 
-pub(super) fn switch_on(world: &World, node: usize) -> anyhow::Result<()> {
+pub(crate) fn switch_on(world: &World, node: usize) -> anyhow::Result<()> {
     world.cluster.write().boot(&[node])?;
     disk::mount(&world.node(node))?;
     world.start_daemon(node)
