@@ -1,6 +1,7 @@
 //! Why restic has failed, and what helps.
 use serde_json::Value;
 use std::process::ExitStatus;
+use tokio::time::error::Elapsed;
 use zeroize::Zeroizing;
 
 /// Shorter values are not hidden, since they are settings rather than secrets.
@@ -31,7 +32,10 @@ pub enum ResticError {
     Password,
     /// It has made no progress in time.
     #[error("the repository does not answer in time")]
-    Timeout(#[from] tokio::time::error::Elapsed),
+    Timeout(#[from] Elapsed),
+    /// It was still retrying after this error when its time was up.
+    #[error("the repository cannot be reached: {0}")]
+    Retrying(String),
     /// The repository lists a snapshot and cannot deliver it.
     #[error("the snapshot cannot be read: {0}")]
     Unreadable(String),
@@ -44,31 +48,23 @@ pub enum ResticError {
 }
 
 impl ResticError {
-    pub(crate) fn of<'a>(
-        status: ExitStatus,
-        output: &str,
-        secrets: impl Iterator<Item = &'a str>,
-    ) -> ResticError {
-        let lines = output.lines().map(|line| {
-            let json: Value = serde_json::from_str(line).unwrap_or_default();
-            json["message"]
-                .as_str()
-                .or(json["error"]["message"].as_str())
-                .unwrap_or(line)
-                .trim()
-                .to_owned()
-        });
-        let mut text = Zeroizing::new(Vec::from_iter(lines).join("; "));
-        for secret in secrets.filter(|secret| secret.len() >= SHORTEST_SECRET) {
-            text = Zeroizing::new(text.replace(secret, "***"));
+    /// restic retries even a wrong certificate or a missing bucket, so its last attempt has the cause.
+    pub(crate) fn of_timeout(elapsed: Elapsed, output: &str, secrets: &[&str]) -> ResticError {
+        let attempt = output.lines().rev().find_map(|line| line.split_once("retrying after "));
+        match attempt.and_then(|(_, rest)| rest.split_once(": ")) {
+            Some((_, cause)) => ResticError::Retrying(shown(cause, secrets)),
+            None => ResticError::Timeout(elapsed),
         }
-        let end: String = text.chars().skip(text.chars().count().saturating_sub(SHOWN)).collect();
+    }
+
+    pub(crate) fn of(status: ExitStatus, output: &str, secrets: &[&str]) -> ResticError {
+        let end = shown(output, secrets);
         match status.code() {
             Some(10) => ResticError::NoRepository,
             Some(11) => ResticError::Locked,
             Some(12) => ResticError::Password,
             _ if end.is_empty() => ResticError::Failed(status.to_string()),
-            _ => ResticError::Failed(end.replace(char::is_control, " ")),
+            _ => ResticError::Failed(end),
         }
     }
 
@@ -81,7 +77,7 @@ impl ResticError {
             ResticError::Settings(_) | ResticError::Password => {
                 "give the right --password-file and --env-file"
             }
-            ResticError::NoRepository | ResticError::Timeout(_) => {
+            ResticError::NoRepository | ResticError::Timeout(_) | ResticError::Retrying(_) => {
                 "check that each manager reaches the repository"
             }
             ResticError::Locked => {
@@ -90,7 +86,28 @@ impl ResticError {
             ResticError::Unreadable(_) => {
                 "check and repair the repository with restic, and make a new backup"
             }
-            ResticError::Failed(_) | ResticError::Io(_) => "remove the cause",
+            ResticError::Failed(_) | ResticError::Io(_) => {
+                "check the repository's credentials and free space, or the node that the error names"
+            }
         }
     }
+}
+
+/// The end of restic's output as one line, without the secrets.
+fn shown(output: &str, secrets: &[&str]) -> String {
+    let lines = output.lines().map(|line| {
+        let json: Value = serde_json::from_str(line).unwrap_or_default();
+        json["message"]
+            .as_str()
+            .or(json["error"]["message"].as_str())
+            .unwrap_or(line)
+            .trim()
+            .to_owned()
+    });
+    let mut text = Zeroizing::new(Vec::from_iter(lines).join("; "));
+    for secret in secrets.iter().filter(|secret| secret.len() >= SHORTEST_SECRET) {
+        text = Zeroizing::new(text.replace(secret, "***"));
+    }
+    let end = text.chars().skip(text.chars().count().saturating_sub(SHOWN));
+    end.map(|one| if one.is_control() { ' ' } else { one }).collect()
 }

@@ -88,8 +88,21 @@ impl Restic {
     #[boxed]
     pub async fn reach(&self, create: bool) -> Result<(), ResticError> {
         check_program().await?;
+        // `init` leaves an existing repository alone. It comes first since it also makes the bucket, for
+        // which every other command would wait.
+        let missing = if create {
+            match self.run(&["init"], REACH).await {
+                Ok(_) => return Ok(()),
+                Err(error @ (ResticError::Timeout(_) | ResticError::Retrying(_))) => {
+                    return Err(error);
+                }
+                Err(error) => error,
+            }
+        } else {
+            ResticError::NoRepository
+        };
         match self.run(&["cat", "config", "--no-lock"], REACH).await {
-            Err(ResticError::NoRepository) if create => self.run(&["init"], REACH).await.map(drop),
+            Err(ResticError::NoRepository) => Err(missing),
             other => other.map(drop),
         }
     }
@@ -202,9 +215,19 @@ impl Restic {
     }
 
     async fn run(&self, words: &[&str], limit: Duration) -> Result<Vec<u8>, ResticError> {
-        let (mut running, mut output) = (Running::start(&mut self.command(words)?)?, Vec::new());
+        self.output(Running::start(&mut self.command(words)?)?, limit).await
+    }
+
+    async fn output(&self, mut running: Running, limit: Duration) -> Result<Vec<u8>, ResticError> {
         let mut pipe = running.stdout.take().ok_or(ResticError::Missing)?.take(MAX_OUTPUT);
-        timeout(limit, pipe.read_to_end(&mut output)).await??;
+        let mut output = Vec::new();
+        match timeout(limit, pipe.read_to_end(&mut output)).await {
+            Ok(read) => read?,
+            Err(elapsed) => {
+                let (_, errors) = timeout(LIST, running.interrupt()).await??;
+                return Err(ResticError::of_timeout(elapsed, &errors, &self.secrets()?));
+            }
+        };
         drop(pipe);
         self.finish(running).await.map(|()| output)
     }
@@ -214,10 +237,14 @@ impl Restic {
         if status.success() {
             return Ok(());
         }
+        Err(ResticError::of(status, &errors, &self.secrets()?))
+    }
+
+    fn secrets(&self) -> Result<Vec<&str>, ResticError> {
         let location = str::from_utf8(self.repository.location.bytes()).unwrap_or_default();
         let in_url = location.rsplit_once('@').and_then(|(login, _)| login.rsplit(':').next());
         let values = self.variables()?.into_iter().map(|(_, value)| value);
-        Err(ResticError::of(status, &errors, values.chain(in_url).chain([self.password()?])))
+        Ok(values.chain(in_url).chain([self.password()?]).collect())
     }
 
     fn variables(&self) -> Result<Vec<(&str, &str)>, ResticError> {

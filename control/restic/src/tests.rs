@@ -27,6 +27,10 @@ fn files_are_read_as_people_save_them() {
         (saved.password().unwrap(), saved.variables().unwrap()),
         ("open sesame", vec![("KEY", "a b")])
     );
+    assert_eq!(
+        restic("a", "A=b#c # old\nB='d #e'\t# new\nC=#f").variables().unwrap(),
+        [("A", "b#c"), ("B", "d #e"), ("C", "#f")]
+    );
     assert!(restic("\n", "").password().is_err());
     assert_eq!(
         restic("a", "A=1\nhunter22").variables().unwrap_err().to_string(),
@@ -40,8 +44,18 @@ async fn an_error_has_restics_words_without_secrets() {
     let running = Running::start(Command::new("sh").args(["-c", script])).unwrap();
     let error = restic("password1", "KEY=key-of-s3").finish(running).await.unwrap_err();
     assert_eq!(error.to_string(), "restic has failed: *** ***; ***");
-    assert!(matches!(
-        ResticError::of(ExitStatus::from_raw(11 << 8), "", [].into_iter()),
-        ResticError::Locked
-    ));
+    assert!(matches!(ResticError::of(ExitStatus::from_raw(11 << 8), "", &[]), ResticError::Locked));
+}
+
+#[tokio::test]
+async fn a_timeout_names_what_restic_was_retrying() {
+    let script =
+        "echo 'Stat(<config/>) returned error, retrying after 2.8s: no bucket for key-of-s3' >&2
+        echo; exec sleep 60";
+    let mut running =
+        Running::start(Command::new("sh").args(["-c", script]).stdout(Stdio::piped())).unwrap();
+    running.stdout.as_mut().unwrap().read_u8().await.unwrap();
+    let error =
+        restic("password1", "KEY=key-of-s3").output(running, Duration::ZERO).await.unwrap_err();
+    assert_eq!(error.to_string(), "the repository cannot be reached: no bucket for ***");
 }

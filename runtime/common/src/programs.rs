@@ -28,7 +28,7 @@ pub struct Running {
     /// Its standard output, if that is piped.
     pub stdout: Option<ChildStdout>,
     ended: JoinHandle<io::Result<(ExitStatus, String)>>,
-    _wanted: oneshot::Sender<()>,
+    wanted: oneshot::Sender<()>,
 }
 
 impl Running {
@@ -39,9 +39,9 @@ impl Running {
     pub fn start(command: &mut Command) -> io::Result<Running> {
         let mut child =
             command.process_group(0).stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
-        let ((_wanted, dropped), stdin, stdout) =
+        let ((wanted, dropped), stdin, stdout) =
             (oneshot::channel(), child.stdin.take(), child.stdout.take());
-        Ok(Running { stdin, stdout, ended: crate::spawn(watch(child, dropped)), _wanted })
+        Ok(Running { stdin, stdout, ended: crate::spawn(watch(child, dropped)), wanted })
     }
 
     /// Closes its input, and returns how it has ended, with the end of its standard error.
@@ -51,6 +51,15 @@ impl Running {
     pub async fn wait(mut self) -> io::Result<(ExitStatus, String)> {
         self.stdin = None;
         (&mut self.ended).await?
+    }
+
+    /// Ends it, and returns the same as [`Running::wait`].
+    ///
+    /// # Errors
+    /// If it cannot be waited for.
+    pub async fn interrupt(self) -> io::Result<(ExitStatus, String)> {
+        drop(self.wanted);
+        self.ended.await?
     }
 }
 
@@ -91,10 +100,17 @@ pub fn variables(lines: &str) -> Result<Vec<(&str, &str)>, usize> {
     let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
     let read = lines.map(|(line, number): (&str, usize)| {
         let pair = line.strip_prefix("export ").unwrap_or(line).split_once('=');
-        let pair = pair.map(|(name, value)| (name.trim(), unquoted(value.trim())));
+        let pair = pair.map(|(name, value)| (name.trim(), unquoted(uncommented(value.trim()))));
         pair.filter(|(name, _)| !name.is_empty()).ok_or(number)
     });
     read.collect()
+}
+
+/// A comment begins at a `#` after a blank, outside quotes.
+fn uncommented(value: &str) -> &str {
+    let heads = value.match_indices('#').map(|(at, _)| &value[..at]);
+    let mut heads = heads.filter(|head| head.ends_with([' ', '\t'])).map(str::trim_end);
+    heads.find(|head| !head.starts_with(['"', '\'']) || unquoted(head) != *head).unwrap_or(value)
 }
 
 /// A text without the pair of quotes around it.
