@@ -138,7 +138,7 @@ fn unable(state: &State, reports: &Reports, group: &Group<'_>, pair: &Pair) -> O
         (Ok(()), Some(since)) if round.lease != pair.lease && round.time > since.after(SLACK) => (
             "a container with the volume was started by an earlier version, and has no lease"
                 .to_owned(),
-            format!("restart the task of {}", pair.service),
+            format!("restart its task: `shoal service update --force {}`", pair.service),
         ),
         _ => return None,
     };

@@ -1,6 +1,7 @@
 //! Gives the database a standby, and lets its host fail until that has taken over and an alert says so.
 
 use crate::{
+    clients::status,
     faults::power_loss::{switch_off, switch_on},
     history::{Event, Harm},
     plan::Dice,
@@ -21,6 +22,14 @@ pub(super) fn run(world: &World, dice: &mut Dice) -> anyhow::Result<()> {
     world.insist(
         "service update -d --label-add shoal.standby=3s --label-add shoal.standby.takeover=3h db",
     )?;
+    // A task from before an upgrade gets no lease until it is restarted, as the status advises.
+    let is_old = || {
+        let findings = status::findings(world, world.manager()).unwrap_or_default();
+        findings.iter().any(|one| one.contains("started by an earlier version"))
+    };
+    if !pair(world, |one| one.state == "copying" && (one.leased || is_old()))?.leased {
+        super::update_database::run(world, dice)?;
+    }
     let first = pair(world, |one| one.state == "copying" && one.leased)?;
     let node = index(&first.node)?;
     dice.sleep(0.0..4.0);
