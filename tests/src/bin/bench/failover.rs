@@ -120,7 +120,7 @@ fn reflinks(root: &Path, scale: u32, runs: usize) -> anyhow::Result<Vec<Row>> {
     let node = cluster.node(0);
     sh(
         node,
-        "truncate -s 8G image; /sbin/mkfs.xfs -q image; mount -o loop image volumes
+        "truncate -s 8G disk; /sbin/mkfs.xfs -q disk; mount -o loop disk volumes
               /sbin/losetup --direct-io=on $(findmnt -no SOURCE volumes)",
     )?;
     let postgres = database(&cluster, root, scale)?;
