@@ -1,4 +1,4 @@
-mod rounds;
+pub(crate) mod rounds;
 
 use crate::{Digests, Pass, Receiver, Sender, disk_usage, inventory, step::Step};
 use rand::{Rng, SeedableRng, rngs::StdRng};

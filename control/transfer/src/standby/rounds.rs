@@ -150,10 +150,9 @@ impl Rounds<'_> {
     fn moment(&mut self, pair: &Pair) -> Result<Option<(Round, Rests)>, Status> {
         let (runtime, limit) = (&self.own.runtime, pair.policy.pause);
         let directory = runtime.volumes().standby_directory();
-        let rests = pair
-            .volumes
-            .iter()
-            .map(|_| Ok((Spool::temporary(&directory)?, Clones::prepare(&directory)?)));
+        let rests = self.senders.iter().map(|sender| {
+            Ok((Spool::temporary(&directory)?, Clones::prepare(sender, &directory)?))
+        });
         let mut rests: Rests = rests.collect::<io::Result<_>>().map_err(unreadable)?;
         let usages = || Vec::from_iter(pair.volumes.iter().map(|it| runtime.volumes().usage(it)));
         let (before, ids) = (usages(), writers_of(runtime, pair));

@@ -21,7 +21,7 @@ fn round(home: &Path, sender: &mut Sender, random: &mut StdRng) -> ([Vec<Vec<u8>
     });
     sender.pass(Pass::Live, &mut live).unwrap();
     write();
-    let mut clones = Clones::prepare(home).unwrap();
+    let mut clones = Clones::prepare(sender, home).unwrap();
     sender.pass_with_clones(&mut clones, &mut last).unwrap();
     let moment = archive(&original);
     write();
@@ -72,7 +72,7 @@ fn the_copy_is_always_one_round(home: &Path) -> bool {
 }
 
 /// The disk is mounted in a namespace that ends with this process, and reached through `/proc`.
-fn on_disk(kind: &str) -> Option<bool> {
+pub(crate) fn on_disk(kind: &str, test: fn(&Path) -> bool) -> Option<bool> {
     let home = tempfile::tempdir().unwrap();
     let script = format!(
         "truncate -s 320M image; /sbin/mkfs.{kind} -q image >&2; mkdir disk; mount -o loop image disk; cd disk; echo; exec cat"
@@ -85,18 +85,20 @@ fn on_disk(kind: &str) -> Option<bool> {
         .spawn()
         .unwrap();
     let is_mounted = std::io::Read::read_exact(shell.stdout.as_mut().unwrap(), &mut [0]).is_ok();
-    let has_cloned = is_mounted
-        .then(|| the_copy_is_always_one_round(Path::new(&format!("/proc/{}/cwd/.", shell.id()))));
+    let outcome = is_mounted.then(|| test(Path::new(&format!("/proc/{}/cwd/.", shell.id()))));
     shell.wait().unwrap();
-    has_cloned
+    outcome
 }
 
 #[test]
 fn on_ext4_a_round_counts_whole_or_not_at_all() {
-    assert_eq!(on_disk("ext4"), Some(false));
+    assert_eq!(on_disk("ext4", the_copy_is_always_one_round), Some(false));
 }
 
 #[test]
 fn with_reflinks_large_files_are_read_after_the_moment_and_are_still_of_it() {
-    assert_eq!(["xfs", "btrfs"].map(on_disk), [Some(true); 2]);
+    assert_eq!(
+        ["xfs", "btrfs"].map(|kind| on_disk(kind, the_copy_is_always_one_round)),
+        [Some(true); 2]
+    );
 }
