@@ -12,6 +12,7 @@ use shoal_tests::{Cluster, Inbox, Outcome, Postgres, RunningTask, patiently, pro
 use std::{
     env,
     path::Path,
+    process::Command,
     sync::mpsc::{RecvTimeoutError, channel},
     thread::{self, sleep},
     time::{Duration, Instant, SystemTime},
@@ -21,9 +22,11 @@ fn now() -> Timestamp {
     SystemTime::now().into()
 }
 
-/// From within the task's network, so that no cut keeps the client from the old writer.
+/// From within the task's network, so that no cut keeps the client from the old writer. It stays out of
+/// the task's cgroup, which is frozen for good if the host dies during a round.
 fn query(psql: &Path, task: &RunningTask, sql: &str) -> anyhow::Result<String> {
-    let mut command = task.command("timeout")?;
+    let mut command = Command::new("nsenter");
+    command.args(["--target", &task.pid.to_string(), "--net", "timeout"]);
     Outcome::of(command.arg("10").arg(psql).args([
         "-h",
         "127.0.0.1",
