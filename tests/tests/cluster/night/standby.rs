@@ -231,3 +231,22 @@ fn a_lease_outlasts_the_loss_of_the_managers_and_of_the_writers_daemon() {
     sleep(Duration::from_secs(34));
     assert!(Path::new(&format!("/proc/{}/root/data", task.pid)).exists());
 }
+
+#[test]
+fn a_task_of_an_earlier_version_has_no_lease_until_it_is_restarted() {
+    let cluster = own_swarm(3);
+    let manager = cluster.node(0);
+    sh(
+        manager,
+        "shoal service create -d --name app -l shoal.standby=1s -l shoal.standby.takeover=1m \
+         --constraint node.role==worker --mount src=data,dst=/data shoal-web:1",
+    );
+    let writer = cluster.node(cluster.wait_for_tasks("app", 1, patiently()).unwrap()[0].node);
+    // The shim of such a version was given no leases.
+    let bundles = writer.exec_root().join("containers");
+    sh(writer, &format!(r#"sed -i 's/"leases"/"unknown"/' {}/*/shim.json"#, bundles.display()));
+    let advice = advised(manager, "standby-missing", "volume data").saying("an earlier version");
+    assert!(!manager.next_round().unwrap().leased);
+    advice.follow("shoal service update --force *", &[]);
+    assert!(manager.next_round().unwrap().leased);
+}
