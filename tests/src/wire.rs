@@ -16,10 +16,13 @@ pub(crate) struct Wire {
 impl Wire {
     pub(crate) fn start(guardian: &Guardian) -> anyhow::Result<Self> {
         let (v4, v6) = (Segment::Nodes.v4(ROUTER), Segment::Nodes.v6(ROUTER));
+        // Otherwise a bridge takes the lowest MAC address of its ports, and changes it when a node boots
+        // again. The other nodes would then send to the old one for the 8 s that Linux takes to notice.
+        let mac = Segment::Nodes.mac(ROUTER.into());
         let script = format!(
             "echo 1 >/proc/sys/net/ipv4/ip_forward\n\
              echo 1 >/proc/sys/net/ipv6/conf/all/forwarding\n\
-             ip link add {BRIDGE} type bridge\n\
+             ip link add {BRIDGE} address {mac} type bridge\n\
              off=/proc/sys/net/bridge; for call in iptables ip6tables arptables; do\n\
              [ ! -e $off/bridge-nf-call-$call ] || echo 0 >$off/bridge-nf-call-$call; done\n\
              ip link set {BRIDGE} up\n\

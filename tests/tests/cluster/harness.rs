@@ -55,6 +55,18 @@ fn a_cut_node_is_reached_by_nobody_until_it_is_healed() {
 }
 
 #[test]
+fn the_router_keeps_its_mac_address_when_the_nodes_boot_again() {
+    let mut cluster = Cluster::builder().nodes(2).without_daemons().start().unwrap();
+    let mac = |cluster: &Cluster| {
+        let shown = cluster.wire().run(&["ip", "-brief", "link", "show", "type", "bridge"]);
+        shown.unwrap().ok().unwrap().split_whitespace().nth(2).unwrap().to_owned()
+    };
+    let before = mac(&cluster);
+    cluster.boot(&[0, 1]).unwrap();
+    assert_eq!(mac(&cluster), before);
+}
+
+#[test]
 fn a_delayed_node_answers_later_and_loses_nothing() {
     const ONE_WAY_DELAY: Duration = Duration::from_millis(50);
     let cluster = Cluster::builder().nodes(2).without_daemons().start().unwrap();
