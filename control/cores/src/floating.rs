@@ -184,9 +184,34 @@ pub fn statuses(state: &State, reports: &Reports) -> Vec<AddressStatus> {
     ADDRESSES.values(state).into_iter().map(status).collect()
 }
 
-/// The addresses that no node holds, or that another host has.
+/// The addresses that no node holds, that another host has, or that could not move.
 pub fn findings(state: &State, reports: &Reports) -> Vec<Finding> {
-    ADDRESSES.values(state).iter().filter_map(|one| fault(state, reports, one)).collect()
+    let found = |one| fault(state, reports, one).or_else(|| alone(state, reports, one));
+    ADDRESSES.values(state).iter().filter_map(found).collect()
+}
+
+/// Why none of these nodes can hold the address. `None` while one is fit or has not answered yet.
+fn obstacles(reports: &Reports, one: &Floating, nodes: Vec<&Node>) -> Option<Vec<String>> {
+    let reason = |node: &Node| match (reports.get(&node.id)?, fitness(reports, one, node)) {
+        (Err(why), _) | (_, Some(Fitness::Unfit(why))) => {
+            Some(format!("{} ({why})", node.hostname()))
+        }
+        _ => None,
+    };
+    nodes.into_iter().map(reason).collect()
+}
+
+/// A label that only the holder has is the operator's choice, and a node that is down has its own finding.
+fn alone(state: &State, reports: &Reports, one: &Floating) -> Option<Finding> {
+    let (holder, mut others) = (state.nodes.get(one.holder.as_ref()?)?, candidates(state, one));
+    others.retain(|node| !is_holder(one, node));
+    let reasons = obstacles(reports, one, others).filter(|all| !all.is_empty())?;
+    let reasons = list(&Vec::from_iter(reasons.iter().map(String::as_str)));
+    let what = format!("no node could take it over from {}: {reasons}", holder.hostname());
+    let remedy =
+        "give a second node a link to that subnet, and let the managers reach its port 2377/tcp";
+    let object = format!("address {}", one.address);
+    Some(finding(Severity::Warning, Fault::AddressAlone, &object, what, remedy.to_owned()))
 }
 
 fn fault(state: &State, reports: &Reports, one: &Floating) -> Option<Finding> {
@@ -202,15 +227,7 @@ fn fault(state: &State, reports: &Reports, one: &Floating) -> Option<Finding> {
         return Some(finding(Severity::Critical, Fault::AddressTaken, &object, what, remedy));
     }
     // While a node is fit or has not answered, the address is about to move.
-    let reasons = candidates(state, one).into_iter().map(|node| {
-        match (reports.get(&node.id)?, fitness(reports, one, node)) {
-            (Err(why), _) | (_, Some(Fitness::Unfit(why))) => {
-                Some(format!("{} ({why})", node.hostname()))
-            }
-            _ => None,
-        }
-    });
-    let reasons: Vec<String> = reasons.collect::<Option<_>>()?;
+    let reasons = obstacles(reports, one, candidates(state, one))?;
     let what = match &one.node_label {
         Some(label) if reasons.is_empty() => format!("no ready node has the label {label}"),
         _ => format!(

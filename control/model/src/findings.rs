@@ -120,6 +120,8 @@ pub enum Fault {
     AddressDown,
     /// Another host has a floating address.
     AddressTaken,
+    /// None of the other nodes that may hold a floating address could take it over.
+    AddressAlone,
     /// A receiver does not accept alerts.
     AlertFailed,
     /// No node may take a task, for other reasons.

@@ -39,6 +39,23 @@ fn an_address_moves_only_when_its_holder_fails_or_a_better_one_exists() {
 }
 
 #[test]
+fn an_address_that_no_other_node_could_take_is_a_finding() {
+    let (mut world, one) = (World::with_database(""), floating("192.0.2.9"));
+    world.apply(
+        create(&world.state, Floating { holder: Some("n1".into()), ..one.clone() }).unwrap(),
+    );
+    let said = |fitness| Ok([(one.address, fitness)].into());
+    let mut reports: Reports =
+        [("n1".into(), said(Fitness::Holds)), ("n2".into(), Err("closed".into()))].into();
+    let mut faults = |third| {
+        reports.insert("n3".into(), said(third));
+        Vec::from_iter(findings(&world.state, &reports).into_iter().map(|found| found.fault))
+    };
+    assert_eq!(faults(Fitness::Ready([0; 6])), []);
+    assert_eq!(faults(Fitness::Unfit("no link".into())), [Fault::AddressAlone]);
+}
+
+#[test]
 fn addresses_that_cannot_float_are_refused() {
     let mut world = World::with_database("");
     world.set_node("n1", |node| {

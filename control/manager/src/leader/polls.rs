@@ -6,7 +6,9 @@ use crate::{edit, error::chain};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_common::{Boxed, spawn};
-use shoal_identity::{CONNECT_TIMEOUT, NodeCertificate, connect_for_streams, node_config};
+use shoal_identity::{
+    CONNECT_TIMEOUT, IdentityError, NodeCertificate, connect_for_streams, node_config,
+};
 use shoal_model::{Change, NodeState, State};
 use shoal_rpc::Json;
 use shoal_store::Store;
@@ -152,7 +154,13 @@ pub(super) async fn connect(
     let addr = node.description.as_ref().and_then(|said| said.control_addr);
     let addr = addr.filter(|_| node.status.state == NodeState::Ready);
     let addr = addr.ok_or_else(|| away("is not ready".to_owned()))?;
-    let unreachable = |error| away(format!("does not answer: {}", chain(&error)));
+    // The errors of connections call every server a manager.
+    let unreachable = |error| match error {
+        IdentityError::Connect { reason, .. } | IdentityError::Busy { reason, .. } => {
+            away(format!("does not answer at {addr}: {reason}"))
+        }
+        other => away(format!("does not answer: {}", chain(&other))),
+    };
     let tls = node_config(&certificate.borrow(), id).map_err(unreachable)?;
     let channel = connect_for_streams(CONNECT_TIMEOUT, Some(PING_TIMEOUT), addr, tls).await;
     Ok((channel.map_err(unreachable)?, addr))
