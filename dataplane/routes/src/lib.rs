@@ -26,7 +26,9 @@ mod values;
 pub use compile::{
     HostError, ServiceLabels, ServiceNetwork, check_hosts, check_own_labels, compile, compile_with,
 };
-pub use compile::{TaskPort, check_changed_rules, check_config, label_warnings, task_ports};
+pub use compile::{
+    Reach, TaskPort, check_changed_rules, check_config, host_name, label_warnings, task_ports,
+};
 pub use containers::*;
 pub use document::{DocumentError, read_document};
 pub use encoded::find_encoded;

@@ -31,6 +31,12 @@ pub enum ImageError {
         /// What is wrong with it.
         reason: &'static str,
     },
+    /// The client may not give an image a name that its archive has. Nothing of it is stored.
+    #[error("{reason}")]
+    NameRefused {
+        /// Names the image.
+        reason: String,
+    },
     /// The archive cannot be loaded. Nothing of it is stored.
     #[error("invalid image archive: {what}: {reason}; {remedy}")]
     Corrupt {

@@ -159,12 +159,22 @@ impl ImageStore {
         archive: impl Read + Send,
         cancel: &Cancel,
     ) -> Result<Vec<LoadedImage>, ImageError> {
-        self.load_archive(&Archive::stage(archive, &self.directory("tmp"), cancel)?, cancel)
+        self.load_admitted(archive, cancel, &|_| Ok(()))
+    }
+
+    /// Like [`load_unless`](Self::load_unless), but loads nothing if `admit` refuses one of the names.
+    pub fn load_admitted(
+        &self,
+        archive: impl Read + Send,
+        cancel: &Cancel,
+        admit: &dyn Fn(&Reference) -> Result<(), String>,
+    ) -> Result<Vec<LoadedImage>, ImageError> {
+        self.load_archive(&Archive::stage(archive, &self.directory("tmp"), cancel)?, cancel, admit)
     }
 
     /// Loads every image of a directory that holds an OCI layout.
     pub fn load_layout(&self, directory: &Path) -> Result<Vec<LoadedImage>, ImageError> {
-        self.load_archive(&Archive::directory(directory), &Cancel::default())
+        self.load_archive(&Archive::directory(directory), &Cancel::default(), &|_| Ok(()))
     }
 
     /// All images, by id, without those whose configuration is damaged or missing: another caller
@@ -361,8 +371,11 @@ impl ImageStore {
         &self,
         archive: &Archive,
         cancel: &Cancel,
+        admit: &dyn Fn(&Reference) -> Result<(), String>,
     ) -> Result<Vec<LoadedImage>, ImageError> {
         let plans = manifest::plans(archive)?;
+        let mut names = plans.iter().flat_map(|plan| &plan.names);
+        names.try_for_each(admit).map_err(|reason| ImageError::NameRefused { reason })?;
         let intake = Intake::new(self, cancel.clone());
         for layer in plans.iter().flat_map(|plan| &plan.layers) {
             load_layer(&intake, archive, layer, cancel)?;
