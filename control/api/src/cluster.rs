@@ -35,7 +35,7 @@ use tokio::io::DuplexStream;
 
 /// Has the id of the node whose container or exec a request is about. The path stays Docker's, so that
 /// the rules of authorization plugins apply to it.
-const NODE_HEADER: &str = "shoal-node";
+pub(crate) const NODE_HEADER: &str = "shoal-node";
 
 /// Shoal's own routes that may have that header.
 const OF_ONE_NODE: &[&str] = &["/shoal/volumes/", "/shoal/guests", "/shoal/ended-logs/"];

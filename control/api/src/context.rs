@@ -1,5 +1,6 @@
 //! The parts of the daemon that every handler uses.
 use crate::{
+    audit::Audit,
     authorization::Authorization,
     backend::{Swarm, read},
     balancing::Balancing,
@@ -40,6 +41,8 @@ pub struct ApiContext {
     pub daemon: Arc<DaemonInfo>,
     /// Plugins that allow or refuse requests.
     pub authorization: Authorization,
+    /// Who has asked this node for which change.
+    pub audit: Audit,
     /// Events of the cluster and of this node; [`crate::serve()`] publishes them.
     pub events: Events,
     /// Whether the web page is served (`--ui`).

@@ -43,6 +43,8 @@ pub struct DaemonInfo {
     pub generic_resources: Vec<GenericResource>,
     /// What is dangerous about the daemon's settings, and what its host lacks, for `docker info`.
     pub warnings: Vec<String>,
+    /// Whether it has a TCP socket whose clients need a certificate or a token.
+    pub verifies_clients: bool,
     /// Version of this program, with its commit.
     pub version: String,
     /// Commit that it was built from; empty if unknown.

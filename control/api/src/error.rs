@@ -1,6 +1,6 @@
 //! Errors of requests: a status and `{"message": …}`.
 use axum::{
-    Json,
+    Extension, Json,
     http::StatusCode,
     response::{IntoResponse, Response},
 };
@@ -56,8 +56,9 @@ impl IntoResponse for ApiError {
         if self.status == StatusCode::NOT_MODIFIED {
             return self.status.into_response();
         }
-        (self.status, Json(json!({ "message": shoal_common::shortened(&self.message) })))
-            .into_response()
+        let body = Json(json!({ "message": shoal_common::shortened(&self.message) }));
+        // The audit log finds the reason of a refusal in the extension.
+        (self.status, Extension(self), body).into_response()
     }
 }
 
@@ -85,6 +86,7 @@ impl From<ImageError> for ApiError {
             | ImageError::InvalidReference { .. }
             | ImageError::Corrupt { .. }
             | ImageError::InvalidContainerId { .. } => StatusCode::BAD_REQUEST,
+            ImageError::NameRefused { .. } => StatusCode::FORBIDDEN,
             ImageError::DiskFull { .. } => StatusCode::INSUFFICIENT_STORAGE,
             ImageError::InUse { .. }
             | ImageError::LastName { .. }

@@ -11,6 +11,7 @@
 //! `context`, which knows none of them. `tests/routes/layers.rs` has the whole order.
 
 mod api_version;
+mod audit;
 mod authorization;
 mod backend;
 mod balancing;
@@ -23,6 +24,8 @@ mod diagnosis;
 mod error;
 mod events;
 mod filters;
+mod gate;
+mod limits;
 mod lookup;
 #[cfg(feature = "testing")]
 pub mod memory;
@@ -41,6 +44,7 @@ pub mod testserver;
 mod times;
 mod tunnel;
 
+pub use audit::Audit;
 pub use authorization::Authorization;
 pub use backend::{LocalState, LogStream, Swarm, SwarmInfo};
 pub use balancing::Balancing;
@@ -50,7 +54,7 @@ pub use daemon::{DaemonInfo, DaemonSettings};
 pub use diagnosis::Diagnosis;
 pub use events::Events;
 pub use metrics::metrics_router;
-pub use router::{cluster_routers, router};
+pub use router::{cluster_routers, read_only_router, router};
 pub use serve::{serve, serve_each};
 pub use server::{Listener, ServerTls, TlsFiles, serve_connection, serve_metrics};
 pub use task_usage::{TaskUsage, task_usage};

@@ -5,6 +5,7 @@ use crate::{
     cluster::{Cluster, NodeApis},
     context::ApiContext,
     error::ApiError,
+    gate::Gate,
     params,
     pass::pass,
     routes,
@@ -21,13 +22,19 @@ use std::sync::Arc;
 
 /// The API of this node, with and without a version in the path.
 pub fn router(ctx: ApiContext) -> Router {
-    authorized(&ctx, versioned(&ctx))
+    authorized(&ctx, versioned(&ctx), false)
 }
 
 /// The API of this node, and the same one with the containers of all nodes.
 pub fn cluster_routers(ctx: ApiContext, nodes: Arc<dyn NodeApis>) -> (Router, Router) {
     let cluster = Cluster::new(ctx.clone(), nodes, versioned(&ctx));
-    (authorized(&ctx, cluster.clone().own_routes()), authorized(&ctx, cluster.routes()))
+    let own = authorized(&ctx, cluster.clone().own_routes(), false);
+    (own, authorized(&ctx, cluster.routes(), false))
+}
+
+/// The lists, inspections and events of this node's API, without variables and contents.
+pub fn read_only_router(ctx: ApiContext, nodes: Arc<dyn NodeApis>) -> Router {
+    authorized(&ctx, Cluster::new(ctx.clone(), nodes, versioned(&ctx)).own_routes(), true)
 }
 
 fn versioned(ctx: &ApiContext) -> Router {
@@ -37,13 +44,13 @@ fn versioned(ctx: &ApiContext) -> Router {
     Router::new().fallback(move |request: Request| answer(ctx.clone(), routes.clone(), request))
 }
 
-/// Adds the checks of browsers' requests and of authorization plugins, and the headers of every
-/// response.
-fn authorized(ctx: &ApiContext, routes: Router) -> Router {
+/// Adds the checks of tokens, of browsers' requests and of authorization plugins, the audit log, and
+/// the headers of every response.
+fn authorized(ctx: &ApiContext, routes: Router, is_read_only: bool) -> Router {
     let server: Arc<str> = format!("Shoal/{} (linux)", ctx.daemon.version).into();
-    let ctx = ctx.clone();
+    let (ctx, gate) = (ctx.clone(), Gate::new(ctx.clone(), is_read_only));
     Router::new().fallback(move |request: Request| {
-        respond(ctx.clone(), routes.clone(), server.clone(), request)
+        respond(ctx.clone(), Arc::clone(&gate), routes.clone(), server.clone(), request)
     })
 }
 
@@ -59,8 +66,13 @@ async fn linearizable(State(ctx): State<ApiContext>, request: Request, next: Nex
     // Creating an object reads nothing from this manager's state.
     let of_cluster = !path.ends_with("/create") && CLUSTER_OBJECTS.contains(&kind)
         || matches!(path, "swarm" | "swarm/update" | "swarm/unlockkey");
+    // The check of a token has caught up already.
+    let has_token = request.extensions().get::<Arc<shoal_model::access::Permit>>().is_some();
     // A node that does not manage refuses here, since it might begin to before the handler reads.
-    if of_cluster && let Err(refusal) = ctx.swarm.catch_up().await {
+    if of_cluster
+        && !has_token
+        && let Err(refusal) = ctx.swarm.catch_up().await
+    {
         return ApiError::from(refusal).into_response();
     }
     next.run(request).await
@@ -68,6 +80,7 @@ async fn linearizable(State(ctx): State<ApiContext>, request: Request, next: Nex
 
 async fn respond(
     ctx: ApiContext,
+    gate: Arc<Gate>,
     routes: Router,
     server: Arc<str>,
     mut request: Request,
@@ -76,14 +89,17 @@ async fn respond(
         *request.uri_mut() = uri;
     }
     let checked = if ctx.ui { browser::check(&request, &ctx.daemon.hostname) } else { Ok(()) };
-    let mut response = match checked {
-        Ok(()) => ctx.authorization.check(request, |request| pass(routes, request)).await,
-        Err(refusal) => {
-            // A client that is still writing would see a broken connection.
-            drop(params::buffer(request.into_body()).await);
-            refusal.into_response()
+    let identified = |request: Request| async {
+        match checked {
+            Ok(()) => ctx.authorization.check(request, |it| gate.authorize(routes, it)).await,
+            Err(refusal) => {
+                // A client that is still writing would see a broken connection.
+                drop(params::buffer(request.into_body()).await);
+                refusal.into_response()
+            }
         }
     };
+    let mut response = gate.identify(request, identified).await;
     let headers = response.headers_mut();
     if ctx.ui {
         browser::protect(headers);

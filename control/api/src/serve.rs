@@ -1,5 +1,6 @@
 //! Runs the API of a node: the server with its routes, and the two tasks that publish events.
 use crate::{
+    backend::read,
     context::ApiContext,
     events::{follow, follow_node, restarted},
     router::router,
@@ -29,6 +30,10 @@ pub async fn serve_each(
 ) -> io::Result<()> {
     if listeners.is_empty() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "no socket to serve the API on"));
+    }
+    for tls in listeners.iter().filter_map(|(listener, _)| listener.tls()) {
+        let swarm = Arc::clone(&ctx.swarm);
+        tls.take_tokens(move || read(&*swarm, shoal_access::are_tokens_used).unwrap_or(false));
     }
     let (events, swarm) = (ctx.events.clone(), Arc::clone(&ctx.swarm));
     let of_cluster = restarted(move || follow(events.clone(), Arc::clone(&swarm)));

@@ -13,7 +13,7 @@ mod unread;
 
 use crate::browser::VerifiedHost;
 use axum::{Extension, body::Body, response::Response};
-pub(crate) use client::ClientConnection;
+pub(crate) use client::{ClientConnection, WeakConnection};
 use client::{MonitoredBody, Receiver, Socket};
 use heads::{Heads, MAX_HEAD};
 use hyper::{Request, Version, body::Incoming, server::conn::http1, service::service_fn};
@@ -86,7 +86,7 @@ impl Listener {
         }
     }
 
-    fn tls(&self) -> Option<Arc<ServerTls>> {
+    pub(crate) fn tls(&self) -> Option<Arc<ServerTls>> {
         match self {
             Listener::Tls(_, tls) => Some(Arc::clone(tls)),
             Listener::Unix(_) | Listener::Tcp(_) => None,
@@ -203,11 +203,22 @@ async fn open(
     Ok((stream, certificates))
 }
 
+/// Who is at the other end of a connection. Requests that another node forwards have none.
+pub(crate) struct Peer {
+    /// As in the audit log: `uid:0`, `cert:NAME` or `anonymous`.
+    pub(crate) user: String,
+    /// Its address or its process.
+    pub(crate) from: String,
+    /// Whether it lacks the certificate that the socket asks for.
+    pub(crate) needs_token: bool,
+}
+
 /// What a request's handlers know of its connection.
 #[derive(Clone)]
 struct Client {
     receiver: Receiver,
     certificates: Option<ClientCertificates>,
+    peer: Arc<Peer>,
     has_tls: bool,
     waits: Arc<Waits>,
 }
@@ -224,6 +235,7 @@ impl Client {
         if let Some(certificates) = self.certificates {
             request.extensions_mut().insert(certificates);
         }
+        request.extensions_mut().insert(self.peer);
         if self.has_tls {
             request.extensions_mut().insert(VerifiedHost);
         }
@@ -239,7 +251,8 @@ async fn connection(
     permit: ConnectionPermit,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let has_tls = tls.is_some();
+    let (has_tls, verifies) = (tls.is_some(), tls.as_ref().is_some_and(|tls| tls.verifies()));
+    let (account, from) = socket.peer();
     let (receiver, sender) = socket.split();
     let waits = permit.waits();
     let opening = open(tokio::io::join(receiver.clone(), sender), tls, Arc::clone(&waits));
@@ -254,7 +267,12 @@ async fn connection(
         Ok(Err(e)) => return tracing::info!(error = %e, "an API connection was not established"),
         Err(_) => return,
     };
-    let client = Client { receiver, certificates, has_tls, waits };
+    let named = certificates.as_ref().and_then(|all| all.first());
+    let named = named.map(|own| format!("cert:{}", common_name(own).unwrap_or_default()));
+    let needs_token = verifies && named.is_none();
+    let user = named.or(account).unwrap_or_else(|| "anonymous".to_owned());
+    let peer = Arc::new(Peer { user, from, needs_token });
+    let client = Client { receiver, certificates, peer, has_tls, waits };
     let service = service_fn(move |request| client.clone().answer(routes.clone(), request));
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder

@@ -194,10 +194,12 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
             plugins: Vec::new(),
             generic_resources: Vec::new(),
             warnings: Vec::new(),
+            verifies_clients: false,
             version: "0.1.0".into(),
             git_commit: String::new(),
         }),
         authorization: Authorization::default(),
+        audit: crate::Audit::new(dir.join("audit")),
         events: Events::default(),
         ui: false,
     }

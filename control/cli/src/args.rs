@@ -1,5 +1,6 @@
 //! Commands and flags, with Docker's names and defaults.
 
+mod access;
 mod backup;
 mod backups;
 mod balancer;
@@ -33,6 +34,7 @@ use clap::{Args, Subcommand};
 pub use backup::SwarmRestore;
 pub use connection::Connection;
 
+pub(crate) use access::*;
 pub(crate) use backup::SwarmBackup;
 pub(crate) use backups::*;
 pub(crate) use balancer::*;
@@ -140,6 +142,11 @@ pub enum Command {
     /// Manage floating addresses, which move to another node when theirs fails
     #[command(subcommand)]
     Address(AddressCommand),
+    /// Manage tokens, which give a person or a CI job a role
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Show who has changed what on all nodes, and what was refused
+    Audit(Audit),
     /// Keep clients from all published ports, on all nodes
     Ban(Ban),
     /// Lift bans

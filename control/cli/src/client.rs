@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use shoal_common::spawn;
-use shoal_model::gojson;
+use shoal_model::{access::TOKEN_PREFIX, gojson};
 
 /// API version of all requests, unless `DOCKER_API_VERSION` has another one.
 const API_VERSION: &str = "1.50";
@@ -36,7 +36,7 @@ pub(crate) struct Client {
     version: String,
     /// Version of this program, with its commit.
     program_version: &'static str,
-    /// `HttpHeaders` of the settings.
+    /// `HttpHeaders` of the settings, and the token.
     headers: HeaderMap,
     settings: Settings,
 }
@@ -57,6 +57,9 @@ impl Client {
             let value = HeaderValue::from_str(value).map_err(|e| invalid(e.to_string()))?;
             let name: Result<HeaderName, _> = name.parse();
             headers.insert(name.map_err(|e| invalid(e.to_string()))?, value);
+        }
+        if let Some(token) = variable("SHOAL_TOKEN") {
+            headers.insert(header::AUTHORIZATION, bearer(&token, &endpoint)?);
         }
         Ok(Client { endpoint, version, program_version, headers, settings })
     }
@@ -259,6 +262,26 @@ impl Client {
         let upgraded = hyper::upgrade::on(response).await;
         Ok(TokioIo::new(upgraded.map_err(|e| CliError::io("unable to upgrade to tcp", e))?))
     }
+}
+
+/// The header for a token, which may come from a file with a BOM, quotes or a line end.
+fn bearer(token: &str, endpoint: &Endpoint) -> CliResult<HeaderValue> {
+    if !endpoint.is_private() {
+        return Err(CliError::usage(format!(
+            "SHOAL_TOKEN is not sent to {}, since others could read it on the way: use --tlsverify",
+            endpoint.host
+        )));
+    }
+    let token = token.trim_matches(|c: char| c.is_whitespace() || "\u{feff}\"'".contains(c));
+    // Without its prefix, a socket would take it for a proxy's and leave the client all rights.
+    let value = HeaderValue::from_str(&format!("Bearer {token}")).ok();
+    let mut value = value.filter(|_| token.starts_with(TOKEN_PREFIX)).ok_or_else(|| {
+        CliError::usage(format!(
+            "SHOAL_TOKEN is damaged: a token is one line that begins with {TOKEN_PREFIX}"
+        ))
+    })?;
+    value.set_sensitive(true);
+    Ok(value)
 }
 
 const JSON: (HeaderName, &str) = (header::CONTENT_TYPE, "application/json");

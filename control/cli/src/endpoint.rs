@@ -9,7 +9,7 @@ use crate::{
     tls,
 };
 use rustls::{ClientConfig, pki_types::ServerName};
-use std::{fs, io, path::PathBuf, sync::Arc};
+use std::{fs, io, net::SocketAddr, path::PathBuf, sync::Arc};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream},
@@ -37,7 +37,7 @@ pub(crate) struct Endpoint {
 enum Target {
     Unix(PathBuf),
     Tcp(String),
-    Tls { address: String, name: ServerName<'static>, config: Arc<ClientConfig> },
+    Tls { address: String, name: ServerName<'static>, config: Arc<ClientConfig>, is_verified: bool },
     Ssh(SshHost),
 }
 
@@ -95,6 +95,7 @@ impl Endpoint {
                             address,
                             name: name.map_err(|e| refused(&e.to_string()))?,
                             config: Arc::new(config),
+                            is_verified: verify,
                         }
                     }
                 }
@@ -104,12 +105,23 @@ impl Endpoint {
         Ok(Endpoint { host, target })
     }
 
+    /// Whether only the daemon can read what is sent to it.
+    pub(crate) fn is_private(&self) -> bool {
+        match &self.target {
+            Target::Unix(_) | Target::Ssh(_) | Target::Tls { is_verified: true, .. } => true,
+            Target::Tcp(address) | Target::Tls { address, .. } => {
+                address.starts_with("localhost:")
+                    || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
+            }
+        }
+    }
+
     /// Opens a connection.
     pub(crate) async fn connect(&self) -> io::Result<Box<dyn Stream>> {
         let stream: Box<dyn Stream> = match &self.target {
             Target::Unix(path) => Box::new(UnixStream::connect(path).await?),
             Target::Tcp(address) => Box::new(TcpStream::connect(address).await?),
-            Target::Tls { address, name, config } => {
+            Target::Tls { address, name, config, .. } => {
                 let stream = TcpStream::connect(address).await?;
                 let connector = TlsConnector::from(Arc::clone(config));
                 Box::new(connector.connect(name.clone(), stream).await?)

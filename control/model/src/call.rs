@@ -56,6 +56,8 @@ pub enum ControlCall {
     Alert(crate::alerts::AlertCall),
     /// Reads or changes the floating addresses.
     Address(crate::floating::AddressCall),
+    /// Adds or removes a token.
+    Token(crate::access::TokenCall),
     /// Reads or changes the HTTP proxy.
     Http(HttpCall),
     /// Creates a service.

@@ -41,6 +41,9 @@ pub fn is_proxy(id: &str) -> bool {
     id.starts_with(PROXY_PREFIX)
 }
 
+/// The kind of the record with the proxy's settings.
+pub const HTTP_SETTINGS: &str = "http-settings";
+
 impl Dependency {
     /// Whether the managers keep it for themselves, so that the API does not show it.
     pub fn is_hidden(&self) -> bool {

@@ -4,6 +4,7 @@
 //! Docker's Engine API ([`docker`]), so that `inspect` returns what was requested. Everything that
 //! the cluster derives has its own types here.
 
+pub mod access;
 pub mod alerts;
 mod assignment;
 pub mod backups;
@@ -92,7 +93,7 @@ pub use firewall::{FirewallBypass, FirewallHealth, FirewallProgram, PortRange};
 pub use generic::GenericResource;
 pub use guests::{GUEST_PREFIX, GUEST_SUFFIX, Guest, GuestRequest, is_guest};
 pub use host_networks::HostNetworks;
-pub use http::{HTTP_HOST_LABEL, HttpCall, is_proxy, proxy_id};
+pub use http::{HTTP_HOST_LABEL, HTTP_SETTINGS, HttpCall, is_proxy, proxy_id};
 pub use index::WaitingTask;
 pub use key::IdKey;
 pub use labels::{admit_labels, borrowed_labels, label_problems};

@@ -47,6 +47,10 @@ pub(crate) struct DaemonArguments {
     /// Socket(s) at which a manager serves the containers of all nodes, named NODE/NAME
     #[arg(long = "cluster-host", value_name = "HOST")]
     pub(crate) cluster_hosts: Vec<String>,
+    /// Socket(s) that only list and inspect, without variables, commands, contents and logs: for Prometheus, Traefik
+    /// and dashboards
+    #[arg(long = "read-only-host", value_name = "HOST")]
+    pub(crate) read_only_hosts: Vec<String>,
     /// Serve a web page with nodes, services and traffic at /ui/ on the sockets of the API, for clients of the API
     #[arg(long)]
     pub(crate) ui: bool,

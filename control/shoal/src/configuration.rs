@@ -21,6 +21,7 @@ use std::{
 const LISTS: &[(&str, &str)] = &[
     ("hosts", "host"),
     ("cluster-hosts", "cluster-host"),
+    ("read-only-hosts", "read-only-host"),
     ("labels", "label"),
     ("host-gateway-ips", "host-gateway-ip"),
     ("insecure-registries", "insecure-registry"),

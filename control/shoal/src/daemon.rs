@@ -17,7 +17,10 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use rustix::fs::{FlockOperation, flock};
-use shoal_api::{ApiContext, Authorization, Events, LocalState, cluster_routers, serve_each};
+use shoal_api::{
+    ApiContext, Audit, Authorization, Events, Listener, LocalState, cluster_routers,
+    read_only_router, serve_each,
+};
 use shoal_common::{boxed, spawn};
 use shoal_containers::{Runtime, RuntimeConfig};
 use shoal_exchange::Exchange;
@@ -37,7 +40,7 @@ use std::{
     ffi::OsString,
     fs::{self, File, OpenOptions},
     io::{Read, Write},
-    iter::{repeat, repeat_n},
+    iter::{repeat_n, repeat_with},
     net::SocketAddr,
     os::unix::{fs::PermissionsExt, net::UnixDatagram},
     path::Path,
@@ -89,7 +92,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let api_host = hosts.iter().find(|host| host.starts_with("unix://")).unwrap_or(&spare).clone();
     hosts.extend((!hosts.contains(&api_host)).then(|| spare.clone()));
     let (mut listeners, mut socket_files) = (Vec::new(), Vec::new());
-    for host in hosts.iter().chain(&arguments.cluster_hosts) {
+    for host in hosts.iter().chain(&arguments.cluster_hosts).chain(&arguments.read_only_hosts) {
         let group = group.filter(|_| *host != spare);
         let (listener, file) = sockets::listen(host, group, &access).await?;
         listeners.push(listener);
@@ -100,6 +103,8 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         .context("could not parse GenericResource")?;
     let served = hosts.iter().chain(&arguments.cluster_hosts);
     daemon.warnings = served.filter_map(|host| sockets::warning(host, &access)).collect();
+    daemon.verifies_clients = matches!(access, sockets::TcpAccess::Tls { verifies: true, .. })
+        && listeners.iter().any(|listener| matches!(listener, Listener::Tls(..)));
     if let Some(state) = docker_host.as_ref().and_then(DockerHost::state) {
         daemon.data_root = state.to_owned();
     }
@@ -150,7 +155,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let state_dir = arguments.data_root.join("swarm");
     fs::create_dir_all(&state_dir).with_context(|| format!("create {}", state_dir.display()))?;
     fs::set_permissions(&state_dir, fs::Permissions::from_mode(0o700))?;
-    plane.served.extend(listeners.iter().filter_map(shoal_api::Listener::tcp_addr));
+    plane.served.extend(listeners.iter().filter_map(Listener::tcp_addr));
     let plane = Arc::new(NodePlane::new(plane));
     // It defines the node's own networks, which the data plane needs first.
     let containers = Standalone::open(StandaloneConfig {
@@ -225,6 +230,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         guests: Arc::clone(&guests),
         daemon,
         authorization,
+        audit: Audit::new(arguments.data_root.join("audit")),
         events,
         ui: arguments.ui,
     };
@@ -237,7 +243,9 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let reload = spawn(reload.run(ctx.clone(), Arc::clone(&membership)));
     let (own, cluster) = cluster_routers(ctx.clone(), Arc::clone(&membership) as _);
     forwarded.start(own.clone(), &membership);
-    let routes = repeat_n(own, hosts.len()).chain(repeat(cluster));
+    let read_only = repeat_with(|| read_only_router(ctx.clone(), Arc::clone(&membership) as _));
+    let routes = repeat_n(own, hosts.len()).chain(repeat_n(cluster, arguments.cluster_hosts.len()));
+    let routes = routes.chain(read_only);
     let listeners = listeners.into_iter().zip(routes).collect();
     notify_systemd();
     let served = serve_each(listeners, ctx, boxed(shutdown_signal()?)).await;

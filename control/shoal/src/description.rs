@@ -40,6 +40,7 @@ pub(crate) fn gather(data_root: &Path, settings: DaemonSettings) -> DaemonInfo {
         plugins: plugins(has_journal()),
         generic_resources: Vec::new(),
         warnings: Vec::new(),
+        verifies_clients: false,
         version: version::VERSION.to_owned(),
         git_commit: version::commit().to_owned(),
     }

@@ -12,7 +12,8 @@ use axum::{
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use shoal_model::access::Permit;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Maximum body of an answer that plugins get, bytes. Of longer ones they get status and headers.
 const MAX_RESPONSE: u64 = 1 << 20;
@@ -26,7 +27,7 @@ const PEM_LINE: usize = 64;
 #[derive(Serialize, Default)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Call {
-    /// The common name in the client's certificate.
+    /// The common name in the client's certificate, or `token:NAME`.
     #[serde(skip_serializing_if = "String::is_empty")]
     user: String,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -63,9 +64,15 @@ impl Call {
         let certificates = parts.extensions.get::<ClientCertificates>();
         let certificates = certificates.map(|all| all.as_slice()).unwrap_or_default();
         let user = certificates.first().map(|own| common_name(own).unwrap_or_default());
+        let token = parts
+            .extensions
+            .get::<Arc<Permit>>()
+            .map(|it| (format!("token:{}", it.name), "Bearer"));
+        let (user, user_auth_n_method) =
+            token.or(user.map(|user| (user, "TLS"))).unwrap_or_default();
         let call = Call {
-            user_auth_n_method: if user.is_some() { "TLS" } else { "" },
-            user: user.unwrap_or_default(),
+            user,
+            user_auth_n_method,
             request_method: parts.method.to_string(),
             request_uri,
             request_body,
@@ -97,14 +104,14 @@ impl Call {
     }
 }
 
-/// Whether plugins get a body: only JSON, and no passwords.
+/// Whether plugins get a body: only JSON, and no passwords or tokens.
 fn shows_body(path: &str, headers: &HeaderMap) -> bool {
     let without_version = match path.strip_prefix("/v").and_then(|rest| rest.split_once('/')) {
         Some((version, rest)) if version.starts_with(|c: char| c.is_ascii_digit()) => rest,
         _ => path.trim_start_matches('/'),
     };
     let is_json = headers.get(header::CONTENT_TYPE).is_some_and(params::is_json);
-    is_json && !without_version.starts_with("auth")
+    is_json && !without_version.starts_with("auth") && without_version != "shoal/tokens"
 }
 
 /// Path and query as the handlers read them: a long query is in a header (`server/heads.rs`).
@@ -162,7 +169,6 @@ fn encoded_pem(der: &[u8]) -> String {
 mod tests {
     use super::*;
     use rcgen::{CertificateParams, DnType, KeyPair};
-    use std::sync::Arc;
 
     #[tokio::test]
     async fn a_client_is_known_by_its_certificate() {

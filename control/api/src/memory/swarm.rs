@@ -118,6 +118,14 @@ impl Swarm for MemorySwarm {
                 ErrorKind::FailedPrecondition,
                 "no host of a cluster in memory fails",
             )),
+            ControlCall::Token(call) => {
+                let mut inner = self.manager()?;
+                let migration = inner.state.migration(shoal_model::DataFormat::V7);
+                inner.apply(vec![migration])?;
+                let changes = shoal_access::change_tokens(&inner.state, &call, now());
+                let refused = |why| ControlError::new(ErrorKind::FailedPrecondition, why);
+                inner.apply(changes.map_err(refused)?).map(done)
+            }
             ControlCall::Http(_) => Err(ControlError::new(
                 ErrorKind::FailedPrecondition,
                 "no node of a cluster in memory has an HTTP proxy",

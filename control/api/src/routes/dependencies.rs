@@ -9,6 +9,7 @@ use crate::{
     convert::dependencies::dependency,
     error::{Answer, ApiError},
     filters::Filters,
+    limits::Limits,
     lookup,
     params::{self, Params},
 };
@@ -35,11 +36,13 @@ pub(super) fn routes() -> Router<ApiContext> {
 }
 
 fn of(path: &str, kind: DependencyKind) -> Router<ApiContext> {
-    let list = move |ctx, params| list(kind, ctx, params);
-    let create = move |ctx, body| create(kind, ctx, body);
+    let list = move |ctx, limits, params| list(kind, ctx, limits, params);
+    let create = move |ctx, limits, body| create(kind, ctx, limits, body);
     let inspect = move |ctx, reference| inspect(kind, ctx, reference);
-    let remove = move |ctx, reference| remove(kind, ctx, reference);
-    let update = move |ctx, reference, params, body| update(kind, ctx, reference, params, body);
+    let remove = move |ctx, limits, reference| remove(kind, ctx, limits, reference);
+    let update = move |ctx, limits, reference, params, body| {
+        update(kind, ctx, limits, reference, params, body)
+    };
     let preview = move |ctx, reference, body| preview(kind, ctx, reference, body);
     Router::new()
         .route(path, get(list))
@@ -49,10 +52,17 @@ fn of(path: &str, kind: DependencyKind) -> Router<ApiContext> {
         .route(&format!("/shoal{path}/{{id}}/preview"), post(preview))
 }
 
-async fn list(kind: DependencyKind, State(ctx): State<ApiContext>, params: Params) -> Answer {
+async fn list(
+    kind: DependencyKind,
+    State(ctx): State<ApiContext>,
+    limits: Limits,
+    params: Params,
+) -> Answer {
     let filters = Filters::parse(params.get("filters"), filters(kind))?;
     let all: Vec<Arc<Dependency>> = ctx.read(|state| {
         let all = state.dependencies(kind).values().filter(|one| !one.is_hidden());
+        let scope = limits.scope(state);
+        let all = all.filter(|one| scope.as_ref().is_none_or(|it| it.has_dependency(one)));
         all.filter(|one| matches(&filters, one)).cloned().collect()
     })?;
     ok_blocking(move || all.iter().map(|one| dependency(kind, one)).collect()).await
@@ -70,10 +80,16 @@ fn matches(filters: &Filters, one: &Dependency) -> bool {
         && filters.cluster_labels("label", |name| one.labels.get(name).map(String::as_str))
 }
 
-async fn create(kind: DependencyKind, State(ctx): State<ApiContext>, body: Body) -> Answer {
+async fn create(
+    kind: DependencyKind,
+    State(ctx): State<ApiContext>,
+    limits: Limits,
+    body: Body,
+) -> Answer {
     let spec: DependencySpec = params::json(body).await?;
     let warnings = labels::checked(place(kind), &borrowed_labels(spec.labels.as_ref()), &[])?;
-    let id = ctx.swarm.call(ControlCall::CreateDependency { kind, spec: Box::new(spec) }).await?;
+    let id =
+        limits.call(&ctx, ControlCall::CreateDependency { kind, spec: Box::new(spec) }).await?;
     Ok(labels::warned(created(json!({ "ID": id })), &warnings))
 }
 
@@ -119,16 +135,18 @@ async fn preview(
 async fn remove(
     kind: DependencyKind,
     State(ctx): State<ApiContext>,
+    limits: Limits,
     Path(reference): Path<String>,
 ) -> Answer {
     let id = id_of(&ctx, kind, &reference)?;
-    ctx.swarm.call(ControlCall::RemoveDependency { kind, id }).await?;
+    limits.call(&ctx, ControlCall::RemoveDependency { kind, id }).await?;
     Ok(no_content())
 }
 
 async fn update(
     kind: DependencyKind,
     State(ctx): State<ApiContext>,
+    limits: Limits,
     Path(reference): Path<String>,
     params: Params,
     body: Body,
@@ -144,6 +162,6 @@ async fn update(
     })?;
     let warnings = labels::checked(place(kind), &borrowed_labels(spec.labels.as_ref()), &before)?;
     let spec = Box::new(spec);
-    ctx.swarm.call(ControlCall::UpdateDependency { kind, id, version, spec }).await?;
+    limits.call(&ctx, ControlCall::UpdateDependency { kind, id, version, spec }).await?;
     Ok(labels::warned(done(), &warnings))
 }

@@ -22,6 +22,7 @@ use crate::{
     error::{Answer, ApiError},
     events::now,
     filters::Filters,
+    limits::{Limits, forbidden},
     params::{self, Params},
     server::ClientConnection,
     times,
@@ -35,8 +36,9 @@ use axum::{
 };
 use filter::ImageFilter;
 use serde_json::{Value, json};
+use shoal_access::Scope;
 use shoal_common::spawn_blocking;
-use shoal_images::{Export, Image, ImageStore, Removed};
+use shoal_images::{Export, Image, ImageStore, Reference, Removed};
 use shoal_model::Timestamp;
 use shoal_registry::{Platform, PushRequest, Pusher};
 
@@ -145,6 +147,7 @@ fn created_at(image: &Image) -> Timestamp {
 
 async fn load(
     State(ctx): State<ApiContext>,
+    limits: Limits,
     client: Option<Extension<ClientConnection>>,
     params: Params,
     body: Body,
@@ -154,10 +157,17 @@ async fn load(
         return Err(ApiError::unsupported("loading one platform of an image (platform) is"));
     }
     let images = ctx.images.clone();
-    let load =
-        transfer::receive(body, client, move |archive, cancel| images.load_unless(archive, cancel));
+    let admit = move |name: &Reference| {
+        let Some(permit) = &limits.0 else { return Ok(()) };
+        let verdict = ctx.read(|state| Scope::new(state, permit).check_image_name(name));
+        verdict.map_err(|error| error.message)?.map_err(|why| forbidden(permit, why).message)
+    };
+    let load = transfer::receive(body, client, move |archive, cancel| {
+        images.load_admitted(archive, cancel, &admit)
+    });
     let loaded = match load.await {
         Ok(loaded) => loaded,
+        Err(refusal) if refusal.status == StatusCode::FORBIDDEN => return Err(refusal),
         // As in Docker, the status is 200 and the message says why. Clients look for it there.
         Err(error) => return Ok(progress::lines(&[progress::failure(&error)])),
     };

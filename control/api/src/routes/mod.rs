@@ -1,4 +1,5 @@
 //! Routes, one file per kind of object.
+mod access;
 mod auth;
 mod balancer;
 mod bans;
@@ -62,6 +63,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(dependencies::routes())
         .merge(events::routes())
         .merge(images::routes())
+        .merge(access::routes())
         .merge(auth::routes())
         .merge(pull::routes())
         .merge(containers::routes())

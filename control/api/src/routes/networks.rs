@@ -13,6 +13,7 @@ use crate::{
     convert::{self, containers::ContainerView, node_networks},
     error::{Answer, ApiError},
     filters::Filters,
+    limits::Limits,
     lookup,
     params::{self, Params},
 };
@@ -221,9 +222,11 @@ fn not_found(reference: &str) -> ApiError {
 /// A key that older clients send. It asks for a check of the name, which is always made.
 const CHECK_DUPLICATE: &str = "CheckDuplicate";
 
-async fn create(State(ctx): State<ApiContext>, body: Body) -> Answer {
+async fn create(State(ctx): State<ApiContext>, limits: Limits, body: Body) -> Answer {
     let Parsed::<docker::NetworkCreateRequest> { value: mut request, unknown } =
         params::given(body).await?;
+    // This comes before the daemon's default options, and before a network of this node is made.
+    limits.check(&ctx, &ControlCall::CreateNetwork { request: Box::new(request.clone()) })?;
     ctx.containers.complete_network(&mut request);
     let name = request.name.clone();
     if node_networks::is_predefined(&name) {
@@ -265,7 +268,11 @@ async fn create(State(ctx): State<ApiContext>, body: Body) -> Answer {
     Ok(labels::warned(created(json!({ "Id": id, "Warning": warnings.join("; ") })), &of_labels))
 }
 
-async fn remove(State(ctx): State<ApiContext>, Path(reference): Path<String>) -> Answer {
+async fn remove(
+    State(ctx): State<ApiContext>,
+    limits: Limits,
+    Path(reference): Path<String>,
+) -> Answer {
     if let Some((name, _)) =
         predefined_ids(&ctx).iter().find(|(name, id)| *name == reference || *id == reference)
     {
@@ -285,7 +292,7 @@ async fn remove(State(ctx): State<ApiContext>, Path(reference): Path<String>) ->
     match in_cluster {
         Some(Err(e)) if e.status != StatusCode::NOT_FOUND => Err(e),
         Some(Ok(id)) => {
-            ctx.swarm.call(ControlCall::RemoveNetwork { id }).await?;
+            limits.call(&ctx, ControlCall::RemoveNetwork { id }).await?;
             Ok(no_content())
         }
         _ => {

@@ -11,6 +11,7 @@ use crate::{
     convert::{canonical, node_networks, preview::preview, services::ServiceView, volume_options},
     error::{Answer, ApiError},
     filters::{Filters, in_labels},
+    limits::Limits,
     lookup,
     params::{self, Params},
 };
@@ -45,11 +46,14 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/shoal/services/{service}/preview", post(preview_update))
 }
 
-async fn list(State(ctx): State<ApiContext>, params: Params) -> Answer {
+async fn list(State(ctx): State<ApiContext>, limits: Limits, params: Params) -> Answer {
     let filters = Filters::parse(params.get("filters"), &FILTERS)?;
     let (status, defaults) = (params.flag("status"), params.flag("insertDefaults"));
     let services: Vec<ServiceView> = ctx.read(|state| {
-        let matching = state.services.values().filter(|s| matches(&filters, s));
+        let scope = limits.scope(state);
+        let shown =
+            state.services.values().filter(|s| scope.as_ref().is_none_or(|it| it.has_service(s)));
+        let matching = shown.filter(|s| matches(&filters, s));
         matching.map(|s| ServiceView::of(state, s, status)).collect()
     })?;
     ok_blocking(move || services.iter().map(|service| service.json(defaults)).collect()).await
@@ -66,6 +70,7 @@ fn matches(filters: &Filters, service: &Service) -> bool {
 
 async fn create(
     State(ctx): State<ApiContext>,
+    limits: Limits,
     Extension(version): Extension<ApiVersion>,
     params: Params,
     headers: HeaderMap,
@@ -90,7 +95,7 @@ async fn create(
     warnings.extend(scaling_warnings(None, &spec));
     warnings.extend(reserved_name(&spec));
     check_addresses(&ctx, None, &spec)?;
-    let id = ctx.swarm.call(ControlCall::CreateService { spec: Box::new(spec), auth }).await?;
+    let id = limits.call(&ctx, ControlCall::CreateService { spec: Box::new(spec), auth }).await?;
     Ok(created(json!({ "ID": id, "Warnings": unless_empty(warnings) })))
 }
 
@@ -242,7 +247,7 @@ async fn inspect(
 
 async fn update(
     State(ctx): State<ApiContext>,
-    Extension(api): Extension<ApiVersion>,
+    (Extension(api), limits): (Extension<ApiVersion>, Limits),
     cluster: Option<Extension<Cluster>>,
     Path(reference): Path<String>,
     params: Params,
@@ -294,7 +299,7 @@ async fn update(
         warnings.extend(changed_addresses(&present, &previous));
     }
     let spec = Box::new(spec);
-    ctx.swarm.call(ControlCall::UpdateService { id, version, spec, rollback, auth }).await?;
+    limits.call(&ctx, ControlCall::UpdateService { id, version, spec, rollback, auth }).await?;
     Ok(ok(json!({ "Warnings": unless_empty(warnings) })))
 }
 
@@ -349,9 +354,13 @@ async fn preview_update(
     Ok(ok(ctx.read(|state| preview(state, &present, spec))?))
 }
 
-async fn remove(State(ctx): State<ApiContext>, Path(reference): Path<String>) -> Answer {
+async fn remove(
+    State(ctx): State<ApiContext>,
+    limits: Limits,
+    Path(reference): Path<String>,
+) -> Answer {
     let id = id(&ctx, &reference)?;
-    ctx.swarm.call(ControlCall::RemoveService { id }).await?;
+    limits.call(&ctx, ControlCall::RemoveService { id }).await?;
     Ok(done())
 }
 

@@ -6,6 +6,7 @@ use crate::{
     convert::tasks::TaskViews,
     error::{Answer, ApiError},
     filters::Filters,
+    limits::Limits,
     lookup,
     params::Params,
     stream,
@@ -109,12 +110,14 @@ fn label_of<'a>(service: Option<&'a Service>, task: &'a Task, name: &str) -> Opt
     labels?.get(name).map(String::as_str)
 }
 
-async fn list(State(ctx): State<ApiContext>, params: Params) -> Answer {
+async fn list(State(ctx): State<ApiContext>, limits: Limits, params: Params) -> Answer {
     let filters = Filters::parse(params.get("filters"), &FILTERS)?;
     let this_node = ctx.swarm.info().node_id;
     let tasks = ctx.read(|state| {
         let filter = TaskFilter::new(state, filters, &this_node)?;
         let matching = filter.candidates(state).filter(|task| filter.matches(state, task));
+        let scope = limits.scope(state);
+        let matching = matching.filter(|task| scope.as_ref().is_none_or(|it| it.has_task(task)));
         Ok::<_, ApiError>(TaskViews::of(state, matching))
     })??;
     ok_blocking(move || tasks.json().collect()).await

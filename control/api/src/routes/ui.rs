@@ -28,6 +28,7 @@ const FILES: &[(&str, &str)] = files![
     "layout.js",
     "lists.js",
     "log.js",
+    "login.js",
     "map.js",
     "model.js",
     "page.js",

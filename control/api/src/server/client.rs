@@ -8,10 +8,11 @@ use axum::body::{Body, Bytes, HttpBody};
 use futures_util::FutureExt;
 use hyper::body::{Frame, SizeHint};
 use parking_lot::{Mutex, MutexGuard};
+use rustix::net::{Shutdown, shutdown};
 use std::{
     io,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Weak},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -52,6 +53,21 @@ enum Half {
 }
 
 impl Socket {
+    /// The client's account if it has one on this host, and its process or address.
+    pub(super) fn peer(&self) -> (Option<String>, String) {
+        match self {
+            Socket::Unix(socket) => {
+                let peer = socket.peer_cred().ok();
+                let process = peer.and_then(|peer| peer.pid()).unwrap_or(0);
+                (peer.map(|peer| format!("uid:{}", peer.uid())), format!("pid {process}"))
+            }
+            Socket::Tcp(socket) => {
+                let address = socket.peer_addr().map(|it| it.ip().to_canonical().to_string());
+                (None, address.unwrap_or_default())
+            }
+        }
+    }
+
     pub(super) fn split(self) -> (Receiver, Sender) {
         let (half, sender): (Half, Sender) = match self {
             Socket::Unix(socket) => {
@@ -134,6 +150,10 @@ impl ClientConnection {
         ClientConnection(receiver)
     }
 
+    pub(crate) fn downgrade(&self) -> WeakConnection {
+        WeakConnection(Arc::downgrade(&self.0.0))
+    }
+
     /// Returns when the client has disconnected.
     pub(crate) async fn disconnected(&self) {
         while !self.0.is_closed() {
@@ -165,6 +185,30 @@ impl ClientConnection {
         };
         // After that time the output is sent all the same.
         let _ = timeout(READ_TIMEOUT, all_read).await;
+    }
+}
+
+/// A connection that this does not keep open.
+pub(crate) struct WeakConnection(Weak<Mutex<Half>>);
+
+impl WeakConnection {
+    /// No other connection has this number while this value exists.
+    pub(crate) fn identity(&self) -> usize {
+        self.0.as_ptr().addr()
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+
+    /// Ends both directions, also if the connection was hijacked.
+    pub(crate) fn cut(&self) {
+        let Some(half) = self.0.upgrade() else { return };
+        // It fails if the client has left already.
+        let _ = match &*half.lock() {
+            Half::Unix(half) => shutdown(half.as_ref(), Shutdown::Both),
+            Half::Tcp(half) => shutdown(half.as_ref(), Shutdown::Both),
+        };
     }
 }
 

@@ -9,11 +9,11 @@ use rustls::{
 };
 use shoal_common::spawn_blocking;
 use std::{
-    fmt::Display,
+    fmt::{self, Display},
     fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
@@ -37,16 +37,23 @@ pub struct TlsFiles {
 type Version = Option<(i64, i64, u64, u64)>;
 
 /// TLS settings that follow their files.
-#[derive(Debug)]
 pub struct ServerTls {
     files: TlsFiles,
     current: Mutex<Current>,
+    /// Whether a client may come without a certificate, to present a token.
+    takes_tokens: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
-#[derive(Debug)]
+impl fmt::Debug for ServerTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServerTls").field("files", &self.files).finish_non_exhaustive()
+    }
+}
+
 struct Current {
     versions: [Version; 3],
-    config: Arc<ServerConfig>,
+    /// The second one lets clients in without a certificate.
+    configs: [Arc<ServerConfig>; 2],
 }
 
 /// The certificates that a client has presented, its own first.
@@ -58,20 +65,32 @@ impl ServerTls {
     /// # Errors
     /// If one cannot be read, or key and certificate do not belong together.
     pub fn new(files: TlsFiles) -> io::Result<ServerTls> {
-        let (versions, config) = (files.versions(), files.read()?);
-        Ok(ServerTls { files, current: Mutex::new(Current { versions, config }) })
+        let current =
+            Mutex::new(Current { versions: files.versions(), configs: files.read_both()? });
+        Ok(ServerTls { files, current, takes_tokens: OnceLock::new() })
+    }
+
+    /// Whether clients need a certificate or a token.
+    pub(crate) fn verifies(&self) -> bool {
+        self.files.client_ca.is_some()
+    }
+
+    /// Makes the certificate optional while `is_wanted` is true. Only the first call counts.
+    pub(crate) fn take_tokens(&self, is_wanted: impl Fn() -> bool + Send + Sync + 'static) {
+        self.takes_tokens.get_or_init(|| Box::new(is_wanted));
     }
 
     /// The settings for a new connection. While changed files are unusable, as between the
     /// replacement of the certificate and that of its key, the earlier settings stay.
     fn config(&self) -> Arc<ServerConfig> {
+        let takes_tokens = self.takes_tokens.get().is_some_and(|is_wanted| is_wanted());
         let versions = self.files.versions();
         let mut current = self.current.lock();
         if current.versions != versions {
-            match self.files.read() {
-                Ok(config) => {
+            match self.files.read_both() {
+                Ok(configs) => {
                     tracing::info!("the API's TLS files have changed and were read again");
-                    current.config = config;
+                    current.configs = configs;
                 }
                 Err(error) => tracing::warn!(
                     %error,
@@ -80,7 +99,7 @@ impl ServerTls {
             }
             current.versions = versions;
         }
-        Arc::clone(&current.config)
+        Arc::clone(&current.configs[usize::from(takes_tokens)])
     }
 
     /// Completes the handshake of a new connection.
@@ -105,7 +124,11 @@ impl TlsFiles {
         })
     }
 
-    fn read(&self) -> io::Result<Arc<ServerConfig>> {
+    fn read_both(&self) -> io::Result<[Arc<ServerConfig>; 2]> {
+        Ok([self.read(false)?, self.read(true)?])
+    }
+
+    fn read(&self, takes_tokens: bool) -> io::Result<Arc<ServerConfig>> {
         let provider = Arc::new(ring::default_provider());
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
@@ -119,6 +142,8 @@ impl TlsFiles {
                 }
                 let verifier =
                     WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+                let verifier =
+                    if takes_tokens { verifier.allow_unauthenticated() } else { verifier };
                 builder.with_client_cert_verifier(verifier.build().map_err(|e| in_file(path, e))?)
             }
         };

@@ -3,6 +3,7 @@ mod address;
 mod alert;
 mod archive;
 mod attach;
+mod audit;
 mod backup;
 mod backups;
 mod balancer;
@@ -60,6 +61,7 @@ mod swarm;
 mod system;
 mod takeover;
 mod task;
+mod token;
 mod top;
 mod update;
 mod upload;
@@ -148,6 +150,8 @@ pub(crate) async fn run(
         Command::Backup(command) => backups::run(client, command).await?,
         Command::Alert(command) => alert::run(client, command).await?,
         Command::Address(command) => address::run(client, command).await?,
+        Command::Token(command) => token::run(client, command).await?,
+        Command::Audit(args) => audit::run(client, args).await?,
         Command::Ban(args) => ban::ban(client, args).await?,
         Command::Unban(args) => ban::unban(client, args).await?,
         Command::Overlay(command) => overlay::run(client, command).await?,

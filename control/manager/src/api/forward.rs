@@ -244,6 +244,11 @@ impl Manager {
                 self.update_swarm(version, *spec, rotate).await.map(done)
             }
             ControlCall::SetFormat(to) => {
+                // They would keep a cluster that has no tokens any more from returning to format 6.
+                if to == shoal_model::DataFormat::V6 {
+                    let forget = |state: &_| Ok(shoal_access::forget_removed_tokens(state));
+                    crate::edit::records(self.store(), forget).await?;
+                }
                 self.store().set_format(to).await.map(done).map_err(from_store)
             }
             ControlCall::UpdateNode { id, version, spec } => {
@@ -260,6 +265,11 @@ impl Manager {
             }
             ControlCall::Alert(call) => self.alert_call(call).await.map(Value::from),
             ControlCall::Address(call) => self.term()?.addresses.call(call).await.map(Value::from),
+            ControlCall::Token(call) => {
+                let step =
+                    |state: &_| shoal_access::change_tokens(state, &call, crate::clock::now());
+                crate::edit::step(self.store(), step).await.map(done)
+            }
             ControlCall::Http(call) => self.term()?.http.call(call).await.map(Value::from),
             ControlCall::CreateService { spec, auth } => {
                 self.create_service_with(*spec, auth).await.map(Value::from)

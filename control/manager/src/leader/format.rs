@@ -3,8 +3,8 @@
 use crate::error::refuse;
 use shoal_cores::{check_managers, wants_protection};
 use shoal_model::{
-    ControlCall, ControlError, DataFormat, ErrorKind, Node, Role, State, alerts::AlertCall,
-    backups::BackupCall, floating::AddressCall,
+    ControlCall, ControlError, DataFormat, ErrorKind, Node, Role, State, access::TokenCall,
+    alerts::AlertCall, backups::BackupCall, floating::AddressCall,
 };
 use shoal_store::{Store, StoreError};
 use std::time::Duration;
@@ -75,6 +75,7 @@ pub(crate) async fn prepare_for(store: &Store, call: &ControlCall) -> Result<(),
         }
         ControlCall::Alert(AlertCall::Add(..) | AlertCall::Mute(..))
         | ControlCall::Backup(BackupCall::Enable(_))
+        | ControlCall::Token(TokenCall::Create(_))
         | ControlCall::Address(AddressCall::Create(_)) => true,
         _ => false,
     };

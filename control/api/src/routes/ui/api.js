@@ -1,9 +1,14 @@
 // Requests to the API. All are `GET`.
 
+// The key of the login's token in `sessionStorage`.
+export const TOKEN = 'shoal-token';
+
 export async function request(path, signal) {
+  const token = sessionStorage.getItem(TOKEN);
+  const headers = token ? { Authorization: `Bearer ${token}` } : {};
   let response;
   try {
-    response = await fetch(`../${path}`, { cache: 'no-store', signal });
+    response = await fetch(`../${path}`, { cache: 'no-store', headers, signal });
   } catch (error) {
     if (error.name === 'AbortError') throw error;
     throw new Error('the manager does not answer; is the tunnel or the connection up?');
@@ -16,7 +21,8 @@ export async function request(path, signal) {
   } catch {
     // Not from the API, but perhaps from a proxy before it.
   }
-  throw new Error(message || `status ${response.status}`);
+  if (response.status === 401) window.dispatchEvent(new Event('unauthorized'));
+  throw Object.assign(new Error(message || `status ${response.status}`), { status: response.status });
 }
 
 // A response that goes on. `read` consumes it, and `resume` begins anew if it has ended.

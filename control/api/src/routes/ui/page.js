@@ -4,6 +4,7 @@ import { areFlowsLost, flows, plainPairs } from './flows.js';
 import { VIEWS, showFrame } from './frame.js';
 import { unique } from './lists.js';
 import { followLog, log, logLines } from './log.js';
+import { logIn } from './login.js';
 import { understand } from './model.js';
 import { choices, note } from './parts.js';
 import { poll } from './sources.js';
@@ -114,6 +115,7 @@ function runStreams() {
   }
 }
 
+await logIn();
 document.addEventListener('click', async ({ target }) => {
   const { unfold, sort, copy: text } = target.dataset;
   if (unfold && !choices.unfolded.delete(unfold)) choices.unfolded.add(unfold);

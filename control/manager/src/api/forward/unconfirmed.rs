@@ -93,6 +93,7 @@ fn outcome(state: &State, call: &Call, before: u64) -> Outcome {
         | ControlCall::Backup(_)
         | ControlCall::Alert(_)
         | ControlCall::Address(_)
+        | ControlCall::Token(_)
         | ControlCall::ChooseVolume { .. }
         | ControlCall::UpdateDependency { .. } => Outcome::Unknown,
     }

@@ -1,0 +1,184 @@
+//! The labels that a deployer may set.
+use crate::{Refusal, STACK_LABEL, Scope, Verdict, admin_only, ensure};
+use shoal_labels::{Labels, *};
+
+/// What a deployer may do with a label that Shoal reads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LabelClass {
+    /// It may set it. The values of routes are checked with the service.
+    Free,
+    /// Its value has to be the name of an object of the deployer.
+    OwnName,
+    /// It may keep the value that an admin has given. A stolen token then deletes no backups.
+    Kept,
+    /// An object with it is closed to deployers.
+    Admin,
+}
+
+/// The class of a label of Shoal's table. `None` for any other.
+pub fn label_class(name: &str) -> Option<LabelClass> {
+    Some(match name {
+        ALGORITHM
+        | AFFINITY
+        | AFFINITY_TIMEOUT
+        | PREFER_LOCAL
+        | CANARY_WEIGHT
+        | CANARY_HEADER
+        | TRANSPORT
+        | ALLOW_FROM
+        | ALLOW_CLIENTS
+        | DENY_CLIENTS
+        | PUBLISH_ADDRESSES
+        | START_TIMEOUT
+        | DNS_PORTS
+        | FAILOVER
+        | REBALANCE
+        | HTTP_HOST
+        | HTTP_PORT
+        | HTTP_PATH
+        | HTTP_SCHEME
+        | HTTP_USERS
+        | HTTP_ALLOW
+        | HTTP_RESOLVER
+        | HTTP_SHARE_WITH
+        | HTTP_DRAIN
+        | HTTP_PORTS
+        | HTTP_RETRIES
+        | HTTP_RETRY_ON
+        | HTTP_TIMEOUT
+        | VERIFY
+        | VERIFY_ERRORS
+        | VERIFY_LATENCY
+        | VERIFY_WAIT
+        | SCALE_MIN
+        | SCALE_MAX
+        | SCALE_REQUESTS
+        | SCALE_CPU
+        | SCALE_DOWN_AFTER
+        | SCHEDULE
+        | SCHEDULE_TIME_ZONE
+        | SCHEDULE_OVERLAP
+        | TRAEFIK_ENABLE
+        | TRAEFIK_SWARM_NETWORK
+        | TRAEFIK_DOCKER_NETWORK
+        | CRONJOB_ENABLE
+        | CRONJOB_SCHEDULE
+        | CRONJOB_SKIP_RUNNING
+        | CRONJOB_REPLICAS
+        | SHM_SIZE
+        | MULTICAST
+        | DISPOSABLE => LabelClass::Free,
+        CANARY_OF | VERSION_OF => LabelClass::OwnName,
+        STANDBY | STANDBY_TAKEOVER | STANDBY_PAUSE | BACKUP | BACKUP_KEEP | MIGRATE_FROM => {
+            LabelClass::Kept
+        }
+        DEVICES | GPUS | PRIVILEGED | PID | IPC | TRUSTED_SUBNETS | TRUSTED_PORT | DRAIN_MOVES
+        | MULTICAST_RATE | CERTIFICATE | NODE | MIGRATE_UNFINISHED | MIGRATE_REPLICAS
+        | MIGRATE_TASKS | POLICY_LIMITED | DNS_NETWORKS | PROXY_REACHES => LabelClass::Admin,
+        _ => return None,
+    })
+}
+
+/// Labels that begin so mean something to Shoal or to Docker's clients. All others are the user's own.
+const RESERVED: [&str; 4] = ["shoal.", "traefik.", "swarm.cronjob.", "com.docker."];
+const STACK_IMAGE: &str = "com.docker.stack.image";
+
+/// The keys that a deployer may give to Traefik's routers, services and middlewares, with all that is
+/// below them. None makes the proxy read a file, or call a server other than the service's tasks.
+const TRAEFIK_KEYS: [(&str, &str); 3] = [
+    ("routers", "rule rulesyntax priority entrypoints middlewares service tls observability"),
+    (
+        "services",
+        "loadbalancer.server.port loadbalancer.server.scheme loadbalancer.passhostheader \
+         loadbalancer.sticky loadbalancer.healthcheck loadbalancer.strategy \
+         loadbalancer.responseforwarding loadbalancer.proxyprotocol loadbalancer.terminationdelay",
+    ),
+    (
+        "middlewares",
+        "addprefix basicauth.users basicauth.realm basicauth.removeheader basicauth.headerfield \
+         buffering chain.middlewares compress errors headers ipallowlist ipwhitelist \
+         ratelimit.average ratelimit.period ratelimit.burst ratelimit.sourcecriterion redirectregex \
+         redirectscheme replacepath replacepathregex retry stripprefix stripprefixregex",
+    ),
+];
+
+impl Scope<'_> {
+    /// Checks the labels of an object of this stack, which has had the `present` ones so far.
+    pub(crate) fn check_labels(
+        &self,
+        stack: &str,
+        labels: &Labels<'_>,
+        present: &Labels<'_>,
+    ) -> Verdict {
+        let mut kept = labels.keys().chain(present.keys()).filter(|name| {
+            label_class(name) == Some(LabelClass::Kept) && labels.get(*name) != present.get(*name)
+        });
+        if let Some(name) = kept.next() {
+            return Err(Refusal(format!(
+                "only an admin may add, change or remove the label {name}"
+            )));
+        }
+        labels.iter().try_for_each(|(name, value)| self.check_label(stack, name, value))
+    }
+
+    fn check_label(&self, stack: &str, name: &str, value: &str) -> Verdict {
+        let refusal = || admin_only(format_args!("the label {name}"));
+        let lower = name.to_ascii_lowercase();
+        let bare = lower.trim_start_matches(|c: char| !c.is_ascii_alphanumeric());
+        match label_class(name) {
+            Some(LabelClass::Free | LabelClass::Kept) => Ok(()),
+            Some(LabelClass::Admin) => Err(Refusal(refusal())),
+            // A short name falls back to a service outside any stack.
+            Some(LabelClass::OwnName) => {
+                ensure(self.has(value, None) && self.has_service_named(value), || {
+                    format!("the label {name} has to give a full name that begins with {stack}_")
+                })
+            }
+            None if name == STACK_LABEL => {
+                ensure(value == stack, || format!("the label {name} has to be {stack}"))
+            }
+            None if name == STACK_IMAGE => Ok(()),
+            None => match lower.strip_prefix("traefik.") {
+                Some(rest) => self.check_traefik(stack, name, rest, value),
+                None => ensure(!RESERVED.iter().any(|start| bare.starts_with(start)), refusal),
+            },
+        }
+    }
+
+    /// All stacks share the names of routers, services and middlewares.
+    fn check_traefik(&self, stack: &str, label: &str, rest: &str, value: &str) -> Verdict {
+        let refusal = || admin_only(format_args!("the label {label}"));
+        let (group, name, key) = match Vec::from_iter(rest.splitn(4, '.'))[..] {
+            ["enable" | "constraint-label" | "tags"] => return Ok(()),
+            ["docker" | "swarm", "network" | "lbswarm"] => return Ok(()),
+            ["http" | "tcp", group, name, key] => (group, name, key),
+            _ => return Err(Refusal(refusal())),
+        };
+        let is_listed = |listed: &str| {
+            key.strip_prefix(listed).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        let rows = TRAEFIK_KEYS.iter().filter(|row| row.0 == group);
+        ensure(rows.flat_map(|row| row.1.split_whitespace()).any(is_listed), refusal)?;
+        let check_own = |name: &str| {
+            let below = |stack: &str| crate::scope::is_below(&stack.to_ascii_lowercase(), name);
+            let is_own = name.eq_ignore_ascii_case(stack)
+                || below(stack) && !self.others().iter().any(|other| below(other));
+            ensure(is_own && !name.contains('@'), || {
+                format!("label {label}: the name {name} has to be {stack}, or begin with {stack}_")
+            })
+        };
+        check_own(name)?;
+        let is_middleware = ["middlewares", "chain.middlewares"].into_iter().any(is_listed);
+        if !is_middleware && !["service", "errors.service"].into_iter().any(is_listed) {
+            return Ok(());
+        }
+        let value = value.to_ascii_lowercase();
+        let mut names = value.split(',').map(str::trim).filter(|name| !name.is_empty());
+        names.try_for_each(|name| match name.split_once('@') {
+            // The proxy's configs are where an admin offers middlewares to all stacks.
+            Some((_, "file")) if is_middleware => Ok(()),
+            Some((name, "swarm" | "docker")) => check_own(name),
+            _ => check_own(name),
+        })
+    }
+}

@@ -1,0 +1,152 @@
+//! What a deployer's service may not take from the services around it. A service of its own stacks to
+//! which an admin has given more counts as a stranger's, since it runs what is in its image and volumes.
+use crate::{
+    Refusal, Scope, Verdict, ensure,
+    scope::{is_below, label_of},
+    service::{VolumeNames, image_of, includes, routes_of},
+};
+use shoal_images::Reference;
+use shoal_model::{
+    DependencyKind, HTTP_SETTINGS, RecordKind, Service, attachments, borrowed_labels, docker,
+};
+use shoal_routes::Settings;
+use std::collections::BTreeSet;
+
+const PROXY_SETTINGS: RecordKind<Settings> = RecordKind::new(HTTP_SETTINGS);
+
+impl Scope<'_> {
+    /// Checks that the deployer could have made a service as it is.
+    pub(crate) fn check_open(&self, service: &Service, spec: &docker::ServiceSpec) -> Verdict {
+        let name = service.name();
+        ensure(self.has_service(service), || format!("service {name} is not one of its stacks"))?;
+        self.check_spec(spec, Some(spec))
+            .map_err(|why| Refusal(format!("an admin has given service {name} more: {why}")))
+    }
+
+    fn is_closed(&self, service: &Service) -> bool {
+        self.check_open(service, &service.spec).is_err()
+    }
+
+    pub(crate) fn check_neighbours(&self, spec: &docker::ServiceSpec) -> Verdict {
+        for own in VolumeNames::of(spec) {
+            let mounts = |it: &&Service| VolumeNames::of(&it.spec).any(|names| names.meets(&own));
+            ensure(
+                !self.state.services.values().filter(mounts).any(|it| self.is_closed(it)),
+                || format!("the volume {own} is mounted by a service that is closed to it"),
+            )?;
+        }
+        self.check_hosts(spec)?;
+        self.check_aliases(spec)
+    }
+
+    /// A wildcard among the domains gives only the hosts that others do not have.
+    fn check_hosts(&self, spec: &docker::ServiceSpec) -> Verdict {
+        let hosts = |spec| routes_of(spec).into_iter().flat_map(|reach| reach.hosts);
+        let is_given = |host: &String| !host.starts_with('*') && self.permit.domains.contains(host);
+        let own = Vec::from_iter(hosts(spec).filter(|host| !is_given(host)));
+        let others = self.foreign_services().take_while(|_| !own.is_empty());
+        others.flat_map(|service| hosts(&service.spec)).try_for_each(|theirs| {
+            ensure(!own.iter().any(|host| includes(host, &theirs)), || {
+                format!("the host {theirs} belongs to another stack")
+            })
+        })
+    }
+
+    /// The proxy takes the host in a server's URL for an alias on any network. So a new alias could
+    /// catch the requests, or answer the logins, of other sites.
+    fn check_aliases(&self, spec: &docker::ServiceSpec) -> Verdict {
+        let mut new = aliases(spec);
+        for service in self.state.services.values().filter(|it| self.has_service(it)) {
+            new = &new - &aliases(&service.spec);
+        }
+        if new.is_empty() {
+            return Ok(());
+        }
+        let mut taken = BTreeSet::new();
+        for service in self.foreign_services() {
+            let labels = borrowed_labels(service.spec.labels.as_ref());
+            let urls = labels.iter().filter(|(name, _)| shoal_labels::asks_for_route(name));
+            let stack = label_of(&service.spec).unwrap_or_default();
+            let is_near =
+                |host: &String| self.state.service_named(&format!("{stack}_{host}")).is_some();
+            taken.extend(urls.flat_map(|(_, text)| servers_in(text)).filter(|host| !is_near(host)));
+        }
+        for name in self.proxy_configs() {
+            let config = self.state.dependency_named(DependencyKind::Config, &name);
+            let text = config.map(|config| String::from_utf8_lossy(config.content.bytes()));
+            taken.extend(servers_in(&text.unwrap_or_default()));
+        }
+        let is_shared = attachments(spec).iter().any(|attachment| {
+            shoal_cores::network_of(self.state, attachment).is_some_and(|it| !self.has_network(it))
+        });
+        new.iter().try_for_each(|alias| {
+            let named = self.state.service_with_dns_name(alias);
+            let is_foreign = named.is_some_and(|service| !self.has_service(service))
+                || self.others().iter().any(|other| is_below(&other.to_ascii_lowercase(), alias));
+            ensure(!(taken.contains(alias) || is_shared && is_foreign), || {
+                format!("others use the name {alias}: choose another one for the service or alias")
+            })
+        })
+    }
+
+    /// Names of the configs from which the proxy reads routes.
+    pub(crate) fn proxy_configs(&self) -> Vec<String> {
+        PROXY_SETTINGS
+            .values(self.state)
+            .into_iter()
+            .flat_map(|settings| settings.configs)
+            .collect()
+    }
+
+    /// Whether an image has a name of its stacks.
+    pub fn has_image(&self, image: &Reference) -> bool {
+        let name = image.familiar_repository();
+        let is_of = |stack: &str| is_below(&stack.to_ascii_lowercase(), name);
+        self.permit.stacks.iter().any(|stack| is_of(stack))
+            && !self.others().iter().any(|stack| is_of(stack))
+            && !name.contains('/')
+    }
+
+    /// Why a deployer could not change services that its stacks have now.
+    pub fn closed_services(&self) -> Vec<String> {
+        let own = self.state.services.values().filter(|service| self.has_service(service));
+        let refusals = own.filter_map(|service| self.check_open(service, &service.spec).err());
+        refusals.map(|why| format!("the token cannot change all of its stack: {why}")).collect()
+    }
+
+    /// Checks a name in an archive of images that a deployer loads.
+    ///
+    /// # Errors
+    /// If other services than its own might run the image.
+    pub fn check_image_name(&self, image: &Reference) -> Verdict {
+        let name = image.familiar_repository();
+        ensure(self.has_image(image), || {
+            let stack = self.permit.stacks.first().map(|it| it.to_ascii_lowercase());
+            let stack = stack.unwrap_or_default();
+            format!("the name of the image {name} has to begin with {stack}_, and have no slash")
+        })?;
+        let runs = |service: &&Service| {
+            let specs = service.previous_spec.iter().chain([&service.spec]);
+            specs.filter_map(image_of).any(|other| other.repository == image.repository)
+        };
+        ensure(!self.state.services.values().filter(runs).any(|it| self.is_closed(it)), || {
+            format!("the image {name} is run by a service that is closed to it")
+        })
+    }
+}
+
+fn aliases(spec: &docker::ServiceSpec) -> BTreeSet<String> {
+    let all = attachments(spec).iter().flat_map(|attachment| attachment.aliases.iter().flatten());
+    all.map(|alias| alias.to_ascii_lowercase()).collect()
+}
+
+/// The words of a text that follow `//`, or have a port after them.
+fn servers_in(text: &str) -> Vec<String> {
+    let is_of_host = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    let in_urls = text.split("//").skip(1).filter_map(|rest| rest.split(|c| !is_of_host(c)).next());
+    let parts = Vec::from_iter(text.split(':'));
+    let with_ports = parts.windows(2).filter(|it| it[1].starts_with(|c: char| c.is_ascii_digit()));
+    let with_ports = with_ports.filter_map(|pair| pair[0].rsplit(|c| !is_of_host(c)).next());
+    let hosts = in_urls.chain(with_ports).map(str::to_ascii_lowercase);
+    hosts.map(|host| host.strip_prefix("tasks.").unwrap_or(&host).to_owned()).collect()
+}

@@ -1,0 +1,224 @@
+//! The routes that others than admins may call, and those that the audit log has. Pure.
+//!
+//! A route that is not here is for admins. A test has their list, and fails for a route that is in neither.
+use axum::http::Method;
+
+/// Who may call a route, besides admins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Audience {
+    /// Even a client without a token.
+    Anyone,
+    /// Viewers, deployers and the read-only socket.
+    Readers,
+    /// The read-only socket alone.
+    ReadOnlySocket,
+    /// Viewers and deployers.
+    Viewers,
+    /// Deployers.
+    Deployers,
+}
+
+impl Audience {
+    pub(super) fn has_read_only_socket(self) -> bool {
+        matches!(self, Anyone | Readers | ReadOnlySocket)
+    }
+}
+
+/// What the first parameter of a path names, which has to be of the token's stacks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Object {
+    /// Nothing that belongs to a stack. Handlers that change something check it by `Limits`.
+    Nothing,
+    Service,
+    /// A service that may have been removed.
+    ServiceName,
+    /// A service in the query, if there is one.
+    ServiceInQuery,
+    Task,
+    Secret,
+    Config,
+    Network,
+    Image,
+    /// The container of a task.
+    Container,
+    /// The same, for a command in it.
+    NewExec,
+    /// An exec that the token has created.
+    Exec,
+}
+
+/// What a response has, and so how the objects of other stacks are left out.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Shown {
+    /// Nothing of other stacks, or its handler has left that out by `Limits`.
+    All,
+    /// The same, and it has no variables or contents. It may be a stream.
+    AsItIs,
+    Networks,
+    OneNetwork,
+    Containers,
+    Events,
+    Flows,
+    Status,
+    Balancers,
+    Requests,
+    Connections,
+    Copies,
+    Volumes,
+    Backups,
+    Routes,
+    Schedules,
+}
+
+/// A route for others than admins.
+#[derive(Debug)]
+pub(crate) struct Route {
+    /// Method and path. `{}` is one part of a path, and `{*}` any number.
+    pub(crate) pattern: &'static str,
+    pub(super) audience: Audience,
+    pub(super) object: Object,
+    pub(super) shown: Shown,
+}
+
+use {Audience::*, Object::*, Shown::*};
+
+const fn route(pattern: &'static str, audience: Audience, object: Object, shown: Shown) -> Route {
+    Route { pattern, audience, object, shown }
+}
+
+/// The first that matches counts.
+pub(crate) const ROUTES: &[Route] = &[
+    route("GET /ui", Anyone, Nothing, AsItIs),
+    route("GET /ui/", Anyone, Nothing, AsItIs),
+    route("GET /ui/{*}", Anyone, Nothing, AsItIs),
+    route("GET /_ping", Readers, Nothing, AsItIs),
+    route("HEAD /_ping", Readers, Nothing, AsItIs),
+    route("GET /version", Readers, Nothing, All),
+    route("GET /info", Readers, Nothing, All),
+    route("GET /events", Readers, Nothing, Events),
+    route("GET /nodes", Readers, Nothing, All),
+    route("GET /nodes/{}", Readers, Nothing, All),
+    route("GET /services", Readers, Nothing, All),
+    route("GET /services/{}", Readers, Service, All),
+    route("GET /services/{}/logs", Viewers, Service, AsItIs),
+    route("POST /services/create", Deployers, Nothing, All),
+    route("POST /services/{}/update", Deployers, Service, All),
+    route("DELETE /services/{}", Deployers, Service, All),
+    route("GET /tasks", Readers, Nothing, All),
+    route("GET /tasks/{}", Readers, Task, All),
+    route("GET /tasks/{}/logs", Viewers, Task, AsItIs),
+    route("GET /networks", Readers, Nothing, Networks),
+    route("GET /networks/", Readers, Nothing, Networks),
+    route("GET /networks/{}", Readers, Network, OneNetwork),
+    route("POST /networks/create", Deployers, Nothing, All),
+    route("DELETE /networks/{}", Deployers, Network, All),
+    route("GET /secrets", Readers, Nothing, All),
+    route("GET /secrets/{}", Readers, Secret, All),
+    route("POST /secrets/create", Deployers, Nothing, All),
+    route("POST /secrets/{}/update", Deployers, Secret, All),
+    route("DELETE /secrets/{}", Deployers, Secret, All),
+    route("GET /configs", Readers, Nothing, All),
+    route("GET /configs/{}", Readers, Config, All),
+    route("POST /configs/create", Deployers, Nothing, All),
+    route("POST /configs/{}/update", Deployers, Config, All),
+    route("DELETE /configs/{}", Deployers, Config, All),
+    route("GET /containers/json", Readers, Nothing, Containers),
+    route("GET /containers/{}/json", Readers, Container, All),
+    route("GET /containers/{}/stats", Readers, Container, AsItIs),
+    route("GET /containers/{}/logs", Viewers, Container, AsItIs),
+    route("POST /containers/{}/exec", Deployers, NewExec, All),
+    route("POST /exec/{}/start", Deployers, Exec, AsItIs),
+    route("POST /exec/{}/resize", Deployers, Exec, AsItIs),
+    route("GET /exec/{}/json", Deployers, Exec, All),
+    route("GET /images/json", ReadOnlySocket, Nothing, All),
+    route("GET /images/{*}/json", Readers, Image, All),
+    route("POST /images/load", Deployers, Nothing, AsItIs),
+    route("GET /distribution/{*}/json", Deployers, Nothing, All),
+    route("GET /volumes", ReadOnlySocket, Nothing, All),
+    route("GET /volumes/{*}", ReadOnlySocket, Nothing, All),
+    route("GET /shoal/identity", Readers, Nothing, All),
+    route("POST /shoal/services/{}/preview", Deployers, Service, All),
+    route("POST /shoal/secrets/{}/preview", Deployers, Secret, All),
+    route("POST /shoal/configs/{}/preview", Deployers, Config, All),
+    route("GET /shoal/services/{}/explanation", Readers, Service, All),
+    route("GET /shoal/usage/{}", Readers, Service, All),
+    route("GET /shoal/ended-logs/{}", Viewers, ServiceName, All),
+    route("GET /shoal/ended-logs/{}/{}", Viewers, ServiceName, AsItIs),
+    route("GET /shoal/status", Readers, Nothing, Status),
+    route("GET /shoal/flows", Readers, Nothing, Flows),
+    route("GET /shoal/balancers", Readers, Nothing, Balancers),
+    route("GET /shoal/requests", Readers, ServiceInQuery, Requests),
+    route("GET /shoal/all/connections", Readers, Nothing, Connections),
+    route("GET /shoal/all/host", Readers, Nothing, All),
+    route("GET /shoal/all/overlay", Readers, Nothing, All),
+    route("GET /shoal/load", Readers, Nothing, All),
+    route("GET /shoal/volume-copies", Readers, Nothing, Copies),
+    route("GET /shoal/volume-moves", Readers, Nothing, Volumes),
+    route("GET /shoal/standbys", Readers, Nothing, Volumes),
+    route("GET /shoal/backups", Readers, Nothing, Backups),
+    route("GET /shoal/http/routes", Readers, Nothing, Routes),
+    route("GET /shoal/schedules", Readers, Nothing, Schedules),
+];
+
+/// These change nothing, but give out keys, files or a shell.
+const LOGGED_READS: [&str; 9] = [
+    "GET /swarm",
+    "GET /swarm/unlockkey",
+    "GET /shoal/backup",
+    "GET /shoal/volumes/{*}/archive",
+    "GET /containers/{*}/archive",
+    "GET /containers/{*}/export",
+    "GET /containers/{*}/attach/ws",
+    "GET /images/get",
+    "GET /images/{*}/get",
+];
+
+/// These change nothing that matters, and come often.
+const UNLOGGED_POSTS: [&str; 5] = [
+    "POST /containers/{}/wait",
+    "POST /containers/{}/resize",
+    "POST /exec/{}/resize",
+    "POST /shoal/services/{}/preview",
+    "POST /shoal/host-check",
+];
+
+/// The first parameter of a path that matches a pattern, or an empty text if it has none.
+pub(crate) fn parameter<'a>(pattern: &str, method: &Method, path: &'a str) -> Option<&'a str> {
+    let pattern = pattern.strip_prefix(method.as_str())?.strip_prefix(' ')?;
+    if let Some((start, end)) = pattern.split_once("{*}") {
+        return path.strip_prefix(start)?.strip_suffix(end).filter(|it| !it.is_empty());
+    }
+    let (mut parts, mut first) = (path.split('/'), None);
+    for expected in pattern.split('/') {
+        match parts.next()? {
+            part if expected == "{}" && !part.is_empty() => first = first.or(Some(part)),
+            part if part == expected => {}
+            _ => return None,
+        }
+    }
+    parts.next().is_none().then(|| first.unwrap_or_default())
+}
+
+pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Route> {
+    ROUTES.iter().find(|route| parameter(route.pattern, method, path).is_some())
+}
+
+pub(super) fn is_public(method: &Method, path: &str) -> bool {
+    find(method, path).is_some_and(|route| route.audience == Anyone)
+}
+
+/// Whether the audit log has a request even if it is allowed.
+pub(super) fn is_logged(method: &Method, path: &str) -> bool {
+    // The endpoint for all nodes ignores a last slash, and takes an escaped one for a slash.
+    let path = path.replace("%2F", "/").replace("%2f", "/");
+    let is_listed = |all: &[&str]| {
+        all.iter().any(|pattern| parameter(pattern, method, path.trim_end_matches('/')).is_some())
+    };
+    match *method {
+        Method::GET | Method::HEAD => is_listed(&LOGGED_READS),
+        _ => !is_listed(&UNLOGGED_POSTS),
+    }
+}
+
+#[cfg(test)]
+mod tests;
