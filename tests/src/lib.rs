@@ -34,6 +34,7 @@ pub mod report;
 mod request_loop;
 mod service;
 mod shop;
+mod tls;
 mod transcript;
 pub mod usage;
 mod wire;

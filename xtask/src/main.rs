@@ -135,7 +135,8 @@ enum Task {
         /// many simulated nodes on real managers, `placement` the scheduler in memory, `runtime`
         /// images and containers, `dns` the name server of a container, `http` the HTTP proxy, `mesh`
         /// requests between services, `kernel` compares every path with the kernel's own, `change`
-        /// measures what one more task costs a node, `failover` standby copies and floating addresses
+        /// measures what one more task costs a node, `failover` standby copies and floating addresses,
+        /// `tokens` a list with a token
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`

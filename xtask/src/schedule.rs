@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, thread};
 
 /// Multi-node tests that take much longer than others, by the beginning of their names, and about
 /// how many others take as long. `cargo xtask test` lists the slowest tests at its end.
-const LONG_TESTS: [(&str, usize); 31] = [
+const LONG_TESTS: [(&str, usize); 32] = [
     ("night::standby::postgresql", 16),
     ("night::", 5),
     ("http::cases::", 14),
@@ -16,6 +16,7 @@ const LONG_TESTS: [(&str, usize); 31] = [
     ("status::remedies::", 3),
     ("moves::", 8),
     ("ui::", 8),
+    ("roles::", 5),
     ("guests::", 6),
     ("routine::", 5),
     ("silence::", 5),

@@ -63,6 +63,7 @@ mod released;
 mod renewal;
 mod resolvers;
 mod restored;
+mod roles;
 mod rotation;
 mod routine;
 mod runtime;

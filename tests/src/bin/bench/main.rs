@@ -13,6 +13,7 @@ mod overlay;
 mod placement;
 mod runtime;
 mod scale;
+mod tokens;
 mod traffic;
 mod vip;
 
@@ -116,6 +117,8 @@ enum Bench {
     },
     /// What one more task costs a node that knows 5,000 services, compared with 50
     Change,
+    /// A list of services with a token, compared with a certificate
+    Tokens,
     /// The scheduler's placement in memory
     Placement,
     /// Place tasks once and print the results; runs as a separate process to measure its memory
@@ -222,6 +225,7 @@ fn run(options: Options) -> anyhow::Result<()> {
             Some(earlier) => scale::change::compare(&earlier, options.quick)?,
             None => scale::change::run(options.quick)?,
         },
+        Bench::Tokens => tokens::run(options.quick)?,
         Bench::Placement => placement::rows(options.quick)?,
         Bench::Place { nodes, services, tasks } => return placement::place(nodes, services, tasks),
         Bench::Accept { port } => return traffic::accept(port),
