@@ -7,6 +7,7 @@ use crate::{
     daemon::{DaemonInfo, DaemonSettings},
     diagnosis::Diagnosis,
     events::{Event, Events},
+    image_source::ImageSource,
     tunnel::Tunnel,
 };
 use shoal_containers::Runtime;
@@ -29,6 +30,8 @@ pub struct ApiContext {
     pub diagnosis: Arc<dyn Diagnosis>,
     /// Images of this node.
     pub images: Arc<ImageStore>,
+    /// Fetches images from other nodes.
+    pub image_source: Arc<dyn ImageSource>,
     /// Pulls images from registries.
     pub puller: Arc<Puller>,
     /// All containers of this node, and what is the same for tasks and single containers.

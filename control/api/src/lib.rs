@@ -25,6 +25,7 @@ mod error;
 mod events;
 mod filters;
 mod gate;
+mod image_source;
 mod limits;
 mod lookup;
 #[cfg(feature = "testing")]
@@ -53,6 +54,7 @@ pub use context::ApiContext;
 pub use daemon::{DaemonInfo, DaemonSettings};
 pub use diagnosis::Diagnosis;
 pub use events::Events;
+pub use image_source::ImageSource;
 pub use metrics::metrics_router;
 pub use router::{cluster_routers, read_only_router, router};
 pub use serve::{serve, serve_each};

@@ -3,7 +3,7 @@
 use crate::{ApiContext, Authorization, DaemonInfo, Events, Listener, memory::MemorySwarm, serve};
 use shoal_common::spawn;
 use shoal_containers::{Runtime, RuntimeConfig};
-use shoal_images::ImageStore;
+use shoal_images::{ImageError, ImageStore, Reference};
 use shoal_network::{AddressSettings, testing::MemoryNetworks};
 use shoal_registry::{Puller, RegistryConfig};
 use shoal_standalone::{Standalone, StandaloneConfig};
@@ -110,6 +110,14 @@ impl Drop for TestServer {
     }
 }
 
+#[shoal_common::boxed]
+impl crate::ImageSource for MemorySwarm {
+    /// Its other nodes have no images.
+    async fn fetch(&self, _: Reference, _: Option<String>) -> Result<bool, ImageError> {
+        Ok(false)
+    }
+}
+
 /// Runs a program to its end, with `input` on its standard input.
 pub fn run(mut command: Command, input: &[u8]) -> io::Result<Output> {
     let pipes = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -173,6 +181,7 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
         puller: Arc::new(Puller::new(registries, images.clone())),
         balancing: Arc::clone(&swarm) as _,
         tunnel: Arc::clone(&swarm) as _,
+        image_source: Arc::clone(&swarm) as _,
         diagnosis: Arc::clone(&swarm) as _,
         guests: shoal_network::Guests::open(Arc::new(MemoryNetworks::default()), dir.to_owned(), 0),
         swarm,

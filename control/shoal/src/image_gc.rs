@@ -102,7 +102,7 @@ impl ImageGc {
         let known = || (image.id.clone(), names.iter().map(Reference::to_string).collect());
         // Another node's copy spares the question to the registry.
         if self.exchange.release(known(), false, delete()).await.is_some()
-            || !self.is_in_registry(&names).await
+            || !is_release(&image.id, &names) && !self.is_in_registry(&names).await
         {
             return;
         }
@@ -142,5 +142,28 @@ impl ImageGc {
             });
         });
         Credentials::decode(str::from_utf8(read.ok().and(found)?.bytes()).ok()?).ok()
+    }
+}
+
+/// Whether an image has only the names that `stack deploy --build` and `--send` give. Each deployment adds
+/// such an image, so even its last copy may go once no service has it, or would after a rollback.
+fn is_release(id: &str, names: &[Reference]) -> bool {
+    let tag = shoal_common::short_id(id.trim_start_matches("sha256:"));
+    let is_given = |name: &Reference| name.tag.as_deref() == Some(tag) && name.path().contains('_');
+    !names.is_empty() && names.iter().all(is_given)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_image_that_a_deployment_has_named_by_its_id_is_a_release() {
+        let is = |names: &[&str]| {
+            let names = Vec::from_iter(names.iter().map(|name| Reference::parse(name).unwrap()));
+            is_release("sha256:0123456789abcdef", &names)
+        };
+        assert!(is(&["shop_web:0123456789ab"]));
+        assert!(!is(&[]) && !is(&["shop_web:0123456789ab", "web:1"]) && !is(&["shop_web:1"]));
     }
 }

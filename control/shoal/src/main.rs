@@ -26,6 +26,7 @@ mod forwarding;
 mod generic;
 mod host_check;
 mod image_gc;
+mod image_source;
 mod installation;
 mod kept_logs;
 mod limits;

@@ -248,6 +248,11 @@ impl ImageStore {
         self.index().pulled.contains(&tagged.to_string())
     }
 
+    /// Whether the store has a layer with this diff id now.
+    pub fn has_layer(&self, diff_id: &str) -> bool {
+        hex_of(diff_id).is_some() && matches!(self.layer_size(diff_id), Ok(Some(_)))
+    }
+
     /// The directories with the files of an image's layers, bottom first.
     pub fn layer_directories(&self, image: &Image) -> Vec<PathBuf> {
         image.layers.iter().map(|layer| self.layer_dir(layer).join("diff")).collect()
@@ -564,6 +569,10 @@ fn load_layer(
     cancel: &Cancel,
 ) -> Result<(), ImageError> {
     let what = format!("layer {} ({})", plan.diff_id, plan.file);
+    // As with Docker, an archive may leave out the layers that the store has.
+    if archive.locate(&plan.file)?.is_none() && intake.has_layer(&plan.diff_id)?.is_some() {
+        return Ok(());
+    }
     let path = archive.require(&plan.file, &what)?;
     let open = || File::open(&path).at("open", &path);
     if let Some(want) = &plan.blob {

@@ -1,7 +1,7 @@
 //! What handlers of a manager ask other nodes.
 use super::{Cluster, refusal};
-use crate::error::ApiError;
-use axum::http::StatusCode;
+use crate::{error::ApiError, params};
+use axum::{body::Body, extract::Request, http::StatusCode};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use shoal_common::spawn_blocking;
@@ -60,6 +60,25 @@ impl Cluster {
             self.get(node, path).await
         });
         join_all(answers).await
+    }
+
+    /// `POST` without a body at some nodes, for work that has its own time limits.
+    pub(crate) async fn post_each(&self, nodes: &[Node], path: &str) -> Vec<Result<(), ApiError>> {
+        let posts = nodes.iter().map(|node| async move {
+            let request = Request::post(path)
+                .body(Body::empty())
+                .map_err(|e| ApiError::bad(e.to_string()))?;
+            let response = self.forward(node, request).await?;
+            let (status, body) = (
+                response.status(),
+                params::bytes(params::buffer(response.into_body()).await).await?,
+            );
+            match status.is_success() {
+                true => Ok(()),
+                false => Err(refusal(status, &serde_json::from_slice(&body).unwrap_or_default())),
+            }
+        });
+        join_all(posts).await
     }
 
     async fn get(&self, node: &Node, path: &str) -> Result<Value, ApiError> {

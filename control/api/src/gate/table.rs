@@ -133,6 +133,8 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET /images/json", ReadOnlySocket, Nothing, All),
     route("GET /images/{*}/json", Readers, Image, All),
     route("POST /images/load", Deployers, Nothing, AsItIs),
+    route("POST /shoal/layers/missing", Deployers, Nothing, All),
+    route("POST /shoal/image-copies/{*}", Deployers, Image, All),
     route("GET /distribution/{*}/json", Deployers, Nothing, All),
     route("GET /volumes", ReadOnlySocket, Nothing, All),
     route("GET /volumes/{*}", ReadOnlySocket, Nothing, All),
@@ -174,7 +176,8 @@ const LOGGED_READS: [&str; 9] = [
 ];
 
 /// These change nothing that matters, and come often.
-const UNLOGGED_POSTS: [&str; 5] = [
+const UNLOGGED_POSTS: [&str; 6] = [
+    "POST /shoal/layers/missing",
     "POST /containers/{}/wait",
     "POST /containers/{}/resize",
     "POST /exec/{}/resize",

@@ -15,6 +15,7 @@ mod failover;
 mod guests;
 mod hosts;
 mod http;
+mod image_copies;
 mod images;
 mod labels;
 mod methods;
@@ -66,6 +67,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(access::routes())
         .merge(auth::routes())
         .merge(pull::routes())
+        .merge(image_copies::routes())
         .merge(containers::routes())
         .merge(container_files::routes())
         .merge(container_usage::routes())

@@ -2,7 +2,7 @@
 use std::{fs, path::Path};
 
 /// The modules from the bottom up. Each may import those before it.
-const ORDER: &str = "backend balancing diagnosis tunnel daemon metrics times pass error filters \
+const ORDER: &str = "backend image_source balancing diagnosis tunnel daemon metrics times pass error filters \
     browser server params stream api_version lookup session authorization convert events audit \
     context limits task_usage cluster routes gate router serve memory testserver";
 

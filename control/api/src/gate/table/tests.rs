@@ -26,7 +26,8 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/alerts/receivers/{}/test /shoal/backup /shoal/backups/disable /shoal/backups/enable \
          /shoal/backups/jobs /shoal/bans /shoal/bans/lift /shoal/current-volumes/{}/start-empty \
          /shoal/current-volumes/{}/use /shoal/format /shoal/guests /shoal/host-check /shoal/http \
-         /shoal/http/certificates /shoal/standbys/{}/takeover /shoal/tokens /shoal/volume-moves/{}",
+         /shoal/http/certificates /shoal/image-fetches/{*} \
+         /shoal/standbys/{}/takeover /shoal/tokens /shoal/volume-moves/{}",
     ),
     (
         "PUT",
