@@ -39,6 +39,8 @@ pub(crate) struct Client {
     /// `HttpHeaders` of the settings, and the token.
     headers: HeaderMap,
     settings: Settings,
+    /// Whether a flag or `SHOAL_HOST` has named the daemon.
+    has_own_host: bool,
 }
 
 impl Client {
@@ -61,7 +63,9 @@ impl Client {
         if let Some(token) = variable("SHOAL_TOKEN") {
             headers.insert(header::AUTHORIZATION, bearer(&token, &endpoint)?);
         }
-        Ok(Client { endpoint, version, program_version, headers, settings })
+        let has_own_host =
+            flags.host.is_some() || flags.context.is_some() || variable("SHOAL_HOST").is_some();
+        Ok(Client { endpoint, version, program_version, headers, settings, has_own_host })
     }
 
     /// Leaves out the API version, for daemons that do not have this client's.
@@ -79,6 +83,11 @@ impl Client {
     /// The daemon's address, as the user gave it.
     pub(crate) fn host(&self) -> &str {
         &self.endpoint.host
+    }
+
+    /// Whether Docker's client would find the same daemon by the environment or the current context.
+    pub(crate) fn shares_dockers_settings(&self) -> bool {
+        !self.has_own_host && self.host() != crate::endpoint::DEFAULT_HOST
     }
 
     /// The API version of its requests.
@@ -231,9 +240,20 @@ impl Client {
         path: &str,
         chunks: impl futures_util::Stream<Item = std::io::Result<Bytes>> + Send + 'static,
     ) -> CliResult<Response<Incoming>> {
+        self.upload_with(method, path, &[], chunks).await
+    }
+
+    /// The same with further headers.
+    pub(crate) async fn upload_with(
+        &self,
+        method: Method,
+        path: &str,
+        headers: &[(HeaderName, &str)],
+        chunks: impl futures_util::Stream<Item = std::io::Result<Bytes>> + Send + 'static,
+    ) -> CliResult<Response<Incoming>> {
         let body = StreamBody::new(chunks.map(|c| c.map(Frame::data))).boxed_unsync();
         let tar = [(header::CONTENT_TYPE, "application/x-tar")];
-        self.call(method, path, &tar, body).await
+        self.call(method, path, &[headers, &tar].concat(), body).await
     }
 
     /// Posts JSON and upgrades the connection to a stream of bytes in both directions.

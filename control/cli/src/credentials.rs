@@ -30,14 +30,34 @@ impl Credentials {
 
     /// The `X-Registry-Auth` header for an image, if there are credentials for its registry.
     pub(crate) fn header_for(&self, image: &str) -> CliResult<Option<String>> {
-        let server = server_of(image);
+        Ok(self.of(server_of(image))?.map(|auth| BASE64_URL_SAFE.encode(auth.to_string())))
+    }
+
+    /// The `X-Registry-Config` header for a build: the credentials of Docker Hub, and of the registries
+    /// that a text names before a slash.
+    pub(crate) fn header_for_build(&self, text: &str) -> CliResult<String> {
+        let words = text.split(|c: char| c.is_whitespace() || "=,\"'".contains(c));
+        let hosts = words.filter_map(|word| word.split_once('/')).map(|(host, _)| host);
+        let hosts = hosts.filter(|host| {
+            host.starts_with(char::is_alphanumeric) && !host.ends_with(':') && is_registry(host)
+        });
+        let servers = hosts.map(|host| server_name(Some(host))).chain([DOCKER_HUB.to_owned()]);
+        let mut all = json!({});
+        for server in std::collections::BTreeSet::from_iter(servers) {
+            if let Some(auth) = self.of(server.clone())? {
+                all[server] = auth;
+            }
+        }
+        Ok(BASE64_URL_SAFE.encode(all.to_string()))
+    }
+
+    fn of(&self, server: String) -> CliResult<Option<Value>> {
         let given = in_variable(&env::var(VARIABLE).unwrap_or_default(), &server);
-        let found = match self.helper(&server) {
+        Ok(match self.helper(&server) {
             _ if given.is_some() => given,
             Some(helper) => helper_get(&helper, &server)?,
             None => self.stored(&server),
-        };
-        Ok(found.map(|auth| BASE64_URL_SAFE.encode(auth.to_string())))
+        })
     }
 
     /// Stores credentials that a registry has accepted.

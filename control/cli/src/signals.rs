@@ -10,7 +10,7 @@ use tokio::{
 /// The signals that a program can catch, without those that concern only itself: SIGCHLD, SIGPIPE,
 /// SIGURG, errors of its code, and SIGWINCH. Docker passes the last one on, too, and some web
 /// servers end when they receive it.
-const PASSED: [(Signal, &str); 20] = [
+const PASSED: &[(Signal, &str)] = &[
     (Signal::HUP, "HUP"),
     (Signal::INT, "INT"),
     (Signal::QUIT, "QUIT"),
@@ -29,6 +29,7 @@ const PASSED: [(Signal, &str); 20] = [
     (Signal::VTALARM, "VTALRM"),
     (Signal::PROF, "PROF"),
     (Signal::IO, "IO"),
+    #[cfg(target_os = "linux")]
     (Signal::POWER, "PWR"),
     (Signal::SYS, "SYS"),
 ];
@@ -43,7 +44,7 @@ impl SignalProxy {
     /// From now on signals are for the container. They do not end this program any more.
     pub(crate) fn start(client: &Client, container: &str) -> SignalProxy {
         let mut tasks = JoinSet::new();
-        for (number, name) in PASSED {
+        for (number, name) in PASSED.iter().copied() {
             // Fails for a signal that this system does not have.
             let Ok(mut received) = signal(SignalKind::from_raw(number.as_raw())) else { continue };
             let (client, path) = (client.clone(), kill_path(container, Some(name)));

@@ -11,7 +11,7 @@
 //! | `forms`, `publishing` | values and ports that flags write in the same way |
 //! | `mounts`, `ports` | short and long forms of these |
 //! | `service` | a service's specification for the API |
-//! | `deploy` | its `deploy` section |
+//! | `deploy`, `builds` | its sections `deploy` and `build` |
 //! | `environment`, `modes` | its `env_file` and `label_file`; permission bits |
 //! | `one_host`, `unused` | keys that only Compose has: those with an equal in a cluster, and the rest |
 //! | `routes` | routes from the labels of its containers |
@@ -21,6 +21,7 @@
 //! stack's begin with [`OWN`], with which no name in Docker begins.
 #![forbid(unsafe_code)]
 
+mod builds;
 mod deploy;
 pub mod dotenv;
 mod environment;
@@ -43,6 +44,7 @@ mod unused;
 mod values;
 mod yaml;
 
+pub use builds::{Build, build_of, set_images, with_build};
 pub use error::{FormError, LineError, StackError};
 pub use interpolate::Unset;
 pub use order::{Condition, Need, select};
@@ -184,7 +186,7 @@ fn name_built_images(file: &mut Value, variable: Variable<'_>, remarks: &mut Rem
         let Some(project) = variable(PROJECT_NAME) else { return };
         let image = format!("{project}-{name}").to_lowercase();
         let warning =
-            format!("services.{name} has no image, and Shoal builds none: it runs {image}");
+            format!("services.{name} has no image: it runs {image}, unless --build builds one");
         remarks.warnings.push(warning);
         service["image"] = image.into();
     }

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use std::{collections::BTreeMap, mem::take};
 
 /// Mappings that may be written as lists of `key=value`, or of keys.
-const MAPPINGS: [&str; 5] = ["environment", "labels", "sysctls", "networks", "depends_on"];
+const MAPPINGS: [&str; 6] = ["environment", "labels", "sysctls", "networks", "depends_on", "args"];
 /// Lists that may be written as their only entry.
 const LISTS: [&str; 6] = ["label_file", "dns", "dns_search", "dns_opt", "env_file", "tmpfs"];
 /// Lists that are one value.
@@ -78,6 +78,9 @@ fn field(key: &str, base: &mut Value, later: Value) {
             "networks" | "depends_on" => definition(base, later),
             _ => *base = later,
         });
+    } else if key == "build" {
+        *base = as_build(take(base));
+        definition(base, as_build(later));
     } else if key == "extra_hosts" {
         *base = list(key, as_hosts(take(base)), as_hosts(later));
     } else if LISTS.contains(&key) || base.is_array() && later.is_array() {
@@ -91,6 +94,10 @@ fn field(key: &str, base: &mut Value, later: Value) {
 fn as_mapping(value: Value) -> Value {
     let Some(pairs) = value.is_array().then(|| pairs(&value).ok()).flatten() else { return value };
     Map::from_iter(pairs.into_iter().map(|(key, value)| (key, value.into()))).into()
+}
+
+fn as_build(value: Value) -> Value {
+    if value.is_string() { serde_json::json!({ "context": value }) } else { value }
 }
 
 fn as_hosts(value: Value) -> Value {

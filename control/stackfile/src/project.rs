@@ -259,6 +259,13 @@ fn make_absolute(file: &mut Value, directory: &str) {
         definitions(file, part).for_each(|(_, one)| resolve(one.get_mut("file")));
     }
     for (_, service) in definitions(file, "services") {
+        match service.get_mut("build") {
+            Some(Value::Object(build)) => {
+                resolve_context(build.entry("context").or_insert(".".into()), directory)
+            }
+            Some(context) => resolve_context(context, directory),
+            None => {}
+        }
         for key in ["env_file", "label_file"] {
             match service.get_mut(key) {
                 Some(Value::Array(all)) => all.iter_mut().for_each(|one| {
@@ -276,6 +283,14 @@ fn make_absolute(file: &mut Value, directory: &str) {
                 resolve(mount.get_mut("source"));
             }
         }
+    }
+}
+
+/// The context of a build may be a URL.
+fn resolve_context(context: &mut Value, directory: &str) {
+    if let Some(path) = context.as_str().filter(|it| !it.contains("://") && !it.starts_with("git@"))
+    {
+        *context = absolute(directory, path).into();
     }
 }
 

@@ -1,12 +1,14 @@
 //! Images. Most commands are available both as `shoal NAME` and as `shoal image NAME`.
 
-use super::{FormatFlag, Listing, Pull, Push};
+use super::{BuildImage, FormatFlag, Listing, Pull, Push, SendImages};
 use clap::{ArgAction, Args, Subcommand};
 use std::path::PathBuf;
 
 /// Commands on images that need no `image` before them.
 #[derive(Subcommand, Clone, Debug)]
 pub enum ImageAction {
+    /// Build an image from a Dockerfile, on the daemon's host
+    Build(Box<BuildImage>),
     /// Show the history of an image
     History(History),
     /// Import the contents from a tarball to create a filesystem image
@@ -51,6 +53,8 @@ pub enum ImageCommand {
     /// Remove one or more images
     #[command(visible_aliases = ["remove", "rmi"])]
     Rm(ImageRemove),
+    /// Send images from this machine's Docker or Podman, without the layers that the daemon has
+    Send(SendImages),
 }
 
 /// `prune` of images and volumes.

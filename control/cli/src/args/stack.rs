@@ -1,6 +1,6 @@
 //! `stack`.
 
-use super::{Listing, LogLines, TaskListing};
+use super::{Listing, LogLines, SendFrom, TaskListing};
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
@@ -84,6 +84,16 @@ pub struct StackDeploy {
     /// Its files.
     #[command(flatten)]
     pub files: StackFiles,
+    /// Build the images of the services that have "build", on the manager
+    #[arg(long)]
+    pub build: bool,
+    /// Send the images of these services from this machine's Docker or Podman (default: those that have "build")
+    #[arg(long, value_name = "SERVICE", num_args = 0.., value_delimiter = ',', require_equals = true)]
+    #[arg(conflicts_with = "build")]
+    pub send: Option<Vec<String>>,
+    /// Which engine has them.
+    #[command(flatten)]
+    pub from: SendFrom,
     /// Show what would change and which tasks would be replaced, and change nothing
     #[arg(long)]
     pub dry_run: bool,

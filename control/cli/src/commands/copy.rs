@@ -2,7 +2,7 @@
 //!
 //! An archive is written or extracted by a thread, while this task sends or receives it.
 mod archive;
-mod pipe;
+pub(super) mod pipe;
 mod place;
 
 use super::{container, upload};

@@ -29,12 +29,14 @@ pub(crate) async fn run(client: &Client, command: ImageCommand) -> CliResult<()>
         }
         ImageCommand::Ls(list) => ls(client, list).await,
         ImageCommand::Prune(prune) => prune::images(client, &prune).await,
+        ImageCommand::Send(images) => super::send::run(client, images).await,
         ImageCommand::Rm(remove) => self::remove(client, remove).await,
     }
 }
 
 pub(crate) async fn act(client: &Client, action: ImageAction) -> CliResult<()> {
     match action {
+        ImageAction::Build(build) => super::build::run(client, *build).await,
         ImageAction::History(history) => history::run(client, history).await,
         ImageAction::Import(import) => self::import(client, import).await,
         ImageAction::Load(load) => self::load(client, load).await,

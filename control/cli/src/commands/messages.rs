@@ -28,11 +28,17 @@ pub(crate) enum Shown {
 
 /// Shows the messages of a response to its end. The last one may be an error.
 pub(crate) async fn show(answer: Response<Incoming>, shown: Shown) -> CliResult<()> {
-    let (mut lines, mut screen) = (Lines::new(answer), Screen::new(shown));
+    show_with_result(answer, shown).await.map(drop)
+}
+
+/// The same, and returns the last message for programs (`aux`), or null.
+pub(crate) async fn show_with_result(answer: Response<Incoming>, shown: Shown) -> CliResult<Value> {
+    let (mut lines, mut screen, mut result) = (Lines::new(answer), Screen::new(shown), Value::Null);
     while let Some(message) = lines.next_value().await? {
         screen.show(&message)?;
+        result = message.get("aux").cloned().unwrap_or(result);
     }
-    Ok(())
+    Ok(result)
 }
 
 struct Screen {

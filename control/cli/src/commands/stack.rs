@@ -1,6 +1,7 @@
 //! `stack`. The objects of a stack have its name as a label.
 
 mod deploy;
+mod images;
 mod label_check;
 mod logs;
 mod reading;
@@ -10,7 +11,7 @@ mod standing;
 mod variables;
 mod versions;
 
-pub(super) use reading::Project;
+pub(super) use reading::{Project, secret_content};
 
 use super::{each, query, service, task};
 use crate::{

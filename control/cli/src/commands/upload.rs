@@ -1,13 +1,20 @@
-//! What is uploaded: a file, or standard input.
-use crate::error::{CliError, CliResult};
+//! What is uploaded: a file, standard input, or an archive that a thread writes.
+use super::copy::pipe::{QUEUE, Writer};
+use crate::{
+    client::Client,
+    error::{CliError, CliResult},
+};
 use bytes::Bytes;
+use flate2::{Compression, write::GzEncoder};
 use futures_util::{Stream, stream::unfold};
+use hyper::{Response, body::Incoming, header::HeaderName};
+use shoal_common::spawn_blocking;
 use std::{
-    io::{self, stdin},
+    io::{self, BufWriter, Read, Write, stdin},
     os::fd::AsFd,
     path::Path,
 };
-use tokio::{fs::File, io::AsyncReadExt};
+use tokio::{fs::File, io::AsyncReadExt, sync::mpsc};
 
 /// Bytes sent at once.
 const CHUNK: usize = 64 << 10;
@@ -35,4 +42,50 @@ pub(crate) fn chunks(source: File) -> impl Stream<Item = io::Result<Bytes>> + Se
             Err(e) => Some((Err(e), source)),
         }
     })
+}
+
+/// Adds a file to an archive.
+pub(crate) fn append(
+    tar: &mut tar::Builder<impl Write>,
+    name: &str,
+    size: u64,
+    content: impl Read,
+) -> io::Result<()> {
+    let mut header = tar::Header::new_gnu();
+    header.set_size(size);
+    header.set_mode(0o644);
+    tar.append_data(&mut header, name, content)
+}
+
+/// Posts the archive that `write` makes, compressed unless the daemon is on this host. If `write` fails,
+/// the request breaks off, so that the daemon does not take a part for the whole.
+pub(crate) async fn written(
+    client: &Client,
+    path: &str,
+    headers: &[(HeaderName, &str)],
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
+) -> CliResult<Response<Incoming>> {
+    let ((sender, chunks), is_local) = (mpsc::channel(QUEUE), client.host().starts_with("unix://"));
+    let (failure, mut failed) = tokio::sync::oneshot::channel();
+    spawn_blocking(move || {
+        let mut out = BufWriter::with_capacity(CHUNK, Writer(sender.clone()));
+        let result = if is_local {
+            write(&mut out)
+        } else {
+            let mut packed = GzEncoder::new(&mut out, Compression::fast());
+            write(&mut packed).and_then(|()| packed.try_finish())
+        };
+        // A broken pipe means that the request has ended, and has its own error.
+        if let Err(error) = result.and_then(|()| out.flush())
+            && error.kind() != io::ErrorKind::BrokenPipe
+        {
+            let kind = error.kind();
+            drop((failure.send(error), sender.blocking_send(Err(kind.into()))));
+        }
+    });
+    let body = unfold(chunks, async |mut chunks| Some((chunks.recv().await?, chunks)));
+    let response = client.upload_with(hyper::Method::POST, path, headers, body).await;
+    failed
+        .try_recv()
+        .map_or(response, |error| Err(CliError::io("cannot read what is to be sent", error)))
 }

@@ -1,5 +1,4 @@
 //! Archives of files here: written for the daemon, and extracted from it.
-use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 use std::{
     fs,
     io::{self, BufWriter, Read, Write},
@@ -125,7 +124,14 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
+#[cfg(not(target_os = "linux"))]
+fn make_node(_: &Path, _: &tar::Header) -> io::Result<()> {
+    Err(io::Error::other("devices and pipes are copied only to Linux"))
+}
+
+#[cfg(target_os = "linux")]
 fn make_node(path: &Path, header: &tar::Header) -> io::Result<()> {
+    use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
     let kind = match header.entry_type() {
         EntryType::Fifo => FileType::Fifo,
         EntryType::Char => FileType::CharacterDevice,

@@ -5,13 +5,13 @@ use std::io::{self, Read, Write};
 use tokio::sync::mpsc::{Receiver, Sender};
 
 /// Chunks that may wait for their reader.
-pub(super) const QUEUE: usize = 16;
+pub(crate) const QUEUE: usize = 16;
 
 /// A part of a stream, or why it ended too early.
-pub(super) type Chunk = io::Result<Bytes>;
+pub(crate) type Chunk = io::Result<Bytes>;
 
 /// The thread's end, to write to.
-pub(super) struct Writer(pub(super) Sender<Chunk>);
+pub(crate) struct Writer(pub(crate) Sender<Chunk>);
 
 impl Write for Writer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

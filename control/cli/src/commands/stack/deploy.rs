@@ -1,11 +1,13 @@
 //! `stack deploy`: works out what is to change, and then shows it or does it.
 
 use super::{
-    Project, label, labelled, rollout, routes,
+    Project,
+    images::{self, Images},
+    label, labelled, rollout, routes,
     versions::{self, Version, name_of},
 };
 use crate::{
-    args::StackDeploy,
+    args::{ResolveImage, StackDeploy},
     client::Client,
     commands::{
         bundle,
@@ -29,6 +31,10 @@ pub(super) struct Plan {
     /// Names of those that are to be removed.
     pruned: Vec<String>,
     versions: Vec<Version>,
+    /// What was built or sent.
+    images: Images,
+    /// The images and all else are as in the cluster.
+    is_repeat: bool,
 }
 
 pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
@@ -53,12 +59,25 @@ pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
 impl Plan {
     async fn make(client: &Client, args: StackDeploy) -> CliResult<Plan> {
         let of_stack = labelled(&label(&args.stack)?);
-        let project = Project::read(&args.files, Some(&args.stack))?;
-        let mut stack = project.stack()?.named(&args.stack);
-        project.fill_secrets(&mut stack)?;
+        let mut project = Project::read(&args.files, Some(&args.stack))?;
+        // Without images to make, a mistake in the files is reported before the daemon is asked.
+        let has_images = args.build || args.send.is_some() || !project.with_build().is_empty();
+        let stack_of = |project: &Project| {
+            let mut stack = project.stack()?.named(&args.stack);
+            project.fill_secrets(&mut stack).map(|()| stack)
+        };
+        let early = (!has_images).then(|| stack_of(&project)).transpose()?;
         let present: Vec<Value> = client.get(&format!("/services?{of_stack}")).await?;
         let present: BTreeMap<String, Value> =
             present.into_iter().map(|service| (name_of(&service).to_owned(), service)).collect();
+        let images = images::provide(client, &args, &mut project, &present).await?;
+        let mut stack = early.map_or_else(|| stack_of(&project), Ok)?;
+        for (service, image) in images.iter().filter(|(_, image)| !image.architecture.is_empty()) {
+            let platforms = json!([{ "Architecture": image.architecture, "OS": "linux" }]);
+            if let Some(spec) = stack.services.get_mut(service) {
+                spec["TaskTemplate"]["Placement"]["Platforms"] = platforms;
+            }
+        }
         routes::take(client, &args, &mut stack, &present).await;
         let in_file = stack.services.keys().chain(&project.left_out);
         let in_file: Vec<String> = in_file.map(|name| format!("{}_{name}", args.stack)).collect();
@@ -69,12 +88,39 @@ impl Plan {
         for new in versions.iter().filter(|version| version.present.is_none()) {
             ids.insert((new.kind, new.name().to_owned()), "new".to_owned());
         }
-        let mut plan = Plan { args, stack, present, pruned, versions };
+        let mut plan = Plan { args, stack, present, pruned, versions, images, is_repeat: false };
         plan.set_ids(&ids)?;
         plan.make_jobs()?;
         plan.add_restarts(client).await?;
         plan.check_networks(client).await?;
+        plan.is_repeat = !plan.images.is_empty() && plan.changes_nothing(client).await;
         Ok(plan)
+    }
+
+    async fn changes_nothing(&self, client: &Client) -> bool {
+        for spec in self.stack.services.values() {
+            let Some(present) = self.present.get(at(spec, "/Name")) else { return false };
+            let preview = self.preview(client, present, spec.clone()).await;
+            if !preview.is_ok_and(|preview| list(&preview, "/Fields").is_empty())
+                || !["", "completed"].contains(&at(present, "/UpdateStatus/State"))
+            {
+                return false;
+            }
+        }
+        // Credentials may be new without a sign in the preview.
+        !self.args.with_registry_auth
+    }
+
+    /// An update without a change would make the rollback forget the former image. A job runs again.
+    pub(super) fn leaves_alone(&self, name: &str) -> bool {
+        self.is_repeat && self.present.get(name).is_some_and(|one| one.get("JobStatus").is_none())
+    }
+
+    /// No registry is asked about an image that was built or sent.
+    pub(super) fn resolve(&self, spec: &Value) -> Option<ResolveImage> {
+        let image = at(spec, "/TaskTemplate/ContainerSpec/Image");
+        let is_made = self.images.values().any(|made| made.name == image);
+        Some(if is_made { ResolveImage::Never } else { self.args.resolve_image })
     }
 
     fn set_ids(&mut self, ids: &FileIds) -> CliResult<()> {
@@ -180,7 +226,7 @@ impl Plan {
     /// What the daemon says that an update would change.
     async fn preview(&self, client: &Client, present: &Value, mut spec: Value) -> CliResult<Value> {
         let (id, name) = (at(present, "/ID"), name_of(present));
-        let (with_login, resolve) = (self.args.with_registry_auth, Some(self.args.resolve_image));
+        let (with_login, resolve) = (self.args.with_registry_auth, self.resolve(&spec));
         bundle::complete(client, &mut spec, Some(present), with_login, resolve).await?;
         let preview = client.post_json(&format!("/shoal/services/{id}/preview"), &spec).await;
         preview.map_err(|error| match error.is_not_found() {

@@ -3,13 +3,19 @@
 use super::variables::Variables;
 use crate::{
     args::StackFiles,
+    commands::{archive::with_tag, build::Secrets},
     error::{CliError, CliResult},
     paths,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::Value;
-use shoal_stackfile::{PROJECT_NAME, SecretSource, Source, Stack};
-use std::{collections::BTreeSet, env, fs, io, path::Path};
+use shoal_stackfile::{Build, PROJECT_NAME, SecretSource, Source, Stack, StackError, Variable};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env, fs, io,
+    path::Path,
+};
+use zeroize::Zeroizing;
 
 /// The merged files of a stack.
 pub(crate) struct Project {
@@ -51,13 +57,16 @@ impl Project {
         Ok(Project { file, directory, variables, left_out })
     }
 
-    /// The stack, without the contents of its secrets.
-    pub(crate) fn stack(&self) -> CliResult<Stack> {
+    fn converted(&self) -> Result<(Stack, Vec<String>), StackError> {
         let files = |name: &str| content(&self.directory, name);
         let variable = |name: &str| self.variables.get(name);
         let explicit = |name: &str| self.variables.explicit(name);
-        let converted =
-            shoal_stackfile::convert(&self.file, &self.directory, &files, &variable, &explicit);
+        shoal_stackfile::convert(&self.file, &self.directory, &files, &variable, &explicit)
+    }
+
+    /// The stack, without the contents of its secrets.
+    pub(crate) fn stack(&self) -> CliResult<Stack> {
+        let converted = self.converted();
         self.variables.tell();
         let (stack, ignored) = converted?;
         let dropped = &stack.dropped_by_docker;
@@ -82,21 +91,62 @@ impl Project {
     /// Gives the requests for a stack's secrets their contents.
     pub(super) fn fill_secrets(&self, stack: &mut Stack) -> CliResult<()> {
         for (name, request) in &mut stack.secrets {
-            let content = match stack.secret_sources.get(name) {
-                Some(SecretSource::File(file)) => {
-                    content(&self.directory, file).map_err(|e| format!("{file}: {e}"))
-                }
-                Some(SecretSource::Variable(from)) => {
-                    let value = self.variables.get(from).map(String::into_bytes);
-                    value.ok_or_else(|| format!("the variable {from} is not set"))
-                }
-                None => Err("it has no file".to_owned()),
-            };
+            let source = stack.secret_sources.get(name).ok_or_else(|| "it has no file".to_owned());
+            let content = source.and_then(|source| self.secret(source));
             let content = content.map_err(|e| CliError::io(format!("secrets.{name}"), e))?;
-            request["Data"] = BASE64_STANDARD.encode(zeroize::Zeroizing::new(content)).into();
+            request["Data"] = BASE64_STANDARD.encode(content).into();
         }
         self.variables.tell();
         Ok(())
+    }
+
+    fn secret(&self, source: &SecretSource) -> Result<Zeroizing<Vec<u8>>, String> {
+        secret_content(&self.directory, source, &|name| self.variables.get(name))
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        Path::new(&self.directory)
+    }
+
+    /// The name by which Compose calls the project.
+    pub(super) fn name(&self) -> String {
+        self.variables.get(PROJECT_NAME).unwrap_or_default()
+    }
+
+    pub(super) fn services(&self) -> Vec<String> {
+        self.file["services"].as_object().into_iter().flatten().map(|it| it.0.clone()).collect()
+    }
+
+    /// A service's `image`, with a tag.
+    pub(super) fn image(&self, service: &str) -> Option<String> {
+        self.file["services"][service]["image"].as_str().map(with_tag)
+    }
+
+    pub(super) fn with_build(&self) -> BTreeMap<String, Option<String>> {
+        shoal_stackfile::with_build(&self.file)
+    }
+
+    /// The services in the order of their deployment. It fails as [`Project::stack`] would, and prints
+    /// nothing, so that a mistake in the file shows before a long build.
+    pub(super) fn order(&self) -> CliResult<Vec<String>> {
+        Ok(self.converted()?.0.order.into_iter().map(|(service, _)| service).collect())
+    }
+
+    /// A service's build, with the contents of its secrets.
+    pub(super) fn build(&self, service: &str) -> CliResult<(Build, Secrets)> {
+        let build =
+            shoal_stackfile::build_of(&self.file, service, &|name| self.variables.get(name))?;
+        let secrets =
+            build.secrets.iter().map(|(id, source)| Ok((id.clone(), self.secret(source)?)));
+        let secrets = secrets.collect::<Result<_, String>>();
+        Ok((
+            build,
+            secrets.map_err(|e| CliError::io(format!("services.{service}.build.secrets"), e))?,
+        ))
+    }
+
+    pub(super) fn set_images(&mut self, images: &BTreeMap<String, String>) {
+        shoal_stackfile::set_images(&mut self.file, images);
     }
 
     /// The merged file as YAML, if it is a valid stack.
@@ -104,6 +154,21 @@ impl Project {
         self.stack()?;
         Ok(shoal_stackfile::print(self.file, &self.directory)?)
     }
+}
+
+/// The content of a secret whose file is relative to a directory.
+pub(crate) fn secret_content(
+    directory: &str,
+    source: &SecretSource,
+    variable: Variable<'_>,
+) -> Result<Zeroizing<Vec<u8>>, String> {
+    let content = match source {
+        SecretSource::File(file) => content(directory, file).map_err(|e| format!("{file}: {e}")),
+        SecretSource::Variable(from) => variable(from)
+            .map(String::into_bytes)
+            .ok_or_else(|| format!("the variable {from} is not set")),
+    };
+    content.map(Zeroizing::new)
 }
 
 /// Reads a file that a stack file names.

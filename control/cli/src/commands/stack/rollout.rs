@@ -113,8 +113,12 @@ impl Rollout<'_> {
                 self.printer.print(name, format!("waiting for {others}"));
                 continue;
             }
-            let resolve = Some(args.resolve_image);
-            bundle::service(self.client, spec.clone(), args.with_registry_auth, resolve).await?;
+            if self.plan.leaves_alone(name) {
+                println!("Service {name} is up to date");
+            } else {
+                let (with_login, resolve) = (args.with_registry_auth, self.plan.resolve(spec));
+                bundle::service(self.client, spec.clone(), with_login, resolve).await?;
+            }
             self.sent.insert(short, Standing::new(stack.has_to_end(short)));
         }
         Ok(())

@@ -1,0 +1,155 @@
+//! `build`: sends a directory to the daemon, which builds the image.
+mod context;
+mod ignore;
+
+use super::{
+    messages::{self, Shown},
+    upload,
+};
+use crate::{
+    args::BuildImage,
+    client::Client,
+    credentials::Credentials,
+    error::{CliError, CliResult},
+    paths,
+    text::{at, escape, fields},
+};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use context::Context;
+use hyper::header::HeaderName;
+use serde_json::json;
+use shoal_stackfile::{Build, SecretSource};
+use std::{collections::BTreeMap, env, fs, io, path::Path};
+use zeroize::Zeroizing;
+
+/// All secrets of a build together, bytes. They travel in a header.
+const MAX_SECRETS: usize = 500 << 10;
+
+/// The contents of a build's secrets, by their ids.
+pub(super) type Secrets = BTreeMap<String, Zeroizing<Vec<u8>>>;
+
+pub(super) async fn run(client: &Client, args: BuildImage) -> CliResult<()> {
+    let pair = |text: &String| match text.split_once('=') {
+        Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
+        None => (text.clone(), None),
+    };
+    let values = args.build_arg.iter().map(pair);
+    let values =
+        values.filter_map(|(name, it)| it.or_else(|| env::var(&name).ok()).map(|it| (name, it)));
+    let flags = [("nocache", args.no_cache), ("pull", args.pull)].into_iter().filter(|it| it.1);
+    let options =
+        [("target", args.target), ("networkmode", args.network), ("platform", args.platform)];
+    let parameters = (flags.map(|(name, _)| (name, "1".to_owned())))
+        .chain(options.into_iter().filter_map(|(name, value)| Some((name, value?))))
+        .chain(args.tag.into_iter().map(|tag| ("t", tag)))
+        .chain(args.add_host.into_iter().map(|host| ("extrahosts", host)));
+    let mut build = Build {
+        context: args.context,
+        args: values.collect(),
+        labels: args
+            .label
+            .iter()
+            .map(pair)
+            .map(|(name, it)| (name, it.unwrap_or_default()))
+            .collect(),
+        parameters: parameters.collect(),
+        ..Build::default()
+    };
+    let unreadable = |error| CliError::io("read the Dockerfile", error);
+    match args.file.as_deref() {
+        Some("-") => build.inline = Some(io::read_to_string(io::stdin()).map_err(unreadable)?),
+        file => build.dockerfile = file.map(paths::absolute).transpose().map_err(unreadable)?,
+    }
+    let secrets = args.secret.iter().map(|text| secret(text)).collect::<CliResult<_>>()?;
+    let shown = if args.quiet { Shown::Nowhere } else { Shown::Output };
+    let id = image(client, Path::new("."), &build, &secrets, shown).await?;
+    if let Some(file) = &args.iidfile {
+        fs::write(file, &id).map_err(|e| CliError::io(format!("write {}", file.display()), e))?;
+    }
+    if args.quiet {
+        println!("{id}");
+    }
+    Ok(())
+}
+
+/// Reads `--secret` as buildx does: an id alone is a variable if that is set, and else a file.
+fn secret(text: &str) -> CliResult<(String, Zeroizing<Vec<u8>>)> {
+    let wrong = || CliError::usage("--secret takes id=NAME, and src=FILE or env=VARIABLE");
+    let (mut id, mut source, mut is_variable) = (None, None, false);
+    for field in fields(text).map_err(CliError::usage)? {
+        let (key, value) = field.split_once('=').ok_or_else(wrong)?;
+        match (key.to_ascii_lowercase().as_str(), value) {
+            ("id", _) => id = Some(value.to_owned()),
+            ("src" | "source", _) => source = Some(value.to_owned()),
+            ("env", _) => (source, is_variable) = (Some(value.to_owned()), true),
+            ("type", "file" | "env") => is_variable |= value == "env",
+            _ => return Err(wrong()),
+        }
+    }
+    let id = id.ok_or_else(wrong)?;
+    let is_variable = is_variable || source.is_none() && env::var_os(&id).is_some();
+    let source = source.unwrap_or_else(|| id.clone());
+    let source =
+        if is_variable { SecretSource::Variable(source) } else { SecretSource::File(source) };
+    let content = super::stack::secret_content(".", &source, &|name| env::var(name).ok());
+    Ok((id.clone(), content.map_err(|e| CliError::io(format!("secret {id}"), e))?))
+}
+
+/// Builds an image whose context is relative to `directory`, and returns its id.
+pub(super) async fn image(
+    client: &Client,
+    directory: &Path,
+    build: &Build,
+    secrets: &Secrets,
+    shown: Shown,
+) -> CliResult<String> {
+    let name = &build.context;
+    if name == "-" || name.contains("://") || name.starts_with("git@") {
+        return Err(CliError::usage(format!(
+            "the context {name} is no directory: fetch its files first"
+        )));
+    }
+    let home = name.strip_prefix("~/").zip(env::var_os("HOME"));
+    let path =
+        home.map_or_else(|| directory.join(name), |(rest, home)| Path::new(&home).join(rest));
+    let context = Context::open(&path, build.dockerfile.as_deref(), build.inline.as_deref());
+    let context = context.map_err(|error| CliError::io("unable to prepare context", error))?;
+    let mut args = BTreeMap::from_iter(client.settings().proxies(client.host()));
+    args.extend(build.args.clone());
+    let own = [
+        ("dockerfile", context.dockerfile.clone()),
+        ("buildargs", json!(args).to_string()),
+        ("labels", json!(build.labels).to_string()),
+    ];
+    let query =
+        own.iter().chain(&build.parameters).map(|(key, it)| format!("{key}={}", escape(it)));
+    let path = format!("/build?{}", Vec::from_iter(query).join("&"));
+    let mentioned = format!("{} {}", String::from_utf8_lossy(&context.text), own[1].1);
+    let logins = Credentials::new(client.settings()).header_for_build(&mentioned)?;
+    let secrets = secrets_header(secrets)?;
+    let headers = [("x-registry-config", &*logins), ("shoal-build-secrets", &**secrets)];
+    let headers = headers.iter().filter(|it| !it.1.is_empty());
+    let headers =
+        Vec::from_iter(headers.map(|(name, value)| (HeaderName::from_static(name), *value)));
+    let response = upload::written(client, &path, &headers, move |out| context.pack(out)).await?;
+    let result = messages::show_with_result(response, shown).await?;
+    let id = Some(at(&result, "/ID").to_owned()).filter(|id| !id.is_empty());
+    id.ok_or_else(|| CliError::usage("the build has ended without an image"))
+}
+
+fn secrets_header(secrets: &Secrets) -> CliResult<Zeroizing<String>> {
+    if secrets.values().map(|content| content.len()).sum::<usize>() > MAX_SECRETS {
+        return Err(CliError::usage(format!(
+            "a build's secrets may have {MAX_SECRETS} bytes together"
+        )));
+    }
+    let encoded =
+        secrets.iter().map(|(id, it)| (id, Zeroizing::new(BASE64_STANDARD.encode(&**it))));
+    let json = serde_json::to_vec(&BTreeMap::from_iter(encoded)).map(Zeroizing::new);
+    let json = json.map_err(|error| CliError::io("cannot encode a request", error))?;
+    Ok(Zeroizing::new(if secrets.is_empty() {
+        String::new()
+    } else {
+        BASE64_STANDARD.encode(&*json)
+    }))
+}

@@ -1,0 +1,171 @@
+//! `image send`: takes an image from this machine's Docker or Podman to the cluster.
+mod saved;
+
+use super::{
+    archive::with_tag,
+    messages::{self, Shown},
+    upload,
+};
+use crate::{
+    args::{LocalEngine, SendFrom, SendImages},
+    client::Client,
+    error::{CliError, CliResult},
+    text::{self, at, escape, list, size},
+};
+use saved::Saved;
+use serde_json::{Value, json};
+use std::{
+    collections::BTreeSet,
+    io,
+    process::{Command, Stdio},
+    sync::Arc,
+};
+
+/// What tells Docker's client to use another daemon than this machine's.
+const REMOTE_VARIABLES: [&str; 5] =
+    ["DOCKER_HOST", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH", "DOCKER_CUSTOM_HEADERS"];
+
+pub(super) async fn run(client: &Client, args: SendImages) -> CliResult<()> {
+    for image in &args.images {
+        if image.contains('@') || image.starts_with("sha256:") {
+            return Err(CliError::usage(format!(
+                "{image}: nodes find an image by its name and tag"
+            )));
+        }
+        // Podman puts this before the names that have no registry.
+        let name = with_tag(image.strip_prefix("localhost/").unwrap_or(image));
+        let sent = send(client, &with_tag(image), args.from, |_| name).await?;
+        copy_to_managers(client, &sent.name).await;
+    }
+    Ok(())
+}
+
+/// An image that the daemon has.
+#[derive(Clone)]
+pub(super) struct Placed {
+    pub(super) name: String,
+    /// In Go's terms.
+    pub(super) architecture: String,
+}
+
+/// Sends the layers that the daemon lacks. `name` gets the image's id, and returns its name there.
+pub(super) async fn send(
+    client: &Client,
+    image: &str,
+    from: SendFrom,
+    name: impl FnOnce(&str) -> String,
+) -> CliResult<Placed> {
+    let saved =
+        Arc::new(save(client, image, from).map_err(|e| CliError::io(format!("save {image}"), e))?);
+    let placed = Placed {
+        name: name(&saved.id()),
+        architecture: at(&saved.config, "/architecture").to_owned(),
+    };
+    check_architecture(client, image, &placed.architecture).await?;
+    let all = BTreeSet::from_iter(saved.layers.iter().map(|(id, _)| id.clone()));
+    let missing = match client.post_json("/shoal/layers/missing", &all).await {
+        // An earlier version needs all of them.
+        Err(error) if error.is_not_found() => all.clone(),
+        missing => missing?,
+    };
+    println!("Sending {image}: {} of {} layers", missing.len(), all.len());
+    let load = async |wanted: BTreeSet<String>| {
+        let (saved, name) = (Arc::clone(&saved), placed.name.clone());
+        let announce = |id: &str, bytes: u64| {
+            println!(
+                "  {}: {}",
+                text::id(id.trim_start_matches("sha256:"), false),
+                size(bytes.cast_signed())
+            );
+        };
+        let write = move |out: &mut dyn io::Write| saved.write(out, &name, wanted, announce);
+        messages::show(
+            upload::written(client, "/images/load?quiet=1", &[], write).await?,
+            Shown::Output,
+        )
+        .await
+    };
+    let has_left_out = missing.len() < all.len();
+    match load(missing).await {
+        // A layer was pruned meanwhile.
+        Err(error) if has_left_out && error.to_string().contains("is missing from the archive") => {
+            load(all).await
+        }
+        loaded => loaded,
+    }
+    .map(|()| placed)
+}
+
+/// The manifest may be the last file of the archive, so all of it goes to a file without a name first.
+fn save(client: &Client, image: &str, SendFrom { from }: SendFrom) -> io::Result<Saved> {
+    let engines =
+        from.map_or(vec![LocalEngine::Docker, LocalEngine::Podman], |engine| vec![engine]);
+    for engine in engines {
+        let (program, file) = (format!("{engine:?}").to_lowercase(), tempfile::tempfile()?);
+        let mut command = Command::new(&program);
+        command.args(["save", "--", image]).stdin(Stdio::null()).stdout(file.try_clone()?);
+        // Docker's client would otherwise ask the cluster for the image.
+        if client.shares_dockers_settings() {
+            for name in REMOTE_VARIABLES {
+                command.env_remove(name);
+            }
+            command.env("DOCKER_CONTEXT", "default");
+        }
+        match command.status() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Ok(status) if status.success() => return Saved::read(file),
+            Ok(status) => {
+                return Err(io::Error::other(format!("`{program} save` has failed ({status})")));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Err(io::Error::other(
+        "Docker or Podman is not installed here; `shoal build` builds in the cluster",
+    ))
+}
+
+/// Refuses an image that no node can run, and names the nodes that cannot.
+pub(super) async fn check_architecture(
+    client: &Client,
+    image: &str,
+    architecture: &str,
+) -> CliResult<()> {
+    // A daemon outside a cluster may have an emulator.
+    let nodes: Vec<Value> = client.get("/nodes").await.unwrap_or_default();
+    let of = |node: &Value| match at(node, "/Description/Platform/Architecture") {
+        "x86_64" => "amd64".to_owned(),
+        "aarch64" => "arm64".to_owned(),
+        other => other.to_owned(),
+    };
+    let others =
+        Vec::from_iter(nodes.iter().filter(|node| !["", architecture].contains(&&*of(node))));
+    match others.first() {
+        Some(first) if others.len() == nodes.len() => Err(CliError::usage(format!(
+            "{image} is for {architecture}, and no node is: build it with --platform linux/{}",
+            of(first)
+        ))),
+        Some(_) => {
+            let names = Vec::from_iter(others.iter().map(|node| at(node, "/Description/Hostname")));
+            eprintln!(
+                "Warning: {image} is for {architecture}, and cannot run on {}",
+                names.join(", ")
+            );
+            Ok(())
+        }
+        None => Ok(()),
+    }
+}
+
+/// No registry has the image, so other managers get a copy before it is needed.
+pub(super) async fn copy_to_managers(client: &Client, name: &str) {
+    let result = client.ask::<Value>(&format!("/shoal/image-copies/{}", escape(name))).await;
+    let copies = result.unwrap_or_else(|error| json!({ "Warnings": [error.to_string()] }));
+    let texts = |field| Vec::from_iter(list(&copies, field).iter().filter_map(Value::as_str));
+    if !texts("/Nodes").is_empty() {
+        println!("Copied {name} to {}", texts("/Nodes").join(", "));
+    }
+    for warning in texts("/Warnings") {
+        eprintln!("Warning: {name} lacks a copy: {warning}");
+    }
+}

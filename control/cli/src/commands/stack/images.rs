@@ -1,0 +1,213 @@
+//! The images of `stack deploy --build` and `--send`.
+//!
+//! Each is named `STACK_SERVICE:ID`, with the beginning of its id. So an image that has not changed
+//! replaces no task, and a rollback names the former one.
+
+use super::Project;
+use crate::{
+    args::StackDeploy,
+    client::Client,
+    commands::{
+        archive::with_tag,
+        build,
+        messages::Shown,
+        send::{self, Placed},
+    },
+    error::{CliError, CliResult},
+    reference::ImageName,
+    text::{at, escape},
+};
+use serde_json::Value;
+use shoal_common::{SHORT_ID, short_id};
+use shoal_stackfile::Build;
+use std::collections::BTreeMap;
+
+/// The services' images, by their short names.
+pub(super) type Images = BTreeMap<String, Placed>;
+
+struct Maker<'a> {
+    client: &'a Client,
+    args: &'a StackDeploy,
+    project: &'a Project,
+    /// The stack's services in the cluster, by their full names.
+    present: &'a BTreeMap<String, Value>,
+}
+
+/// Builds or sends the images, and puts their names into the project.
+pub(super) async fn provide(
+    client: &Client,
+    args: &StackDeploy,
+    project: &mut Project,
+    present: &BTreeMap<String, Value>,
+) -> CliResult<Images> {
+    let maker = Maker { client, args, project, present };
+    let mut images = match &args.send {
+        _ if args.build => maker.build().await?,
+        Some(services) => maker.send(services).await?,
+        None => Images::new(),
+    };
+    let mut copied =
+        Vec::from_iter(images.values().map(|image| &image.name).filter(|_| !args.dry_run));
+    copied.dedup();
+    for name in copied {
+        send::copy_to_managers(client, name).await;
+    }
+    // A worker often runs the image that another service builds.
+    let made = Vec::from_iter(
+        images.iter().filter_map(|(it, new)| Some((project.image(it)?, new.clone()))),
+    );
+    for service in project.services() {
+        let same = made.iter().find(|(name, _)| Some(name) == project.image(&service).as_ref());
+        if let Some((_, image)) = same {
+            images.entry(service).or_insert_with(|| image.clone());
+        }
+    }
+    for (service, _) in project.with_build().into_iter().filter(|(_, image)| image.is_none()) {
+        if !images.contains_key(&service)
+            && let Some(kept) = maker.without_build(&service).await?
+        {
+            images.insert(service, kept);
+        }
+    }
+    project
+        .set_images(&images.iter().map(|(it, image)| (it.clone(), image.name.clone())).collect());
+    Ok(images)
+}
+
+impl Maker<'_> {
+    /// A name of a service may have capitals and rows of separators, which that of an image may not.
+    fn repository(&self, service: &str) -> String {
+        let words = service.split(|c: char| !c.is_ascii_alphanumeric()).filter(|it| !it.is_empty());
+        format!("{}_{}", self.args.stack, Vec::from_iter(words).join("-")).to_lowercase()
+    }
+
+    fn name(&self, service: &str, id: &str) -> String {
+        format!("{}:{}", self.repository(service), short_id(id))
+    }
+
+    /// What the service runs, if it was built or sent.
+    fn running(&self, service: &str) -> Option<Placed> {
+        let template =
+            &self.present.get(&format!("{}_{service}", self.args.stack))?["Spec"]["TaskTemplate"];
+        let name = at(template, "/ContainerSpec/Image");
+        let tag = name.strip_prefix(&format!("{}:", self.repository(service)))?;
+        let architecture = at(template, "/Placement/Platforms/0/Architecture").to_owned();
+        (tag.len() == SHORT_ID).then(|| Placed { name: name.to_owned(), architecture })
+    }
+
+    /// A dry run shows the changes besides the image.
+    fn pretend(&self, verb: &str, service: &str) -> Placed {
+        println!("Would {verb} the image of {service}, and replace its tasks if that has changed");
+        let new = || Placed { name: self.name(service, "new"), architecture: String::new() };
+        self.running(service).unwrap_or_else(new)
+    }
+
+    /// In the order of `depends_on`, since one image may be the base of another.
+    async fn build(&self) -> CliResult<Images> {
+        let (built, order) = (self.project.with_build(), self.project.order()?);
+        let services = order.into_iter().filter(|service| built.contains_key(service));
+        let builds = services.map(|service| Ok((self.project.build(&service)?, service)));
+        let builds: Vec<((Build, build::Secrets), String)> = builds.collect::<CliResult<_>>()?;
+        if builds.is_empty() {
+            eprintln!("Warning: no service has `build`, so --build builds nothing");
+        }
+        let (mut images, mut ids) = (Images::new(), Vec::<(&Build, String)>::new());
+        let shown = if self.args.quiet { Shown::Nowhere } else { Shown::Output };
+        for ((build, secrets), service) in &builds {
+            for key in &build.ignored {
+                eprintln!("Ignoring unsupported option: services.{service}.build.{key}");
+            }
+            if self.args.dry_run {
+                images.insert(service.clone(), self.pretend("build", service));
+                continue;
+            }
+            let id = match ids.iter().find(|(done, _)| *done == build) {
+                Some((_, id)) => id.clone(),
+                None => {
+                    println!("Building {service}");
+                    let id =
+                        build::image(self.client, self.project.directory(), build, secrets, shown)
+                            .await;
+                    id.map_err(|error| CliError::io(format!("services.{service}.build"), error))?
+                }
+            };
+            images.insert(service.clone(), self.tag(service, &id).await?);
+            ids.push((build, id));
+        }
+        Ok(images)
+    }
+
+    async fn tag(&self, service: &str, id: &str) -> CliResult<Placed> {
+        let (client, name) = (self.client, self.name(service, id));
+        let (repository, tag) = ImageName::to_create(&name).map_err(CliError::usage)?;
+        client
+            .post_empty(&format!("/images/{id}/tag?repo={}&tag={tag}", escape(&repository)))
+            .await?;
+        let image: Value = client.get(&format!("/images/{id}/json")).await?;
+        let architecture = at(&image, "/Architecture").to_owned();
+        send::check_architecture(client, &name, &architecture).await?;
+        Ok(Placed { name, architecture })
+    }
+
+    /// Without names: the services that have `build`.
+    async fn send(&self, named: &[String]) -> CliResult<Images> {
+        let all = self.project.order()?;
+        let services = if named.is_empty() {
+            self.project.with_build().into_keys().collect()
+        } else {
+            named.to_vec()
+        };
+        if services.is_empty() {
+            return Err(CliError::usage(
+                "no service has `build`: name the services, as in --send=web,worker",
+            ));
+        }
+        if let Some(unknown) = services.iter().find(|service| !all.contains(service)) {
+            return Err(CliError::usage(format!("--send: the stack has no service {unknown}")));
+        }
+        let mut images = Images::new();
+        for service in services {
+            let local =
+                self.project.image(&service).unwrap_or_else(|| self.composes_name(&service));
+            let sent = match self.args.dry_run {
+                true => self.pretend("send", &service),
+                false => {
+                    send::send(self.client, &local, self.args.from, |id| self.name(&service, id))
+                        .await?
+                }
+            };
+            images.insert(service, sent);
+        }
+        Ok(images)
+    }
+
+    fn composes_name(&self, service: &str) -> String {
+        with_tag(&format!("{}-{service}", self.project.name()).to_lowercase())
+    }
+
+    /// For a service that has only `build`. `None`: it runs the image that Compose has built.
+    async fn without_build(&self, service: &str) -> CliResult<Option<Placed>> {
+        if let Some(running) = self.running(service) {
+            eprintln!(
+                "Warning: services.{service} keeps the image {}: --build builds it anew",
+                running.name
+            );
+            return Ok(Some(running));
+        }
+        let exists = self.present.contains_key(&format!("{}_{service}", self.args.stack));
+        let path = format!("/shoal/image-fetches/{}", escape(&self.composes_name(service)));
+        if exists || self.args.dry_run {
+            return Ok(None);
+        }
+        // Another manager may have that image. An earlier version has no such route.
+        match self.client.post_empty(&path).await {
+            Err(error) if error.is_not_found() && error.to_string().contains("No such image") => {
+                Err(CliError::usage(format!(
+                    "services.{service} has `build` and no image: add --build, or --send if this \
+                     machine's Docker has built it"
+                )))
+            }
+            _ => Ok(None),
+        }
+    }
+}
