@@ -12,6 +12,7 @@ mod earlier;
 mod examples;
 mod fuzz;
 mod machine;
+mod macos;
 mod needs;
 mod object;
 mod outcome;
@@ -78,6 +79,8 @@ enum Task {
     },
     /// Fetch the RustSec database, and check the locked crates against it
     Advisories,
+    /// Check that the client compiles for macOS
+    Macos,
     /// Check a release, and gather its packages and checksums in `target/assets`
     Release(release::Options),
     /// Show a three-node cluster that serves, on this machine
@@ -141,7 +144,7 @@ enum Task {
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
         /// `throughput`, `links`, `latency` or `peers`, of `runtime` `pull`, `spread`, `start`,
-        /// `bundle`, `run`, `memory` or `move`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
+        /// `bundle`, `run`, `memory`, `move` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
         /// `apps`, `nodes`, `rates` or `syns`
         part: Option<String>,
         /// Also write the results to this file
@@ -194,6 +197,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         }
         Task::Sbom { arch } => package::print_bill(Architecture::or_native(arch)?),
         Task::Advisories => advisories::run(),
+        Task::Macos => macos::check(),
         Task::Release(options) => release::run(&options),
         Task::Demo { keep, stop } => demo::demo(keep, stop),
         Task::Test(options) => test::run(&options),

@@ -52,6 +52,8 @@ enum Step {
     Packages,
     /// The packages for arm64
     Arm64,
+    /// The client for macOS
+    Macos,
     /// Clusters with nodes of both versions
     Mixed,
     /// The tests that depend on the kernel, on the oldest supported one
@@ -113,6 +115,7 @@ fn arguments(step: Step, options: &Options, program: Option<&Path>) -> Option<Ve
             (&["package", "--check", "--earlier", earlier], program, static_program)
         }
         Step::Arm64 => (&["package", "--arch", "arm64", "--tarball"], None, None),
+        Step::Macos => (&["macos"], None, None),
         Step::Mixed => {
             (&["test", "--clusters=1", "--filter", "upgrade", "--earlier", earlier], program, None)
         }
@@ -210,6 +213,7 @@ mod tests {
             "test --long --program=FILE",
             "package --check --earlier last-release --program=FILE --static-program=FILE",
             "package --arch arm64 --tarball",
+            "macos",
             "test --clusters=1 --filter upgrade --earlier last-release --program=FILE",
             "vm --kernel 6.1",
             "vm --kernel 6.1 --demo --program=FILE",
