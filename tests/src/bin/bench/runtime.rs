@@ -8,6 +8,7 @@ mod memory;
 mod moves;
 mod pull;
 mod registry;
+mod release;
 mod run;
 mod spread;
 mod start;
@@ -32,6 +33,8 @@ pub(crate) enum Part {
     Memory,
     /// Volumes move to another node
     Move,
+    /// A changed source file reaches three nodes
+    Release,
 }
 
 /// Runs all parts, or one.
@@ -59,6 +62,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if wanted(Part::Move) {
         rows.extend(moves::rows(runs)?);
+    }
+    if wanted(Part::Release) {
+        rows.extend(release::rows(runs)?);
     }
     Ok(rows)
 }

@@ -2,8 +2,8 @@
 
 use super::image;
 use crate::control;
-use anyhow::{Context as _, ensure};
-use shoal_tests::{Cluster, Outcome, Segment, address, patiently, start_logging, wait_for};
+use anyhow::ensure;
+use shoal_tests::{Cluster, Host, Outcome, Segment, address, patiently, start_logging, wait_for};
 use std::{fs, path::PathBuf};
 
 const PORT: u16 = 5000;
@@ -48,22 +48,26 @@ impl Registry {
         Ok(registry)
     }
 
+    pub(super) fn host(&self) -> &str {
+        self.address.split(':').next().unwrap_or_default()
+    }
+
     /// Configures the daemons to pull from this registry.
     pub(super) fn allow(&self, cluster: &Cluster) -> anyhow::Result<()> {
-        let host = self.address.split(':').next().context("an address has a host")?;
+        let host = self.host();
         for node in cluster.nodes() {
             node.restart_daemon_with(&["--insecure-registry", &self.address, "--no-proxy", host])?;
         }
         Ok(())
     }
 
-    /// Gives the registry's host a link of this speed, as a site has to the registries outside.
-    pub(super) fn slow_down(cluster: &Cluster, mbit: u32) -> anyhow::Result<()> {
+    /// Gives a host an uplink of this speed, as a site has to the registries outside.
+    pub(super) fn slow_down(host: &Host, mbit: u32) -> anyhow::Result<()> {
         let rate = format!("{mbit}mbit");
         let queue = ["tc", "qdisc", "replace", "dev", "eth0", "root", "tbf", "rate", &rate];
         // A token bucket sends at the full rate only if it holds what comes between two ticks.
         let sizes = ["burst", "1mb", "latency", "50ms"];
-        cluster.client(0).run(&[&queue[..], &sizes].concat())?.ok()?;
+        host.run(&[&queue[..], &sizes].concat())?.ok()?;
         Ok(())
     }
 

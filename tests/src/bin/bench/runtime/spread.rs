@@ -23,7 +23,7 @@ pub(super) fn rows(runs: usize) -> anyhow::Result<Vec<Row>> {
     registry.allow(&cluster)?;
     let mut rows = Vec::new();
     for mbit in LINKS_MBIT {
-        Registry::slow_down(&cluster, mbit)?;
+        Registry::slow_down(cluster.client(0), mbit)?;
         rows.extend(compare(&cluster, &registry, mbit, runs)?);
     }
     let left = cluster.remove();
