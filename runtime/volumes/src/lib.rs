@@ -41,7 +41,7 @@ pub use info::{HeldVolume, Listing, NewVolume, VolumeInfo};
 pub use marks::{Mark, Standing};
 pub use name::{ANONYMOUS_LABEL, anonymous_name, check_name, check_plugin_name};
 pub use options::{HIDDEN, check_options, masked};
-pub use plugins::PluginDirectories;
+pub use plugins::{CallError, PluginDirectories};
 pub use standby::STANDBY_DIRECTORY;
 pub use subpath::{pin, unpin};
 pub use volumes::{LOCAL, Volumes, VolumesConfig};

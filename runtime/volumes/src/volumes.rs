@@ -292,9 +292,15 @@ impl Volumes {
 
     /// Names of the node's volume drivers: the local one, and plugins that answer.
     pub fn drivers(&self) -> BTreeSet<String> {
-        let mut names = self.shared.plugins.names();
+        let mut names = self.shared.plugins.names(crate::plugins::VOLUME_DRIVER);
         names.insert(LOCAL.to_owned());
         names
+    }
+
+    /// Names of the plugins that are network drivers. They are found by the same search, so that
+    /// each plugin is asked once what it is.
+    pub fn network_plugins(&self) -> BTreeSet<String> {
+        self.shared.plugins.names("NetworkDriver")
     }
 
     /// The volumes whose content may be on this host only, in order. The scheduler places tasks by

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hyper::StatusCode;
 use serde::Deserialize;
 use tokio::time::timeout;
 
@@ -29,19 +30,41 @@ impl PluginDirectories {
         request: Vec<u8>,
         time_limit: Duration,
     ) -> Result<Vec<u8>, String> {
-        let name = plugin.strip_suffix(":latest").unwrap_or(plugin);
-        let address = address::find(self, name);
-        let address = address.ok_or_else(|| format!("plugin \"{name}\" not found"))?;
-        let answer = timeout(time_limit, exchange(&address, method, request)).await;
-        let answer = answer
-            .map_err(|_| format!("no answer to {method} within {} s", time_limit.as_secs()))?;
+        let answer = self.post(plugin, method, request, time_limit).await;
         let (status, answer) = answer.map_err(CallError::into_reason)?;
         if status.is_success() {
-            return Ok(answer.to_vec());
+            return Ok(answer);
         }
         Err(match serde_json::from_slice::<Refusal>(&answer) {
             Ok(refusal) if !refusal.err.is_empty() => format!("{method}: {}", refusal.err),
             _ => format!("{method}: status {status}"),
         })
+    }
+
+    /// Like [`Self::call`], but returns status and body of any answer.
+    ///
+    /// # Errors
+    /// If there is no answer.
+    #[shoal_common::boxed]
+    pub async fn post(
+        &self,
+        plugin: &str,
+        method: &str,
+        request: Vec<u8>,
+        time_limit: Duration,
+    ) -> Result<(StatusCode, Vec<u8>), CallError> {
+        let name = plugin.strip_suffix(":latest").unwrap_or(plugin);
+        let missing = || CallError::Unreachable(format!("plugin \"{name}\" not found"));
+        let address = address::find(self, name).ok_or_else(missing)?;
+        let answer = timeout(time_limit, exchange(&address, method, request)).await;
+        let seconds = time_limit.as_secs();
+        let late = |_| CallError::Failed(format!("no answer to {method} within {seconds} s"));
+        let (status, answer) = answer.map_err(late)??;
+        Ok((status, answer.to_vec()))
+    }
+
+    /// Whether there is a socket or a file for a plugin of this name.
+    pub fn has(&self, plugin: &str) -> bool {
+        address::find(self, plugin.strip_suffix(":latest").unwrap_or(plugin)).is_some()
     }
 }

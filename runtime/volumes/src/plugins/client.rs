@@ -25,11 +25,13 @@ const JSON: &str = "application/vnd.docker.plugins.v1+json";
 const MAX_ANSWER: usize = 8 << 20;
 
 /// Why a call failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum CallError {
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
     /// Nothing was sent. The plugin may just be starting.
+    #[error("{0}")]
     Unreachable(String),
     /// The plugin may have done what was requested, or not.
+    #[error("{0}")]
     Failed(String),
 }
 

@@ -24,6 +24,9 @@ const SKIP_TIME: Duration = Duration::from_secs(30);
 /// How long a call to an unreachable plugin is retried, with pauses of 1, 2, 4, … s (Docker's).
 const RETRIES: Duration = Duration::from_secs(30);
 
+/// Name of the protocol.
+pub(crate) const VOLUME_DRIVER: &str = "VolumeDriver";
+
 /// One plugin.
 pub(crate) struct Plugin {
     name: String,
@@ -41,7 +44,7 @@ struct PluginState {
 
 #[derive(Clone)]
 struct Activation {
-    is_volume_driver: bool,
+    implements: Vec<String>,
     scope: String,
 }
 
@@ -148,11 +151,18 @@ impl Plugin {
 
     /// Whether the plugin answers and is a volume driver. For calls to all plugins.
     pub(super) fn is_volume_driver(&self) -> bool {
+        self.implements(VOLUME_DRIVER)
+    }
+
+    /// The same for any protocol.
+    pub(super) fn implements(&self, protocol: &str) -> bool {
         if self.failure().is_some() {
             return false;
         }
         match self.activate(LISTING) {
-            Ok(()) => self.state().activation.is_some_and(|g| g.is_volume_driver),
+            Ok(()) => {
+                self.state().activation.is_some_and(|g| g.implements.iter().any(|p| p == protocol))
+            }
             Err(e) => {
                 let reason = e.into_reason();
                 self.set(|state| state.last_failure = Some((Instant::now(), reason)));
@@ -240,7 +250,7 @@ impl Plugin {
             return Ok(());
         }
         let answer = self.exchange("Plugin.Activate", &json!({}), time_limit)?;
-        let is_volume_driver = answer.implements.iter().any(|kind| kind == "VolumeDriver");
+        let is_volume_driver = answer.implements.iter().any(|kind| kind == VOLUME_DRIVER);
         let mut scope = "local".to_owned();
         if is_volume_driver {
             // Older plugins do not know this call, and are local.
@@ -250,7 +260,7 @@ impl Plugin {
             }
         }
         self.set(|state| {
-            state.activation = Some(Activation { is_volume_driver, scope });
+            state.activation = Some(Activation { implements: answer.implements, scope });
             state.last_failure = None;
         });
         Ok(())

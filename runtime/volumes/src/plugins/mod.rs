@@ -16,7 +16,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 
-pub(crate) use driver::{Plugin, RemoteVolume};
+pub use client::CallError;
+pub(crate) use driver::{Plugin, RemoteVolume, VOLUME_DRIVER};
 
 use crate::error::VolumeError;
 use address::Address;
@@ -100,9 +101,9 @@ impl Plugins {
         found.into_iter().map(|(name, address)| self.at(&mut known, &name, address)).collect()
     }
 
-    /// Names of the plugins that are volume drivers.
-    pub(crate) fn names(&self) -> BTreeSet<String> {
-        let results = call_all(self.all(), |plugin| plugin.is_volume_driver());
+    /// Names of the plugins that implement a protocol, such as `VolumeDriver`.
+    pub(crate) fn names(&self, protocol: &str) -> BTreeSet<String> {
+        let results = call_all(self.all(), |plugin| plugin.implements(protocol));
         results
             .into_iter()
             .filter(|(_, drives)| *drives)
