@@ -177,7 +177,7 @@ fn vlan(ifname: &str) -> Option<(&str, u16)> {
     Some((parent, id))
 }
 
-fn mac(link: &LinkMessage) -> Option<[u8; 6]> {
+pub(crate) fn mac(link: &LinkMessage) -> Option<[u8; 6]> {
     link.attributes.iter().find_map(|attribute| match attribute {
         LinkAttribute::Address(mac) => mac.as_slice().try_into().ok(),
         _ => None,

@@ -24,6 +24,7 @@ mod guest;
 mod hops;
 mod host;
 mod ipsec;
+mod lent;
 mod links;
 mod listener;
 mod messages;
@@ -51,6 +52,7 @@ pub use floating::Lan;
 pub use hops::NextHop;
 pub use host::{AdvertiseError, HostAddress, Uplink, choose_advertise_address, is_global_unicast};
 pub use ipsec::ipsec_destinations;
+pub use lent::LentSpec;
 pub use links::Links;
 pub use netns::{NetNs, namespaces};
 pub use offload::turn_off_lro;
@@ -59,4 +61,6 @@ pub use sockets::{
     Connected, Established, Listener, Transport, destroy_sockets, established, listeners,
 };
 pub use sysctl::has_ipv6;
-pub use veth::{Attachment, MAX_NETWORKS, Reach, VETH_PREFIX, Veth, VethSpec, host_ifname};
+pub use veth::{
+    Attachment, MAX_NETWORKS, Reach, VETH_PREFIX, Veth, VethSpec, host_ifname, veth_mac,
+};

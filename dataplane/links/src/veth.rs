@@ -439,7 +439,7 @@ fn route(
 }
 
 /// Length of the prefix that contains only this address.
-fn alone(address: IpAddr) -> u8 {
+pub(crate) fn alone(address: IpAddr) -> u8 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
@@ -466,6 +466,11 @@ fn gone_is_fine(removed: Result<(), rtnetlink::Error>) -> Result<(), rtnetlink::
 /// Name of the host's end for a task or container: the prefix and 44 bits of a hash of its id.
 pub fn host_ifname(id: &str) -> String {
     format!("{VETH_PREFIX}{:011x}", hash(id) >> 20)
+}
+
+/// The default MAC address of the container's end, for a task or container.
+pub fn veth_mac(id: &str) -> [u8; 6] {
+    macs(&host_ifname(id)).1
 }
 
 /// MAC addresses of both ends, derived from the name of the host's: locally administered, and the
