@@ -5,8 +5,8 @@
 //! its data is. A node without volumes and plugins sends nothing after its first message.
 use shoal_common::spawn_blocking;
 use shoal_model::{
-    CopyMark, CopyStanding, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, NodeDescription, Plugin,
-    PluginKind,
+    CopyMark, CopyStanding, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, NETWORK_DRIVERS,
+    NodeDescription, Plugin, PluginKind,
 };
 use shoal_network::{NodePlane, Plane};
 use shoal_volumes::{Mark, Standing, Volumes};
@@ -94,6 +94,15 @@ fn is_shared(mounts: &str, directory: &Path) -> bool {
     nearest.is_some_and(|(_, kind)| SHARED_FILE_SYSTEMS.contains(&kind))
 }
 
+/// The node's drivers of networks and volumes, with its plugins.
+fn drivers(volumes: &Volumes) -> Vec<Plugin> {
+    let mut networks = volumes.network_plugins();
+    networks.extend(NETWORK_DRIVERS.map(str::to_owned));
+    let networks = networks.into_iter().map(|name| Plugin { kind: PluginKind::Network, name });
+    let of_volumes = |name| Plugin { kind: PluginKind::Volume, name };
+    networks.chain(volumes.drivers().into_iter().map(of_volumes)).collect()
+}
+
 /// Follows the node's volumes, drivers, devices and tunnel. Never returns.
 pub(crate) async fn follow(
     runtime: shoal_containers::Runtime,
@@ -109,14 +118,12 @@ pub(crate) async fn follow(
         description.send_if_modified(|d| replace(&mut d.accepts_aes, plane.accepts_aes()));
         if next_poll <= Instant::now() {
             let runtime = runtime.clone();
-            let look = move || (runtime.volumes().drivers(), crate::grants::grants(&runtime));
+            let look = move || (drivers(runtime.volumes()), crate::grants::grants(&runtime));
             // In a blocking thread: a plugin may be slow to answer.
             if let Ok((drivers, grants)) = spawn_blocking(look).await {
                 description.send_if_modified(|d| {
-                    let others = d.plugins.iter().filter(|p| p.kind != PluginKind::Volume).cloned();
-                    let drive = |name| Plugin { kind: PluginKind::Volume, name };
-                    let mut plugins: Vec<Plugin> =
-                        others.chain(drivers.into_iter().map(drive)).collect();
+                    let logs = d.plugins.iter().filter(|p| p.kind == PluginKind::Log).cloned();
+                    let mut plugins: Vec<Plugin> = logs.chain(drivers).collect();
                     let journal = Plugin { kind: PluginKind::Log, name: "journald".to_owned() };
                     plugins.retain(|plugin| *plugin != journal);
                     plugins.extend(shoal_containers::has_journal().then_some(journal));

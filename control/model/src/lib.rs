@@ -101,8 +101,9 @@ pub use load::Load;
 pub use moves::{DRAIN_MOVES_LABEL, MovePhase, MoveRequest, MoveStatus, VolumeCall, VolumeMove};
 pub use multicast::multicast_rate;
 pub use network_requests::{
-    NodeNetwork, PortRequest, attachments, cluster_attachments, config_from, host_mode_ports,
-    is_node_local, protocol_number, publishes_ports, requested_ports, uses_routing_mesh, uses_vip,
+    NETWORK_DRIVERS, NodeNetwork, PortRequest, attachments, cluster_attachments, config_from,
+    host_mode_ports, is_node_local, network_plugin, protocol_number, publishes_ports,
+    requested_ports, uses_routing_mesh, uses_vip,
 };
 pub use node_health::{
     EjectedTask, FailingPort, FaultyPath, FrozenBy, FrozenTask, KeptPort, NearlyFullDisk,

@@ -58,6 +58,15 @@ pub fn config_from(request: &docker::NetworkCreateRequest) -> Option<&str> {
 /// assigns the addresses there by its own configuration network.
 pub fn is_node_local(request: &docker::NetworkCreateRequest) -> bool {
     matches!(request.driver.as_deref(), Some("macvlan" | "ipvlan"))
+        || network_plugin(request).is_some()
+}
+
+/// The network drivers that every node has, in order.
+pub const NETWORK_DRIVERS: [&str; 6] = ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"];
+
+/// Name of the plugin that is a network's driver, if that is none of [`NETWORK_DRIVERS`].
+pub fn network_plugin(request: &docker::NetworkCreateRequest) -> Option<&str> {
+    request.driver.as_deref().filter(|name| !name.is_empty() && !NETWORK_DRIVERS.contains(name))
 }
 
 /// Number of the cluster's networks to which a service is attached.

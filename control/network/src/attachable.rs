@@ -1,10 +1,12 @@
 //! Single containers on networks of the cluster. The managers assign their addresses, so that all
 //! nodes know them.
-use crate::{IpamChoices, NetworkDefinition, NetworkDriver, NetworkRequest};
+use crate::{IpamChoices, NetworkDefinition, NetworkDriver, NetworkRequest, PluginSettings};
 use anyhow::{Result, bail};
 use chrono::DateTime;
 use shoal_common::{boxed, short_id};
-use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses, Network, config_from};
+use shoal_model::{
+    AttachmentRequest, ContainerAttachment, NetAddresses, Network, config_from, network_plugin,
+};
 
 /// The managers of the node's cluster, as far as single containers need them.
 #[boxed]
@@ -57,12 +59,14 @@ pub(crate) fn set_addresses(requests: &mut [NetworkRequest], addresses: &[NetAdd
 /// A network of the cluster. A node-local one has no settings yet.
 pub(crate) fn local_network(network: &Network) -> NetworkDefinition {
     let spec = &network.spec;
+    let driver = network_plugin(spec).map(str::to_owned);
     NetworkDefinition {
         id: network.id.clone(),
         name: network.name().to_owned(),
         driver: match spec.driver.as_deref() {
             Some("macvlan") => NetworkDriver::Macvlan,
             Some("ipvlan") => NetworkDriver::Ipvlan,
+            _ if driver.is_some() => NetworkDriver::Plugin,
             _ => NetworkDriver::Overlay,
         },
         subnet: network.subnet,
@@ -76,6 +80,7 @@ pub(crate) fn local_network(network: &Network) -> NetworkDefinition {
         options: spec.options.clone().unwrap_or_default().into_iter().collect(),
         attachable: spec.attachable == Some(true),
         config_from: config_from(spec).map(str::to_owned),
+        plugins: PluginSettings { driver, ..PluginSettings::default() },
     }
 }
 
@@ -112,6 +117,7 @@ mod tests {
             links: vec![],
             mac: None,
             ifname: None,
+            plugin: Default::default(),
         };
         let mut requests = [request(own), request(app)];
         let wanted = wanted("0123456789abcdef", "postgres", &requests).unwrap();

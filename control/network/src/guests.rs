@@ -257,6 +257,7 @@ fn attachment(guest: &Guest, network: &NetworkDefinition, v4: Option<Ipv4Addr>) 
         links: Vec::new(),
         mac: None,
         ifname: None,
+        plugin: Default::default(),
     };
     EndpointRequest {
         container: guest.id.clone(),

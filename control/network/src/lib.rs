@@ -11,7 +11,7 @@
 //! sweep ended connections; in a cluster also ones that follow unresponsive nodes, paths and flows,
 //! and free addresses. The agent runs them in a cluster, and [`NodePlane`] without one. A published
 //! port may have a relay, with a task for each of its connections. When the loops end, nothing
-//! changes any more, and traffic continues.
+//! changes any more, and traffic continues. The daemon runs the loop of [`NetworkPlugins`].
 
 mod attachable;
 mod bans;
@@ -28,6 +28,7 @@ mod node_plane;
 mod own_networks;
 mod plain;
 mod plane;
+mod plugins;
 mod ports;
 mod services;
 mod supervisor;
@@ -56,6 +57,8 @@ pub use plane::{
     CallerNode, ClosedPort, EdgeConfig, Ends, HostFirewall, PlainPath, Plane, ProbeError,
     ProxyReport, closed_to_nodes,
 };
+pub use plugins::NetworkPlugins;
+pub use plugins::settings::{EndpointOptions, Joined, PluginSettings};
 pub use ports::InUse;
 pub use tables::gateway;
 pub use teardown::tear_down;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 use ipnetwork::{Ipv4Network, Ipv6Network};
@@ -12,6 +13,7 @@ use shoal_common::{boxed, short_id};
 
 use crate::own_networks::configuration::Configuration;
 use crate::own_networks::subnets;
+use crate::{EndpointOptions, NetworkPlugins, PluginSettings};
 
 /// What single containers need from the node's data plane. [`crate::NodePlane`] is the real one.
 /// Tests of the callers, which run without privileges, have [`crate::testing::MemoryNetworks`].
@@ -36,6 +38,11 @@ pub trait DataPlane: Send + Sync + 'static {
 
     /// Removes a container's network namespace and interface, if they exist.
     async fn detach(&self, container: &str);
+
+    /// The node's network and IPAM plugins.
+    fn plugins(&self) -> Option<Arc<NetworkPlugins>> {
+        None
+    }
 
     /// The networks that the host has routes to, and its resolvers.
     async fn used_by_host(&self) -> Vec<ipnetwork::IpNetwork> {
@@ -103,6 +110,8 @@ pub enum NetworkDriver {
     Macvlan,
     /// The same with the parent's MAC address.
     Ipvlan,
+    /// A plugin makes the containers' interfaces. The network's [`PluginSettings`] name it.
+    Plugin,
 }
 
 impl NetworkDriver {
@@ -113,10 +122,17 @@ impl NetworkDriver {
             NetworkDriver::Overlay => "overlay",
             NetworkDriver::Macvlan => "macvlan",
             NetworkDriver::Ipvlan => "ipvlan",
+            NetworkDriver::Plugin => "plugin",
         }
     }
 
-    /// Whether its networks have a parent. Then the data plane's programs see no packets of them.
+    /// Whether a container has an interface for each of its networks, besides its veth. Then the data
+    /// plane's programs see no packets of them.
+    pub fn has_own_interface(self) -> bool {
+        self.has_parent() || self == NetworkDriver::Plugin
+    }
+
+    /// Whether its networks have a parent.
     pub fn has_parent(self) -> bool {
         matches!(self, NetworkDriver::Macvlan | NetworkDriver::Ipvlan)
     }
@@ -177,6 +193,9 @@ pub struct NetworkDefinition {
     /// Name of the configuration network that its settings are from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_from: Option<String>,
+    /// Its plugins.
+    #[serde(default, skip_serializing_if = "PluginSettings::is_empty")]
+    pub plugins: PluginSettings,
 }
 
 impl NetworkDefinition {
@@ -263,6 +282,9 @@ pub struct NetworkRequest {
     /// Name of the container's interface on it. Default: `eth`, or the network's prefix, and a number.
     #[serde(default)]
     pub ifname: Option<String>,
+    /// What the network's driver is told, if that is a plugin.
+    #[serde(default)]
+    pub plugin: EndpointOptions,
 }
 
 /// A link to another container (`--link`).

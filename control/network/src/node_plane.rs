@@ -11,7 +11,8 @@ mod host_networks;
 mod run_time;
 
 use crate::{
-    Bans, Configuration, DataPlane, Endpoint, EndpointRequest, NetworkDefinition, NetworkRequest,
+    Bans, Configuration, DataPlane, Endpoint, EndpointRequest, NetworkDefinition, NetworkPlugins,
+    NetworkRequest,
 };
 use crate::{
     attachable::{self, ClusterNetworks, local_network, set_addresses},
@@ -50,6 +51,8 @@ const FREE_INTERVAL: Duration = Duration::from_secs(30);
 /// containers.
 pub(crate) const NET_SOCKET: &str = "net.sock";
 pub(crate) const NAMESPACES: &str = "netns";
+/// The same for the records of attached containers.
+const ENDPOINTS: &str = "endpoints";
 
 /// Directories, programs and settings of a node's data plane.
 #[derive(Clone, Debug)]
@@ -78,6 +81,8 @@ pub struct NodePlaneConfig {
     pub served: Vec<SocketAddr>,
     /// What `host-gateway` stands for. If empty, the default bridge's gateways.
     pub host_gateway: Vec<IpAddr>,
+    /// Where network and IPAM plugins are found.
+    pub plugins: shoal_volumes::PluginDirectories,
 }
 
 /// The node's present data plane.
@@ -94,6 +99,7 @@ pub struct NodePlane {
     /// How to reach the managers of its cluster. `None` without one.
     managers: RwLock<Option<Arc<dyn ClusterNetworks>>>,
     bans: Arc<Bans>,
+    plugins: Arc<NetworkPlugins>,
 }
 
 enum Owner {
@@ -133,7 +139,13 @@ impl fmt::Debug for NodePlane {
 impl NodePlane {
     /// Starts nothing yet.
     pub fn new(config: NodePlaneConfig) -> NodePlane {
+        let is_attached = |container: &str, network: &str| {
+            let record = read_record(&config.exec_root, container);
+            record.is_some_and(|it| it.all_addresses().iter().any(|at| at.network_id == network))
+        };
+        let plugins = NetworkPlugins::open(&config.data_root, config.plugins.clone(), is_attached);
         NodePlane {
+            plugins: Arc::new(plugins),
             bans: Arc::new(Bans::open(&config.data_root)),
             config,
             present: RwLock::default(),
@@ -410,6 +422,7 @@ impl NodePlane {
         let bans = Arc::clone(&self.bans);
         let mut plane = Plane::new(paths, lb, net, node, self.config.edge, bans)?;
         plane.daemon_ports = self.daemon_ports();
+        plane.plugins = Some(Arc::clone(&self.plugins));
         let plane = Arc::new(plane);
         plane.set_networks(&self.networks.lock());
         plane.set_host_gateway(&self.config.host_gateway);
@@ -459,7 +472,7 @@ impl NodePlane {
 
     /// Records of attached containers.
     fn endpoints(&self) -> PathBuf {
-        self.config.exec_root.join("endpoints")
+        self.config.exec_root.join(ENDPOINTS)
     }
 
     fn has_records(&self) -> bool {
@@ -501,8 +514,9 @@ impl DataPlane for NodePlane {
             let is_new =
                 |network: &&NetworkDefinition| before.iter().all(|old| old.id != network.id);
             // The load balancer sees no packets of a network with a parent.
-            let is_checked =
-                |network: &&NetworkDefinition| !is_bridge(network) && !network.driver.has_parent();
+            let is_checked = |network: &&NetworkDefinition| {
+                !is_bridge(network) && !network.driver.has_own_interface()
+            };
             for network in networks.iter().filter(is_new).filter(is_checked) {
                 plane.check_network(network)?;
             }
@@ -610,6 +624,10 @@ impl DataPlane for NodePlane {
         }
     }
 
+    fn plugins(&self) -> Option<Arc<NetworkPlugins>> {
+        Some(Arc::clone(&self.plugins))
+    }
+
     async fn used_by_host(&self) -> Vec<ipnetwork::IpNetwork> {
         let read = self.host_networks().await.unwrap_or_else(|error| {
             tracing::warn!("a network may get addresses that the host uses: {error:#}");
@@ -661,17 +679,14 @@ impl DataPlane for NodePlane {
         if let Some(plane) = self.present.read().as_ref() {
             return plane.endpoint(container);
         }
-        let record = fs::read(self.endpoints().join(format!("{container}.json"))).ok()?;
-        describe(&serde_json::from_slice(&record).ok()?)
+        describe(&read_record(&self.config.exec_root, container)?)
     }
 
     fn networks_of(&self, container: &str) -> Vec<NetworkDefinition> {
         if let Some(plane) = self.present.read().as_ref() {
             return plane.networks_of(container);
         }
-        let record = fs::read(self.endpoints().join(format!("{container}.json"))).ok();
-        let record =
-            record.and_then(|record| serde_json::from_slice::<LocalEndpoint>(&record).ok());
+        let record = read_record(&self.config.exec_root, container);
         let container = record.and_then(|endpoint| endpoint.container);
         container.as_ref().map(SingleContainer::all_networks).unwrap_or_default()
     }
@@ -685,6 +700,12 @@ impl DataPlane for NodePlane {
         });
         found.as_ref().map(local_network)
     }
+}
+
+/// The record of an attached task or single container.
+fn read_record(exec_root: &Path, id: &str) -> Option<LocalEndpoint> {
+    let record = fs::read(exec_root.join(ENDPOINTS).join(format!("{id}.json"))).ok()?;
+    serde_json::from_slice(&record).ok()
 }
 
 /// Whether a container is on the same networks of the cluster, with the same names and addresses.

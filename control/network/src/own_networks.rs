@@ -11,6 +11,7 @@ pub(crate) mod definition;
 mod file;
 mod ipam;
 pub(crate) mod options;
+mod plugins;
 pub(crate) mod subnets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,6 +76,8 @@ struct Table {
     has_bridge: bool,
     /// Users' networks, by name.
     own: BTreeMap<String, NetworkDefinition>,
+    /// Networks that their plugins are creating, by name.
+    pending: BTreeMap<String, NetworkDefinition>,
     /// Configuration networks, by name. No other network has the name of one.
     configurations: BTreeMap<String, Configuration>,
     /// Ids of those that the data plane refused when the daemon started.
@@ -96,6 +99,12 @@ impl Table {
 
     fn all(&self) -> impl Iterator<Item = &NetworkDefinition> {
         self.has_bridge.then_some(&self.bridge).into_iter().chain(self.own.values())
+    }
+
+    /// The networks whose subnets a new one must leave alone.
+    fn with_subnets(&self) -> impl Iterator<Item = &NetworkDefinition> {
+        let all = [&self.bridge].into_iter().chain(self.own.values()).chain(self.pending.values());
+        all.filter(|network| network.subnets().all(|subnet| subnet.prefix() > 0))
     }
 
     /// Finds a network in Docker's order: full id, name, unique id prefix.
@@ -129,7 +138,7 @@ impl OwnNetworks {
         plane: Arc<dyn DataPlane>,
     ) -> Result<OwnNetworks, NetworkError> {
         let file = directory.join(FILE);
-        let own = match read(&file).await? {
+        let mut own = match read(&file).await? {
             Some(own) => own,
             None => {
                 let own = in_use(&*plane);
@@ -141,6 +150,7 @@ impl OwnNetworks {
                 own
             }
         };
+        own.extend(plane.plugins().iter().flat_map(|plugins| plugins.own_networks()));
         let host =
             BridgeHost { used: plane.used_by_host().await, present: plane.address_on_bridge() };
         let mut bridge = default_bridge(hostname, addresses, &own, &host);
@@ -153,14 +163,14 @@ impl OwnNetworks {
         }
         let has_bridge = is_used || !addresses.without_bridge;
         let own = own.into_iter().map(|network| (network.name.clone(), network)).collect();
-        let (refused, users) = (BTreeSet::new(), BTreeMap::new());
+        let (refused, users, pending) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
         let configurations = configurations::open(directory).await?;
         if let Err(error) =
             plane.set_configurations(configurations.values().cloned().collect()).await
         {
             tracing::warn!("the data plane refuses this node's configuration networks: {error:#}");
         }
-        let mut table = Table { bridge, has_bridge, own, configurations, refused, users };
+        let mut table = Table { bridge, has_bridge, own, pending, configurations, refused, users };
         if let Err(error) = plane.set_networks(table.accepted()).await {
             tracing::warn!(
                 error = format!("{error:#}"),
@@ -248,21 +258,22 @@ impl OwnNetworks {
         &self,
         request: docker::NetworkCreateRequest,
     ) -> Result<(String, String), NetworkError> {
-        let _changing = self.changing.lock().await;
+        let changing = self.changing.lock().await;
         let (accepted, all) = {
             let table = self.table.lock();
-            if table.own.len() + table.configurations.len() >= MAX_NETWORKS {
+            if table.own.len() + table.pending.len() + table.configurations.len() >= MAX_NETWORKS {
                 return Err(NetworkError::Conflict(format!(
                     "this node already has {MAX_NETWORKS} networks: remove some (docker network prune)"
                 )));
             }
-            let all = [&table.bridge].into_iter().chain(table.own.values());
-            (table.accepted(), all.cloned().collect::<Vec<NetworkDefinition>>())
+            (table.accepted(), table.with_subnets().cloned().collect::<Vec<NetworkDefinition>>())
         };
         let (name, id) = (request.name.clone(), hex::encode(rand::random::<[u8; 32]>()));
         let taken = {
             let table = self.table.lock();
-            table.own.contains_key(&name) || table.configurations.contains_key(&name)
+            table.own.contains_key(&name)
+                || table.pending.contains_key(&name)
+                || table.configurations.contains_key(&name)
         };
         if taken || self.plane.overlay(&name).await.is_some() {
             let reason = format!("network with name {name} already exists");
@@ -283,11 +294,15 @@ impl OwnNetworks {
         // They differ only in their subnets.
         if let Some(first) = candidates.first() {
             definition::check_shared_parent(first, &all)?;
+            if !first.plugins.is_empty() {
+                self.create_with_plugins(first.clone(), changing).await?;
+                return Ok((id, warning));
+            }
         }
         let network = self.define(&accepted, candidates).await?;
         let mut own: Vec<NetworkDefinition> = self.table.lock().own.values().cloned().collect();
         own.push(network.clone());
-        if let Err(error) = write(&self.directory.join(FILE), own).await {
+        if let Err(error) = self.save(own).await {
             self.restore(accepted).await;
             return Err(error);
         }
@@ -330,7 +345,7 @@ impl OwnNetworks {
     /// Removes a network that no running container uses.
     #[boxed]
     pub async fn remove(&self, reference: &str) -> Result<(), NetworkError> {
-        let _changing = self.changing.lock().await;
+        let changing = self.changing.lock().await;
         let configuration = self.table.lock().configuration(reference).cloned();
         if let Some(configuration) = configuration {
             return self.remove_configuration(configuration).await;
@@ -364,13 +379,17 @@ impl OwnNetworks {
             table.own.remove(&network.name);
             (network, table.own.values().cloned().collect())
         };
-        if let Err(error) = write(&self.directory.join(FILE), own).await {
+        if let Err(error) = self.save_removal(&network, own).await {
             self.table.lock().own.insert(network.name.clone(), network);
             return Err(error);
         }
         let accepted = self.table.lock().accepted();
         self.restore(accepted).await;
         self.table.lock().refused.remove(&network.id);
+        drop(changing);
+        if let Some(plugins) = self.plane.plugins() {
+            plugins.close_unused_network(&network.id).await;
+        }
         self.publish("destroy", network, None);
         Ok(())
     }
@@ -446,8 +465,9 @@ fn default_bridge(
 ) -> NetworkDefinition {
     // Differs between hosts, and is the same after a restart.
     let id = hex::encode(Sha256::digest(format!("{hostname} {BRIDGE}")));
-    let used: Vec<Ipv4Network> = own.iter().map(|network| network.subnet).collect();
-    let used6: Vec<Ipv6Network> = own.iter().filter_map(|network| network.subnet6).collect();
+    let own = own.iter().filter(|network| network.subnet.prefix() > 0);
+    let used: Vec<Ipv4Network> = own.clone().map(|network| network.subnet).collect();
+    let used6: Vec<Ipv6Network> = own.filter_map(|network| network.subnet6).collect();
     let (subnet, subnet6) = addresses.of_bridge(&id, &used, &used6, host);
     let closed = addresses.closed.then(|| (ICC.to_owned(), false.to_string()));
     let binding = addresses.publish_at.map(|ip| (HOST_BINDING.to_owned(), ip.to_string()));
@@ -471,6 +491,7 @@ fn default_bridge(
         options: closed.into_iter().chain(binding).collect(),
         attachable: false,
         config_from: None,
+        plugins: Default::default(),
     }
 }
 
@@ -495,7 +516,7 @@ fn keep_addresses(bridge: &mut NetworkDefinition, plane: &dyn DataPlane) -> bool
 /// This node's networks that containers are attached to.
 fn in_use(plane: &dyn DataPlane) -> Vec<NetworkDefinition> {
     let all = plane.attached().into_iter().flat_map(|container| plane.networks_of(&container));
-    let own = all.filter(|n| !n.is_of_cluster() && n.name != BRIDGE);
+    let own = all.filter(|n| !n.is_of_cluster() && n.name != BRIDGE && n.plugins.is_empty());
     let by_id: BTreeMap<String, NetworkDefinition> = own.map(|n| (n.id.clone(), n)).collect();
     by_id.into_values().collect()
 }

@@ -17,6 +17,7 @@ mod node_local;
 mod node_ports;
 mod overlay_paths;
 mod plain;
+mod plugins;
 mod ports;
 mod proxy;
 mod requests;
@@ -110,6 +111,8 @@ pub struct Plane {
     ports: Mutex<HostPorts>,
     /// Where the daemon serves, by IP protocol number.
     pub(crate) daemon_ports: Vec<(u8, std::net::SocketAddr)>,
+    /// The node's network and IPAM plugins.
+    pub(crate) plugins: Option<Arc<crate::NetworkPlugins>>,
     desired: Mutex<DesiredState>,
     /// The input of the load balancer's present table. `None` at first.
     applied_input: Mutex<Option<Input>>,
@@ -233,6 +236,7 @@ impl Plane {
             plain: Mutex::default(),
             ports: Mutex::new(ports),
             daemon_ports: Vec::new(),
+            plugins: None,
             desired: Mutex::new(DesiredState {
                 generation,
                 table: Arc::default(),

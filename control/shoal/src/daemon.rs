@@ -137,9 +137,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         runtime.defaults.log = runtime.defaults.log.with_rotation();
     }
     runtime.defaults.allowed_to_tasks = arguments.allow_tasks;
-    if !arguments.plugin_dirs.is_empty() {
-        runtime.volumes.plugins = PluginDirectories::only(arguments.plugin_dirs.clone());
-    }
+    runtime.volumes.plugins = plane.plugins.clone();
     let plugin_directories = runtime.volumes.plugins.clone();
     let authorization = Authorization::new(plugin_directories, arguments.authorization_plugins);
     let runtime = Runtime::open(runtime, Arc::clone(&images)).await?;
@@ -200,6 +198,9 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     .await;
     drop(pulse);
     plane.resume().await;
+    if let Some(plugins) = shoal_network::DataPlane::plugins(&*plane) {
+        chores.spawn(boxed(plugins.run()));
+    }
     let prepared = Arc::clone(&plane);
     let preparation = spawn(async move { prepared.prepare().await });
     let scrape = metrics::serve(arguments.metrics_addr, Arc::clone(&membership)).await;
@@ -301,6 +302,10 @@ pub(crate) fn plane_config(
         dns_listen: arguments.dns_listen.clone(),
         served: vec![arguments.metrics_addr],
         host_gateway: arguments.networks.host_gateway()?,
+        plugins: match arguments.plugin_dirs.is_empty() {
+            true => PluginDirectories::default(),
+            false => PluginDirectories::only(arguments.plugin_dirs.clone()),
+        },
     })
 }
 

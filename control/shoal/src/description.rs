@@ -7,7 +7,7 @@ use shoal_api::{DaemonInfo, DaemonSettings};
 use shoal_common::{Durability, replace_file};
 use shoal_containers::{Runtime, enforces_selinux, has_journal, load_app_armor};
 use shoal_links::has_ipv6;
-use shoal_model::{NodeDescription, Plugin, PluginKind};
+use shoal_model::{NETWORK_DRIVERS, NodeDescription, Plugin, PluginKind};
 use shoal_options::LOG_DRIVERS;
 use std::{
     collections::BTreeMap,
@@ -101,8 +101,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
 fn plugins(has_journal: bool) -> Vec<Plugin> {
     let usable = |name: &&str| *name != "none" && (has_journal || *name != "journald");
     let logs = LOG_DRIVERS.into_iter().filter(usable).map(|name| (PluginKind::Log, name));
-    let networks = ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"];
-    let networks = networks.map(|name| (PluginKind::Network, name));
+    let networks = NETWORK_DRIVERS.map(|name| (PluginKind::Network, name));
     let all = logs.chain(networks).chain([(PluginKind::Volume, "local")]);
     all.map(|(kind, name)| Plugin { kind, name: name.to_owned() }).collect()
 }

@@ -134,7 +134,9 @@ impl Shared {
         let network = self.networks.find(reference).await?;
         endpoints::check(&network.name, &settings)?;
         endpoints::check_added(&settings)?;
-        if let Some(endpoint) = self.plane.endpoint(id).filter(|_| !network.driver.has_parent()) {
+        if let Some(endpoint) =
+            self.plane.endpoint(id).filter(|_| !network.driver.has_own_interface())
+        {
             endpoints::check_present_mac(&settings, endpoint.mac)?;
         }
         let mut new = old.clone();
@@ -157,7 +159,7 @@ impl Shared {
         // A container that does not run gets the last settings at its next start.
         all.insert(key.clone(), settings);
         // The answer has no warnings.
-        for warning in endpoints::ignored_options(&new) {
+        for warning in self.ignored_options(&new).await {
             tracing::warn!(container = id, "{warning}");
         }
         let linked = links_of(&new).next().is_some();

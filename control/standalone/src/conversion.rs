@@ -95,7 +95,6 @@ pub(crate) fn convert(
     for (name, value) in endpoints::sysctls(request)? {
         spec.sysctls.entry(name).or_insert(value);
     }
-    warnings.extend(endpoints::ignored_options(request));
     let ports = request.host_config.port_bindings.as_ref().is_some_and(|ports| !ports.is_empty());
     if ports && NetworkMode::of(request) == NetworkMode::Host {
         warnings.push("Published ports are discarded when using host network mode".to_owned());

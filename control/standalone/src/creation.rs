@@ -85,6 +85,7 @@ impl Shared {
             let fixed = Vec::from_iter(fixed.map(|port| port.binding));
             warnings.extend(self.plane.ports_left_out(&fixed));
         }
+        warnings.extend(self.ignored_options(&request).await);
         warnings.extend(self.check_routes(&spec.labels, &request)?);
         warnings.extend(spec.mounts.iter().filter_map(|mount| self.old_copy(mount)));
         spec.image = reference;

@@ -8,8 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use shoal_containers::{AttachedAddress, AttachedNetwork};
 use shoal_model::{INTERFACE_OPTIONS, docker::EndpointSettings};
 use shoal_network::{
-    BRIDGE, Endpoint, EndpointNetwork, InUse, NetworkDefinition, NetworkDriver, NetworkRequest,
-    PREDEFINED, is_ifname,
+    BRIDGE, Endpoint, EndpointNetwork, EndpointOptions, InUse, NetworkDefinition, NetworkDriver,
+    NetworkRequest, PREDEFINED, is_ifname,
 };
 use shoal_options::check_sysctl;
 
@@ -213,10 +213,10 @@ fn ifname(settings: &EndpointSettings) -> Option<&str> {
     Some(name.as_str()).filter(|name| !name.is_empty())
 }
 
-/// Warnings about driver options that Docker ignores, too.
-pub(crate) fn ignored_options(request: &Request) -> BTreeSet<String> {
-    let all = wanted(request).into_iter().flat_map(|(_, settings)| options(settings));
-    all.filter(|(key, _)| !key.starts_with(INTERFACE_OPTIONS))
+/// Warnings about driver options of an attachment that Docker's own drivers ignore, too.
+pub(crate) fn ignored_options(settings: &EndpointSettings) -> BTreeSet<String> {
+    options(settings)
+        .filter(|(key, _)| !key.starts_with(INTERFACE_OPTIONS))
         .map(|(key, _)| {
             format!("the driver option {key} of a network has no effect on a container")
         })
@@ -281,11 +281,12 @@ pub(crate) fn network_request(
     }
     let link_local = link_local_addresses(settings)?;
     if !link_local.is_empty() && network.driver != NetworkDriver::Bridge {
-        let driver = network.driver.name();
+        let driver = network.driver_name();
         return unsupported(&format!("--link-local-ip for a network with the driver {driver}"));
     }
-    let mac = mac_of(settings)?.filter(|_| network.driver.has_parent());
+    let mac = mac_of(settings)?.filter(|_| network.driver.has_own_interface());
     let (links, ifname) = (Vec::new(), ifname(settings).map(str::to_owned));
+    let driver = options(settings).map(|(key, value)| (key.clone(), value.clone())).collect();
     Ok(NetworkRequest {
         network,
         v4,
@@ -296,6 +297,7 @@ pub(crate) fn network_request(
         links,
         mac,
         ifname,
+        plugin: EndpointOptions { driver, ..EndpointOptions::default() },
     })
 }
 

@@ -140,6 +140,20 @@ impl Shared {
         ))
     }
 
+    /// Warnings about the driver options of a request's attachments, except for those that a plugin
+    /// gets.
+    pub(crate) async fn ignored_options(&self, request: &Request) -> BTreeSet<String> {
+        let mut all = BTreeSet::new();
+        for (name, settings) in endpoints::wanted(request) {
+            let warnings = endpoints::ignored_options(settings);
+            let has_plugin = |network: NetworkDefinition| network.plugins.driver.is_some();
+            if !warnings.is_empty() && !self.networks.find(name).await.is_ok_and(has_plugin) {
+                all.extend(warnings);
+            }
+        }
+        all
+    }
+
     /// The networks of a request, without the default bridge if the daemon has none.
     fn attachments<'r>(&self, request: &'r Request) -> Vec<(&'r str, &'r EndpointSettings)> {
         let mut all = endpoints::wanted(request);
@@ -213,7 +227,7 @@ impl Shared {
         let Wanted { networks, requests, asked } = wanted;
         // An interface on a network's parent has a MAC address of its own.
         let shared = networks.iter().zip(self.attachments(request));
-        let shared = shared.filter(|(network, _)| !network.driver.has_parent());
+        let shared = shared.filter(|(network, _)| !network.driver.has_own_interface());
         let mac = endpoints::mac_address(shared.map(|(_, attachment)| attachment))?;
         let resolvers = host.dns.iter().flatten().filter_map(|server| server.parse().ok());
         let attach = EndpointRequest {
@@ -269,8 +283,11 @@ impl Shared {
                 return refused("--link on a daemon with --icc=false", why);
             }
             let links = self.name_links(request, network);
-            let request = endpoints::network_request(network.clone(), settings, names)?;
-            requests.push(NetworkRequest { without_v6, links, ..request });
+            let mut one = endpoints::network_request(network.clone(), settings, names)?;
+            if network.plugins.driver.is_some() {
+                ports::tell_plugin(&request.config, &request.host_config, &mut one.plugin)?;
+            }
+            requests.push(NetworkRequest { without_v6, links, ..one });
         }
         Ok(Wanted { networks, requests, asked })
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use shoal_model::docker;
-use shoal_network::PortBinding;
+use shoal_network::{EndpointOptions, PortBinding};
 
 use crate::error::{StandaloneError, invalid, unsupported};
 
@@ -115,6 +115,21 @@ pub(crate) fn published(
     }
     all.sort_by_key(|p| (p.binding.protocol, p.binding.target, p.binding.published));
     Ok(all)
+}
+
+/// Sets the ports that the plugin of one of a container's networks is told of.
+pub(crate) fn tell_plugin(
+    config: &docker::ContainerCreateBody,
+    host: &docker::HostConfig,
+    options: &mut EndpointOptions,
+) -> Result<(), StandaloneError> {
+    let all = published(config, host)?;
+    let exposed = config.exposed_ports.iter().flatten().filter_map(|text| port(text).ok());
+    let exposed = exposed.map(|(number, protocol)| (protocol, number));
+    let bound = all.iter().map(|port| (port.binding.protocol, port.binding.target));
+    options.exposed = exposed.chain(bound).collect::<BTreeSet<_>>().into_iter().collect();
+    options.published = all.into_iter().map(|port| (port.binding, port.last)).collect();
+    Ok(())
 }
 
 /// `HostPort` is a number, a range, or empty for any free port.

@@ -168,7 +168,7 @@ impl Shared {
             let Some(network) = found else {
                 return Some(ContainerNetwork { name: name.into(), aliases, ..Default::default() });
             };
-            (!network.driver.has_parent()).then(|| ContainerNetwork {
+            (!network.driver.has_own_interface()).then(|| ContainerNetwork {
                 name: network.name.clone(),
                 overlay: (network.driver == NetworkDriver::Overlay).then(|| network.id.clone()),
                 internal: network.internal,

@@ -100,6 +100,11 @@ impl Standalone {
         self.shared.networks.configurations()
     }
 
+    /// Whether this node finds a plugin of this name.
+    pub fn has_plugin(&self, name: &str) -> bool {
+        self.shared.plane.plugins().is_some_and(|plugins| plugins.has(name))
+    }
+
     /// Adds the daemon's default options to a request for a network, also for one of the cluster.
     pub fn complete_network(&self, request: &mut docker::NetworkCreateRequest) {
         self.shared.networks.complete(request);

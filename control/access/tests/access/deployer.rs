@@ -50,8 +50,14 @@ fn state() -> State {
         Object::Secret(file("shop_tls", json!({ "shoal.http.certificate": "true" }), "")),
         Object::Config(file("routes", json!({}), "url: http://nas/\naddress: printer:631")),
     ];
-    for (number, name) in ["shop_default", "blog_default", "edge", "lan"].into_iter().enumerate() {
-        let driver = if name == "lan" { "macvlan" } else { "overlay" };
+    for (number, name) in
+        ["shop_default", "blog_default", "edge", "lan", "wired"].into_iter().enumerate()
+    {
+        let driver = match name {
+            "lan" => "macvlan",
+            "wired" => "weave",
+            _ => "overlay",
+        };
         objects.push(Object::Network(Box::new(Network {
             id: format!("id{number}"),
             meta: Meta::default(),
@@ -184,6 +190,7 @@ fn nothing_leads_to_the_host() {
         (network("host", &[]), "network host"),
         (network("bridge", &[]), "network bridge"),
         (network("lan", &[]), "no ordinary overlay"),
+        (network("wired", &[]), "no ordinary overlay"),
         (json!({ "Networks": [{ "Target": "host" }] }), "network host"),
         (json!({ "EndpointSpec": { "Ports": [{ "PublishedPort": 22 }] } }), "port 22"),
         (json!({ "EndpointSpec": { "Ports": [{ "TargetPort": 80 }] } }), "needs a number"),
@@ -328,6 +335,7 @@ fn networks_secrets_configs_and_images_are_made_only_under_the_stacks_names() {
     for (more, words) in [
         (json!({ "Name": "back", "Labels": { STACK_LABEL: "shop" } }), "begin with shop_"),
         (json!({ "Driver": "macvlan" }), "driver"),
+        (json!({ "Driver": "weave" }), "driver"),
         (json!({ "Driver": null }), "driver"),
         (json!({ "Ingress": true }), "Ingress"),
         (json!({ "ConfigOnly": true }), "ConfigOnly"),

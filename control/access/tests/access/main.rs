@@ -35,7 +35,7 @@ fn permit() -> Permit {
         stacks: vec!["shop".into()],
         domains: vec!["shop.example".into(), "*.apps.example".into()],
         ports: vec![(8080, 8081)],
-        networks: vec!["edge".into(), "lan".into()],
+        networks: vec!["edge".into(), "lan".into(), "wired".into()],
         created: NOW,
         expires: Timestamp(2_000),
     }

@@ -29,6 +29,7 @@ async fn a_manager_that_does_not_answer_holds_up_only_the_search_for_a_network()
         dns_listen: Vec::new(),
         served: Vec::new(),
         host_gateway: Vec::new(),
+        plugins: Default::default(),
     });
     let unresponsive = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (certificate, managers) = (Arc::new(certificate()), [unresponsive.local_addr().unwrap()]);

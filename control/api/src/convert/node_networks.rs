@@ -71,6 +71,8 @@ pub(crate) fn of_configuration(configuration: &Configuration) -> Value {
     let mut out = network(id, configuration.name(), "null", &time(*created));
     out["EnableIPv6"] = (request.enable_ipv6 == Some(true)).into();
     if let Some(ipam) = &request.ipam {
+        let driver = ipam.driver.as_deref().filter(|driver| !driver.is_empty());
+        out["IPAM"]["Driver"] = driver.unwrap_or("default").into();
         out["IPAM"]["Options"] = json!(ipam.options);
         out["IPAM"]["Config"] = json!(ipam.config.as_deref().unwrap_or_default());
     }
@@ -88,7 +90,10 @@ fn time(created: DateTime<Utc>) -> String {
 /// A network for single containers.
 fn of_engine(local: &NetworkDefinition) -> Value {
     let config = |subnet: IpNetwork, gateway: IpAddr, range: Option<IpNetwork>| {
-        let mut shown = json!({ "Subnet": subnet.to_string(), "Gateway": gateway });
+        let mut shown = json!({ "Subnet": subnet.to_string() });
+        if !local.plugins.without_gateway[usize::from(subnet.is_ipv6())] {
+            shown["Gateway"] = json!(gateway);
+        }
         if let Some(range) = range {
             shown["IPRange"] = range.to_string().into();
         }
@@ -105,11 +110,12 @@ fn of_engine(local: &NetworkDefinition) -> Value {
         config(subnet.into(), gateway.into(), local.ipam.range6.map(IpNetwork::V6))
     });
     let subnets: Vec<Value> = [v4].into_iter().chain(v6).collect();
-    let mut out = network(&local.id, &local.name, local.driver.name(), &time(local.created));
+    let mut out = network(&local.id, &local.name, local.driver_name(), &time(local.created));
     out["EnableIPv6"] = local.subnet6.is_some().into();
     if local.name != "bridge" && !local.ipam.without_options {
-        out["IPAM"]["Options"] = json!({});
+        out["IPAM"]["Options"] = json!(local.plugins.ipam_options);
     }
+    out["IPAM"]["Driver"] = local.plugins.ipam.as_deref().unwrap_or("default").into();
     out["IPAM"]["Config"] = subnets.into();
     out["Internal"] = local.internal.into();
     out["Attachable"] = local.attachable.into();
@@ -274,6 +280,7 @@ mod tests {
             options: BTreeMap::new(),
             attachable: false,
             config_from: None,
+            plugins: Default::default(),
         }
     }
 

@@ -87,7 +87,7 @@ fn of_image(e: &ImageEvent) -> Event {
 }
 
 fn of_network(e: &NetworkEvent) -> Event {
-    let kind = e.network.driver.name();
+    let kind = e.network.driver_name();
     let mut attributes = BTreeMap::from([pair("name", &e.network.name), pair("type", kind)]);
     attributes.extend(e.container.as_ref().map(|container| pair("container", container)));
     event("network", e.time, e.action, &e.network.id, attributes)

@@ -81,7 +81,7 @@ async fn create(
     node_networks::names_for_ids(&mut spec, &networks::predefined_ids(&ctx));
     pull::pin(&ctx, version, &mut spec, &headers).await;
     let mut warnings = params::warnings(&unknown, &PARAMETERS);
-    warnings.extend(ignored_options(&spec));
+    warnings.extend(ctx.read(|state| ignored_options(state, &spec))?);
     warnings.extend(ignored_swappiness(&spec, super::system::has_cgroup_v2()));
     warnings.extend(
         ctx.read(|state| small_canary(&spec, |name| Some(&state.service_named(name)?.spec)))?,
@@ -196,8 +196,16 @@ fn missing_services(ctx: &ApiContext, spec: &docker::ServiceSpec) -> Result<Vec<
 }
 
 /// Warnings about driver options of a service's networks that have no effect, as in Docker.
-fn ignored_options(spec: &docker::ServiceSpec) -> Vec<String> {
-    let options = attachments(spec).iter().flat_map(|at| at.driver_opts.iter().flatten());
+fn ignored_options(state: &shoal_model::State, spec: &docker::ServiceSpec) -> Vec<String> {
+    let has_plugin = |at| {
+        shoal_cores::network_of(state, at)
+            .and_then(|n| shoal_model::network_plugin(&n.spec))
+            .is_some()
+    };
+    let options = attachments(spec)
+        .iter()
+        .filter(|at| !has_plugin(at))
+        .flat_map(|at| at.driver_opts.iter().flatten());
     let ignored = options.map(|(key, _)| key).filter(|key| !key.starts_with(INTERFACE_OPTIONS));
     let ignored: BTreeSet<&String> = ignored.collect();
     let text = |key| format!("the driver option {key} of a network has no effect on a service");
@@ -271,7 +279,7 @@ async fn update(
     if !rollback {
         pull::pin(&ctx, api, &mut spec, &headers).await;
         warnings = params::warnings(&unknown, &PARAMETERS);
-        warnings.extend(ignored_options(&spec));
+        warnings.extend(ctx.read(|state| ignored_options(state, &spec))?);
         warnings.extend(ignored_swappiness(&spec, super::system::has_cgroup_v2()));
         warnings.extend(
             ctx.read(|state| small_canary(&spec, |name| Some(&state.service_named(name)?.spec)))?,

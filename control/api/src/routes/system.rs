@@ -92,8 +92,12 @@ async fn info(State(ctx): State<ApiContext>, Extension(version): Extension<ApiVe
     };
     let (images, volumes) = (ctx.images.clone(), ctx.runtime.volumes().clone());
     let images = spawn_blocking(move || images.list()).await??;
-    // Asks the volume plugins.
-    let volume_drivers = spawn_blocking(move || volumes.drivers()).await?;
+    // Asks the plugins.
+    let (volume_drivers, network_plugins) =
+        spawn_blocking(move || (volumes.drivers(), volumes.network_plugins())).await?;
+    let mut network_drivers = plugins(&e, PluginKind::Network);
+    network_drivers.extend(network_plugins.iter().map(String::as_str));
+    network_drivers.sort_unstable();
     let authorization = ctx.authorization.plugins();
     let membership = ctx.swarm.info();
     let swarm = match membership.control_available {
@@ -129,7 +133,7 @@ async fn info(State(ctx): State<ApiContext>, Extension(version): Extension<ApiVe
         "Images": images.len(),
         "Plugins": {
             "Volume": volume_drivers,
-            "Network": plugins(&e, PluginKind::Network),
+            "Network": network_drivers,
             "Authorization": (!authorization.is_empty()).then_some(&authorization[..]),
             "Log": plugins(&e, PluginKind::Log),
         },

@@ -82,8 +82,8 @@ pub enum NetworkCommand {
 pub struct NetworkCreate {
     /// NETWORK
     pub name: String,
-    /// Driver to manage the Network: bridge, macvlan or ipvlan for this node, overlay for the
-    /// cluster
+    /// Driver to manage the Network: bridge, macvlan, ipvlan or a plugin for this node, overlay
+    /// for the cluster
     #[arg(short, long, default_value = "bridge")]
     pub driver: String,
     /// Enable manual container attachment

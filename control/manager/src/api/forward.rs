@@ -246,6 +246,7 @@ impl Manager {
             ControlCall::SetFormat(to) => {
                 // They would keep a cluster that has no tokens any more from returning to format 6.
                 if to == shoal_model::DataFormat::V6 {
+                    self.store().read(crate::leader::format::check_return)?;
                     let forget = |state: &_| Ok(shoal_access::forget_removed_tokens(state));
                     crate::edit::records(self.store(), forget).await?;
                 }

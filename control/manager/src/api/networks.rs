@@ -50,6 +50,7 @@ impl Manager {
 
     fn network_for(&self, spec: &docker::NetworkCreateRequest) -> Result<Network, ControlError> {
         self.store().read(|state| {
+            crate::leader::format::check_network(state, spec)?;
             // The case of letters makes no other name: DNS ignores it.
             let same = |other: &Network| other.name().eq_ignore_ascii_case(&spec.name);
             if state.networks.values().any(same) {

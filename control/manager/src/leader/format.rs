@@ -4,7 +4,7 @@ use crate::error::refuse;
 use shoal_cores::{check_managers, wants_protection};
 use shoal_model::{
     ControlCall, ControlError, DataFormat, ErrorKind, Node, Role, State, access::TokenCall,
-    alerts::AlertCall, backups::BackupCall, floating::AddressCall,
+    alerts::AlertCall, backups::BackupCall, docker, floating::AddressCall, network_plugin,
 };
 use shoal_store::{Store, StoreError};
 use std::time::Duration;
@@ -66,6 +66,30 @@ pub(crate) fn too_early(node: &str) -> ControlError {
     refuse(ErrorKind::FailedPrecondition, text)
 }
 
+/// Refuses a plugin's network in format 6, whose managers may take it for an overlay.
+pub(crate) fn check_network(
+    state: &State,
+    spec: &docker::NetworkCreateRequest,
+) -> Result<(), ControlError> {
+    let Some(plugin) = network_plugin(spec).filter(|_| state.format() == DataFormat::V6) else {
+        return Ok(());
+    };
+    let text = format!(
+        "a network of the plugin {plugin:?} needs the data format 7: upgrade all managers first"
+    );
+    Err(refuse(ErrorKind::FailedPrecondition, text))
+}
+
+/// Refuses the return to format 6 while there is such a network.
+pub(crate) fn check_return(state: &State) -> Result<(), ControlError> {
+    let Some(network) = state.networks.values().find(|n| network_plugin(&n.spec).is_some()) else {
+        return Ok(());
+    };
+    let name = network.name();
+    let text = format!("the data format 6 has no networks of plugins: remove the network {name}");
+    Err(refuse(ErrorKind::FailedPrecondition, text))
+}
+
 /// A new cluster has format 6 for its first day, too. So the first use of a feature that needs records
 /// migrates at once. With a manager of an earlier version the call itself is refused.
 pub(crate) async fn prepare_for(store: &Store, call: &ControlCall) -> Result<(), StoreError> {
@@ -73,6 +97,7 @@ pub(crate) async fn prepare_for(store: &Store, call: &ControlCall) -> Result<(),
         ControlCall::CreateService { spec, .. } | ControlCall::UpdateService { spec, .. } => {
             wants_protection(spec)
         }
+        ControlCall::CreateNetwork { request } => network_plugin(request).is_some(),
         ControlCall::Alert(AlertCall::Add(..) | AlertCall::Mute(..))
         | ControlCall::Backup(BackupCall::Enable(_))
         | ControlCall::Token(TokenCall::Create(_))
@@ -93,6 +118,39 @@ mod tests {
     use crate::{edit, testing};
     use shoal_model::{Change, NodeDescription, Object};
     use tokio::time::timeout;
+
+    #[tokio::test]
+    async fn a_plugins_network_needs_managers_that_know_it() {
+        let (_directory, store) = testing::new_store().await;
+        let description = Some(NodeDescription::default());
+        let manager = Node { role: Role::Manager, description, ..testing::node("n") };
+        store.propose(vec![Change::Put(Object::Node(Box::new(manager)))]).await.unwrap();
+        let (name, driver) = ("lan".to_owned(), Some("weave".to_owned()));
+        let spec = docker::NetworkCreateRequest { name, driver, ..Default::default() };
+        let call = ControlCall::CreateNetwork { request: Box::new(spec.clone()) };
+        prepare_for(&store, &call).await.unwrap();
+        let refusal = store.read(|state| check_network(state, &spec)).unwrap_err();
+        assert!(refusal.message.contains("upgrade all managers"), "{refusal:?}");
+
+        let upgrade = |node: &mut Node| {
+            let description = node.description.as_mut().unwrap();
+            (description.data_format, description.knows_failover) = (7, true);
+        };
+        edit::node(&store, "n", upgrade).await.unwrap();
+        prepare_for(&store, &call).await.unwrap();
+        store.read(|state| check_network(state, &spec)).unwrap();
+        store.read(check_return).unwrap();
+        let network = shoal_model::Network {
+            id: "lan".to_owned(),
+            meta: shoal_model::Meta::default(),
+            spec,
+            ingress: false,
+            subnet: shoal_model::placeholder_subnet(1),
+            subnet6: None,
+        };
+        store.propose(vec![Change::Put(Object::Network(Box::new(network)))]).await.unwrap();
+        assert!(store.read(check_return).unwrap_err().message.contains("remove the network lan"));
+    }
 
     #[tokio::test]
     async fn the_delay_begins_with_the_last_upgrade_and_again_with_a_return() {

@@ -50,7 +50,7 @@ impl Configuration {
 
     /// The definition on this node of a node-local network of the cluster that names this one.
     fn define(&self, network: &NetworkDefinition) -> Result<NetworkDefinition, NetworkError> {
-        let (name, driver) = (self.name(), network.driver.name());
+        let (name, driver) = (self.name(), network.driver_name());
         let from = docker::ConfigReference { network: Some(name.to_owned()) };
         let request = self.apply(docker::NetworkCreateRequest {
             name: network.name.clone(),
@@ -60,7 +60,8 @@ impl Configuration {
             config_from: Some(from),
             ..docker::NetworkCreateRequest::default()
         });
-        if addresses(request.ipam.clone().unwrap_or_default())?.subnet.is_none() {
+        let given = addresses(request.ipam.clone().unwrap_or_default())?;
+        if given.subnet.is_none() && given.plugins.ipam.is_none() {
             return invalid(format!(
                 "configuration network {name:?} has no IPv4 subnet, which a {driver} network of the \
                  swarm needs"
@@ -70,7 +71,9 @@ impl Configuration {
         let space = AddressSpace::default();
         let (defined, _) = candidates(request, network.id.clone(), network.created, &space)?;
         let mut defined = defined.into_iter().next().expect("there is one for the given subnet");
-        defined.options.insert(PARENT.to_owned(), self.parent());
+        if defined.driver.has_parent() {
+            defined.options.insert(PARENT.to_owned(), self.parent());
+        }
         Ok(defined)
     }
 
@@ -196,6 +199,7 @@ mod tests {
                 options: BTreeMap::new(),
                 attachable: true,
                 config_from: Some("lan".to_owned()),
+                plugins: Default::default(),
             };
             define_node_local(&shell, [settings])
         };

@@ -91,7 +91,8 @@ impl OwnNetworks {
         let name = configuration.name();
         let all: Vec<Configuration> = {
             let table = self.table.lock();
-            let mut used = table.own.values().filter_map(|network| network.config_from.as_deref());
+            let all = table.own.values().chain(table.pending.values());
+            let mut used = all.filter_map(|network| network.config_from.as_deref());
             if used.any(|used| used == name) {
                 return Err(NetworkError::Forbidden(format!(
                     "error while removing network: configuration network {name:?} is in use"

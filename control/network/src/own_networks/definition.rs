@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, Utc};
 use ipnetwork::{Ipv4Network, Ipv6Network};
-use shoal_model::{MTU_OPTION, config_from, docker};
+use shoal_model::{MTU_OPTION, config_from, docker, network_plugin};
 
 use crate::error::{NetworkError, invalid, refused};
 use crate::networks::{IPVLAN_MODE, MACVLAN_MODE, NetworkDefinition, NetworkDriver, PARENT};
@@ -10,6 +10,7 @@ use crate::own_networks::addresses::AddressPool;
 use crate::own_networks::ipam::{Addresses, addresses};
 use crate::own_networks::options::{self, ENABLE_IPV6, MAX_IFNAME, NEEDS_IPV4, PREFIX};
 use crate::own_networks::subnets;
+use crate::plugins::settings::{NO_SUBNET, NO_SUBNET6, NULL_IPAM};
 
 /// Names that Docker reserves for its own networks.
 pub const PREDEFINED: [&str; 4] = ["bridge", "host", "none", "default"];
@@ -42,11 +43,14 @@ pub(crate) fn candidates(
 ) -> Result<(Vec<NetworkDefinition>, String), NetworkError> {
     let driver = check(&request)?;
     let config_from = config_from(&request).map(str::to_owned);
+    let plugin = network_plugin(&request).map(str::to_owned);
     let options = request.options.unwrap_or_default();
     let (mut mtu, mut warnings) = (None, Vec::new());
     let mut v6 = request.enable_ipv6;
     for (key, value) in &options {
         match key.as_str() {
+            // A plugin gets them all, and checks them itself.
+            _ if plugin.is_some() && key != ENABLE_IPV6 => {}
             MTU_OPTION => match value.parse::<u32>() {
                 Ok(0) => {}
                 Ok(bytes) if MTU.contains(&bytes) => mtu = Some(bytes),
@@ -68,11 +72,21 @@ pub(crate) fn candidates(
             _ => warnings.extend(options::check(key, value, request.internal == Some(true))?),
         }
     }
-    let Addresses { subnet, range, subnet6, ipam } = addresses(request.ipam.unwrap_or_default())?;
+    let Addresses { subnet, range, subnet6, ipam, mut plugins } =
+        addresses(request.ipam.unwrap_or_default())?;
+    plugins.driver = plugin;
+    if plugins.ipam.as_deref() == Some(NULL_IPAM) && plugins.driver.is_none() {
+        let name = driver.name();
+        return invalid(format!("ipv4 pool is empty: the driver {name} needs an IPAM driver"));
+    }
+    // Another IPAM driver has an address space of its own, and chooses from that.
+    let is_foreign = plugins.ipam.is_some();
+    let subnet = subnet.or(is_foreign.then_some(NO_SUBNET));
+    let subnet6 = subnet6.or(is_foreign.then_some(NO_SUBNET6));
     let v6 = v6 == Some(true);
     let overlaps = subnet.is_some_and(|own| space.used.iter().any(|other| other.overlaps(own)))
         || v6 && subnet6.is_some_and(|own| space.used6.iter().any(|other| other.overlaps(own)));
-    if overlaps {
+    if overlaps && !is_foreign {
         return Err(NetworkError::Forbidden(
             "invalid pool request: Pool overlaps with other one on this address space".to_owned(),
         ));
@@ -123,6 +137,7 @@ pub(crate) fn candidates(
         options: options.into_iter().collect(),
         attachable: request.attachable == Some(true),
         config_from,
+        plugins,
     };
     let all = subnets.into_iter().map(|subnet| NetworkDefinition { subnet, ..base.clone() });
     // `HashMap` has no order.
@@ -201,8 +216,9 @@ fn check(request: &docker::NetworkCreateRequest) -> Result<NetworkDriver, Networ
             let reason = format!("only one instance of \"{driver}\" network is allowed");
             return Err(NetworkError::Forbidden(reason));
         }
+        _ if network_plugin(request).is_some() => NetworkDriver::Plugin,
         driver => {
-            let why = "Shoal loads no network plugins; it has bridge, macvlan, ipvlan and overlay";
+            let why = "it is for networks of the cluster";
             return refused(&format!("the network driver {driver:?}"), why);
         }
     };
@@ -348,7 +364,15 @@ mod tests {
         for (request, reason) in [
             (json!({ "Name": " " }), "name is empty"),
             (json!({ "Name": "bridge" }), "not permitted on predefined bridge network"),
-            (json!({ "Name": "x", "Driver": "weave" }), "driver \"weave\" is not supported"),
+            (json!({ "Name": "x", "IPAM": { "Driver": "null" } }), "ipv4 pool is empty"),
+            (json!({ "Name": "x", "IPAM": { "Options": { "a": "b" } } }), "without an IPAM plugin"),
+            (
+                json!({
+                    "Name": "x", "Driver": "weave",
+                    "IPAM": { "Driver": "null", "Config": [{ "Subnet": "10.8.0.0/24" }] },
+                }),
+                "the IPAM driver null has no subnets",
+            ),
             (json!({ "Name": "x", "Driver": "host" }), "only one instance of \"host\" network"),
             (json!({ "Name": "x", "EnableIPv4": false }), "without IPv4"),
             (subnet(json!({ "Subnet": "10.9.1.0/24" })), "Pool overlaps with other one"),

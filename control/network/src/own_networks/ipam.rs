@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
 use shoal_model::docker;
 
+use crate::PluginSettings;
 use crate::error::{NetworkError, invalid, refused};
 use crate::networks::IpamChoices;
 use crate::own_networks::subnets::MAX_PREFIX;
+use crate::plugins::settings::NULL_IPAM;
 
 /// What a request says about the addresses of a network.
 #[derive(Default)]
@@ -16,21 +18,23 @@ pub(crate) struct Addresses {
     pub(crate) range: Option<Ipv4Network>,
     pub(crate) subnet6: Option<Ipv6Network>,
     pub(crate) ipam: IpamChoices,
+    /// The IPAM driver and its options.
+    pub(crate) plugins: PluginSettings,
 }
 
 const WHY_OWN: &str = "Shoal assigns the addresses itself, by --subnet and --ip-range";
 
 /// Reads and checks them.
 pub(crate) fn addresses(ipam: docker::Ipam) -> Result<Addresses, NetworkError> {
-    let driver = ipam.driver.unwrap_or_default();
-    if !["", "default"].contains(&driver.as_str()) {
-        return refused(&format!("the IPAM driver {driver:?}"), WHY_OWN);
-    }
-    if ipam.options.as_ref().is_some_and(|options| !options.is_empty()) {
-        return refused("IPAM.Options (--ipam-opt)", WHY_OWN);
-    }
     let mut all = Addresses::default();
     all.ipam.without_options = ipam.options.is_none();
+    all.plugins.ipam = ipam.driver.filter(|driver| !["", "default"].contains(&driver.as_str()));
+    all.plugins.ipam_options = ipam.options.into_iter().flatten().collect();
+    if !all.plugins.ipam_options.is_empty() && all.plugins.ipam_plugin().is_none() {
+        return refused("IPAM.Options (--ipam-opt) without an IPAM plugin", WHY_OWN);
+    }
+    let is_null = all.plugins.ipam.as_deref() == Some(NULL_IPAM);
+    all.plugins.without_gateway = [is_null; 2];
     for config in ipam.config.into_iter().flatten() {
         let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         let (range, gateway) = (given(&config.ip_range), given(&config.gateway));
@@ -48,6 +52,9 @@ pub(crate) fn addresses(ipam: docker::Ipam) -> Result<Addresses, NetworkError> {
                 "invalid network config:\ninvalid subnet {subnet}: invalid CIDR block notation"
             ));
         };
+        if is_null {
+            return invalid("the IPAM driver null has no subnets: the network's driver has them");
+        }
         check_subnet(subnet)?;
         let range = range.map(|range| ip_range(&range, subnet)).transpose()?;
         let gateway =

@@ -66,6 +66,7 @@ async fn a_damaged_or_lost_file_costs_no_network_that_is_in_use() {
         links: Vec::new(),
         mac: None,
         ifname: None,
+        plugin: Default::default(),
     };
     let request = EndpointRequest {
         clients: Default::default(),
@@ -116,6 +117,7 @@ async fn the_default_bridge_gets_other_addresses_when_no_container_runs_on_it() 
             links: Vec::new(),
             mac: None,
             ifname: None,
+            plugin: Default::default(),
         }],
         mac: None,
         ports: Vec::new(),

@@ -16,6 +16,9 @@ impl Plane {
         netns: &NetNs,
         child: &ChildInterface,
     ) -> Result<[u8; 6]> {
+        if let Some(joined) = &child.joined {
+            return self.attach_lent(netns, child, joined).await;
+        }
         let network = &child.network;
         let spec = ChildSpec {
             netns,
@@ -44,13 +47,27 @@ impl Plane {
         let names = |children: &[ChildInterface]| -> BTreeSet<String> {
             children.iter().map(|child| child.ifname.clone()).collect()
         };
+        let (mut old, new) = (names(before.children()), names(&container.children));
+        // A plugin's interface stays until the plugin was told, but without the default routes.
+        for child in before.children().iter().filter(|child| child.joined.is_some()) {
+            if !new.contains(&child.ifname) && old.remove(&child.ifname) {
+                let idle = ChildInterface { default_routes: [false; 2], ..child.clone() };
+                // It may be gone with its plugin, or have never arrived.
+                let _ = self.attach_child(&netns, &idle).await;
+            }
+        }
         // A daemon that was killed before it wrote the record may have left an interface with a new
         // one's name, on another parent.
-        for ifname in names(before.children()).symmetric_difference(&names(&container.children)) {
+        for ifname in old.symmetric_difference(&new) {
             inside.remove(ifname).await?;
         }
         for child in &mut container.children {
-            child.mac = self.attach_child(&netns, child).await?;
+            let stays = child.joined.is_some() && old.contains(&child.ifname);
+            match self.attach_child(&netns, child).await {
+                // Its plugin may have removed it, which must not hinder changes of other networks.
+                Err(error) if stays => tracing::warn!("a container has lost a network: {error:#}"),
+                mac => child.mac = mac?,
+            }
         }
         Ok(())
     }

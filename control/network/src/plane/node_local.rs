@@ -2,13 +2,15 @@
 //! whose parent is an interface of the host. Its settings are those of this node's configuration
 //! network, and this node assigns its address.
 use super::Plane;
-use crate::{Configuration, NetworkError, NetworkRequest, define_node_local};
+use crate::{
+    Configuration, EndpointOptions, NetworkError, NetworkRequest, PortBinding, define_node_local,
+};
 use crate::{
     attachable::local_network,
     tables::{ChildInterface, LocalEndpoint},
 };
 use shoal_containers::{AttachedAddress, AttachedNetwork};
-use shoal_model::{AssignedTask, NetAddresses};
+use shoal_model::{AssignedTask, NetAddresses, Network, PublishedPort};
 use std::collections::BTreeMap;
 
 impl Plane {
@@ -46,6 +48,7 @@ impl Plane {
                 links: Vec::new(),
                 mac: None,
                 ifname: None,
+                plugin: for_plugin(assigned, network),
             })
         });
         requests.collect()
@@ -72,5 +75,22 @@ impl Plane {
         let desired = self.desired.lock();
         let children = desired.local.get(task).map(LocalEndpoint::children).unwrap_or_default();
         children.iter().map(shown).collect()
+    }
+}
+
+/// What a task has for the plugin that drives one of its networks.
+fn for_plugin(assigned: &AssignedTask, network: &Network) -> EndpointOptions {
+    let task = &assigned.task;
+    let names = [Some(network.id.as_str()), Some(network.name())];
+    let own =
+        task.spec.networks.iter().flatten().filter(|at| names.contains(&at.target.as_deref()));
+    let published = |&PublishedPort { protocol, published, target }: &PublishedPort| {
+        (PortBinding { protocol, target, host_ip: None, published }, published)
+    };
+    EndpointOptions {
+        driver: own.flat_map(|at| at.driver_opts.clone().unwrap_or_default()).collect(),
+        exposed: task.host_ports.iter().map(|port| (port.protocol, port.target)).collect(),
+        published: task.host_ports.iter().map(published).collect(),
+        joined: None,
     }
 }

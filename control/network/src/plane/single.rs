@@ -2,6 +2,7 @@
 use super::{
     DesiredState, Plane,
     children::usable,
+    plugins::{Asked, assigned_by_plugin},
     veths::{NewEndpoint, announce_addresses, outside},
 };
 use crate::tables::{
@@ -51,8 +52,11 @@ impl DesiredState {
                     v6: request.v6,
                     aliases: request.aliases.clone(),
                 },
+                None if request.network.plugins.ipam.is_some() => {
+                    assigned_by_plugin(request, &self.taken(key))?
+                }
                 // Networks with the same configuration network have the same subnet.
-                None if request.network.driver.has_parent() => {
+                None if request.network.driver.has_own_interface() => {
                     let taken = ips(self.assigned.values().flatten().chain(&all));
                     assign(request, &taken).map_err(Error::msg)?
                 }
@@ -66,7 +70,7 @@ impl DesiredState {
     }
 
     /// Frees the addresses of a single container except for these.
-    fn release(&mut self, id: &str, kept: &[NetAddresses]) {
+    pub(super) fn release(&mut self, id: &str, kept: &[NetAddresses]) {
         self.assigned.insert(id.to_owned(), kept.to_vec());
     }
 }
@@ -106,15 +110,17 @@ impl Plane {
 
     /// Creates the network namespace and interfaces of a single container. Returns when its packets
     /// are forwarded.
-    pub(crate) async fn attach_single(&self, request: EndpointRequest) -> Result<Endpoint> {
+    pub(crate) async fn attach_single(&self, mut request: EndpointRequest) -> Result<Endpoint> {
         let mtu = self.ready_mtu().await?;
         let id = request.container.clone();
         self.remove_former(&id).await;
-        let created = match self.endpoint_of_single(request) {
-            Ok(new) => self.create_endpoint(&id, new, mtu).await,
-            Err(error) => Err(error),
+        let created = async {
+            let (mac, kept) = (request.mac, request.netns.as_deref());
+            let asked = self.ask_plugins(&id, &mut request.networks, mac, kept).await?;
+            self.create_endpoint(&id, self.endpoint_of_single(request)?, mtu).await?;
+            self.tell_plugins(&id, &asked).await
         };
-        if let Err(error) = created {
+        if let Err(error) = created.await {
             self.detach(&id).await;
             return Err(error);
         }
@@ -132,6 +138,9 @@ impl Plane {
         desired.check_link_local(&container, &networks)?;
         let addresses = desired.assign(&container, &networks)?;
         let (single, addresses) = new.with_networks(&container, networks, addresses);
+        // As in Docker, the driver of the network that leads out publishes the ports.
+        let by_plugin = single.children.iter().any(|c| c.joined.is_some() && c.default_routes[0]);
+        let ports = if by_plugin { Vec::new() } else { ports };
         Ok(NewEndpoint {
             mac,
             attachments: single.veth_attachments(&addresses),
@@ -146,13 +155,13 @@ impl Plane {
         })
     }
 
-    /// Changes the networks of a single container while it runs. It keeps its addresses on networks
-    /// that it is on before and after.
-    pub(crate) async fn reattach(
+    /// The data plane's own part of [`Plane::reattach`].
+    pub(super) async fn change_networks(
         &self,
         id: &str,
         name: &str,
         requests: Vec<NetworkRequest>,
+        asked: &Asked,
     ) -> Result<Endpoint> {
         let (before, addresses) = {
             let mut desired = self.desired.lock();
@@ -181,7 +190,8 @@ impl Plane {
             self.change_children(&endpoint, &mut changed).await?;
             self.change_addresses(&endpoint, &old, &new).await?;
             self.replace(id, changed)?;
-            self.wait_until_applied().await
+            self.wait_until_applied().await?;
+            self.tell_plugins(id, asked).await
         };
         if let Err(error) = applied.await {
             // The container stays as it was. An error of this attempt is less important.

@@ -69,15 +69,18 @@ impl Plane {
     pub async fn attach(
         &self,
         assigned: &AssignedTask,
-        node_local: Vec<NetworkRequest>,
+        mut node_local: Vec<NetworkRequest>,
         mtu: u32,
     ) -> Result<PathBuf> {
         let task = &assigned.task.id;
         self.remove_former(task).await;
-        let created = match self.endpoint_of_task(assigned, node_local) {
-            Ok(new) => self.create_endpoint(task, new, mtu).await,
-            Err(error) => Err(error),
+        let created = async {
+            let asked = self.ask_plugins(task, &mut node_local, None, None).await?;
+            let new = self.endpoint_of_task(assigned, node_local)?;
+            let netns = self.create_endpoint(task, new, mtu).await?;
+            self.tell_plugins(task, &asked).await.map(|()| netns)
         };
+        let created = created.await;
         if created.is_err() {
             self.detach(task).await;
         }
@@ -166,9 +169,7 @@ impl Plane {
         let (mut container, mut children) = (new.container, new.children);
         let ports = self.reserve_ports(id, &ports, container.is_none())?;
         let path = self.paths.netns.join(id);
-        let netns = tokio::task::block_in_place(|| {
-            NetNs::create_or_keep(&path, new.kept_netns.as_deref())
-        })?;
+        let netns = self.namespace(id, new.kept_netns.as_deref())?;
         let netns_cookie = netns.cookie()?;
         let ifname = host_ifname(id);
         // If the host has no IPv6, the container gets its IPv4 addresses only.
@@ -353,6 +354,7 @@ impl Plane {
         self.ports.lock().release(task);
         let endpoint = self.desired.lock().local.remove(task);
         self.request_update();
+        self.return_to_plugins(task).await;
         if let Some(endpoint) = endpoint
             && let Err(error) = self.detach_children(&endpoint).await
         {

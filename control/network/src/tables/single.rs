@@ -177,7 +177,7 @@ pub(crate) fn describe(endpoint: &LocalEndpoint) -> Option<Endpoint> {
 /// The host's address on each of these networks and in each family, with the subnet's prefix. On
 /// networks with a parent, the gateway is another host.
 pub(crate) fn gateways(networks: &[NetworkDefinition]) -> BTreeSet<IpNetwork> {
-    let own = networks.iter().filter(|network| !network.driver.has_parent());
+    let own = networks.iter().filter(|network| !network.driver.has_own_interface());
     let all = own.flat_map(|network| {
         let v4 = (IpAddr::V4(network.gateway()), network.subnet.prefix());
         let v6 = network.gateway6().zip(network.subnet6);
@@ -310,6 +310,7 @@ mod tests {
             options: BTreeMap::new(),
             attachable: false,
             config_from: None,
+            plugins: Default::default(),
         }
     }
 
@@ -324,6 +325,7 @@ mod tests {
             links: vec![],
             mac: None,
             ifname: None,
+            plugin: Default::default(),
         }
     }
 

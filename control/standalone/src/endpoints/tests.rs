@@ -27,6 +27,7 @@ fn network(name: &str) -> NetworkDefinition {
         options: BTreeMap::new(),
         attachable: false,
         config_from: None,
+        plugins: Default::default(),
     }
 }
 
@@ -80,7 +81,7 @@ fn what_an_attachment_cannot_have_is_refused() {
     let other = json!({ "own": { "DriverOpts": { "colour": "red" } } });
     let other = request(json!({ "NetworkMode": "own" }), other);
     check_all(&other).unwrap();
-    let warnings = ignored_options(&other);
+    let warnings = ignored_options(wanted(&other)[0].1);
     assert!(warnings.first().unwrap().contains("colour"), "{warnings:?}");
 }
 

@@ -91,7 +91,6 @@ fn detached() -> Value {
 fn of_task(c: &ContainerInfo) -> Map<String, Value> {
     let one = |network: &AttachedNetwork| {
         let find = |v6: bool| network.addresses.iter().find(|a| a.address.is_ipv6() == v6);
-        let text = |ip: Option<IpAddr>| ip.map(|ip| ip.to_string()).unwrap_or_default();
         let [v4, v6] = [false, true].map(find);
         let mut out = detached();
         out["NetworkID"] = network.id.as_str().into();
@@ -162,10 +161,15 @@ fn attach(shown: &mut Value, endpoint: &Endpoint, network: &EndpointNetwork, con
     shown["MacAddress"] = format!("{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}:{f:02x}").into();
     shown["IPAddress"] = network.v4.to_string().into();
     shown["IPPrefixLen"] = network.prefix.into();
-    shown["Gateway"] = network.gateway.to_string().into();
+    shown["Gateway"] = text(Some(network.gateway.into())).into();
     shown["GlobalIPv6Address"] = v6.into();
     shown["GlobalIPv6PrefixLen"] = prefix6.into();
-    shown["IPv6Gateway"] = network.gateway6.map(|ip| ip.to_string()).unwrap_or_default().into();
+    shown["IPv6Gateway"] = text(network.gateway6.map(IpAddr::V6)).into();
+}
+
+/// An address, or nothing. A plugin's network may have no gateway, which is an unspecified address.
+fn text(ip: Option<IpAddr>) -> String {
+    ip.filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string()).unwrap_or_default()
 }
 
 /// All names of a container in a network, in Docker's order.

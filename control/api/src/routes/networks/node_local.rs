@@ -1,11 +1,12 @@
-//! Checks requests for node-local networks of the cluster: `macvlan` and `ipvlan` with the scope
-//! `swarm`.
+//! Checks requests for node-local networks of the cluster: `macvlan`, `ipvlan` and plugins with
+//! the scope `swarm`.
 use crate::{context::ApiContext, error::ApiError};
 use axum::http::StatusCode;
 use shoal_cores::check_without_settings;
-use shoal_model::{config_from, docker, is_node_local};
+use shoal_model::{config_from, docker, is_node_local, network_plugin};
 
-/// As in Docker, the node that the client asks must have the configuration network, too.
+/// As in Docker, the node that the client asks must have the plugin and the configuration network,
+/// too.
 pub(super) fn check(
     ctx: &ApiContext,
     request: &docker::NetworkCreateRequest,
@@ -13,9 +14,14 @@ pub(super) fn check(
     let name = &request.name;
     if !is_node_local(request) {
         return Err(ApiError::bad(format!(
-            "network {name}: the scope \"swarm\" is only for the drivers overlay, macvlan and ipvlan: \
-             a bridge network is one node's, so give services an overlay"
+            "network {name}: the scope \"swarm\" is only for the drivers overlay, macvlan and ipvlan, \
+             and for plugins: a bridge network is one node's, so give services an overlay"
         )));
+    }
+    if let Some(plugin) = network_plugin(request)
+        && !ctx.containers.has_plugin(plugin)
+    {
+        return Err(ApiError::not_found(format!("plugin {plugin:?} not found")));
     }
     let Some(from) = config_from(request) else {
         return Err(ApiError::bad(format!(

@@ -55,6 +55,7 @@ mod tests {
             verdict.map_err(|error| error.message)
         };
         assert_eq!(verdict("Driver", json!("ipvlan")), Ok(()));
+        assert_eq!(verdict("Driver", json!("weave")), Ok(()));
         for (field, value, reason) in [
             ("Driver", json!("bridge"), "the network driver \"bridge\""),
             ("ConfigFrom", Value::Null, "needs ConfigFrom"),

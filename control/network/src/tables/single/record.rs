@@ -1,7 +1,7 @@
 //! What the record of a single container has: its networks and links, and which interface has which
 //! addresses and routes. Pure.
 use super::{link_local, network_key, single_attachments};
-use crate::{ContainerLink, NetworkDefinition, NetworkRequest};
+use crate::{ContainerLink, Joined, NetworkDefinition, NetworkRequest};
 use serde::{Deserialize, Serialize};
 use shoal_links::{Attachment, child_mac};
 use shoal_model::{ClientPolicy, NetAddresses};
@@ -40,7 +40,7 @@ pub(crate) struct SingleContainer {
     pub(crate) clients: ClientPolicy,
 }
 
-/// A container's interface on an interface of the host (macvlan, ipvlan).
+/// A container's interface on an interface of the host (macvlan, ipvlan), or from a plugin.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct ChildInterface {
     /// Its name in the container.
@@ -50,6 +50,10 @@ pub(crate) struct ChildInterface {
     pub(crate) at: NetAddresses,
     /// Whether it has the container's default routes, of IPv4 and of IPv6.
     pub(crate) default_routes: [bool; 2],
+    /// What the plugin has said that has made it. Then `network` has this endpoint's subnets and
+    /// gateways.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) joined: Option<Joined>,
 }
 
 impl ChildInterface {
@@ -66,7 +70,7 @@ impl ChildInterface {
 impl SingleContainer {
     /// A container that is about to be attached to these networks by [`Self::with_networks`].
     pub(crate) fn new(name: String, requests: &[NetworkRequest]) -> SingleContainer {
-        let has_parent = |request: &NetworkRequest| request.network.driver.has_parent();
+        let has_parent = |request: &NetworkRequest| request.network.driver.has_own_interface();
         let has_spare_veth = !requests.is_empty() && requests.iter().all(has_parent);
         let mut of_veth = requests.iter().filter(|request| !has_parent(request));
         let asked = of_veth.clone().find_map(|request| request.ifname.clone());
@@ -91,7 +95,7 @@ impl SingleContainer {
             let present = self.children.iter().map(|c| (&c.network.id, Some(c.ifname.as_str())));
             let mut all =
                 requests.iter().map(|r| (&r.network.id, r.ifname.as_deref())).chain(present);
-            let why = match network.driver.has_parent() {
+            let why = match network.driver.has_own_interface() {
                 false if asked != veth => {
                     format!(
                         "a container has one interface for all its bridges and overlays, here {veth}"
@@ -156,32 +160,46 @@ impl SingleContainer {
         taken.extend(self.children.iter().map(|child| child.ifname.clone()));
         taken.push(self.veth_ifname().to_owned());
         for (request, at) in requests.into_iter().zip(addresses) {
-            let NetworkRequest { network, link_local, links, mac, ifname, .. } = request;
+            let NetworkRequest { network, link_local, links, mac, ifname, plugin, .. } = request;
+            let before = self.children.iter().find(|child| child.network.id == network.id);
+            let (network, joined) = match before.filter(|child| child.joined.is_some()) {
+                Some(child) => (child.network.clone(), child.joined.clone()),
+                None => (network, plugin.joined),
+            };
             let key = network_key(&network);
             changed.links.extend(links.into_iter().map(|link| (key.to_owned(), link)));
             let link_local = link_local.into_iter().map(|address| (key.to_owned(), address));
             changed.link_local.extend(link_local);
             let mut is_first = |family: usize| !mem::replace(&mut has_default[family], true);
-            let leads_out = !network.internal;
-            let v6 = leads_out && at.v6.is_some();
-            let default_routes = [leads_out && is_first(0), v6 && is_first(1)];
-            if !network.driver.has_parent() {
+            let leads_out = |family: usize| {
+                !network.internal && joined.as_ref().is_none_or(|it| it.gateways[family].is_some())
+            };
+            let v6 = leads_out(1) && at.v6.is_some();
+            let default_routes = [leads_out(0) && is_first(0), v6 && is_first(1)];
+            if !network.driver.has_own_interface() {
                 changed.networks.push(network);
                 of_veth.push(at);
                 continue;
             }
-            let before = self.children.iter().find(|child| child.network.id == network.id);
             let (ifname, mac) = match before {
                 Some(child) => (child.ifname.clone(), child.mac),
                 None => {
                     let derived = || child_mac(&format!("{id} {}", network.id));
                     let is_free = |name: &str| taken.iter().all(|other| other != name);
-                    let free = || numbered(network.ifname_prefix(), is_free);
+                    let prefix = joined.as_ref().map(|joined| joined.prefix.as_str());
+                    let free = || numbered(prefix.or(network.ifname_prefix()), is_free);
                     (ifname.unwrap_or_else(free), mac.unwrap_or_else(derived))
                 }
             };
             taken.push(ifname.clone());
-            changed.children.push(ChildInterface { ifname, mac, network, at, default_routes });
+            changed.children.push(ChildInterface {
+                ifname,
+                mac,
+                network,
+                at,
+                default_routes,
+                joined,
+            });
         }
         (changed, of_veth)
     }
