@@ -50,6 +50,7 @@ mod migrate;
 mod monitoring;
 mod moves;
 mod name_changes;
+mod network_plugins;
 mod night;
 mod node_local;
 mod observability;

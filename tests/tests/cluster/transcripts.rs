@@ -32,7 +32,8 @@ fn versions_fit(node: &Node, what: &str) -> bool {
     fit
 }
 
-/// Runs a command in a shell on the node, in the directory `here`. `docker` is the tested client.
+/// Runs a command in a shell on the node, in the directory `here`. `docker` is the tested client,
+/// and `$PROGRAMS` the directory `tests/programs`.
 fn run(node: &Node, here: &Path, script: &str) -> anyhow::Result<Outcome> {
     let docker = node.docker_command();
     let mut command = node.command("timeout");
@@ -42,6 +43,7 @@ fn run(node: &Node, here: &Path, script: &str) -> anyhow::Result<Outcome> {
             None => command.env_remove(name),
         };
     }
+    command.env("PROGRAMS", Path::new(env!("CARGO_MANIFEST_DIR")).join("programs"));
     command.env("DOCKER_CONFIG", here.join(".docker"));
     if let Some(client) = Path::new(docker.get_program()).parent().filter(|path| path.is_absolute())
     {
@@ -113,6 +115,11 @@ fn images_are_handled_as_with_docker() {
 #[test]
 fn networks_and_volumes_of_a_node_are_like_dockers() {
     check("networks");
+}
+
+#[test]
+fn a_network_plugin_gets_the_calls_that_docker_makes() {
+    check("plugins");
 }
 
 #[test]
