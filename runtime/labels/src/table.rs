@@ -59,6 +59,11 @@ labels! {
         ALLOW_FROM "shoal.policy.allow-from" [Service] GUARD
             Form("up to 64 services, also with ports, methods and paths; `outside`"), "all on a common network",
             "[who may connect](networking.md#who-may-connect)";
+        ALLOW_TO "shoal.policy.allow-to" [Service] GUARD
+            Form("up to 1,000 names, wildcards, addresses or prefixes, also with ports"), "everything",
+            "[all that it reaches](policies.md) outside the cluster";
+        WATCH "shoal.policy.watch" [Service] GUARD Words(&["true", "egress", "false"]), "`false`",
+            "connections are [recorded and not refused](policies.md#watching); with `egress`, `allow-from` stays in force";
         ALLOW_CLIENTS "shoal.policy.allow-clients" [Service Container] GUARD Form("up to 1,000 addresses or prefixes"), "all",
             "the only [clients of its published ports](clients.md)";
         DENY_CLIENTS "shoal.policy.deny-clients" [Service Container] GUARD Form("up to 1,000 addresses or prefixes"), "none",
