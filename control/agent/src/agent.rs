@@ -354,6 +354,14 @@ impl Agent {
         self.context.plane.connections(&self.context.description.hostname)
     }
 
+    /// What this node has seen of a watched service, by its id.
+    ///
+    /// # Errors
+    /// When the maps cannot be read.
+    pub fn observation(&self, service: &str) -> Result<shoal_policy::Observation> {
+        self.context.plane.observation(service, &self.context.description.hostname)
+    }
+
     /// Traces a connection: what this node's programs would do with it, and why.
     ///
     /// # Errors

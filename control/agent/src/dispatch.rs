@@ -54,6 +54,7 @@ pub(crate) async fn dispatch(
             applied = Some(Arc::clone(&assignment));
             saved.update(&assignment);
             context.plane.set_task_clients(&assignment.tasks);
+            context.plane.set_task_policies(&assignment.tasks);
             context.plane.set_table(assignment.generation, &assignment.table);
             context.forget_unassigned(&assignment);
             let wanted = assignment.tasks.iter().filter(|assigned| assigned.task.is_wanted());

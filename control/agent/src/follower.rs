@@ -94,6 +94,7 @@ impl Follower {
 
     fn set_table(&self, assignment: &NodeAssignment) {
         self.plane.set_task_clients(&assignment.tasks);
+        self.plane.set_task_policies(&assignment.tasks);
         self.plane.set_table(assignment.generation, &assignment.table);
     }
 

@@ -6,6 +6,7 @@ use shoal_model::{
     Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, TraceRequest,
 };
 use shoal_network::{OpenConnections, PortBinding};
+use shoal_policy::Observation;
 use std::sync::Arc;
 
 /// A node's load balancer, as the API uses it. Errors have the text that users read.
@@ -19,6 +20,9 @@ pub trait Balancing: Send + Sync + 'static {
 
     /// Returns the connections that this node's containers have open. Blocks.
     fn connections(&self) -> Vec<OpenConnections>;
+
+    /// Returns what this node has seen of a watched service, by its id. Blocks.
+    fn observation(&self, service: &str) -> Result<Observation, ControlError>;
 
     /// Traces what the node would do with a connection, and why. Takes some tenths of a second with
     /// full tables.

@@ -8,7 +8,7 @@ use shoal_model::{
     Availability, Load, Node, NodeState, Plugin, PluginKind, PortAddresses, Privileges,
     PublishedPort, State, Task,
     bugs::{self, Bug},
-    docker, host_mode_ports,
+    docker, has_egress_policy, host_mode_ports,
 };
 use std::{fmt, sync::Arc};
 
@@ -31,6 +31,7 @@ pub(crate) struct NodeRequirements {
     plugins: Vec<Plugin>,
     privileges: Privileges,
     has_port_addresses: bool,
+    has_egress_policy: bool,
     /// `None` if one is invalid; then no node satisfies them.
     constraints: Option<Vec<Constraint>>,
     /// Operating system and machine; `None` matches any.
@@ -47,6 +48,7 @@ pub(crate) enum Refusal {
     Platform,
     Privilege,
     PortAddresses,
+    EgressPolicy,
     HostPort,
     MaxReplicas,
 }
@@ -67,6 +69,7 @@ impl Filters {
                 privileges: Privileges::of(&task.spec).unwrap_or_default(),
                 has_port_addresses: service
                     .is_some_and(|s| PortAddresses::label(&s.spec).is_some()),
+                has_egress_policy: service.is_some_and(|s| has_egress_policy(&s.spec)),
                 constraints: constraints.iter().map(|c| Constraint::parse(c).ok()).collect(),
                 platforms: placement
                     .and_then(|p| p.platforms.as_deref())
@@ -164,6 +167,10 @@ impl NodeRequirements {
             && !node.description.as_ref().is_some_and(|d| d.knows_port_addresses)
         {
             Some(Refusal::PortAddresses)
+        } else if self.has_egress_policy
+            && !node.description.as_ref().is_some_and(|d| d.knows_egress_policies)
+        {
+            Some(Refusal::EgressPolicy)
         } else {
             None
         }
@@ -277,7 +284,7 @@ impl fmt::Display for Refusals {
 }
 
 impl Refusal {
-    const ALL: [Refusal; 9] = [
+    const ALL: [Refusal; 10] = [
         Refusal::NotReady,
         Refusal::Resources,
         Refusal::Plugin,
@@ -285,6 +292,7 @@ impl Refusal {
         Refusal::Platform,
         Refusal::Privilege,
         Refusal::PortAddresses,
+        Refusal::EgressPolicy,
         Refusal::HostPort,
         Refusal::MaxReplicas,
     ];
@@ -302,6 +310,7 @@ impl Refusal {
             Refusal::PortAddresses => {
                 format!("version too old for a port at one address on {nodes}")
             }
+            Refusal::EgressPolicy => format!("version too old for an egress policy on {nodes}"),
             Refusal::HostPort => format!("host-mode port already in use on {nodes}"),
             Refusal::MaxReplicas => "max replicas per node limit exceed".to_owned(),
         }

@@ -79,6 +79,9 @@ pub struct FlowEnd {
     /// Host name of the node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
+    /// Name outside the cluster that the client has looked up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
 }
 
 fn is_zero(port: &u16) -> bool {
@@ -93,10 +96,10 @@ pub struct Flow {
     pub time_nano: Timestamp,
     /// What happened.
     pub verdict: Verdict,
-    /// The reason, if there is one: a label of `shoal_lb_drops_total`.
+    /// The reason, if there is one: a label of `shoal_lb_drops_total`, or why a name was refused.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub reason: Option<String>,
-    /// Program that reported it: `socket`, `container`, `overlay` or `uplink`.
+    /// Program that reported it: `socket`, `container`, `overlay` or `uplink`; or `resolver`.
     pub hook: String,
     /// `tcp`, `udp` and so on, or the protocol's number.
     pub protocol: String,

@@ -247,6 +247,9 @@ pub struct NodeDescription {
     /// Whether it publishes ports of services at single addresses.
     #[serde(default)]
     pub knows_port_addresses: bool,
+    /// Whether it limits and watches the connections of services to the outside.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_egress_policies: bool,
     /// What its host reaches outside the cluster.
     #[serde(default, skip_serializing_if = "HostNetworks::is_empty")]
     pub host_networks: HostNetworks,

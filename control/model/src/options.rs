@@ -20,11 +20,11 @@ use serde::{Deserialize, Serialize};
 pub(crate) use shoal_labels::CANARY_OF;
 pub use shoal_labels::HTTP_PORTS as HTTP_PORTS_LABEL;
 use shoal_labels::{
-    AFFINITY, AFFINITY_TIMEOUT, ALGORITHM, ALLOW_FROM, CANARY_HEADER, CANARY_WEIGHT,
+    AFFINITY, AFFINITY_TIMEOUT, ALGORITHM, ALLOW_FROM, ALLOW_TO, CANARY_HEADER, CANARY_WEIGHT,
     DNS_NETWORKS as NETWORKS, DNS_PORTS as PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT,
-    POLICY_LIMITED as LIMITED, PREFER_LOCAL, SCALE_MIN, TRANSPORT, name,
+    POLICY_LIMITED as LIMITED, PREFER_LOCAL, SCALE_MIN, TRANSPORT, WATCH, name,
 };
-use std::{collections::BTreeMap, str::FromStr};
+use std::{collections::BTreeMap, net::IpAddr, str::FromStr};
 
 /// Prefix of the options for balancing.
 const BALANCING_PREFIX: &str = "shoal.lb.";
@@ -161,6 +161,9 @@ pub struct ServiceOptions {
     /// Further services that may, at some ports or for some requests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub limited: Vec<Limited>,
+    /// Whether its callers are recorded. The two lists above then do not apply, and are empty.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub watches_callers: bool,
     /// Which clients its published ports admit.
     #[serde(skip_serializing_if = "ClientPolicy::is_open")]
     pub clients: ClientPolicy,
@@ -268,7 +271,7 @@ impl ServiceOptions {
     }
 
     /// Sets the option of a label. Call it for the labels in the order of their names: a timeout is
-    /// ignored unless its affinity is set already.
+    /// ignored unless its affinity is set already, and a watch ends the policy before it.
     fn set(&mut self, label: &str, value: &str) -> Result<(), OptionError> {
         let refused =
             |label, allowed| OptionError::Value { label, value: value.to_owned(), allowed };
@@ -329,6 +332,9 @@ impl ServiceOptions {
                     }
                 }
             }
+            WATCH if word == "true" => {
+                (self.watches_callers, self.allow_from, self.limited) = (true, None, Vec::new());
+            }
             CANARY_HEADER => {
                 let allowed = "a header's name and value, such as X-Canary=yes";
                 self.canary_mut().header =
@@ -368,6 +374,11 @@ impl ServiceOptions {
         of.chain(allowed.map(|name| (ALLOW_FROM, name.as_str())))
     }
 
+    /// Whether the programs need to know the service of each of its callers.
+    pub fn checks_callers(&self) -> bool {
+        self.allow_from.is_some() || self.watches_callers
+    }
+
     /// The entries of its policy, as in the label.
     pub fn policy(&self) -> Option<Vec<String>> {
         let limited = self.limited.iter().map(Limited::to_string);
@@ -382,11 +393,28 @@ impl ServiceOptions {
     }
 }
 
-/// Whether a label is an option.
+/// Whether a label is an option. A service's destinations concern only the nodes of its tasks, which have
+/// all its labels.
 fn is_option(label: &str) -> bool {
     [BALANCING_PREFIX, POLICY_PREFIX, DNS_PREFIX].iter().any(|prefix| label.starts_with(prefix))
+        && label != ALLOW_TO
         || FOR_REQUESTS.contains(&label)
         || label == SCALE_MIN
+}
+
+/// Whether a service has a label that limits or watches its connections to the outside.
+pub fn has_egress_policy(spec: &docker::ServiceSpec) -> bool {
+    let label = |name| spec.labels.as_ref().and_then(|labels| labels.get(name));
+    label(ALLOW_TO).is_some() || label(WATCH).is_some_and(|v| shoal_labels::word(v) != "false")
+}
+
+/// The DNS servers in a service's specification that its queries leave the container for.
+pub fn own_resolvers(spec: &docker::ServiceSpec) -> impl Iterator<Item = IpAddr> {
+    let container = spec.task_template.as_ref().and_then(|task| task.container_spec.as_ref());
+    let servers =
+        container.and_then(|container| container.dns_config.as_ref()?.nameservers.as_ref());
+    let servers = servers.into_iter().flatten().filter_map(|server| server.parse().ok());
+    servers.map(|server: IpAddr| server.to_canonical()).filter(|server| !server.is_loopback())
 }
 
 /// The labels of a service that its nodes get: its options, and the stack if there are any.

@@ -135,7 +135,7 @@ impl<'a> Change<'a> {
         let Change { old, new, index } = self;
         let mut ids = Ids::from_iter(old.table.services.changed(&new.table.services));
         let names_others =
-            |s: &TableService| s.options.allow_from.is_some() || s.options.canary.is_some();
+            |s: &TableService| s.options.checks_callers() || s.options.canary.is_some();
         if !ids.iter().all(|id| self.differs_only_in_tasks(id))
             && (index.has(Key::HasPolicy)
                 || index.has(Key::IsCanary)
@@ -224,7 +224,11 @@ impl<'a> Change<'a> {
                 name: service.name.clone(),
                 vips: Vec::new(),
                 ports: Vec::new(),
-                options: ServiceOptions { allow_from, ..ServiceOptions::default() },
+                options: ServiceOptions {
+                    allow_from,
+                    watches_callers: service.options.watches_callers,
+                    ..ServiceOptions::default()
+                },
                 tasks: here
                     .map(|task| TableTask { networks: Vec::new(), ..task.clone() })
                     .collect(),

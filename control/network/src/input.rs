@@ -3,6 +3,7 @@ use crate::tables::{
     Endpoints, NodeLinks, lb_table, net_table, public_zone, with_containers, with_own_networks,
     without_lost, without_node_local, without_unresponsive,
 };
+use shoal_dns::ServicePolicy;
 use shoal_lb::LbTable;
 use shoal_model::NodeTable;
 use shoal_net::NetTable;
@@ -22,6 +23,8 @@ pub(crate) struct Input {
     pub(crate) lost: BTreeSet<String>,
     /// The node's address for clients outside.
     pub(crate) address: Option<IpAddr>,
+    /// What the name servers let the node's tasks look up.
+    pub(crate) policies: Arc<Vec<ServicePolicy>>,
 }
 
 impl Input {
@@ -63,7 +66,8 @@ impl Input {
         let named = with_containers(&table, local, &node.node_id);
         let mut net = net_table(self.generation, &named, node.overlay_mtu, local);
         node.proxies.names.add_to(&mut net.names, self);
-        NetTable { zone: public_zone(&table, node, self.address, local), ..net }
+        let policies = self.policies.to_vec();
+        NetTable { zone: public_zone(&table, node, self.address, local), policies, ..net }
     }
 
     /// Ids of the tasks and containers that have ended.

@@ -29,6 +29,7 @@ mod own_networks;
 mod plain;
 mod plane;
 mod plugins;
+mod policies;
 mod ports;
 mod services;
 mod supervisor;
@@ -60,5 +61,6 @@ pub use plane::{
 pub use plugins::NetworkPlugins;
 pub use plugins::settings::{EndpointOptions, Joined, PluginSettings};
 pub use ports::InUse;
+pub use shoal_lb::id as kernel_id;
 pub use tables::gateway;
 pub use teardown::tear_down;

@@ -419,6 +419,10 @@ impl NodePlane {
             endpoints: self.endpoints(),
         };
         let (lb, net) = (self.lb_config(), NetSupervisor::new(net));
+        if let Err(error) = shoal_lb::AnswerMaps::pin(&lb.bpf_root) {
+            // Loading the programs fails, too, and names what the host lacks.
+            tracing::warn!(%error, "cannot make the maps for the addresses of allowed names");
+        }
         let bans = Arc::clone(&self.bans);
         let mut plane = Plane::new(paths, lb, net, node, self.config.edge, bans)?;
         plane.daemon_ports = self.daemon_ports();
@@ -490,6 +494,7 @@ impl NodePlane {
         flag("--socket", &socket);
         flag("--state", state);
         flag(RUNTIME, runtime);
+        flag("--bpf-root", &self.config.bpf_root);
         flag("--device", Path::new(OVERLAY));
         flag("--port", Path::new(&port.to_string()));
         flag("--mtu", Path::new(&mtu.to_string()));

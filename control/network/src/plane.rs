@@ -18,6 +18,7 @@ mod node_ports;
 mod overlay_paths;
 mod plain;
 mod plugins;
+mod policies;
 mod ports;
 mod proxy;
 mod requests;
@@ -43,6 +44,7 @@ use crate::{
     incremental::Index,
     input::Input,
     inspect::Flows,
+    policies::TaskPolicies,
     ports::HostPorts,
     supervisor::NetSupervisor,
     tables::{BRIDGE_SUBNET, Endpoints, NodeLinks, Proxies, with_containers, with_own_networks},
@@ -170,13 +172,17 @@ struct DesiredState {
     task_clients: BTreeMap<String, ClientPolicy>,
     /// Those of the table's services with ports in the routing mesh, by their ids.
     service_clients: BTreeMap<String, ClientPolicy>,
+    /// What this node's tasks may reach outside the cluster.
+    policies: TaskPolicies,
 }
 
 impl DesiredState {
     /// The manager's table with this node's own networks and single containers, for names.
     fn named_table(&self) -> Arc<NodeTable> {
         let table = with_own_networks(&self.table, &self.local);
-        with_containers(&table, &self.local, &self.node.node_id)
+        let mut table = with_containers(&table, &self.local, &self.node.node_id);
+        self.policies.name_in(&mut table, &self.local, &self.node.node_id);
+        table
     }
 }
 
@@ -257,6 +263,7 @@ impl Plane {
                 configurations: Vec::new(),
                 task_clients: BTreeMap::new(),
                 service_clients: BTreeMap::new(),
+                policies: TaskPolicies::default(),
             }),
             applied_input: Mutex::default(),
             index: Mutex::default(),

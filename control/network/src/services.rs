@@ -24,7 +24,7 @@ pub(crate) fn service_entries(
             ingress_tasks: ingress_tasks.get(service.id.as_str()).cloned().unwrap_or_default(),
         });
     }
-    let any_policy = table.services.iter().any(|service| service.options.allow_from.is_some());
+    let any_policy = table.services.iter().any(|service| service.options.checks_callers());
     let entries = table.services.iter().map(|service| {
         let options = &service.options;
         ServiceEntry {
@@ -42,18 +42,28 @@ pub(crate) fn service_entries(
             affinity: options.affinity.unwrap_or(0),
             prefer_local: options.prefer_local,
             canaries: canaries.remove(service.id.as_str()).unwrap_or_default(),
-            policy: options.allow_from.as_ref().map(|names_of| PolicyEntry {
-                services: names_of
-                    .iter()
-                    .filter_map(|name| names.find(service, name))
-                    .map(|from| from.id.clone())
-                    .collect(),
-                outside: names_of.iter().any(|name| name == OUTSIDE),
-                ports: allowed_ports(service, &names),
-            }),
+            policy: options
+                .allow_from
+                .as_ref()
+                .map(|names_of| PolicyEntry {
+                    services: names_of
+                        .iter()
+                        .filter_map(|name| names.find(service, name))
+                        .map(|from| from.id.clone())
+                        .collect(),
+                    outside: names_of.iter().any(|name| name == OUTSIDE),
+                    ports: allowed_ports(service, &names),
+                    watches: false,
+                })
+                .or_else(|| options.watches_callers.then(watched)),
         }
     });
     entries.filter(|entry| any_policy || entry.has_options()).collect()
+}
+
+/// The policy of a service whose callers are recorded.
+fn watched() -> PolicyEntry {
+    PolicyEntry { outside: true, watches: true, ..PolicyEntry::default() }
 }
 
 /// The ports that a service's policy opens to single services.
@@ -91,6 +101,11 @@ impl<'a> Names<'a> {
             .iter()
             .filter(|service| !service.is_container() || is_guest(&service.id));
         Names(services.map(|service| (service.name.as_str(), service)).collect())
+    }
+
+    /// The service with this full name.
+    pub(crate) fn get(&self, name: &str) -> Option<&'a TableService> {
+        self.0.get(name).copied()
     }
 
     /// Finds the service that a label of the service `of` names: first in the same stack, then in
@@ -159,8 +174,11 @@ mod tests {
             service("shop_db", &[stack, ("shoal.policy.allow-from", "api,outside,later")]),
         ]);
         let services = service_entries(&table, &BTreeMap::new());
-        let policy =
-            PolicyEntry { services: vec!["id-shop_api".into()], outside: true, ports: vec![] };
+        let policy = PolicyEntry {
+            services: vec!["id-shop_api".into()],
+            outside: true,
+            ..PolicyEntry::default()
+        };
         assert_eq!(services[2].policy, Some(policy));
     }
 }

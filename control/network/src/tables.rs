@@ -412,7 +412,7 @@ fn published(
     keys
 }
 
-/// The `shoal net` process's table, without the names for clients outside ([`public_zone`]).
+/// The `shoal net` process's table, without policies and the names for clients outside ([`public_zone`]).
 pub(crate) fn net_table(
     generation: u64,
     table: &NodeTable,
@@ -457,6 +457,7 @@ pub(crate) fn net_table(
         names,
         zone: PublicZone::default(),
         endpoints: endpoints.collect(),
+        policies: Vec::new(),
     }
 }
 

@@ -433,6 +433,9 @@ pub(crate) struct NetCommand {
     /// Directory of the last table
     #[arg(long)]
     runtime: PathBuf,
+    /// Directory of the pinned BPF maps
+    #[arg(long)]
+    bpf_root: Option<PathBuf>,
     /// Overlay device
     #[arg(long)]
     device: String,
@@ -477,6 +480,7 @@ impl From<NetCommand> for NetArguments {
             socket: command.socket,
             state: command.state,
             runtime: command.runtime,
+            bpf_root: command.bpf_root,
             device: command.device,
             port: command.port,
             mtu: command.mtu,

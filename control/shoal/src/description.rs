@@ -91,6 +91,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         round_trip_ms: 0,
         takes_all_ports: true,
         knows_port_addresses: true,
+        knows_egress_policies: true,
         host_networks: Default::default(), // the agent reads them
         accepts_aes: false,                // the agent asks the tunnel
     }

@@ -1,7 +1,8 @@
 //! Cluster DNS. [`NameTable`] has the names of each network and is pure. [`NameServer`] answers one
 //! container at 127.0.0.11 in its network namespace; the kernel repeats its answers. [`Forwarder`]
 //! queries resolvers for all other names. [`PublicZone`] has the names for clients outside the
-//! cluster, and is pure, too. The `shoal net` process runs them (`shoal-net`, `containers.rs`).
+//! cluster, and is pure, too. A [`ServicePolicy`] limits the other names of a service.
+//! The `shoal net` process runs them (`shoal-net`, `containers.rs`).
 //!
 //! The name servers run on hickory. Their tokio tasks are on one thread, `dns`, which ends with the
 //! [`NameServerState`]:
@@ -20,6 +21,7 @@ mod kernel;
 mod listener;
 mod map_change;
 mod name;
+mod policies;
 mod ports;
 mod query;
 mod relayed;
@@ -32,6 +34,7 @@ pub use forward::{
     DomainResolver, Forwarder, MAX_CONTAINER_QUERIES, MAX_FORWARDED_QUERIES, SocketFactory,
 };
 pub use name::search_domain;
+pub use policies::{MAX_ADDRESSES, NameRefusal, RefusedName, ServicePolicy};
 pub use ports::NamedPort;
 pub use server::{
     NAME_SERVER, NameServer, NameServerError, NameServerHandle, NameServerState, QueryCounts,

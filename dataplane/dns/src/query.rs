@@ -1,7 +1,7 @@
 //! A client's query, as hickory has read it. Pure.
 use crate::{name, response};
 use hickory_proto::{
-    op::{self, Edns, Header, MessageType, Metadata, OpCode},
+    op::{self, Edns, Header, HeaderCounts, MessageType, Metadata, OpCode},
     rr::{DNSClass, Name, RecordType},
     serialize::binary::EncodedSize as _,
 };
@@ -119,6 +119,21 @@ impl Query {
     pub(crate) fn is_plain(&self) -> bool {
         let opt = if self.edns.is_some() { OPT_LENGTH } else { 0 };
         self.message.len() == self.question_end + opt
+    }
+
+    /// The same query without what follows its question, but for EDNS without options. Further records
+    /// could carry other names to the resolver.
+    pub(crate) fn bare(mut self) -> Query {
+        if self.is_plain() {
+            return self;
+        }
+        self.edns.iter_mut().for_each(|edns| *edns.options_mut() = Default::default());
+        let additionals = self.edns.is_some().into();
+        let counts = HeaderCounts { queries: 1, additionals, ..HeaderCounts::default() };
+        let header = response::encoded(&Header { metadata: self.metadata, counts });
+        let opt = self.edns.as_ref().map(response::encoded).unwrap_or_default();
+        self.message = [&header, self.question(), &opt].concat();
+        self
     }
 
     /// The same question with the id 0, no flags, and EDNS without options. It is asked over TCP,

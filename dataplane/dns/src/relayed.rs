@@ -12,7 +12,12 @@ use hickory_proto::{
     rr::RecordType,
     serialize::binary::{BinDecodable as _, BinDecoder, DecodeError, EncodedSize as _},
 };
-use std::ops::Range;
+use std::{net::IpAddr, ops::Range};
+
+/// Most aliases that are followed to the addresses of a name, as by BIND and Unbound.
+const MAX_ALIASES: usize = 16;
+/// Most labels and pointers in a name that is compared. No name has more labels (RFC 1035, 2.3.4).
+const MAX_NAME_STEPS: usize = 128;
 
 /// The place of a record in a message.
 struct Place {
@@ -20,6 +25,7 @@ struct Place {
     kind: RecordType,
     ttl: u32,
     ttl_at: usize,
+    data: Range<usize>,
 }
 
 /// The header of a message.
@@ -93,6 +99,53 @@ pub(crate) fn lifetime(response: &[u8]) -> Option<u32> {
     (known && least > 0).then_some(least)
 }
 
+/// The addresses of the name in the question, at the end of its chain of aliases: `most` of them at most.
+/// Records of other names do not count.
+pub(crate) fn addresses(response: &[u8], most: usize) -> Vec<IpAddr> {
+    let count = header(response).filter(|header| header.counts.queries == 1);
+    let count = count.map_or(0, |header| header.counts.answers.into());
+    let (mut name, mut aliases) = (labels(response, Header::LEN), 0);
+    let mut addresses = Vec::new();
+    // Resolvers give the chain in its order, and the C libraries rely on that.
+    for place in places(response).take(count).map_while(Result::ok) {
+        let data = &response[place.data.clone()];
+        let address = match place.kind {
+            RecordType::A => <[u8; 4]>::try_from(data).ok().map(IpAddr::from),
+            RecordType::AAAA => <[u8; 16]>::try_from(data).ok().map(IpAddr::from),
+            RecordType::CNAME if aliases < MAX_ALIASES => None,
+            _ => continue,
+        };
+        if name.is_none() || labels(response, place.whole.start) != name {
+            continue;
+        }
+        if place.kind == RecordType::CNAME {
+            (name, aliases) = (labels(response, place.data.start), aliases + 1);
+        }
+        addresses.extend(address.filter(|address| !address.is_unspecified()));
+        if addresses.len() == most {
+            break;
+        }
+    }
+    addresses
+}
+
+/// The name at a place of a message, in lower case and without pointers. `None` if it is malformed.
+fn labels(message: &[u8], mut at: usize) -> Option<Vec<u8>> {
+    let mut name = Vec::new();
+    for _ in 0..MAX_NAME_STEPS {
+        match usize::from(*message.get(at)?) {
+            0 => return Some(name),
+            length @ 1..64 => {
+                name.extend(message.get(at..=at + length)?.iter().map(u8::to_ascii_lowercase));
+                at += 1 + length;
+            }
+            high @ 0xc0.. => at = (high & 0x3f) << 8 | usize::from(*message.get(at + 1)?),
+            _ => return None,
+        }
+    }
+    None
+}
+
 /// All records but the OPT record. `None` if the message is malformed.
 fn with_ttl(message: &[u8]) -> Option<Vec<Place>> {
     let is_opt = |place: &Place| place.kind == RecordType::OPT;
@@ -126,8 +179,9 @@ fn read_place(decoder: &mut BinDecoder<'_>) -> Result<Place, DecodeError> {
     let _class = decoder.read_u16()?;
     let (ttl_at, ttl) = (decoder.index(), decoder.read_u32()?.unverified());
     let length = decoder.read_u16()?.unverified();
+    let data = decoder.index()..decoder.index() + usize::from(length);
     decoder.read_slice(length.into())?;
-    Ok(Place { whole: start..decoder.index(), kind, ttl, ttl_at })
+    Ok(Place { whole: start..decoder.index(), kind, ttl, ttl_at, data })
 }
 
 /// Follows no pointer, unlike hickory's reader of names. A container chooses its resolvers, and

@@ -107,6 +107,13 @@ impl<'q> Response<'q> {
         self.finish_with(ResponseCode::ServFail, Some(explanation))
     }
 
+    /// Completes the response as one for a name that does not exist, with an explanation for clients with
+    /// EDNS. After REFUSED, musl would try no further search domain.
+    pub(crate) fn deny(mut self, ttl: u32, explanation: Explanation) -> Vec<u8> {
+        self.no_data(ttl);
+        self.finish_with(ResponseCode::NXDomain, Some(explanation))
+    }
+
     fn finish_with(mut self, code: ResponseCode, explanation: Option<Explanation>) -> Vec<u8> {
         let metadata = &mut self.header.metadata;
         metadata.response_code = code;
@@ -169,7 +176,7 @@ pub(crate) fn refusal(request: &Metadata) -> Vec<u8> {
     encoded(&Header { metadata, counts: HeaderCounts::default() })
 }
 
-fn encoded(part: &impl BinEncodable) -> Vec<u8> {
+pub(crate) fn encoded(part: &impl BinEncodable) -> Vec<u8> {
     part.to_bytes().expect("a header or an OPT record is shorter than a message")
 }
 

@@ -5,6 +5,7 @@ use crate::{
     forward::{Forwarder, MAX_CONTAINER_QUERIES},
     kernel::{KernelAnswers, KernelServer},
     listener::{Listeners, Outcome, Responder},
+    policies::{NameRefusal, Policies, RefusedName, ServicePolicy},
     query::{MIN_UDP, Query},
     relayed,
     response::{Explanation, Response},
@@ -15,6 +16,7 @@ use aya::programs::tc::SchedClassifierLink;
 use hickory_proto::{op::ResponseCode, rr::RecordType};
 use hickory_server::{net::xfer::Protocol, server::Request};
 use parking_lot::{RwLock, RwLockWriteGuard};
+use shoal_lb::{AnswerMaps, LbError};
 use std::{
     io,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, UdpSocket},
@@ -45,6 +47,7 @@ pub struct NameServerState {
     pub(crate) listeners: Listeners,
     pub(crate) zone: RwLock<PublicZone>,
     forwarder: RwLock<Arc<Forwarder>>,
+    policies: Policies,
     /// Queries that the name servers answered without resolvers. Each query is in one of
     /// these counters, so that none of them ever decreases, nor their sum.
     answered: AtomicU64,
@@ -85,6 +88,7 @@ impl NameServerState {
             listeners: Listeners::default(),
             zone: RwLock::default(),
             forwarder: RwLock::new(Arc::new(forwarder)),
+            policies: Policies::default(),
             answered: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
             cached: AtomicU64::new(0),
@@ -102,6 +106,25 @@ impl NameServerState {
                 self
             }
         }
+    }
+
+    /// Opens the addresses of allowed names in these maps. Without them, such names get no answer.
+    pub fn opening_in(self, maps: AnswerMaps) -> NameServerState {
+        self.policies.set_maps(maps);
+        self
+    }
+
+    /// Replaces the policies of all services. They hold for all later responses.
+    ///
+    /// # Errors
+    /// When addresses of names that are no longer listed may still be open.
+    pub fn set_policies(&self, policies: &[ServicePolicy]) -> Result<(), LbError> {
+        self.policies.set(policies)
+    }
+
+    /// The queries that policies have refused in the last seconds.
+    pub fn refused_names(&self) -> Vec<RefusedName> {
+        self.policies.refusals()
     }
 
     /// Leaves all further queries to another process, which has taken over and has the same sockets.
@@ -185,6 +208,8 @@ enum Upstream {
 pub struct NameServer {
     state: Arc<NameServerState>,
     networks: Vec<String>,
+    /// Id of its task, by which it finds its policy.
+    task: String,
     upstream: Upstream,
     /// For the container's queries to resolvers.
     permits: Semaphore,
@@ -213,10 +238,16 @@ impl NameServer {
         NameServer {
             state,
             networks,
+            task: String::new(),
             upstream: Upstream::Node,
             permits: Semaphore::new(MAX_CONTAINER_QUERIES),
             in_kernel: None,
         }
+    }
+
+    /// Follows the policy that this task has at the time of each query.
+    pub fn of_task(self, task: String) -> NameServer {
+        NameServer { task, ..self }
     }
 
     /// Uses a forwarder to the container's own resolvers instead of the node's.
@@ -260,6 +291,9 @@ impl NameServer {
 
     /// Completes a resolver's response to this query.
     fn deliver(&self, query: &Query, mut response: Vec<u8>) -> Vec<u8> {
+        if let Err(reason) = self.state.policies.admit(&self.task, query, &response) {
+            return refusal(query, reason);
+        }
         if relayed::header(&response).is_some_and(|header| header.counts.answers == 0)
             && let Some(name) = query.text()
             && self.state.table.read().names.may_have(&self.networks, name)
@@ -305,6 +339,13 @@ impl Responder for NameServer {
         drop(table);
         let forwarder = self.forwarder().filter(|forwarder| forwarder.has_resolver(&query));
         if let Some(forwarder) = forwarder {
+            let query = match self.state.policies.check(&self.task, query) {
+                Ok(query) => query,
+                Err(query) => {
+                    self.state.refused.fetch_add(1, Relaxed);
+                    return Outcome::Response(refusal(&query, NameRefusal::NotAllowed));
+                }
+            };
             let Some(cached) = forwarder.cached(&query) else {
                 self.state.forwarded.fetch_add(1, Relaxed);
                 return Outcome::Forward(Box::new(query));
@@ -329,6 +370,14 @@ impl Responder for NameServer {
             return self.deliver(query, response);
         }
         Response::new(query).fail(NO_RESPONSE)
+    }
+}
+
+/// The response to a query that a policy refuses. The name may be listed at any moment.
+fn refusal(query: &Query, reason: NameRefusal) -> Vec<u8> {
+    match reason {
+        NameRefusal::NotAllowed => Response::new(query).deny(TASK_TTL, reason.explanation()),
+        _ => Response::new(query).fail(reason.explanation()),
     }
 }
 

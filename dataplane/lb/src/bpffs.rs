@@ -21,9 +21,14 @@ pub(crate) fn prepare(root: &Path) -> Result<PathBuf, LbError> {
         mount("bpf", root, "bpf", MountFlags::NOSUID | MountFlags::NODEV, Some(c"mode=0700"))
             .map_err(failed("mount a BPF file system at", root))?;
     }
-    let dir = root.join(format!("v{LAYOUT_VERSION}"));
+    let dir = layout(root);
     make(&dir)?;
     Ok(dir)
+}
+
+/// This layout's directory.
+pub(crate) fn layout(root: &Path) -> PathBuf {
+    root.join(format!("v{LAYOUT_VERSION}"))
 }
 
 /// Creates and opens the control group that the programs are attached to.

@@ -138,6 +138,9 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
     }
     for service in &table.services {
         let of_service = ids.service(&service.id)?;
+        if service.policy.as_ref().is_some_and(|policy| policy.watches) {
+            c.allowed.insert(AllowedKey::watched(of_service));
+        }
         for from in service.policy.iter().flat_map(|policy| &policy.services) {
             c.allowed.insert(AllowedKey { service: of_service, from: ids.service(from)? });
         }

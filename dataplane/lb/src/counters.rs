@@ -42,7 +42,8 @@ impl Counters {
             counters.tcp.insert((task, side), sum_tcp(of_cpus.iter()));
         }
         for (reason, label) in DROP_REASONS {
-            let of_cpus = maps.drops.get(&(reason as u32), 0).map_err(failed("read", "DROPS"))?;
+            let of_cpus =
+                maps.drops.get(&(reason as u32), 0).map_err(failed("read", "DROP_COUNTS"))?;
             counters.drops.insert(label, of_cpus.iter().sum());
         }
         for Shape { name, entries: max, .. } in SHAPES {

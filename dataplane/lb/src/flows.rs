@@ -122,6 +122,39 @@ pub(crate) fn clear(dir: &Path) -> Result<(), LbError> {
     Ok(())
 }
 
+/// The flows by which containers' packets leave the cluster, of the tasks that `wanted` selects.
+pub(crate) fn masqueraded(
+    dir: &Path,
+    wanted: impl Fn(u64) -> bool,
+) -> Result<Vec<(FlowKey, Flow)>, LbError> {
+    let mut found = Vec::new();
+    visit(&dir.join(FLOWS), FLOWS, |key, flow| {
+        if flow.action == FlowAction::Masquerade as u32 && wanted(flow.task) {
+            found.push((*key, *flow));
+        }
+    })?;
+    Ok(found)
+}
+
+/// Removes flows with their opposite directions.
+pub(crate) fn end(dir: &Path, flows: impl Iterator<Item = (FlowKey, Flow)>) -> Result<(), LbError> {
+    let mut flows = flows.peekable();
+    if flows.peek().is_none() {
+        return Ok(());
+    }
+    let mut map = open(&dir.join(FLOWS), FLOWS)?;
+    for (key, flow) in flows {
+        let mut answers = FlowKey::default();
+        let has_answers = shoal_maps::reverse_key(&key, &flow, &mut answers);
+        crate::maps::put(&mut map, FLOWS, key, None)?;
+        // If the port has gone to another flow, that is not touched.
+        if has_answers && map.get(&answers, 0).is_ok_and(|other| other.task == flow.task) {
+            crate::maps::put(&mut map, FLOWS, answers, None)?;
+        }
+    }
+    Ok(())
+}
+
 /// Opens a pinned table for changes.
 fn open(path: &Path, name: &'static str) -> Result<HashMap<MapData, FlowKey, Flow>, LbError> {
     let map = MapData::from_pin(path).map_err(failed("open", name))?;

@@ -6,7 +6,7 @@ use std::{
     cell::Cell,
     ffi::CString,
     io,
-    os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
+    os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
     os::unix::ffi::OsStrExt,
     path::Path,
     thread,
@@ -219,7 +219,7 @@ const BATCH: usize = 4_096;
 /// Calls a function for every entry of a hash map. Entries that change meanwhile may be missed or
 /// seen twice.
 pub(crate) fn entries<K: aya::Pod + Default, V: aya::Pod + Default>(
-    map: &OwnedFd,
+    map: &impl AsFd,
     each: &mut impl FnMut(&K, &V),
 ) -> io::Result<()> {
     let (mut keys, mut values) = (vec![K::default(); BATCH], vec![V::default(); BATCH]);
@@ -233,7 +233,7 @@ pub(crate) fn entries<K: aya::Pod + Default, V: aya::Pod + Default>(
             keys: keys.as_mut_ptr() as u64,
             values: values.as_mut_ptr() as u64,
             count: Cell::new(BATCH as u32),
-            map: map.as_raw_fd() as u32,
+            map: map.as_fd().as_raw_fd() as u32,
             element_flags: 0,
             flags: 0,
         };

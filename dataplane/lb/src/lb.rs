@@ -1,6 +1,9 @@
 //! The load balancer of a node: programs, maps and links of one pin directory.
 mod clients;
+mod destinations;
 mod release;
+
+pub use destinations::Seen;
 
 use crate::{
     Contents, Counters, DirectTable, Ejection, Events, FlowSettings, FlowSweeper, FlowUsage, Hook,
@@ -69,6 +72,8 @@ pub struct Lb {
     /// The XDP program, if enabled, and the next hops it may use.
     xdp: Option<XdpProgram>,
     hops: BTreeMap<Ipv4Addr, Hop>,
+    /// Whether no connection is open that the written policies refuse.
+    has_ended_refused: bool,
 }
 
 impl std::fmt::Debug for Lb {
@@ -156,6 +161,7 @@ impl Lb {
             pending,
             xdp: None,
             hops: BTreeMap::new(),
+            has_ended_refused: false,
         })
     }
 

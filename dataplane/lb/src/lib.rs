@@ -11,6 +11,7 @@
 //! Maps and links are pinned in a BPF file system, so that traffic continues while no daemon runs.
 //! A restarted daemon reads the maps once and replaces the programs atomically. From then on it
 //! writes only what differs.
+mod answers;
 mod arrival;
 mod attach;
 mod attempts;
@@ -20,6 +21,7 @@ mod callers;
 mod clients;
 mod contents;
 mod counters;
+mod destinations;
 mod direct;
 mod error;
 mod events;
@@ -55,10 +57,12 @@ mod trial;
 mod vips;
 mod xdp;
 
+pub use answers::{AnswerMaps, AnsweredName};
 pub use arrival::host_admits;
 pub use clients::{BanMap, ClientLists, ClientRules};
 pub use contents::{Contents, Prefix, contents};
 pub use counters::Counters;
+pub use destinations::{DestinationLists, DestinationMaps, EgressTable};
 pub use direct::{DirectTable, Hop};
 pub use error::{LbError, TableError};
 pub use events::{Event, EventSource, Events, monotonic_now};
@@ -66,7 +70,7 @@ pub use firewall::{has_kill_switch, probe_firewall};
 pub use flows::{FlowSettings, FlowSweeper, FlowTimeout, FlowUsage, parse_flows};
 pub use host::{Hook, HostProbe, Problem, cgroup_root, check_host, probe_host, problems};
 pub use incremental::incremental;
-pub use lb::{Lb, LbConfig};
+pub use lb::{Lb, LbConfig, Seen};
 pub use loopback::attach_to_loopback;
 pub use maps::Maps;
 pub use options::{Algorithm, AllowedPort, CanaryEntry, PolicyEntry, ServiceEntry};
@@ -86,7 +90,8 @@ pub use task_indexes::TaskIndexes;
 pub use xdp::XdpUplink;
 
 pub use shoal_maps::{
-    BackendStats, DROP_REASONS, Ejection, EventHook, EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS,
-    MAX_HOST_PORTS, MAX_HTTP_PORTS, OUTSIDE, TcpSide, TcpStats, Traffic, firewall as firewall_tags,
-    id, plain as plain_packets,
+    Address, AnswerKey, BackendStats, DROP_REASONS, EgressPolicy, Ejection, EventHook,
+    EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS, MAX_HOST_PORTS, MAX_HTTP_PORTS,
+    MAX_WATCHED_NAMES, OUTSIDE, SeenKey, SeenKind, TcpSide, TcpStats, Traffic, Watch,
+    firewall as firewall_tags, id, plain as plain_packets,
 };

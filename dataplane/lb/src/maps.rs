@@ -1,23 +1,23 @@
 //! The maps: names and shapes, reading all of them, writing one change.
 use crate::{
-    Change, Contents, Counters, DirectTable, LbError, RequestMaps, callers::Callers,
-    clients::ClientMaps, model::Memory, program_maps::ProgramMaps, segment_maps::SegmentMaps,
-    stats_memory::StatsMemory, vips::Vips, xdp,
+    Change, Contents, Counters, DestinationMaps, DirectTable, LbError, RequestMaps,
+    callers::Callers, clients::ClientMaps, kernel, model::Memory, program_maps::ProgramMaps,
+    segment_maps::SegmentMaps, stats_memory::StatsMemory, vips::Vips, xdp,
 };
 use aya::{
     Ebpf,
     maps::{
-        Array, HashMap, LpmTrie, Map, MapData, MapError, MapInfo, PerCpuArray, PerCpuHashMap,
-        PerCpuValues, lpm_trie,
+        Array, HashMap, IterableMap as _, LpmTrie, Map, MapData, MapError, MapInfo, PerCpuArray,
+        PerCpuHashMap, PerCpuValues, lpm_trie,
     },
 };
 use shoal_maps::{
     Address, Affinity, AffinityKey, AllowedKey, AttemptEntry, BackendGroup, BackendKey,
-    CachedCaller, CachedSocket, Caller, CallerKey, CountedTask, DROP_REASONS, EgressInterface,
+    CachedCaller, CachedSocket, Caller, CallerKey, CountedTask, EgressInterface,
     EgressInterfaceKey, EjectedKey, Ejection, Endpoint, ExpectedReplyKey, Flow, FlowKey,
     IngressTask, MAX_AFFINITIES, MAX_ALLOWED_PAIRS, MAX_ATTEMPTS, MAX_BACKEND_GROUPS, MAX_BACKENDS,
-    MAX_CACHED_CALLERS, MAX_CACHED_SOCKETS, MAX_CALLERS, MAX_EGRESS_INTERFACES, MAX_EJECTED,
-    MAX_ENDPOINTS, MAX_EXPECTED_REPLIES, MAX_FLOWS, MAX_HALF_OPEN, MAX_HOST_PORTS,
+    MAX_CACHED_CALLERS, MAX_CACHED_SOCKETS, MAX_CALLERS, MAX_DROP_REASONS, MAX_EGRESS_INTERFACES,
+    MAX_EJECTED, MAX_ENDPOINTS, MAX_EXPECTED_REPLIES, MAX_FLOWS, MAX_HALF_OPEN, MAX_HOST_PORTS,
     MAX_NODE_ADDRESSES, MAX_PORT_ENTRIES, MAX_PORT_TASKS, MAX_PROGRAMS, MAX_ROUND_ROBIN,
     MAX_ROUTES, MAX_TCP_STATS, MAX_UDP_FLOWS, MAX_VIPS, Masquerade, NodeConfig, PortKey, PortTasks,
     PortTasksKey, PublishedPort, RoundRobinKey, SlotKey, SocketVip, TcpKey, TcpSide, TcpStats,
@@ -29,11 +29,15 @@ use shoal_maps::{
     MAX_DIRECT_NODES, MAX_FRAGMENTS, MAX_SOURCES, XDP_PORT_WORDS, source_key,
 };
 use shoal_maps::{
+    EgressPolicy, MAX_ALLOWED_PREFIXES, MAX_RESOLVED, MAX_SEEN, Resolved, ResolvedKey, SeenKey,
+    Watch,
+};
+use shoal_maps::{
     FLOATING, FloatingAddresses, MAX_MACS, MAX_SEGMENTS, MacKey, Member, MemberKey, Segment,
     SegmentSubnet, Station,
 };
 use shoal_maps::{HTTP_FILTER_WORDS, HttpPortKey, MAX_HTTP_PORTS, plain};
-use std::{path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 /// `BPF_NOEXIST`: an existing counter stays.
 pub(crate) const NO_EXIST: u64 = 1;
@@ -54,7 +58,7 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 60] = [
+pub(crate) const SHAPES: [Shape; 65] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
     shape::<CallerKey, Caller>("CALLERS", MAX_CALLERS),
@@ -71,7 +75,7 @@ pub(crate) const SHAPES: [Shape; 60] = [
     shape::<BackendKey, BackendGroup>("BACKENDS", MAX_BACKEND_GROUPS),
     shape::<u32, CountedTask>("BACKEND_STATS", MAX_BACKENDS),
     shape::<u64, Traffic>("TRAFFIC", MAX_CALLERS),
-    shape::<u32, u64>("DROPS", DROP_REASONS.len() as u32),
+    shape::<u32, u64>("DROP_COUNTS", MAX_DROP_REASONS),
     shape::<PortKey, PublishedPort>("PORTS", MAX_PORT_ENTRIES),
     shape::<PortTasksKey, PortTasks>("PORT_TASKS", MAX_PORT_TASKS),
     shape::<u32, IngressTask>("INGRESS_TASKS", MAX_ENDPOINTS + MAX_HOST_PORTS),
@@ -106,6 +110,11 @@ pub(crate) const SHAPES: [Shape; 60] = [
     shape::<u32, u32>("CLIENT_LISTS", CLIENT_LISTS),
     shape::<ClientKey, BanEnd>("BANS", MAX_BAN_ENTRIES),
     shape::<ClientKey, u32>("CLIENT_RULES", 2 * MAX_CLIENT_RULES),
+    shape::<u32, EgressPolicy>("EGRESS_POLICIES", MAX_CALLERS),
+    shape::<ClientKey, u32>("ALLOWED_PREFIXES", 2 * MAX_ALLOWED_PREFIXES),
+    shape::<ResolvedKey, Resolved>("RESOLVED", MAX_RESOLVED),
+    shape::<u64, Watch>("WATCHES", MAX_CALLERS),
+    shape::<SeenKey, u64>("SEEN", MAX_SEEN),
     shape::<u32, u64>("HTTP_FILTER", HTTP_FILTER_WORDS),
     shape::<HttpPortKey, Address>("HTTP_PORTS", MAX_HTTP_PORTS),
     shape::<u64, u32>("LISTENERS", MAX_CALLERS),
@@ -166,6 +175,8 @@ pub struct Maps {
     direct_nodes: HashMap<MapData, Address, u8>,
     direct_ports: Array<MapData, u64>,
     pub(crate) clients: ClientMaps,
+    /// What containers may reach outside the cluster.
+    pub destinations: DestinationMaps,
     /// What sends connections to the proxy.
     pub requests: RequestMaps,
 }
@@ -185,7 +196,7 @@ impl Maps {
             backends: take(ebpf, "BACKENDS")?,
             stats: StatsMemory::take(ebpf)?,
             traffic: take(ebpf, "TRAFFIC")?,
-            drops: take(ebpf, "DROPS")?,
+            drops: take(ebpf, "DROP_COUNTS")?,
             ejected: take(ebpf, "EJECTIONS")?,
             tcp: take(ebpf, "TCP_STATS")?,
             ports: take(ebpf, "PORTS")?,
@@ -202,6 +213,7 @@ impl Maps {
             direct_nodes: take(ebpf, "DIRECT_NODES")?,
             direct_ports: take(ebpf, "XDP_PORTS")?,
             clients: ClientMaps::take(ebpf)?,
+            destinations: DestinationMaps::take(ebpf)?,
             requests: RequestMaps::take(ebpf)?,
         })
     }
@@ -285,7 +297,13 @@ impl Maps {
     /// # Errors
     /// When a map cannot be read.
     pub fn memory(&self, contents: &Contents) -> Result<Memory, LbError> {
-        self.program_maps.read(Counters::read(self, contents)?, &self.ejected, self.clients.read()?)
+        let (counters, lists) = (Counters::read(self, contents)?, self.clients.read()?);
+        self.program_maps.read(counters, &self.ejected, lists, self.destinations.read()?)
+    }
+
+    /// Index of the programs' end of the host veth.
+    pub(crate) fn host_veth(&self) -> Result<u32, LbError> {
+        Ok(self.masquerade.get(&0, 0).map_err(failed("read", "MASQUERADE"))?.host_veth_ifindex)
     }
 
     /// Writes one change. An entry that is to be removed may already be gone.
@@ -405,6 +423,18 @@ pub(crate) fn all<T, C: FromIterator<T>>(
     entries: impl Iterator<Item = Result<T, MapError>>,
 ) -> Result<C, MapError> {
     entries.collect()
+}
+
+/// All entries of a hash map, read in batches. Those that change meanwhile may be missing.
+pub(crate) fn entries<K: aya::Pod + Default + Ord, V: aya::Pod + Default>(
+    map: &HashMap<MapData, K, V>,
+    name: &'static str,
+) -> Result<BTreeMap<K, V>, LbError> {
+    let mut all = BTreeMap::new();
+    let read =
+        kernel::entries(map.map().fd(), &mut |key: &K, value: &V| _ = all.insert(*key, *value));
+    read.map_err(MapError::IoError).map_err(failed("read", name))?;
+    Ok(all)
 }
 
 pub(crate) fn take<T: TryFrom<Map, Error = MapError>>(

@@ -42,6 +42,8 @@ pub struct PolicyEntry {
     pub outside: bool,
     /// Services that are allowed at single ports.
     pub ports: Vec<AllowedPort>,
+    /// Whether all other services are allowed, too, and recorded.
+    pub watches: bool,
 }
 
 /// A port that a policy opens to the tasks of one service.

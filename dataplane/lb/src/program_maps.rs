@@ -1,6 +1,6 @@
 //! The maps that the programs fill themselves, and the timeouts that apply to them.
 use crate::{
-    ClientLists, Counters, LbError, Protocol,
+    ClientLists, Counters, DestinationLists, LbError, Protocol,
     attempts::Attempts,
     maps::{failed, take},
     model::Memory,
@@ -81,6 +81,7 @@ impl ProgramMaps {
         counters: Counters,
         ejected: &HashMap<MapData, EjectedKey, Ejection>,
         clients: ClientLists,
+        destinations: DestinationLists,
     ) -> Result<Memory, LbError> {
         let drops = DROP_REASONS.iter().map(|(reason, label)| {
             (*reason as u32, counters.drops.get(label).copied().unwrap_or_default())
@@ -91,6 +92,7 @@ impl ProgramMaps {
         }
         Ok(Memory {
             clients,
+            destinations,
             half_open: entries(&self.half_open).map_err(failed("read", "HALF_OPEN"))?,
             timeouts,
             fragments: entries(&self.fragments).map_err(failed("read", "FRAGMENTS"))?,

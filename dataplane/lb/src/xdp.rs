@@ -38,7 +38,7 @@ const SHARED: [&str; 12] = [
     "CLIENT_LISTS",
     "CLIENT_RULES",
     "DIRECT_NODES",
-    "DROPS",
+    "DROP_COUNTS",
     "XDP_PORTS",
     "ENDPOINTS",
     "FLOWS",

@@ -2,7 +2,7 @@
 //! entries of a table with thousands. Pure.
 use crate::protocol::{NetEndpoint, NetPeer, NetTable};
 use serde::{Deserialize, Serialize};
-use shoal_dns::{NameChange, ZoneChange};
+use shoal_dns::{NameChange, ServicePolicy, ZoneChange};
 use shoal_overlay::{AddressMove, decode_public_key};
 use std::{
     collections::{HashMap, HashSet},
@@ -19,6 +19,9 @@ pub(crate) struct TableChange {
     pub(crate) names: NameChange,
     pub(crate) zone: ZoneChange,
     endpoints: ListChange<NetEndpoint>,
+    /// All policies, if one has changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) policies: Option<Vec<ServicePolicy>>,
 }
 
 /// New and changed entries, and the keys of removed ones.
@@ -92,7 +95,7 @@ impl TableChange {
 impl NetTable {
     /// The difference from this table to the next one.
     pub(crate) fn change_to(&self, next: &NetTable) -> TableChange {
-        let NetTable { generation, addresses, mtu, peers, names, zone, endpoints } = next;
+        let NetTable { generation, addresses, mtu, peers, names, zone, endpoints, policies } = next;
         TableChange {
             generation: *generation,
             addresses: addresses.clone(),
@@ -101,17 +104,22 @@ impl NetTable {
             names: self.names.change_to(names),
             zone: self.zone.change_to(zone),
             endpoints: ListChange::between(&self.endpoints, endpoints, of_endpoint),
+            policies: (self.policies != *policies).then(|| policies.clone()),
         }
     }
 
     /// Makes this table the next one.
     pub(crate) fn change(&mut self, change: TableChange) {
-        let TableChange { generation, addresses, mtu, peers, names, zone, endpoints } = change;
+        let TableChange { generation, addresses, mtu, peers, names, zone, endpoints, policies } =
+            change;
         (self.generation, self.addresses, self.mtu) = (generation, addresses, mtu);
         peers.apply(&mut self.peers, of_peer);
         self.names.apply(names);
         self.zone.apply(zone);
         endpoints.apply(&mut self.endpoints, of_endpoint);
+        if let Some(policies) = policies {
+            self.policies = policies;
+        }
     }
 }
 

@@ -194,7 +194,8 @@ fn serve(
     sockets: Sockets,
 ) -> Result<(NameServerHandle, Sockets), ServeError> {
     let (udp, tcp) = sockets.duplicate()?;
-    let mut server = NameServer::new(Arc::clone(names), endpoint.networks.clone());
+    let mut server = NameServer::new(Arc::clone(names), endpoint.networks.clone())
+        .of_task(endpoint.task.clone());
     if !endpoint.outbound {
         server = server.without_forwarding();
     }

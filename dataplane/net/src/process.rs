@@ -59,6 +59,8 @@ pub struct NetArguments {
     pub state: PathBuf,
     /// Directory for the last table; need not survive a reboot.
     pub runtime: PathBuf,
+    /// Directory of the pinned maps, in which it opens the addresses of allowed names.
+    pub bpf_root: Option<PathBuf>,
     /// Name of the overlay device.
     pub device: String,
     /// UDP port.
@@ -225,7 +227,7 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
         engine,
         key,
         links: Links::new()?,
-        names: Arc::new(NameServerState::new(forwarder).answering_in_kernel()),
+        names: Arc::new(name_servers(forwarder, arguments.bpf_root.as_deref())),
         device: arguments.device,
         table_file: arguments.runtime.join("table.json"),
         follow_host: arguments.resolvers.is_empty(),
@@ -296,6 +298,18 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
     let _ = fs::remove_file(&process.table_file);
     let _ = fs::remove_file(&arguments.socket);
     Ok(())
+}
+
+fn name_servers(forwarder: Forwarder, bpf_root: Option<&Path>) -> NameServerState {
+    let names = NameServerState::new(forwarder).answering_in_kernel();
+    match bpf_root.map(shoal_lb::AnswerMaps::open) {
+        Some(Ok(maps)) => names.opening_in(maps),
+        Some(Err(error)) => {
+            tracing::error!(%error, "services with a list of destinations can look up no addresses");
+            names
+        }
+        None => names,
+    }
 }
 
 /// Allows one process for each directory. The lock ends with the process.

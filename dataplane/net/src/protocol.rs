@@ -2,7 +2,7 @@
 use crate::change::TableChange;
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
-use shoal_dns::{NameTable, PublicZone};
+use shoal_dns::{NameTable, PublicZone, RefusedName, ServicePolicy};
 use shoal_overlay::EngineState;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,6 +32,9 @@ pub struct NetTable {
     pub zone: PublicZone,
     /// Containers of this node that need a name server.
     pub endpoints: Vec<NetEndpoint>,
+    /// What their services may reach outside the cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub policies: Vec<ServicePolicy>,
 }
 
 /// Another node.
@@ -118,6 +121,9 @@ pub struct NetStatus {
     /// Queries for names outside the cluster that no resolver may answer.
     #[serde(default)]
     pub refused: u64,
+    /// Queries that policies have refused in the last seconds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused_names: Vec<RefusedName>,
     /// Containers whose name server failed, with the reason.
     pub failed_endpoints: BTreeMap<String, String>,
 }

@@ -1,6 +1,9 @@
 //! Why a packet was dropped.
 
-/// Index into map `DROPS` (per-CPU array of `u64`).
+/// Entries of map `DROP_COUNTS`. With room to spare, a new reason needs no new layout.
+pub const MAX_DROP_REASONS: u32 = 32;
+
+/// Index into map `DROP_COUNTS` (per-CPU array of `u64`).
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DropReason {
@@ -44,10 +47,12 @@ pub enum DropReason {
     ClientRefused = 17,
     /// Multicast or broadcast above its network's rate. Only the containers of this node got it.
     MulticastRate = 18,
+    /// To an address outside the cluster that the list of the sender's service does not have.
+    NotAllowed = 19,
 }
 
 /// Every reason with its label in metrics.
-pub const DROP_REASONS: [(DropReason, &str); 19] = [
+pub const DROP_REASONS: [(DropReason, &str); 20] = [
     (DropReason::Malformed, "malformed"),
     (DropReason::NotIp, "not_ip"),
     (DropReason::SpoofedSource, "spoofed_source"),
@@ -67,4 +72,5 @@ pub const DROP_REASONS: [(DropReason, &str); 19] = [
     (DropReason::Banned, "banned"),
     (DropReason::ClientRefused, "client_refused"),
     (DropReason::MulticastRate, "multicast_rate"),
+    (DropReason::NotAllowed, "not_allowed"),
 ];

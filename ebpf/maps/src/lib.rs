@@ -17,6 +17,7 @@ mod choice;
 mod client_port;
 mod clients;
 mod connection;
+mod destinations;
 mod drop;
 mod egress;
 mod event;
@@ -51,7 +52,12 @@ pub use connection::{
     CONNECTION_STATES, ConnectionState, TCP_ACK, TCP_EVENTS, TCP_FIN, TCP_RST, TCP_SYN,
     connection_state, next_state_flags, state_flags,
 };
-pub use drop::{DROP_REASONS, DropReason};
+pub use destinations::{
+    ANY_PORT, Answer, AnswerKey, EgressPolicy, MAX_ALLOWED_PREFIXES, MAX_ANSWERS, MAX_RESOLVED,
+    MAX_SEEN, MAX_SEEN_OF_SERVICE, MAX_WATCHED_NAMES, RESOLVED_LIFETIME, Resolved, ResolvedKey,
+    SEEN_LIFETIME, SeenKey, SeenKind, Watch, prefix_list,
+};
+pub use drop::{DROP_REASONS, DropReason, MAX_DROP_REASONS};
 pub use egress::{
     ASK_FIREWALL, ASK_FIREWALL_EGRESS, EgressInterface, EgressInterfaceKey, GATEWAY, HAS_IPSEC,
     HOST_ROUTE, HOST_TASK, HOST_VETH_MACS, IPSEC, LOCAL_ROUTE, LOOPBACK_IFINDEX,
@@ -377,6 +383,13 @@ mod pod {
         SlotKey,
         AllowedKey,
         BanEnd,
+        EgressPolicy,
+        ResolvedKey,
+        Resolved,
+        AnswerKey,
+        Answer,
+        Watch,
+        SeenKey,
         Segment,
         MemberKey,
         Member,

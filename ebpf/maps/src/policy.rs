@@ -25,6 +25,12 @@ impl AllowedKey {
         self.with(2 << 16 | u16::from_be_bytes(port) as u64)
     }
 
+    /// The key that says that a service is watched: all others may connect, which is recorded.
+    #[inline(always)]
+    pub const fn watched(service: u64) -> AllowedKey {
+        AllowedKey { service, from: u64::MAX }
+    }
+
     #[inline(always)]
     const fn with(self, limit: u64) -> AllowedKey {
         AllowedKey { service: self.service, from: mix(self.from ^ limit) }

@@ -184,7 +184,7 @@ impl Bench {
         let got = self.run(frame).redirected();
         assert_eq!(self.tables.dropped(reason), before + 1, "not counted as {reason:?}");
         let (v4, v6) = match reason {
-            DropReason::Internal => ([3, 13], [1, 1]),
+            DropReason::Internal | DropReason::NotAllowed => ([3, 13], [1, 1]),
             // Linux reports these codes to UDP sockets.
             _ if frame.kind == Kind::Udp => ([3, 6], [1, 6]),
             _ => ([3, 0], [1, 0]),

@@ -517,9 +517,9 @@ impl Tables {
 
     /// Packets dropped for a reason, over all CPUs.
     pub fn dropped(&mut self, reason: DropReason) -> u64 {
-        let map = self.object.map("DROPS").expect("a map");
-        let map: PerCpuArray<_, u64> = PerCpuArray::try_from(map).expect("DROPS");
-        map.get(&(reason as u32), 0).expect("DROPS").iter().sum()
+        let map = self.object.map("DROP_COUNTS").expect("a map");
+        let map: PerCpuArray<_, u64> = PerCpuArray::try_from(map).expect("DROP_COUNTS");
+        map.get(&(reason as u32), 0).expect("DROP_COUNTS").iter().sum()
     }
 }
 

@@ -60,7 +60,7 @@ pub extern "C" fn shoal_is_refused(first: u64, second: u64, list: u64) -> u64 {
 }
 
 #[inline(always)]
-fn for_trie(key: &ClientKey) -> &Key<ClientBits> {
+pub(crate) fn for_trie(key: &ClientKey) -> &Key<ClientBits> {
     const { assert!(size_of::<ClientKey>() == size_of::<Key<ClientBits>>()) };
     // SAFETY: both are a `u32` and as many further bytes, without padding.
     unsafe { &*core::ptr::from_ref(key).cast() }

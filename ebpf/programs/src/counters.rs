@@ -3,12 +3,12 @@ use core::arch::asm;
 
 use shoal_maps::{Backend, BackendStats, DropReason, Traffic};
 
-use crate::maps::{BACKEND_STATS, DROPS, TRAFFIC};
+use crate::maps::{BACKEND_STATS, DROP_COUNTS, TRAFFIC};
 
 /// Counts a dropped packet.
 #[inline(always)]
 pub(crate) fn dropped(reason: DropReason) {
-    if let Some(count) = DROPS.get_ptr_mut(reason as u32) {
+    if let Some(count) = DROP_COUNTS.get_ptr_mut(reason as u32) {
         // SAFETY: this CPU's own entry, and programs of one CPU do not interrupt each other.
         unsafe { *count += 1 }
     }

@@ -3,6 +3,7 @@
 //! ```text
 //! packet of a container, to nothing on its network, and not sent to the host by `no_endpoint`
 //!   destination in its own subnet ─> drop; all networks of the container internal ─> drop
+//!   a new flow that the list of its service lacks ─> drop, see `destinations`
 //!   its gateway ─> the destination becomes an address of the host, then as below
 //!   an address of the host ─ published port ─> received on the uplink
 //!                          ─ else ─> through the host veth, to the host's own stack
@@ -12,14 +13,14 @@
 //! ```
 use aya_ebpf::{bindings::TC_ACT_UNSPEC, programs::TcContext};
 use shoal_maps::{
-    Address, DropReason, EGRESS, Endpoint, Flow, FlowAction, HOST_ROUTE, HOST_TASK, Masquerade,
-    NO_ENDPOINT, NO_LINK_LOCAL, OUTBOUND, state_flags,
+    Address, DropReason, EGRESS, Endpoint, EventHook, Flow, FlowAction, HOST_ROUTE, HOST_TASK,
+    Masquerade, NO_ENDPOINT, NO_LINK_LOCAL, OUTBOUND, state_flags,
 };
 
 use crate::{
     Refusal, by_address,
     counters::{self, Direction},
-    deliver, egress_firewall,
+    deliver, destinations, egress_firewall, events,
     flows::{self, Entry},
     fragments, host, icmp,
     maps::{MASQUERADE, found},
@@ -102,6 +103,10 @@ fn send_out(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> 
         Err(Refusal::Drop(
             reason @ (DropReason::Internal | DropReason::Unroutable | DropReason::NoPort),
         )) if packet.has_ports() && is_forwarded(&packet.destination) => (reason as u32, reason),
+        Err(Refusal::Drop(reason @ DropReason::NotAllowed)) if packet.has_ports() => {
+            events::dropped(packet.context(), EventHook::Container, reason);
+            (DropReason::Internal as u32, reason)
+        }
         Err(refusal) => return Err(refusal),
     };
     let answered = unreachable::answer(packet, sender, error);
@@ -136,6 +141,9 @@ fn masquerade_new(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<Option<i
         packet.source_port = identifier;
     }
     let known = Entry::of(packet)?.find().filter(|flow| is_masqueraded(flow, sender));
+    if known.is_none() || packet.opens() {
+        destinations::check(packet, sender, to_host)?;
+    }
     let (called, route) = (packet.destination, Route::current()?);
     route.by_sender = known.map_or(0, |flow| flow.established.into());
     route.asks_firewall = 0;
@@ -434,7 +442,7 @@ fn translate(
 /// the host's routes decide. They include addresses of translators (RFC 6052) and reserved ones, which
 /// some clouds use.
 #[inline(always)]
-fn is_forwarded(address: &Address) -> bool {
+pub(crate) fn is_forwarded(address: &Address) -> bool {
     let a = &address.0;
     if address.is_v4() {
         let is_broadcast = a[12] & a[13] & a[14] & a[15] == 255;
@@ -447,7 +455,7 @@ fn is_forwarded(address: &Address) -> bool {
 
 /// RFC 3927.
 #[inline(always)]
-fn is_link_local(address: &Address) -> bool {
+pub(crate) fn is_link_local(address: &Address) -> bool {
     address.is_v4() && address.0[12] == 169 && address.0[13] == 254
 }
 

@@ -32,6 +32,7 @@ mod clients;
 mod container;
 mod counters;
 mod deliver;
+mod destinations;
 mod direct;
 mod egress;
 mod egress_firewall;
@@ -74,6 +75,7 @@ mod trim;
 mod unreachable;
 mod uplink;
 mod vlan;
+mod watch;
 
 use aya_ebpf::{
     bindings::{TC_ACT_SHOT, TC_ACT_UNSPEC},

@@ -7,12 +7,12 @@ use aya_ebpf::{
 };
 use shoal_maps::{
     Address, Affinity, AffinityKey, AllowedKey, AttemptEntry, BackendGroup, BackendKey,
-    CONNECTION_STATES, CachedCaller, CachedSocket, Caller, CallerKey, CountedTask, DROP_REASONS,
-    EgressInterface, EgressInterfaceKey, EjectedKey, Ejection, Endpoint, ExpectedReplyKey, Flow,
-    FlowKey, FragmentPorts, IngressTask, MAX_AFFINITIES, MAX_ALLOWED_PAIRS, MAX_ATTEMPTS,
+    CONNECTION_STATES, CachedCaller, CachedSocket, Caller, CallerKey, CountedTask, EgressInterface,
+    EgressInterfaceKey, EjectedKey, Ejection, Endpoint, ExpectedReplyKey, Flow, FlowKey,
+    FragmentPorts, IngressTask, MAX_AFFINITIES, MAX_ALLOWED_PAIRS, MAX_ATTEMPTS,
     MAX_BACKEND_GROUPS, MAX_BACKENDS, MAX_CACHED_CALLERS, MAX_CACHED_SOCKETS, MAX_CALLERS,
-    MAX_EGRESS_INTERFACES, MAX_EJECTED, MAX_ENDPOINTS, MAX_EXPECTED_REPLIES, MAX_FLOWS,
-    MAX_FRAGMENTS, MAX_HALF_OPEN, MAX_HOST_PORTS, MAX_NODE_ADDRESSES, MAX_PORT_ENTRIES,
+    MAX_DROP_REASONS, MAX_EGRESS_INTERFACES, MAX_EJECTED, MAX_ENDPOINTS, MAX_EXPECTED_REPLIES,
+    MAX_FLOWS, MAX_FRAGMENTS, MAX_HALF_OPEN, MAX_HOST_PORTS, MAX_NODE_ADDRESSES, MAX_PORT_ENTRIES,
     MAX_PORT_TASKS, MAX_PROGRAMS, MAX_ROUND_ROBIN, MAX_ROUTES, MAX_SOURCES, MAX_UDP_FLOWS,
     MAX_VIPS, Masquerade, NodeConfig, PortKey, PortTasks, PortTasksKey, PublishedPort,
     RoundRobinKey, SlotKey, SocketVip, Traffic, UdpForward, UdpForwardKey, UdpReverse,
@@ -50,8 +50,8 @@ pub(crate) static BACKEND_STATS: Array<CountedTask> =
 pub(crate) static TRAFFIC: PerCpuHashMap<u64, Traffic> =
     PerCpuHashMap::with_max_entries(MAX_CALLERS, SPARSE);
 #[map]
-pub(crate) static DROPS: PerCpuArray<u64> =
-    PerCpuArray::with_max_entries(DROP_REASONS.len() as u32, 0);
+pub(crate) static DROP_COUNTS: PerCpuArray<u64> =
+    PerCpuArray::with_max_entries(MAX_DROP_REASONS, 0);
 #[map]
 pub(crate) static PORTS: HashMap<PortKey, PublishedPort> =
     HashMap::with_max_entries(MAX_PORT_ENTRIES, SPARSE);

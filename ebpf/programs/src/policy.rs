@@ -6,19 +6,23 @@
 //!
 //! Methods and paths are checked by the proxy of the caller's node. That node lets no other socket
 //! open such a connection, and the receiver's node relies on it.
+//!
+//! A watched service has a policy that names nobody. What that would refuse is recorded, and allowed.
 use aya_ebpf::{
     bindings::BPF_ANY,
     helpers::generated::bpf_skb_cgroup_id,
     macros::map,
     maps::{Array, PerCpuArray},
 };
-use shoal_maps::{AllowedKey, DropReason, Endpoint, ExpectedReplyKey, PROXY, ROUTED};
+use shoal_maps::{
+    ANY_PORT, AllowedKey, DropReason, Endpoint, ExpectedReplyKey, PROXY, ROUTED, SeenKey, SeenKind,
+};
 
 use crate::{
     Refusal, flows,
     maps::{EXPECTED_REPLY, found},
     packet::{Packet, Syn, TCP, UDP},
-    ping,
+    ping, watch,
 };
 
 /// How long replies to a packet of a task with a policy are allowed, ns. This is Linux's timeout of
@@ -42,6 +46,8 @@ struct PolicyCheck {
     as_request: ExpectedReplyKey,
     /// Key of the request to which the packet may be the reply.
     as_reply: ExpectedReplyKey,
+    /// Working memory.
+    seen: SeenKey,
     now: u64,
     opens: u32,
     /// Whether the sender's and the receiver's service have a policy.
@@ -60,6 +66,29 @@ static PROXY_CGROUP: Array<u64> = Array::with_max_entries(1, 0);
 #[inline(always)]
 pub(crate) fn allows(service: u64, from: u64) -> bool {
     found!(ALLOWED, &AllowedKey { service, from }).is_some()
+        || shoal_watch_sender(service, from) != 0
+}
+
+/// As [`shoal_watch_caller`], for the packet programs, which have no stack for its keys.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_watch_sender(service: u64, from: u64) -> u32 {
+    let Some(check) = POLICY_CHECK.get_ptr_mut(0) else { return 0 };
+    // SAFETY: this CPU's own entry, which no other program uses during this run.
+    let check = unsafe { &mut *check };
+    check.seen = SeenKey::of_peer(service, SeenKind::Caller, from, ANY_PORT);
+    record_if_watched(check).into()
+}
+
+/// Records [`PolicyCheck::seen`], if its service is watched. Returns whether it is.
+#[inline(always)]
+fn record_if_watched(check: &mut PolicyCheck) -> bool {
+    check.allowed = AllowedKey::watched(check.seen.service);
+    let is_watched = found!(ALLOWED, &check.allowed).is_some();
+    if is_watched {
+        watch::record(&check.seen);
+    }
+    is_watched
 }
 
 /// Whether it allows them at a port. `by_proxy`: the connection's requests will be checked.
@@ -69,6 +98,19 @@ pub(crate) fn allows_at(service: u64, from: u64, port: [u8; 2], by_proxy: bool) 
     found!(ALLOWED, &key).is_some()
         || found!(ALLOWED, &key.at(port)).is_some()
         || by_proxy && found!(ALLOWED, &key.by_proxy_at(port)).is_some()
+        || shoal_watch_caller(service, from, u16::from_ne_bytes(port).into()) != 0
+}
+
+/// Records a caller and returns 1 if the service is watched. It takes no working memory, since a
+/// packet program can interrupt a socket program.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_watch_caller(service: u64, from: u64, port: u32) -> u32 {
+    if found!(ALLOWED, &AllowedKey::watched(service)).is_none() {
+        return 0;
+    }
+    watch::record(&SeenKey::of_peer(service, SeenKind::Caller, from, (port as u16).to_ne_bytes()));
+    1
 }
 
 /// Whether a packet of a local container was sent by a socket of the proxy.
@@ -165,8 +207,11 @@ pub extern "C" fn shoal_check_policy() -> u64 {
     if check.receiver == 0 || found!(ALLOWED, &check.allowed).is_some() {
         return 1;
     }
+    check.seen =
+        SeenKey::of_peer(check.allowed.service, SeenKind::Caller, check.allowed.from, ANY_PORT);
     if matches!(check.as_request.protocol, TCP | UDP) {
         let (pair, port) = (check.allowed, check.as_request.to);
+        check.seen.port = port;
         check.allowed = pair.at(port);
         if found!(ALLOWED, &check.allowed).is_some() {
             return 1;
@@ -179,5 +224,5 @@ pub extern "C" fn shoal_check_policy() -> u64 {
     let last_request = || found!(EXPECTED_REPLY, &check.as_reply);
     let is_reply = check.opens == UNKNOWN
         && last_request().is_some_and(|seen| now.saturating_sub(*seen) < REPLY_TIMEOUT);
-    u64::from(is_reply)
+    u64::from(is_reply || record_if_watched(check))
 }

@@ -28,7 +28,7 @@ use shoal_maps::{
 use crate::{
     Refusal,
     counters::{self, Direction},
-    floating, flood,
+    destinations, floating, flood,
     maps::{SPARSE, found},
     packet::{ETHERNET, ETHERTYPE_V4, ETHERTYPE_V6, ICMP_V6, Packet, is_extension},
     policy, tail_calls,
@@ -384,14 +384,15 @@ extern "C" fn shoal_switch() -> u32 {
 
 /// A packet for the host or the outside with a floating source address, or with that of a neighbour
 /// for which the sender routes. It goes on as if the address's holder had sent it. No container may
-/// pass for a task, which policies name.
+/// pass for a task, which policies name, and none with a list of destinations for one without.
 #[inline(always)]
 fn for_host(frame: &mut Frame, home: u64) -> u32 {
     match found!(ENDPOINTS, &frame.source) {
         Some(holder)
             if holder.network == home
                 && holder.ifindex != 0
-                && (holder.service == 0 || holder.ifindex == frame.ifindex) =>
+                && (holder.ifindex == frame.ifindex
+                    || holder.service == 0 && !destinations::has_policy(&frame.ifindex)) =>
         {
             (frame.to, frame.argument) = (holder.host_mac, holder.ifindex);
             RECEIVE

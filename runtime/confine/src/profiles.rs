@@ -65,6 +65,7 @@ pub const NET: Profile = Profile {
             If("bpf", &[Is(0, BPF_MAP_LOOKUP_ELEM)]),
             If("bpf", &[Is(0, BPF_MAP_UPDATE_ELEM)]),
             If("bpf", &[Is(0, BPF_MAP_DELETE_ELEM)]),
+            If("bpf", &[Is(0, BPF_MAP_LOOKUP_BATCH)]),
             If("bpf", &[Is(0, BPF_LINK_CREATE)]),
         ],
     ],
@@ -162,4 +163,5 @@ const BELOW_DESCRIPTOR: Argument = Lacks(0, i32::MIN);
 const BPF_MAP_LOOKUP_ELEM: i32 = 1;
 const BPF_MAP_UPDATE_ELEM: i32 = 2;
 const BPF_MAP_DELETE_ELEM: i32 = 3;
+const BPF_MAP_LOOKUP_BATCH: i32 = 24;
 const BPF_LINK_CREATE: i32 = 28;

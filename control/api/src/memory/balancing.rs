@@ -12,6 +12,7 @@ use shoal_model::{
     PublishedPort, Timestamp, TraceRequest, TraceStage, Verdict,
 };
 use shoal_network::{OpenConnections, PortBinding};
+use shoal_policy::Observation;
 use std::{collections::BTreeMap, sync::Arc};
 
 #[boxed]
@@ -56,6 +57,10 @@ impl Balancing for MemorySwarm {
 
     fn connections(&self) -> Vec<OpenConnections> {
         Vec::new()
+    }
+
+    fn observation(&self, _: &str) -> Result<Observation, ControlError> {
+        Ok(Observation::default())
     }
 
     fn balancer(&self) -> Result<Balancer, ControlError> {

@@ -175,7 +175,7 @@ fn describe(flow: &Flow) -> String {
 /// The most specific name that is known, with the port.
 fn end(end: &FlowEnd) -> String {
     let node = end.node.as_ref().filter(|_| end.address.is_none());
-    let name = end.task.as_ref().or(end.service.as_ref()).or(node);
+    let name = end.task.as_ref().or(end.service.as_ref()).or(end.name.as_ref()).or(node);
     match (name, end.address, end.port) {
         (Some(name), _, 0) => name.clone(),
         (Some(name), _, port) => format!("{name}:{port}"),

@@ -6,7 +6,7 @@ use super::{
     services,
 };
 use crate::{liveness::serves, scheduler::candidates, volumes::Volumes};
-use shoal_labels::{ALLOW_FROM, CANARY_WEIGHT};
+use shoal_labels::{ALLOW_FROM, ALLOW_TO, CANARY_WEIGHT, WATCH};
 use shoal_model::{
     ExplainedNode, ExplainedTask, MadeBy, Meta, Node, NodeState, PUBLISH_ADDRESSES_LABEL,
     PortAddresses, Service, ServiceExplanation, ServiceOptions, ServiceTaskCounts, State, Task,
@@ -146,6 +146,16 @@ fn access(service: &Service) -> Vec<String> {
             "only these may connect to it: {} (label {ALLOW_FROM})",
             allowed.join(", ")
         ));
+    }
+    if shoal_model::has_egress_policy(&service.spec) {
+        let watch = service.spec.labels.as_ref().and_then(|labels| labels.get(WATCH));
+        access.push(match watch.filter(|value| shoal_labels::word(value) != "false") {
+            Some(_) if options.watches_callers => {
+                format!("it is watched, so none of its connections is refused (label {WATCH})")
+            }
+            Some(_) => format!("it is watched, and reaches everything outside (label {WATCH})"),
+            None => format!("outside the cluster it reaches only what label {ALLOW_TO} lists"),
+        });
     }
     for (label, clients) in options.clients.labels() {
         access.push(format!("its published ports have a list of clients: {label}={clients}"));

@@ -1,13 +1,18 @@
 //! Stored labels that have no effect.
 use super::{finding, list};
-use shoal_labels::{Labels, Place, Problem, Weight, check};
-use shoal_model::{Fault, Finding, Severity, State, borrowed_labels, label_problems};
+use shoal_labels::{ALLOW_FROM, ALLOW_TO, Labels, Place, Problem, WATCH, Weight, check, word};
+use shoal_model::{
+    Fault, Finding, Node, Service, Severity, State, TaskState, borrowed_labels, label_problems,
+};
+use std::collections::BTreeMap;
 
 pub(super) fn findings(state: &State) -> Vec<Finding> {
     let services = state.services.values();
     let mut findings = Vec::from_iter(
         services.filter_map(|one| worst("service", one.name(), &label_problems(&one.spec))),
     );
+    findings.extend(state.services.values().filter_map(suspended));
+    findings.extend(ignored_by_nodes(state));
     let mut add = |kind: &str, name: &str, place: Place, labels: Labels<'_>| {
         findings.extend(worst(kind, name, &check(place, &labels)));
     };
@@ -27,6 +32,53 @@ pub(super) fn findings(state: &State) -> Vec<Finding> {
         add("cluster", "", Place::Cluster, borrowed_labels(cluster.spec.labels.as_ref()));
     }
     findings
+}
+
+/// A list that a watch keeps out of force, which is easily forgotten.
+fn suspended(service: &Service) -> Option<Finding> {
+    let labels = service.spec.labels.as_ref()?;
+    let lists = match word(labels.get(WATCH)?).as_str() {
+        "true" => &[ALLOW_FROM, ALLOW_TO][..],
+        "egress" => &[ALLOW_TO],
+        _ => return None,
+    };
+    let lists = Vec::from_iter(lists.iter().copied().filter(|list| labels.contains_key(*list)));
+    let what = format!("while it is watched, {} refuses nothing", list(&lists));
+    let (object, remedy) = (
+        format!("service {}", service.name()),
+        format!("remove {WATCH} when its lists are complete"),
+    );
+    (!lists.is_empty())
+        .then(|| finding(Severity::Notice, Fault::GuardIgnored, &object, what, remedy))
+}
+
+/// Services with a list of destinations whose tasks run on a node that has gone back to an earlier version.
+fn ignored_by_nodes(state: &State) -> Vec<Finding> {
+    let is_earlier =
+        |node: &&Node| node.description.as_ref().is_some_and(|d| !d.knows_egress_policies);
+    let earlier =
+        BTreeMap::from_iter(state.nodes.values().filter(is_earlier).map(|n| (&n.id, n.hostname())));
+    if earlier.is_empty() {
+        return Vec::new();
+    }
+    let running = state.tasks.values().filter(|task| task.status.state == TaskState::Running);
+    let open = BTreeMap::from_iter(running.filter_map(|task| {
+        let node = earlier.get(task.node_id.as_ref()?)?;
+        let service = state.services.get(&task.service_id)?;
+        service.spec.labels.as_ref()?.contains_key(ALLOW_TO).then(|| (service.name(), node))
+    }));
+    let found = open.into_iter().map(|(service, node)| {
+        let what =
+            format!("node {node} is too old for {ALLOW_TO}, so its tasks there reach everything");
+        finding(
+            Severity::Warning,
+            Fault::GuardIgnored,
+            &format!("service {service}"),
+            what,
+            "upgrade or drain that node",
+        )
+    });
+    found.collect()
 }
 
 /// One finding for an object: its worst problem, and the names of the other labels.

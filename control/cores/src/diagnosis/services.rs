@@ -488,7 +488,7 @@ fn advice(refusal: Option<Refusal>) -> &'static str {
         Some(Refusal::NotReady) => "start or activate a node",
         Some(Refusal::Resources) => "reserve less CPU or memory, or add a node",
         Some(Refusal::Privilege) => "allow it by --allow-tasks in the daemon of a node that has it",
-        Some(Refusal::PortAddresses) => "upgrade the nodes",
+        Some(Refusal::PortAddresses | Refusal::EgressPolicy) => "upgrade the nodes",
         Some(Refusal::Plugin) => "start the plugin on a node",
         Some(Refusal::Constraint) => "change the constraints, or give a node the label",
         Some(Refusal::Platform) => "use an image for the platform of a node",

@@ -94,6 +94,10 @@ fn publish(spec: &mut docker::ServiceSpec) {
         Some(docker::EndpointSpec { ports: Some(vec![port]), ..Default::default() });
 }
 
+fn allow_nothing(spec: &mut docker::ServiceSpec) {
+    spec.labels = Some([("shoal.policy.allow-to".to_owned(), String::new())].into());
+}
+
 fn template(spec: &mut docker::ServiceSpec) -> &mut docker::TaskSpec {
     spec.task_template.get_or_insert_default()
 }
@@ -113,6 +117,35 @@ const CASES: &[Case] = &[
         Fault::GuardIgnored,
         "service db",
         "write shoal.policy.allow-from",
+    ),
+    (
+        "a list that a watch keeps out of force",
+        |s| {
+            let labels = [("shoal.policy.allow-from", "web"), ("shoal.policy.watch", "True")];
+            let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            s.world.service("db", 0, &[], |spec| spec.labels = Some(labels.into()));
+            s.world.run();
+        },
+        Severity::Notice,
+        Fault::GuardIgnored,
+        "service db",
+        "shoal.policy.allow-from refuses nothing",
+    ),
+    (
+        "a list of destinations on nodes of an earlier version",
+        |s| s.world.set_service("web", |service| allow_nothing(&mut service.spec)),
+        Severity::Warning,
+        Fault::GuardIgnored,
+        "service web",
+        "is too old for shoal.policy.allow-to",
+    ),
+    (
+        "a list of destinations that no node would enforce",
+        |s| s.unplaced(allow_nothing),
+        Severity::Critical,
+        Fault::NoSuitableNode,
+        "service bad",
+        "version too old for an egress policy on 3 nodes",
     ),
     (
         "a misplaced label",

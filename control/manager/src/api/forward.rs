@@ -92,6 +92,7 @@ impl Manager {
             }
             _ => return Ok(()),
         };
+        self.store().read(|state| super::validate::egress_policy(state, id, spec))?;
         self.store().read(|state| super::validate::policy_for_managers(state, id, spec))
     }
 

@@ -15,6 +15,7 @@ use shoal_spec::check_service;
 use std::collections::BTreeSet;
 
 mod container;
+mod egress;
 mod log;
 mod mounts;
 mod network;
@@ -23,6 +24,7 @@ mod requests;
 mod resources;
 mod size;
 
+pub(crate) use egress::egress_policy;
 pub(crate) use network::network;
 pub(crate) use size::size;
 

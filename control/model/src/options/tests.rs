@@ -54,6 +54,21 @@ fn an_empty_policy_allows_no_caller() {
 }
 
 #[test]
+fn only_a_watch_of_both_directions_lets_all_callers_in() {
+    for (watch, is_open) in [(" True", true), ("egress", false), ("false", false)] {
+        let options = parse(&[(ALLOW_FROM, "web, api:80"), (WATCH, watch)]).unwrap();
+        assert_eq!((options.policy().is_none(), options.watches_callers), (is_open, is_open));
+        assert!(options.checks_callers());
+    }
+}
+
+#[test]
+fn a_list_of_destinations_is_not_sent_to_every_node() {
+    let labels = BTreeMap::from([(ALLOW_TO.to_owned(), "example.com".to_owned())]);
+    assert_eq!(option_labels(&labels), BTreeMap::new());
+}
+
+#[test]
 fn a_refusal_names_the_label_and_what_is_allowed() {
     for (label, value, says) in [
         (ALGORITHM, "leastconn", "round-robin"),

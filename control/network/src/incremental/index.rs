@@ -81,7 +81,7 @@ pub(super) fn keys(service: &TableService) -> Vec<Key<'_>> {
     if let Some(canary) = &options.canary {
         keys.extend(options.candidates(&canary.of).map(Key::CanaryOf).chain([Key::IsCanary]));
     }
-    keys.extend(options.allow_from.as_ref().map(|_| Key::HasPolicy));
+    keys.extend(options.checks_callers().then_some(Key::HasPolicy));
     keys.extend((options.transport == Transport::Direct).then_some(Key::IsDirect));
     keys
 }

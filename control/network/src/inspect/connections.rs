@@ -1,6 +1,6 @@
 //! The open connections of this node's containers, by caller and service. Flows show only how a
 //! connection begins, and a database's clients keep theirs for days. Pure.
-use super::Names;
+use super::{Names, OutsideNames};
 use serde::Serialize;
 use shoal_links::Established;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,12 +16,15 @@ const FIRST_CLIENT_PORT: u16 = 32_768;
 pub struct OpenConnections {
     /// Name of the service or single container that has connected.
     pub caller: String,
-    /// Name of the one that has accepted.
+    /// Name of the one that has accepted, or a name or address outside the cluster.
     pub service: String,
     /// Its port.
     pub port: u16,
     /// Their number.
     pub open: u64,
+    /// Whether they leave the cluster. Those are counted only for callers with a policy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub outside: bool,
 }
 
 /// The sockets of one container.
@@ -44,19 +47,29 @@ impl Sockets {
 /// Counts each connection at its caller, so that the rows of all nodes can be added.
 pub(crate) fn open_connections(
     names: &Names,
+    outside: &OutsideNames,
     containers: impl Iterator<Item = Sockets>,
 ) -> Vec<OpenConnections> {
     let mut counts = BTreeMap::new();
     for sockets in containers {
         for one in sockets.outgoing() {
-            let ends = names.end(one.local).service.zip(names.end(one.peer).service);
-            let Some(key) = ends.map(|ends| (ends, one.peer.port())) else { continue };
+            let (from, mut to) = (names.end(one.local), names.end(one.peer));
+            let is_outside = !one.peer.ip().is_loopback() && outside.complete(&from, &mut to);
+            let address = || is_outside.then(|| one.peer.ip().to_canonical().to_string());
+            let ends = from.service.zip(to.service.or(to.name).or_else(address));
+            let Some(key) = ends.map(|ends| (ends, one.peer.port(), is_outside)) else { continue };
             if counts.len() < MAX_ROWS || counts.contains_key(&key) {
                 *counts.entry(key).or_insert(0) += 1;
             }
         }
     }
-    let row = |(((caller, service), port), open)| OpenConnections { caller, service, port, open };
+    let row = |(((caller, service), port, outside), open)| OpenConnections {
+        caller,
+        service,
+        port,
+        open,
+        outside,
+    };
     counts.into_iter().map(row).collect()
 }
 

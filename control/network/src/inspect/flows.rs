@@ -1,9 +1,10 @@
 //! Live flows. One reader, which works only while there are listeners, and a broadcast queue. A
 //! slow listener receives the number of flows it has missed.
-use super::Names;
+use super::{Names, OutsideNames};
 use anyhow::{Result, bail};
 use futures_util::{Stream, stream};
 use parking_lot::{Mutex, MutexGuard};
+use shoal_dns::RefusedName;
 use shoal_lb::{Events, monotonic_now};
 use shoal_model::{FlowLine, Timestamp};
 use std::{
@@ -104,30 +105,44 @@ impl Flows {
     }
 
     /// Publishes the programs' events until there is no listener. `names` returns new names if they
-    /// have changed.
+    /// have changed, and `refused` the queries that the name servers have refused lately.
     pub(crate) async fn forward_events(
         &self,
         events: &mut Events,
-        mut names: impl FnMut() -> Option<Names>,
+        mut names: impl FnMut() -> Option<(Names, OutsideNames)>,
+        refused: impl Fn() -> Vec<RefusedName>,
     ) -> Result<()> {
         // Events left in the buffer are older than this listener.
         while events.next_event().is_some() {}
         let mut lost = events.lost()?;
-        let mut known = Names::default();
+        let (mut known, mut outside) = (Names::default(), OutsideNames::default());
+        let mut last_refusal = (monotonic_now(), None);
         while let Some(one_in) = self.sampling_rate() {
             events.enable(one_in, LEASE)?;
             sleep(POLL_INTERVAL).await;
             if let Some(names) = names() {
-                known = names;
+                (known, outside) = names;
             }
             let started = started();
             for _ in 0..MAX_EVENTS_PER_POLL {
                 let Some(event) = events.next_event() else { break };
-                let flow = known.flow(&event, started.after(event.time));
+                let mut flow = known.flow(&event, started.after(event.time));
                 if is_link_chatter(flow.source.address, flow.destination.address) {
                     continue;
                 }
+                outside.complete(&flow.source, &mut flow.destination);
                 // Fails if the last listener has just gone.
+                let _ = self.lines.send(Arc::new(FlowLine::Flow(Box::new(flow))));
+            }
+            for query in
+                refused().into_iter().filter(|query| query.at > last_refusal.0).collect::<Vec<_>>()
+            {
+                let skipped = last_refusal.1.map(|last: u64| query.number.saturating_sub(last + 1));
+                if let Some(lost @ 1..) = skipped {
+                    let _ = self.lines.send(Arc::new(FlowLine::Lost { lost }));
+                }
+                last_refusal = (query.at, Some(query.number));
+                let flow = known.refused_query(&query, started.after(query.at));
                 let _ = self.lines.send(Arc::new(FlowLine::Flow(Box::new(flow))));
             }
             let now = events.lost()?;

@@ -1,5 +1,6 @@
 //! Resolves the addresses and ids in the programs' events to services, tasks and nodes. Pure.
 use crate::tables::{Endpoints, NodeLinks};
+use shoal_dns::RefusedName;
 use shoal_lb::{Event, EventHook, EventSource, EventVerdict, id};
 use shoal_model::{Flow, FlowEnd, NodeTable, Timestamp, Verdict};
 use std::{
@@ -104,6 +105,20 @@ impl Names {
             source,
             destination,
             backend: event.task.map(|task| self.tasks.get(&task).cloned().unwrap_or_default()),
+        }
+    }
+
+    /// Converts a query that a name server has refused at `time`.
+    pub(crate) fn refused_query(&self, query: &RefusedName, time: Timestamp) -> Flow {
+        Flow {
+            time_nano: time,
+            verdict: Verdict::Refused,
+            reason: Some(query.reason.as_str().to_owned()),
+            hook: "resolver".to_owned(),
+            protocol: "dns".to_owned(),
+            source: self.tasks.get(&id(&query.task)).cloned().unwrap_or_default(),
+            destination: FlowEnd { name: Some(query.name.clone()), ..FlowEnd::default() },
+            backend: None,
         }
     }
 

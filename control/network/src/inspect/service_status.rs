@@ -113,6 +113,9 @@ fn options(options: &ServiceOptions) -> BTreeMap<String, String> {
     if let Some(allowed) = options.policy() {
         label(ALLOW_FROM, allowed.join(","));
     }
+    if options.watches_callers {
+        label(shoal_labels::WATCH, "true".to_owned());
+    }
     options.requests.iter().for_each(|(name, value)| label(name, value.clone()));
     options.clients.labels().for_each(|(name, clients)| label(name, clients));
     labels

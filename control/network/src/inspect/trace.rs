@@ -1,5 +1,9 @@
 //! Traces a connection: runs the model of the eBPF programs on the present content of this node's
 //! maps, with names instead of ids. Pure; changes no map.
+mod by_name;
+
+pub(crate) use by_name::trace_by_name;
+
 use crate::{
     inspect::Names,
     ports::{answers_at, on_node},
@@ -68,7 +72,7 @@ enum Origin<'a> {
 }
 
 /// Traces a connection through this node's programs.
-pub(crate) fn trace(input: TraceInput<'_>, question: &TraceRequest) -> Result<FlowTrace, String> {
+fn trace(input: TraceInput<'_>, question: &TraceRequest) -> Result<FlowTrace, String> {
     let TraceInput { table, node, local, .. } = input;
     let (from, source_port) = resolve(table, &question.from)?;
     let (to, port) = resolve(table, &question.to)?;

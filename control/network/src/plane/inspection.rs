@@ -2,7 +2,7 @@
 use super::{NET_CHECK_INTERVAL, Plane, firewall};
 use crate::inspect::{
     BackendCounts, Ejected, EjectedPort, Names, OpenConnections, Sockets, Standing, StatusInput,
-    TraceInput, backend_counts, balancer, ejected_ports, open_connections, trace,
+    TraceInput, backend_counts, balancer, ejected_ports, open_connections, trace_by_name,
 };
 use anyhow::{Context, Result, bail};
 use shoal_common::boxed;
@@ -38,11 +38,13 @@ impl Plane {
                     return None;
                 }
                 seen = requested;
+                let outside = self.outside_names();
                 let desired = self.desired.lock();
                 let table = desired.named_table();
-                Some(Names::new(&table, &desired.node, &desired.local, &hostname))
+                Some((Names::new(&table, &desired.node, &desired.local, &hostname), outside))
             };
-            if let Err(error) = self.flows.forward_events(&mut events, names).await {
+            let refused = || self.status.lock().refused_names.clone();
+            if let Err(error) = self.flows.forward_events(&mut events, names, refused).await {
                 tracing::warn!("cannot read flow events: {error:#}");
                 sleep(NET_CHECK_INTERVAL).await;
             }
@@ -152,7 +154,7 @@ impl Plane {
         };
         let containers =
             paths.iter().filter_map(|path| NetNs::open(path).ok()?.run_in(read).ok()?);
-        open_connections(&names, containers)
+        open_connections(&names, &self.outside_names(), containers)
     }
 
     /// Traces a connection. Reads all tables, which takes some tenths of a second when they are
@@ -162,8 +164,9 @@ impl Plane {
         hostname: &str,
         question: &TraceRequest,
     ) -> Result<FlowTrace, ControlError> {
-        let (contents, memory, http_ports) = self
+        let ((contents, memory, http_ports), answers) = self
             .with_lb(|lb| Ok((lb.read()?, lb.memory()?, lb.requests().ports()?)))
+            .and_then(|maps| Ok((maps, self.answers()?)))
             .map_err(|error| ControlError::new(ErrorKind::Unknown, format!("{error:#}")))?;
         let desired = self.desired.lock();
         let table = desired.named_table();
@@ -187,7 +190,7 @@ impl Plane {
             },
             firewall: &|udp, ends| firewall::refusal(&desired.node, udp, ends),
         };
-        let mut traced = trace(input, question)
+        let mut traced = trace_by_name(input, question, &desired.policies, &answers)
             .map_err(|why| ControlError::new(ErrorKind::InvalidArgument, why))?;
         if self.edge.xdp {
             traced.outcome.push_str(
@@ -199,6 +202,6 @@ impl Plane {
 }
 
 /// Monotonic time, ns.
-fn now() -> u64 {
+pub(super) fn now() -> u64 {
     u64::try_from(shoal_lb::monotonic_now().as_nanos()).unwrap_or(u64::MAX)
 }

@@ -2,11 +2,14 @@
 use super::{DesiredState, Plane};
 use crate::{incremental::Part, input::Input};
 use anyhow::{Context as _, Result};
+use shoal_dns::ServicePolicy;
 use std::sync::Arc;
 use tokio::task::block_in_place;
 
+const POLICIES: &str = "policies of services";
+
 impl DesiredState {
-    fn input(&self) -> Input {
+    fn input(&self, policies: Vec<ServicePolicy>) -> Input {
         Input {
             generation: self.generation,
             table: Arc::clone(&self.table),
@@ -15,6 +18,7 @@ impl DesiredState {
             unresponsive: self.unresponsive.clone(),
             lost: self.lost_nodes(),
             address: self.public_address.or_else(|| self.host_address()),
+            policies: Arc::new(policies),
         }
     }
 }
@@ -26,23 +30,30 @@ impl Plane {
             self.update_host_links().await?;
         }
         self.update_mtus().await;
-        let (next, clients) = {
+        let in_force = self.with_lb(|lb| lb.destinations().policies()).context(POLICIES)?;
+        let (next, clients, policies) = {
             let desired = self.desired.lock();
-            (desired.input(), desired.client_rules())
+            let policies = desired.policies.tables(&desired.local, &in_force);
+            (desired.input(policies.names.clone()), desired.client_rules(), policies)
         };
+        self.report_closed_prefixes(&policies);
+        let egress = &policies.kernel;
         let generation = next.generation;
         // An update that failed may have changed some of the tables.
         let has_failed = self.last_error.lock().is_some();
         let last = self.applied_input.lock().clone().filter(|_| !has_failed);
         let part = block_in_place(|| Part::between(&last?, &next, &mut self.index.lock()));
         let of_tasks = part.as_ref().filter(|part| part.is_of_tasks);
+        self.with_lb(|lb| lb.destinations().loosen(egress)).context(POLICIES)?;
         // The peers are set first, because the tunnel must reach every endpoint in the maps.
         self.update_net(&next, of_tasks).await.context("shoal net")?;
+        block_in_place(|| self.with_lb(|lb| lb.enforce_destinations(egress))).context(POLICIES)?;
         if generation != 0 {
             self.update_plain(&next).context("trusted subnets")?;
         }
         self.with_lb(|lb| lb.add_client_rules(&clients)).context("lists of clients")?;
         block_in_place(|| self.balance(next, part.as_ref())).context("load balancer")?;
+        self.with_lb(|lb| lb.destinations().retain(egress)).context(POLICIES)?;
         // A restarted daemon knows the ports of its tasks before it knows their lists.
         if generation != 0 {
             self.with_lb(|lb| lb.retain_client_rules(&clients)).context("lists of clients")?;

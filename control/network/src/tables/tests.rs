@@ -59,7 +59,7 @@ pub(crate) fn table(tasks: Vec<TableTask>) -> NodeTable {
     }
 }
 
-pub(super) fn attached_endpoint() -> LocalEndpoint {
+pub(crate) fn attached_endpoint() -> LocalEndpoint {
     LocalEndpoint {
         mtu: 1_420,
         max_mtu: None,

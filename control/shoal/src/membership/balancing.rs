@@ -10,6 +10,7 @@ use shoal_model::{
     Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, TraceRequest,
 };
 use shoal_network::{OpenConnections, PortBinding};
+use shoal_policy::Observation;
 use std::sync::Arc;
 
 #[boxed]
@@ -27,6 +28,11 @@ impl Balancing for Membership {
 
     fn connections(&self) -> Vec<OpenConnections> {
         self.with_agent(|agent| agent.connections()).unwrap_or_default()
+    }
+
+    fn observation(&self, service: &str) -> Result<Observation, ControlError> {
+        let seen = self.with_agent(|agent| agent.observation(service));
+        seen.ok_or_else(|| unavailable(NO_MEMBER))?.map_err(unknown)
     }
 
     fn trace(&self, question: &TraceRequest) -> Result<FlowTrace, ControlError> {

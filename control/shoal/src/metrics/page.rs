@@ -147,7 +147,7 @@ const ADVICE: [(&str, &str); 23] = [
 ];
 
 /// Why the load balancer's programs drop packets.
-const LB_REASONS: [(&str, &str); 19] = [
+const LB_REASONS: [(&str, &str); 20] = [
     (
         "bad_encapsulation",
         "A container sent a packet of the routing mesh, or one arrived for a task that has left.",
@@ -189,6 +189,14 @@ const LB_REASONS: [(&str, &str); 19] = [
          long.",
     ),
     ("no_port", "All ports for new connections out of the cluster are in use."),
+    (
+        "not_allowed",
+        concat!(
+            "To an address outside the cluster that the service's `",
+            name!(ALLOW_TO),
+            "` lacks."
+        ),
+    ),
     ("not_ip", "Neither IPv4 nor IPv6, and not for a neighbour on a bridge network."),
     ("other_network", "Sender and receiver share no network. Attach both services to one."),
     ("spoofed_source", "The source address is not the sender's own."),

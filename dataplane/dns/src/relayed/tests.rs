@@ -22,6 +22,7 @@ fn a_damaged_message_does_no_harm() {
                         Message::from_vec(&response.finish(ResponseCode::NoError)).unwrap();
                     }
                     lifetime(message);
+                    assert!(addresses(message, 8).len() <= 8);
                     map_ttls(&mut message.to_vec(), |ttl| ttl);
                     if answers(message, &query, query.metadata.id) {
                         adopt(&mut message.to_vec(), &query);

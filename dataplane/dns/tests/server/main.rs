@@ -8,3 +8,4 @@ mod changes;
 mod fixture;
 mod forwarding;
 mod outside;
+mod policies;

@@ -12,6 +12,7 @@ impl Lb {
     /// When a map cannot be written, or a pin cannot be removed.
     pub fn reset(mut self) -> Result<(), LbError> {
         self.apply(&LbTable::default())?;
+        self.destinations().clear()?;
         self.requests().set_ports(&crate::HttpPorts::new())?;
         self.detach_xdp()?;
         for program in attach::AT_INTERFACES {

@@ -124,8 +124,8 @@ impl Run<'_> {
         let kind = match (error, packet.v6) {
             (Error::Expired, false) => [11, 0],
             (Error::Expired, true) => [3, 0],
-            (Error::Dropped(DropReason::Internal), false) => [3, 13],
-            (Error::Dropped(DropReason::Internal), true) => [1, 1],
+            (Error::Dropped(DropReason::Internal | DropReason::NotAllowed), false) => [3, 13],
+            (Error::Dropped(DropReason::Internal | DropReason::NotAllowed), true) => [1, 1],
             (_, false) => [3, if packet.protocol == UDP { 6 } else { 0 }],
             (_, true) => [1, if packet.protocol == UDP { 6 } else { 0 }],
         };

@@ -43,9 +43,9 @@ impl Run<'_> {
             Ok(Err(answered)) => return Ok(answered),
             Ok(Ok(verdict)) => verdict,
             Err(Refusal::Drop(reason, why))
-                if answered.contains(&reason)
-                    && packet.ports
-                    && is_forwarded(packet.destination) =>
+                if packet.ports
+                    && (reason == DropReason::NotAllowed
+                        || answered.contains(&reason) && is_forwarded(packet.destination)) =>
             {
                 self.unreachable(packet, sender, Error::Dropped(reason), why)?
             }
@@ -107,6 +107,9 @@ impl Run<'_> {
         }
         let key = packet.key();
         let known = self.find(&key).filter(|flow| self.is_masqueraded(flow, sender));
+        if known.is_none() || packet.opens() {
+            self.check_destination(packet, sender, to_host)?;
+        }
         let exit = match to_host {
             true => self.exit_to_host(packet, place == Place::Gateway)?,
             false => self.exit_by_route(packet, known)?,
@@ -354,7 +357,7 @@ fn translate(packet: &mut Packet, end: End, address: Address, new: [u8; 2]) -> R
 }
 
 /// Whether packets to the address may leave their link (RFC 4291, 2.5.6).
-fn is_forwarded(address: Address) -> bool {
+pub(super) fn is_forwarded(address: Address) -> bool {
     match ip(address) {
         IpAddr::V4(v4) => {
             let is_of_host = matches!(v4.octets()[0], 0 | 127);

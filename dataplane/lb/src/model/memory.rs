@@ -1,5 +1,5 @@
 //! The tables that the programs fill themselves.
-use crate::ClientLists;
+use crate::{ClientLists, DestinationLists};
 use shoal_maps::{
     Affinity, AffinityKey, Attempt, BackendStats, CONNECTION_STATES, DropReason, EjectedKey,
     Ejection, ExpectedReplyKey, Flow, FlowKey, FragmentPorts, RoundRobinKey, Traffic, UdpForward,
@@ -29,7 +29,7 @@ pub struct Memory {
     pub stats: BTreeMap<u64, BackendStats>,
     /// `TRAFFIC` by task, over all CPUs.
     pub traffic: BTreeMap<u64, Traffic>,
-    /// `DROPS` by the reason's number, over all CPUs.
+    /// `DROP_COUNTS` by the reason's number, over all CPUs.
     pub drops: BTreeMap<u32, u64>,
     /// `AFFINITIES`.
     pub affinities: BTreeMap<AffinityKey, Affinity>,
@@ -43,6 +43,8 @@ pub struct Memory {
     pub udp_reverse: BTreeMap<UdpReverseKey, UdpReverse>,
     /// `BANS` and `CLIENT_RULES`. The daemon writes them.
     pub clients: ClientLists,
+    /// What containers may reach outside the cluster, and what watched services have done.
+    pub destinations: DestinationLists,
 }
 
 impl Memory {

@@ -21,6 +21,7 @@ mod balance;
 mod choice;
 mod clients;
 mod container;
+mod destinations;
 mod egress;
 mod flows;
 mod geneve;

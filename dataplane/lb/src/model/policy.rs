@@ -84,6 +84,9 @@ impl Run<'_> {
             self.step("a reply to what a task with a policy sent");
             return Ok(());
         }
+        if self.watches_caller(receiver.service, sender.service, port) {
+            return Ok(());
+        }
         let (from, to) = (sender.service, receiver.service);
         let (from, to) = (self.context.names.of_service(from), self.context.names.of_service(to));
         let why = format!("the policy of {to} allows no connections from {from}");

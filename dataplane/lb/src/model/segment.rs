@@ -122,9 +122,11 @@ impl<'a> Run<'a> {
             .filter_map(move |link| Some(&members.get(&MemberKey::new(network, *link))?.endpoint))
     }
 
-    fn admits(&self, receiver: &Endpoint, sender: &Endpoint) -> bool {
+    fn admits(&mut self, receiver: &Endpoint, sender: &Endpoint) -> bool {
         let pair = AllowedKey { service: receiver.service, from: sender.service };
-        receiver.has_policy == 0 || self.contents.allowed.contains(&pair)
+        receiver.has_policy == 0
+            || self.contents.allowed.contains(&pair)
+            || self.watches_caller(receiver.service, sender.service, None)
     }
 }
 

@@ -186,6 +186,7 @@ impl<'a> Run<'a> {
             if let Some(caller) = caller
                 && caller.task != receiver.task
                 && !self.allows(receiver.service, caller.service, Some(call.port))
+                && !self.watches_caller(receiver.service, caller.service, Some(call.port))
             {
                 return Err(self.deny(receiver.service));
             }
@@ -253,7 +254,10 @@ impl<'a> Run<'a> {
             self.step(format!("the caller is not attached to {network}"));
             return Err(EHOSTUNREACH);
         };
-        if vip.policy != 0 && !self.allows(vip.policy, caller.service, Some(call.port)) {
+        if vip.policy != 0
+            && !self.allows(vip.policy, caller.service, Some(call.port))
+            && !self.watches_caller(vip.policy, caller.service, Some(call.port))
+        {
             return Err(self.deny(vip.policy));
         }
         let (client, flow) = (caller.task, socket.cookie);

@@ -151,6 +151,7 @@ impl Process {
             forwarded: queries.forwarded,
             cached: queries.cached,
             refused: queries.refused,
+            refused_names: self.names.refused_names(),
             failed_endpoints: state.servers.failed.clone(),
         }
     }

@@ -34,6 +34,8 @@ pub(super) enum TableError {
     Links(#[from] LinksError),
     #[error(transparent)]
     Engine(#[from] OverlayError),
+    #[error("cannot close the addresses of names that are no longer allowed")]
+    Policies(#[from] shoal_lb::LbError),
 }
 
 impl TableError {
@@ -71,6 +73,7 @@ impl Process {
         let mut state = self.state.lock().await;
         self.set_device(&mut state, table.generation, table.mtu, &table.addresses).await?;
         self.set_peers(&table.peers, &table.addresses)?;
+        self.names.set_policies(&table.policies)?;
         self.names.set(table.names.clone());
         self.names.set_zone(table.zone.clone());
         (state.table, state.is_saved) = (table, false);
@@ -93,6 +96,7 @@ impl Process {
         if !moves.is_some_and(|moves| moves.is_empty() || self.engine.move_addresses(&moves)) {
             self.set_peers(&change.peers_after(&state.table.peers), &change.addresses)?;
         }
+        change.policies.iter().try_for_each(|policies| self.names.set_policies(policies))?;
         self.names.change(change.names.clone(), change.zone.clone());
         state.is_saved = state.is_saved
             && state.journal.has_room()

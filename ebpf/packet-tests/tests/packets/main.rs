@@ -3,6 +3,7 @@ mod by_address;
 mod choice;
 mod clients;
 mod connections;
+mod destinations;
 mod direct;
 mod egress;
 mod errors;

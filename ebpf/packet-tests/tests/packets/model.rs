@@ -105,6 +105,8 @@ fn protocols_without_ports_are_modelled() {
 
 fn plain_table() -> RandomTable {
     let plain = Options {
+        has_destinations: false,
+        watches: false,
         algorithm: Algorithm::LeastOfTwo,
         affinity: false,
         prefer_local: false,

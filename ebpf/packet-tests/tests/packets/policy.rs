@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use shoal_maps::{DropReason, PROXY, ROUTED};
+use shoal_maps::{ANY_PORT, AllowedKey, DropReason, PROXY, ROUTED, SeenKey, SeenKind, Watch};
 use shoal_packet_tests::{
     ACK, Bench, Cgroup, Family, Frame, Kind, Node, Port, SYN, in_both_families, isolated,
 };
@@ -55,6 +55,22 @@ in_both_families! {
     fn a_task_of_an_allowed_service_connects(f) {
         let sent = opening((f.app(2), 4_000), (f.app(3), 80));
         assert_eq!(node(f, API).forward(Port::ContainerA, &sent).0, Port::ContainerB);
+    }
+    fn callers_of_a_watched_service_are_recorded_and_answers_are_not(f) {
+        let mut node = node(f, WEB);
+        node.tables.hash("ALLOWED").insert(AllowedKey::watched(DB), 1_u8, 0).unwrap();
+        node.tables.hash("WATCHES").insert(DB, Watch::default(), 0).unwrap();
+        node.forward(Port::ContainerB, &Frame::udp((f.app(3), 4_000), (f.app(2), 53)));
+        for (port, sent) in [
+            (Port::ContainerA, Frame::udp((f.app(2), 53), (f.app(3), 4_000))),
+            (Port::ContainerA, opening((f.app(2), 4_000), (f.app(3), 80))),
+            (Port::Tunnel, Frame::ping(f.app(5), f.app(3))),
+        ] {
+            assert_eq!(node.forward(port, &sent).0, Port::ContainerB);
+        }
+        let mut seen: Vec<_> = node.tables.hash::<SeenKey, u64>("SEEN").keys().flatten().collect();
+        seen.sort();
+        assert_eq!(seen, [ANY_PORT, [0, 80]].map(|at| SeenKey::of_peer(DB, SeenKind::Caller, WEB, at)));
     }
     fn a_task_of_another_service_on_the_node_does_not(f) {
         let sent = opening((f.app(2), 4_000), (f.app(3), 80));

@@ -7,7 +7,7 @@ use aya_ebpf::{
     maps::{Array, HashMap, LruHashMap, PerCpuArray},
 };
 use shoal_maps::{
-    Address, CountedTask, DROP_REASONS, DropReason, Endpoint, Flow, FlowKey, MAX_BACKENDS,
+    Address, CountedTask, DropReason, Endpoint, Flow, FlowKey, MAX_BACKENDS, MAX_DROP_REASONS,
     MAX_ENDPOINTS, MAX_FLOWS, MAX_NODE_ADDRESSES, MAX_PORT_ENTRIES, MAX_PORT_TASKS, MAX_XDP_TASKS,
     PortKey, PortTasks, PortTasksKey, PublishedPort, XDP_FLOW_SETS, XDP_PORT_WORDS,
     XDP_SOURCE_WORDS, XdpConfig, XdpFlowSet, XdpTask,
@@ -43,7 +43,7 @@ pub(crate) static FLOWS: LruHashMap<FlowKey, Flow> = LruHashMap::with_max_entrie
 #[map]
 static BACKEND_STATS: Array<CountedTask> = Array::with_max_entries(MAX_BACKENDS, BPF_F_MMAPABLE);
 #[map]
-static DROPS: PerCpuArray<u64> = PerCpuArray::with_max_entries(DROP_REASONS.len() as u32, 0);
+static DROP_COUNTS: PerCpuArray<u64> = PerCpuArray::with_max_entries(MAX_DROP_REASONS, 0);
 
 /// Whether this is one of the node's own addresses.
 #[inline(always)]
@@ -62,7 +62,7 @@ pub(crate) fn is_endpoint(address: &Address) -> bool {
 /// Counts a dropped packet.
 #[inline(always)]
 pub(crate) fn dropped(reason: DropReason) {
-    if let Some(count) = DROPS.get_ptr_mut(reason as u32) {
+    if let Some(count) = DROP_COUNTS.get_ptr_mut(reason as u32) {
         // SAFETY: this CPU's own entry, and programs of one CPU do not interrupt each other.
         unsafe { *count += 1 }
     }

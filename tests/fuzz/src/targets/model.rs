@@ -96,7 +96,7 @@ fn options(input: &[u8]) -> bool {
         ServiceSpec { labels: Some(given.clone().into_iter().collect()), ..Default::default() };
     let on_node = ServiceOptions::from_accepted_labels(&node_options(&spec, &[]));
     let guard = shoal_labels::ALLOW_FROM.to_owned();
-    assert!(!given.contains_key(&guard) || on_node.allow_from.is_some(), "a policy is lost");
+    assert!(!given.contains_key(&guard) || on_node.checks_callers(), "a policy is lost");
     let Ok(accepted) = ServiceOptions::parse(&given) else { return false };
     // Only the managers set these two.
     assert_eq!(

@@ -214,6 +214,7 @@ fn description(index: usize) -> NodeDescription {
         round_trip_ms: 0,
         takes_all_ports: true,
         knows_port_addresses: true,
+        knows_egress_policies: true,
         host_networks: Default::default(),
         accepts_aes: true,
         knows_bans: true,

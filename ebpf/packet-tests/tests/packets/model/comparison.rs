@@ -5,7 +5,7 @@ use proptest::{prelude::*, sample::Index};
 use shoal_lb::model::{Arrival, Memory, Names, Program, Route, RunContext, Trace, Verdict, handle};
 use shoal_maps::{
     Address, Affinity, Attempt, Ejection, FROM_TASK, Flow, FlowKey, FragmentPorts, GENEVE_PORT,
-    LOOPBACK_IFINDEX,
+    LOOPBACK_IFINDEX, Resolved,
 };
 use shoal_packet_tests::{ACK, Family, Frame, Kind, Port, SYN, monotonic};
 
@@ -37,7 +37,7 @@ impl Comparison<'_> {
     /// Starts with these tables and without state of earlier cases.
     pub(crate) fn new<'a>(kernel: &'a mut Kernel, world: &RandomTable) -> Comparison<'a> {
         kernel.clear();
-        kernel.load(&world.table(&kernel.links()));
+        kernel.load_random(world);
         Comparison { kernel, arrived: vec![], out: vec![], packets: 0 }
     }
 
@@ -45,7 +45,7 @@ impl Comparison<'_> {
     pub(crate) fn all(mut self, events: &[Event]) -> Result<usize, TestCaseError> {
         for event in events {
             match event {
-                Event::Table(world) => self.kernel.load(&world.table(&self.kernel.links())),
+                Event::Table(world) => self.kernel.load_random(world),
                 Event::Packet(port, packet) => self.packet(*port, packet.clone())?,
                 Event::Host(packet) => self.host(&packet.bytes())?,
                 Event::Again(of) => {
@@ -348,9 +348,14 @@ fn difference(model: &Memory, kernel: &Memory, tolerance: u64) -> Option<String>
         |a, b| close(*a, *b),
         &mut found,
     );
+    let (ours, theirs) = (&model.destinations, &kernel.destinations);
+    let same_answer = |a: &Resolved, b: &Resolved| a.name == b.name && close(a.until, b.until);
+    compare("RESOLVED", &ours.resolved, &theirs.resolved, same_answer, &mut found);
+    compare("WATCHES", &ours.watches, &theirs.watches, PartialEq::eq, &mut found);
+    compare("SEEN", &ours.seen, &theirs.seen, |a, b| close(*a, *b), &mut found);
     compare("BACKEND_STATS", &model.stats, &kernel.stats, PartialEq::eq, &mut found);
     compare("TRAFFIC", &model.traffic, &kernel.traffic, PartialEq::eq, &mut found);
-    compare("DROPS", &model.drops, &kernel.drops, PartialEq::eq, &mut found);
+    compare("DROP_COUNTS", &model.drops, &kernel.drops, PartialEq::eq, &mut found);
     (!found.is_empty()).then(|| found.join("\n"))
 }
 

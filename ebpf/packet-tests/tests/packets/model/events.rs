@@ -168,7 +168,7 @@ fn ends(family: Family) -> impl Strategy<Value = (Port, End, End, Option<(u8, u3
                 let inside = address(family, other.unwrap_or(network), host);
                 let to = prop_oneof![
                     9 => Just(inside),
-                    1 => select(vec![family.outside(9), family.outside(1), family.loopback()]),
+                    2 => select(vec![family.outside(9), family.outside(8), family.outside(1), family.loopback()]),
                 ];
                 (Just(address(family, network, own)), to)
             })
@@ -243,13 +243,15 @@ fn options() -> impl Strategy<Value = Options> {
     let algorithm = prop_oneof![3 => Just(algorithms[0]), 1 => select(algorithms.to_vec())];
     let policy = (subsequence(vec![0, 1, 2], 0..=3), any::<bool>());
     let (rarely, policy) =
-        (|| proptest::bool::weighted(0.2), proptest::option::weighted(0.1, policy));
-    (algorithm, rarely(), rarely(), policy).prop_map(
-        |(algorithm, affinity, prefer_local, policy)| Options {
+        (|| proptest::bool::weighted(0.2), proptest::option::weighted(0.15, policy));
+    (algorithm, rarely(), rarely(), policy, any::<[bool; 2]>()).prop_map(
+        |(algorithm, affinity, prefer_local, policy, [has_destinations, watches])| Options {
             algorithm,
             affinity,
             prefer_local,
             policy,
+            has_destinations,
+            watches,
         },
     )
 }

@@ -6,10 +6,13 @@ use shoal_lb::{
     model::{Memory, Program, Verdict},
     plan,
 };
-use shoal_maps::{CONNECTION_STATES, DROP_REASONS, DropReason};
-use shoal_packet_tests::{Node, PASS, Port, REDIRECT, SHOT, test_run};
+use shoal_maps::{
+    ANY_PORT, CONNECTION_STATES, DROP_REASONS, DropReason, RESOLVED_LIFETIME, Resolved,
+    ResolvedKey, id,
+};
+use shoal_packet_tests::{Node, PASS, Port, REDIRECT, SHOT, monotonic, test_run};
 
-use super::table::Links;
+use super::table::{FAMILIES, Links, RandomTable, SERVICES};
 
 /// How long to wait for a packet that must come.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,6 +57,7 @@ impl Kernel {
     pub(crate) fn clear(&mut self) {
         self.load(&LbTable::default());
         self.maps.program_maps.attempts.clear();
+        self.maps.destinations.clear().expect("written");
         self.forget_flows();
     }
 
@@ -81,6 +85,22 @@ impl Kernel {
             self.maps.write(&change).expect("written");
         }
         self.contents = new;
+    }
+
+    /// Writes a random table with its containers' policies. All services were told one address outside.
+    pub(crate) fn load_random(&mut self, world: &RandomTable) {
+        self.load(&world.table(&self.links()));
+        let (table, maps) = (world.egress(&self.links()), &mut self.maps.destinations);
+        maps.loosen(&table).and_then(|()| maps.tighten(&table)).expect("written");
+        let value = Resolved { until: monotonic() + RESOLVED_LIFETIME / 2, name: 1 };
+        for (service, family) in SERVICES.iter().flat_map(|s| FAMILIES.map(|f| (id(s), f))) {
+            for address in [family.outside(1).into(), family.outside(9).into()] {
+                let open = ResolvedKey::at(service, address, ANY_PORT);
+                for key in [open, ResolvedKey::of_name(service, address)] {
+                    maps.resolved.insert(key, value, 0).expect("written");
+                }
+            }
+        }
     }
 
     pub(crate) fn links(&self) -> Links {

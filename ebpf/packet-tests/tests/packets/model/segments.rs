@@ -3,8 +3,8 @@
 use std::{net::IpAddr, time::Duration};
 
 use shoal_lb::{
-    EndpointEntry, LbTable, LocalVeth, NodeSettings, PolicyEntry, SegmentEntry, SegmentKind,
-    ServiceEntry,
+    EgressPolicy, EgressTable, EndpointEntry, LbTable, LocalVeth, NodeSettings, PolicyEntry,
+    SegmentEntry, SegmentKind, ServiceEntry,
     model::{Arrival, Names, Program, RunContext, Verdict, handle},
 };
 use shoal_maps::{DropReason, GROUP_VNI, MAX_FLOATING};
@@ -270,6 +270,22 @@ fn a_bridge_carries_packets_of_any_address_but_none_that_pass_for_another_networ
         }
         scene.load(&[(APP, SegmentKind::Closed, &[A, B])], vec![]);
         assert_eq!(scene.copies(Port::ContainerA, &to_group(Family::V4, APP, A)), []);
+    });
+}
+
+#[test]
+fn a_container_with_a_list_of_destinations_cannot_send_as_its_neighbour() {
+    scene(|scene| {
+        scene.load(&[(APP, SegmentKind::Bridge, &[A, B])], vec![]);
+        let forged = udp(address(Family::V4, APP, B), Family::V4.outside(9));
+        for (policy, refused) in [(None, 0), (Some(EgressPolicy::default()), 1)] {
+            let mut table = EgressTable::default();
+            table.containers.insert(scene.link(A), policy);
+            scene.kernel.maps.destinations.tighten(&table).unwrap();
+            let before = scene.dropped(DropReason::SpoofedSource);
+            scene.of_a(&forged, host_mac(scene.link(A)));
+            assert_eq!(scene.dropped(DropReason::SpoofedSource) - before, refused);
+        }
     });
 }
 

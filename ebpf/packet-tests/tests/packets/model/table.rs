@@ -1,8 +1,8 @@
 //! Random tables over few addresses, so that packets match them often.
 use shoal_lb::{
-    Algorithm, AllowedPort, BackendEntry, CanaryEntry, EgressInterfaceEntry, EndpointEntry,
-    IngressTaskEntry, LbTable, LocalVeth, MasqueradeSettings, NodeSettings, PolicyEntry, PortEntry,
-    Protocol, ServiceEntry, VipEntry,
+    Algorithm, AllowedPort, BackendEntry, CanaryEntry, EgressInterfaceEntry, EgressPolicy,
+    EgressTable, EndpointEntry, IngressTaskEntry, LbTable, LocalVeth, MasqueradeSettings,
+    NodeSettings, PolicyEntry, PortEntry, Protocol, ServiceEntry, VipEntry,
 };
 use shoal_packet_tests::{Family, host_mac, local_mac};
 use std::net::IpAddr;
@@ -49,6 +49,10 @@ pub(crate) struct Options {
     pub(crate) prefer_local: bool,
     /// Services that may connect, and whether clients outside may; `None`: all may.
     pub(crate) policy: Option<(Vec<usize>, bool)>,
+    /// Whether it has a list of destinations.
+    pub(crate) has_destinations: bool,
+    /// Whether it is watched, as far as it has a policy or such a list.
+    pub(crate) watches: bool,
 }
 
 /// Task `n` belongs to the service at `n % 3`.
@@ -104,6 +108,7 @@ impl RandomTable {
             let policy = options.policy.as_ref().map(|(from, outside)| PolicyEntry {
                 services: from.iter().map(|from| SERVICES[*from].into()).collect(),
                 outside: *outside,
+                watches: options.watches,
                 ports: [(0, false), (1, true)]
                     .map(|(of, by_proxy)| AllowedPort {
                         from: SERVICES[of].into(),
@@ -151,6 +156,23 @@ impl RandomTable {
             behind_gateways: FAMILIES.map(|family| family.outside(1)).to_vec(),
             ..MasqueradeSettings::default()
         }
+    }
+
+    /// The containers' policies. Container A has that of its first task.
+    pub(crate) fn egress(&self, links: &Links) -> EgressTable {
+        let mut table = EgressTable::default();
+        for (ifindex, task) in links.containers.into_iter().zip([2, 4]) {
+            let options = &self.options[usize::from(task) % 3];
+            let service = shoal_lb::id(SERVICES[usize::from(task) % 3]);
+            let (task, watches) = (shoal_lb::id(&id(task)), options.watches.into());
+            let policy = EgressPolicy { service, task, list: 0, watches };
+            table.containers.insert(ifindex, options.has_destinations.then_some(policy));
+            table.watched.insert(service, options.watches);
+            for family in FAMILIES {
+                table.allow(service, (family.outside(0), family.bits()), 8_080);
+            }
+        }
+        table
     }
 
     /// The table as the daemon gets it.

@@ -1,0 +1,116 @@
+//! Checks the labels that limit or watch a service's connections to the outside. What would get around
+//! them is refused.
+use super::{Verdict, check};
+use crate::error::invalid;
+use shoal_cores::network_of;
+use shoal_labels::{ALLOW_TO, PRIVILEGED, WATCH};
+use shoal_model::{
+    NodeNetwork, Privileges, State, attachments, docker, has_egress_policy, is_node_local,
+    own_resolvers, some_of,
+};
+use shoal_policy::Policy;
+use std::net::SocketAddr;
+
+/// Port of DNS (RFC 1035).
+const DNS: u16 = 53;
+
+/// `id` is the service's, if it exists.
+pub(crate) fn egress_policy(
+    state: &State,
+    id: Option<&str>,
+    spec: &docker::ServiceSpec,
+) -> Verdict {
+    let policy = Policy::parse(|name| spec.labels.as_ref()?.get(name)).map_err(invalid)?;
+    let Some(policy) = policy else { return Ok(()) };
+    let label = if policy.watches { WATCH } else { ALLOW_TO };
+    for attachment in attachments(spec) {
+        let is_direct =
+            network_of(state, attachment).filter(|network| is_node_local(&network.spec));
+        let name = match NodeNetwork::of(attachment) {
+            Some(NodeNetwork::Host) => Some(NodeNetwork::Host.as_str()),
+            _ => is_direct.map(|network| network.name()),
+        };
+        if let Some(name) = name {
+            return Err(invalid(format!(
+                "label {label}: on the network {name} packets leave without passing Shoal; use \
+                 an overlay network, and publish ports"
+            )));
+        }
+    }
+    let template = spec.task_template.as_ref();
+    check(
+        !template.is_some_and(|task| Privileges::of(task).is_ok_and(|asked| asked.privileged)),
+        format_args!(
+            "label {label}: a task with {PRIVILEGED} can get around it; remove one of them"
+        ),
+    )?;
+    for resolver in own_resolvers(spec).filter(|_| !policy.watches) {
+        check(
+            policy.allowed.has_address(resolver, DNS),
+            format_args!(
+                "label {ALLOW_TO}: it lacks the service's DNS server. Add {}, which can then be \
+                 asked for any name, or use the host's resolvers",
+                SocketAddr::new(resolver, DNS)
+            ),
+        )?;
+    }
+    // A service that has a policy can still be changed. Its tasks avoid such nodes.
+    if id.and_then(|id| state.services.get(id)).is_some_and(|old| has_egress_policy(&old.spec)) {
+        return Ok(());
+    }
+    let described = state.nodes.values().filter_map(|node| node.description.as_ref());
+    let earlier = described.filter(|node| !node.knows_egress_policies);
+    some_of(earlier.map(|node| &node.hostname)).map_or(Ok(()), |nodes| {
+        Err(invalid(format!(
+            "label {label}: node {nodes} has an earlier version, which would ignore it: upgrade \
+             or remove that node first"
+        )))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+    use shoal_model::{Change, Node, NodeDescription, Object};
+
+    fn refusal(state: &State, labels: Value, template: Value) -> String {
+        let spec = json!({"Labels": labels, "TaskTemplate": template});
+        let verdict = egress_policy(state, None, &serde_json::from_value(spec).unwrap());
+        verdict.err().map(|error| error.message).unwrap_or_default()
+    }
+
+    #[test]
+    fn what_would_get_around_a_list_is_refused() {
+        let state = State::default();
+        let with = |list: &str, template| refusal(&state, json!({ALLOW_TO: list}), template);
+        assert!(with("a..b", json!({})).contains("label shoal.policy.allow-to: \"a..b\""));
+        assert!(with("", json!({"Networks": [{"Target": "host"}]})).contains("network host"));
+        let privileged = json!({"ContainerSpec": {"Labels": {PRIVILEGED: "true"}}});
+        assert!(with("", privileged.clone()).contains("can get around it"));
+        assert_eq!(refusal(&state, json!({WATCH: "false"}), privileged), "");
+        let resolver = json!({"ContainerSpec": {"DNSConfig": {"Nameservers": ["2001:db8::53"]}}});
+        assert!(with("a.example", resolver.clone()).contains("Add [2001:db8::53]:53,"));
+        assert_eq!(with("[2001:db8::53]:53", resolver.clone()), "");
+        assert_eq!(refusal(&state, json!({WATCH: "true"}), resolver), "");
+        assert!(
+            refusal(&state, json!({WATCH: "yes"}), json!({})).contains("true, egress or false")
+        );
+    }
+
+    #[tokio::test]
+    async fn a_list_is_refused_while_a_node_would_ignore_it() {
+        let (_directory, store) = crate::testing::new_store().await;
+        for (id, knows_egress_policies) in [("a", true), ("b", false)] {
+            let said = NodeDescription {
+                knows_egress_policies,
+                hostname: id.into(),
+                ..Default::default()
+            };
+            let node = Node { description: Some(said), ..crate::testing::node(id) };
+            store.propose(vec![Change::Put(Object::Node(Box::new(node)))]).await.unwrap();
+            let refusal = store.read(|state| refusal(state, json!({ALLOW_TO: ""}), json!({})));
+            assert_eq!(refusal.contains("node b has an earlier version"), !knows_egress_policies);
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Traces a connection to a name outside the cluster, of a task whose service has a policy. It asks no
+//! resolver, and takes an address that the service was told. Pure.
+use super::{CLIENT_PORT, Endpoint, TraceInput, resolve, some_task, trace};
+use crate::{inspect::Names, policies::TaskPolicies};
+use shoal_labels::{ALLOW_TO, WATCH};
+use shoal_lb::{Address, AnswerKey, AnsweredName};
+use shoal_model::{FlowEnd, FlowTrace, TraceProtocol, TraceRequest, TraceStage};
+use shoal_policy::ALL_PORTS;
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+};
+
+/// As [`trace`], and also to such names.
+pub(crate) fn trace_by_name(
+    input: TraceInput<'_>,
+    question: &TraceRequest,
+    policies: &TaskPolicies,
+    answers: &BTreeMap<AnswerKey, AnsweredName>,
+) -> Result<FlowTrace, String> {
+    let TraceInput { table, node, local, hostname, .. } = input;
+    let task = match resolve(table, &question.from)?.0 {
+        Endpoint::Task(task) => task,
+        Endpoint::Service(service) => some_task(service, local)?,
+        Endpoint::Address(_) => return trace(input, question),
+    };
+    let (name, port) = question.to.rsplit_once(':').unwrap_or((&question.to, ""));
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    let known = resolve(table, &question.to);
+    let is_name = known.is_err() && name.contains('.');
+    let is_outside =
+        matches!(known, Ok((Endpoint::Address(to), _)) if super::task_at(table, to).is_none());
+    if (is_name || is_outside) && !local.contains_key(&task.id) {
+        let node = table.peers.get(&task.node_id).map_or("another node", |peer| &peer.hostname);
+        let (from, to) = (&task.name, &question.to);
+        return Err(format!(
+            "{from} runs on {node}, which decides about {to}: ask the daemon there"
+        ));
+    }
+    let Some((service, policy)) = policies.of_task(&task.id).filter(|_| is_name) else {
+        return trace(input, question);
+    };
+    let port = match port.parse::<u16>() {
+        Ok(port) => port,
+        Err(_) if port.is_empty() && question.protocol == TraceProtocol::Icmp => ALL_PORTS,
+        Err(_) => return Err(format!("{name} needs a port, as in {name}:443")),
+    };
+    let ports = policy.allowed.ports_of(&name);
+    let is_open = ports.iter().flatten().any(|open| [port, ALL_PORTS].contains(open));
+    let step = match &ports {
+        _ if policy.watches => {
+            format!("its service has the label {WATCH}: every name is forwarded")
+        }
+        None => format!("refused: not_allowed: {ALLOW_TO} of its service does not list {name}"),
+        Some(_) if is_open => format!("{ALLOW_TO} of its service lists {name}"),
+        Some(_) => format!("{ALLOW_TO} of its service lists {name}, but not for this connection"),
+    };
+    let stage = TraceStage {
+        program: "name server".into(),
+        given: format!("query for {name}"),
+        steps: vec![step],
+    };
+    let has_v6 = task.networks.iter().any(|at| at.v6.is_some());
+    let told = answers.iter().filter(|(key, answer)| {
+        let is_usable = key.address != Address::NONE && (has_v6 || key.address.is_v4());
+        key.service == service && answer.name == name && is_usable
+    });
+    let last = told.max_by_key(|(key, answer)| (key.address.is_v4(), answer.at));
+    let mut traced = match last.map(|(key, _)| IpAddr::from(key.address)) {
+        Some(address) => {
+            let to = SocketAddr::new(address, port).to_string();
+            trace(input, &TraceRequest { to, ..question.clone() })?
+        }
+        None => {
+            let own = task.networks.first().map(|at| SocketAddr::from((at.v4, CLIENT_PORT)));
+            let names = Names::new(table, node, local, hostname);
+            let outcome = match ports {
+                _ if policy.watches || is_open => {
+                    "the name has no known address yet; those of its answer will be open"
+                }
+                Some(_) => "the name is answered, and the connection refused",
+                None => "the name server says that there is no such name; no resolver is asked",
+            };
+            FlowTrace {
+                node: hostname.to_owned(),
+                protocol: question.protocol.to_string(),
+                source: own.map(|own| names.end(own)).unwrap_or_default(),
+                destination: FlowEnd { port, ..FlowEnd::default() },
+                stages: Vec::new(),
+                outcome: outcome.to_owned(),
+            }
+        }
+    };
+    traced.stages.insert(0, stage);
+    traced.destination.name = Some(name);
+    Ok(traced)
+}
