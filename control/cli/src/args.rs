@@ -19,6 +19,7 @@ mod migrate;
 mod network;
 mod node;
 mod overlay;
+mod policy;
 mod registry;
 mod resources;
 mod run;
@@ -53,6 +54,7 @@ pub(crate) use migrate::*;
 pub(crate) use network::*;
 pub(crate) use node::*;
 pub(crate) use overlay::*;
+pub(crate) use policy::*;
 pub(crate) use registry::*;
 pub(crate) use resources::*;
 pub(crate) use run::*;
@@ -153,6 +155,9 @@ pub enum Command {
     Ban(Ban),
     /// Lift bans
     Unban(Unban),
+    /// Find out which connections services need
+    #[command(subcommand)]
+    Policy(PolicyCommand),
     /// Join a network of a cluster as a guest, until Ctrl-C
     Connect {
         /// FILE from `network invite`

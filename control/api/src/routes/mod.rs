@@ -23,6 +23,7 @@ mod networks;
 mod nodes;
 mod overlay;
 mod plugins;
+mod policies;
 mod progress;
 mod pull;
 mod schedules;
@@ -79,6 +80,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(plugins::routes())
         .merge(balancer::routes())
         .merge(bans::routes())
+        .merge(policies::routes())
         .merge(http::routes())
         .merge(overlay::routes())
         .merge(diagnosis::routes())

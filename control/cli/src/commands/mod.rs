@@ -41,6 +41,7 @@ mod network_spec;
 mod node;
 mod overlay;
 mod pin;
+mod policy;
 mod pretty;
 mod processes;
 mod progress;
@@ -156,6 +157,7 @@ pub(crate) async fn run(
         Command::Audit(args) => audit::run(client, args).await?,
         Command::Ban(args) => ban::ban(client, args).await?,
         Command::Unban(args) => ban::unban(client, args).await?,
+        Command::Policy(command) => policy::run(client, command).await?,
         Command::Overlay(command) => overlay::run(client, command).await?,
         Command::Top(top) if top.words.is_empty() => top::run(client, top).await?,
         Command::Top(top) => processes::run(client, &top.words).await?,

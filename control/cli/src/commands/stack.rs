@@ -84,7 +84,7 @@ fn label(stack: &str) -> CliResult<String> {
 }
 
 /// The filter for objects with a label.
-fn labelled(label: &str) -> String {
+pub(super) fn labelled(label: &str) -> String {
     query(&json!({ "label": { label: true } }))
 }
 

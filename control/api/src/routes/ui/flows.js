@@ -8,6 +8,8 @@ import { PLOTTED, WINDOW } from './rates.js';
 // Further pairs are not counted, and further ports of a pair are not named.
 const MAX_PAIRS = 5000;
 const MAX_PORTS = 4;
+// A container chooses the names and addresses outside the cluster, so they get only so many of the pairs.
+const MAX_OUTSIDE_PAIRS = 200;
 // Drops by which a connection fails. Others are of packets that are late, or are sent again.
 const FATAL = ['no_backend', 'no_endpoint', 'no_port', ...ON_PURPOSE];
 
@@ -23,15 +25,18 @@ export const flows = new Stream(async (response) => {
   for await (const line of lines(response)) count(JSON.parse(line), performance.now());
 });
 
-function count({ Lost, Verdict, Reason, Protocol, Source, Destination, Backend }, now) {
+function count({ Lost, Verdict, Reason, Protocol, Source, Destination, Backend, Hook }, now) {
   if (Lost > 0) lastLoss = now;
   // Refusals by tasks are in their counters.
   if (Verdict === 'dropped' ? !FATAL.includes(Reason) : !['forwarded', 'refused'].includes(Verdict)) return;
-  const to = Backend?.Service ?? Destination.Service;
+  const service = Backend?.Service ?? Destination.Service;
+  // Nodes report the connections to the outside only of services with a policy.
+  const leaves = !service && (Destination.Name || Reason === 'not_allowed' || (Hook === 'container' && Verdict === 'forwarded' && !Backend));
+  const to = leaves ? Destination.Name ?? Destination.Address : service;
   const from = Source.Service ?? OUTSIDE;
   // A dropped packet for a task's own address may be an answer, which would make the server a caller.
   if (!to || (Verdict === 'dropped' && Destination.Task && !pairs.has(pairKey(from, to)))) return;
-  const pair = seen(from, to, `${Protocol} ${Destination.Port ?? ''}`.trim(), now);
+  const pair = seen(from, to, `${Protocol} ${Destination.Port ?? ''}`.trim(), now, leaves);
   if (!pair) return;
   if (!(now - pair.counts.at(-1)?.time < 1000)) pair.counts.push({ time: now, all: 0, failed: 0 });
   pair.counts.at(-1).all += 1;
@@ -40,11 +45,12 @@ function count({ Lost, Verdict, Reason, Protocol, Source, Destination, Backend }
   pair.reason = Reason ?? Verdict;
 }
 
-function seen(caller, to, port, now) {
+function seen(caller, to, port, now, leaves) {
   const from = caller === PROXY ? OUTSIDE : caller;
   const key = pairKey(from, to);
   if (to === PROXY || (pairs.size >= MAX_PAIRS && !pairs.has(key))) return null;
-  const pair = entry(pairs, key, () => ({ from, to, ports: new Set(), counts: [], open: 0 }));
+  if (leaves && !pairs.has(key) && sum([...pairs.values()], (pair) => Number(pair.leaves)) >= MAX_OUTSIDE_PAIRS) return null;
+  const pair = entry(pairs, key, () => ({ from, to, leaves: Boolean(leaves), ports: new Set(), counts: [], open: 0 }));
   if (pair.ports.size < MAX_PORTS) pair.ports.add(port);
   pair.time = now;
   return pair;
@@ -58,8 +64,8 @@ export function plainPairs(open) {
     pair.counts = pair.counts.filter(({ time }) => now - time < WINDOW);
     if (now - pair.time > PLOTTED) pairs.delete(key);
   }
-  for (const { Caller, Service, Port, Open } of Object.values(open?.Nodes ?? {}).flat()) {
-    const pair = seen(Caller, Service, `tcp ${Port}`, now);
+  for (const { Caller, Service, Port, Open, Outside } of Object.values(open?.Nodes ?? {}).flat()) {
+    const pair = seen(Caller, Service, `tcp ${Port}`, now, Outside);
     if (pair) pair.open += Open;
   }
   return [...pairs.values()].map(({ counts, ports, ...pair }) => {
