@@ -56,6 +56,7 @@ mod node_local;
 mod observability;
 mod overlay;
 mod plugins;
+mod policies;
 mod publish;
 mod purge;
 mod ranges;
