@@ -1,15 +1,6 @@
-# The clients within the cluster. Each request is a line: begin, end, node, path, 0 if all is well, output.
-repeat() {
-    while sleep "$2"; do
-        read -r begin _ </proc/uptime
-        output=$($3 2>&1)
-        code=$?
-        read -r end _ </proc/uptime
-        echo "$begin $end $HOSTNAME $1 $code" $output >>/reports/lines
-    done
-}
+# The clients within the cluster.
+. /soak/report.sh
 
-get() { timeout "$1" wget -q -O - "$2"; }
 web() { page=$(get 5 "http://web:$1/"); echo "$page"; [ "$page" = web ]; }
 names() {
     answer=$(timeout 5 nslookup -type=a tasks.web. 2>&1)

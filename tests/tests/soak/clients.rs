@@ -1,5 +1,6 @@
 //! Those who use and watch the cluster all the time. Each is a thread that adds to the history.
 
+mod forbidden;
 mod inside;
 mod outside;
 pub(crate) mod register;
@@ -22,7 +23,8 @@ use std::{
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn start<'scope>(scope: &'scope Scope<'scope, '_>, world: &'scope World) {
-    let watchers: [fn(&World); 5] = [inside::run, sizes::run, status::run, wire::run, writers::run];
+    let watchers: [fn(&World); 6] =
+        [forbidden::run, inside::run, sizes::run, status::run, wire::run, writers::run];
     for watcher in watchers {
         scope.spawn(move || watcher(world));
     }

@@ -110,6 +110,8 @@ pub(crate) enum Path {
     Mesh,
     Name,
     Closed,
+    /// From a task to a name that its list of destinations has.
+    Outside,
 }
 
 /// Which requests a fault or an action may cost.

@@ -22,6 +22,7 @@ const ALL: &[Plant] = &[
     ("writers", start_a_second_writer),
     ("requests", close_the_port),
     ("closed", open_the_vault),
+    ("closed", let_the_fetcher_out),
     ("nonces", repeat_a_message),
     ("plain", trust_unasked),
     ("status", claim_a_dead_host),
@@ -87,6 +88,13 @@ fn open_the_vault(world: &World) -> anyhow::Result<()> {
         world,
         "--label-rm shoal.policy.allow-clients --label-rm shoal.policy.allow-from shop_vault",
     )
+}
+
+fn let_the_fetcher_out(world: &World) -> anyhow::Result<()> {
+    world.insist("service update -d --label-add shoal.policy.watch=true fetcher")?;
+    sleep(8);
+    world.insist("service update -d --label-add shoal.policy.watch=false fetcher")?;
+    settle(world)
 }
 
 fn repeat_a_message(world: &World) -> anyhow::Result<()> {

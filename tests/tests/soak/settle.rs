@@ -128,7 +128,8 @@ fn clients(world: &World) -> anyhow::Result<()> {
         }
     }
     let paths = [Path::Database, Path::Published, Path::Route, Path::Vip, Path::Mesh, Path::Name];
-    let all = paths.into_iter().flat_map(|path| (0..NODES).map(move |node| (path, node)));
+    let paths = paths.into_iter().chain(world.wanted.lock().has_fetcher.then_some(Path::Outside));
+    let all = paths.flat_map(|path| (0..NODES).map(move |node| (path, node)));
     for (path, node) in all.chain(world.managers().into_iter().map(|node| (Path::Api, node))) {
         ensure!(served.contains(&(path, node)), "{path:?} has no answer at {}", name(node));
     }

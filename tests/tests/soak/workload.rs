@@ -6,7 +6,7 @@ use crate::{
     world::{NODES, PATIENCE, World, items, text, until},
 };
 use anyhow::Context as _;
-use shoal_tests::{Postgres, wait_for, web_image};
+use shoal_tests::{Outside, Postgres, WEB_IMAGE, wait_for, web_image};
 use std::{
     collections::BTreeMap,
     env, fs,
@@ -27,6 +27,7 @@ pub(crate) struct Wanted {
     pub(crate) password: u32,
     pub(crate) has_extra: bool,
     pub(crate) has_address: bool,
+    pub(crate) has_fetcher: bool,
 }
 
 impl Wanted {
@@ -38,6 +39,7 @@ impl Wanted {
             password: 0,
             has_extra: false,
             has_address: false,
+            has_fetcher: false,
         }
     }
 
@@ -46,6 +48,7 @@ impl Wanted {
         let all =
             [("db", 1), ("shop_web", self.replicas), ("shop_vault", 2), ("shop_caller", NODES)];
         let all = all.into_iter().chain(self.has_extra.then_some(("extra_app", 2)));
+        let all = all.chain(self.has_fetcher.then_some(("fetcher", NODES)));
         all.map(|(service, count)| (service.to_owned(), count)).collect()
     }
 
@@ -100,6 +103,25 @@ pub(crate) fn float(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Adds the service with a list of destinations, once all nodes have this version. It has a resolver of
+/// its own, since a host forgets its resolvers when it boots.
+pub(crate) fn fetch(world: &World) -> anyhow::Result<()> {
+    let (files, resolver) = (fs::canonicalize("soak")?, Outside::resolver());
+    let create = format!(
+        "service create -d --no-resolve-image --name fetcher --mode global --restart-delay 1s \
+         --hostname {{{{.Node.Hostname}}}} --dns {resolver} \
+         --label shoal.policy.allow-to=*.allowed.example:80,{resolver}:53 \
+         --mount type=bind,src={},dst=/soak,readonly --mount type=bind,src={},dst=/reports \
+         {WEB_IMAGE} sh /soak/fetcher.sh {}",
+        files.display(),
+        world.file("reports"),
+        Outside::FORBIDDEN
+    );
+    world.unless(&create, || Ok(world.get("/services/fetcher").is_ok()))?;
+    world.wanted.lock().has_fetcher = true;
+    Ok(())
+}
+
 pub(crate) fn remove_stack(world: &World, stack: &str) -> anyhow::Result<()> {
     let is_gone = || -> anyhow::Result<bool> {
         let networks = world.get("/networks")?;
@@ -116,7 +138,7 @@ pub(crate) fn remove_stack(world: &World, stack: &str) -> anyhow::Result<()> {
 pub(crate) fn remove(world: &World) -> anyhow::Result<()> {
     crate::actions::trust::set(world, "")?;
     world.command(&format!("address rm {FLOATING}"))?;
-    world.command("service rm db")?;
+    world.command("service rm db fetcher")?;
     world.command("config rm register")?;
     remove_stack(world, "extra")?;
     remove_stack(world, "shop")?;
