@@ -139,7 +139,8 @@ enum Task {
         /// images and containers, `dns` the name server of a container, `http` the HTTP proxy, `mesh`
         /// requests between services, `kernel` compares every path with the kernel's own, `change`
         /// measures what one more task costs a node, `failover` standby copies and floating addresses,
-        /// `tokens` a list with a token
+        /// `tokens` a list with a token,
+        /// `egress` traffic to the outside with a list of allowed names
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`

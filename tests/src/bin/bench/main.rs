@@ -4,6 +4,7 @@
 mod congestion;
 mod control;
 mod dns;
+mod egress;
 mod failover;
 mod http;
 mod kernel;
@@ -60,6 +61,8 @@ enum Bench {
     /// The name server of a container, compared with Docker's and with unbound (directory:
     /// SHOAL_PEERS)
     Dns,
+    /// Connections and throughput to the outside with 1,000 allowed names, compared with no policy
+    Egress,
     /// Standby copies and floating addresses (directory: SHOAL_POSTGRES)
     Failover {
         /// Run only this part
@@ -192,6 +195,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::Vip => vip::run(options.quick)?,
         Bench::Control { part } => control::run(part, options.quick)?,
         Bench::Dns => dns::run(options.quick)?,
+        Bench::Egress => egress::run(options.quick)?,
         Bench::Failover { part } => failover::run(part, options.quick)?,
         Bench::Http => http::run(options.quick)?,
         Bench::HttpProxy { config } if http::serve(&config) == ExitCode::SUCCESS => return Ok(()),

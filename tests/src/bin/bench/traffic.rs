@@ -40,6 +40,13 @@ pub(crate) struct Turn {
     pause: u64,
 }
 
+impl Turn {
+    /// So many calls without a pause.
+    pub(crate) fn of(calls: usize) -> Turn {
+        Turn { calls, pause: 0 }
+    }
+}
+
 /// Accepts and closes connections for ever. The server closes first, so that TIME_WAIT stays here
 /// and the client's ports remain free.
 pub(crate) fn accept(port: u16) -> anyhow::Result<()> {
@@ -58,15 +65,9 @@ pub(crate) fn connect(seconds: u64, to: &[SocketAddr]) -> anyhow::Result<()> {
         let to = to[index];
         let count = times[index].len();
         let call_start = Instant::now();
-        let mut stream = TcpStream::connect(to).with_context(|| format!("after {count}: {to}"))?;
+        let stream = TcpStream::connect(to).with_context(|| format!("after {count}: {to}"))?;
         times[index].push(call_start.elapsed().as_secs_f64() * 1e6);
-        match stream.read(&mut [0; 1]) {
-            Ok(0) => Ok(()),
-            Ok(_) => bail!("{to} sends something: it is not what accepts and closes"),
-            // The server has closed before this side could read.
-            Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(()),
-            Err(error) => Err(error).with_context(|| format!("after {count}: {to}")),
-        }
+        wait_for_close(stream).with_context(|| format!("after {count}: {to}"))
     })?;
     for (mut times, rate) in times.into_iter().zip(spent) {
         times.sort_by(f64::total_cmp);
@@ -76,12 +77,23 @@ pub(crate) fn connect(seconds: u64, to: &[SocketAddr]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns when the server that [`accept`]s has closed the connection.
+pub(crate) fn wait_for_close(mut stream: TcpStream) -> anyhow::Result<()> {
+    match stream.read(&mut [0; 1]) {
+        Ok(0) => Ok(()),
+        Ok(_) => bail!("it sends something: it is not what accepts and closes"),
+        // The server has closed before this side could read.
+        Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
 /// Calls a function for each of `count` targets in turn, so that other load on the machine affects
 /// all. Returns the rate per second for each target alone.
 ///
 /// The slowest hundredth is ignored. It contains pauses of the machine, each as long as hundreds of
 /// calls, which are randomly distributed over the targets.
-fn in_turn(
+pub(crate) fn in_turn(
     seconds: u64,
     count: usize,
     turn: Turn,

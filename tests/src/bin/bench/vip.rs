@@ -91,7 +91,7 @@ pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
 
 /// Returns the run with the median ratio. Each run measures Shoal and the peer in turn. The VIP is
 /// first in half of the runs.
-fn compare(
+pub(crate) fn compare(
     what: String,
     unit: &'static str,
     least: f64,
