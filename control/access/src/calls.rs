@@ -99,6 +99,8 @@ impl<'a> Scope<'a> {
         ensure(request.driver.as_deref() == Some("overlay"), || {
             admin_only("another network driver than overlay")
         })?;
+        let ipam = request.ipam.as_ref().and_then(|ipam| ipam.driver.as_deref());
+        ensure(matches!(ipam, None | Some("" | "default")), || admin_only("an IPAM plugin"))?;
         for (key, _) in request.options.iter().flatten() {
             ensure(["encrypted", MTU_OPTION].contains(&key.as_str()), || {
                 admin_only(format_args!("the driver option {key}"))

@@ -26,6 +26,8 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | CANARY_HEADER
         | TRANSPORT
         | ALLOW_FROM
+        | ALLOW_TO
+        | WATCH
         | ALLOW_CLIENTS
         | DENY_CLIENTS
         | PUBLISH_ADDRESSES

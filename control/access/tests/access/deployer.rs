@@ -337,6 +337,7 @@ fn networks_secrets_configs_and_images_are_made_only_under_the_stacks_names() {
         (json!({ "Driver": "macvlan" }), "driver"),
         (json!({ "Driver": "weave" }), "driver"),
         (json!({ "Driver": null }), "driver"),
+        (json!({ "IPAM": { "Driver": "infoblox" } }), "IPAM plugin"),
         (json!({ "Ingress": true }), "Ingress"),
         (json!({ "ConfigOnly": true }), "ConfigOnly"),
         (json!({ "IPAM": { "Config": [{ "Subnet": "192.0.2.0/24" }] } }), "IPAM.Config"),

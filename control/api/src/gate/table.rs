@@ -143,6 +143,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("POST /shoal/secrets/{}/preview", Deployers, Secret, All),
     route("POST /shoal/configs/{}/preview", Deployers, Config, All),
     route("GET /shoal/services/{}/explanation", Readers, Service, All),
+    route("GET /shoal/policy/suggestion/{}", Viewers, Service, All),
     route("GET /shoal/usage/{}", Readers, Service, All),
     route("GET /shoal/ended-logs/{}", Viewers, ServiceName, All),
     route("GET /shoal/ended-logs/{}/{}", Viewers, ServiceName, AsItIs),

@@ -12,6 +12,7 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/backups/snapshots /shoal/balancer /shoal/balancer/{} /shoal/bans /shoal/connections \
          /shoal/current-volumes /shoal/docker-user-rules /shoal/format /shoal/guest-nodes /shoal/guests \
          /shoal/host /shoal/http /shoal/nodes/{}/docker-user-rules /shoal/nodes/{}/volumes \
+         /shoal/policy/observation/{} \
          /shoal/overlay /shoal/tokens /shoal/trace /shoal/usage /shoal/volumes /shoal/volumes/{}/archive",
     ),
     (
