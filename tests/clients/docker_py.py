@@ -9,7 +9,7 @@ import tarfile
 import threading
 
 import docker
-from docker.errors import APIError, ContainerError, ImageNotFound, NotFound
+from docker.errors import APIError, BuildError, ContainerError, ImageNotFound, NotFound
 
 IMAGE = "shoal-web:1"
 SLEEP = ["sh", "-c", "trap 'exit 0' TERM; sleep 1000 & wait"]
@@ -218,9 +218,13 @@ def images(client):
 
 
 def build(client):
-    dockerfile = io.BytesIO(b"FROM " + IMAGE.encode())
-    error = refused(APIError, lambda: client.images.build(fileobj=dockerfile), "not supported")
-    assert "\n" not in error.explanation, error.explanation
+    def of(steps):
+        return client.images.build(fileobj=io.BytesIO(f"FROM {IMAGE}\n{steps}".encode()))[0]
+
+    image = of("RUN echo built >/note")
+    assert client.containers.run(image.id, ["cat", "/note"], remove=True) == b"built\n"
+    image.remove()
+    refused(BuildError, lambda: of("RUN exit 3"), "exit status 3")
 
 
 def node(client):

@@ -16,6 +16,8 @@ const PACKAGES: &[(&str, &str)] = &[
     ("busybox-static", "the images of tests are made of it"),
     ("procps", "lists the processes of a container"),
     ("bzip2", "decompresses archives for containers"),
+    ("buildah", "builds images"),
+    ("runc", "runs the steps of builds"),
     ("iproute2", "links and addresses of tests"),
     ("tcpdump", "captures what crosses the wire between nodes"),
     ("wireguard-go", "another WireGuard, for the overlay to talk to"),

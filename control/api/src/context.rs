@@ -34,6 +34,10 @@ pub struct ApiContext {
     pub image_source: Arc<dyn ImageSource>,
     /// Pulls images from registries.
     pub puller: Arc<Puller>,
+    /// Gets images from other nodes.
+    pub exchange: Arc<shoal_exchange::Exchange>,
+    /// Builds images.
+    pub builder: Arc<shoal_build::Builder>,
     /// All containers of this node, and what is the same for tasks and single containers.
     pub runtime: Runtime,
     /// Single containers: those that clients create. Also stops, starts and removes those of tasks.

@@ -5,6 +5,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use serde_json::json;
+use shoal_build::BuildError;
 use shoal_containers::RuntimeError;
 use shoal_images::ImageError;
 use shoal_model::{ControlError, ErrorKind};
@@ -92,6 +93,20 @@ impl From<ImageError> for ApiError {
             | ImageError::LastName { .. }
             | ImageError::ManyNames { .. } => StatusCode::CONFLICT,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        ApiError { status, message: e.to_string() }
+    }
+}
+
+impl From<BuildError> for ApiError {
+    fn from(e: BuildError) -> ApiError {
+        let status = match e {
+            BuildError::Image(e) => return e.into(),
+            BuildError::Invalid(_) => StatusCode::BAD_REQUEST,
+            BuildError::Missing { .. } => StatusCode::NOT_IMPLEMENTED,
+            BuildError::TooMany(_) => StatusCode::TOO_MANY_REQUESTS,
+            BuildError::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
+            BuildError::Failed(_) | BuildError::Io { .. } => StatusCode::INTERNAL_SERVER_ERROR,
         };
         ApiError { status, message: e.to_string() }
     }

@@ -134,11 +134,11 @@ async fn answer(ctx: ApiContext, routes: Router, mut request: Request) -> Respon
     }
 }
 
-/// Whether a request uploads the files of an image, a container or a volume.
+/// Whether a request uploads the files of a build, an image, a container or a volume.
 fn is_upload(method: &Method, path: &str) -> bool {
     let container = path.strip_prefix("/containers/").or(path.strip_prefix("/shoal/volumes/"));
     let archive = container.is_some_and(|rest| rest.ends_with("/archive"));
-    ["/images/create", "/images/load"].contains(&path) || archive && method == Method::PUT
+    ["/build", "/images/create", "/images/load"].contains(&path) || archive && method == Method::PUT
 }
 
 /// Removes the version from the path and checks it.

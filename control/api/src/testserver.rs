@@ -1,6 +1,7 @@
 //! The server over a [`MemorySwarm`] on a socket of its own, and the real `docker` as its client.
 //! For tests; needs root, since the container runtime creates a cgroup.
 use crate::{ApiContext, Authorization, DaemonInfo, Events, Listener, memory::MemorySwarm, serve};
+use shoal_build::{Builder, BuilderConfig};
 use shoal_common::spawn;
 use shoal_containers::{Runtime, RuntimeConfig};
 use shoal_images::{ImageError, ImageStore, Reference};
@@ -154,6 +155,8 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
     let images = ImageStore::open(&dir.join("images"));
     let images = Arc::new(images.expect("a new image store can be made"));
     let id = cgroup.clone();
+    let (data, run, cgroup_parent) = (dir.join("build"), dir.join("build-run"), cgroup.clone());
+    let builds = BuilderConfig { data, run, cgroup_parent, cache_size: 1 << 30 };
     let config = RuntimeConfig::new(dir.join("containers"), dir.join("exec"), cgroup);
     let runtime = Runtime::open(config, images.clone()).await;
     let runtime = runtime.expect("a container runtime can be opened: run the tests as root");
@@ -179,6 +182,11 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
     };
     ApiContext {
         puller: Arc::new(Puller::new(registries, images.clone())),
+        exchange: shoal_exchange::Exchange::new(
+            images.clone(),
+            tokio::sync::watch::channel(None).1,
+        ),
+        builder: Builder::open(builds, images.clone()).await,
         balancing: Arc::clone(&swarm) as _,
         tunnel: Arc::clone(&swarm) as _,
         image_source: Arc::clone(&swarm) as _,

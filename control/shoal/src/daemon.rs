@@ -22,6 +22,7 @@ use shoal_api::{
     ApiContext, Audit, Authorization, Events, Listener, LocalState, cluster_routers,
     read_only_router, serve_each,
 };
+use shoal_build::{Builder, BuilderConfig};
 use shoal_common::{boxed, spawn};
 use shoal_containers::{Runtime, RuntimeConfig};
 use shoal_exchange::Exchange;
@@ -141,6 +142,13 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let plugin_directories = runtime.volumes.plugins.clone();
     let authorization = Authorization::new(plugin_directories, arguments.authorization_plugins);
     let runtime = Runtime::open(runtime, Arc::clone(&images)).await?;
+    let builds = BuilderConfig {
+        data: arguments.data_root.join("build"),
+        run: arguments.exec_root.join("build"),
+        cgroup_parent: arguments.cgroup_parent.clone(),
+        cache_size: arguments.image_gc.build_cache_max_size,
+    };
+    let builder = Builder::open(builds, Arc::clone(&images)).await;
     shoal_transfer::thaw_all(&runtime).await;
     let standbys = Standbys::open(runtime.clone(), Arc::clone(&forwarded) as _)?;
     chores.spawn(boxed(Arc::clone(&standbys).run()));
@@ -228,6 +236,8 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         images,
         image_source: Arc::new(OtherNodes(Arc::clone(&exchange))),
         puller,
+        exchange,
+        builder,
         runtime,
         containers,
         guests: Arc::clone(&guests),
@@ -238,9 +248,8 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         ui: arguments.ui,
     };
     let directory = arguments.data_root.join("images");
-    chores.spawn(boxed(
-        ImageGc { settings: arguments.image_gc, directory, ctx: ctx.clone(), exchange }.run(),
-    ));
+    chores
+        .spawn(boxed(ImageGc { settings: arguments.image_gc, directory, ctx: ctx.clone() }.run()));
     let swarm = Arc::clone(&ctx.swarm);
     chores.spawn(boxed(guests.run(move || swarm.info().local_state == LocalState::Inactive)));
     let reload = spawn(reload.run(ctx.clone(), Arc::clone(&membership)));

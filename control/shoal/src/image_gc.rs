@@ -1,11 +1,15 @@
-//! Deletes unused images while their disk is too full.
+//! Deletes unused images and the build cache while their disk is too full.
 use clap::Args;
 use rustix::fs::statvfs;
 use shoal_api::{ApiContext, LocalState};
-use shoal_exchange::Exchange;
+use shoal_build::Prune;
 use shoal_images::{Image, Reference};
 use shoal_registry::Credentials;
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 use tokio::{
     task::block_in_place,
     time::{Instant, sleep, timeout},
@@ -30,6 +34,9 @@ pub(crate) struct ImageGcArguments {
     /// Time for which such an image must have been unused
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
     image_gc_min_age: Duration,
+    /// Size to which the build cache is trimmed after builds
+    #[arg(long, value_name = "SIZE", default_value = "10g", value_parser = crate::kept_logs::size)]
+    pub(crate) build_cache_max_size: u64,
 }
 
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
@@ -41,13 +48,12 @@ pub(crate) struct ImageGc {
     pub(crate) settings: ImageGcArguments,
     pub(crate) directory: PathBuf,
     pub(crate) ctx: ApiContext,
-    pub(crate) exchange: Arc<Exchange>,
 }
 
 impl ImageGc {
     /// Never returns, unless it is turned off.
     pub(crate) async fn run(self) {
-        let ImageGcArguments { image_gc_threshold: threshold, image_gc_min_age: min_age } =
+        let ImageGcArguments { image_gc_threshold: threshold, image_gc_min_age: min_age, .. } =
             self.settings;
         if threshold == 100 {
             return;
@@ -56,6 +62,9 @@ impl ImageGc {
         let mut due: BTreeMap<String, Instant> = BTreeMap::new();
         loop {
             sleep(min_age.clamp(INTERVALS[0], INTERVALS[1])).await;
+            if self.is_above(threshold) {
+                self.prune_build_cache(min_age).await;
+            }
             let mut images = block_in_place(|| self.ctx.images.list()).unwrap_or_default();
             let (containers, now) = (self.ctx.runtime.list(), Instant::now());
             images
@@ -69,6 +78,18 @@ impl ImageGc {
             {
                 due.insert(image.id.clone(), now + min_age * REPRIEVE);
                 self.collect(image).await;
+            }
+        }
+    }
+
+    /// It goes before any image, as no task needs it.
+    async fn prune_build_cache(&self, min_age: Duration) {
+        let unused_since = SystemTime::now().checked_sub(min_age).unwrap_or(UNIX_EPOCH).into();
+        let records = block_in_place(|| self.ctx.builder.cache());
+        if records.iter().any(|record| record.last_used < unused_since) {
+            let prune = Prune { unused_since: Some(unused_since), ..Prune::default() };
+            if let Err(error) = self.ctx.builder.prune(prune).await {
+                tracing::warn!(%error, "cannot delete unused records of the build cache");
             }
         }
     }
@@ -101,14 +122,14 @@ impl ImageGc {
         };
         let known = || (image.id.clone(), names.iter().map(Reference::to_string).collect());
         // Another node's copy spares the question to the registry.
-        if self.exchange.release(known(), false, delete()).await.is_some()
+        if self.ctx.exchange.release(known(), false, delete()).await.is_some()
             || !is_release(&image.id, &names) && !self.is_in_registry(&names).await
         {
             return;
         }
         match self.ctx.swarm.info().local_state {
             LocalState::Inactive => delete().await,
-            _ => drop(self.exchange.release(known(), true, delete()).await),
+            _ => drop(self.ctx.exchange.release(known(), true, delete()).await),
         }
     }
 

@@ -18,7 +18,7 @@ pub(crate) struct KeptLogArguments {
     ended_logs_max_size: u64,
 }
 
-fn size(text: &str) -> Result<u64, &'static str> {
+pub(crate) fn size(text: &str) -> Result<u64, &'static str> {
     parse_size(text, 1024.0).ok_or("want a size such as 500m")
 }
 

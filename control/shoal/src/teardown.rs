@@ -35,6 +35,7 @@ pub(crate) async fn run(arguments: DaemonArguments) -> Result<()> {
     }
     let runtime = Runtime::open(config, Arc::new(images)).await?;
     runtime.stop_all().await?;
+    block_in_place(|| shoal_build::end_builds(&cgroup_parent));
     shoal_network::tear_down(&exec_root, &bpf_root).await.context("remove the data plane")?;
     block_in_place(|| remove_cgroup_parent(&cgroup_parent))?;
     // A daemon that was killed has left its files at Docker's paths.

@@ -147,6 +147,15 @@ pub fn remove_parent(cgroup_parent: &str) -> io::Result<()> {
     Ok(())
 }
 
+/// Kills the processes in a cgroup and below it, and removes it from every hierarchy. Blocks until they
+/// have ended, for some seconds at most.
+pub fn kill_and_remove(path: &str) {
+    if let Ok(found) = Hierarchies::find() {
+        found.kill(path);
+        found.remove(path);
+    }
+}
+
 fn name_of(root: &Path) -> &str {
     root.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }

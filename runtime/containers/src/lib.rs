@@ -91,7 +91,10 @@ pub use app_armor::load_app_armor;
 pub use archive::{ExtractOptions, PathStat};
 pub use attach::{AttachInput, AttachOptions, Attachment};
 pub use cdi::DeviceRequest;
-pub use cgroup::{remove_parent as remove_cgroup_parent, v2_root as cgroup_v2_root};
+pub use cgroup::{
+    kill_and_remove as kill_cgroup, remove_parent as remove_cgroup_parent,
+    v2_root as cgroup_v2_root,
+};
 pub use config::RuntimeConfig;
 pub use controllers::Controller;
 pub use defaults::{ContainerDefaults, DnsDefaults};
@@ -107,6 +110,7 @@ pub use info::{ContainerInfo, ContainerState, ExitStatus, MountPoint, Stream};
 pub use leases::{Leases, uptime};
 pub use logs::{EndedLog, KeptLogs, LogEntry, LogOptions};
 pub use mount::{BindOptions, DriverOptions, ImageMount, Mount, VolumeMount};
+pub use oci::hosts as hosts_file;
 pub use oom::OomKills;
 pub use privileges::enforces_selinux;
 pub use propagation::Propagation;

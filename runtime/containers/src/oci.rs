@@ -259,7 +259,7 @@ fn has_v6_loopback(spec: &ContainerSpec) -> bool {
 /// The content of `/etc/hosts`. `host` is the host's own file, for containers in its network
 /// namespace. As in Docker, a container without IPv6 has no IPv6 addresses in it: its programs would
 /// try `::1` for `localhost`.
-pub(crate) fn hosts(spec: &ContainerSpec, host: Option<String>) -> String {
+pub fn hosts(spec: &ContainerSpec, host: Option<String>) -> String {
     let v6 = host.is_some() || has_v6_loopback(spec);
     let mut text = host.unwrap_or_else(|| match v6 {
         true => format!("{HOSTS}{HOSTS_V6}"),

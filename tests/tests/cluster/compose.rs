@@ -206,3 +206,24 @@ fn a_linked_service_is_found_after_its_address_has_changed() {
     project.run(&["start", "first"]);
     finds_first();
 }
+
+#[test]
+fn compose_builds_an_image_and_replaces_its_container_only_after_a_change() {
+    let Some(plugin) = provided("SHOAL_COMPOSE", "a build of Docker Compose") else { return };
+    let cluster = cluster();
+    let directory = cluster.directory().join("compose-built");
+    let project = Project::new(cluster.node(SPARE), &plugin, directory.clone());
+    project.write("name: built\nservices:\n  web:\n    build: source\n");
+    fs::create_dir(directory.join("source")).unwrap();
+    fs::write(directory.join("source/Dockerfile"), "FROM shoal-web:1\nCOPY note /\n").unwrap();
+    let up = |note: &str| {
+        fs::write(directory.join("source/note"), note).unwrap();
+        project.run(&["up", "--build", "-d"]);
+        assert_eq!(project.run(&["exec", "-T", "web", "cat", "/note"]).trim(), note);
+        project.run(&["ps", "-q"])
+    };
+    let first = up("one");
+    assert_eq!(up("one"), first);
+    assert_ne!(up("two"), first);
+    project.run(&["down", "--rmi", "local", "-t", "1"]);
+}

@@ -38,7 +38,7 @@ fn a_program_copies_files_and_makes_images_of_containers() {
 }
 
 #[test]
-fn a_program_that_builds_an_image_is_told_how_to_do_it() {
+fn a_program_builds_an_image() {
     check(&["build"]);
 }
 

@@ -18,7 +18,8 @@ use std::{collections::BTreeMap, sync::Arc};
 /// Maximum body of an answer that plugins get, bytes. Of longer ones they get status and headers.
 const MAX_RESPONSE: u64 = 1 << 20;
 /// Headers with credentials, which plugins do not get.
-const SECRET: [&str; 3] = ["authorization", "x-registry-auth", "x-registry-config"];
+const SECRET: [&str; 4] =
+    ["authorization", "shoal-build-secrets", "x-registry-auth", "x-registry-config"];
 /// Characters in a line of a certificate in PEM format (RFC 7468).
 const PEM_LINE: usize = 64;
 

@@ -5,7 +5,7 @@ mod config;
 mod filter;
 mod inspect;
 mod reference;
-mod transfer;
+pub(super) mod transfer;
 mod usage;
 
 pub(super) use commit::import;

@@ -3,6 +3,7 @@ mod access;
 mod auth;
 mod balancer;
 mod bans;
+mod build;
 mod cluster_volumes;
 mod container_files;
 mod container_usage;
@@ -65,6 +66,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(dependencies::routes())
         .merge(events::routes())
         .merge(images::routes())
+        .merge(build::routes())
         .merge(access::routes())
         .merge(auth::routes())
         .merge(pull::routes())

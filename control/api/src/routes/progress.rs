@@ -26,6 +26,16 @@ impl Reporter {
     pub(super) fn report(&self, step: Step) {
         drop(self.0.try_send(line(&step)));
     }
+
+    /// Queues a line that must not be lost. Waits while the client does not read.
+    pub(super) async fn send(&self, line: &Value) {
+        drop(self.0.send(text(std::slice::from_ref(line))).await);
+    }
+
+    /// Sends the head of the response before there is a line.
+    pub(super) async fn begin(&self) {
+        drop(self.0.send(Bytes::new()).await);
+    }
 }
 
 /// Starts work, and streams its progress to the client. The work returns the last lines. It ends

@@ -1,29 +1,13 @@
 //! Docker's calls that this version does not support. The refusal names the feature.
-use super::{methods::post, ok};
-use crate::{
-    context::ApiContext,
-    error::{Answer, ApiError},
-};
+use super::methods::post;
+use crate::{context::ApiContext, error::ApiError};
 use axum::Router;
-use serde_json::json;
 
 pub(super) fn routes() -> Router<ApiContext> {
-    Router::new()
-        .route("/build", post(build))
-        .route("/build/prune", post(build_prune))
-        // With these two calls buildx builds in Docker's daemon.
-        .route("/grpc", post(build))
-        .route("/session", post(build))
+    // With these two calls buildx builds in Docker's daemon.
+    Router::new().route("/grpc", post(buildkit)).route("/session", post(buildkit))
 }
 
-async fn build() -> ApiError {
-    ApiError::unsupported(
-        "build images with docker buildx in a container (docker buildx create --use --driver \
-         docker-container): building in the daemon is",
-    )
-}
-
-/// There is no build cache.
-async fn build_prune() -> Answer {
-    Ok(ok(json!({ "CachesDeleted": null, "SpaceReclaimed": 0 })))
+async fn buildkit() -> ApiError {
+    ApiError::unsupported("set DOCKER_BUILDKIT=0 to build with Buildah: BuildKit in the daemon is")
 }

@@ -197,7 +197,9 @@ fn unsupported_requests_are_refused_and_never_ignored() {
     for (path, body) in [
         ("/images/create?fromSrc=http://127.0.0.1/x.tar", Value::Null),
         ("/swarm/update?version=1", json!({ "TaskDefaults": { "LogDriver": { "Name": "x" } } })),
-        ("/build", Value::Null),
+        ("/build?squash=1", Value::Null),
+        ("/build?remote=http://127.0.0.1/x.tar", Value::Null),
+        ("/grpc", Value::Null),
     ] {
         let answer = f.post(path, body);
         assert_eq!(answer.status, 501, "{path}: {}", answer.text);
@@ -362,7 +364,7 @@ fn a_refusal_reaches_a_client_that_is_still_writing() {
     let mut stream = std::os::unix::net::UnixStream::connect(path).unwrap();
     let body = vec![b'x'; 8 << 20];
     let head = format!(
-        "POST /v1.50/build HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
+        "POST /v1.50/build?squash=1 HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     stream.write_all(head.as_bytes()).unwrap();

@@ -63,7 +63,7 @@ const FIXED: &[Fixed] = &[
     only(
         "feature",
         &["buildkit=false", "cdi=false", "cdi=true", "containerd-snapshotter=false"],
-        "Shoal has no builder and no containerd, and always reads --cdi-spec-dir",
+        "Shoal has no BuildKit and no containerd, and always reads --cdi-spec-dir",
     ),
     fixed("firewall-backend", NOTHING, NO_RULES),
     fixed("init-path", NOTHING, "the init process of --init is part of Shoal's program"),

@@ -20,7 +20,7 @@ const QUEUE: usize = 16;
 const CHUNK: usize = 256 << 10;
 
 /// Passes a request's body to `work`. The work is cancelled when the client disconnects.
-pub(super) async fn receive<T: Send + 'static>(
+pub(in crate::routes) async fn receive<T: Send + 'static>(
     body: Body,
     client: Option<Extension<ClientConnection>>,
     work: impl FnOnce(Upload, &Cancel) -> Result<T, ImageError> + Send + 'static,
@@ -56,7 +56,7 @@ pub(super) async fn receive<T: Send + 'static>(
 }
 
 /// Reads an upload on a thread that may block.
-pub(super) struct Upload {
+pub(in crate::routes) struct Upload {
     chunks: mpsc::Receiver<io::Result<Bytes>>,
     rest: Bytes,
 }

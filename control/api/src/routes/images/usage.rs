@@ -6,7 +6,7 @@ use crate::{
     convert::containers as convert,
     error::{Answer, ApiError},
     params::Params,
-    routes::{containers, ok, volumes},
+    routes::{build, containers, ok, volumes},
 };
 use axum::{Extension, extract::State};
 use chrono::{DateTime, Utc};
@@ -90,8 +90,11 @@ pub(super) async fn disk_usage(
         "Images": null,
         "Containers": null,
         "Volumes": null,
-        "BuildCache": wanted("build-cache").then(|| json!([])),
+        "BuildCache": null,
     });
+    if wanted("build-cache") {
+        answer["BuildCache"] = build::cache_usage(&ctx).await?;
+    }
     if wanted("image") {
         let (images, usage) = images(&ctx).await?;
         let containers = ctx.runtime.list();

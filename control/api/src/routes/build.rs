@@ -1,0 +1,132 @@
+//! Building images, with the protocol of Docker's classic builder.
+mod bases;
+mod cache;
+mod request;
+
+pub(super) use cache::usage as cache_usage;
+
+use super::{images::transfer::receive, methods::post, progress};
+use crate::{
+    context::ApiContext,
+    error::{Answer, ApiError},
+    params::{self, Params},
+    server::ClientConnection,
+};
+use axum::{Extension, Router, body::Body, extract::State, http::HeaderMap};
+use progress::Reporter;
+use request::BuildRequest;
+use serde_json::{Value, json};
+use shoal_build::{Build, Context, Network};
+use shoal_common::{short_id, spawn_to_end};
+use shoal_images::Reference;
+use shoal_standalone::LentNetwork;
+use std::{collections::VecDeque, sync::Arc};
+use tokio::sync::mpsc;
+
+/// Lines of a build that wait for its client. Then the build waits.
+const QUEUE: usize = 64;
+/// The last lines of a quiet build, which are shown if it fails.
+const QUIET_LINES: usize = 200;
+
+pub(super) fn routes() -> Router<ApiContext> {
+    Router::new().route("/build", post(build)).route("/build/prune", post(cache::prune))
+}
+
+async fn build(
+    State(ctx): State<ApiContext>,
+    client: Option<Extension<ClientConnection>>,
+    params: Params,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer {
+    let (options, request) = match request::read(&params, &headers) {
+        Ok(read) => read,
+        Err(refusal) => {
+            drop(params::buffer(body).await);
+            return Err(refusal);
+        }
+    };
+    let (builder, tags) = (Arc::clone(&ctx.builder), options.tags.clone());
+    let unpack = move |tar, cancel: &_| Ok(builder.receive(tar, options, cancel));
+    let context = receive(body, client, unpack).await??;
+    progress::stream(|reporter| async move {
+        // From here on errors are lines, and a client that leaves is noticed.
+        reporter.begin().await;
+        let is_quiet = request.is_quiet;
+        Ok(match run(ctx, context, request, &reporter).await {
+            Ok(id) => result(&id, &tags, is_quiet),
+            Err(error) => vec![failure(&error)],
+        })
+    })
+    .await
+}
+
+/// Returns the image's id.
+async fn run(
+    ctx: ApiContext,
+    context: Context,
+    request: BuildRequest,
+    reporter: &Reporter,
+) -> Result<String, ApiError> {
+    let mut bases = Vec::new();
+    for base in context.bases() {
+        bases.push(bases::provide(&ctx, base, &request, reporter).await?);
+    }
+    let BuildRequest { network_mode, extra_hosts, secrets, is_quiet, warnings, .. } = request;
+    for warning in warnings.iter().filter(|_| !is_quiet) {
+        reporter.send(&text(format!("[Warning] {warning}\n"))).await;
+    }
+    let (output, mut lines) = mpsc::channel(QUEUE);
+    // If the client leaves, `lines` is dropped. That ends the build, and its network is still returned.
+    let built = spawn_to_end(async move {
+        let id = context.id().to_owned();
+        let LentNetwork { namespace, hosts, resolv_conf } =
+            ctx.containers.lend_network(&id, network_mode, extra_hosts).await?;
+        let network = Network { namespace, hosts, resolv_conf };
+        let built = ctx.builder.build(Build { context, bases, network, secrets, output }).await;
+        ctx.containers.return_network(&id).await;
+        Ok::<String, ApiError>(built?)
+    });
+    let mut kept = VecDeque::new();
+    while let Some(line) = lines.recv().await {
+        if is_quiet {
+            kept.drain(..kept.len().saturating_sub(QUIET_LINES - 1));
+            kept.push_back(line);
+        } else {
+            reporter.send(&text(line)).await;
+        }
+    }
+    let built = built.await?;
+    for line in kept.into_iter().filter(|_| built.is_err()) {
+        reporter.send(&text(line)).await;
+    }
+    built
+}
+
+/// The last lines of a build. Clients find the image by their words.
+fn result(id: &str, tags: &[Reference], is_quiet: bool) -> Vec<Value> {
+    let mut lines = vec![json!({ "aux": { "ID": id } })];
+    if is_quiet {
+        lines.push(text(format!("{id}\n")));
+    } else {
+        lines.push(text(format!("Successfully built {}\n", short_id(id))));
+        lines.extend(
+            tags.iter().map(|tag| text(format!("Successfully tagged {}\n", tag.familiar()))),
+        );
+    }
+    lines
+}
+
+/// The last line of a build that has failed. Docker's client exits with the step's code.
+fn failure(error: &ApiError) -> Value {
+    let mut line = progress::failure(error);
+    let after = error.message.rsplit_once("exit status ").map(|(_, after)| after);
+    if let Some(code) = after.and_then(|after| after.split(';').next()?.parse::<u8>().ok()) {
+        line["errorDetail"]["code"] = code.into();
+    }
+    line
+}
+
+fn text(text: String) -> Value {
+    json!({ "stream": text })
+}

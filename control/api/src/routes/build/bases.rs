@@ -1,0 +1,74 @@
+//! Gets the images that a build needs: from this node, from another one, or from their registries.
+use super::request::BuildRequest;
+use crate::{
+    backend::LocalState,
+    context::ApiContext,
+    error::ApiError,
+    routes::{images::blocking, progress::Reporter},
+};
+use shoal_build::Base;
+use shoal_exchange::{ProvideError, Wanted};
+use shoal_images::{Image, ImageError, Reference};
+use shoal_registry::{Platform, PullRequest};
+
+/// Returns the id of the image in this node's store.
+pub(super) async fn provide(
+    ctx: &ApiContext,
+    base: &Base,
+    request: &BuildRequest,
+    reporter: &Reporter,
+) -> Result<String, ApiError> {
+    let platform = base.platform.as_deref().map(str::parse::<Platform>).transpose();
+    let platform = platform.map_err(ApiError::bad)?;
+    let suits = |image: &Image| {
+        platform.as_ref().is_none_or(|it| it.takes(&Platform::of_image(&image.config_json)))
+    };
+    let here = find(ctx, &base.name).await?;
+    if let Some(image) = here.as_ref().filter(|image| suits(image) && !request.pulls) {
+        return Ok(image.id.clone());
+    }
+    let image = Reference::parse(&base.name)?;
+    let credentials = request.credentials_for(&image);
+    let wanted = Wanted { name: image.clone(), image: None };
+    let pull = PullRequest { image, platform: platform.clone(), credentials };
+    let report = |step| {
+        if !request.is_quiet {
+            reporter.report(step)
+        }
+    };
+    let pull = async { ctx.puller.pull(&pull, &report).await.map(drop) };
+    // Nodes give each other only images for their own architecture.
+    let asks_nodes = !request.pulls
+        && platform.as_ref().is_none_or(|platform| *platform == Platform::host())
+        && ctx.swarm.info().local_state != LocalState::Inactive;
+    let provided = match asks_nodes {
+        true => ctx.exchange.provide(&wanted, pull).await,
+        false => pull.await.map_err(ProvideError::Pull),
+    };
+    let mismatch = |image: &Image| {
+        let (has, wants) = (Platform::of_image(&image.config_json), base.platform.as_deref());
+        format!("image {} is for {has}, not for {}", base.name, wants.unwrap_or_default())
+    };
+    match (provided, here.filter(|image| !suits(image))) {
+        (Ok(()), _) => {}
+        (Err(ProvideError::Store(error)), _) => return Err(error.into()),
+        (Err(ProvideError::Pull(error)), None) => return Err(error.into()),
+        (Err(ProvideError::Pull(error)), Some(other)) => {
+            return Err(ApiError::bad(format!("{} on this node: {error}", mismatch(&other))));
+        }
+    }
+    match find(ctx, &base.name).await? {
+        Some(image) if suits(&image) => Ok(image.id),
+        Some(other) => Err(ApiError::bad(mismatch(&other))),
+        None => Err(ImageError::NotFound { reference: base.name.clone() }.into()),
+    }
+}
+
+async fn find(ctx: &ApiContext, name: &str) -> Result<Option<Image>, ApiError> {
+    let name = name.to_owned();
+    blocking(ctx, move |images| match images.resolve(&name) {
+        Err(ImageError::NotFound { .. }) => Ok(None),
+        found => found.map(Some),
+    })
+    .await
+}

@@ -1,0 +1,298 @@
+//! [`Builder`]: admits builds, ends them, and keeps the cache within its bound.
+
+use crate::{
+    buildah::{self, Buildah},
+    cache::{self, CacheRecord, Prune, Pruned},
+    context::{Context, JobDirectory},
+    error::BuildError,
+    job::{Build, Job},
+    options::Options,
+    places::{Places, remove},
+};
+use parking_lot::Mutex;
+use shoal_common::{boxed, spawn};
+use shoal_containers::{kill_cgroup, new_id};
+use shoal_images::{Cancel, ImageError, ImageStore, in_own_thread};
+use std::{
+    io::Read,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+use tokio::{
+    sync::{RwLock, Semaphore},
+    time::sleep,
+};
+
+/// Builds that run at the same time. Others wait.
+const MAX_RUNNING: usize = 8;
+/// Builds that run, wait or send their contexts. Others are refused.
+const MAX_BUILDS: usize = 64;
+/// Interval at which a build's disk is looked at. A step cannot write the whole reserve in it.
+const DISK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What a [`Builder`] works with.
+#[derive(Clone, Debug)]
+pub struct BuilderConfig {
+    /// Directory for the cache and for contexts.
+    pub data: PathBuf,
+    /// Directory for what is gone after a reboot.
+    pub run: PathBuf,
+    /// The cgroup above all containers.
+    pub cgroup_parent: String,
+    /// Bytes to which the cache is trimmed after builds.
+    pub cache_size: u64,
+}
+
+/// The builds of one node.
+pub struct Builder {
+    places: Places,
+    images: Arc<ImageStore>,
+    cache_size: u64,
+    accepted: Arc<Semaphore>,
+    running: Semaphore,
+    /// Builds read it, and deleting from the cache writes it. Deleting never waits for it, as new builds
+    /// would then wait for one that may never end.
+    store: RwLock<()>,
+    /// Held by whoever may delete from the cache, so that a held `store` means a build to them.
+    deleting: tokio::sync::Mutex<()>,
+    /// Held while the files that builds share are written.
+    files: Mutex<()>,
+    /// Number of builds that have ended.
+    ended: AtomicU64,
+}
+
+/// Kills the builds of a daemon that has ended, and removes their cgroups. Blocks.
+pub fn end_builds(cgroup_parent: &str) {
+    end_all(&cgroup_of_builds(cgroup_parent));
+}
+
+fn end_all(builds: &str) {
+    kill_cgroup(builds);
+    // On a hybrid host runc also joins systemd's hierarchy, which Shoal has no other use for.
+    let named = PathBuf::from(format!("/sys/fs/cgroup/systemd{builds}"));
+    if shoal_common::remove_directories(&named).is_ok() {
+        let _ = named.parent().map(std::fs::remove_dir);
+    }
+}
+
+fn cgroup_of_builds(parent: &str) -> String {
+    shoal_common::clean_path(&format!("/{parent}/builds"))
+}
+
+/// Ends a build's processes when it is dropped, also as the daemon ends.
+struct Processes(String);
+
+impl Drop for Processes {
+    fn drop(&mut self) {
+        kill_cgroup(&self.0);
+    }
+}
+
+impl Builder {
+    /// Ends and removes what builds of an earlier daemon have left. A failure of that is logged: it must
+    /// not keep the daemon from starting.
+    #[boxed]
+    pub async fn open(config: BuilderConfig, images: Arc<ImageStore>) -> Arc<Builder> {
+        let BuilderConfig { data, run, cgroup_parent, cache_size } = config;
+        let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
+        let cgroup = cgroup_of_builds(&cgroup_parent);
+        let builder = Arc::new(Builder {
+            places: Places { data: absolute(data), run: absolute(run), cgroup },
+            images,
+            cache_size,
+            accepted: Arc::new(Semaphore::new(MAX_BUILDS)),
+            running: Semaphore::new(MAX_RUNNING),
+            store: RwLock::default(),
+            deleting: Default::default(),
+            files: Mutex::default(),
+            ended: AtomicU64::default(),
+        });
+        if builder.places.data.exists() {
+            let cleared = builder.blocking(|Builder { places, .. }| {
+                end_all(&places.cgroup);
+                remove(&places.jobs())?;
+                places.recover()
+            });
+            if let Err(error) = cleared.await {
+                tracing::warn!(%error, "cannot remove what earlier builds have left");
+            }
+            spawn(Arc::clone(&builder).tidy());
+        }
+        builder
+    }
+
+    /// Unpacks a context, plain or compressed, and reads its Dockerfile. Blocks.
+    ///
+    /// # Errors
+    /// If Buildah is missing, the node has too many builds, the disk is full, or the context or its
+    /// Dockerfile is not valid. Nothing of it is kept.
+    pub fn receive(
+        &self,
+        tar: impl Read + Send + 'static,
+        options: Options,
+        cancel: &Cancel,
+    ) -> Result<Context, BuildError> {
+        buildah::program()?;
+        let place = Arc::clone(&self.accepted).try_acquire_owned();
+        let _place = place.map_err(|_| BuildError::TooMany(MAX_BUILDS))?;
+        self.places.create()?;
+        let id = new_id();
+        let directory = JobDirectory { path: self.places.jobs().join(&id), id, _place };
+        Context::unpack(directory, tar, options, cancel)
+    }
+
+    /// Builds an image, stores it with its names, and returns its id. Afterwards none of the build's
+    /// processes is left. To end it early, close its output, and still wait for this future.
+    ///
+    /// # Errors
+    /// If a step fails, the disk is full, or the output is closed. No name has changed then.
+    #[boxed]
+    pub async fn build(self: &Arc<Self>, mut build: Build) -> Result<String, BuildError> {
+        let client = build.output.clone();
+        if self.running.available_permits() == 0 {
+            let _ = client.try_send(format!("Waiting for one of {MAX_RUNNING} other builds\n"));
+        }
+        let turn = tokio::select! {
+            turn = async { (self.running.acquire().await, self.store.read().await) } => turn,
+            () = client.closed() => return Err(ImageError::Cancelled.into()),
+        };
+        let id = build.context.id().to_owned();
+        let processes = Processes(format!("{}/{id}", self.places.cgroup));
+        let (places, images) = (&self.places, &self.images);
+        let mut job = Job { places, images, build: &mut build, used: Vec::new() };
+        let run = async {
+            self.open_store().await?;
+            job.run().await
+        };
+        let built = tokio::select! {
+            built = run => built,
+            () = client.closed() => Err(ImageError::Cancelled.into()),
+            () = self.disk_is_full() => Err(BuildError::DiskFull),
+        };
+        let used = job.used.into_iter().collect();
+        let noted = self.blocking(move |builder| {
+            drop(processes);
+            remove(&builder.places.run.join(id))?;
+            let _files = builder.files.lock();
+            cache::note_uses(&builder.places, used)
+        });
+        if let Err(error) = noted.await {
+            tracing::warn!(%error, "cannot note what a build has used of the cache");
+        }
+        self.ended.fetch_add(1, Ordering::SeqCst);
+        drop(turn);
+        spawn(Arc::clone(self).tidy());
+        built
+    }
+
+    /// Whether builds run. They may need any record of the cache.
+    pub fn is_building(&self) -> bool {
+        self.running.available_permits() < MAX_RUNNING
+    }
+
+    /// The records of the cache. Blocks.
+    pub fn cache(&self) -> Vec<CacheRecord> {
+        cache::records(&self.places)
+    }
+
+    /// Deletes records of the cache, or nothing while builds run.
+    ///
+    /// # Errors
+    /// If files cannot be deleted.
+    #[boxed]
+    pub async fn prune(self: &Arc<Self>, prune: Prune) -> Result<Pruned, BuildError> {
+        let _deleting = self.deleting.lock().await;
+        let ended = self.ended.load(Ordering::SeqCst);
+        // What takes long is done before builds have to wait.
+        let before = self.blocking(|builder| {
+            // A full disk must not keep the cache from being deleted.
+            let is_synced = !builder.places.is_open() || builder.places.sync().is_ok();
+            Ok((builder.cache(), is_synced))
+        });
+        let (before, is_synced) = before.await?;
+        let Ok(store) = self.store.try_write() else { return Ok(Pruned::default()) };
+        if self.ended.load(Ordering::SeqCst) != ended {
+            drop((store, _deleting));
+            return self.prune(prune).await;
+        }
+        let chosen = prune.choose(&before, self.places.space().0);
+        let is_all = before.iter().all(|record| record.mount.is_some() || chosen.contains(record));
+        let deleted_some = !is_all && self.delete_images(&chosen).await.inspect_err(|error| {
+            tracing::warn!(%error, "deleting the whole build cache, as a part of it cannot be");
+        }).is_ok();
+        let finish = move |Builder { places, .. }: &Builder| {
+            end_all(&places.cgroup);
+            if !deleted_some {
+                places.delete_layers()?;
+            }
+            chosen.iter().flat_map(|record| &record.mount).try_for_each(|path| remove(path))?;
+            places.delete_temporary()?;
+            if is_synced {
+                places.close()?;
+            }
+            if chosen.is_empty() && deleted_some {
+                return Ok(Pruned::default());
+            }
+            let after = cache::records(places);
+            let size = |all: &[CacheRecord]| all.iter().map(|record| record.size).sum::<u64>();
+            let reclaimed = size(&before).saturating_sub(size(&after));
+            let gone = before.into_iter().filter(|it| after.iter().all(|left| left.id != it.id));
+            Ok(Pruned { ids: gone.map(|record| record.id).collect(), reclaimed })
+        };
+        self.blocking(finish).await
+    }
+
+    /// Has Buildah delete the containers of builds that were killed, and the chosen images.
+    async fn delete_images(self: &Arc<Self>, chosen: &[CacheRecord]) -> Result<(), BuildError> {
+        let buildah = || Buildah::new(&self.places, "prune", &self.places.data);
+        if self.places.has_containers() {
+            buildah()?.run("rm", &["--all"]).await?;
+        }
+        let images = chosen.iter().filter(|record| record.mount.is_none());
+        let ids = Vec::from_iter(images.map(|record| record.id.as_str()));
+        if !ids.is_empty() {
+            self.open_store().await?;
+            // It fails for an image that went with the last one built on it, and goes on.
+            if let Err(error) = buildah()?.run("rmi", &ids).await {
+                tracing::debug!(%error, "not all chosen records of the build cache were deleted");
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes what builds have left, and trims the cache. The last build that ends gets to do it.
+    async fn tidy(self: Arc<Self>) {
+        if !self.is_building()
+            && let Err(error) =
+                self.prune(Prune { keep: self.cache_size, ..Prune::default() }).await
+        {
+            tracing::warn!(%error, "cannot trim the build cache");
+        }
+    }
+
+    async fn open_store(self: &Arc<Self>) -> Result<(), BuildError> {
+        let open = |builder: &Builder| {
+            let _files = builder.files.lock();
+            builder.places.open()
+        };
+        self.blocking(open).await
+    }
+
+    async fn disk_is_full(&self) {
+        while matches!(self.places.space(), (free, reserve) if free >= reserve) {
+            sleep(DISK_INTERVAL).await;
+        }
+    }
+
+    async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Builder) -> Result<T, BuildError> + Send + 'static,
+    ) -> Result<T, BuildError> {
+        let builder = Arc::clone(self);
+        in_own_thread(move || work(&builder)).await
+    }
+}

@@ -1,0 +1,42 @@
+//! Builds images with the host's Buildah.
+//!
+//! A build has three parts. [`Builder::receive`] unpacks the client's context and reads from its
+//! Dockerfile which images it needs. The caller puts these into the node's image store, and gets a
+//! network. [`Builder::build`] then runs Buildah, and adds the result to that store. Buildah never
+//! asks a registry. The pure cores are `dockerfile`, `options`, `output` and most of `cache`.
+//!
+//! **Tasks.** After each build a task tidies up and trims the cache, unless another build runs. A build
+//! ends when the receiver of its output is dropped.
+//!
+//! | path | what |
+//! |---|---|
+//! | `DATA/store` | Buildah's store: the cache of layers |
+//! | `DATA/tmp` | Buildah's temporary files, and the directories of `RUN --mount=type=cache` |
+//! | `DATA/jobs/<id>` | a build's context, and layers on their way between the two stores |
+//! | `DATA/used.json` | when each image of the cache was last used |
+//! | `DATA/busy` | exists while the store may have unfinished or unsynced files |
+//! | `RUN` | a tmpfs while builds run: settings, secrets, Buildah's records of its containers |
+
+mod buildah;
+mod builder;
+mod cache;
+mod context;
+mod dockerfile;
+mod error;
+mod job;
+mod options;
+mod output;
+mod places;
+mod sandbox;
+mod secrets;
+mod transfer;
+
+pub use builder::{Builder, BuilderConfig, end_builds};
+pub use cache::{CacheRecord, Prune, Pruned};
+pub use context::Context;
+pub use dockerfile::Base;
+pub use error::BuildError;
+pub use job::Build;
+pub use options::{Limits, Options};
+pub use sandbox::Network;
+pub use secrets::Secrets;

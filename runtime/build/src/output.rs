@@ -1,0 +1,201 @@
+//! Turns Buildah's output into the lines that Docker's clients know, and finds its error. Pure.
+
+use shoal_common::short_id;
+
+/// A longer line is passed on in pieces of about this size, bytes.
+const MAX_LINE: usize = 16 << 10;
+/// How Buildah's last words begin.
+const ERROR: &str = "Error: ";
+/// Parts of its messages about what it does not know, in lower case.
+const UNKNOWN: [&str; 5] = [
+    "unknown flag",
+    "only supports the",
+    "invalid mount type",
+    "flag provided but not defined",
+    "mount option",
+];
+
+/// `handle` takes what Buildah writes and returns text for the client; `finish` returns the rest.
+#[derive(Default)]
+pub(crate) struct Output {
+    /// Ids of the bases in Buildah's store, with the names that users know.
+    bases: Vec<(String, String)>,
+    /// Of standard output and of standard error.
+    unfinished: [Vec<u8>; 2],
+    /// The last line of standard error, if it looks like an error. If another one follows, it was a step's.
+    error: Option<String>,
+    /// Whether a program was for another architecture.
+    is_foreign: bool,
+    /// Ids of the images that the cache had, at most one for each instruction.
+    pub(crate) cached: Vec<String>,
+    /// Whether the last line began a step.
+    in_new_step: bool,
+}
+
+impl Output {
+    pub(crate) fn new(bases: Vec<(String, String)>) -> Output {
+        Output { bases, ..Output::default() }
+    }
+
+    pub(crate) fn handle(&mut self, bytes: &[u8], is_stderr: bool) -> Vec<String> {
+        let mut texts = Vec::new();
+        for piece in bytes.split_inclusive(|byte| b"\n\r".contains(byte)) {
+            let unfinished = &mut self.unfinished[usize::from(is_stderr)];
+            unfinished.extend(piece);
+            if piece.ends_with(b"\n") || piece.ends_with(b"\r") || unfinished.len() > MAX_LINE {
+                let mut line = String::from_utf8_lossy(&std::mem::take(unfinished)).into_owned();
+                for (id, name) in &self.bases {
+                    line = line.replace(id, name);
+                }
+                match is_stderr {
+                    true => self.error_line(line, &mut texts),
+                    false => self.line(line, &mut texts),
+                }
+            }
+        }
+        texts
+    }
+
+    fn error_line(&mut self, mut line: String, texts: &mut Vec<String>) {
+        self.is_foreign |= line.to_ascii_lowercase().contains("exec format error");
+        if is_about_storing(&line) || self.error.is_some() && line.trim().is_empty() {
+            return;
+        }
+        texts.extend(self.error.take().map(red));
+        // A step's last output may lack its newline.
+        match line.find(ERROR).filter(|at| *at == 0 || line.contains(" STEP ")) {
+            Some(at) => {
+                texts.extend((at > 0).then(|| red(format!("{}\n", &line[..at]))));
+                self.error = Some(line.split_off(at));
+            }
+            None => texts.push(red(line)),
+        }
+    }
+
+    fn line(&mut self, line: String, texts: &mut Vec<String>) {
+        let in_new_step = std::mem::take(&mut self.in_new_step);
+        // With several stages, `[1/2] ` comes first.
+        let stage = line.strip_prefix('[').and_then(|rest| rest.split_once("] "));
+        let (stage, rest) = line.split_at(stage.map_or(0, |(stage, _)| stage.len() + 3));
+        let step = rest.strip_prefix("STEP ").and_then(|step| step.split_once(": "));
+        if let Some((number, instruction)) = step {
+            self.in_new_step = true;
+            texts.push(format!("{stage}Step {number} : {instruction}"));
+        } else if let Some(id) = line.strip_prefix("--> Using cache ").filter(|_| in_new_step) {
+            if self.cached.len() < crate::dockerfile::MAX_INSTRUCTIONS {
+                self.cached.push(id.trim().to_owned());
+            }
+            texts.push(" ---> Using cache\n".to_owned());
+        } else if let Some(id) = line.trim_end().strip_prefix("--> ").filter(|id| is_hex(id)) {
+            texts.push(format!(" ---> {}\n", short_id(id)));
+        } else if !is_about_storing(rest) {
+            texts.push(line);
+        }
+    }
+
+    /// The last text, and if Buildah has failed its error, with a remedy if one is known.
+    pub(crate) fn finish(
+        &mut self,
+        has_failed: bool,
+        has_here_documents: bool,
+    ) -> (Vec<String>, Option<String>) {
+        let mut texts = Vec::new();
+        for is_stderr in [false, true] {
+            if !self.unfinished[usize::from(is_stderr)].is_empty() {
+                texts.extend(self.handle(b"\n", is_stderr));
+            }
+        }
+        texts.extend(self.error.take_if(|_| !has_failed).map(red));
+        let error = self.error.take().map(|error| {
+            let error = error.trim_start_matches(ERROR).trim_end();
+            let lower = error.to_ascii_lowercase();
+            let remedy = if self.is_foreign {
+                "; the step's program is for another architecture: build on a node of that one, or \
+                 install qemu-user-static"
+            } else if has_here_documents && (lower.contains("unknown instruction") || error.contains("<<")) {
+                "; if this node's Buildah lacks here-documents, as those before 1.33 and some \
+                 distributions' packages do: install a newer one, or put the text into a file"
+            } else if UNKNOWN.iter().any(|words| lower.contains(words)) {
+                "; this node's Buildah lacks that option: install a newer one, or leave the option out"
+            } else {
+                ""
+            };
+            format!("{error}{remedy}")
+        });
+        (texts, error)
+    }
+}
+
+/// Docker's clients get standard error in this form.
+fn red(text: String) -> String {
+    format!("\x1b[91m{text}\x1b[0m")
+}
+
+fn is_hex(text: &str) -> bool {
+    text.len() > 10 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Whether a line tells of Buildah's own store, in which the user has no image.
+fn is_about_storing(line: &str) -> bool {
+    const LINES: [&str; 4] = [
+        "COMMIT",
+        "Getting image source signatures",
+        "Writing manifest to image destination",
+        "Storing signatures",
+    ];
+    LINES.contains(&line.trim_end())
+        || ["Copying blob sha256:", "Copying config sha256:"].iter().any(|it| line.starts_with(it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn all(written: &str, has_here_documents: bool) -> (String, Option<String>) {
+        let has_failed = written.contains(ERROR);
+        let mut output = Output::new(vec![("4449537b".to_owned(), "app:1".to_owned())]);
+        let pieces = written.as_bytes().chunks(7);
+        let mut texts = Vec::from_iter(pieces.flat_map(|piece| output.handle(piece, has_failed)));
+        let (rest, error) = output.finish(has_failed, has_here_documents);
+        texts.extend(rest);
+        (texts.concat(), error)
+    }
+
+    #[test]
+    fn steps_are_shown_as_by_docker() {
+        let written = "[1/2] STEP 1/2: FROM 4449537b\nSTEP 2/2: RUN é\n--> Using cache 12ab\n\
+            --> 0123456789abcdef\n[2/2] COMMIT\nStoring signatures\nlast";
+        let expected = "[1/2] Step 1/2 : FROM app:1\nStep 2/2 : RUN é\n ---> Using cache\n \
+            ---> 0123456789ab\nlast\n";
+        assert_eq!(all(written, false), (expected.to_owned(), None));
+    }
+
+    #[test]
+    fn only_the_last_error_is_buildahs() {
+        let (text, error) =
+            all("Error: of npm\nno endError: building at STEP \"RUN x\": 1\n", false);
+        assert_eq!(text, red("Error: of npm\n".into()) + &red("no end\n".into()));
+        assert_eq!(error.unwrap(), "building at STEP \"RUN x\": 1");
+    }
+
+    #[test]
+    fn what_buildah_lacks_is_named_with_the_remedy() {
+        for (written, has_here_documents, remedy) in [
+            ("Error: COPY only supports the --chmod flag\n", false, "lacks that option"),
+            ("Error: Unknown instruction: \"EOF\"\n", true, "lacks here-documents"),
+            (
+                "exec /bin/sh: exec format error\nError: exit status 1\n",
+                false,
+                "another architecture",
+            ),
+        ] {
+            assert!(all(written, has_here_documents).1.unwrap().contains(remedy), "{written}");
+        }
+    }
+
+    #[test]
+    fn a_line_without_end_is_not_kept() {
+        let mut output = Output::default();
+        assert_eq!(output.handle(&[b'x'; MAX_LINE + 1], false).len(), 1);
+    }
+}

@@ -1,0 +1,247 @@
+//! Builds with the Buildah in `PATH`, without a daemon and without a network.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use serde_json::json;
+use shoal_build::{Build, BuildError, Builder, BuilderConfig, Network, Options, Prune, Secrets};
+use shoal_images::{Cancel, ImageStore, Reference, testimage};
+use std::{
+    fs,
+    io::Cursor,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tar::{EntryType, Header};
+use tempfile::TempDir;
+use tokio::{sync::mpsc, task::block_in_place, time::sleep};
+
+struct Node {
+    directory: TempDir,
+    cgroup: String,
+    images: Arc<ImageStore>,
+    builder: Arc<Builder>,
+}
+
+impl Node {
+    /// It has the image `base`. With `disk`, its builds have a file system of that size.
+    async fn new(cache_size: u64, disk: Option<&std::ffi::CStr>) -> Node {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name| directory.path().join(name);
+        let images = Arc::new(ImageStore::open(&path("images")).unwrap());
+        let layer = testimage::busybox_layer(Path::new("/bin/busybox"), &[]).unwrap();
+        let config = json!({ "Healthcheck": { "Test": ["CMD", "true"] }, "Env": ["PATH=/bin"] });
+        images.load(&*testimage::docker_archive("base:latest", config, &[layer]).unwrap()).unwrap();
+        let (data, run) = (path("build"), path("run"));
+        if let Some(options) = disk {
+            fs::create_dir(&data).unwrap();
+            mount("tmpfs", &data, "tmpfs", MountFlags::empty(), options).unwrap();
+        }
+        let cgroup = format!("shoal-build-test{}", directory.path().file_name().unwrap().display());
+        let config = BuilderConfig { data, run, cgroup_parent: cgroup.clone(), cache_size };
+        Node { builder: Builder::open(config, images.clone()).await, directory, cgroup, images }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    /// The client leaves at a line that is `leave`. Returns the result and the output.
+    async fn run(
+        &self,
+        tar: Vec<u8>,
+        options: Options,
+        secrets: Secrets,
+    ) -> (Result<String, BuildError>, String) {
+        let receive = || self.builder.receive(Cursor::new(tar), options, &Cancel::default());
+        let context = match block_in_place(receive) {
+            Ok(context) => context,
+            Err(error) => return (Err(error), String::new()),
+        };
+        let bases = context.bases().iter().map(|base| self.images.resolve(&base.name).unwrap().id);
+        let (bases, (output, mut lines)) = (bases.collect(), mpsc::channel::<String>(1));
+        let read = async move {
+            let mut text = String::new();
+            while let Some(line) = lines.recv().await.filter(|line| line != "leave\n") {
+                text += &line;
+            }
+            text
+        };
+        let build = Build { context, bases, network: Network::default(), secrets, output };
+        tokio::join!(self.builder.build(build), read)
+    }
+
+    async fn build(&self, dockerfile: &str) -> (Result<String, BuildError>, String) {
+        self.run(tar(&[("Dockerfile", dockerfile)], 0), app(), Secrets::default()).await
+    }
+
+    /// A file in the layers of `app`.
+    fn file(&self, name: &str) -> Option<PathBuf> {
+        let layers = self.images.layer_directories(&self.images.resolve("app").unwrap());
+        layers.iter().rev().map(|layer| layer.join(name)).find(|path| path.exists())
+    }
+
+    /// Waits until builds have left no mount, cgroup and context.
+    async fn settle(&self) {
+        let cgroup = shoal_containers::cgroup_v2_root().unwrap().join(&self.cgroup).join("builds");
+        let deadline = Instant::now() + Duration::from_secs(120);
+        let has_files =
+            |name| fs::read_dir(self.path(name)).is_ok_and(|mut it| it.next().is_some());
+        while cgroup.exists() || has_files("run") || has_files("build/jobs") {
+            assert!(Instant::now() < deadline, "a build has left something");
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        shoal_build::end_builds(&self.cgroup);
+        shoal_containers::kill_cgroup(&self.cgroup);
+        for name in ["run", "build"] {
+            let _ = unmount(self.path(name), UnmountFlags::DETACH);
+        }
+    }
+}
+
+fn app() -> Options {
+    Options { tags: vec![Reference::parse("app").unwrap()], ..Options::default() }
+}
+
+/// A content that begins with `->` is the target of a link.
+fn tar(files: &[(&str, &str)], mtime: u64) -> Vec<u8> {
+    let mut tar = tar::Builder::new(Vec::new());
+    for (name, mut content) in files.iter().copied() {
+        let mut header = Header::new_gnu();
+        header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+        if let Some(target) = content.strip_prefix("->") {
+            header.set_entry_type(EntryType::Symlink);
+            header.set_link_name(target).unwrap();
+            content = "";
+        }
+        header.set_size(content.len() as u64);
+        header.set_mode(0o644);
+        header.set_uid(1000);
+        header.set_gid(1000);
+        header.set_mtime(mtime);
+        header.set_cksum();
+        tar.append(&header, content.as_bytes()).unwrap();
+    }
+    tar.into_inner().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_same_sources_give_the_same_image_and_a_change_only_its_layer() {
+    let node = Node::new(1 << 30, None).await;
+    let dockerfile = "FROM base AS Tools\nARG WORD\nRUN echo $WORD >/made\n\
+        FROM base\nCOPY --from=tools /made /\nCOPY . /src\nCMD [\"sh\"]\n";
+    let build = async |source, mtime| {
+        let files = [("Dockerfile", dockerfile), (".dockerignore", "Docker*"), ("a", source)];
+        let labels = [("a".into(), "$b \"c\"".into()), ("d".into(), String::new())].into();
+        let options =
+            Options { labels, arguments: [("WORD".into(), "x,y".into())].into(), ..app() };
+        let (id, output) = node.run(tar(&files, mtime), options, Secrets::default()).await;
+        node.images.resolve(&id.expect(&output)).unwrap()
+    };
+    let first = build("1", 100).await;
+    assert_eq!(fs::read(node.file("made").unwrap()).unwrap(), b"x,y\n");
+    assert_eq!(node.file("src/Dockerfile"), None);
+    assert_eq!(first.config_json["config"]["Labels"]["a"], "$b \"c\"");
+    assert_eq!(first.config_json["config"]["Healthcheck"]["Test"][1], "true");
+    assert_eq!(build("1", 200).await.id, first.id);
+
+    let inode = || node.file("made").unwrap().metadata().unwrap().ino();
+    let (before, second) = (inode(), build("2", 200).await);
+    assert_eq!((&second.layers[..2], inode()), (&first.layers[..2], before));
+    assert_eq!(fs::read(node.file("src/a").unwrap()).unwrap(), b"2");
+    assert_eq!(build("1", 300).await.id, first.id);
+    node.settle().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secret_is_in_memory_and_in_no_file_afterwards() {
+    let node = Node::new(1 << 30, None).await;
+    let header = STANDARD.encode(json!({ "key": STANDARD.encode("hunter\0two") }).to_string());
+    let dockerfile = "FROM base\nRUN --mount=type=secret,id=key wc -c /run/secrets/key; \
+        stat -f -c 'on %T' /run/secrets/key";
+    let secrets = Secrets::decode(header.as_bytes()).unwrap();
+    let (id, output) = node.run(tar(&[("Dockerfile", dockerfile)], 0), app(), secrets).await;
+    id.expect(&output);
+    assert!(output.contains("10 /run/secrets/key\non tmpfs\n"), "{output}");
+    node.settle().await;
+    let mut grep = std::process::Command::new("grep");
+    let found = grep.args(["-rlaP", r"hunter\x00two"]).arg(node.directory.path()).output().unwrap();
+    assert_eq!((found.status.code(), found.stdout), (Some(1), Vec::new()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_build_that_fails_or_is_left_changes_no_name_and_leaves_nothing() {
+    let node = Node::new(1 << 30, Some(c"size=200m")).await;
+    let good = node.build("FROM base\nRUN touch /good").await.0.unwrap();
+    let (failed, output) = node.build("FROM base\nRUN echo why >&2; exit 3").await;
+    let failed = failed.unwrap_err().to_string();
+    assert!(
+        failed.contains("exit status 3") && output.contains("\x1b[91mwhy\n"),
+        "{failed}: {output}"
+    );
+    let (left, _) = node.build("FROM base\nRUN sleep 999 & echo leave; sleep 999").await;
+    assert!(left.unwrap_err().to_string().contains("closed the connection"));
+    node.settle().await;
+    // The cache has outlived both.
+    assert_eq!(node.build("FROM base\nRUN touch /good").await.0.unwrap(), good);
+    let (full, output) = node.build("FROM base\nRUN cat /dev/zero >/all; sleep 999").await;
+    assert!(matches!(full, Err(BuildError::DiskFull)), "{full:?}: {output}");
+    node.settle().await;
+    assert_eq!(node.images.list().unwrap().len(), 2);
+    assert_eq!(node.images.resolve("app").unwrap().id, good);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_in_a_context_leads_out_of_it() {
+    let node = Node::new(1 << 30, None).await;
+    let outside = node.path("outside");
+    fs::create_dir(&outside).unwrap();
+    fs::write(outside.join("file"), "FROM base").unwrap();
+    let (to_directory, to_file) =
+        (format!("->{}", outside.display()), format!("->{}/file", outside.display()));
+    for (files, expected) in [
+        (&[("../../../../outside/new", "x")][..], "its path leaves the directory"),
+        (&[("Dockerfile", to_file.as_str())], "Cannot locate specified Dockerfile"),
+        (&[("out", &to_directory), ("Dockerfile", "FROM base\nCOPY out/file /")], "no such file"),
+        (&[("out", &to_directory), ("out/new", "x")], ""),
+    ] {
+        let refusal = node.run(tar(files, 0), app(), Secrets::default()).await.0.unwrap_err();
+        assert!(refusal.to_string().contains(expected), "{refusal}");
+    }
+    let mut cut = tar(&[("Dockerfile", "FROM base"), ("big", &"x".repeat(9_000))], 0);
+    cut.truncate(4_000);
+    let refusal = node.run(cut, app(), Secrets::default()).await.0.unwrap_err();
+    assert!(refusal.to_string().contains("invalid build context"), "{refusal}");
+    assert_eq!(fs::read_dir(outside).unwrap().count(), 1);
+    node.settle().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cache_keeps_its_bound_and_what_was_used_last() {
+    const BOUND: u64 = 14 << 20;
+    let node = Node::new(BOUND, None).await;
+    let step = |name| format!("FROM base\nRUN head -c 5000000 /dev/urandom >/{name}");
+    let size = || node.builder.cache().iter().map(|record| record.size).sum::<u64>();
+    let mut ids = Vec::new();
+    for name in ["a", "b", "a", "c", "a", "b"] {
+        ids.push(node.build(&step(name)).await.0.unwrap());
+        node.settle().await;
+        assert!(size() <= BOUND, "{:?}", node.builder.cache());
+    }
+    assert!(ids[0] == ids[4] && ids[1] != ids[5], "{ids:?}");
+    node.build("FROM base\nRUN --mount=type=cache,target=/c touch /c/x").await.0.unwrap();
+    node.settle().await;
+    assert!(node.builder.cache().iter().any(|record| record.mount.is_some()));
+    let before = size();
+    assert_eq!(node.builder.prune(Prune::default()).await.unwrap().reclaimed, before);
+    assert_eq!(node.builder.cache(), []);
+    assert!(node.file("bin/busybox").is_some(), "images do not depend on the cache");
+}
