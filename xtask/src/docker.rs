@@ -376,6 +376,8 @@ pub(crate) fn image_tools() -> anyhow::Result<()> {
         Package::new("skopeo", "pulls images, to compare with"),
         Package::new("umoci", "unpacks images, to compare with"),
         Package::new("rsync", "copies volumes, to compare with"),
+        Package::new("buildah", "builds images"),
+        Package::new("runc", "runs the steps of builds"),
         Package::new("crun", "runs containers, to compare with"),
         Package::new("iptables", "Docker's default network, to compare with"),
     ])?;

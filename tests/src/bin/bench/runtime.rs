@@ -1,6 +1,7 @@
 //! Images and containers: pulling an image, distributing it to nodes that lack it, and starting
 //! containers and tasks from it.
 
+mod build;
 mod bundle;
 mod daemon;
 mod image;
@@ -35,6 +36,8 @@ pub(crate) enum Part {
     Move,
     /// A changed source file reaches three nodes
     Release,
+    /// An image is built with a warm cache
+    Build,
 }
 
 /// Runs all parts, or one.
@@ -65,6 +68,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if wanted(Part::Release) {
         rows.extend(release::rows(runs)?);
+    }
+    if wanted(Part::Build) {
+        rows.extend(build::rows(runs)?);
     }
     Ok(rows)
 }
