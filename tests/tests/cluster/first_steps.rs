@@ -2,10 +2,8 @@
 
 use anyhow::Context;
 use shoal_agent::nearly_full_disk;
-use shoal_images::testimage::busybox_archive;
 use shoal_model::Timestamp;
-use shoal_tests::{Cluster, Node, busybox, patiently, wait_for};
-use std::fs;
+use shoal_tests::{Cluster, Node, patiently, wait_for};
 
 const PAGE: &str = include_str!("../../../docs/start.md");
 /// Commands that change nothing. A reader repeats them until the cluster has caught up.
@@ -53,8 +51,6 @@ fn run(node: &Node, command: &str, output: &[&str]) -> anyhow::Result<String> {
 #[test]
 fn the_first_steps_print_what_the_manual_shows() {
     let cluster = Cluster::builder().nodes(3).clients(1).start().unwrap();
-    let image = busybox_archive(busybox().unwrap(), "web:1", &["true"], &[]).unwrap();
-    fs::write(cluster.node(0).data_root().join("web.tar"), image).unwrap();
     let (mut join, mut printed) = (String::new(), String::new());
     // The check of the packages covers the installation.
     for step in steps().iter().filter(|step| !step.command.starts_with("apt ")) {
