@@ -123,7 +123,8 @@ mod tests {
     async fn a_plugins_network_needs_managers_that_know_it() {
         let (_directory, store) = testing::new_store().await;
         let description = Some(NodeDescription::default());
-        let manager = Node { role: Role::Manager, description, ..testing::node("n") };
+        let manager_addr = "127.0.0.1:2377".parse().ok();
+        let manager = Node { role: Role::Manager, description, manager_addr, ..testing::node("n") };
         store.propose(vec![Change::Put(Object::Node(Box::new(manager)))]).await.unwrap();
         let (name, driver) = ("lan".to_owned(), Some("weave".to_owned()));
         let spec = docker::NetworkCreateRequest { name, driver, ..Default::default() };
