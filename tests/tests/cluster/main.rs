@@ -32,6 +32,7 @@ mod fields;
 mod firewalls;
 mod first_steps;
 mod fixture;
+mod from_source;
 mod given;
 mod guests;
 mod harness;
