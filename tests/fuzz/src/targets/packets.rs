@@ -42,8 +42,14 @@ struct Both {
 
 fn start() -> Check {
     // The other algorithms go by counters, which are too slow to reset for each input.
-    let plain =
-        Options { algorithm: Algorithm::Hash, affinity: false, prefer_local: false, policy: None };
+    let plain = Options {
+        algorithm: Algorithm::Hash,
+        affinity: false,
+        prefer_local: false,
+        policy: None,
+        has_destinations: false,
+        watches: false,
+    };
     let guarded = Options { policy: Some((vec![0], true)), affinity: true, ..plain.clone() };
     let table = RandomTable {
         attached: [TASKS.collect(), TASKS.collect(), vec![2, 5]],
