@@ -151,8 +151,6 @@ impl<'a> Laptop<'a> {
             || anyhow::Ok(self.sh("awk '/eth0:/ { print $10 }' /proc/net/dev")?.parse::<f64>()?);
         let before = counter()?;
         self.sh("shoal image send sent:1")?;
-        let layer =
-            self.sh("docker history --human=false --format {{.Size}} sent:1 | sed -n 1p")?;
-        Ok(((counter()? - before) / 1e3, layer.parse::<f64>()? / 1e3))
+        Ok(((counter()? - before) / 1e3, (FILES * FILE_BYTES) as f64 / 1e3))
     }
 }
