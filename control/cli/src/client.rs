@@ -1,4 +1,6 @@
-//! A client of the Engine API: one connection per request.
+//! A client of the Engine API.
+mod pool;
+
 use crate::{
     args::Connection,
     endpoint::{Endpoint, Stream},
@@ -11,13 +13,11 @@ use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::{
     HeaderMap, Method, Request, Response, StatusCode,
     body::{Frame, Incoming},
-    client::conn::http1,
     header::{self, HeaderName, HeaderValue},
 };
 use hyper_util::rt::TokioIo;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use shoal_common::spawn;
 use shoal_model::{access::TOKEN_PREFIX, gojson};
 
 /// API version of all requests, unless `DOCKER_API_VERSION` has another one.
@@ -28,7 +28,7 @@ type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 /// The bytes of a connection after its upgrade.
 pub(crate) type Upgraded = TokioIo<hyper::upgrade::Upgraded>;
 
-/// A client. It keeps no connection open.
+/// A client. It keeps connections open only over SSH.
 #[derive(Clone)]
 pub(crate) struct Client {
     endpoint: Endpoint,
@@ -41,6 +41,7 @@ pub(crate) struct Client {
     settings: Settings,
     /// Whether a flag or `SHOAL_HOST` has named the daemon.
     has_own_host: bool,
+    pool: pool::Pool,
 }
 
 impl Client {
@@ -65,7 +66,8 @@ impl Client {
         }
         let has_own_host =
             flags.host.is_some() || flags.context.is_some() || variable("SHOAL_HOST").is_some();
-        Ok(Client { endpoint, version, program_version, headers, settings, has_own_host })
+        let pool = pool::Pool::default();
+        Ok(Client { endpoint, version, program_version, headers, settings, has_own_host, pool })
     }
 
     /// Leaves out the API version, for daemons that do not have this client's.
@@ -114,8 +116,15 @@ impl Client {
     }
 
     async fn send(&self, request: Request<Body>) -> CliResult<Response<Incoming>> {
-        let stream = self.connect().await?;
-        exchange(stream, request).await.map_err(|e| self.unreachable(e))
+        let mut sender = match self.pool.take().await {
+            Some(sender) => sender,
+            None => pool::open(self.connect().await?).await.map_err(|e| self.unreachable(e))?,
+        };
+        let response = sender.send_request(request).await.map_err(|e| self.unreachable(e))?;
+        if self.host().starts_with("ssh://") {
+            self.pool.keep(sender);
+        }
+        Ok(response)
     }
 
     /// Sends a request. A status of 400 or more is an error.
@@ -309,20 +318,6 @@ const JSON: (HeaderName, &str) = (header::CONTENT_TYPE, "application/json");
 /// The header with credentials for a registry.
 fn credentials(login: Option<&str>) -> Option<(HeaderName, &str)> {
     login.map(|login| (HeaderName::from_static("x-registry-auth"), login))
-}
-
-/// Sends one request on a new connection. The task that drives the connection ends with the
-/// response's body.
-async fn exchange(
-    stream: Box<dyn Stream>,
-    request: Request<Body>,
-) -> hyper::Result<Response<Incoming>> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    spawn(async move {
-        // An error of the connection reaches the caller through the response or its body.
-        let _ = connection.with_upgrades().await;
-    });
-    sender.send_request(request).await
 }
 
 fn empty() -> Body {

@@ -21,7 +21,7 @@ fn managers() -> Cluster {
 fn by_ssh(manager: &Node, script: &str) -> String {
     format!(
         r#"mkdir -p bin; ln -sf "$SHOAL" bin/shoal; PATH=$HOME/bin:$PATH
-        printf '#!/bin/sh\nfor last; do :; done\nexec sh -c "$last"\n' >bin/ssh; chmod +x bin/ssh
+        printf '#!/bin/sh\necho >>~/logins\nfor last; do :; done\nexec sh -c "$last"\n' >bin/ssh; chmod +x bin/ssh
         export SHOAL_HOST=ssh://admin@manager{}; {script}"#,
         manager.api_socket().display()
     )
@@ -68,7 +68,9 @@ fn an_application_is_built_from_its_folder_replaced_under_load_and_rolled_back()
         sh(manager, "shoal stack ls --format {{.Name}}; shoal network ls -q -f name=shop"),
         ""
     );
-    let printed = sh(laptop, &deploy(":", "--build"));
+    let printed = sh(laptop, &deploy("rm ~/logins", "--build"));
+    // The usual rule of ufw refuses the sixth login within 30 s.
+    assert!(sh(laptop, "wc -l <logins").parse::<u32>().unwrap() < 6);
     assert!(printed.contains("COPY . /app/"), "{printed}");
     assert!(sh(manager, page).starts_with("hello first "));
     assert_eq!(

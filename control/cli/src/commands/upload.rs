@@ -13,11 +13,17 @@ use std::{
     io::{self, BufWriter, Read, Write, stdin},
     os::fd::AsFd,
     path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 use tokio::{fs::File, io::AsyncReadExt, sync::mpsc};
 
 /// Bytes sent at once.
 const CHUNK: usize = 64 << 10;
+/// So many chunks may leave before it is known whether the daemon was reached at all.
+const BUFFERED: usize = 16;
 
 /// Opens a file; standard input without a path.
 pub(crate) async fn open(path: Option<&Path>) -> CliResult<File> {
@@ -83,8 +89,17 @@ pub(crate) async fn written(
             drop((failure.send(error), sender.blocking_send(Err(kind.into()))));
         }
     });
-    let body = unfold(chunks, async |mut chunks| Some((chunks.recv().await?, chunks)));
-    let response = client.upload_with(hyper::Method::POST, path, headers, body).await;
+    let taken = Arc::new(AtomicUsize::new(0));
+    let body = unfold((chunks, Arc::clone(&taken)), async |(mut chunks, taken)| {
+        taken.fetch_add(1, Relaxed);
+        Some((chunks.recv().await?, (chunks, taken)))
+    });
+    let response = match client.upload_with(hyper::Method::POST, path, headers, body).await {
+        Err(CliError::Connect { host, reason }) if taken.load(Relaxed) > BUFFERED => {
+            Err(CliError::io(format!("the connection to {host} broke during the upload"), reason))
+        }
+        response => response,
+    };
     failed
         .try_recv()
         .map_or(response, |error| Err(CliError::io("cannot read what is to be sent", error)))

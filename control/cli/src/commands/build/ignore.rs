@@ -14,8 +14,10 @@ struct Pattern {
 impl Ignored {
     /// The error is a line that is no pattern. Leaving it out could send a file with secrets.
     pub(super) fn parse(text: &str) -> Result<Ignored, String> {
-        let lines =
-            text.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#'));
+        let lines = text
+            .trim_start_matches('\u{feff}')
+            .split(['\n', '\r'])
+            .filter(|line| !line.starts_with('#'));
         let patterns = lines.map(str::trim).filter(|line| !line.is_empty()).map(|line| {
             let rest = line.strip_prefix('!').map(str::trim);
             let path = clean_path(&format!("/{}", rest.unwrap_or(line)));
@@ -65,6 +67,7 @@ mod tests {
     #[test]
     fn patterns_mean_what_they_mean_to_docker() {
         for (text, left_out, sent) in [
+            ("# old\r.env\r*.md\r", ".env a.md", "old"),
             ("\u{feff}.env\r\n# *\r\n\r\n ./logs/ \r\n", ".env logs/a/b", "a/.env env #"),
             ("*/temp*\ntemp?", "a/temp.txt a/temp/x tempa", "temp a/b/temp"),
             ("**/*.pyc\n/build\n**.log", "a.pyc a/.b/c.pyc build/x a/b.log", "a/build pyc"),
