@@ -32,11 +32,14 @@ fn far_nodes_join_keep_their_leader_roll_an_update_and_replace_a_lost_leader() {
             .ok()
             .unwrap();
     };
+    // A join returns after 20 s at the latest, and most of these are round trips.
+    let priority = Priority::raise(&cluster);
     join(1, "manager", 0);
     thread::scope(|scope| {
         scope.spawn(|| join(2, "manager", 1));
         join(WORKER, "worker", 1);
     });
+    drop(priority);
     whole(&cluster);
 
     let on_worker = format!("node.hostname=={}", cluster.node(WORKER).name());

@@ -253,8 +253,10 @@ async fn demotion_takes_the_vote_first_and_never_the_last_or_the_deciding_one() 
     );
     first.control().update_node(&id, version(first, &id), demote.clone()).await.unwrap();
     wait(Duration::from_secs(10), || (members().len() == 2).then_some(())).await;
+    // The list has two members before that change is committed, and Raft makes one change at a time.
+    wait_until(first, "the demotion is whole", |s| s.nodes[&id].manager_addr.is_none()).await;
     // A manager that leaves gives its vote back, also as the leader.
-    first.control().retire().await.ok();
+    eprintln!("retired: {:?}", first.control().retire().await);
     wait(Duration::from_secs(15), || (second.store().members().len() == 1).then_some(())).await;
     wait(Duration::from_secs(15), || (second.leader()? == second_id).then_some(())).await;
     let last = second.control().update_node(second_id, version(second, second_id), demote).await;
