@@ -17,8 +17,11 @@ const MAX_AGE: Duration = Duration::from_secs(60);
 /// Further connections are closed after their responses.
 const MAX_KEPT: usize = 8;
 
+/// A connection, and the time of its last request.
+type Kept = (SendRequest<Body>, Instant);
+
 #[derive(Clone, Default)]
-pub(super) struct Pool(Arc<Mutex<Vec<(SendRequest<Body>, Instant)>>>);
+pub(super) struct Pool(Arc<Mutex<Vec<Kept>>>);
 
 impl Pool {
     /// A connection that is open and has no request.
