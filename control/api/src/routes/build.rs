@@ -80,11 +80,16 @@ async fn run(
     // If the client leaves, `lines` is dropped. That ends the build, and its network is still returned.
     let built = spawn_to_end(async move {
         let id = context.id().to_owned();
+        let is_default = matches!(network_mode.as_deref(), None | Some("" | "default" | "bridge"));
         let LentNetwork { namespace, hosts, resolv_conf } =
             ctx.containers.lend_network(&id, network_mode, extra_hosts).await?;
         let network = Network { namespace, hosts, resolv_conf };
         let built = ctx.builder.build(Build { context, bases, network, secrets, output }).await;
-        ctx.containers.return_network(&id).await;
+        let returned = spawn_to_end(async move { ctx.containers.return_network(&id).await });
+        // Deleting a link takes long. Only a client that may remove the network next has to wait.
+        if !is_default || built.is_err() {
+            returned.await?;
+        }
         Ok::<String, ApiError>(built?)
     });
     let mut kept = VecDeque::new();
