@@ -104,6 +104,7 @@ impl From<BuildError> for ApiError {
             BuildError::Image(e) => return e.into(),
             BuildError::Invalid(_) => StatusCode::BAD_REQUEST,
             BuildError::Missing { .. } => StatusCode::NOT_IMPLEMENTED,
+            BuildError::NotKept => StatusCode::GONE,
             BuildError::TooMany(_) => StatusCode::TOO_MANY_REQUESTS,
             BuildError::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
             BuildError::Failed(_) | BuildError::Io { .. } => StatusCode::INTERNAL_SERVER_ERROR,

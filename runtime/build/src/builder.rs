@@ -6,6 +6,7 @@ use crate::{
     context::{Context, JobDirectory},
     error::BuildError,
     job::{Build, Job},
+    kept::{ContextKey, Kept},
     options::Options,
     places::{Places, remove},
 };
@@ -15,7 +16,7 @@ use shoal_containers::{kill_cgroup, new_id};
 use shoal_images::{Cancel, ImageError, ImageStore, in_own_thread};
 use std::{
     io::Read,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -61,6 +62,8 @@ pub struct Builder {
     deleting: tokio::sync::Mutex<()>,
     /// Held while the files that builds share are written.
     files: Mutex<()>,
+    /// Held while kept contexts are used or deleted.
+    contexts: Mutex<()>,
     /// Number of builds that have ended.
     ended: AtomicU64,
 }
@@ -109,6 +112,7 @@ impl Builder {
             store: RwLock::default(),
             deleting: Default::default(),
             files: Mutex::default(),
+            contexts: Mutex::default(),
             ended: AtomicU64::default(),
         });
         if builder.places.data.exists() {
@@ -128,8 +132,8 @@ impl Builder {
     /// Unpacks a context, plain or compressed, and reads its Dockerfile. Blocks.
     ///
     /// # Errors
-    /// If Buildah is missing, the node has too many builds, the disk is full, or the context or its
-    /// Dockerfile is not valid. Nothing of it is kept.
+    /// If Buildah is missing, the node has too many builds, the disk is full, the context or its
+    /// Dockerfile is not valid, or a file that it leaves out is not in the cache.
     pub fn receive(
         &self,
         tar: impl Read + Send + 'static,
@@ -142,7 +146,20 @@ impl Builder {
         self.places.create()?;
         let id = new_id();
         let directory = JobDirectory { path: self.places.jobs().join(&id), id, _place };
-        Context::unpack(directory, tar, options, cancel)
+        let key = options.context_key.clone();
+        let complete = |files: &Path| {
+            let Some(key) = key else { return Ok(()) };
+            let _contexts = self.contexts.lock();
+            // One context must not push all layers out of the cache, nor take the space of its build.
+            let room = (self.cache_size / 2).min(self.places.space().0 / 4);
+            Kept::new(&self.places, &key).complete(files, room, cancel)
+        };
+        Context::unpack(directory, tar, options, cancel, complete)
+    }
+
+    /// The digests of the files that a client may leave out of this context. Blocks.
+    pub fn kept_files(&self, key: &ContextKey) -> Vec<String> {
+        Kept::new(&self.places, key).digests()
     }
 
     /// Builds an image, stores it with its names, and returns its id. Afterwards none of the build's
@@ -224,12 +241,15 @@ impl Builder {
         let deleted_some = !is_all && self.delete_images(&chosen).await.inspect_err(|error| {
             tracing::warn!(%error, "deleting the whole build cache, as a part of it cannot be");
         }).is_ok();
-        let finish = move |Builder { places, .. }: &Builder| {
+        let finish = move |Builder { places, contexts, .. }: &Builder| {
             end_all(&places.cgroup);
             if !deleted_some {
                 places.delete_layers()?;
             }
-            chosen.iter().flat_map(|record| &record.mount).try_for_each(|path| remove(path))?;
+            for path in chosen.iter().flat_map(|record| &record.mount) {
+                let _contexts = contexts.lock();
+                remove(path)?;
+            }
             places.delete_temporary()?;
             if is_synced {
                 places.close()?;

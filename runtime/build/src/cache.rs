@@ -23,13 +23,15 @@ use std::{
 /// Maximum number of records. Buildah looks at all of them for each step.
 const MAX_RECORDS: usize = 1_000;
 
-/// The result of a step, a base image, or a directory of `RUN --mount=type=cache`.
+/// The result of a step, a base image, a kept context, or a directory of `RUN --mount=type=cache`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CacheRecord {
     /// 64 hex digits.
     pub id: String,
-    /// The directory, if it is one of a cache mount.
+    /// The directory, if it is one of a cache mount or of a context.
     pub mount: Option<PathBuf>,
+    /// Whether it has the files of a context.
+    pub is_context: bool,
     /// Bytes that no older record has.
     pub size: u64,
     /// When it was made.
@@ -119,7 +121,7 @@ impl Contents {
         for (own, (chain, StoredImage { id, created, .. })) in images.into_iter().enumerate() {
             let (last_used, uses) = uses.get(id).copied().unwrap_or((*created, 0));
             let (id, created) = (id.clone(), *created);
-            records.push(CacheRecord { id, created, last_used, uses, mount: None, size: 0 });
+            records.push(CacheRecord { id, created, last_used, uses, ..Default::default() });
             for layer in chain {
                 let owner = *owners.entry(&layer.id).or_insert(own);
                 records[owner].size += if owner == own { layer.size } else { 0 };
@@ -134,6 +136,8 @@ impl Contents {
 pub(crate) fn records(places: &Places) -> Vec<CacheRecord> {
     let mut records = Contents::read(places).records(&read(&places.data.join("used.json")));
     records.extend(places.cache_mounts().into_iter().map(mount_record));
+    let contexts = entries(&places.contexts()).map(mount_record);
+    records.extend(contexts.map(|record| CacheRecord { is_context: true, ..record }));
     records
 }
 
@@ -149,7 +153,7 @@ fn mount_record(directory: PathBuf) -> CacheRecord {
     let created =
         fs::metadata(&directory).and_then(|it| it.created()).map_or(last_used, Into::into);
     let id = hex::encode(Sha256::digest(directory.as_os_str().as_bytes()));
-    CacheRecord { id, mount: Some(directory), size, created, last_used, uses: 0 }
+    CacheRecord { id, mount: Some(directory), size, created, last_used, ..Default::default() }
 }
 
 /// Notes that a build has used these images, and forgets those that are gone.

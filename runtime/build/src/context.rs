@@ -43,11 +43,13 @@ impl Drop for JobDirectory {
 }
 
 impl Context {
+    /// `complete` gets the directory with the unpacked files, and adds what the client has left out.
     pub(crate) fn unpack(
         directory: JobDirectory,
         tar: impl Read + Send + 'static,
         options: Options,
         cancel: &Cancel,
+        complete: impl FnOnce(&Path) -> Result<(), BuildError>,
     ) -> Result<Context, BuildError> {
         let path = directory.path.join(FILES);
         fs::create_dir_all(&path).at("create", &path)?;
@@ -57,6 +59,7 @@ impl Context {
             ExtractError::Io { source, .. } if is_full(&source) => BuildError::DiskFull,
             other => BuildError::Invalid(format!("invalid build context: {other}")),
         })?;
+        complete(&path)?;
         let (name, text) = find_dockerfile(&root, options.dockerfile.as_deref())?;
         let host = format!("linux/{}", host_architecture());
         let dockerfile = Dockerfile::read(&text, &options, &host).map_err(BuildError::Invalid)?;

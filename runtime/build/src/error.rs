@@ -26,6 +26,9 @@ pub enum BuildError {
     /// A step has failed, or Buildah has.
     #[error("{0}")]
     Failed(String),
+    /// The client has left out a file that is no longer in the cache.
+    #[error("the build cache has lost a file of the context: send all files again")]
+    NotKept,
     /// Too many builds wait.
     #[error("this node has {0} builds already: try again when some have ended")]
     TooMany(usize),

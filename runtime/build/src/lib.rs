@@ -13,6 +13,7 @@
 //! | `DATA/store` | Buildah's store: the cache of layers |
 //! | `DATA/tmp` | Buildah's temporary files, and the directories of `RUN --mount=type=cache` |
 //! | `DATA/jobs/<id>` | a build's context, and layers on their way between the two stores |
+//! | `DATA/contexts/<key>` | the files of a client's last context, named by their digests |
 //! | `DATA/used.json` | when each image of the cache was last used |
 //! | `DATA/busy` | exists while the store may have unfinished or unsynced files |
 //! | `RUN` | a tmpfs while builds run: settings, secrets, Buildah's records of its containers |
@@ -24,6 +25,7 @@ mod context;
 mod dockerfile;
 mod error;
 mod job;
+mod kept;
 mod options;
 mod output;
 mod places;
@@ -37,6 +39,7 @@ pub use context::Context;
 pub use dockerfile::Base;
 pub use error::BuildError;
 pub use job::Build;
+pub use kept::ContextKey;
 pub use options::{Limits, Options};
 pub use sandbox::Network;
 pub use secrets::Secrets;

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 /// The options of a build.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
+    /// The client's name for the context, if it leaves out the files that the node has kept.
+    pub context_key: Option<crate::ContextKey>,
     /// Path of the Dockerfile in the context. Default: `Dockerfile`, or `dockerfile`.
     pub dockerfile: Option<String>,
     /// Names for the image.

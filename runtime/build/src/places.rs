@@ -43,6 +43,10 @@ impl Places {
         self.data.join("jobs")
     }
 
+    pub(crate) fn contexts(&self) -> PathBuf {
+        self.data.join("contexts")
+    }
+
     pub(crate) fn policy(&self) -> PathBuf {
         self.run.join(POLICY)
     }

@@ -5,9 +5,11 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::json;
+use sha2::{Digest, Sha256};
 use shoal_build::{Build, BuildError, Builder, BuilderConfig, Network, Options, Prune, Secrets};
 use shoal_images::{Cancel, ImageStore, Reference, testimage};
 use std::{
+    collections::BTreeSet,
     fs,
     io::Cursor,
     os::unix::fs::MetadataExt,
@@ -18,6 +20,8 @@ use std::{
 use tar::{EntryType, Header};
 use tempfile::TempDir;
 use tokio::{sync::mpsc, task::block_in_place, time::sleep};
+
+const KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 struct Node {
     directory: TempDir,
@@ -78,6 +82,18 @@ impl Node {
         self.run(tar(&[("Dockerfile", dockerfile)], 0), app(), Secrets::default()).await
     }
 
+    /// Builds from a context whose files the node keeps. `list` has `|` between its entries.
+    async fn with_list(&self, files: &[(&str, &str)], list: &str) -> Result<String, BuildError> {
+        let (name, list) = (format!(".{KEY}"), format!("{list}|").replace('|', "\0"));
+        let files = [files, &[("Dockerfile", "FROM base\nCOPY . /src"), (&name, &list)]].concat();
+        let options = Options { context_key: Some(KEY.parse().unwrap()), ..app() };
+        self.run(tar(&files, 100), options, Secrets::default()).await.0
+    }
+
+    fn kept(&self) -> BTreeSet<String> {
+        self.builder.kept_files(&KEY.parse().unwrap()).into_iter().collect()
+    }
+
     /// A file in the layers of `app`.
     fn file(&self, name: &str) -> Option<PathBuf> {
         let layers = self.images.layer_directories(&self.images.resolve("app").unwrap());
@@ -105,6 +121,10 @@ impl Drop for Node {
             let _ = unmount(self.path(name), UnmountFlags::DETACH);
         }
     }
+}
+
+fn digest(content: &str) -> String {
+    hex::encode(Sha256::digest(content))
 }
 
 fn app() -> Options {
@@ -244,4 +264,59 @@ async fn the_cache_keeps_its_bound_and_what_was_used_last() {
     assert_eq!(node.builder.prune(Prune::default()).await.unwrap().reclaimed, before);
     assert_eq!(node.builder.cache(), []);
     assert!(node.file("bin/busybox").is_some(), "images do not depend on the cache");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_is_left_out_comes_whole_from_the_last_context_or_is_asked_for() {
+    let node = Node::new(20 << 20, None).await;
+    let (one, two, large) = (digest("one"), digest("two"), "x".repeat(11 << 20));
+    let first = node.with_list(&[("a b", "one"), ("c", "two")], "- a b|- c").await.unwrap();
+    assert_eq!(node.kept(), [one.clone(), two.clone()].into());
+    let same = node.with_list(&[("a b", ""), ("c", "")], &format!("{one} a b|{two} c")).await;
+    assert_eq!(same.unwrap(), first);
+
+    let (files, list) = ([("moved", ""), ("large", &large)], format!("{one} moved|- large"));
+    node.with_list(&files, &list).await.unwrap();
+    let moved = node.file("src/moved").unwrap();
+    assert_eq!(fs::read(&moved).unwrap(), b"one");
+    assert_eq!(moved.metadata().map(|it| (it.mtime(), it.mode() & 0o7777)).unwrap(), (100, 0o644));
+    assert_eq!(node.file(&format!("src/.{KEY}")), None);
+    assert_eq!(node.kept(), [one.clone()].into(), "a context may fill half of the cache");
+
+    node.settle().await;
+    fs::write(node.path("build/contexts").join(KEY).join(&one), "0ne").unwrap();
+    for lost in [&two, &one] {
+        let result = node.with_list(&[("a", "")], &format!("{lost} a")).await;
+        assert!(matches!(result, Err(BuildError::NotKept)), "{result:?}");
+    }
+    node.with_list(&[("a", "one")], "- a").await.unwrap();
+    node.settle().await;
+    assert!(node.builder.cache().iter().any(|record| record.is_context && record.size > 0));
+    node.builder.prune(Prune::default()).await.unwrap();
+    assert_eq!(node.kept(), BTreeSet::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_in_the_list_of_a_context_leads_out_of_it() {
+    let node = Node::new(1 << 30, None).await;
+    node.with_list(&[("a", "one")], "- a").await.unwrap();
+    let (one, outside) = (digest("one"), node.path("outside"));
+    fs::write(&outside, "").unwrap();
+    let link = format!("->{}", outside.display());
+    for list in [
+        format!("{one} link"),
+        format!("{one} ../../../../outside"),
+        format!("{one} {}", outside.display()),
+        format!("{one} Dockerfile"),
+        format!("{one} {}", "x".repeat(5_000)),
+        "- link".to_owned(),
+        "../../../outside empty".to_owned(),
+        "empty".to_owned(),
+    ] {
+        let refusal = node.with_list(&[("link", &link), ("empty", "")], &list).await.unwrap_err();
+        assert!(refusal.to_string().starts_with("invalid build context"), "{list}: {refusal}");
+    }
+    assert_eq!((fs::read(outside).unwrap(), node.kept()), (Vec::new(), [one].into()));
+    assert!("../store".parse::<shoal_build::ContextKey>().is_err());
+    node.settle().await;
 }

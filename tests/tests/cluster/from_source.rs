@@ -17,11 +17,12 @@ fn managers() -> Cluster {
     cluster
 }
 
-/// A script of the laptop, whose `ssh` runs the command beside this manager's socket.
+/// A script of the laptop, whose `ssh` runs the command beside this manager's socket. It notes its
+/// logins in `logins`, and what it has sent in `sent`.
 fn by_ssh(manager: &Node, script: &str) -> String {
     format!(
         r#"mkdir -p bin; ln -sf "$SHOAL" bin/shoal; PATH=$HOME/bin:$PATH
-        printf '#!/bin/sh\necho >>~/logins\nfor last; do :; done\nexec sh -c "$last"\n' >bin/ssh; chmod +x bin/ssh
+        printf '#!/bin/bash\necho >>~/logins\nexec sh -c "${{@: -1}}" < <(tee -a ~/sent)\n' >bin/ssh; chmod +x bin/ssh
         export SHOAL_HOST=ssh://admin@manager{}; {script}"#,
         manager.api_socket().display()
     )
@@ -68,7 +69,8 @@ fn an_application_is_built_from_its_folder_replaced_under_load_and_rolled_back()
         sh(manager, "shoal stack ls --format {{.Name}}; shoal network ls -q -f name=shop"),
         ""
     );
-    let printed = sh(laptop, &deploy("rm ~/logins", "--build"));
+    let assets = "head -c 3000000 /dev/urandom >assets; rm ~/logins";
+    let printed = sh(laptop, &deploy(assets, "--build"));
     // The usual rule of ufw refuses the sixth login within 30 s.
     assert!(sh(laptop, "wc -l <logins").parse::<u32>().unwrap() < 6);
     assert!(printed.contains("COPY . /app/"), "{printed}");
@@ -79,7 +81,14 @@ fn an_application_is_built_from_its_folder_replaced_under_load_and_rolled_back()
     );
 
     let before = tasks();
-    sh(laptop, &deploy("echo ignored >notes.md; touch app.py", "--build"));
+    // The manager has kept the large file, and asks for it again if its copy is damaged.
+    let uploads_it = |change: &str| {
+        sh(laptop, &deploy(&format!("{change}; rm ~/sent"), "--build"));
+        fs::metadata(laptop.data_root().join("sent")).unwrap().len() > 100_000
+    };
+    assert!(!uploads_it("echo ignored >notes.md; touch app.py assets"));
+    sh(manager, "find build/contexts -size +1M -exec truncate -s 9 {} +");
+    assert!(uploads_it(":"));
     sh_fails(laptop, &deploy("echo 'RUN exit 7' >>Dockerfile", "--build"), "services.web.build");
     sh(laptop, &deploy("sed -i '$d' Dockerfile", ""));
     assert_eq!(tasks(), before);

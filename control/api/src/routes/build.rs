@@ -5,7 +5,11 @@ mod request;
 
 pub(super) use cache::usage as cache_usage;
 
-use super::{images::transfer::receive, methods::post, progress};
+use super::{
+    images::transfer::receive,
+    methods::{get, post},
+    progress,
+};
 use crate::{
     context::ApiContext,
     error::{Answer, ApiError},
@@ -29,7 +33,10 @@ const QUEUE: usize = 64;
 const QUIET_LINES: usize = 200;
 
 pub(super) fn routes() -> Router<ApiContext> {
-    Router::new().route("/build", post(build)).route("/build/prune", post(cache::prune))
+    Router::new()
+        .route("/build", post(build))
+        .route("/build/prune", post(cache::prune))
+        .route("/shoal/build-contexts/{key}", get(cache::kept_files))
 }
 
 async fn build(

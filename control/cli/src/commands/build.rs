@@ -1,6 +1,7 @@
 //! `build`: sends a directory to the daemon, which builds the image.
 mod context;
 mod ignore;
+mod known;
 
 use super::{
     messages::{self, Shown},
@@ -17,9 +18,10 @@ use crate::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use context::Context;
 use hyper::header::HeaderName;
+use known::Known;
 use serde_json::json;
 use shoal_stackfile::{Build, SecretSource};
-use std::{collections::BTreeMap, env, fs, io, path::Path};
+use std::{collections::BTreeMap, env, fs, io, path::Path, sync::Arc};
 use zeroize::Zeroizing;
 
 /// All secrets of a build together, bytes. They travel in a header.
@@ -131,7 +133,19 @@ pub(super) async fn image(
     let headers = headers.iter().filter(|it| !it.1.is_empty());
     let headers =
         Vec::from_iter(headers.map(|(name, value)| (HeaderName::from_static(name), *value)));
-    let response = upload::written(client, &path, &headers, move |out| context.pack(out)).await?;
+    let context = Arc::new(context);
+    let send = async |known: Option<Known>| {
+        let key = known.as_ref().map(|known| format!("&shoal-context={}", known.key));
+        let (path, context) = (format!("{path}{}", key.unwrap_or_default()), Arc::clone(&context));
+        upload::written(client, &path, &headers, move |out| context.pack(out, known)).await
+    };
+    let response = match send(Known::ask(client, context.key.clone()).await?).await {
+        // The cache was trimmed after the daemon's answer, or is damaged.
+        Err(CliError::Daemon { status: 410, .. }) => {
+            send(Some(Known::nothing(context.key.clone()))).await?
+        }
+        response => response?,
+    };
     let result = messages::show_with_result(response, shown).await?;
     let id = Some(at(&result, "/ID").to_owned()).filter(|id| !id.is_empty());
     id.ok_or_else(|| CliError::usage("the build has ended without an image"))

@@ -63,6 +63,10 @@ pub(crate) fn append(
     tar.append_data(&mut header, name, content)
 }
 
+pub(crate) fn is_local(client: &Client) -> bool {
+    client.host().starts_with("unix://")
+}
+
 /// Posts the archive that `write` makes, compressed unless the daemon is on this host. If `write` fails,
 /// the request breaks off, so that the daemon does not take a part for the whole.
 pub(crate) async fn written(
@@ -71,7 +75,7 @@ pub(crate) async fn written(
     headers: &[(HeaderName, &str)],
     write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
 ) -> CliResult<Response<Incoming>> {
-    let ((sender, chunks), is_local) = (mpsc::channel(QUEUE), client.host().starts_with("unix://"));
+    let ((sender, chunks), is_local) = (mpsc::channel(QUEUE), is_local(client));
     let (failure, mut failed) = tokio::sync::oneshot::channel();
     spawn_blocking(move || {
         let mut out = BufWriter::with_capacity(CHUNK, Writer(sender.clone()));

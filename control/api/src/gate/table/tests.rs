@@ -10,6 +10,7 @@ const ADMIN: [(&str, &str); 5] = [
          /containers/{}/attach/ws /distribution/{*} /shoal/addresses /shoal/alerts /shoal/all/{} \
          /shoal/audit /shoal/backup /shoal/backups/jobs/{} /shoal/backups/program \
          /shoal/backups/snapshots /shoal/balancer /shoal/balancer/{} /shoal/bans /shoal/connections \
+         /shoal/build-contexts/{} \
          /shoal/current-volumes /shoal/docker-user-rules /shoal/format /shoal/guest-nodes /shoal/guests \
          /shoal/host /shoal/http /shoal/nodes/{}/docker-user-rules /shoal/nodes/{}/volumes \
          /shoal/policy/observation/{} \

@@ -8,10 +8,10 @@ use crate::{
     routes::ok,
     times,
 };
-use axum::extract::State;
+use axum::extract::{Path, State};
 use chrono::DateTime;
 use serde_json::{Value, json};
-use shoal_build::{CacheRecord, Prune, Pruned};
+use shoal_build::{CacheRecord, ContextKey, Prune, Pruned};
 use shoal_common::{spawn_blocking, spawn_to_end};
 use std::sync::Arc;
 
@@ -21,9 +21,14 @@ const FILTERS: [&str; 5] = ["until", "unused-for", "id", "label", "label!"];
 pub(in crate::routes) async fn usage(ctx: &ApiContext) -> Result<Value, ApiError> {
     let (builder, in_use) = (Arc::clone(&ctx.builder), ctx.builder.is_building());
     let shown = |record: CacheRecord| {
+        let kind = match record.mount {
+            Some(_) if record.is_context => "source.local",
+            Some(_) => "exec.cachemount",
+            None => "regular",
+        };
         json!({
             "ID": record.id,
-            "Type": if record.mount.is_some() { "exec.cachemount" } else { "regular" },
+            "Type": kind,
             "Description": "",
             "InUse": in_use,
             "Shared": false,
@@ -34,6 +39,11 @@ pub(in crate::routes) async fn usage(ctx: &ApiContext) -> Result<Value, ApiError
         })
     };
     Ok(spawn_blocking(move || builder.cache()).await?.into_iter().map(shown).collect())
+}
+
+pub(super) async fn kept_files(State(ctx): State<ApiContext>, Path(key): Path<String>) -> Answer {
+    let key: ContextKey = key.parse()?;
+    Ok(ok(json!(spawn_blocking(move || ctx.builder.kept_files(&key)).await?)))
 }
 
 /// `all` changes nothing: no image needs a record of the cache, so all of them are dangling.

@@ -97,6 +97,7 @@ fn options(params: &Params) -> Result<Options, ApiError> {
         return Err(ApiError::bad(format!("invalid name of a build argument: {name:?}")));
     }
     Ok(Options {
+        context_key: params.get("shoal-context").map(str::parse).transpose()?,
         dockerfile: text("dockerfile"),
         tags: params.all("t").filter(|name| !name.is_empty()).map(tag).collect::<Result<_, _>>()?,
         arguments,

@@ -1,5 +1,6 @@
 //! Packs the files of a build. A link is sent as a link, so nothing outside the directory is read.
-use super::ignore::Ignored;
+use super::{ignore::Ignored, known::Known};
+use sha2::{Digest, Sha256};
 use std::{
     fs::{self, File},
     io::{self, Read, Write},
@@ -20,6 +21,8 @@ pub(super) struct Context {
     pub(super) text: Vec<u8>,
     /// Its path in the archive.
     pub(super) dockerfile: String,
+    /// The same for all builds that send the same files of this directory.
+    pub(super) key: String,
 }
 
 fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
@@ -51,10 +54,11 @@ impl Context {
         let real = file.canonicalize().ok().filter(|_| inline.is_none() && !has_own_rules);
         let within = real.as_deref().and_then(|real| real.strip_prefix(&directory).ok()?.to_str());
         let dockerfile = within.filter(|path| !ignored.has(path)).unwrap_or(ADDED).to_owned();
-        Ok(Context { directory, ignored, text, dockerfile })
+        let key = hex::encode(Sha256::digest(format!("{directory:?} {rules:?}")));
+        Ok(Context { directory, ignored, text, dockerfile, key })
     }
 
-    pub(super) fn pack(&self, out: impl Write) -> io::Result<()> {
+    pub(super) fn pack(&self, out: impl Write, mut known: Option<Known>) -> io::Result<()> {
         let mut tar = Builder::new(out);
         let mut directories = vec![PathBuf::new()];
         while let Some(directory) = directories.pop() {
@@ -64,7 +68,8 @@ impl Context {
             let mut names: Vec<_> = names.map_err(at(&whole))?;
             names.sort();
             for path in names.into_iter().map(|name| directory.join(name)) {
-                let enters = self.add(&mut tar, &path).map_err(at(&self.directory.join(&path)))?;
+                let enters = self.add(&mut tar, &path, known.as_mut());
+                let enters = enters.map_err(at(&self.directory.join(&path)))?;
                 directories.extend(enters.then_some(path));
             }
         }
@@ -75,11 +80,17 @@ impl Context {
                 crate::commands::upload::append(&mut tar, name, content.len() as u64, content)?;
             }
         }
+        known.map(|known| known.finish(&mut tar)).transpose()?;
         tar.into_inner()?.flush()
     }
 
     /// Returns whether the path is a directory that may have something to send.
-    fn add(&self, tar: &mut Builder<impl Write>, path: &Path) -> io::Result<bool> {
+    fn add(
+        &self,
+        tar: &mut Builder<impl Write>,
+        path: &Path,
+        known: Option<&mut Known>,
+    ) -> io::Result<bool> {
         let (whole, name) = (self.directory.join(path), path.to_string_lossy());
         let found = fs::symlink_metadata(&whole)?;
         if self.ignored.has(&name)
@@ -97,7 +108,11 @@ impl Context {
         } else if found.is_dir() {
             tar.append_data(&mut header, path, io::empty())?;
         } else if found.is_file() {
-            let mut content = File::open(&whole)?.take(found.len());
+            let mut file = File::open(&whole)?;
+            if known.map_or(Ok(false), |known| known.spares(path, &mut file, found.len()))? {
+                header.set_size(0);
+            }
+            let mut content = file.take(header.size()?);
             tar.append_data(&mut header, path, &mut content)?;
             if content.limit() > 0 {
                 return Err(io::Error::other("it has become shorter while it was read"));
@@ -114,7 +129,7 @@ mod tests {
 
     fn packed(context: &Context) -> String {
         let mut bytes = Vec::new();
-        context.pack(&mut bytes).unwrap();
+        context.pack(&mut bytes, None).unwrap();
         let mut archive = tar::Archive::new(&bytes[..]);
         let names = archive.entries().unwrap().map(|entry| {
             let entry = entry.unwrap();
