@@ -25,7 +25,7 @@ impl Host {
     pub(crate) fn start(name: &str, guardian: &Guardian, script: &str) -> anyhow::Result<Self> {
         let script = format!(
             "set -e\nhostname {name}\necho here\nread -r go || exit 0\nip link set lo up\n{script}\n\
-             echo ready\nexec sleep infinity >/dev/null"
+             echo ready\nexec sleep infinity >/dev/null 2>&1"
         );
         let mut holder = Command::new("unshare")
             .args(["--net", "--mount", "--uts", "--propagation", "private", "--"])
