@@ -292,7 +292,7 @@ purge() {
         node sh -ec 'cd /var/lib; test -d shoal/images; umount shoal/extra; rm mine/file; rmdir mine' ||
             fail "the purge has deleted files while a directory was mounted"
     else
-        [ "$(node ls -A /var/lib/shoal | xargs)" = "swarm volumes" ] || fail "the purge has left images or containers"
+        [ "$(node ls -A --ignore=audit /var/lib/shoal | xargs)" = "swarm volumes" ] || fail "the purge has left images or containers"
     fi
     same kernel "the removal has left something"
     node rm -r /var/lib/shoal

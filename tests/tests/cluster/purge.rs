@@ -24,10 +24,11 @@ fn purged(before: &str) -> String {
 }
 
 #[test]
-fn a_purge_keeps_volumes_and_the_clusters_state_and_says_so() {
-    let said = purged("");
+fn a_purge_keeps_volumes_the_clusters_state_and_the_audit_log_and_says_so() {
+    let said = purged("mkdir shoal/audit; touch shoal/audit/audit.log");
+    assert!(said.contains("kept in /var/lib/shoal/audit"), "{said}");
     assert!(said.contains("kept in /var/lib/shoal/volumes"), "{said}");
-    assert!(said.ends_with("\nnode.json own rows"), "{said}");
+    assert!(said.ends_with("\naudit.log node.json own rows"), "{said}");
 }
 
 #[test]
