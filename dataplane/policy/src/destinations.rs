@@ -64,6 +64,11 @@ impl Destinations {
         Some(if ports.contains(&ALL_PORTS) { [ALL_PORTS].into() } else { ports })
     }
 
+    /// Whether it lists a name or a wildcard.
+    pub fn has_names(&self) -> bool {
+        !self.names.is_empty()
+    }
+
     /// Each prefix with one of its ports.
     pub fn prefixes(&self) -> impl Iterator<Item = (IpNetwork, u16)> + '_ {
         self.prefixes.iter().copied()

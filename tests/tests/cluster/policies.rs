@@ -91,7 +91,9 @@ fn a_service_reaches_what_its_list_names_and_nothing_else_also_without_a_daemon(
         (connect((Outside::site(9), 7)), connect((Outside::FORBIDDEN, 8)));
     echo(&mut listed, 1).and(echo(&mut unlisted, 1)).unwrap();
     wait_until(&api, "host.allowed.example", true);
-    sh(manager, &format!("{update}='*.Allowed.example:80, {}:7'", Outside::site(9)));
+    let said =
+        sh(manager, &format!("{update}='*.Allowed.example:80, {}:7' 2>&1", Outside::site(9)));
+    assert!(said.contains("running tasks lose their connections"), "{said}");
     wait_until(&api, &forbidden, false);
     wait_for("the connection's end", patiently(), || {
         ensure!(echo(&mut unlisted, 1).is_err(), "it is open");

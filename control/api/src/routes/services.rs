@@ -27,11 +27,12 @@ use shoal_cores::{
     slow_start_warning,
 };
 use shoal_images::Reference;
-use shoal_labels::CANARY_HEADER;
+use shoal_labels::{ALLOW_TO, CANARY_HEADER, WATCH};
 use shoal_model::{
     ControlCall, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service, ServiceOptions,
-    attachments, docker, gojson::Parsed, replicas_of, scaling_warnings,
+    attachments, docker, gojson::Parsed, has_egress_policy, replicas_of, scaling_warnings,
 };
+use shoal_policy::Policy;
 use std::collections::{BTreeSet, HashMap};
 
 const FILTERS: [&str; 5] = ["id", "name", "label", "mode", "runtime"];
@@ -124,6 +125,20 @@ fn unverified(present: &docker::ServiceSpec, new: &docker::ServiceSpec) -> Optio
     let replicas = present.mode.as_ref()?.replicated.as_ref()?.replicas;
     (replicas == Some(0) && present.task_template != new.task_template).then(|| {
         "this update is not verified, since the service sleeps or has no replicas".to_owned()
+    })
+}
+
+/// The warning for the first list of names of a service. Nodes do not know yet which addresses its
+/// running tasks have looked up.
+fn first_list(present: &docker::ServiceSpec, new: &docker::ServiceSpec) -> Option<String> {
+    let policy = Policy::parse(|name| new.labels.as_ref()?.get(name)).ok()??;
+    let is_first = !has_egress_policy(present) && !policy.watches;
+    (is_first && policy.allowed.has_names()).then(|| {
+        format!(
+            "label {ALLOW_TO}: running tasks lose their connections to the listed names, until they \
+             look the names up again or are replaced (`service update --force`); to avoid this \
+             for other services, set {WATCH}=egress first"
+        )
     })
 }
 
@@ -295,6 +310,7 @@ async fn update(
         warnings.extend(labels::of_service(&spec, Some(&present))?);
         warnings.extend(scaling_warnings(Some(&present), &spec));
         warnings.extend(unverified(&present, &spec));
+        warnings.extend(first_list(&present, &spec));
         check_addresses(&ctx, Some(&id), &spec)?;
         warnings.extend(changed_addresses(&present, &spec));
         warnings.extend(ctx.read(|state| {
@@ -411,6 +427,20 @@ mod tests {
             unverified(&spec("a", replicas, "v1"), &spec("a", 1, image)).is_some()
         };
         assert_eq!([warns(0, "v2"), warns(0, "v1"), warns(1, "v2")], [true, false, false]);
+    }
+
+    #[test]
+    fn only_the_first_list_of_names_of_an_unwatched_service_gets_a_warning() {
+        let with = |labels: &[(&str, &str)]| docker::ServiceSpec {
+            labels: Some(labels.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect()),
+            ..spec("a", 1, "v1")
+        };
+        let (name, address, watch) =
+            ((ALLOW_TO, "a.example"), (ALLOW_TO, "192.0.2.1"), (WATCH, "egress"));
+        let warns = |old: &[_], new: &[_]| first_list(&with(old), &with(new)).is_some();
+        assert!(warns(&[], &[name]));
+        assert!(!warns(&[], &[address]) && !warns(&[], &[name, watch]));
+        assert!(!warns(&[watch], &[name]) && !warns(&[name], &[name]));
     }
 
     #[test]
