@@ -21,7 +21,7 @@ use crate::{
     },
     ports::{OwnPorts, TCP, UDP},
     supervisor::{NetCommand, NetSupervisor, RUNTIME},
-    tables::{LocalEndpoint, SingleContainer, describe, is_bridge},
+    tables::{LocalEndpoint, describe, is_bridge},
 };
 use anyhow::{Context, Result, bail};
 use parking_lot::{Mutex, RwLock};
@@ -692,8 +692,7 @@ impl DataPlane for NodePlane {
             return plane.networks_of(container);
         }
         let record = read_record(&self.config.exec_root, container);
-        let container = record.and_then(|endpoint| endpoint.container);
-        container.as_ref().map(SingleContainer::all_networks).unwrap_or_default()
+        record.as_ref().map(LocalEndpoint::definitions).unwrap_or_default()
     }
 
     /// Asks the leader, which may take seconds.

@@ -100,6 +100,12 @@ pub(crate) struct LocalEndpoint {
 }
 
 impl LocalEndpoint {
+    /// The networks of a single container, or the node-local ones of a task.
+    pub(crate) fn definitions(&self) -> Vec<NetworkDefinition> {
+        let of_task = || self.children.iter().map(|child| child.network.clone()).collect();
+        self.container.as_ref().map_or_else(of_task, SingleContainer::all_networks)
+    }
+
     /// Its interfaces on interfaces of the host.
     pub(crate) fn children(&self) -> &[ChildInterface] {
         match &self.container {

@@ -95,6 +95,11 @@ impl Standalone {
         self.shared.networks.list()
     }
 
+    /// The networks of a running single container, or the node-local ones of the task with this id.
+    pub fn networks_of(&self, container: &str) -> Vec<NetworkDefinition> {
+        self.shared.plane.networks_of(container)
+    }
+
     /// The configuration networks of this node, by name.
     pub fn configurations(&self) -> Vec<Configuration> {
         self.shared.networks.configurations()

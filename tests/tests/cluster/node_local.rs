@@ -85,6 +85,12 @@ fn tasks_of_two_nodes_find_each_other_on_the_hosts_network() {
     assert!(cluster.vip("lan-both", "lan-overlay").is_ok());
     assert!(cluster.vip("lan-both", "lan-app").is_err(), "there is no load balancing");
 
+    for node in NODES {
+        let format = "{{.Driver}} {{.Scope}} {{.ConfigFrom.Network}}";
+        let shown = cluster.node(node).docker(&["network", "inspect", "-f", format, "lan-app"]);
+        assert_eq!(shown.unwrap().ok().unwrap(), format!("macvlan swarm {SETTINGS}"), "{node}");
+    }
+
     let refused = cluster.node(0).docker(&["network", "rm", SETTINGS]).unwrap().message().unwrap();
     assert!(refused.contains("configuration network \"lan-settings\" is in use"), "{refused}");
 }

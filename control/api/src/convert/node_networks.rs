@@ -162,6 +162,15 @@ pub(crate) fn add_containers(network: &mut Value, containers: &[ContainerView]) 
     }
 }
 
+/// The cluster's node-local networks among these, each once, with this node's settings.
+pub(crate) fn node_local(all: impl Iterator<Item = NetworkDefinition>) -> Vec<Value> {
+    let wanted = all.filter(|it| it.is_of_cluster() && it.driver.has_own_interface());
+    let by_id = BTreeMap::from_iter(wanted.map(|it| (it.id.clone(), it)));
+    let mut shown = Vec::from_iter(by_id.values().map(of_engine));
+    shown.iter_mut().for_each(|network| network["Scope"] = "swarm".into());
+    shown
+}
+
 /// The cluster's networks to which running containers are attached. `known` are the ids of this
 /// node's own networks.
 pub(crate) fn attached(containers: &[ContainerView], known: &[Value]) -> Vec<Value> {

@@ -94,6 +94,8 @@ fn of_this_node(ctx: &ApiContext, running: &[ContainerView]) -> Vec<Value> {
     let mut networks = node_networks::of_node(&ctx.daemon.id, &ctx.containers.networks());
     networks.extend(ctx.containers.configurations().iter().map(node_networks::of_configuration));
     if !ctx.swarm.info().control_available {
+        let defined = running.iter().flat_map(|it| ctx.containers.networks_of(it.endpoint_name()));
+        networks.extend(node_networks::node_local(defined));
         let attached = node_networks::attached(running, &networks);
         networks.extend(attached);
     }

@@ -298,11 +298,9 @@ impl Plane {
         single.map(|(id, _)| id.clone()).collect()
     }
 
-    /// The networks of a single container.
+    /// The networks of a single container, or the node-local ones of a task.
     pub(crate) fn networks_of(&self, id: &str) -> Vec<NetworkDefinition> {
-        let desired = self.desired.lock();
-        let container = desired.local.get(id).and_then(|endpoint| endpoint.container.as_ref());
-        container.map(SingleContainer::all_networks).unwrap_or_default()
+        self.desired.lock().local.get(id).map(LocalEndpoint::definitions).unwrap_or_default()
     }
 
     /// The attachment of a single container.

@@ -32,6 +32,12 @@ pub(crate) struct ContainerView {
 }
 
 impl ContainerView {
+    /// The id by which the data plane knows it: its own, or its task's.
+    pub(crate) fn endpoint_name(&self) -> &str {
+        let task = self.info.spec.labels.get(TASK_LABEL);
+        task.filter(|_| self.info.spec.request.is_none()).unwrap_or(&self.info.id)
+    }
+
     /// The request of the client that created it; `None` for the container of a task.
     pub(super) fn request(&self) -> Option<&Value> {
         self.info.spec.request.as_ref()
