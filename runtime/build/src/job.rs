@@ -19,7 +19,12 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::{io::AsyncReadExt, process::Command, sync::mpsc, time::sleep};
+use tokio::{
+    io::AsyncReadExt,
+    process::Command,
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 
 /// Flags of every build.
 const FLAGS: [&str; 8] = [
@@ -37,6 +42,9 @@ const FLAGS: [&str; 8] = [
 const CHUNK: usize = 16 << 10;
 /// Time for more output after Buildah's end. A process that it has left may keep the pipes open.
 const LAST_OUTPUT: Duration = Duration::from_secs(1);
+/// How long the result waits for the deletion of the context. Large files are gone by then, and many small
+/// ones take longer to delete than to sync.
+const DELETING: Duration = Duration::from_millis(200);
 
 /// All that a build needs.
 pub struct Build {
@@ -114,7 +122,8 @@ impl Job<'_> {
         self.used.push(id.to_owned());
         // Otherwise the sync of the image would write the context to the disk.
         let files = directory.join(FILES);
-        in_own_thread(move || remove(&files)).await?;
+        // What is left then goes with the build's directory.
+        drop(timeout(DELETING, in_own_thread(move || remove(&files))).await);
         transfer.export(id, ids.iter().any(|base| base == id), options).await
     }
 }
