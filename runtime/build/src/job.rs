@@ -11,6 +11,7 @@ use crate::{
     transfer::Transfer,
 };
 use rustix::process::{Resource, getrlimit};
+use shoal_containers::app_armor_profile;
 use shoal_images::{Cancel, ImageStore, in_own_thread};
 use std::{
     fs, io,
@@ -95,6 +96,10 @@ impl Job<'_> {
         // Buildah's own network is the build's, so that it need not make one with firewall rules.
         command.arg(if network.namespace.is_some() { "--network=host" } else { "--network=none" });
         command.arg(format!("--cgroup-parent={}/{}/steps", places.cgroup, context.id()));
+        // Buildah confines steps only if it is told a profile.
+        let id = context.id().to_owned();
+        let profile = in_own_thread(move || Ok::<_, BuildError>(app_armor_profile(&id))).await?;
+        command.args(profile.map(|name| format!("--security-opt=apparmor={name}")));
         // A base's ONBUILD may run a command, too.
         match buildah::runtime() {
             Ok(runtime) => drop(command.arg("--runtime").arg(runtime)),

@@ -39,8 +39,14 @@ pub(crate) fn for_start(spec: &ContainerSpec) -> Option<&'static str> {
     if spec.no_app_armor || spec.privileged {
         return None;
     }
+    app_armor_profile(&spec.id)
+}
+
+/// The name of the profile of containers, if this host can confine them. `container` is for the log.
+/// It blocks.
+pub fn app_armor_profile(container: &str) -> Option<&'static str> {
     let loaded = load_app_armor().inspect_err(|error| {
-        tracing::warn!(container = spec.id, %error, "a container gets no AppArmor profile");
+        tracing::warn!(container, %error, "a container gets no AppArmor profile");
     });
     loaded.ok()?.then_some(NAME)
 }
