@@ -93,6 +93,26 @@ check_containers() {
     step "tasks are confined and reach the VIP; a memory limit is set"
 }
 
+# Buildah makes a step's cgroup and confines it, so what holds for containers says nothing about builds.
+check_build() {
+    cat >"$work/Dockerfile" <<END
+FROM web:1
+RUN ["busybox", "timeout", "60", "busybox", "wget", "-q", "-O", "/page", "http://$NODE:8080"]
+RUN ["busybox", "cat", "/page", "/sys/fs/cgroup/memory.max", "/proc/self/attr/current"]
+END
+    tar -C "$work" -c Dockerfile | node curl -sS --unix-socket /run/shoal/shoal.sock --data-binary @- \
+        -H 'Content-Type: application/x-tar' "http://node/build?t=built&nocache=1&memory=$((64 << 20))" >"$work/built"
+    for expected in 'Successfully tagged built' hello $((64 << 20)) 'docker-default (enforce)'; do
+        grep -qF "$expected" "$work/built" || fail "a build does not say '$expected': $(cat "$work/built")"
+    done
+    wait_for has_no_cgroup_of_builds
+    step "a build reaches the stack, is confined, and has its memory limit"
+}
+
+has_no_cgroup_of_builds() {
+    [ -z "$(node find /sys/fs/cgroup -type d -name builds)" ]
+}
+
 first_boot() {
     node ufw --force enable >/dev/null
     check_host
@@ -109,6 +129,7 @@ first_boot() {
     wait_for answers
     step "the port is allowed, and the stack answers"
     check_containers
+    check_build
     touch /rebooted
 }
 

@@ -74,7 +74,7 @@ fn pack(packer: &Packer, program: &Path, files: &Path, version: &str) -> anyhow:
 }
 
 /// Returns the archive of a bare Debian root with systemd and some packages. It is made once for
-/// each `name`.
+/// each `name`, and again if the packages change.
 pub(crate) fn debian_root(
     name: &str,
     release: &str,
@@ -82,7 +82,9 @@ pub(crate) fn debian_root(
     more: &[&str],
 ) -> anyhow::Result<PathBuf> {
     let root = directory(architecture).join(name).with_extension("tar");
-    if !root.exists() {
+    let included = [&["systemd-sysv", "ca-certificates"], more].concat().join(",");
+    let list = root.with_extension("packages");
+    if !root.exists() || !fs::read_to_string(&list).is_ok_and(|made| made == included) {
         let mut tools = vec![Package::new("mmdebstrap", "makes bare Debian roots")];
         if !architecture.is_native() {
             tools.push(Package::new("arch-test", "tells it which programs qemu runs here"));
@@ -91,7 +93,6 @@ pub(crate) fn debian_root(
         println!("Making a bare Debian root ({release}): some minutes.");
         fs::create_dir_all(directory(architecture))?;
         let incomplete = root.with_extension("incomplete");
-        let included = [&["systemd-sysv", "ca-certificates"], more].concat().join(",");
         let mut make = process::as_root(Path::new("/usr/bin/mmdebstrap"), &[])?;
         make.args(["--quiet", "--variant=minbase", "--format=tar"])
             .arg(format!("--architectures={}", architecture.name()))
@@ -100,6 +101,7 @@ pub(crate) fn debian_root(
             .arg(&incomplete);
         process::run(&mut make)?;
         fs::rename(incomplete, &root)?;
+        fs::write(list, included)?;
     }
     Ok(root)
 }

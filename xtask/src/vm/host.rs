@@ -13,8 +13,19 @@ use std::{fs, path::Path, time::Instant};
 
 const RELEASE: &str = "bookworm";
 /// What the host has besides systemd. ufw calls procps, and the stack's image is made of busybox.
-const PACKAGES: [&str; 8] =
-    ["apparmor", "busybox-static", "dbus", "iproute2", "kmod", "procps", "udev", "ufw"];
+const PACKAGES: [&str; 11] = [
+    "apparmor",
+    "buildah",
+    "busybox-static",
+    "curl",
+    "dbus",
+    "iproute2",
+    "kmod",
+    "procps",
+    "runc",
+    "udev",
+    "ufw",
+];
 
 /// One processor, whose clock counts a nanosecond for each instruction. So the host is as fast as a
 /// small board by its own clock, however slow the emulation is, and no heartbeat is late.
