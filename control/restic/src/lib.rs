@@ -41,6 +41,9 @@ const REACH: Duration = Duration::from_secs(30);
 const LIST: Duration = Duration::from_secs(300);
 /// Time without progress after which work fails. A node copies a volume before its first byte.
 const STALL: Duration = Duration::from_secs(3 * 3_600);
+/// Nice value of restic: a third of the weight of a container's process. With much less, a busy host leaves
+/// it too little CPU time to derive its key within [`REACH`].
+const NICE: i32 = 5;
 /// Most bytes of a response that is read whole.
 const MAX_OUTPUT: u64 = 256 << 20;
 /// Variables that would choose another repository or password than the cluster's.
@@ -77,6 +80,14 @@ fn check_version(output: &str) -> Result<(), ResticError> {
     let mut numbers = version.split('.').map_while(|number| number.parse().ok());
     let is_new = numbers.next().zip(numbers.next()) >= Some(MIN_VERSION);
     if is_new { Ok(()) } else { Err(ResticError::Old(format!("{version:.20}"))) }
+}
+
+/// The caller's thread may have the priority of the managers' heartbeats, which a program would inherit.
+fn in_background(program: &str) -> Command {
+    let own = rustix::process::getpriority_process(None).unwrap_or_default();
+    let mut command = Command::new("nice");
+    command.args(["-n", &(NICE - own).max(0).to_string(), program]);
+    command
 }
 
 fn file(series: &str) -> String {
@@ -267,9 +278,8 @@ impl Restic {
     }
 
     fn command(&self, words: &[&str]) -> Result<Command, ResticError> {
-        // It runs beside the managers' heartbeats, and would inherit their priority.
-        let mut command = Command::new("nice");
-        command.args(["-n", "19", "restic"]).stdin(Stdio::null()).stdout(Stdio::piped());
+        let mut command = in_background("restic");
+        command.stdin(Stdio::null()).stdout(Stdio::piped());
         // systemd gives a service no home, in which ssh and rclone look for their settings.
         command.envs(env::home_dir().map(|home| ("HOME", home))).envs(self.variables()?);
         for name in OVERRIDES {

@@ -59,3 +59,12 @@ async fn a_timeout_names_what_restic_was_retrying() {
         restic("password1", "KEY=key-of-s3").output(running, Duration::ZERO).await.unwrap_err();
     assert_eq!(error.to_string(), "the repository cannot be reached: no bucket for ***");
 }
+
+#[tokio::test]
+async fn restic_has_the_same_priority_whichever_thread_starts_it() {
+    // Only root could raise the priority.
+    let own = rustix::process::getpriority_process(None).unwrap() + 2;
+    rustix::process::setpriority_process(None, own).unwrap();
+    let shown = in_background("nice").output().await.unwrap().stdout;
+    assert_eq!(shown, format!("{}\n", own.clamp(NICE, 19)).as_bytes());
+}
