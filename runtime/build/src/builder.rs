@@ -24,6 +24,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
+    runtime::Handle,
     sync::{RwLock, Semaphore},
     time::sleep,
 };
@@ -95,6 +96,17 @@ impl Drop for Processes {
     }
 }
 
+/// Tidies up when it is dropped, so also after a build that has kept its context and never ran.
+pub(crate) struct Tidying(Arc<Builder>);
+
+impl Drop for Tidying {
+    fn drop(&mut self) {
+        if Handle::try_current().is_ok() {
+            spawn(Arc::clone(&self.0).tidy());
+        }
+    }
+}
+
 impl Builder {
     /// Ends and removes what builds of an earlier daemon have left. A failure of that is logged: it must
     /// not keep the daemon from starting.
@@ -135,7 +147,7 @@ impl Builder {
     /// If Buildah is missing, the node has too many builds, the disk is full, the context or its
     /// Dockerfile is not valid, or a file that it leaves out is not in the cache.
     pub fn receive(
-        &self,
+        self: &Arc<Self>,
         tar: impl Read + Send + 'static,
         options: Options,
         cancel: &Cancel,
@@ -145,7 +157,8 @@ impl Builder {
         let _place = place.map_err(|_| BuildError::TooMany(MAX_BUILDS))?;
         self.places.create()?;
         let id = new_id();
-        let directory = JobDirectory { path: self.places.jobs().join(&id), id, _place };
+        let _tidying = Tidying(Arc::clone(self));
+        let directory = JobDirectory { path: self.places.jobs().join(&id), id, _place, _tidying };
         let key = options.context_key.clone();
         let complete = |files: &Path| {
             let Some(key) = key else { return Ok(()) };
@@ -201,8 +214,8 @@ impl Builder {
             tracing::warn!(%error, "cannot note what a build has used of the cache");
         }
         self.ended.fetch_add(1, Ordering::SeqCst);
+        // The context goes after this, and its tidying needs the turn to be free.
         drop(turn);
-        spawn(Arc::clone(self).tidy());
         built
     }
 

@@ -1,6 +1,7 @@
 //! The files that a client sends for a build.
 
 use crate::{
+    builder::Tidying,
     dockerfile::{Base, Dockerfile},
     error::{At, BuildError, is_full},
     options::Options,
@@ -32,6 +33,7 @@ pub(crate) struct JobDirectory {
     pub(crate) id: String,
     pub(crate) path: PathBuf,
     pub(crate) _place: OwnedSemaphorePermit,
+    pub(crate) _tidying: Tidying,
 }
 
 impl Drop for JobDirectory {

@@ -320,3 +320,25 @@ async fn nothing_in_the_list_of_a_context_leads_out_of_it() {
     assert!("../store".parse::<shoal_build::ContextKey>().is_err());
     node.settle().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn contexts_of_builds_that_never_run_keep_the_bound_of_the_cache() {
+    const BOUND: u64 = 3 << 20;
+    let (node, content) = (Node::new(BOUND, None).await, "x".repeat(1 << 20));
+    for (digit, dockerfile) in
+        ["1", "2", "3", "4", "5", "6"].into_iter().zip(["FORM a", "FROM a"].iter().cycle())
+    {
+        let key = digit.repeat(64);
+        let files = [("Dockerfile", *dockerfile), ("a", &content), (&format!(".{key}"), "- a\0")];
+        let options = Options { context_key: Some(key.parse().unwrap()), ..app() };
+        let tar = Cursor::new(tar(&files, 0));
+        drop(block_in_place(|| node.builder.receive(tar, options, &Cancel::default())));
+    }
+    let size = || node.builder.cache().iter().map(|record| record.size).sum::<u64>();
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while size() > BOUND {
+        assert!(Instant::now() < deadline, "{:?}", node.builder.cache());
+        sleep(Duration::from_millis(20)).await;
+    }
+    node.settle().await;
+}
