@@ -76,10 +76,11 @@ impl Executor for ContainerExecutor {
         let args = arguments(spec);
         let [program, ..] = args else { return Err(ExecutorError::InvalidArg) };
         let path = find(program, search_path(spec)).map_err(ExecutorError::Other)?;
+        let failed = |e| ExecutorError::Other(format!("fork: {}", error_text(&e)));
         if let Some(running) = self.probe {
-            let failed = |e| ExecutorError::Other(format!("fork: {}", error_text(&e)));
             reaper::fork(running).map_err(failed)?;
         }
+        let handover = self.init.then(|| init::prepare(args)).transpose().map_err(failed)?;
         if let Some(privileges) = &self.privileges {
             privileges.apply().map_err(ExecutorError::Other)?;
         }
@@ -89,11 +90,11 @@ impl Executor for ContainerExecutor {
             eprintln!("exec {}: {}", path.display(), error_text(&error));
             error
         };
-        if self.init {
+        if let Some(handover) = handover {
             // The exit codes of a shell, which Docker's init process uses too.
             let code =
                 |e: std::io::Error| if e.raw_os_error() == Some(libc::ENOENT) { 127 } else { 126 };
-            init::supervise(args, || code(run()));
+            init::supervise(handover, || code(run()));
         }
         let error = run();
         Err(ExecutorError::Other(format!("exec {}: {}", path.display(), error_text(&error))))

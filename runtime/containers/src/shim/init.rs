@@ -9,12 +9,14 @@
 
 use std::ffi::CStr;
 use std::fs;
+use std::io;
 use std::mem::zeroed;
 use std::ptr;
 
 use libc::c_int;
 use rustix::process::{WaitOptions, wait};
 
+use super::handover::Handover;
 use super::session::exit_code;
 
 /// The name in `ps`, the same as Docker's, since scripts look for it.
@@ -30,10 +32,17 @@ const OWN_FAULTS: [c_int; 7] = [
     libc::SIGSYS,
 ];
 
+/// Gives this process its name in `ps`, followed by `args`. It is called before the container's
+/// seccomp filter is loaded, which may refuse the calls.
+pub(super) fn prepare(args: &[String]) -> io::Result<Handover> {
+    rename(NAME, &[&["--".to_owned()], args].concat());
+    Handover::new()
+}
+
 /// Runs `program` in a child process and waits until that has ended. Its exit code becomes this
 /// process's exit code. `program` executes the container's program, and returns an exit code if
-/// that fails. `args` appear in `ps`.
-pub(super) fn supervise(args: &[String], program: impl FnOnce() -> i32) -> ! {
+/// that fails.
+pub(super) fn supervise(handover: Handover, program: impl FnOnce() -> i32) -> ! {
     // SAFETY: signal sets are plain data, which the calls below fill.
     let (mut watched, mut before): (libc::sigset_t, libc::sigset_t) = unsafe { zeroed() };
     // SAFETY: both pointers refer to local sets. Blocked signals stay pending until `sigwaitinfo`
@@ -50,6 +59,7 @@ pub(super) fn supervise(args: &[String], program: impl FnOnce() -> i32) -> ! {
     let child = unsafe { libc::fork() };
     match child {
         0 => {
+            handover.wait();
             // SAFETY: plain calls. The program's process group becomes the terminal's foreground
             // group. Without a terminal, the call has no effect. SIGTTOU is still blocked.
             unsafe {
@@ -62,15 +72,14 @@ pub(super) fn supervise(args: &[String], program: impl FnOnce() -> i32) -> ! {
             unsafe { libc::_exit(code) }
         }
         -1 => {
-            eprintln!("init: fork: {}", std::io::Error::last_os_error());
+            eprintln!("init: fork: {}", io::Error::last_os_error());
             // SAFETY: as above.
             unsafe { libc::_exit(125) }
         }
         _ => {}
     }
     // SAFETY: this process no longer uses descriptors above 2; they belong to the shim.
-    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
-    rename(NAME, &[&["--".to_owned()], args].concat());
+    unsafe { handover.release(3) };
     loop {
         // SAFETY: the set is initialised, and a null pointer requests only the signal number.
         let signal = unsafe { libc::sigwaitinfo(&watched, ptr::null_mut()) };
@@ -111,7 +120,8 @@ pub(super) fn rename(name: &CStr, args: &[String]) {
     text.resize(end - start, 0);
     text.pop();
     // SAFETY: according to the kernel, this process's arguments are at `start` to `end`, in
-    // writable memory. No other code reads them any more: this process only waits for its children.
+    // writable memory. No other code reads them any more: the container's arguments come from its
+    // specification.
     unsafe { ptr::copy_nonoverlapping(text.as_ptr(), start as *mut u8, text.len()) };
 }
 

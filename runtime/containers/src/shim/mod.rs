@@ -19,6 +19,7 @@ mod execute;
 mod executor;
 mod fluentd;
 mod gelf;
+mod handover;
 mod helper;
 mod init;
 mod journald;

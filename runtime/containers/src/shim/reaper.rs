@@ -26,6 +26,7 @@ use rustix::process::{
 };
 use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities};
 
+use super::handover::Handover;
 use super::init::rename;
 use super::session::exit_code;
 
@@ -38,6 +39,7 @@ const SYSTEM_CALLS: [&str; 5] = ["wait4", "rt_sigtimedwait", "close", "close_ran
 /// a pipe that the reaper closes when the probe has ended or is given up.
 pub(super) fn fork(running: RawFd) -> io::Result<()> {
     set_child_subreaper(Some(getpid()))?;
+    let handover = Handover::new()?;
     // SAFETY: signal sets are plain data, which the calls below fill.
     let (mut all, mut before): (libc::sigset_t, libc::sigset_t) = unsafe { zeroed() };
     // SAFETY: both pointers refer to local sets. Blocked signals stay pending until `sigwaitinfo`
@@ -50,24 +52,25 @@ pub(super) fn fork(running: RawFd) -> io::Result<()> {
     match unsafe { libc::fork() } {
         -1 => Err(io::Error::last_os_error()),
         0 => {
+            handover.wait();
             // SAFETY: the set was filled above.
             unsafe { libc::sigprocmask(libc::SIG_SETMASK, &before, ptr::null_mut()) };
             // As any exec, the probe leads a session: a signal to its group spares the reaper.
             setsid()?;
             Ok(())
         }
-        probe => reap(probe, running, &all),
+        probe => reap(probe, running, handover, &all),
     }
 }
 
-fn reap(probe: libc::pid_t, running: RawFd, signals: &libc::sigset_t) -> ! {
+fn reap(probe: libc::pid_t, running: RawFd, handover: Handover, signals: &libc::sigset_t) -> ! {
     rename(NAME, &[]);
     // SAFETY: a plain call. Nothing in this process reads its standard input.
     unsafe { libc::dup2(running, 0) };
     confine();
     // SAFETY: this process no longer uses any other descriptor. Closing them tells libcontainer
     // that the process has started.
-    unsafe { libc::syscall(libc::SYS_close_range, 1, u32::MAX, 0) };
+    unsafe { handover.release(1) };
     let (mut code, mut is_given_up) = (None, false);
     loop {
         match wait(WaitOptions::NOHANG) {

@@ -104,6 +104,22 @@ async fn an_init_reaps_forwards_signals_and_returns_the_programs_exit_code() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_init_has_its_name_and_no_file_of_the_host_when_the_program_starts() {
+    let home = Home::new();
+    let runtime = home.runtime().await;
+    // Profiles from before Linux 5.9 lack `close_range`:
+    // {"defaultAction":"SCMP_ACT_ALLOW","syscalls":[{"names":["close_range","pipe","pipe2"],"action":"SCMP_ACT_ERRNO","errnoRet":1}]}
+    let old = "eyJkZWZhdWx0QWN0aW9uIjoiU0NNUF9BQ1RfQUxMT1ciLCJzeXNjYWxscyI6W3sibmFtZXMiOlsiY2xvc2VfcmFuZ2UiLCJwaXBlIiwicGlwZTIiXSwiYWN0aW9uIjoiU0NNUF9BQ1RfRVJSTk8iLCJlcnJub1JldCI6MX1dfQ==";
+    let text = "read name </proc/1/comm; cd /proc/1/fd; echo $name *";
+    for (name, seccomp) in
+        [("usual", Seccomp::default()), ("old", Seccomp::Profile(old.to_owned()))]
+    {
+        let spec = ContainerSpec { init: Some(true), seccomp, ..script(name, text) };
+        assert_eq!(run_to_end(&runtime, spec).await.1, "docker-init 0 1 2\n", "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_custom_filter_replaces_the_default_and_unconfined_disables_it() {
     let home = Home::new();
     let runtime = home.runtime().await;

@@ -97,10 +97,12 @@ async fn a_probe_ends_with_a_container_in_the_pid_namespace_of_another() {
 async fn the_parent_of_a_probe_has_no_privileges_and_none_of_its_words() {
     let home = Home::new();
     let runtime = home.runtime().await;
-    let probe = "until grep -q 'Seccomp:.2' /proc/$PPID/status; do sleep 0.05; done; \
-        tr -d '\\0' </proc/$PPID/cmdline; grep CapPrm /proc/$PPID/status";
+    let probe = "grep -e CapPrm -e Seccomp: /proc/$PPID/status; tr -d '\\0' </proc/$PPID/cmdline";
     let id = run(&runtime, checked(probe, LONG)).await;
-    assert_eq!(first_result(&runtime, &id).await.output, "shoal-reaperCapPrm:\t0000000000000000\n");
+    assert_eq!(
+        first_result(&runtime, &id).await.output,
+        "CapPrm:\t0000000000000000\nSeccomp:\t2\nshoal-reaper"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
