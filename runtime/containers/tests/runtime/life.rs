@@ -55,11 +55,11 @@ async fn a_paused_container_stands_still_until_it_continues() {
     let runtime = home.runtime().await;
     let shared = home.dir.path().join("shared");
     fs::create_dir(&shared).unwrap();
-    let count =
-        "trap 'exit 5' TERM; i=0; while :; do i=$((i+1)); echo $i > /shared/n; sleep 0.01; done";
+    // The file only grows. One that is overwritten is empty at times, which looks like no change.
+    let count = "trap 'exit 5' TERM; while :; do echo >> /shared/n; sleep 0.01; done";
     let mounts = vec![Mount::bind(&shared, "/shared", false)];
     let id = run(&runtime, ContainerSpec { mounts, ..script("counter", count) }).await;
-    let number = || fs::read_to_string(shared.join("n")).unwrap_or_default();
+    let number = || fs::metadata(shared.join("n")).map_or(0, |file| file.len());
     let counts = async || {
         let before = number();
         let begin = Instant::now();
