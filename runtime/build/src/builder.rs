@@ -25,8 +25,8 @@ use std::{
 };
 use tokio::{
     runtime::Handle,
-    sync::{RwLock, Semaphore},
-    time::sleep,
+    sync::{RwLock, Semaphore, mpsc, watch},
+    time::{sleep, timeout},
 };
 
 /// Builds that run at the same time. Others wait.
@@ -35,6 +35,8 @@ const MAX_RUNNING: usize = 8;
 const MAX_BUILDS: usize = 64;
 /// Interval at which a build's disk is looked at. A step cannot write the whole reserve in it.
 const DISK_INTERVAL: Duration = Duration::from_millis(100);
+/// Time for which a build waits for an overfull cache to be trimmed. A running build may never end.
+const MAX_WAIT_FOR_TRIMMING: Duration = Duration::from_secs(600);
 
 /// What a [`Builder`] works with.
 #[derive(Clone, Debug)]
@@ -57,10 +59,14 @@ pub struct Builder {
     accepted: Arc<Semaphore>,
     running: Semaphore,
     /// Builds read it, and deleting from the cache writes it. Deleting never waits for it, as new builds
-    /// would then wait for one that may never end.
+    /// would then wait without a limit for one that may never end.
     store: RwLock<()>,
     /// Held by whoever may delete from the cache, so that a held `store` means a build to them.
     deleting: tokio::sync::Mutex<()>,
+    /// Held while tidying up, so that the latest measurement sets `is_overfull`.
+    tidying: tokio::sync::Mutex<()>,
+    /// Whether the cache has more than twice its size, and running builds prevent its trimming.
+    is_overfull: watch::Sender<bool>,
     /// Held while the files that builds share are written.
     files: Mutex<()>,
     /// Held while kept contexts are used or deleted.
@@ -123,6 +129,8 @@ impl Builder {
             running: Semaphore::new(MAX_RUNNING),
             store: RwLock::default(),
             deleting: Default::default(),
+            tidying: Default::default(),
+            is_overfull: watch::Sender::default(),
             files: Mutex::default(),
             contexts: Mutex::default(),
             ended: AtomicU64::default(),
@@ -183,11 +191,14 @@ impl Builder {
     #[boxed]
     pub async fn build(self: &Arc<Self>, mut build: Build) -> Result<String, BuildError> {
         let client = build.output.clone();
-        if self.running.available_permits() == 0 {
-            let _ = client.try_send(format!("Waiting for one of {MAX_RUNNING} other builds\n"));
-        }
         let turn = tokio::select! {
-            turn = async { (self.running.acquire().await, self.store.read().await) } => turn,
+            turn = async {
+                self.wait_for_trimming(&client).await;
+                if self.running.available_permits() == 0 {
+                    let _ = client.try_send(format!("Waiting for one of {MAX_RUNNING} other builds\n"));
+                }
+                (self.running.acquire().await, self.store.read().await)
+            } => turn,
             () = client.closed() => return Err(ImageError::Cancelled.into()),
         };
         let id = build.context.id().to_owned();
@@ -217,6 +228,27 @@ impl Builder {
         // The context goes after this, and its tidying needs the turn to be free.
         drop(turn);
         built
+    }
+
+    /// Holds a new build back while the cache is overfull. Otherwise builds that overlap without a
+    /// pause would fill the disk.
+    async fn wait_for_trimming(&self, client: &mpsc::Sender<String>) {
+        let mut is_overfull = self.is_overfull.subscribe();
+        if !*is_overfull.borrow() {
+            return;
+        }
+        let minutes = MAX_WAIT_FOR_TRIMMING.as_secs() / 60;
+        let waiting = format!(
+            "Waiting up to {minutes} minutes for other builds to end, so that the build cache can be \
+             trimmed\n"
+        );
+        let _ = client.send(waiting).await;
+        if timeout(MAX_WAIT_FOR_TRIMMING, is_overfull.wait_for(|it| !it)).await.is_err() {
+            let warning = "the build cache has more than twice build-cache-max-size, and cannot be \
+                trimmed until no build runs on this node";
+            tracing::warn!("{warning}");
+            let _ = client.send(format!("WARNING: {warning}\n")).await;
+        }
     }
 
     /// Whether builds run. They may need any record of the cache.
@@ -299,12 +331,18 @@ impl Builder {
 
     /// Removes what builds have left, and trims the cache. The last build that ends gets to do it.
     async fn tidy(self: Arc<Self>) {
+        let _tidying = self.tidying.lock().await;
         if !self.is_building()
             && let Err(error) =
                 self.prune(Prune { keep: self.cache_size, ..Prune::default() }).await
         {
             tracing::warn!(%error, "cannot trim the build cache");
         }
+        // The end of each running build leads here again, so the last one lets the others start.
+        let size = |builder: &Builder| Ok(builder.cache().iter().map(|it| it.size).sum::<u64>());
+        let is_overfull = self.is_building()
+            && self.blocking(size).await.is_ok_and(|size| size / 2 > self.cache_size);
+        self.is_overfull.send_replace(is_overfull);
     }
 
     async fn open_store(self: &Arc<Self>) -> Result<(), BuildError> {

@@ -5,8 +5,8 @@
 //! network. [`Builder::build`] then runs Buildah, and adds the result to that store. Buildah never
 //! asks a registry. The pure cores are `dockerfile`, `options`, `output` and most of `cache`.
 //!
-//! **Tasks.** After each build a task tidies up and trims the cache, unless another build runs. A build
-//! ends when the receiver of its output is dropped.
+//! **Tasks.** After each build a task tidies up and trims the cache, unless another build runs. Then
+//! it only measures the cache. A build ends when the receiver of its output is dropped.
 //!
 //! | path | what |
 //! |---|---|

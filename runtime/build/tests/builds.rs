@@ -19,7 +19,11 @@ use std::{
 };
 use tar::{EntryType, Header};
 use tempfile::TempDir;
-use tokio::{sync::mpsc, task::block_in_place, time::sleep};
+use tokio::{
+    sync::{mpsc, watch},
+    task::block_in_place,
+    time::sleep,
+};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
@@ -28,6 +32,8 @@ struct Node {
     cgroup: String,
     images: Arc<ImageStore>,
     builder: Arc<Builder>,
+    /// The output of all builds so far.
+    output: watch::Sender<String>,
 }
 
 impl Node {
@@ -46,7 +52,8 @@ impl Node {
         }
         let cgroup = format!("shoal-build-test{}", directory.path().file_name().unwrap().display());
         let config = BuilderConfig { data, run, cgroup_parent: cgroup.clone(), cache_size };
-        Node { builder: Builder::open(config, images.clone()).await, directory, cgroup, images }
+        let builder = Builder::open(config, images.clone()).await;
+        Node { builder, directory, cgroup, images, output: watch::Sender::default() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -71,6 +78,7 @@ impl Node {
             let mut text = String::new();
             while let Some(line) = lines.recv().await.filter(|line| line != "leave\n") {
                 text += &line;
+                self.output.send_modify(|all| *all += &line);
             }
             text
         };
@@ -264,6 +272,38 @@ async fn the_cache_keeps_its_bound_and_what_was_used_last() {
     assert_eq!(node.builder.prune(Prune::default()).await.unwrap().reclaimed, before);
     assert_eq!(node.builder.cache(), []);
     assert!(node.file("bin/busybox").is_some(), "images do not depend on the cache");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn builds_that_overlap_wait_until_a_cache_of_twice_its_bound_is_trimmed() {
+    const BOUND: u64 = 4 << 20;
+    const WAITING: &str = "the build cache can be trimmed";
+    let node = Node::new(BOUND, None).await;
+    let printed = async |text| drop(node.output.subscribe().wait_for(|it| it.contains(text)).await);
+    let long = "FROM base\nRUN --mount=type=cache,target=/c echo $((6*7))nd; \
+        until [ -e /c/end ]; do sleep 0.05; done";
+    let end_long = async {
+        printed(WAITING).await;
+        let mount = node.builder.cache().into_iter().find_map(|record| record.mount).unwrap();
+        fs::write(mount.join("end"), "").unwrap();
+    };
+    let others = async {
+        printed("42nd").await;
+        node.build("FROM base\nRUN head -c 9000000 /dev/urandom >/large").await.0.unwrap();
+        // The cache is measured in the background, so the next build may still be admitted.
+        loop {
+            let (id, output) = node.build("FROM base\nRUN touch /small").await;
+            id.expect(&output);
+            if output.contains(WAITING) {
+                break node.builder.cache();
+            }
+        }
+    };
+    let all = async { tokio::join!(node.build(long), end_long, others) };
+    let (long, (), cache) = tokio::time::timeout(Duration::from_secs(180), all).await.unwrap();
+    long.0.unwrap();
+    assert!(cache.iter().all(|record| record.size < 9_000_000), "{cache:?}");
+    node.settle().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
