@@ -19,7 +19,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -65,6 +65,8 @@ pub struct Builder {
     deleting: tokio::sync::Mutex<()>,
     /// Held while tidying up, so that the latest measurement sets `is_overfull`.
     tidying: tokio::sync::Mutex<()>,
+    /// Whether a task waits for `tidying`. It serves all builds that end until then.
+    is_tidying_due: AtomicBool,
     /// Whether the cache has more than twice its size, and running builds prevent its trimming.
     is_overfull: watch::Sender<bool>,
     /// Held while the files that builds share are written.
@@ -107,7 +109,7 @@ pub(crate) struct Tidying(Arc<Builder>);
 
 impl Drop for Tidying {
     fn drop(&mut self) {
-        if Handle::try_current().is_ok() {
+        if Handle::try_current().is_ok() && !self.0.is_tidying_due.swap(true, Ordering::SeqCst) {
             spawn(Arc::clone(&self.0).tidy());
         }
     }
@@ -130,6 +132,7 @@ impl Builder {
             store: RwLock::default(),
             deleting: Default::default(),
             tidying: Default::default(),
+            is_tidying_due: AtomicBool::default(),
             is_overfull: watch::Sender::default(),
             files: Mutex::default(),
             contexts: Mutex::default(),
@@ -332,6 +335,7 @@ impl Builder {
     /// Removes what builds have left, and trims the cache. The last build that ends gets to do it.
     async fn tidy(self: Arc<Self>) {
         let _tidying = self.tidying.lock().await;
+        self.is_tidying_due.store(false, Ordering::SeqCst);
         if !self.is_building()
             && let Err(error) =
                 self.prune(Prune { keep: self.cache_size, ..Prune::default() }).await

@@ -382,3 +382,17 @@ async fn contexts_of_builds_that_never_run_keep_the_bound_of_the_cache() {
     }
     node.settle().await;
 }
+
+#[tokio::test]
+async fn refused_builds_share_one_task_that_tidies_up() {
+    let node = Node::new(1 << 30, None).await;
+    let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+    let before = tasks();
+    // No task runs meanwhile, as the runtime has only this thread.
+    for _ in 0..20 {
+        let tar = Cursor::new(tar(&[("Dockerfile", "FORM a")], 0));
+        assert!(node.builder.receive(tar, app(), &Cancel::default()).is_err());
+    }
+    assert_eq!(tasks(), before + 1);
+    node.settle().await;
+}
