@@ -6,7 +6,7 @@ use shoal_model::{ControlError, config_from, docker, is_node_local};
 
 /// Checks a network's specification, without the state.
 pub(crate) fn network(spec: &docker::NetworkCreateRequest) -> Verdict {
-    name(&spec.name)?;
+    dotted_name(&spec.name)?;
     if ["host", "bridge", "none"].contains(&spec.name.as_str()) {
         let text = format!("operation is not permitted on predefined {} network", spec.name);
         return Err(ControlError::new(shoal_model::ErrorKind::PermissionDenied, text));
@@ -28,6 +28,12 @@ pub(crate) fn network(spec: &docker::NetworkCreateRequest) -> Verdict {
     let driver = ipam.and_then(|i| i.driver.as_deref()).unwrap_or_default();
     unsupported(!["", "default"].contains(&driver), &format!("the IPAM driver {driver:?}"))?;
     check_ipam(spec).map_err(invalid)
+}
+
+/// A network's name is the domain of its services, so it may have several labels.
+fn dotted_name(text: &str) -> Verdict {
+    let is_domain = text.len() <= 63 && text.split('.').all(|label| name(label).is_ok());
+    if is_domain { Ok(()) } else { name(text) }
 }
 
 /// Checks a network on which each node assigns addresses, by a configuration network of its own.
