@@ -128,9 +128,20 @@ pub(super) fn restart_of_container(given: &Value) -> Result<Option<Value>, Strin
 pub(super) fn restart(given: &Value) -> Result<Value, String> {
     check_keys("restart_policy", given, &["condition", "delay", "max_attempts", "window"])?;
     let mut policy = json!({});
-    put(&mut policy, "Condition", &given["condition"], scalar)?;
+    put(&mut policy, "Condition", &given["condition"], condition)?;
     put(&mut policy, "Delay", &given["delay"], duration)?;
     put(&mut policy, "MaxAttempts", &given["max_attempts"], integer)?;
     put(&mut policy, "Window", &given["window"], duration)?;
     Ok(policy)
+}
+
+/// Compose also takes the words of `restart` here.
+fn condition(given: &Value) -> Result<&'static str, String> {
+    match scalar(given)?.as_str() {
+        "" => Ok(""),
+        "any" | "always" | "unless-stopped" => Ok("any"),
+        "on-failure" => Ok("on-failure"),
+        "none" | "no" => Ok("none"),
+        other => Err(format!("unknown condition {other:?}: use any, on-failure or none")),
+    }
 }
