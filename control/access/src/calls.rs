@@ -49,7 +49,8 @@ impl<'a> Scope<'a> {
         ensure(exec.privileged != Some(true), || admin_only("a privileged exec"))?;
         let service = self.open_service(&task.service_id)?;
         let task_template = Some((*task.spec).clone());
-        self.check_open(service, &docker::ServiceSpec { task_template, ..service.spec.clone() })
+        let spec = docker::ServiceSpec { task_template, ..service.spec.clone() };
+        self.check_open(service, &spec).and_then(|()| self.check_group(&spec))
     }
 
     fn open_service(&self, id: &str) -> Result<&'a Service, Refusal> {

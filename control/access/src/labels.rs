@@ -35,6 +35,10 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | DNS_PORTS
         | FAILOVER
         | REBALANCE
+        | MAY_FINISH
+        | PLACEMENT_GROUP
+        | PLACEMENT_HOME
+        | NETWORK_WAIT
         | HTTP_HOST
         | HTTP_PORT
         | HTTP_PATH
@@ -70,7 +74,7 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | SHM_SIZE
         | MULTICAST
         | DISPOSABLE => LabelClass::Free,
-        CANARY_OF | VERSION_OF => LabelClass::OwnName,
+        CANARY_OF | VERSION_OF | NETWORK_OF => LabelClass::OwnName,
         STANDBY | STANDBY_TAKEOVER | STANDBY_PAUSE | BACKUP | BACKUP_KEEP | MIGRATE_FROM => {
             LabelClass::Kept
         }

@@ -7,7 +7,8 @@ use crate::{
 };
 use shoal_images::Reference;
 use shoal_model::{
-    DependencyKind, HTTP_SETTINGS, RecordKind, Service, attachments, borrowed_labels, docker,
+    DependencyKind, HTTP_SETTINGS, PlacementGroup, RecordKind, Service, SharedNetwork, attachments,
+    borrowed_labels, docker,
 };
 use shoal_routes::Settings;
 use std::collections::BTreeSet;
@@ -35,8 +36,25 @@ impl Scope<'_> {
                 || format!("the volume {own} is mounted by a service that is closed to it"),
             )?;
         }
+        self.check_group(spec)?;
         self.check_hosts(spec)?;
         self.check_aliases(spec)
+    }
+
+    /// Members of a group draw each other to their nodes, and may share a network namespace.
+    pub(crate) fn check_group(&self, spec: &docker::ServiceSpec) -> Verdict {
+        let Some(group) = PlacementGroup::of(spec) else { return Ok(()) };
+        let owner = SharedNetwork::of_service(spec).map(|shared| shared.owner);
+        let is_bound = |other: &&Service| {
+            let its_owner = SharedNetwork::of_service(&other.spec).map(|shared| shared.owner);
+            owner == Some(other.name())
+                || its_owner.is_some() && (its_owner == owner || its_owner == spec.name.as_deref())
+                || PlacementGroup::of(&other.spec) == Some(group) && !self.has_service(other)
+        };
+        ensure(!self.state.services.values().filter(is_bound).any(|it| self.is_closed(it)), || {
+            "it would share a network or a placement group with a service that is closed to it"
+                .to_owned()
+        })
     }
 
     /// A wildcard among the domains gives only the hosts that others do not have.

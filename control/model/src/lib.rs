@@ -50,6 +50,7 @@ mod reconnect;
 mod rows;
 mod scaling;
 mod shared;
+mod sharing;
 pub mod standby;
 mod state;
 mod table_list;
@@ -142,6 +143,7 @@ pub use scaling::{
     set_replicas, with_scaled_replicas,
 };
 pub use shared::{Services, SharedMap, Tasks};
+pub use sharing::{NodeAbilities, PlacementGroup, SharedNetwork};
 pub use state::{
     ApplyError, Change, DataFormat, MAX_NAMED_SERVICES, MAX_RECORD_SIZE, Object, ObjectKind,
     Record, RecordError, RecordKind, State, StateSnapshot, UnknownFormat,

@@ -220,6 +220,9 @@ pub struct NodeDescription {
     /// Whether it enforces bans, and as a manager keeps them.
     #[serde(default)]
     pub knows_bans: bool,
+    /// Whether it knows placement groups, shared networks and tasks that may finish.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_sharing: bool,
     /// Whether it can run the HTTP proxy, and lets other nodes' proxies reach its tasks.
     #[serde(default)]
     pub knows_http: bool,

@@ -81,6 +81,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         control_addr: None, // depends on the membership
         listen_port: None,
         knows_bans: true,
+        knows_sharing: true,
         knows_drains: true,
         knows_http: true,
         knows_moves: true,

@@ -172,6 +172,18 @@ labels! {
         CRONJOB_REPLICAS "swarm.cronjob.replicas" [Service] PLAIN Form("`1` to `10000`"), "`1`",
             "the tasks of a run";
     }
+    "sharing" {
+        MAY_FINISH "shoal.restart.may-finish" [Service] PLAIN FLAG, "`false`",
+            "a task that exits with 0 by itself [is not restarted](one-host.md#one-time-steps)";
+        PLACEMENT_GROUP "shoal.placement.group" [Service] PLAIN Form("a name"), "none",
+            "services of one stack with the same name run [on one node](one-host.md#placement-groups)";
+        PLACEMENT_HOME "shoal.placement.home" [Service] PLAIN Form("a node's host name"), "none",
+            "the group runs there whenever that node suits all its services";
+        NETWORK_OF "shoal.network.of" [Tasks] GUARD Form("the full name of a service of its group"), "none",
+            "tasks run in [that service's network namespace](one-host.md#the-network-of-another-service); needs the network `none`";
+        NETWORK_WAIT "shoal.network.wait" [Tasks] PLAIN Words(&["started", "healthy"]), "`started`",
+            "the state of that service's task that they wait for";
+    }
     "privileges" {
         DEVICES "shoal.devices" [Tasks] PLAIN Form("such as `/dev/a:/dev/b:rw,vendor.com/class=name`"), "none",
             "devices of the host";

@@ -111,6 +111,22 @@ fn refuses(state: &State, call: &ControlCall, words: &str) {
 }
 
 #[test]
+fn it_shares_a_network_only_with_services_that_are_open_to_it() {
+    let mut state = state();
+    put(&mut state, service("shop", "vpn", &json!({})));
+    let joining = |owner: &str| {
+        let mut more = container(json!({ "Labels": { "shoal.network.of": owner } }));
+        merge(&mut more, &labels(json!({ "shoal.placement.group": "g" })));
+        creation(&more)
+    };
+    assert_eq!(verdict(&state, &joining("shop_vpn")), Ok(()));
+    for foreign in ["blog_web", "shop_eu_web", "vpn"] {
+        refuses(&state, &joining(foreign), "a full name that begins with shop_");
+    }
+    refuses(&state, &joining("shop_agent"), "a service that is closed to it");
+}
+
+#[test]
 fn what_ordinary_stacks_have_is_allowed() {
     let state = state();
     for more in [

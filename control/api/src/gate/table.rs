@@ -98,6 +98,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET /events", Readers, Nothing, Events),
     route("GET /nodes", Readers, Nothing, All),
     route("GET /nodes/{}", Readers, Nothing, All),
+    route("GET /shoal/abilities", Deployers, Nothing, All),
     route("GET /services", Readers, Nothing, All),
     route("GET /services/{}", Readers, Service, All),
     route("GET /services/{}/logs", Viewers, Service, AsItIs),

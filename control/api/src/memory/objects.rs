@@ -125,6 +125,7 @@ pub(super) fn node(id: &str, hostname: &str, role: Role, availability: Availabil
             memory_bytes: 4 << 30,
             engine_version: "0.1.0".to_owned(),
             knows_failover: true,
+            knows_sharing: true,
             ..NodeDescription::default()
         }),
         status: NodeStatus {

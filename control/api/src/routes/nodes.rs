@@ -20,7 +20,7 @@ use axum::{
 };
 use serde_json::{Value, json};
 use shoal_labels::Place;
-use shoal_model::{ControlCall, Node, Role, borrowed_labels, docker};
+use shoal_model::{ControlCall, Node, NodeAbilities, Role, borrowed_labels, docker};
 use std::collections::BTreeMap;
 
 const FILTERS: [&str; 6] = ["id", "name", "label", "node.label", "role", "membership"];
@@ -30,6 +30,7 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/nodes", get(list))
         .route("/nodes/{node}", get(inspect).delete(remove))
         .route("/nodes/{node}/update", post(update))
+        .route("/shoal/abilities", get(abilities))
         .route("/shoal/volumes", get(volumes))
         .route("/shoal/nodes/{hostname}/volumes", get(volumes_of_node))
         .route("/shoal/current-volumes", get(current_volumes))
@@ -76,6 +77,15 @@ async fn inspect(State(ctx): State<ApiContext>, Path(reference): Path<String>) -
         lookup::node(state, &reference).map(|n| convert::nodes::node(n, &roots, leader.as_deref()))
     })??;
     Ok(ok(node))
+}
+
+/// What each node can do for tasks. Not part of Docker's API.
+async fn abilities(State(ctx): State<ApiContext>) -> Answer {
+    let local = ctx.swarm.info().node_id;
+    let all: Vec<NodeAbilities> = ctx.read(|state| {
+        state.nodes.values().filter_map(|node| NodeAbilities::of(node, &local)).collect()
+    })?;
+    Ok(ok(json!(all)))
 }
 
 /// Names of the volumes whose content is on one node only, by the node's host name. Not part of

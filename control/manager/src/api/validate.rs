@@ -22,6 +22,7 @@ mod network;
 mod privileges;
 mod requests;
 mod resources;
+mod sharing;
 mod size;
 
 pub(crate) use egress::egress_policy;
@@ -69,6 +70,7 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     shoal_routes::check_own_labels(labels).map_err(invalid)?;
     requests::requests(spec, &options)?;
     privileges::labels(template)?;
+    sharing::labels(spec, &expanded)?;
     shoal_model::Scaling::parse(spec).map_err(invalid)?;
     shoal_model::Tolerance::of(spec).map_err(invalid)?;
     shoal_cores::check_failover(spec).map_err(invalid)?;

@@ -218,6 +218,7 @@ fn description(index: usize) -> NodeDescription {
         host_networks: Default::default(),
         accepts_aes: true,
         knows_bans: true,
+        knows_sharing: true,
         knows_drains: false,
         knows_http: true,
     }
