@@ -21,6 +21,7 @@ mod drains;
 mod filters;
 pub mod floating;
 mod generic;
+mod groups;
 mod images;
 mod ipam;
 mod liveness;

@@ -32,4 +32,4 @@ pub(crate) use claims::{
     ClaimEdits, claimed_node, has_data, is_missing, is_tied, of_service as claim_of_service,
 };
 pub(crate) use mounts::{local_volumes, mounts_volumes, own_volumes, owned_by_slot};
-pub(crate) use placement::{Constraints, Placement, Volumes};
+pub(crate) use placement::{Constraints, Placement, Volumes, Wait};

@@ -100,6 +100,12 @@ pub(super) fn why_waiting(state: &State, task: &Task, now: Timestamp) -> String 
         TaskState::Ready if task.not_before > now => {
             format!("the restart delay ends in {}", span(task.not_before.since(now)))
         }
+        TaskState::Ready
+            if task.desired == TaskState::Running
+                && shoal_model::SharedNetwork::of(&task.spec).is_some() =>
+        {
+            task.status.message.clone()
+        }
         TaskState::Ready => "it starts when its predecessor has stopped".to_owned(),
         TaskState::Starting => "its health check has not succeeded yet".to_owned(),
         _ => task.status.message.clone(),

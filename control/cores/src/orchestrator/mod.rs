@@ -16,6 +16,7 @@ mod probation;
 mod reaper;
 mod rebalance;
 mod reconcile_slot;
+mod regroup;
 mod replicated;
 mod restart;
 mod revision;
@@ -134,6 +135,7 @@ impl Orchestrator {
                 rebalance::rebalance(plan, &wanted)
             });
         }
+        regroup::regroup(&mut plan, self.work_queue.grouped());
         plan.into_changes()
     }
 

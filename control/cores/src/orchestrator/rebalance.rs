@@ -103,7 +103,8 @@ fn move_one_task<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
     if last.is_some_and(|at| !plan.is_due(at.after(MOVE_INTERVAL))) {
         return false;
     }
-    let stays = running.iter().any(|task| is_tied(plan.state, service, task));
+    let stays = shoal_model::PlacementGroup::of(&service.spec).is_some()
+        || running.iter().any(|task| is_tied(plan.state, service, task));
     let next = if stays { None } else { next_move(plan, service, &running) };
     let Some((task, node)) = next else {
         drop_single_request(plan, service);

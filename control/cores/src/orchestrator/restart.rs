@@ -6,7 +6,7 @@ use super::{
 };
 use crate::spec::nanos;
 use shoal_model::{
-    MadeBy, Service, Task, TaskState, Timestamp,
+    MadeBy, PlacementGroup, Service, SharedNetwork, Task, TaskState, Timestamp,
     bugs::{self, Bug},
     docker::TaskSpecRestartPolicyConditionEnum as Condition,
 };
@@ -48,7 +48,7 @@ pub(super) fn successor<'a>(
     let before = if last.spec_version == service.spec_version { last.restarts } else { 0 };
     let fails = last.spec_version == service.spec_version && ended_by_itself(last);
     let failing_since = last.failing_since().filter(|_| fails);
-    if last.times.stopped_for_move && !fails {
+    if last.times.stopped_for_move && !fails || has_lost_network(last) {
         // A move uses up none of the restart policy's attempts.
         return NewTask { restarts: before, ..waiting_task(slot_id, not_before, MadeBy::Scale) };
     }
@@ -62,6 +62,26 @@ pub(super) fn successor<'a>(
 /// Whether the task ended by itself, not on request.
 pub(super) fn ended_by_itself(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+}
+
+/// Whether the task's end, however early, says nothing against its specification.
+pub(super) fn is_blameless(service: &Service, task: &Task) -> bool {
+    let is_regrouped = task.times.stopped_for_move && PlacementGroup::of(&service.spec).is_some();
+    has_finished(service, task) || has_lost_network(task) || is_regrouped && !ended_by_itself(task)
+}
+
+/// Whether it is a one-time step that has done its work.
+fn has_finished(service: &Service, task: &Task) -> bool {
+    task.status.state == TaskState::Complete
+        && task.times.stop_requested.is_none()
+        && service.may_finish()
+}
+
+/// Whether its node has stopped it because the task whose network it shared has ended.
+fn has_lost_network(task: &Task) -> bool {
+    task.status.state == TaskState::Shutdown
+        && task.times.stop_requested.is_none()
+        && SharedNetwork::of(&task.spec).is_some()
 }
 
 /// Whether `last` gets a successor, by the policy that it was made with. `slot` contains the tasks
@@ -79,8 +99,11 @@ pub(super) fn should_restart(
 ) -> bool {
     let policy = last.spec.restart_policy.as_ref();
     let complete = last.status.state == TaskState::Complete;
-    if last.times.stopped_for_move && !ended_by_itself(last) {
+    if last.times.stopped_for_move && !ended_by_itself(last) || has_lost_network(last) {
         return true;
+    }
+    if has_finished(service, last) {
+        return false;
     }
     match policy.and_then(|p| p.condition) {
         Some(Condition::NONE) => return false,

@@ -1,8 +1,9 @@
 //! Holds back the first tasks with volumes until their stack is complete. Clients create a stack's
 //! services one by one, and a new volume should be made where all that share it can run.
+//! The same holds for the node of a placement group.
 use super::plan::Plan;
 use crate::volumes::mounts_volumes;
-use shoal_model::Service;
+use shoal_model::{PlacementGroup, Service};
 use std::time::Duration;
 
 /// Label that clients give to the services of a stack.
@@ -20,7 +21,8 @@ pub(super) fn is_arriving(plan: &mut Plan<'_>, service: &Service) -> bool {
     let waits = plan.now.since(service.meta.created) < MAX_WAIT
         && stack(service).is_some()
         && !service.mode().is_global()
-        && service.spec.task_template.as_ref().is_some_and(mounts_volumes)
+        && (service.spec.task_template.as_ref().is_some_and(mounts_volumes)
+            || PlacementGroup::of(&service.spec).is_some())
         && state.tasks_of_service(&service.id).next().is_none();
     if !waits {
         return false;

@@ -186,7 +186,7 @@ fn continue_update<'a>(
     let mine: Vec<&Task> =
         slots.values().flatten().copied().filter(|t| is_of_update(service, t)).collect();
     if status.in_progress()
-        && let Some(failed) = too_many_failures(&settings, status, &mine)
+        && let Some(failed) = too_many_failures(service, &settings, status, &mine)
     {
         let because = format!("due to failure or early termination of task {}", failed.id);
         let failure = UpdateFailure {
@@ -338,6 +338,7 @@ impl Plan<'_> {
 
 /// The failed task that exceeded the failure ratio, if there is one.
 fn too_many_failures<'a>(
+    service: &Service,
     settings: &Settings,
     status: &UpdateStatus,
     mine: &[&'a Task],
@@ -346,7 +347,7 @@ fn too_many_failures<'a>(
         return None;
     }
     let failed = |t: &&Task| {
-        let ended = t.times.ended?;
+        let ended = t.times.ended.filter(|_| !super::restart::is_blameless(service, t))?;
         let lived = t.times.running.map(|at| ended.since(at));
         lived.is_none_or(|lived| lived <= settings.monitor).then_some(ended)
     };

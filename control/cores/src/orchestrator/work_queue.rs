@@ -2,7 +2,7 @@
 use super::{rebalance, slots};
 use crate::{stale_nodes::update_waits, volumes::is_missing};
 use shoal_model::{
-    Mode, ObjectKind, Service, State, Timestamp,
+    Mode, ObjectKind, PlacementGroup, Service, State, Timestamp,
     bugs::{self, Bug},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,6 +58,8 @@ pub(super) struct WorkQueue {
     held: BTreeSet<String>,
     /// Services with rebalancing.
     rebalanced: BTreeSet<String>,
+    /// Services of placement groups, which each call looks at.
+    grouped: BTreeSet<String>,
     /// Nodes with claims on volumes, and those of them on which such a volume is missing.
     claiming: BTreeSet<String>,
     missing_volumes: BTreeSet<String>,
@@ -130,11 +132,13 @@ impl WorkQueue {
         self.update_lists(state, id);
     }
 
-    /// Updates the sets of global, held and rebalanced services.
+    /// Updates the sets of global, grouped, held and rebalanced services.
     fn update_lists(&mut self, state: &State, id: &str) {
         let service = state.services.get(id);
         let is_global = |s: &Service| matches!(s.mode(), Mode::Global | Mode::GlobalJob);
         set_member(&mut self.global, id, service.is_some_and(is_global));
+        let group = service.and_then(|service| PlacementGroup::of(&service.spec));
+        set_member(&mut self.grouped, id, group.is_some());
         set_member(&mut self.held, id, service.and_then(update_waits).is_some());
         set_member(
             &mut self.rebalanced,
@@ -216,6 +220,10 @@ impl WorkQueue {
 
     pub(super) fn rebalanced(&self) -> BTreeSet<String> {
         self.rebalanced.clone()
+    }
+
+    pub(super) fn grouped(&self) -> &BTreeSet<String> {
+        &self.grouped
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -12,7 +12,11 @@ use super::{
     generations::{Copies, FIRST},
     mounts::{self, local_volumes},
 };
-use crate::{filters::takes_tasks, protection::check_task};
+use crate::{
+    filters::takes_tasks,
+    groups::Groups,
+    protection::{check_task, newest_task},
+};
 use shoal_model::{
     Change, MovePhase, MoveRequest, Node, NodeState, Object, Service, State, Task, TaskState,
     Timestamp, VolumeClaim, VolumeMove,
@@ -273,8 +277,16 @@ fn companions(state: &State, from: &Node, volume: &str) -> Vec<String> {
             owners.filter_map(|c| state.service_named(&c.service)).map(mounts::of_service);
         let together = of_tasks.chain(of_owners).filter(|volumes| volumes.contains_key(&name));
         rest.extend(together.flat_map(|set| set.into_keys()).filter(|v| is_claimed(from, v)));
+        let of_partners = partners(state, from, &name).into_iter().flat_map(mounts::of_service);
+        rest.extend(of_partners.map(|(name, _)| name).filter(|name| is_claimed(from, name)));
     }
     all.into_iter().collect()
+}
+
+/// The services that share a network with the volume's tasks, and so have to follow them.
+fn partners<'a>(state: &'a State, from: &'a Node, volume: &'a str) -> Vec<&'a Service> {
+    let groups = Groups::of(state);
+    followers(state, from, volume).flat_map(|(service, _)| groups.partners(service)).collect()
 }
 
 fn best_target<'a>(state: &'a State, from: &Node, volumes: &[String]) -> Result<&'a Node, Refusal> {
@@ -303,6 +315,13 @@ fn check_target(state: &State, from: &Node, volumes: &[String], to: &Node) -> Re
         }
         for (service, task) in followers(state, from, name) {
             check_task(state, service, task, to)?;
+        }
+        for service in partners(state, from, name) {
+            let task = newest_task(state, service).filter(|it| it.node_id.as_ref() != Some(&to.id));
+            task.map_or(Ok(()), |task| check_task(state, service, task, to))?;
+            if !to.description.as_ref().is_some_and(|said| said.knows_sharing) {
+                return Err(format!("{host} has an earlier version: upgrade it first"));
+            }
         }
     }
     if takes_tasks(to) { Ok(()) } else { Err(format!("{host} is not ready and active")) }

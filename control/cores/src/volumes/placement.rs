@@ -8,6 +8,7 @@ use crate::{
     constraints::Constraint,
     diagnosis::{list, nodes::selector},
     filters::{Filters, Refusal},
+    groups::Groups,
 };
 use shoal_model::{
     Availability, Load, Node, NodeState, Service, State, Task, TaskState,
@@ -62,6 +63,7 @@ pub(crate) struct Volumes<'a> {
     copies: OnceCell<BTreeMap<&'a str, Vec<&'a Node>>>,
     /// Owners that were placed since, by volume.
     placed: BTreeMap<String, Vec<Use<'a>>>,
+    groups: Groups<'a>,
 }
 
 /// By volume.
@@ -89,11 +91,18 @@ impl Constraints {
 
 impl<'a> Volumes<'a> {
     pub(crate) fn of(state: &'a State) -> Volumes<'a> {
-        Volumes { state, users: OnceCell::new(), copies: OnceCell::new(), placed: BTreeMap::new() }
+        Volumes {
+            state,
+            users: OnceCell::new(),
+            copies: OnceCell::new(),
+            placed: BTreeMap::new(),
+            groups: Groups::of(state),
+        }
     }
 
     /// Notes that the task was given this node, so that others follow it.
     pub(crate) fn place(&mut self, task: &'a Task, node: &'a Node) {
+        self.groups.place(task, node);
         let service = mounts_volumes(&task.spec).then(|| self.state.services.get(&task.service_id));
         let Some(service) = service.flatten() else { return };
         for name in mounts::own_volumes(service, task) {
@@ -102,8 +111,13 @@ impl<'a> Volumes<'a> {
         }
     }
 
-    /// The nodes that the task's volumes allow.
+    /// The nodes that the task's volumes and its placement group allow.
     pub(crate) fn placement(&self, task: &Task) -> Placement<'a> {
+        self.groups.placement(self, task)
+    }
+
+    /// The nodes that the task's volumes allow.
+    pub(crate) fn by_data(&self, task: &Task) -> Placement<'a> {
         let service = mounts_volumes(&task.spec).then(|| self.state.services.get(&task.service_id));
         let Some(service) = service.flatten() else { return Placement::Anywhere };
         let (mut at, mut unclaimed) = (Vec::<(String, &Node)>::new(), Vec::new());

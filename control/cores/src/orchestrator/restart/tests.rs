@@ -209,3 +209,27 @@ fn a_delay_that_a_clock_ahead_has_set_is_set_anew_once() {
     world.run();
     assert_eq!(world.running("web").len(), 1);
 }
+
+#[test]
+fn a_step_that_may_finish_runs_once_for_each_update_and_again_after_a_failure() {
+    let mut world = World::new();
+    world.node("n1");
+    world.service("step", 1, &[], |spec| {
+        spec.labels = Some([("shoal.restart.may-finish".to_owned(), "true".to_owned())].into());
+    });
+    let runs_after = |world: &mut World, end: TaskState| {
+        world.run();
+        let task = world.running("step")[0].id.clone();
+        world.end(&task, end);
+        world.run();
+        world.pass(60_000);
+        world.run();
+        !world.running("step").is_empty()
+    };
+    assert!(runs_after(&mut world, TaskState::Failed));
+    assert!(!runs_after(&mut world, TaskState::Complete));
+    world.update("step");
+    assert!(!runs_after(&mut world, TaskState::Complete));
+    let update = world.of("step").update_status.as_ref().unwrap();
+    assert_eq!(update.state, shoal_model::UpdateState::Completed);
+}

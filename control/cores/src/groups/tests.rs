@@ -1,0 +1,146 @@
+use crate::{
+    moves,
+    testing::{World, volume},
+};
+use serde_json::json;
+use shoal_model::{Availability, MoveRequest, NodeDescription, TaskState, UpdateState, docker};
+
+fn describe(world: &mut World, node: &str, edit: impl FnOnce(&mut NodeDescription)) {
+    world.set_node(node, |node| edit(node.description.as_mut().unwrap()));
+}
+
+fn cluster() -> World {
+    let mut world = World::new();
+    for id in ["n1", "n2", "n3"] {
+        world.node(id);
+        describe(&mut world, id, |node| {
+            node.knows_sharing = true;
+            node.knows_moves = true;
+        });
+    }
+    world
+}
+
+/// A member of the group. One called `client` shares the network of `vpn`, and is never restarted.
+fn member(world: &mut World, name: &str, edit: impl FnOnce(&mut docker::ServiceSpec)) {
+    world.service(name, 1, &[], |spec| {
+        set_label(spec, "shoal.placement.group", "g");
+        if name == "client" {
+            let template = json!({
+                "ContainerSpec": { "Labels": { "shoal.network.of": "vpn" } },
+                "RestartPolicy": { "Condition": "none" },
+            });
+            spec.task_template = serde_json::from_value(template).unwrap();
+        }
+        edit(spec);
+    });
+}
+
+fn set_label(spec: &mut docker::ServiceSpec, name: &str, value: &str) {
+    spec.labels.get_or_insert_default().insert(name.to_owned(), value.to_owned());
+}
+
+fn member_with_data(world: &mut World, name: &str, node: &str) {
+    describe(world, node, |node| {
+        node.volumes.push(name.to_owned());
+        node.volumes.sort();
+    });
+    member(world, name, |spec| {
+        let container = spec.task_template.as_mut().unwrap().container_spec.as_mut().unwrap();
+        container.mounts = Some(vec![volume(name)]);
+    });
+}
+
+fn nodes(world: &mut World, services: &str) -> String {
+    world.run();
+    let tasks = services.split(' ').flat_map(|name| world.running(name));
+    Vec::from_iter(tasks.filter_map(|task| task.node_id.clone())).join(" ")
+}
+
+#[test]
+fn a_group_leaves_a_drained_node_together_and_returns_to_its_home() {
+    let mut world = cluster();
+    for name in ["a", "b", "c"] {
+        member(&mut world, name, |spec| set_label(spec, "shoal.placement.home", "host-n2"));
+    }
+    assert_eq!(nodes(&mut world, "a b c"), "n2 n2 n2");
+    world.set_node("n2", |node| node.availability = Availability::Drain);
+    assert_eq!(nodes(&mut world, "a b c"), "n1 n1 n1");
+    world.set_node("n2", |node| node.availability = Availability::Active);
+    assert_eq!(nodes(&mut world, "a b c"), "n2 n2 n2");
+}
+
+#[test]
+fn the_owner_follows_the_data_of_a_later_client_and_stays_there() {
+    let mut world = cluster();
+    member(&mut world, "vpn", |spec| set_label(spec, "shoal.placement.home", "host-n1"));
+    assert_eq!(nodes(&mut world, "vpn"), "n1");
+    member_with_data(&mut world, "client", "n3");
+    assert_eq!(nodes(&mut world, "vpn client"), "n3 n3");
+    world.update("vpn");
+    assert_eq!(nodes(&mut world, "vpn client"), "n3 n3");
+}
+
+#[test]
+fn a_shared_network_stays_together_when_the_rest_of_the_group_cannot() {
+    let mut world = cluster();
+    member_with_data(&mut world, "db", "n2");
+    member_with_data(&mut world, "client", "n3");
+    member(&mut world, "vpn", |_| {});
+    assert_eq!(nodes(&mut world, "db vpn client"), "n2 n3 n3");
+}
+
+#[test]
+fn a_client_waits_while_its_data_and_the_owners_are_on_different_nodes() {
+    let mut world = cluster();
+    member_with_data(&mut world, "vpn", "n2");
+    member_with_data(&mut world, "client", "n3");
+    assert_eq!(nodes(&mut world, "vpn client"), "n2");
+    let why = &world.tasks("client")[0].status.err;
+    assert!(why.contains("vpn can run on host-n2; client can run on host-n3"), "{why}");
+}
+
+#[test]
+fn the_volumes_of_a_shared_network_move_together() {
+    let mut world = cluster();
+    member_with_data(&mut world, "vpn", "n2");
+    member_with_data(&mut world, "client", "n2");
+    world.run();
+    let request = MoveRequest { volume: "client".to_owned(), ..MoveRequest::default() };
+    world.apply(moves::begin(&world.state, &request, world.now).unwrap());
+    assert_eq!(world.state.nodes["n2"].volume_moves[0].volumes, ["client", "vpn"]);
+}
+
+#[test]
+fn a_shared_network_avoids_nodes_of_earlier_versions() {
+    let mut world = cluster();
+    describe(&mut world, "n1", |node| node.knows_sharing = false);
+    member(&mut world, "vpn", |_| {});
+    assert_eq!(nodes(&mut world, "vpn"), "n1");
+    member(&mut world, "client", |_| {});
+    assert_eq!(nodes(&mut world, "vpn client"), "n2 n2");
+}
+
+#[test]
+fn a_service_of_another_stack_is_no_owner() {
+    let mut world = cluster();
+    member(&mut world, "vpn", |spec| set_label(spec, "com.docker.stack.namespace", "other"));
+    member(&mut world, "client", |_| {});
+    world.pass(60_000);
+    assert_eq!(nodes(&mut world, "client"), "");
+}
+
+#[test]
+fn a_client_that_loses_its_network_is_replaced_and_fails_no_update() {
+    let mut world = cluster();
+    member(&mut world, "vpn", |_| {});
+    member(&mut world, "client", |_| {});
+    world.run();
+    world.update("client");
+    world.run();
+    let task = world.running("client")[0].id.clone();
+    world.end(&task, TaskState::Shutdown);
+    world.pass(60_000);
+    assert_eq!(nodes(&mut world, "vpn client"), "n1 n1");
+    assert_eq!(world.of("client").update_status.as_ref().unwrap().state, UpdateState::Completed);
+}
