@@ -137,6 +137,8 @@ impl Agent {
         let context = Arc::new(RunnerContext {
             reported: watch::Sender::new(reported),
             wanted: Mutex::default(),
+            network_owners: Mutex::default(),
+            owner_watch: crate::owner_watch::OwnerWatch::of(&config.plane),
             certificate: config.certificate.clone(),
             node_id,
             description: config.description.clone(),

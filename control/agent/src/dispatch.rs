@@ -3,7 +3,7 @@
 use crate::{
     container::task_of,
     removed::with_policies,
-    runner::{Order, RunnerContext, run},
+    runner::{NetworkOwners, Order, RunnerContext, run},
     saved::SavedAssignment,
 };
 use shoal_common::boxed;
@@ -59,6 +59,7 @@ pub(crate) async fn dispatch(
             context.forget_unassigned(&assignment);
             let wanted = assignment.tasks.iter().filter(|assigned| assigned.task.is_wanted());
             *context.wanted.lock() = wanted.map(|assigned| assigned.task.id.clone()).collect();
+            *context.network_owners.lock() = NetworkOwners::of(&assignment);
             let leftovers = leftovers(&context).into_iter().chain(runners.keys().cloned());
             for (task, order) in orders(&assignment, leftovers) {
                 match runners.get(&task) {

@@ -7,6 +7,7 @@ use crate::{
     assembler::{AssignmentAssembler, AssignmentUpdate},
     bans,
     http::{self, HttpCopy},
+    owner_watch::OwnerWatch,
     removed::with_policies,
     reports::Reports,
     saved::{ASSIGNMENT_FILE, SavedAssignment, load_assignment},
@@ -81,6 +82,7 @@ impl Follower {
         last.iter().for_each(|last| follower.set_table(last));
         let mut tasks = JoinSet::new();
         run_plane(&mut tasks, &plane, Arc::clone(&follower.http));
+        tasks.spawn(boxed(OwnerWatch::of(config.plane).run(Arc::clone(&plane))));
         let received = (Arc::clone(&follower), follower.assignments.subscribe());
         tasks.spawn(supervised("assignments", received, |(follower, received)| {
             follower.apply(received)

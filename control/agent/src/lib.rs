@@ -30,6 +30,7 @@ mod manager_timeout;
 mod managers;
 mod node;
 mod oom_kills;
+mod owner_watch;
 mod paths;
 mod pulse;
 mod readiness;

@@ -11,7 +11,10 @@
 //! The runner is cancelled when the daemon ends. Its container keeps running, and the next daemon's
 //! runner adopts it.
 mod serving;
+mod shared_network;
 mod volumes;
+
+pub(crate) use shared_network::NetworkOwners;
 
 use crate::{
     container::{NodeContext, container_spec, node_network_of, task_of},
@@ -20,6 +23,7 @@ use crate::{
     grants, handshakes,
     images::Images,
     inventory::describe_volumes,
+    owner_watch::OwnerWatch,
     reports::Reports,
     requests,
     starts::{Start, Starts},
@@ -78,6 +82,8 @@ pub(crate) struct RunnerContext {
     pub(crate) reported: watch::Sender<NodeDescription>,
     /// The assigned tasks that are not ordered to stop.
     pub(crate) wanted: parking_lot::Mutex<BTreeSet<String>>,
+    pub(crate) network_owners: parking_lot::Mutex<NetworkOwners>,
+    pub(crate) owner_watch: OwnerWatch,
     /// Secrets and configs of this node's tasks. `None` until a manager has sent them. They are
     /// never written to the disk.
     pub(crate) payloads: watch::Sender<Option<Payloads>>,
@@ -97,6 +103,8 @@ enum Stop {
     Requested,
     /// The health check failed.
     Unhealthy,
+    /// The task whose network it shares has ended, or is being replaced.
+    NetworkLost,
     /// The task has ended without an error.
     Complete,
     /// The task could not be prepared.
@@ -209,7 +217,8 @@ impl RunnerContext {
             // Earlier versions keep no record.
             None => is_unstarted == Some(false),
         };
-        let resumed = existing.filter(|c| c.state != ContainerState::Created);
+        let has_rebooted = self.starts.get(task) == Some(Start::EarlierBoot);
+        let resumed = existing.filter(|c| c.state != ContainerState::Created && !has_rebooted);
         let id = match resumed {
             Some(info)
                 if self.plane.netns_of(task).is_some()
@@ -242,6 +251,7 @@ impl RunnerContext {
                 let id = self.prepare(&assigned, orders, container).await?;
                 self.report(task, TaskState::Ready, "prepared", None, None);
                 self.wait_for_start(orders).await?;
+                self.join_network(&assigned, &id, orders).await?;
                 self.wait_for_volumes(orders).await?;
                 self.record(task, Some(Start::ThisBoot)).await?;
                 // Clients look into a container that is not healthy yet.
@@ -256,21 +266,52 @@ impl RunnerContext {
                 id
             }
         };
+        tokio::select! {
+            biased;
+            end = self.follow(&assigned, &id, orders, before) => end,
+            () = self.network_lost(&assigned, &id) => Err(Stop::NetworkLost),
+        }
+    }
+
+    /// Follows a started container until its task has to end.
+    async fn follow(
+        &self,
+        assigned: &AssignedTask,
+        id: &str,
+        orders: &mut watch::Receiver<Order>,
+        before: TaskState,
+    ) -> Result<(), Stop> {
+        let task = &assigned.task.id;
         // A container that ran before the daemon restarted stays `Running` until its next probes
         // have made it unhealthy.
         if before < TaskState::Running {
-            self.wait_until_healthy(&assigned, &id, orders).await?;
+            self.wait_until_healthy(assigned, id, orders).await?;
         }
-        let ports = self.follow_ports(task, &id, orders.clone(), before == TaskState::Running);
+        let ports = self.follow_ports(task, id, orders.clone(), before == TaskState::Running);
         let failure = tokio::select! {
             biased;
             failure = ports => failure,
-            health = self.wait_for_health(task, &id, orders, HealthStatus::Unhealthy) => {
+            health = self.wait_for_health(task, id, orders, HealthStatus::Unhealthy) => {
                 return health.and(Err(Stop::Unhealthy));
             }
         };
-        self.stop(Some(&id)).await;
+        self.stop(Some(id)).await;
         Err(Stop::Failed(failure))
+    }
+
+    /// What the exit of a container means if somebody else than its runner may have stopped it.
+    fn judge_exit(&self, id: &str, order: &Order, stop: Stop) -> Stop {
+        let Order::Assigned(assigned) = order else { return stop };
+        let label = assigned.service_labels.get(shoal_labels::MAY_FINISH);
+        let may_finish = label.is_some_and(|value| shoal_labels::is_true(value));
+        match stop {
+            _ if self.is_stopped_sharer(id) => Stop::NetworkLost,
+            // Servers exit with 0 on their stop signal, and have to come back.
+            Stop::Complete if may_finish && self.runtime.was_stopped(id) => {
+                failed("the container was stopped on its node".to_owned())
+            }
+            _ => stop,
+        }
     }
 
     async fn record(&self, task: &str, start: Option<Start>) -> Result<(), Stop> {
@@ -297,7 +338,7 @@ impl RunnerContext {
             biased;
             exit = self.runtime.wait(id) => {
                 self.plane.retire(task);
-                Err(ended(exit.map_err(|e| e.to_string())))
+                Err(self.judge_exit(id, &orders.borrow(), ended(exit.map_err(|e| e.to_string()))))
             }
             () = stop_requested(orders) => Err(Stop::Requested),
             status = status => if status == wanted { Ok(()) } else { Err(Stop::Unhealthy) },
@@ -459,11 +500,16 @@ impl RunnerContext {
                 };
                 (TaskState::Failed, "started", Some(Failure::unhealthy(code)))
             }
+            Stop::NetworkLost => {
+                self.stop(container).await;
+                (TaskState::Shutdown, "stopped with the task whose network it shared", None)
+            }
             Stop::Complete => (TaskState::Complete, "finished", None),
             Stop::Rejected(failure) => (TaskState::Rejected, "preparing", Some(failure)),
             Stop::Failed(failure) => (TaskState::Failed, "started", Some(failure)),
         };
         self.plane.retire(task);
+        self.cut_off_sharers(task).await;
         let status = match container {
             Some(id) => self.status_of(task, id).await,
             None => None,
@@ -496,6 +542,7 @@ impl RunnerContext {
     /// Sends the stop signal, and SIGKILL after the grace period.
     async fn stop(&self, container: Option<&str>) {
         let Some(id) = container.filter(|id| self.runs(id)) else { return };
+        self.stop_sharers(id).await;
         if let Err(error) = self.runtime.stop(id, None).await {
             tracing::error!(container = id, %error, "cannot stop a container");
         }
@@ -507,6 +554,7 @@ impl RunnerContext {
         self.stop(container).await;
         self.plane.detach(task).await;
         self.remove_container(container).await;
+        self.owner_watch.remove(task);
         self.reports.forget(task);
     }
 

@@ -27,6 +27,8 @@ use crate::volumes;
 const REMOVING: &str = ".removing-";
 /// The same, if the container's anonymous volumes are removed too.
 const REMOVING_VOLUMES: &str = ".removing-volumes-";
+/// File in the persistent directory of a task's container that was sent its stop signal.
+const STOPPED: &str = "stopped";
 /// Delay before a failed removal is repeated: initial and maximum value.
 const PAUSE: Duration = Duration::from_secs(1);
 const LONG_PAUSE: Duration = Duration::from_secs(60);
@@ -75,6 +77,12 @@ impl Runtime {
             }));
         }
         stops.join_all().await.into_iter().collect()
+    }
+
+    /// Whether a task's container was ever sent its stop signal, also by an earlier daemon. An exit
+    /// code of 0 then does not mean that its work is done.
+    pub fn was_stopped(&self, reference: &str) -> bool {
+        self.shared.find(reference).is_ok_and(|it| it.dirs.data.join(STOPPED).exists())
     }
 
     /// Removes a container and its files. A running container is only removed with `force`: it is
@@ -138,6 +146,12 @@ async fn stop(
     let stored = container.stored();
     let grace = grace.unwrap_or(stored.spec.stop_grace);
     let signal = signal.unwrap_or(stored.process.stop_signal);
+    if stored.spec.request.is_none() {
+        let mark = container.dirs.data.join(STOPPED);
+        if let Err(error) = blocking(move || fs::write(&mark, "").at("write", &mark)).await {
+            tracing::warn!(container = container.id(), %error, "cannot record a container's stop");
+        }
+    }
     if let Err(error) = signal::send(shared, container, signal).await
         && container.running()
     {
