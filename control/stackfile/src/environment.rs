@@ -1,7 +1,8 @@
 //! A service's variables and labels, with those of its `env_file` and `label_file`.
 
 use super::{
-    decode, dotenv,
+    Readings, braces, decode, dotenv,
+    readings::Entries,
     service::Context,
     values::{check_keys, flag, map, pairs, scalar, texts},
 };
@@ -11,6 +12,15 @@ use std::{collections::BTreeMap, io::ErrorKind};
 
 type Variables = BTreeMap<String, Option<String>>;
 
+/// The variables of a service's files so far.
+#[derive(Default)]
+struct OfFiles {
+    /// As Docker's client reads them, where it can.
+    literal: Variables,
+    compose: Variables,
+    uses_unset: bool,
+}
+
 impl Context<'_> {
     /// Variables of the files first, as those of the definition replace them. A variable without a
     /// value has that of this program's environment. If there is none, its name alone removes it from
@@ -19,8 +29,8 @@ impl Context<'_> {
         &self,
         service: &Value,
         warnings: &mut Vec<String>,
-    ) -> Result<Vec<String>, String> {
-        let mut all = Variables::new();
+    ) -> Result<Readings, String> {
+        let mut all = OfFiles::default();
         let given = service.get("env_file").filter(|given| !given.is_null());
         let listed = given.and_then(Value::as_array).map(|all| all.iter().collect());
         for entry in listed.unwrap_or(Vec::from_iter(given)) {
@@ -34,61 +44,85 @@ impl Context<'_> {
                 content => content.map_err(|e| format!("{file}: {e}"))?,
             };
             let text = dotenv::decode(&content).map_err(|e| format!("{file}: {e}"))?;
-            all.extend(self.env_file(entry, &file, &text, &all, warnings)?);
+            self.env_file(entry, &file, &text, &mut all, warnings)?;
         }
-        all.extend(pairs(&service["environment"])?);
-        let set = all.into_iter().map(|(name, given)| {
-            let value = match given {
-                // Docker's client fills an empty value, too, but knows no `.env`.
-                Some(value) if value.is_empty() => (self.explicit)(&name).or(Some(value)),
-                given => given.or_else(|| (self.variable)(&name)),
-            };
-            match value {
-                Some(value) => format!("{name}={value}"),
-                None => name,
-            }
-        });
-        Ok(set.collect())
+        let own = self.filled(Variables::from_iter(pairs(&service["environment"])?));
+        let labels = pairs(&service["deploy"]["labels"])?.into_iter();
+        let labels = labels.map(|(name, value)| (name, value.unwrap_or_default())).collect();
+        let entries = |mut variables: Variables| -> Entries {
+            variables.extend(own.clone());
+            let entries = variables.into_iter().map(|(name, given)| {
+                let entry = match given.or_else(|| (self.variable)(&name)) {
+                    Some(value) => format!("{name}={}", braces::protect(value, &labels)),
+                    None => name.clone(),
+                };
+                (name, entry)
+            });
+            entries.collect()
+        };
+        Ok(Readings {
+            literal: entries(self.filled(all.literal)),
+            compose: entries(all.compose),
+            uses_unset: all.uses_unset,
+        })
     }
 
-    /// Docker's client takes values to the letter, and Compose reads quotes and variables in them.
-    /// What Docker's client can read keeps that meaning, since passwords in use depend on it.
+    /// Docker's client fills an empty value, too, but knows no `.env`.
+    fn filled(&self, mut variables: Variables) -> Variables {
+        for (name, value) in variables.iter_mut().filter(|(_, it)| it.as_deref() == Some("")) {
+            *value = (self.explicit)(name).or(value.take());
+        }
+        variables
+    }
+
+    /// Docker's client takes values literally, and Compose reads quotes and variables in them. A
+    /// file that only one of them can read has that meaning in both readings.
     fn env_file(
         &self,
         entry: &Value,
         file: &str,
         text: &str,
-        earlier: &Variables,
+        all: &mut OfFiles,
         warnings: &mut Vec<String>,
-    ) -> Result<Variables, String> {
+    ) -> Result<(), String> {
         let raw = lines_of(text, file).map_err(String::from).and_then(|lines| pairs(&lines.into()));
-        let mut values = BTreeMap::new();
-        let outer =
-            |name: &str| earlier.get(name).cloned().flatten().or_else(|| (self.variable)(name));
-        let read = dotenv::read(text, &outer, &mut values).map_err(|e| format!("{file}: {e}"));
-        match (scalar(&entry["format"])?.as_str(), raw.map(Variables::from_iter)) {
-            ("raw", raw) => raw,
+        let parse_into = |variables: &mut Variables| {
+            let mut values = BTreeMap::new();
+            let outer = |name: &str| {
+                variables.get(name).cloned().flatten().or_else(|| (self.variable)(name))
+            };
+            let unset =
+                dotenv::read(text, &outer, &mut values).map_err(|e| format!("{file}: {e}"))?;
+            variables.extend(values.into_iter().map(|(name, value)| (name, Some(value))));
+            Ok::<_, String>(unset)
+        };
+        match (scalar(&entry["format"])?.as_str(), raw) {
+            ("raw", raw) => {
+                all.compose.extend(raw.clone()?);
+                all.literal.extend(raw?);
+            }
             ("", Ok(raw)) if !entry.is_object() => {
-                values.retain(|name, value| {
-                    raw.get(name).is_none_or(|r| r.as_ref().is_some_and(|r| r != value))
-                });
-                if !values.is_empty() {
-                    warnings.push(format!(
-                        "{file}: quotes, $ and # stay in the values of {}, as with `docker stack \
-                         deploy`. To read it as Compose does, write `env_file: [{{path: {file}}}]`",
-                        Vec::from_iter(values.into_keys()).join(", ")
-                    ));
+                match parse_into(&mut all.compose) {
+                    Ok(unset) => all.uses_unset |= !unset.is_empty(),
+                    Err(why) => {
+                        warnings
+                            .push(format!("{why}, so all values of the file are taken literally"));
+                        all.compose.extend(raw.clone());
+                    }
                 }
-                Ok(raw)
+                all.literal.extend(raw);
             }
             ("", _) => {
-                if !read?.is_empty() {
+                parse_into(&mut all.literal)?;
+                if !parse_into(&mut all.compose)?.is_empty() {
                     warnings.push(format!("{file}: {}", dotenv::UNSET));
                 }
-                Ok(values.into_iter().map(|(name, value)| (name, Some(value))).collect())
             }
-            (other, _) => Err(format!("env_file: unknown format {other:?}: there is only raw")),
+            (other, _) => {
+                return Err(format!("env_file: unknown format {other:?}: there is only raw"));
+            }
         }
+        Ok(())
     }
 
     /// The labels of its containers.

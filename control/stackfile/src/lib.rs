@@ -13,6 +13,8 @@
 //! | `service` | a service's specification for the API |
 //! | `deploy`, `builds` | its sections `deploy` and `build` |
 //! | `environment`, `modes` | its `env_file` and `label_file`; permission bits |
+//! | `intent`, `readings`, `braces` | what Compose and Swarm read differently: restarts, variables |
+//! | `shared_network`, `edits` | the network of another service; changes of a converted service |
 //! | `one_host`, `unused` | keys that only Compose has: those with an equal in a cluster, and the rest |
 //! | `routes` | routes from the labels of its containers |
 //! | `objects` | networks, volumes, configs and secrets |
@@ -21,12 +23,15 @@
 //! stack's begin with [`OWN`], with which no name in Docker begins.
 #![forbid(unsafe_code)]
 
+mod braces;
 mod builds;
 mod deploy;
 pub mod dotenv;
+mod edits;
 mod environment;
 mod error;
 pub mod forms;
+mod intent;
 mod interpolate;
 mod merge;
 mod modes;
@@ -38,17 +43,21 @@ mod ports;
 mod privileges;
 mod project;
 pub mod publishing;
+mod readings;
 pub mod routes;
 mod service;
+mod shared_network;
 mod unused;
 mod values;
 mod yaml;
 
 pub use builds::{Build, build_of, set_images, with_build};
 pub use error::{FormError, LineError, StackError};
+pub use intent::{Intent, Restart};
 pub use interpolate::Unset;
 pub use order::{Condition, Need, select};
 pub use project::{Source, load, print, project_name};
+pub use readings::{ChosenVariables, Readings};
 
 use objects::Objects;
 use serde::{Deserialize, Serialize};
@@ -93,6 +102,9 @@ pub struct Stack {
     /// Lines for the user about what differs from Compose.
     #[serde(skip)]
     pub warnings: Vec<String>,
+    /// What each service's definition means to Compose.
+    #[serde(skip)]
+    pub intents: BTreeMap<String, Intent>,
     /// Options that have an effect here, and that Docker's client drops in silence.
     #[serde(skip)]
     pub dropped_by_docker: Vec<String>,
@@ -157,6 +169,9 @@ pub fn convert(
         let wrong = |reason| StackError::Service { key: name.clone(), reason };
         let spec = context.spec(definition, &mut remarks).map_err(wrong)?;
         stack.services.insert(name.clone(), spec);
+        let variables = context.environment(definition, &mut remarks.warnings).map_err(wrong)?;
+        stack.set_variables(name, variables.literal.values().cloned().collect());
+        stack.intents.insert(name.clone(), Intent::of(definition, variables).map_err(wrong)?);
         if !definition["tmpfs"].is_null() {
             stack.dropped_by_docker.push(format!("services.{name}.tmpfs"));
         }
@@ -172,6 +187,8 @@ pub fn convert(
         });
         all_needs.insert(name.clone(), needs);
     }
+    let project = variable(PROJECT_NAME).unwrap_or_default();
+    shared_network::apply(services, &project, &mut stack, &mut all_needs, &mut remarks)?;
     stack.order = order::sorted(all_needs)?;
     one_host::apply(services, &mut stack, files, &mut remarks).map_err(StackError::ComposeKey)?;
     objects.requests(&mut stack, files, variable, &mut remarks).map_err(StackError::Object)?;
@@ -213,6 +230,7 @@ impl Stack {
         for spec in self.services.values_mut() {
             let container = &mut spec["TaskTemplate"]["ContainerSpec"];
             container["Labels"][NAMESPACE] = stack.into();
+            shared_network::name_owner(&mut container["Labels"], stack);
             let mounts = container.pointer_mut("/Mounts").and_then(Value::as_array_mut);
             // Only the stack's own volumes have labels.
             for mount in mounts.into_iter().flatten() {

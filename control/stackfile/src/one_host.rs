@@ -82,11 +82,6 @@ impl Conversion<'_> {
         if !self.service["expose"].is_null() && !super::routes::copy(&mut self.spec.clone()) {
             self.remarks.ignored.push(self.path("expose"));
         }
-        let has_policy = self.spec.pointer("/TaskTemplate/RestartPolicy").is_some();
-        if self.service["restart"] == "no" && !has_policy && !stack.has_to_end(self.name) {
-            let why = "tasks are started again, unless `deploy.restart_policy.condition` is `none`";
-            self.lose("restart", why);
-        }
         Ok(())
     }
 
@@ -98,19 +93,15 @@ impl Conversion<'_> {
             "host" | "none" if is_connected => {
                 self.lose(
                     "network_mode",
-                    "the service also has `networks` or `ports`, which apply",
+                    "the service also has `networks` or `ports`, which apply: remove them to use it",
                 );
             }
             mode @ ("host" | "none") => {
                 self.spec["TaskTemplate"]["Networks"] = json!([{ "Target": mode }]);
                 self.dropped.push(self.path("network_mode"));
             }
-            mode if mode.contains(':') => {
-                let why = format!(
-                    "each task has a network of its own, so its traffic does NOT go through {mode}"
-                );
-                self.lose("network_mode", &why);
-            }
+            // See `shared_network`.
+            mode if mode.contains(':') => {}
             _ => self.remarks.ignored.push(self.path("network_mode")),
         }
         Ok(())

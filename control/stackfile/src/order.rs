@@ -23,6 +23,8 @@ pub struct Need {
 /// The `condition` of an entry of `depends_on`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Condition {
+    /// The other owns the network that this one shares. It only has to exist: the node waits for it.
+    Created,
     /// `service_started`.
     Started,
     /// `service_healthy`.

@@ -73,9 +73,9 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// The specification.
+    /// The specification, without its variables.
     pub(super) fn spec(&self, service: &Value, remarks: &mut Remarks) -> Result<Value, String> {
-        let Remarks { ignored, warnings } = remarks;
+        let Remarks { ignored, .. } = remarks;
         check_keys(
             "service",
             service,
@@ -107,7 +107,7 @@ impl Context<'_> {
         check_keys("deploy", deploy, &known)?;
         let mut spec = json!({
             "TaskTemplate": {
-                "ContainerSpec": self.container(service, warnings)?,
+                "ContainerSpec": self.container(service)?,
                 "Networks": self.networks(&service["networks"])?,
             },
             "Mode": mode(deploy)?,
@@ -137,12 +137,12 @@ impl Context<'_> {
         Ok(spec)
     }
 
-    fn container(&self, service: &Value, warnings: &mut Vec<String>) -> Result<Value, String> {
+    fn container(&self, service: &Value) -> Result<Value, String> {
         let image = scalar(&service["image"])?;
         if image.is_empty() {
             return Err("it has no image".to_owned());
         }
-        let mut container = json!({ "Image": image, "Env": self.environment(service, warnings)? });
+        let mut container = json!({ "Image": image });
         // Docker's API calls the entry point a command, and the command its arguments.
         put(&mut container, "Command", &service["entrypoint"], command)?;
         put(&mut container, "Args", &service["command"], command)?;

@@ -1,5 +1,6 @@
 use super::*;
 
+mod as_compose;
 mod schema;
 
 fn read(

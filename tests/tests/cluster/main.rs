@@ -56,6 +56,7 @@ mod network_plugins;
 mod night;
 mod node_local;
 mod observability;
+mod one_host;
 mod overlay;
 mod plugins;
 mod policies;

@@ -45,9 +45,11 @@ async fn create(client: &Client, create: BundleCreate) -> CliResult<()> {
     let env_file = [vec!["/dev/null".into()], create.env_file].concat();
     let files = StackFiles { compose_file, profile, env_file };
     let mut stack = stack::Project::read(&files, None)?.stack()?;
-    if stack.order.iter().any(|(_, needs)| !needs.is_empty()) {
+    let mut needs = stack.order.iter().flat_map(|(_, needs)| needs);
+    if needs.any(|need| need.condition != shoal_stackfile::Condition::Created) {
         eprintln!("Ignoring depends_on: the services of a bundle start together");
     }
+    stack::warn_for_bundle(&stack);
     let mut ids = BTreeMap::new();
     for spec in stack.services.values_mut() {
         let image = &mut spec["TaskTemplate"]["ContainerSpec"]["Image"];

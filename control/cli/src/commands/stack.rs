@@ -1,5 +1,7 @@
 //! `stack`. The objects of a stack have its name as a label.
 
+mod as_compose;
+mod bridges;
 mod deploy;
 mod images;
 mod label_check;
@@ -11,6 +13,7 @@ mod standing;
 mod variables;
 mod versions;
 
+pub(super) use as_compose::warn_for_bundle;
 pub(super) use reading::{Project, secret_content};
 
 use super::{each, query, service, task};

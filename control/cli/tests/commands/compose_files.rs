@@ -45,3 +45,29 @@ fn a_file_of_compose_gets_its_variables_routes_and_restarts() {
     deploy(2, "--detach");
     assert_ne!(tasks(), first);
 }
+
+#[test]
+fn a_new_stack_gets_the_meaning_of_compose_and_a_deployed_one_keeps_that_of_swarm() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("compose.yml").display().to_string();
+    let app = "image: app:1, env_file: app.env, volumes: ['/var/run/docker.sock:/docker.sock']";
+    fs::write(&file, format!("services: {{ app: {{ {app} }} }}")).unwrap();
+    fs::write(directory.path().join("app.env"), "PASSWORD='a b'").unwrap();
+    let deploy =
+        |stack| ["stack", "deploy", "--resolve-image=never", "--detach", "-c", &file, stack];
+    assert!(server.docker(&deploy("old")).unwrap().status.success());
+    let format = "{{.Spec.TaskTemplate.ContainerSpec.Env}} {{json .Spec.Labels}}";
+    for _ in 0..2 {
+        let (done, _, said) = outcome(&server, &deploy("old"));
+        assert!(done && said.contains("stay in the values of PASSWORD"), "{said}");
+        assert!(said.contains("mounts Docker's socket, but may run on any node"), "{said}");
+        ok(&server, &deploy("new"));
+        let old = ok(&server, &["service", "inspect", "-f", format, "old_app"]);
+        let new = ok(&server, &["service", "inspect", "-f", format, "new_app"]);
+        assert!(old.contains("[PASSWORD='a b']"), "{old}");
+        for part in ["[PASSWORD=a b]", "shoal.restart.may-finish", "shoal.placement.group"] {
+            assert!(new.contains(part) && !old.contains(part), "{part}: {new} {old}");
+        }
+    }
+}

@@ -62,7 +62,7 @@ fn what_is_not_applied_is_named_and_a_lost_protection_has_its_reason() {
     let ignored = with("cpu_shares: 2, runtime: runc").unwrap().1;
     assert_eq!(ignored, ["services.web.cpu_shares", "services.web.runtime"]);
     for (keys, expected) in [
-        ("network_mode: 'service:db'", "does NOT go through service:db"),
+        ("network_mode: 'service:db', hostname: h", "hostname is not applied"),
         ("security_opt: [apparmor=strict]", "apparmor=strict is not applied"),
         ("pre_stop: [{ command: x }]", "services.web.pre_stop is not applied"),
         ("secrets: [{ source: k, mode: 440 }]", "is the mode 0670; did you mean 0440?"),
@@ -76,7 +76,7 @@ fn what_is_not_applied_is_named_and_a_lost_protection_has_its_reason() {
 
 #[test]
 fn an_env_file_keeps_its_quotes_only_where_dockers_client_reads_it() {
-    for (entry, content, expected, warnings) in [
+    for (entry, content, expected, differing) in [
         ("e", "A='a'", "A='a'", 1),
         ("e", "export A='a'", "A=a", 0),
         ("{ path: e }", "A='a'", "A=a", 0),
@@ -85,6 +85,6 @@ fn an_env_file_keeps_its_quotes_only_where_dockers_client_reads_it() {
         let text = format!("services: {{ a: {{ image: a, env_file: [{entry}] }} }}");
         let (stack, _) = read(&text, "/", &|_| Ok(content.into()), &|_| None).unwrap();
         assert_eq!(stack.services["a"]["TaskTemplate"]["ContainerSpec"]["Env"], json!([expected]));
-        assert_eq!(stack.warnings.len(), warnings, "{entry}");
+        assert_eq!(stack.intents["a"].variables.differing().len(), differing, "{entry}");
     }
 }

@@ -40,9 +40,12 @@ pub(super) struct Plan {
 pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
     let mut plan = Plan::make(client, args).await?;
     super::label_check::run(&plan)?;
+    let bridges = super::bridges::Bridges::find(client, &plan.stack).await?;
     if plan.args.dry_run {
+        bridges.show();
         return plan.show(client).await;
     }
+    bridges.replace(client).await?;
     for version in &plan.versions {
         version.put(client).await?;
     }
@@ -79,6 +82,7 @@ impl Plan {
             }
         }
         routes::take(client, &args, &mut stack, &present).await;
+        super::as_compose::apply(client, &mut stack, &present).await?;
         let in_file = stack.services.keys().chain(&project.left_out);
         let in_file: Vec<String> = in_file.map(|name| format!("{}_{name}", args.stack)).collect();
         let pruned = present.keys().filter(|name| args.prune && !in_file.contains(name));
@@ -188,7 +192,10 @@ impl Plan {
         let used = self.stack.services.values().flat_map(|s| list(s, "/TaskTemplate/Networks"));
         for name in used.map(|network| at(network, "/Target")) {
             if !known.contains(&name) && is_missing(client, name).await {
-                let text = "it is declared as external, but could not be found";
+                let text = format!(
+                    "it is declared as external, but could not be found. Create it: `shoal network \
+                     create -d overlay --attachable {name}`"
+                );
                 return Err(CliError::io(format!("network {name}"), text));
             }
             known.push(name);

@@ -13,7 +13,7 @@ use crate::{
     text::{at, number},
 };
 use serde_json::Value;
-use shoal_stackfile::Need;
+use shoal_stackfile::{Condition, Need};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
@@ -56,8 +56,10 @@ impl Rollout<'_> {
         let (mut best, mut progress_at) = (0, Instant::now());
         loop {
             self.send_due().await?;
-            let is_stuck = |one: &Standing| one.is_settled() || one.stage == Stage::Looping;
-            if self.may_detach() || self.sent.values().all(is_stuck) {
+            let is_stuck = |(short, one): (&&str, &Standing)| {
+                one.is_settled() || one.stage == Stage::Looping || self.lacks_network(short)
+            };
+            if self.may_detach() || self.sent.iter().all(is_stuck) {
                 return Ok("it has failed");
             }
             let score = self.sent.values().map(|one| 1 + one.good).sum();
@@ -131,6 +133,14 @@ impl Rollout<'_> {
         };
         let open: Vec<&str> = needs.iter().filter(|n| !is_met(n)).map(|n| &*n.service).collect();
         (!open.is_empty()).then(|| open.join(", "))
+    }
+
+    /// Whether the service shares the network of one that has failed.
+    fn lacks_network(&self, short: &str) -> bool {
+        let own = self.plan.stack.order.iter().filter(|(name, _)| name == short);
+        own.flat_map(|(_, needs)| needs).any(|need| {
+            need.condition == Condition::Created && self.hopeless().contains(&*need.service)
+        })
     }
 
     fn holds(&self, need: &Need) -> bool {

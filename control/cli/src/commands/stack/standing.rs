@@ -58,7 +58,7 @@ impl Standing {
 
     pub(super) fn meets(&self, condition: Condition) -> bool {
         match (self.stage, condition) {
-            (Stage::Completed, _) => true,
+            (Stage::Completed, _) | (_, Condition::Created) => true,
             (Stage::Failed, _) | (_, Condition::Completed) => false,
             (Stage::Running | Stage::Stable, _) => true,
             _ => condition == Condition::Started && self.has_started,
@@ -98,8 +98,10 @@ impl Standing {
         tasks.sort_by_key(|task| at(task, "/CreatedAt"));
         let is_news = |task: &Value| earlier.get(at(task, "/ID")).is_none_or(|s| s != state(task));
         let policy = &service["Spec"]["TaskTemplate"]["RestartPolicy"];
-        let may_end =
-            iteration.is_some() || ["none", "on-failure"].contains(&at(policy, "/Condition"));
+        let may_finish = at(service, concat!("/Spec/Labels/", shoal_labels::name!(MAY_FINISH)));
+        let may_end = iteration.is_some()
+            || shoal_labels::is_true(may_finish)
+            || ["none", "on-failure"].contains(&at(policy, "/Condition"));
         let has_failed = |task: &Value| match state(task) {
             "complete" => !may_end,
             state => ["failed", "rejected"].contains(&state),

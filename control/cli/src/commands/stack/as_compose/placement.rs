@@ -1,0 +1,154 @@
+//! Services that assume one host: by Docker's socket, the host's network, devices, or the network
+//! of another service.
+
+use super::{Member, container, label};
+use crate::error::{CliError, CliResult};
+use shoal_labels::{PLACEMENT_GROUP, PLACEMENT_HOME};
+use shoal_model::{Mode, NodeAbilities, NodeNetwork, Privileges, SharedNetwork, attachments};
+use shoal_stackfile::Stack;
+
+/// The group of a stack that runs on one node as a whole. No service can have this name.
+const WHOLE_STACK: &str = "@stack";
+
+/// `nodes` is `None` if the managers know no placement groups.
+pub(super) fn apply(
+    stack: &mut Stack,
+    members: &[Member],
+    nodes: Option<&[NodeAbilities]>,
+) -> CliResult<()> {
+    for member in members {
+        member.check_shared_network(nodes)?;
+        nodes.into_iter().for_each(|nodes| member.explain_privileges(nodes));
+    }
+    let nodes = nodes.filter(|_| members.iter().all(|member| !member.intent.is_for_cluster));
+    let deployed = Vec::from_iter(members.iter().filter_map(|member| member.deployed.as_ref()));
+    // The data of a stack that has run on several nodes may be on several nodes.
+    let may_gather = deployed.is_empty()
+        || deployed.iter().any(|spec| label(spec, PLACEMENT_GROUP) == Some(WHOLE_STACK));
+    let reason = members.iter().find_map(Member::need_for_one_host);
+    let reason = reason.filter(|_| may_gather && nodes.is_some());
+    let is_grouped = |it: &&Member| reason.is_some() || label(&it.spec, PLACEMENT_GROUP).is_some();
+    let grouped = Vec::from_iter(members.iter().filter(is_grouped));
+    let home = nodes.and_then(|nodes| home(&grouped, nodes));
+    for member in grouped {
+        if reason.is_some() {
+            stack.set_label(&member.short, PLACEMENT_GROUP, WHOLE_STACK);
+        }
+        if let Some(home) = home {
+            stack.set_label(&member.short, PLACEMENT_HOME, home);
+        }
+    }
+    match reason {
+        Some(reason) => eprintln!(
+            "Keeping all services on one node, because {reason}: on {}, unless their data is \
+             elsewhere. A `deploy.placement` in the file turns this off",
+            home.unwrap_or("any node")
+        ),
+        None => members.iter().for_each(Member::warn_of_several_hosts),
+    }
+    members.iter().for_each(Member::explain_socket);
+    Ok(())
+}
+
+/// The node of the last deployment, or else the one that this command talks to, as with Compose.
+fn home<'a>(grouped: &[&Member], nodes: &'a [NodeAbilities]) -> Option<&'a str> {
+    let earlier = grouped.iter().find_map(|it| label(it.deployed.as_ref()?, PLACEMENT_HOME));
+    let best = nodes.iter().max_by_key(|node| {
+        let has_devices = grouped.iter().all(|member| member.lacks_on(node).is_empty());
+        (Some(node.hostname.as_str()) == earlier, has_devices, node.takes_tasks, node.is_local)
+    });
+    best.map(|node| node.hostname.as_str())
+}
+
+impl Member {
+    fn check_shared_network(&self, nodes: Option<&[NodeAbilities]>) -> CliResult<()> {
+        let Some(SharedNetwork { owner, .. }) = SharedNetwork::of_service(&self.spec) else {
+            return Ok(());
+        };
+        if nodes.is_none() {
+            let text = format!("sharing the network of {owner} needs Shoal 0.5 on all managers");
+            return Err(CliError::io(&self.name, text));
+        }
+        eprintln!("{}: runs in the network of {owner}, on the same node", self.name);
+        Ok(())
+    }
+
+    fn is_on_host_network(&self) -> bool {
+        NodeNetwork::exclusive(attachments(&self.spec)) == Some(NodeNetwork::Host)
+    }
+
+    fn need_for_one_host(&self) -> Option<String> {
+        if self.intent.mounts_socket {
+            Some(format!("{} mounts Docker's socket", self.short))
+        } else if self.is_on_host_network() {
+            Some(format!("{} uses the host's network", self.short))
+        } else {
+            self.privileges().host_pid.then(|| format!("{} sees the host's processes", self.short))
+        }
+    }
+
+    fn warn_of_several_hosts(&self) {
+        let placement = self.spec.task_template.iter().flat_map(|it| &it.placement);
+        let is_placed = Mode::of(&self.spec).is_global()
+            || label(&self.spec, PLACEMENT_GROUP).is_some()
+            || placement.flat_map(|it| &it.constraints).any(|all| !all.is_empty());
+        if let Some(reason) = self.need_for_one_host().filter(|_| !is_placed) {
+            eprintln!(
+                "Warning: {reason}, but may run on any node, and finds only that node's containers \
+                 there. To keep services on one node, give each `deploy.labels: \
+                 {{{PLACEMENT_GROUP}: main, {PLACEMENT_HOME}: NODE}}`"
+            );
+        }
+    }
+
+    fn explain_socket(&self) {
+        if !self.intent.mounts_socket || self.intent.is_for_cluster {
+            return;
+        }
+        eprintln!(
+            "{}: the socket shows the containers of its node, with Swarm's names and labels instead \
+             of Compose's. On a manager it controls the whole cluster",
+            self.name
+        );
+        let image = container(&self.spec).and_then(|it| it.image.as_deref()).unwrap_or_default();
+        if image.rsplit('/').next().is_some_and(|name| name.starts_with("traefik")) {
+            eprintln!(
+                "  Shoal's own proxy reads Traefik's labels on all nodes: `shoal http enable`"
+            );
+        }
+    }
+
+    fn explain_privileges(&self, nodes: &[NodeAbilities]) {
+        let nearest = nodes.iter().min_by_key(|node| (self.lacks_on(node).len(), !node.is_local));
+        let Some(node) = nearest else { return };
+        let lacking = self.lacks_on(node);
+        if !lacking.is_empty() {
+            eprintln!(
+                "Warning: {} cannot start until a node has and allows {}. On {} or another node, \
+                 add \"allow-tasks\": {lacking:?} to /etc/shoal/daemon.json, and run `systemctl \
+                 restart shoal`",
+                self.name,
+                lacking.join(", "),
+                node.hostname
+            );
+        }
+    }
+
+    /// The manager rejects labels that cannot be read.
+    fn privileges(&self) -> Privileges {
+        self.spec.task_template.as_ref().and_then(|it| Privileges::of(it).ok()).unwrap_or_default()
+    }
+
+    /// Everything that the node would have to grant.
+    fn lacks_on(&self, node: &NodeAbilities) -> Vec<String> {
+        let privileges = self.privileges();
+        let mut grants = node.grants.clone();
+        // GPUs come last, and no grant of that name satisfies them.
+        while let Some(need) = privileges.missing(&grants)
+            && grants.last().is_none_or(|last| last != need)
+        {
+            grants.push(need.to_owned());
+        }
+        grants.split_off(node.grants.len())
+    }
+}

@@ -1,0 +1,149 @@
+//! External networks that a plain `docker network create NAME` has made, as the instructions of
+//! many projects say. Such a bridge belongs to one node, and services cannot join it.
+//!
+//! An unused one without special settings is replaced by an attachable overlay, which single
+//! containers can join as well. Any other is rejected before anything changes.
+
+use crate::{
+    client::Client,
+    commands::query,
+    error::{CliError, CliResult},
+    text::{at, escape, list},
+};
+use ipnetwork::IpNetwork;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use shoal_model::docker;
+use shoal_stackfile::Stack;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The bridges that a deployment replaces.
+pub(super) struct Bridges(Vec<Replacement>);
+
+struct Replacement {
+    bridge: Network,
+    overlay: Network,
+}
+
+/// A network as the API shows it, and the request that creates it.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Network {
+    #[serde(skip_serializing)]
+    id: String,
+    #[serde(skip_serializing)]
+    scope: String,
+    name: String,
+    driver: String,
+    internal: bool,
+    attachable: bool,
+    #[serde(rename = "EnableIPv6")]
+    enable_ipv6: bool,
+    #[serde(rename = "IPAM")]
+    ipam: Option<docker::Ipam>,
+    options: Option<BTreeMap<String, String>>,
+    labels: Option<BTreeMap<String, String>>,
+}
+
+impl Bridges {
+    pub(super) async fn find(client: &Client, stack: &Stack) -> CliResult<Bridges> {
+        let attached = stack.services.values().flat_map(|it| list(it, "/TaskTemplate/Networks"));
+        let mut used: BTreeSet<&str> = attached.map(|it| at(it, "/Target")).collect();
+        used.retain(|name| !["host", "bridge", "none"].contains(name));
+        let mut networks: Vec<Network> = client.get("/networks").await?;
+        networks.retain(|it| it.scope == "local" && used.contains(it.name.as_str()));
+        let mut replacements = Vec::new();
+        for bridge in networks {
+            let own = stack.networks.values().find(|it| at(it, "/Name") == bridge.name);
+            let obstacle = bridge.obstacle(client, own.is_some()).await?;
+            if let Some(obstacle) = obstacle {
+                let text =
+                    format!("it exists only on one node, so services cannot join it. {obstacle}");
+                return Err(CliError::io(format!("network {}", bridge.name), text));
+            }
+            let overlay = Network {
+                driver: "overlay".to_owned(),
+                attachable: true,
+                ipam: bridge.ipam.clone().filter(|_| bridge.is_subnet_chosen(stack)),
+                ..bridge.clone()
+            };
+            replacements.push(Replacement { bridge, overlay });
+        }
+        Ok(Bridges(replacements))
+    }
+
+    pub(super) fn show(&self) {
+        self.0.iter().for_each(|replacement| println!("Would replace {replacement}"));
+    }
+
+    pub(super) async fn replace(&self, client: &Client) -> CliResult<()> {
+        for replacement @ Replacement { bridge, overlay } in &self.0 {
+            println!("Replacing {replacement}");
+            client.delete(&format!("/networks/{}", escape(&bridge.id))).await?;
+            if let Err(error) = client.post("/networks/create", overlay).await {
+                if let Err(error) = client.post("/networks/create", bridge).await {
+                    eprintln!("Warning: cannot restore the bridge {}: {error}", bridge.name);
+                }
+                return Err(CliError::io(format!("network {}", bridge.name), error));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl std::fmt::Display for Replacement {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let subnet = if self.overlay.ipam.is_some() { "the same" } else { "a new" };
+        let name = &self.bridge.name;
+        write!(f, "the unused bridge network {name} by an attachable overlay with {subnet} subnet")
+    }
+}
+
+impl Network {
+    /// What the user has to do, unless the network can be replaced.
+    async fn obstacle(&self, client: &Client, is_of_stack: bool) -> CliResult<Option<String>> {
+        let name = &self.name;
+        let filter = query(&json!({ "network": { name: true } }));
+        let users: Vec<Value> = client.get(&format!("/containers/json?all=1&{filter}")).await?;
+        let users =
+            Vec::from_iter(users.iter().map(|it| at(it, "/Names/0").trim_start_matches('/')));
+        let is_plain = self.driver == "bridge" && self.options.iter().all(BTreeMap::is_empty);
+        if is_plain && users.is_empty() && !is_of_stack {
+            return Ok(None);
+        }
+        let each = |verb: &str| {
+            Vec::from_iter(users.iter().map(|user| format!("shoal network {verb} {name} {user}")))
+        };
+        let mut commands = each("disconnect");
+        commands.push(format!("shoal network rm {name}"));
+        if is_of_stack {
+            return Ok(Some(format!("Remove it: `{}`", commands.join(" && "))));
+        }
+        if self.driver != "bridge" {
+            return Ok(Some(format!(
+                "Remove it, create it on each node with `--config-only` as {name}-config, and run \
+                 `shoal network create -d {} --scope swarm --config-from {name}-config {name}`",
+                self.driver
+            )));
+        }
+        let internal = if self.internal { " --internal" } else { "" };
+        commands.push(format!("shoal network create -d overlay --attachable{internal} {name}"));
+        commands.extend(each("connect"));
+        Ok(Some(format!("Replace it by an overlay: `{}`", commands.join(" && "))))
+    }
+
+    /// Whether the subnet matters. One from the default pools is given up unless the stack names an
+    /// address in it, since the bridges of other nodes get the same ones.
+    fn is_subnet_chosen(&self, stack: &Stack) -> bool {
+        let first = self.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten()).next();
+        let subnet = first.and_then(|config| config.subnet.as_ref()?.parse().ok());
+        let Some(IpNetwork::V4(subnet)) = subnet else { return false };
+        let is_of_pools = matches!(
+            (subnet.ip().octets(), subnet.prefix()),
+            ([172, 17..=31, ..], 16) | ([192, 168, ..], 20)
+        );
+        let text = json!(stack.services).to_string();
+        let mut words = text.split(|c: char| !c.is_ascii_digit() && c != '.');
+        !is_of_pools || words.any(|word| word.parse().is_ok_and(|it| subnet.contains(it)))
+    }
+}
