@@ -62,7 +62,7 @@ pub use outside::{Outside, Visits};
 pub use paths::Paths;
 pub use postgres::Postgres;
 pub use priority::Priority;
-pub use program::{busybox, earlier_program, provided, shoal, skip, start_logging};
+pub use program::{busybox, earlier_program, is_release_0_3, provided, shoal, skip, start_logging};
 pub use request_loop::{RequestLoop, RequestLoopResult};
 pub use service::{RunningTask, nslookup};
 pub use shop::{BAD_RELEASE, Shop};

@@ -27,13 +27,13 @@ fn archive(version: u32) -> PathBuf {
     let name = format!("released/version-{version}.tar.gz");
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
     if let Some(program) = env::var_os("SHOAL_RELEASED").filter(|_| !archive.exists()) {
-        record(Path::new(&program), &archive);
+        record(Path::new(&program), version, &archive);
     }
     archive
 }
 
 /// Creates an archive with the program of a release.
-fn record(program: &Path, archive: &Path) {
+fn record(program: &Path, version: u32, archive: &Path) {
     let cluster = Cluster::builder().without_daemons().start().unwrap();
     let node = cluster.node(0);
     node.start_daemon_of(program).unwrap();
@@ -66,6 +66,10 @@ fn record(program: &Path, archive: &Path) {
         Ok(())
     })
     .unwrap();
+    // Since format 6, a release can write more than one format.
+    if version >= 6 {
+        node.shoal(&["swarm", "format", &version.to_string()]).unwrap().ok().unwrap();
+    }
     let recorded: BTreeMap<_, Value> =
         PATHS.iter().map(|path| (path, cluster.object(path).unwrap())).collect();
     file("said.json", &serde_json::to_string_pretty(&recorded).unwrap());
@@ -124,7 +128,18 @@ fn a_directory_of_version_5_is_opened_with_all_that_is_in_it() {
     open(&archive(5));
 }
 
-fn open(archive: &Path) {
+#[test]
+fn a_directory_of_version_6_is_opened_with_all_that_is_in_it() {
+    assert_eq!(open(&archive(6)), "6");
+}
+
+#[test]
+fn a_directory_of_version_7_is_opened_with_all_that_is_in_it() {
+    assert_eq!(open(&archive(7)), "7");
+}
+
+/// Returns the format that the cluster has afterwards.
+fn open(archive: &Path) -> String {
     let cluster = Cluster::builder().clients(1).without_daemons().start().unwrap();
     let node = cluster.node(0);
     let mut tar = Command::new("tar");
@@ -161,4 +176,5 @@ fn open(archive: &Path) {
     scene.docker(&["service", "rollback", "-d", "rel-idle"]);
     let env = "{{.Spec.TaskTemplate.ContainerSpec.Env}}";
     assert_eq!(scene.docker(&["service", "inspect", "-f", env, "rel-idle"]), "[A=1]");
+    node.shoal(&["swarm", "format"]).unwrap().ok().unwrap()
 }

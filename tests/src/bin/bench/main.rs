@@ -255,3 +255,16 @@ fn run(options: Options) -> anyhow::Result<()> {
         _ => Ok(()),
     }
 }
+
+/// The aim for a ratio to the earlier program. Gains are measured against 0.3.0. Later releases have
+/// them already, so against those the aim is to lose at most a tenth.
+fn aim_against_earlier(gain: f64) -> f64 {
+    const TOLERANCE: f64 = 0.1;
+    if earlier_program().is_some_and(|program| shoal_tests::is_release_0_3(&program)) {
+        gain
+    } else if gain > 1.0 {
+        1.0 - TOLERANCE
+    } else {
+        1.0 + TOLERANCE
+    }
+}

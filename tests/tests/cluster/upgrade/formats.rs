@@ -1,8 +1,23 @@
-//! The migration to data format 7 and back, with certificates that the last release has made.
+//! The migration to data format 7 and back, with certificates that an earlier release has made.
 use super::{MANAGERS, start, swarm, whole};
 use anyhow::ensure;
-use shoal_tests::{Cluster, Node, Outcome, WEB_IMAGE, earlier_program, patiently, wait_for};
-use std::{fs, path::Path};
+use shoal_tests::{
+    Cluster, Node, Outcome, WEB_IMAGE, earlier_program, is_release_0_3, patiently, skip, wait_for,
+};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// The earlier program, if it cannot read format 7.
+fn without_format_7(what: &str) -> Option<PathBuf> {
+    let earlier = earlier_program(what)?;
+    if !is_release_0_3(&earlier) {
+        skip(what, "needs a release without format 7: run `cargo xtask test --earlier 0.3.0`");
+        return None;
+    }
+    Some(earlier)
+}
 
 fn shoal(node: &Node, line: &str) -> Outcome {
     node.shoal(&Vec::from_iter(line.split_whitespace())).unwrap()
@@ -47,19 +62,44 @@ fn certificate(cluster: &Cluster, site: &str) -> String {
     .unwrap()
 }
 
+/// Creates a site, and returns its certificate.
+fn add_site(cluster: &Cluster, name: &str) -> String {
+    let line =
+        format!("service create -d --name {name} -l shoal.http.host={name}.internal {WEB_IMAGE}");
+    shoal(cluster.node(0), &line).ok().unwrap();
+    certificate(cluster, name)
+}
+
+#[test]
+fn certificates_in_format_7_outlast_an_upgrade_and_the_way_back() {
+    let what = "an upgrade in data format 7";
+    let Some(earlier) = earlier_program(what) else { return };
+    if is_release_0_3(&earlier) {
+        return skip(what, "0.3.0 cannot read that format");
+    }
+    let earlier = Some(earlier.as_path());
+    let cluster = swarm([earlier; MANAGERS]);
+    let run = |line: &str| shoal(cluster.node(0), line).ok().unwrap();
+    let site = |name: &str| add_site(&cluster, name);
+    run("swarm format 7");
+    run("http enable --ca own");
+    let old = site("old");
+    (0..MANAGERS).for_each(|index| restart(&cluster, index, None));
+    let new = site("new");
+    (0..MANAGERS).for_each(|index| restart(&cluster, index, earlier));
+    site("back");
+    assert_eq!([old, new], ["old", "new"].map(|name| certificate(&cluster, name)));
+    assert_eq!(run("swarm format"), "7");
+}
+
 #[test]
 fn certificates_outlast_the_migration_and_the_way_back() {
-    let Some(earlier) = earlier_program("the migration of the data format") else { return };
+    let Some(earlier) = without_format_7("the migration of the data format") else { return };
     let earlier = Some(earlier.as_path());
     let cluster = swarm([earlier; MANAGERS]);
     let (first, last) = (cluster.node(0), cluster.node(2));
     let run = |line: &str| shoal(first, line).ok().unwrap();
-    let site = |name: &str| {
-        run(&format!(
-            "service create -d --name {name} -l shoal.http.host={name}.internal {WEB_IMAGE}"
-        ));
-        certificate(&cluster, name)
-    };
+    let site = |name: &str| add_site(&cluster, name);
     run("http enable --ca own");
     let old = site("old");
     (0..2).for_each(|index| restart(&cluster, index, None));
@@ -92,7 +132,7 @@ fn certificates_outlast_the_migration_and_the_way_back() {
 
 #[test]
 fn an_earlier_node_is_a_worker_in_format_7_and_a_manager_only_after_the_return() {
-    let Some(earlier) = earlier_program("earlier nodes in the newest data format") else { return };
+    let Some(earlier) = without_format_7("earlier nodes in the newest data format") else { return };
     let cluster = Cluster::builder().nodes(2).without_daemons().start().unwrap();
     let (new, old) = (cluster.node(0), cluster.node(1));
     start(new, None).unwrap();

@@ -39,7 +39,7 @@ pub(super) fn workloads() -> Vec<Workload> {
         units: ["Gbit/s", "µs/Gbit"],
         serve: serve_iperf,
         needs_rate: true,
-        aims: vec![(Kind::Earlier, Least::Ratio(1.1))],
+        aims: vec![(Kind::Earlier, Least::Ratio(crate::aim_against_earlier(1.1)))],
         ..workload("bytes", false, Box::new(bytes))
     });
     all

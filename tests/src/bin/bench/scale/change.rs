@@ -71,6 +71,7 @@ pub(crate) fn compare(earlier: &Path, quick: bool) -> anyhow::Result<Vec<Row>> {
         let [ours, peer] = middle((0..runs).map(run).collect::<anyhow::Result<_>>()?)?;
         let what =
             format!("a node's CPU time for {what}: {services} services / the earlier version");
+        let most = crate::aim_against_earlier(most);
         anyhow::Ok(Row { what, unit: "ms", ours, aim: Aim::RatioAtMost { peer, most } })
     };
     Ok(vec![

@@ -30,8 +30,8 @@ pub(crate) fn compare(
         let values = runs.iter().map(|run| run.each_ref().map(|rows| rows[at].ours.value));
         let [ours, peer] = middle(values.collect())?;
         let aim = match row.unit {
-            "1/s" => Aim::Ratio { peer, least: RATE_AIM },
-            "kB" => Aim::RatioAtMost { peer, most: BYTES_AIM },
+            "1/s" => Aim::Ratio { peer, least: crate::aim_against_earlier(RATE_AIM) },
+            "kB" => Aim::RatioAtMost { peer, most: crate::aim_against_earlier(BYTES_AIM) },
             _ => Aim::Shown { peer: Some(peer) },
         };
         Ok(Row { what: format!("{} / the earlier version", row.what), unit: row.unit, ours, aim })
