@@ -19,6 +19,7 @@ mod outcome;
 mod package;
 mod packages;
 mod process;
+mod projects;
 mod release;
 mod releases;
 mod schedule;
@@ -128,6 +129,8 @@ enum Task {
     },
     /// Run five real nodes under random actions and faults, and check what their clients see
     Soak(soak::Options),
+    /// Run Compose projects with Docker Compose and as stacks, and compare what their containers see
+    Projects(projects::Options),
     /// Fuzz the parsers, guided by their coverage
     Fuzz(fuzz::Options),
     /// Run a benchmark
@@ -212,6 +215,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         }
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Simulate { arguments } => simulate::run(&arguments),
+        Task::Projects(options) => projects::run(&options),
         Task::Soak(options) => soak::run(&options),
         Task::Bench { name, part, json, check, quick, full, only, sides, earlier } => {
             let flags = [(check, "--check"), (quick, "--quick"), (full, "--full")];
