@@ -56,6 +56,12 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | VERIFY_ERRORS
         | VERIFY_LATENCY
         | VERIFY_WAIT
+        | BINDS
+        | BIND_PATHS
+        | BIND_STAMP
+        | ANONYMOUS
+        | FIRST_NODE
+        | SEED
         | SCALE_MIN
         | SCALE_MAX
         | SCALE_REQUESTS

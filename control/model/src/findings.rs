@@ -100,6 +100,8 @@ pub enum Fault {
     MoveFailed,
     /// Tasks use different copies of one volume.
     VolumeSplit,
+    /// A task writes to a host path, and its successor may start on another node.
+    BindNotKept,
     /// A copy of a volume is newer than the cluster's state knows.
     VolumeDisputed,
     /// A volume is out of reach, and its standby could take over.

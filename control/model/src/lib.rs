@@ -10,6 +10,7 @@ mod assignment;
 pub mod backups;
 mod balancer;
 mod bans;
+pub mod binds;
 pub mod bugs;
 mod call;
 mod claims;

@@ -235,6 +235,12 @@ pub struct NodeDescription {
     /// Whether it has a standby copy or a lease. A restored state may know of neither.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_standby_duties: bool,
+    /// Whether it mounts project files, and keeps tasks with their host paths.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_binds: bool,
+    /// Mount points of its network file systems. A node with many reports only some.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub network_mounts: Vec<String>,
     /// The newest data format that it reads as a manager. 0: one before 7.
     #[serde(default)]
     pub data_format: u32,

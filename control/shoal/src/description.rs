@@ -87,6 +87,8 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         knows_moves: true,
         knows_failover: true,
         has_standby_duties: false,
+        knows_binds: true,
+        network_mounts: Vec::new(),
         data_format: shoal_model::DataFormat::NEWEST.into(),
         grants: Vec::new(),
         round_trip_ms: 0,

@@ -206,6 +206,10 @@ labels! {
             "packets a second that each node sends to the others; needs `shoal.multicast`";
         DISPOSABLE "shoal.volume.disposable" [Volume] PLAIN FLAG, "`false`",
             "tasks [do not wait for the node](databases.md#which-tasks-stay) that has the volume";
+        BINDS "shoal.binds" [Service] PLAIN Words(&["keep", "free"]), "`keep` with `shoal stack deploy`, else `free`",
+            "whether a single replica stays on the node that has its [writable host paths](bind-mounts.md#absolute-paths)";
+        ANONYMOUS "shoal.volume.anonymous" [Service] PLAIN Words(&["keep", "renew"]), "`keep` with `shoal stack deploy`, else `renew`",
+            "whether a task gets its predecessor's [anonymous volumes](bind-mounts.md#anonymous-volumes)";
         CERTIFICATE "shoal.http.certificate" [Secret] PLAIN FLAG, "`false`",
             "the proxy serves the [certificate and key](certificates.md) in it";
     }
@@ -216,6 +220,14 @@ labels! {
             "marks later versions of [a stack's secrets and configs](stacks.md)";
         MIGRATE_FROM "shoal.migrate.from" [Service Volume] PLAIN Form("id of Docker's service or daemon"), "",
             "[`shoal migrate`](moving-from-swarm.md) has made it";
+        BIND_PATHS "shoal.binds.paths" [Service] PLAIN Form("a JSON list of paths"), "",
+            "all tasks run on the node that has these [host paths](bind-mounts.md)";
+        BIND_STAMP "shoal.binds.stamp" [Tasks] PLAIN Form("a digest"), "",
+            "changes when a project file that is mounted in place has been edited";
+        FIRST_NODE "shoal.volume.first-node" [Service] PLAIN Form("a node's id"), "",
+            "the node on which the service's new volumes are created, if it can take the task";
+        SEED "shoal.volume.seed" [Volume] PLAIN Form("an image with project files, or `none`"), "",
+            "the volume stands for a [writable path of a project](bind-mounts.md#from-a-laptop-or-ci)";
         MIGRATE_UNFINISHED "shoal.migrate.unfinished" [Service] PLAIN Form("`true`"), "", "its move is not finished";
         MIGRATE_REPLICAS "shoal.migrate.replicas" [Service] PLAIN Form("its number of replicas"), "",
             "marks a stopped service in Docker";

@@ -198,6 +198,8 @@ fn description(index: usize) -> NodeDescription {
         knows_moves: true,
         knows_failover: true,
         has_standby_duties: false,
+        knows_binds: true,
+        network_mounts: Vec::new(),
         data_format: shoal_model::DataFormat::NEWEST.into(),
         architecture: std::env::consts::ARCH.to_owned(),
         nano_cpus: CORES * 1_000_000_000,
