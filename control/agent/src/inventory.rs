@@ -9,8 +9,8 @@ use shoal_model::{
     NodeDescription, Plugin, PluginKind,
 };
 use shoal_network::{NodePlane, Plane};
-use shoal_volumes::{Mark, Standing, Volumes};
-use std::{fs, path::Path, sync::Arc, time::Duration};
+use shoal_volumes::{Mark, MountTable, Standing, Volumes};
+use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until},
@@ -27,40 +27,20 @@ const ROUTES_PAUSE_FACTOR: u32 = 50;
 /// Maximum length of the names of disposable volumes together, so that the managers accept the
 /// description. Further ones count as worth keeping.
 const MAX_DISPOSABLE_BYTES: usize = 64 << 10;
-/// Types of file systems whose content is on other hosts, or on all of them.
-const SHARED_FILE_SYSTEMS: [&str; 16] = [
-    "beegfs",
-    "ceph",
-    "cifs",
-    "fuse.ceph-fuse",
-    "fuse.glusterfs",
-    "fuse.juicefs",
-    "fuse.mfs",
-    "fuse.rclone",
-    "fuse.seaweedfs",
-    "fuse.sshfs",
-    "gfs2",
-    "lustre",
-    "nfs",
-    "nfs4",
-    "ocfs2",
-    "smb3",
-];
-
 /// Puts the node's volumes into its description. Returns whether that has changed.
 pub(crate) fn describe_volumes(volumes: &Volumes, description: &mut NodeDescription) -> bool {
     let mut held = volumes.held();
     held.truncate(MAX_REPORTED_VOLUMES);
     let mut room = MAX_DISPOSABLE_BYTES;
     let binds = held.iter().any(|volume| volume.directory.is_some());
-    let mounts = binds.then(|| fs::read_to_string("/proc/self/mountinfo").ok()).flatten();
+    let mounts = binds.then(MountTable::read);
     let (mut names, mut disposable) = (Vec::new(), Vec::new());
     let marks = held.iter().map(|volume| reported(volume.mark)).collect();
     for volume in held {
         let label = volume.labels.get(DISPOSABLE_LABEL);
-        let shared = mounts.as_deref().zip(volume.directory.as_deref());
+        let shared = mounts.as_ref().zip(volume.directory.as_deref());
         let is_disposable = label.is_some_and(|value| shoal_labels::is_true(value))
-            || shared.is_some_and(|(mounts, directory)| is_shared(mounts, directory));
+            || shared.is_some_and(|(mounts, directory)| mounts.is_shared(directory));
         if is_disposable && let Some(left) = room.checked_sub(volume.name.len()) {
             room = left;
             disposable.push(volume.name.clone());
@@ -80,18 +60,6 @@ fn reported(Mark { generation, superseded, copied, standing }: Mark) -> CopyMark
         Standing::Disputed => CopyStanding::Disputed,
     });
     CopyMark { generation, superseded, copied, standing }
-}
-
-/// Whether a directory is on a file system that hosts share. It reads the table of mounts (proc(5)),
-/// because a look at the directory itself would hang with its server.
-fn is_shared(mounts: &str, directory: &Path) -> bool {
-    let above = mounts.lines().filter_map(|line| {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let point = mount.split(' ').nth(4)?.replace("\\040", " ");
-        directory.starts_with(&point).then_some((point.len(), file_system.split(' ').next()?))
-    });
-    let nearest = above.max_by_key(|(length, _)| *length);
-    nearest.is_some_and(|(_, kind)| SHARED_FILE_SYSTEMS.contains(&kind))
 }
 
 /// The node's drivers of networks and volumes, with its plugins.
@@ -130,6 +98,9 @@ pub(crate) async fn follow(
                     plugins.sort();
                     replace(&mut d.plugins, plugins) | replace(&mut d.grants, grants)
                 });
+            }
+            if let Ok(points) = spawn_blocking(|| MountTable::read().shared_points()).await {
+                description.send_if_modified(|d| replace(&mut d.network_mounts, points));
             }
             next_poll = Instant::now() + PLUGIN_POLL_INTERVAL;
         }
@@ -177,18 +148,6 @@ mod tests {
         // Three quarters of the limit, because the description has other parts, too.
         assert!(
             serde_json::to_vec(&reported).unwrap().len() + MAX_DISPOSABLE_BYTES < (3 << 19) / 4 * 3
-        );
-    }
-
-    #[test]
-    fn a_directory_is_shared_if_the_nearest_mount_above_it_is() {
-        let mounts = "27 1 8:1 / / rw shared:1 - ext4 /dev/vda rw\n\
-                      30 27 0:5 / /mnt/all\\040hosts rw - fuse.glusterfs a:/v rw\n\
-                      31 30 8:2 / /mnt/all\\040hosts/own rw - xfs /dev/vdb rw\n";
-        let paths = ["/mnt/all hosts/db", "/mnt/all hosts/own/db", "/mnt/all hostsx", "/srv"];
-        assert_eq!(
-            paths.map(|path| is_shared(mounts, Path::new(path))),
-            [true, false, false, false]
         );
     }
 }

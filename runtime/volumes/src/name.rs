@@ -4,6 +4,8 @@ use crate::error::VolumeError;
 
 /// The label Docker puts on volumes that were made without a name.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+/// The value of that label if the volume passes from a task to its successor.
+pub const KEPT_ANONYMOUS: &str = "kept";
 /// The longest name of a directory in Linux's file systems, bytes.
 const MAX_LENGTH: usize = 255;
 

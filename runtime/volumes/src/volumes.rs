@@ -49,6 +49,9 @@ pub(crate) struct Shared {
     plugins: Plugins,
     pub(crate) table: Mutex<BTreeMap<String, Arc<Volume>>>,
     pruning: Mutex<()>,
+    /// Never held while the disk works.
+    pub(crate) host_paths: Mutex<BTreeSet<String>>,
+    pub(crate) saving_host_paths: Mutex<()>,
     /// Counts volumes that were created, marked or removed.
     pub(crate) changes: watch::Sender<u64>,
     pub(crate) events: broadcast::Sender<Arc<VolumeEvent>>,
@@ -70,6 +73,8 @@ impl Volumes {
             plugins: Plugins::new(config.plugins),
             table: Mutex::new(table.collect()),
             pruning: Mutex::default(),
+            host_paths: Mutex::new(crate::host_paths::load(&config.root)),
+            saving_host_paths: Mutex::default(),
             changes: watch::Sender::new(0),
             events: broadcast::Sender::new(MAX_QUEUED),
         };
@@ -304,12 +309,13 @@ impl Volumes {
     }
 
     /// The volumes whose content may be on this host only, in order. The scheduler places tasks by
-    /// them. Anonymous volumes are left out.
+    /// them. Host paths are among them, and anonymous volumes only if they are kept.
     pub fn held(&self) -> Vec<HeldVolume> {
         let table = self.shared.table.lock();
         let held = table.values().filter_map(|volume| {
             let device = volume.is_local().then(|| volume.device())?;
-            let is_held = !volume.record.labels.contains_key(ANONYMOUS_LABEL)
+            let anonymous = volume.record.labels.get(ANONYMOUS_LABEL);
+            let is_held = anonymous.is_none_or(|value| value == crate::KEPT_ANONYMOUS)
                 && device.as_ref().is_none_or(|device| device.is_of_this_host());
             is_held.then(|| HeldVolume {
                 name: volume.name.clone(),
@@ -318,7 +324,8 @@ impl Volumes {
                 mark: *volume.mark.lock(),
             })
         });
-        held.collect()
+        // A slash sorts before the first character of any volume.
+        self.held_host_paths().into_iter().chain(held).collect()
     }
 
     /// Removes a volume with its content. With `force`, a missing volume is no error, and a volume
@@ -327,6 +334,9 @@ impl Volumes {
     /// # Errors
     /// When containers use the volume, it does not exist, or its driver returns an error.
     pub fn remove(&self, name: &str, force: bool) -> Result<(), VolumeError> {
+        if self.has_host_path(name) {
+            return self.forget_host_path(name);
+        }
         let Some(volume) = self.known(name) else {
             let Some((plugin, _)) = self.shared.plugins.find(name) else {
                 let error = VolumeError::NotFound { name: name.to_owned() };
