@@ -21,6 +21,7 @@
 //! | `host` | a host that is to become a node |
 //! | `explanation` | one service |
 
+mod binds;
 mod explanation;
 mod firewall;
 mod host;
@@ -95,6 +96,7 @@ pub fn cluster_status_at(
     }
     findings.extend(nodes::findings(state, &stopped, now));
     findings.extend(volumes::failed_moves(state));
+    findings.extend(binds::findings(state));
     findings.extend(volumes::disputes(state, &volumes));
     findings.extend(versions::findings(state));
     let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);

@@ -105,5 +105,5 @@ pub use task_counts::task_counts;
 pub use verdict::Judge;
 pub use volumes::{
     VolumeError, choose_copy, course, current_volumes, generations, moves, starts, strand_volumes,
-    volume_copies,
+    suitable_nodes, volume_copies,
 };

@@ -1,7 +1,7 @@
 //! What standby copies and backups share: the volumes of a service, and the nodes that could take them.
 use crate::{
     filters::{Filters, takes_tasks},
-    volumes::{Constraints, claim_of_service, owned_by_slot},
+    volumes::{Constraints, claim_of_service, host_paths, owned_by_slot},
 };
 use shoal_common::durations;
 use shoal_model::{Load, Node, Service, State, Task, Timestamp, VolumeClaim, docker};
@@ -35,6 +35,14 @@ pub(crate) fn check_service(
     label: &str,
 ) -> Result<(), String> {
     let service = Service::new(String::new(), spec.clone(), Timestamp::default());
+    let mut paths = spec.task_template.iter().flat_map(|it| host_paths::kept(&service, it));
+    if let Some(kept) = paths.next().filter(|_| label == shoal_labels::STANDBY) {
+        return Err(format!(
+            "label {label}: a standby could not take over, because the task stays with the host \
+             path {}: use a named volume instead",
+            kept.path
+        ));
+    }
     if owned_by_slot(&service, 1).is_empty() {
         return Err(format!(
             "label {label} needs a volume that belongs to one task: a named, writable, local \

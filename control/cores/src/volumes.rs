@@ -8,6 +8,8 @@
 //! | module | content |
 //! |---|---|
 //! | `mounts` | which volumes a task mounts and owns |
+//! | `host_paths` | which bind mounts count as volumes |
+//! | `anonymous` | anonymous volumes that pass to the next task |
 //! | `claims` | makes and drops claims, for the orchestrator |
 //! | `placement` | where a task may run and why it waits, for the scheduler |
 //! | `choice` | an operator's choice of a copy, and the list of current ones |
@@ -15,10 +17,12 @@
 //! | `course` | the order of those steps, further attempts, and giving up |
 //! | `generations` | finds claims that are behind the copies, as after a restore |
 //! | `starts` | what a node checks before it starts a task on its volumes |
+mod anonymous;
 mod choice;
 mod claims;
 pub mod course;
 pub mod generations;
+pub(crate) mod host_paths;
 mod mounts;
 pub mod moves;
 mod placement;
@@ -31,5 +35,6 @@ pub use choice::{VolumeError, choose_copy, current_volumes, strand_volumes, volu
 pub(crate) use claims::{
     ClaimEdits, claimed_node, has_data, is_missing, is_tied, of_service as claim_of_service,
 };
-pub(crate) use mounts::{local_volumes, mounts_volumes, own_volumes, owned_by_slot};
+pub(crate) use mounts::{local_volumes, mounts_data, mounts_volumes, own_volumes, owned_by_slot};
+pub use placement::suitable_nodes;
 pub(crate) use placement::{Constraints, Placement, Volumes, Wait};

@@ -1,6 +1,6 @@
 //! Tasks that wait for a volume, and tasks that run on another copy than the current one.
 use super::{finding, plural, services::is_stopped};
-use crate::volumes::{Volumes, generations, mounts_volumes, moves};
+use crate::volumes::{Volumes, generations, mounts_data, moves};
 use shoal_labels::DISPOSABLE;
 use shoal_model::{Fault, Finding, MovePhase, Service, ServiceTaskCounts, Severity, State, Task};
 
@@ -71,6 +71,6 @@ pub(super) fn failed_moves(state: &State) -> impl Iterator<Item = Finding> {
 }
 
 fn with_volumes<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> {
-    let mounts = service.spec.task_template.as_ref().is_some_and(mounts_volumes);
+    let mounts = service.spec.task_template.as_ref().is_some_and(mounts_data);
     mounts.then(|| state.tasks_of_service(&service.id)).into_iter().flatten()
 }

@@ -20,6 +20,8 @@ pub(super) fn is_arriving(plan: &mut Plan<'_>, service: &Service) -> bool {
     let state = plan.state;
     let waits = plan.now.since(service.meta.created) < MAX_WAIT
         && stack(service).is_some()
+        // With this label, the client has already chosen a node that suits the whole stack.
+        && crate::schedules::label(&service.spec, shoal_labels::FIRST_NODE).is_none()
         && !service.mode().is_global()
         && (service.spec.task_template.as_ref().is_some_and(mounts_volumes)
             || PlacementGroup::of(&service.spec).is_some())

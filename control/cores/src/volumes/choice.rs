@@ -43,6 +43,9 @@ pub enum VolumeError {
          {0} NODE`"
     )]
     NoNode(String),
+    /// Shoal does not choose a node for an empty host path.
+    #[error("{0} is a host path: create it on another node, and run `shoal volume use {0} NODE`")]
+    HostPath(String),
     /// Its last pass is being copied.
     #[error("volume {0} is being moved: wait, or end that with `shoal volume move --cancel {0}`")]
     Moving(String),
@@ -84,6 +87,9 @@ pub fn choose_copy<'a>(
         (Some(node), _) => {
             let (volume, node) = (volume.to_owned(), node.hostname().to_owned());
             return Err(VolumeError::NoCopy { volume, node });
+        }
+        (None, _) if shoal_model::binds::is_host_path(volume) => {
+            return Err(VolumeError::HostPath(volume.to_owned()));
         }
         (None, Some((service, task))) => node_for_empty(state, service, task, volume, now)?,
         (None, None) => return Err(VolumeError::NoneWaits(volume.to_owned())),

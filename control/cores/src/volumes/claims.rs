@@ -1,7 +1,8 @@
 //! Claims follow from where the owners of volumes run. So a cluster that had none gets them, too.
 use super::{
+    anonymous,
     generations::{self, Copies},
-    mounts::{self, mounts_volumes, own_volumes},
+    mounts::{self, mounts_data, own_volumes},
 };
 use shoal_model::{Change, Node, NodeState, Object, Service, State, Task, TaskState, VolumeClaim};
 use std::{cmp::Reverse, collections::BTreeMap};
@@ -39,12 +40,17 @@ fn own_claims<'a>(state: &'a State, service: &Service, task: &Task) -> Vec<Optio
     volumes.iter().filter_map(|name| of_service(state, service, name)).map(|(_, n)| n).collect()
 }
 
-/// Whether one of the task's own volumes is claimed, or is on its node and about to be.
+/// Whether the task is the only one of its service that may write a volume, and that volume is
+/// claimed or is on its node.
 pub(crate) fn has_data(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.occupied_node().and_then(|id| state.nodes.get(id));
-    own_volumes(service, task).iter().any(|name| {
-        of_service(state, service, name).is_some() || node.is_some_and(|node| node.has_volume(name))
-    })
+    let mut volumes = mounts::of_slot(service, &task.spec, task.slot);
+    volumes.retain(|_, volume| volume.is_exclusive_to(service));
+    anonymous::are_with(state, service, task)
+        || volumes.keys().any(|name| {
+            of_service(state, service, name).is_some()
+                || node.is_some_and(|node| node.has_volume(name))
+        })
 }
 
 /// The node that has the current copy of the task's own volumes.
@@ -59,10 +65,11 @@ pub(crate) fn claimed_node<'a>(
 /// Whether the task has to stay with a volume: its own, or one that it shares with its owner.
 pub(crate) fn is_tied(state: &State, service: &Service, task: &Task) -> bool {
     let mut volumes = mounts::of_slot(service, &task.spec, task.slot).into_iter();
-    volumes.any(|(name, volume)| {
-        let binds = |(claim, _): &Claim<'_>| has_owner(state, &claim.service, &name);
-        volume.is_owned_by(service) || current(state, &name).iter().any(binds)
-    })
+    anonymous::are_with(state, service, task)
+        || volumes.any(|(name, volume)| {
+            let binds = |(claim, _): &Claim<'_>| has_owner(state, &claim.service, &name);
+            volume.is_owned_by(service) || current(state, &name).iter().any(binds)
+        })
 }
 
 /// Whether the service of this name exists, and has not been scaled so that its replicas share the
@@ -93,7 +100,7 @@ pub(super) fn is_live(task: &Task) -> bool {
 /// So if it has none for a container's volume, the content is not on that node.
 pub(super) fn uses<'a>(state: &'a State, service: &'a Service) -> BTreeMap<String, Use<'a>> {
     let mut best: BTreeMap<String, (_, Use<'a>)> = BTreeMap::new();
-    if !service.spec.task_template.as_ref().is_some_and(mounts_volumes) {
+    if !service.spec.task_template.as_ref().is_some_and(mounts_data) {
         return BTreeMap::new();
     }
     for task in state.tasks_of_service(&service.id) {
@@ -113,7 +120,8 @@ pub(super) fn uses<'a>(state: &'a State, service: &'a Service) -> BTreeMap<Strin
             let at_claim = claimed.map(|node| &node.id) == node.map(|node| &node.id);
             // Of two live tasks the older one has the data, and of ended ones the newer.
             let age = if live { -task.meta.created.0 } else { task.meta.created.0 };
-            let rank = (made, live, at_claim, age);
+            // Replicas that share a path follow the first one that has a node.
+            let rank = (made, live, live && node.is_some(), at_claim, age);
             if best.get(&name).is_none_or(|(other, _)| rank > *other) {
                 best.insert(name, (rank, Use { service, task, node, made }));
             }

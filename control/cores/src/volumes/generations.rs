@@ -231,7 +231,9 @@ pub fn claimed_volumes(state: &State) -> BTreeSet<&str> {
 /// The marks that ready nodes lack for these volumes.
 pub fn due_marks<'a>(state: &State, names: impl IntoIterator<Item = &'a str>) -> Vec<DueMark> {
     let volumes = Volumes::of(state);
-    let all = names.into_iter().map(|name| volumes.compare(name));
+    // Shoal writes nothing beside a host path, so it has no mark.
+    let names = names.into_iter().filter(|name| !shoal_model::binds::is_host_path(name));
+    let all = names.map(|name| volumes.compare(name));
     all.filter(|copies| !copies.claims.is_empty()).flat_map(|copies| copies.due_marks()).collect()
 }
 

@@ -1,9 +1,10 @@
 //! The named volumes that a task mounts, as far as their content may be on one node only.
-use shoal_model::{DISPOSABLE_LABEL, Service, State, Task, docker};
+use super::host_paths;
+use shoal_model::{DISPOSABLE_LABEL, Service, State, Task, binds, docker};
 use shoal_template::{Context, expand};
 use std::collections::BTreeMap;
 
-/// A named volume of the driver `local`.
+/// A named volume of the driver `local`, or a host path.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Mounted {
     pub(super) writable: bool,
@@ -11,11 +12,18 @@ pub(super) struct Mounted {
     per_slot: bool,
     /// Whether it is labelled as disposable, or its options put it on a server or into memory.
     exempt: bool,
+    /// Whether it stands for a path that all replicas share, as they would on one host.
+    together: bool,
 }
 
 impl Mounted {
-    /// Whether it belongs to one task of this service.
+    /// Whether the tasks of this service claim it.
     pub(super) fn is_owned_by(self, service: &Service) -> bool {
+        self.together || self.is_exclusive_to(service)
+    }
+
+    /// Whether only one task of this service writes it.
+    pub(super) fn is_exclusive_to(self, service: &Service) -> bool {
         self.writable && (self.per_slot || service.is_single())
     }
 }
@@ -46,6 +54,18 @@ fn is_exempt(mount: &docker::Mount) -> bool {
 /// Whether tasks of this template mount a named local volume.
 pub(crate) fn mounts_volumes(template: &docker::TaskSpec) -> bool {
     local_mounts(template).next().is_some()
+}
+
+/// Whether tasks of this template mount a named local volume or a host path.
+pub(crate) fn mounts_data(template: &docker::TaskSpec) -> bool {
+    mounts_volumes(template)
+        || binds::mounts_of(template).iter().any(|it| binds::bind_source(it).is_some())
+}
+
+/// The names of the volumes that a global service has on every node.
+pub(super) fn on_every_node(service: &Service) -> Vec<String> {
+    let template = service.spec.task_template.iter().filter(|_| service.mode().is_global());
+    template.flat_map(|template| all(service, template, 0).into_keys()).collect()
 }
 
 /// The volumes of a slot by name, with templates expanded. Names that depend on the task or its
@@ -86,6 +106,11 @@ fn all(service: &Service, template: &docker::TaskSpec, slot: u64) -> BTreeMap<St
         volume.writable |= mount.read_only != Some(true);
         volume.per_slot |= per_slot;
         volume.exempt |= is_exempt(mount);
+        volume.together |= binds::seed_of(mount).is_some();
+    }
+    for kept in host_paths::kept(service, template) {
+        let mounted = Mounted { writable: kept.is_written, together: true, ..Mounted::default() };
+        volumes.insert(kept.path, mounted);
     }
     volumes
 }
@@ -112,7 +137,7 @@ pub(super) fn of_service(service: &Service) -> BTreeMap<String, Mounted> {
 
 /// Names of all local volumes that a task mounts, the disposable ones too.
 pub(crate) fn local_volumes(state: &State, task: &Task) -> Vec<String> {
-    let service = mounts_volumes(&task.spec).then(|| state.services.get(&task.service_id));
+    let service = mounts_data(&task.spec).then(|| state.services.get(&task.service_id));
     let volumes = service.flatten().map(|service| all(service, &task.spec, task.slot));
     volumes.unwrap_or_default().into_keys().collect()
 }
@@ -123,8 +148,9 @@ pub(crate) fn own_volumes(service: &Service, task: &Task) -> Vec<String> {
     volumes.filter(|(_, volume)| volume.is_owned_by(service)).map(|(name, _)| name).collect()
 }
 
-/// The same for a slot, by the service's present specification.
+/// The volumes of a slot that can get a standby and backups, by the service's present specification.
 pub(crate) fn owned_by_slot(service: &Service, slot: u64) -> Vec<String> {
     let volumes = service.spec.task_template.iter().flat_map(|it| of_slot(service, it, slot));
+    let volumes = volumes.filter(|(name, volume)| volume.writable && !binds::is_host_path(name));
     volumes.filter(|(_, volume)| volume.is_owned_by(service)).map(|(name, _)| name).collect()
 }

@@ -53,6 +53,13 @@ pub fn begin(state: &State, request: &MoveRequest, now: Timestamp) -> Result<Vec
     }
     state.managers().chain([from]).try_for_each(check_version)?;
     let volumes = companions(state, from, volume);
+    if let Some(path) = volumes.iter().find(|name| shoal_model::binds::is_host_path(name)) {
+        return Err(format!(
+            "its task uses the host path {path}, which Shoal does not copy: stop the service, copy \
+             the path to the other node, and run `shoal volume use {} NODE`",
+            super::host_paths::quoted(path)
+        ));
+    }
     check_source(state, from, &volumes)?;
     let to = match to {
         Some(to) => state.nodes.get(to).ok_or("there is no such node")?,

@@ -1,20 +1,30 @@
 //! Where its volumes let a task run, and why it waits if it cannot.
 use super::{
+    anonymous,
     claims::{self, Use, has_lapsed, has_owner, is_missing},
     generations::Copies,
-    mounts::{self, Mounted, mounts_volumes},
+    host_paths::quoted,
+    mounts::{self, Mounted, mounts_data},
 };
 use crate::{
     constraints::Constraint,
     diagnosis::{list, nodes::selector},
     filters::{Filters, Refusal},
     groups::Groups,
+    schedules::label,
 };
+use shoal_labels::{ANONYMOUS, FIRST_NODE};
 use shoal_model::{
-    Availability, Load, Node, NodeState, Service, State, Task, TaskState,
+    Availability, Load, Node, NodeState, Privileges, Service, State, Task, TaskState,
+    binds::is_host_path,
     bugs::{self, Bug},
+    docker,
 };
-use std::{cell::OnceCell, collections::BTreeMap, fmt};
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 /// The nodes that a task's volumes allow.
 pub(crate) enum Placement<'a> {
@@ -22,7 +32,7 @@ pub(crate) enum Placement<'a> {
     Anywhere,
     /// All, but these suit the other services that will share its new volumes.
     Preferably(Vec<&'a Node>),
-    /// Only these, which have these volumes.
+    /// Only these, which have these volumes. Without a name, they have anonymous ones.
     On(Vec<&'a Node>, Vec<String>),
     /// None for now.
     Waits(Wait),
@@ -72,6 +82,8 @@ struct Users<'a> {
     owners: BTreeMap<String, Vec<Use<'a>>>,
     /// Services with constraints that mount it.
     constrained: BTreeMap<String, Vec<&'a Service>>,
+    /// The volumes that global services mount.
+    on_every_node: BTreeSet<String>,
 }
 
 /// The constraints of a service.
@@ -79,7 +91,11 @@ pub(crate) struct Constraints(Vec<Constraint>);
 
 impl Constraints {
     pub(crate) fn of(service: &Service) -> Constraints {
-        let placement = service.spec.task_template.iter().flat_map(|t| &t.placement);
+        Constraints::of_template(service.spec.task_template.as_ref())
+    }
+
+    fn of_template(template: Option<&docker::TaskSpec>) -> Constraints {
+        let placement = template.into_iter().flat_map(|t| &t.placement);
         let texts = placement.flat_map(|placement| placement.constraints.iter().flatten());
         Constraints(texts.filter_map(|text| Constraint::parse(text).ok()).collect())
     }
@@ -87,6 +103,19 @@ impl Constraints {
     pub(crate) fn admit(&self, node: &Node) -> bool {
         self.0.iter().all(|constraint| constraint.admits(node))
     }
+}
+
+/// The nodes on which the data of such tasks may be placed, whether or not they are available now.
+/// Devices and privileges only count if some node has them, since an operator may grant them later.
+pub fn suitable_nodes<'a>(state: &'a State, template: &docker::TaskSpec) -> Vec<&'a Node> {
+    let constraints = Constraints::of_template(Some(template));
+    let privileges = Privileges::of(template).unwrap_or_default();
+    let is_equipped = |node: &&Node| privileges.missing_on(node).is_none();
+    let mut nodes = Vec::from_iter(state.nodes.values().filter(|node| constraints.admit(node)));
+    if nodes.iter().any(is_equipped) {
+        nodes.retain(is_equipped);
+    }
+    nodes
 }
 
 impl<'a> Volumes<'a> {
@@ -103,7 +132,7 @@ impl<'a> Volumes<'a> {
     /// Notes that the task was given this node, so that others follow it.
     pub(crate) fn place(&mut self, task: &'a Task, node: &'a Node) {
         self.groups.place(task, node);
-        let service = mounts_volumes(&task.spec).then(|| self.state.services.get(&task.service_id));
+        let service = mounts_data(&task.spec).then(|| self.state.services.get(&task.service_id));
         let Some(service) = service.flatten() else { return };
         for name in mounts::own_volumes(service, task) {
             let used = Use { service, task, node: Some(node), made: node.has_volume(&name) };
@@ -118,7 +147,17 @@ impl<'a> Volumes<'a> {
 
     /// The nodes that the task's volumes allow.
     pub(crate) fn by_data(&self, task: &Task) -> Placement<'a> {
-        let service = mounts_volumes(&task.spec).then(|| self.state.services.get(&task.service_id));
+        let placement = self.by_named_volumes(task);
+        if matches!(placement, Placement::Anywhere | Placement::Preferably(_))
+            && let Some(node) = anonymous::home(self.state, task)
+        {
+            return Placement::On(vec![node], Vec::new());
+        }
+        placement
+    }
+
+    fn by_named_volumes(&self, task: &Task) -> Placement<'a> {
+        let service = mounts_data(&task.spec).then(|| self.state.services.get(&task.service_id));
         let Some(service) = service.flatten() else { return Placement::Anywhere };
         let (mut at, mut unclaimed) = (Vec::<(String, &Node)>::new(), Vec::new());
         let mut lost: Vec<(String, String)> = Vec::new();
@@ -242,8 +281,8 @@ impl<'a> Volumes<'a> {
             let node = others.find_map(|(claim, node)| {
                 let is_other = |node: &&Node| Some(&node.id) != task.node_id.as_ref();
                 let node = node.filter(is_other)?;
-                let is_apart =
-                    volume.writable && self.are_apart(service, &claim.service, Some(node));
+                let is_apart = is_host_path(&name) && !Constraints::of(service).admit(node)
+                    || volume.writable && self.are_apart(service, &claim.service, Some(node));
                 (has_owner(self.state, &claim.service, &name) && !is_apart).then_some(node)
             })?;
             Some((name, node))
@@ -252,6 +291,17 @@ impl<'a> Volumes<'a> {
     }
 
     fn wait_for(&self, what: String, back: &str, volumes: &[String], without: &[&Node]) -> Wait {
+        if let Some(path) = volumes.iter().find(|name| is_host_path(name)) {
+            let remedy = format!(
+                "{back}, or copy the path to another node and continue there: `shoal volume use {} NODE`",
+                quoted(path)
+            );
+            return Wait { what, remedy };
+        }
+        if volumes.is_empty() {
+            let remedy = format!("{back}, or start empty with the service label {ANONYMOUS}=renew");
+            return Wait { what, remedy };
+        }
         let (first, all) = (volumes.first().map_or("", String::as_str), volumes.join(" "));
         let copies = self.copies(first).iter().filter(|n| without.iter().all(|w| w.id != n.id));
         let copies: Vec<&str> = copies.map(|node| node.hostname()).collect();
@@ -297,12 +347,18 @@ impl<'a> Volumes<'a> {
         if let Some(own) = uses.iter().find(|used| used.made && used.service.id == service.id) {
             return own.node.map(Home::At);
         }
-        let is_shared =
-            |owner: &str, node| !(volume.writable && self.are_apart(service, owner, node));
+        let constraints = Constraints::of(service);
+        let is_shared = |owner: &str, node: Option<&Node>| {
+            if is_host_path(name) {
+                // Unrelated services often use one path, such as /data, on different hosts.
+                node.is_none_or(|node| constraints.admit(node))
+            } else {
+                !(volume.writable && self.are_apart(service, owner, node))
+            }
+        };
         claims.retain(|(claim, node)| {
             (is_alone || has_owner(state, &claim.service, name)) && is_shared(&claim.service, *node)
         });
-        let constraints = Constraints::of(service);
         let suits = |node: Option<&Node>| node.is_some_and(|node| constraints.admit(node));
         let exists = |owner: &str| state.service_named(owner).is_some();
         let best =
@@ -337,7 +393,13 @@ impl<'a> Volumes<'a> {
 
     /// For volumes without a claim. A copy that exists was put there for the task, unless the
     /// constraints rule its node out. Among several, only an operator can tell.
-    fn first_placement(&self, service: &Service, volumes: Vec<String>) -> Placement<'a> {
+    fn first_placement(&self, service: &Service, mut volumes: Vec<String>) -> Placement<'a> {
+        let planned = label(&service.spec, FIRST_NODE).filter(|_| !volumes.is_empty());
+        let planned = planned.and_then(|id| self.state.nodes.get(id));
+        // A global service has made these copies, and none of them is better than another.
+        volumes.retain(|name| {
+            self.copies(name).len() < 2 || !self.users().on_every_node.contains(name)
+        });
         let constraints = Constraints::of(service);
         let mut holders: BTreeMap<&str, (usize, &Node)> = BTreeMap::new();
         for node in volumes.iter().flat_map(|name| self.copies(name)) {
@@ -376,6 +438,9 @@ impl<'a> Volumes<'a> {
             let held = volumes.into_iter().filter(|name| nodes[0].has_volume(name)).collect();
             return Placement::On(nodes, held);
         }
+        if let Some(node) = planned {
+            return Placement::Preferably(vec![node]);
+        }
         let users = volumes.iter().filter_map(|name| self.users().constrained.get(name)).flatten();
         let others = users.filter(|other| other.id != service.id);
         let others: Vec<Constraints> = others.map(|other| Constraints::of(other)).collect();
@@ -410,6 +475,7 @@ impl<'a> Volumes<'a> {
         self.users.get_or_init(|| {
             let mut users = Users::default();
             for service in self.state.services.values() {
+                users.on_every_node.extend(mounts::on_every_node(service));
                 for (name, used) in claims::uses(self.state, service) {
                     users.owners.entry(name).or_default().push(used);
                 }
@@ -427,6 +493,8 @@ impl<'a> Volumes<'a> {
 /// `volume a is`, `volumes a, b are`.
 fn subject(volumes: &[String]) -> String {
     match volumes {
+        [] => "its anonymous volumes are".to_owned(),
+        [one] if is_host_path(one) => format!("the path {one} is"),
         [one] => format!("volume {one} is"),
         _ => {
             format!("volumes {} are", list(&volumes.iter().map(String::as_str).collect::<Vec<_>>()))
@@ -436,7 +504,10 @@ fn subject(volumes: &[String]) -> String {
 
 /// The way out if the volumes' disk is lost.
 fn restore(volumes: &[String]) -> String {
-    let commands = volumes.iter().map(|name| {
+    if volumes.iter().all(|name| is_host_path(name)) {
+        return "restore the data from your own backup".to_owned();
+    }
+    let commands = volumes.iter().filter(|name| !is_host_path(name)).map(|name| {
         format!("`shoal volume restore --node NODE -i FILE {name} && shoal volume use {name} NODE`")
     });
     format!("restore a backup: {}", Vec::from_iter(commands).join(" and "))

@@ -1,3 +1,4 @@
+mod binds;
 mod courses;
 mod restored;
 
