@@ -1,0 +1,192 @@
+//! Chooses one node for the services that share data, directly or through a third service.
+//!
+//! The scheduler cannot do that, because `depends_on` creates the services one after the other.
+use crate::{
+    NodeId, PlanError, Replicas, Service,
+    sites::Site,
+    storage::{Bind, Facts},
+    survey::Nodes,
+};
+use shoal_files::PathKind;
+use shoal_labels::{DISPOSABLE, FIRST_NODE, is_true};
+use shoal_model::docker::{self, MountType};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The node of each service that belongs to a group.
+pub(crate) type Homes<'a> = BTreeMap<&'a str, NodeId>;
+
+#[derive(Default)]
+struct Group<'a, 's> {
+    services: BTreeSet<&'a str>,
+    sites: Vec<&'s Site<'a>>,
+    volumes: BTreeSet<String>,
+    has_seeded_volume: bool,
+}
+
+impl<'a> Facts<'a> {
+    pub(crate) fn homes(
+        &self,
+        binds: &[Bind<'a>],
+        sites: &[Site<'a>],
+    ) -> Result<Homes<'a>, PlanError> {
+        let mut homes = Homes::new();
+        for group in self.groups(binds, sites) {
+            // The scheduler knows more about the nodes, and is left to place a lone service.
+            if group.services.len() < 2
+                && group.sites.is_empty()
+                && !group.has_seeded_volume
+                && self.bound_directories(&group).is_empty()
+            {
+                continue;
+            }
+            let node = self.choose(&group, &homes)?;
+            tracing::debug!(?group.services, ?node, "chose the node for services that share data");
+            if let Some(node) = node {
+                homes.extend(group.services.into_iter().map(|service| (service, node.clone())));
+            }
+        }
+        Ok(homes)
+    }
+
+    fn groups<'s>(&self, binds: &[Bind<'a>], sites: &'s [Site<'a>]) -> Vec<Group<'a, 's>> {
+        let mut links = Vec::from_iter(sites.iter().map(|site| Group {
+            services: site.services.clone(),
+            sites: vec![site],
+            ..Group::default()
+        }));
+        let mut by_volume: BTreeMap<String, Group<'a, 's>> = BTreeMap::new();
+        for bind in binds.iter().filter(|bind| bind.service.replicas != Replicas::Global) {
+            for root in self.roots_of(bind) {
+                let group = by_volume.entry(self.volume_name(root)).or_default();
+                group.services.insert(&bind.service.name);
+                group.has_seeded_volume = true;
+            }
+        }
+        let owned = self.owned_volumes();
+        for service in self.stack.services.iter().filter(|it| it.replicas != Replicas::Global) {
+            for name in
+                service.mounts().iter().filter_map(local_volume).filter(|it| owned.contains(it))
+            {
+                by_volume.entry(name.to_owned()).or_default().services.insert(&service.name);
+            }
+            if let Some(other) = &service.runs_with {
+                links.push(Group { services: [&*service.name, other].into(), ..Group::default() });
+            }
+        }
+        for (volume, mut group) in by_volume {
+            group.volumes.insert(volume);
+            // Services that are pinned to different nodes each have their own copy.
+            if !self.survey.suitable(group.services.iter().copied()).is_empty() {
+                links.push(group);
+            }
+        }
+        let mut groups: Vec<Group<'a, 's>> = Vec::new();
+        for mut link in links {
+            let own = link.services.clone();
+            for other in groups.extract_if(.., |other| !other.services.is_disjoint(&own)) {
+                link.services.extend(other.services);
+                link.sites.extend(other.sites);
+                link.volumes.extend(other.volumes);
+                link.has_seeded_volume |= other.has_seeded_volume;
+            }
+            groups.push(link);
+        }
+        groups.retain(|group| !group.sites.is_empty() || !group.volumes.is_empty());
+        groups
+    }
+
+    /// The named volumes that keep their tasks together, because a single replica writes them.
+    fn owned_volumes(&self) -> BTreeSet<&'a str> {
+        let single = self.stack.services.iter().filter(|it| it.replicas == Replicas::Single);
+        let written = single.flat_map(Service::mounts).filter(|it| it.read_only != Some(true));
+        let all = self.survey.suitable([]);
+        let is_shared =
+            |mount| bound_directory(mount).is_some_and(|path| self.is_shared(path, &all));
+        written.filter(|mount| !is_shared(mount)).filter_map(local_volume).collect()
+    }
+
+    /// The directories that the group's new volumes are bound to.
+    fn bound_directories(&self, group: &Group<'a, '_>) -> Vec<&'a str> {
+        let is_new =
+            |name: &str| group.volumes.contains(name) && self.survey.volume_nodes(name).is_empty();
+        let mounts = self.stack.services.iter().flat_map(Service::mounts);
+        mounts
+            .filter(|mount| local_volume(mount).is_some_and(is_new))
+            .filter_map(bound_directory)
+            .collect()
+    }
+
+    fn choose(
+        &self,
+        group: &Group<'a, '_>,
+        homes: &Homes<'_>,
+    ) -> Result<Option<NodeId>, PlanError> {
+        let survey = self.survey;
+        let mut candidates = survey.suitable(group.services.iter().copied());
+        let allowed =
+            if candidates.is_empty() { "no node".into() } else { survey.hostnames(&candidates) };
+        let mut places = vec![format!("the constraints allow {allowed}")];
+        let mut require = |name: &str, nodes: Nodes| {
+            if !nodes.is_empty() {
+                places.push(format!("{name} is on {}", survey.hostnames(&nodes)));
+                candidates = &candidates & &nodes;
+            }
+        };
+        for site in &group.sites {
+            require(&site.path, site.nodes.clone().unwrap_or_default());
+        }
+        for volume in &group.volumes {
+            require(volume, survey.volume_nodes(volume));
+        }
+        for path in self.bound_directories(group) {
+            let holders = survey.holders(path);
+            let is_empty = |kind| kind == PathKind::Empty;
+            require(
+                path,
+                if holders.is_empty() { survey.nodes_where(path, is_empty) } else { holders },
+            );
+        }
+        let members = self.stack.services.iter().filter(|it| group.services.contains(&*it.name));
+        let earlier = BTreeSet::from_iter(members.filter_map(|it| it.deployed_label(FIRST_NODE)));
+        let rank = |id: &&NodeId| {
+            let node = &survey.nodes[*id];
+            let is_beside_project =
+                !group.sites.is_empty() && self.project_node.as_ref() == Some(id);
+            let lacks = |site: &&&Site<'_>| {
+                survey.kind(id, &site.path).is_none_or(|it| it == PathKind::Missing)
+            };
+            let missing = group.sites.iter().filter(lacks).count();
+            let tasks = node.tasks + homes.values().filter(|home| home == id).count();
+            (!node.is_available, missing, !is_beside_project, !earlier.contains(&id.0), tasks)
+        };
+        match candidates.iter().min_by_key(rank) {
+            None if !group.sites.is_empty() => Err(PlanError::NoCommonNode {
+                services: Vec::from_iter(group.services.iter().copied()).join(", "),
+                places: places.join("; "),
+            }),
+            node => Ok(node.cloned()),
+        }
+    }
+}
+
+/// The name of a volume whose content is on one node, and is the same for all replicas.
+pub(crate) fn local_volume(mount: &docker::Mount) -> Option<&str> {
+    let options = mount.volume_options.as_ref();
+    let driver = options.and_then(|options| options.driver_config.as_ref());
+    let is_plain = bound_directory(mount).is_some()
+        || driver.is_none_or(|driver| {
+            driver.name.as_deref().is_none_or(|name| ["", "local"].contains(&name))
+                && driver.options.as_ref().is_none_or(|options| options.is_empty())
+        });
+    let label = options.and_then(|options| options.labels.as_ref()?.get(DISPOSABLE));
+    let is_local =
+        mount.typ == Some(MountType::VOLUME) && is_plain && !label.is_some_and(|it| is_true(it));
+    mount.source.as_deref().filter(|name| is_local && !name.is_empty() && !name.contains("{{"))
+}
+
+/// The host directory of a named volume that has the options `o: bind` and `device`.
+pub(crate) fn bound_directory(mount: &docker::Mount) -> Option<&str> {
+    let options = mount.volume_options.as_ref()?.driver_config.as_ref()?.options.as_ref()?;
+    let is_bind = options.get("o")?.split(',').any(|option| ["bind", "rbind"].contains(&option));
+    options.get("device").map(String::as_str).filter(|device| is_bind && device.starts_with('/'))
+}

@@ -1,0 +1,31 @@
+//! Decides what each bind mount of a stack becomes in a cluster. Pure, apart from the [`Project`]
+//! that the caller provides.
+//!
+//! The client sends a [`SurveyRequest`], and gives the manager's [`Survey`] to [`plan`]. A dry run
+//! prints the [`Plan`], and a deployment carries it out.
+//!
+//! | module | question |
+//! |---|---|
+//! | `stack`, `survey` | what do the files ask for, and what does the cluster have? |
+//! | `storage` | does a mount stay a host path, become a volume, or get its files sent? |
+//! | `sites` | which host paths keep their tasks, and which nodes have their data? |
+//! | `groups` | on which node do the services run that share data? |
+//! | `plan` | which mounts, labels and messages follow from that? |
+//! | `names` | what is the volume for a project path called? |
+#![forbid(unsafe_code)]
+
+mod error;
+mod groups;
+mod names;
+mod plan;
+mod sites;
+mod stack;
+mod storage;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+pub use error::PlanError;
+pub use plan::{Note, Plan, Seed, ServiceChange, Weight, plan};
+pub use stack::{Deployed, Packed, Project, Replicas, Service, Source, Stack};
+pub use survey::{Claim, KeepPath, NodeId, NodeSurvey, ServiceSurvey, Survey, SurveyRequest};

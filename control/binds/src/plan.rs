@@ -1,0 +1,173 @@
+//! Turns the decisions into mounts, labels, requests and messages.
+mod host;
+mod other_volumes;
+mod project;
+
+use crate::{
+    KeepPath, NodeId, PlanError, Project, Service, Stack, Survey,
+    groups::Homes,
+    sites::Site,
+    storage::{Bind, Facts, Storage},
+};
+use shoal_labels::{ANONYMOUS, BIND_PATHS, FIRST_NODE};
+use shoal_model::{
+    binds::{FilesImage, bind_source, seed_of},
+    docker,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a deployment does about a stack's data.
+#[derive(Default, Debug)]
+pub struct Plan {
+    /// The changes to each service's specification, by its full name.
+    pub services: BTreeMap<String, ServiceChange>,
+    /// The host paths to create and record before any service changes.
+    pub paths: Vec<KeepPath>,
+    /// The existing volumes that get project files, by name.
+    pub seeds: BTreeMap<String, Seed>,
+    /// What the user is told.
+    pub notes: Vec<Note>,
+}
+
+/// The changes to one specification.
+#[derive(Default, Debug)]
+pub struct ServiceChange {
+    /// The mounts that replace the bind mount at each target.
+    pub mounts: BTreeMap<String, Vec<docker::Mount>>,
+    /// Further labels of the service.
+    pub labels: BTreeMap<&'static str, String>,
+    /// Changes when a file that is mounted in place has been edited.
+    pub stamp: Option<String>,
+}
+
+/// Project files for a volume that exists. They may conflict with what its tasks have written.
+#[derive(Debug)]
+pub struct Seed {
+    /// The path on the client's machine.
+    pub source: String,
+    /// The same as the user would write it.
+    pub shown: String,
+    /// The nodes that have the volume.
+    pub nodes: BTreeSet<NodeId>,
+    /// Whether the files differ from the deployed ones.
+    pub has_changed: bool,
+}
+
+/// A line for the user.
+#[derive(Debug)]
+pub struct Note {
+    /// How much it matters.
+    pub weight: Weight,
+    /// It names the service and the mount.
+    pub text: String,
+}
+
+/// When a note is shown.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Weight {
+    /// Only in a dry run.
+    Detail,
+    /// Also in a deployment.
+    Action,
+    /// Always: the result differs from Compose on one host.
+    Warning,
+}
+
+struct Planner<'a> {
+    facts: &'a Facts<'a>,
+    project: &'a mut dyn Project,
+    binds: &'a [Bind<'a>],
+    sites: Vec<Site<'a>>,
+    homes: Homes<'a>,
+    plan: Plan,
+}
+
+/// Plans the deployment of a stack's data.
+pub fn plan(stack: &Stack, survey: &Survey, project: &mut dyn Project) -> Result<Plan, PlanError> {
+    let facts = Facts::of(stack, survey);
+    if survey.nodes.is_empty() || survey.nodes.values().any(|node| node.is_outdated) {
+        return for_outdated_nodes(&facts);
+    }
+    let binds = facts.binds(project)?;
+    let sites = facts.sites(&binds)?;
+    let homes = facts.homes(&binds, &sites)?;
+    let mut planner =
+        Planner { facts: &facts, project, binds: &binds, sites, homes, plan: Plan::default() };
+    planner.keep_paths();
+    for bind in &binds {
+        let mounts = match &bind.storage {
+            Storage::Host(path) => vec![planner.host_mount(bind, path)?],
+            Storage::Volume(_) => planner.volume_mounts(bind)?,
+            Storage::Sent(packed) => vec![planner.image_mount(bind, packed)],
+        };
+        let target = bind.mount.target.clone().unwrap_or_default();
+        planner.change(bind.service).mounts.insert(target, mounts);
+    }
+    for service in &stack.services {
+        planner.label_paths(service);
+        planner.label_first_node(service);
+        planner.anonymous_volumes(service);
+        planner.warn_of_missing_directories(service);
+        planner.warn_of_separate_volumes(service);
+    }
+    Ok(planner.plan)
+}
+
+/// Until every node is upgraded, bind mounts stay plain host paths.
+fn for_outdated_nodes(facts: &Facts<'_>) -> Result<Plan, PlanError> {
+    let outdated = facts.survey.nodes.iter().filter(|(_, node)| node.is_outdated);
+    let mut nodes = facts.survey.hostnames(outdated.map(|(id, _)| id));
+    if nodes.is_empty() {
+        nodes = "this manager".to_owned();
+    }
+    let mut plan = Plan::default();
+    for service in &facts.stack.services {
+        let has_files = |it: &docker::Mount| FilesImage::named_by(it).or(seed_of(it)).is_some();
+        if !facts.volume_roots.is_empty() || service.deployed_mounts().iter().any(has_files) {
+            return Err(PlanError::Outdated { nodes });
+        }
+        let change = plan.services.entry(service.name.clone()).or_default();
+        for name in [ANONYMOUS, BIND_PATHS, FIRST_NODE] {
+            change.labels.extend(service.deployed_label(name).map(|value| (name, value.clone())));
+        }
+        for source in service.mounts().iter().filter_map(bind_source) {
+            let is_relative = facts.stack.sources.get(source).is_some_and(|it| it.is_relative);
+            let text = format!(
+                "{}: {source} must exist on every node, and its task may move without it, until you \
+                 upgrade {nodes}",
+                service.name
+            );
+            let weight = if is_relative { Weight::Warning } else { Weight::Detail };
+            plan.notes.push(Note { weight, text });
+        }
+    }
+    Ok(plan)
+}
+
+impl Planner<'_> {
+    fn change(&mut self, service: &Service) -> &mut ServiceChange {
+        self.plan.services.entry(service.name.clone()).or_default()
+    }
+
+    fn note(&mut self, weight: Weight, bind: &Bind<'_>, text: &str) {
+        let source = if bind.is_of_project {
+            self.facts.stack.shown(&bind.source)
+        } else {
+            bind.source.clone()
+        };
+        let target = bind.mount.target.as_deref().unwrap_or_default();
+        let text = format!("{}: {source} at {target}: {text}", bind.service.name);
+        self.plan.notes.push(Note { weight, text });
+    }
+
+    /// The label only matters for new volumes, so it is not added to a service that has all of its own.
+    fn label_first_node(&mut self, service: &Service) {
+        let Some(home) = self.homes.get(&*service.name).cloned() else { return };
+        let replaced = self.change(service).mounts.values().flatten().cloned().collect::<Vec<_>>();
+        let mut volumes =
+            service.mounts().iter().chain(&replaced).filter_map(crate::groups::local_volume);
+        let has_new = volumes.any(|name| self.facts.survey.volume_nodes(name).len() != 1);
+        let node = if has_new { Some(home.0) } else { service.deployed_label(FIRST_NODE).cloned() };
+        self.change(service).labels.extend(node.map(|node| (FIRST_NODE, node)));
+    }
+}

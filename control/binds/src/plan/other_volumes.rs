@@ -1,0 +1,70 @@
+//! Anonymous and named volumes, as far as a cluster treats them differently from one host.
+use super::{Note, Planner, Weight};
+use crate::{
+    Replicas, Service,
+    groups::{bound_directory, local_volume},
+};
+use shoal_labels::{ANONYMOUS, word};
+use shoal_model::docker::MountType;
+
+impl Planner<'_> {
+    /// A deployed service keeps its behaviour: it may rely on a new image filling its volumes again.
+    pub(super) fn anonymous_volumes(&mut self, service: &Service) {
+        let given = service.labels.get(ANONYMOUS).or(service.deployed_label(ANONYMOUS)).cloned();
+        // With `start-first`, two tasks would write the volume at once.
+        let is_default = service.deployed.is_none() && !service.is_job && !service.starts_first;
+        let value = given.or_else(|| is_default.then(|| "keep".to_owned()));
+        let outcome = if value.as_ref().is_some_and(|value| word(value) == "keep") {
+            "survives updates, but starts empty if the task has to leave its node; give it a name to \
+             prevent that"
+                .to_owned()
+        } else {
+            format!("starts empty in each new task; the service label {ANONYMOUS}=keep keeps it")
+        };
+        let volumes = service.mounts().iter().filter(|mount| mount.typ == Some(MountType::VOLUME));
+        for mount in volumes.filter(|mount| mount.source.as_deref().is_none_or(str::is_empty)) {
+            let target = mount.target.as_deref().unwrap_or_default();
+            let text = format!("{}: the anonymous volume at {target} {outcome}", service.name);
+            let weight =
+                if value.is_some() || service.is_job { Weight::Detail } else { Weight::Warning };
+            self.plan.notes.push(Note { weight, text });
+        }
+        self.change(service).labels.extend(value.map(|value| (ANONYMOUS, value)));
+    }
+
+    /// Neither Docker nor Shoal creates the directory of such a volume.
+    pub(super) fn warn_of_missing_directories(&mut self, service: &Service) {
+        let survey = self.facts.survey;
+        let home = self.homes.get(&*service.name);
+        let nodes =
+            home.map_or_else(|| survey.suitable([&*service.name]), |it| [it.clone()].into());
+        for path in service.mounts().iter().filter_map(bound_directory) {
+            let lacking = &survey.lacking(path) & &nodes;
+            if !lacking.is_empty() {
+                let text = format!(
+                    "{}: a volume is bound to {path}, so tasks fail on {}, where that is missing; \
+                     create it there, or use a bind mount",
+                    service.name,
+                    survey.hostnames(&lacking)
+                );
+                self.plan.notes.push(Note { weight: Weight::Warning, text });
+            }
+        }
+    }
+
+    pub(super) fn warn_of_separate_volumes(&mut self, service: &Service) {
+        let is_spread = service.replicas == Replicas::Several
+            && !self.homes.contains_key(&*service.name)
+            && self.facts.survey.suitable([&*service.name]).len() > 1;
+        let written =
+            service.mounts().iter().filter(|mount| is_spread && mount.read_only != Some(true));
+        for volume in written.filter(|it| bound_directory(it).is_none()).filter_map(local_volume) {
+            let text = format!(
+                "{}: replicas on different nodes do not share the volume {volume}; use a placement \
+                 constraint or a network file system if they must",
+                service.name
+            );
+            self.plan.notes.push(Note { weight: Weight::Warning, text });
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Mounts of project files: read-only images and seeded volumes.
+use super::{Planner, Seed, Weight};
+use crate::{
+    Packed, PlanError, Replicas, Service,
+    stack::{joined, relative},
+    storage::Bind,
+};
+use shoal_files::{PathKind, ROOT};
+use shoal_labels::SEED;
+use shoal_model::{
+    binds::{NO_SEED, is_within, overlap, seed_of},
+    docker::{self, MountType},
+};
+
+const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+impl Planner<'_> {
+    pub(super) fn image_mount(&mut self, bind: &Bind<'_>, packed: &Packed) -> docker::Mount {
+        if self.project.kind(&bind.source) == PathKind::Missing {
+            self.note(Weight::Warning, bind, "does not exist, so tasks see an empty directory");
+        } else if packed.is_new {
+            let text =
+                format!("a read-only copy is sent to each node with a task ({})", packed.amount);
+            self.note(Weight::Action, bind, &text);
+        } else {
+            self.note(Weight::Detail, bind, "unchanged, so nothing is sent");
+        }
+        docker::Mount {
+            typ: Some(MountType::IMAGE),
+            source: Some(packed.image.to_string()),
+            target: bind.mount.target.clone(),
+            read_only: Some(true),
+            image_options: Some(docker::MountImageOptions { subpath: Some(ROOT.to_owned()) }),
+            ..docker::Mount::default()
+        }
+    }
+
+    /// The bind's own volume, and below it the volumes that earlier deployments made for its parts.
+    pub(super) fn volume_mounts(
+        &mut self,
+        bind: &Bind<'_>,
+    ) -> Result<Vec<docker::Mount>, PlanError> {
+        let mut mounts = Vec::new();
+        for root in self.facts.roots_of(bind) {
+            let mut target = bind.mount.target.clone().unwrap_or_default();
+            let mut subpath = ROOT.to_owned();
+            if is_within(&bind.source, root) {
+                subpath = joined(ROOT, &relative(&bind.source, root));
+            } else {
+                target = joined(&target, &relative(root, &bind.source));
+                if bind.service.mounts().iter().any(|other| other.target.as_ref() == Some(&target))
+                {
+                    continue;
+                }
+            }
+            let labels =
+                [(SEED, self.seed(bind, root)?), (STACK_LABEL, self.facts.stack.name.clone())];
+            let options = docker::MountVolumeOptions {
+                // A bind mount hides the image's files.
+                no_copy: Some(true),
+                labels: Some(
+                    labels.into_iter().map(|(name, value)| (name.into(), value)).collect(),
+                ),
+                subpath: Some(subpath),
+                driver_config: None,
+            };
+            mounts.push(docker::Mount {
+                typ: Some(MountType::VOLUME),
+                source: Some(self.facts.volume_name(root)),
+                target: Some(target),
+                read_only: bind.mount.read_only,
+                volume_options: Some(options),
+                ..docker::Mount::default()
+            });
+        }
+        let earlier = bind.deployed().filter(|mount| mount.typ != Some(MountType::IMAGE));
+        if let Some(source) = earlier.and_then(|mount| mount.source.as_ref())
+            && mounts.iter().all(|mount| mount.source.as_ref() != Some(source))
+        {
+            self.note(
+                Weight::Warning,
+                bind,
+                &format!("this replaces {source}, whose data is not copied"),
+            );
+        }
+        if !is_within(&bind.source, &self.facts.stack.directory) {
+            let text = "other stacks that mount this directory get their own volume; to share it, \
+                        use an external volume";
+            self.note(Weight::Warning, bind, text);
+        }
+        self.warn_if_apart(bind);
+        Ok(mounts)
+    }
+
+    /// Returns the value of the seed label, and tells the user about the volume.
+    fn seed(&mut self, bind: &Bind<'_>, root: &str) -> Result<String, PlanError> {
+        let facts = self.facts;
+        let volume = facts.volume_name(root);
+        let nodes = facts.survey.volume_nodes(&volume);
+        let others = facts.stack.services.iter().flat_map(Service::deployed_mounts);
+        let mut mounts = bind.service.deployed_mounts().iter().chain(others);
+        let deployed = mounts.find(|it| it.source.as_ref() == Some(&volume)).and_then(seed_of);
+        let mut text = match self.homes.get(&*bind.service.name) {
+            _ if !nodes.is_empty() => {
+                format!("in the volume {volume} on {}", facts.survey.hostnames(&nodes))
+            }
+            Some(home) => {
+                format!("in the new volume {volume} on {}", facts.survey.hostnames([home]))
+            }
+            None => format!("in the new volume {volume}"),
+        };
+        let mut seed = deployed.unwrap_or(NO_SEED).to_owned();
+        if self.project.kind(root) == PathKind::Missing {
+            text.push_str("; nothing is sent");
+        } else {
+            let packed = facts.pack(root, self.project)?;
+            let has_changed = seed != packed.image.to_string();
+            seed = packed.image.to_string();
+            if nodes.is_empty() {
+                text.push_str(&format!("; the project's files are sent ({})", packed.amount));
+            } else {
+                text.push_str(if has_changed {
+                    "; local edits are sent"
+                } else {
+                    "; nothing is sent"
+                });
+                let shown = facts.stack.shown(root);
+                let new = Seed { source: root.to_owned(), shown, nodes, has_changed };
+                self.plan.seeds.entry(volume).or_insert(new).has_changed |= has_changed;
+            }
+        }
+        if bind.service.replicas == Replicas::Several {
+            text.push_str("; all replicas run there (files that they only read need :ro)");
+        }
+        self.note(Weight::Action, bind, &text);
+        Ok(seed)
+    }
+
+    fn warn_if_apart(&mut self, bind: &Bind<'_>) {
+        let users =
+            self.binds.iter().filter(|it| it.is_of_project && overlap(&it.source, &bind.source));
+        if bind.service.replicas == Replicas::Global {
+            let text =
+                "each node of this global service has its own copy; add :ro if tasks only read it";
+            self.note(Weight::Warning, bind, text);
+        } else if self.facts.survey.suitable(users.map(|it| it.service.name.as_str())).is_empty() {
+            let text = "no node suits all services that mount it, so they do not share it; \
+                        change their placement constraints";
+            self.note(Weight::Warning, bind, text);
+        }
+    }
+}

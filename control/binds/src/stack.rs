@@ -1,0 +1,175 @@
+//! What a stack's files ask for, and what the client's machine has.
+use crate::{NodeId, Survey, SurveyRequest, groups::bound_directory};
+use shoal_common::clean_path;
+use shoal_files::{FileIdentity, PathKind};
+use shoal_labels::{BINDS, STANDBY, word};
+use shoal_model::{
+    binds::{FilesImage, bind_source, mounts_of},
+    docker,
+};
+use std::{collections::BTreeMap, error::Error};
+
+/// A stack as its files describe it.
+#[derive(Default, Debug)]
+pub struct Stack {
+    /// Its name.
+    pub name: String,
+    /// The project's directory on the client's machine.
+    pub directory: String,
+    /// A node that reports the same identity for the directory has the project.
+    pub identity: Option<FileIdentity>,
+    /// Its services.
+    pub services: Vec<Service>,
+    /// How the files have written each source of a bind mount.
+    pub sources: BTreeMap<String, Source>,
+}
+
+/// How the source of a bind mount was written.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Source {
+    /// As a path of the project, such as `./data`.
+    pub is_relative: bool,
+    /// Whether Compose creates it if it is missing.
+    pub creates: bool,
+}
+
+/// One service.
+#[derive(Default, Debug)]
+pub struct Service {
+    /// Its full name.
+    pub name: String,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// How many tasks it has.
+    pub replicas: Replicas,
+    /// Whether its tasks run to completion.
+    pub is_job: bool,
+    /// Whether an update starts the new task first.
+    pub starts_first: bool,
+    /// The full name of a service on whose node it has to run.
+    pub runs_with: Option<String>,
+    /// Its placement and mounts.
+    pub template: docker::TaskSpec,
+    /// What the cluster has of it.
+    pub deployed: Option<Deployed>,
+}
+
+/// The number of a service's tasks.
+#[derive(Clone, Copy, Default, PartialEq, Debug)]
+pub enum Replicas {
+    /// At most one.
+    #[default]
+    Single,
+    /// More than one.
+    Several,
+    /// One on each node.
+    Global,
+}
+
+/// The present specification of a service.
+#[derive(Clone, Default, Debug)]
+pub struct Deployed {
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// Its mounts.
+    pub mounts: Vec<docker::Mount>,
+    /// The stamp of the files that its containers mount in place.
+    pub stamp: Option<String>,
+}
+
+/// The files on the client's machine.
+pub trait Project {
+    /// What is at a path.
+    fn kind(&self, path: &str) -> PathKind;
+
+    /// Reads a path for sending; a missing one is an empty directory. No link may lead out of
+    /// `boundary`.
+    fn pack(&mut self, path: &str, boundary: &str) -> Result<Packed, Box<dyn Error>>;
+}
+
+/// Files that are ready to be sent.
+#[derive(Clone, Debug)]
+pub struct Packed {
+    /// Their image.
+    pub image: FilesImage,
+    /// Their number and size, in words.
+    pub amount: String,
+    /// Whether the cluster lacks them.
+    pub is_new: bool,
+}
+
+impl Stack {
+    /// What the manager has to find out for [`plan`](crate::plan).
+    pub fn survey_request(&self) -> SurveyRequest {
+        let mut request = SurveyRequest { stack: self.name.clone(), ..SurveyRequest::default() };
+        for service in &self.services {
+            let mounts = service.mounts().iter().chain(service.deployed_mounts());
+            request.paths.extend(mounts.filter_map(bind_source).map(clean_path));
+            request
+                .paths
+                .extend(service.mounts().iter().filter_map(bound_directory).map(str::to_owned));
+            request.services.insert(service.name.clone(), service.template.clone());
+        }
+        if !request.paths.is_empty() {
+            request.paths.insert(self.directory.clone());
+        }
+        request
+    }
+
+    /// The node on which the client reads the project.
+    pub(crate) fn node(&self, survey: &Survey) -> Option<NodeId> {
+        let own = self.identity.as_ref()?;
+        let has_project = |node: &&NodeId| {
+            survey.report(node, &self.directory).is_some_and(|it| it.identity.as_ref() == Some(own))
+        };
+        [&survey.manager].into_iter().chain(survey.nodes.keys()).find(has_project).cloned()
+    }
+
+    /// The project's directory, or for `../common` the directory that contains both.
+    pub(crate) fn boundary(&self, path: &str) -> String {
+        let relative = relative(path, &self.directory);
+        let steps_up = relative.split('/').take_while(|part| *part == "..").count();
+        clean_path(&format!("{}{}", self.directory, "/..".repeat(steps_up)))
+    }
+
+    /// A path as a Compose file would have it.
+    pub(crate) fn shown(&self, path: &str) -> String {
+        let path = relative(path, &self.directory);
+        if matches!(path.split('/').next(), Some("." | "..")) { path } else { format!("./{path}") }
+    }
+}
+
+impl Service {
+    pub(crate) fn mounts(&self) -> &[docker::Mount] {
+        mounts_of(&self.template)
+    }
+
+    pub(crate) fn deployed_mounts(&self) -> &[docker::Mount] {
+        self.deployed.as_ref().map_or(&[], |deployed| &deployed.mounts)
+    }
+
+    pub(crate) fn deployed_label(&self, name: &str) -> Option<&String> {
+        self.deployed.as_ref()?.labels.get(name)
+    }
+
+    pub(crate) fn has_opted_out(&self) -> bool {
+        self.labels.get(BINDS).is_some_and(|value| word(value) == "free")
+    }
+
+    /// Such a service has to be able to leave its node.
+    pub(crate) fn has_standby(&self) -> bool {
+        self.labels.contains_key(STANDBY)
+    }
+}
+
+/// The way from a directory to a path. Both are absolute and clean.
+pub(crate) fn relative(path: &str, directory: &str) -> String {
+    let to = Vec::from_iter(path.split('/').filter(|part| !part.is_empty()));
+    let from = Vec::from_iter(directory.split('/').filter(|part| !part.is_empty()));
+    let common = to.iter().zip(&from).take_while(|(one, other)| one == other).count();
+    clean_path(&format!("{}{}", "../".repeat(from.len() - common), to[common..].join("/")))
+}
+
+pub(crate) fn joined(directory: &str, relative: &str) -> String {
+    clean_path(&format!("{directory}/{relative}"))
+}

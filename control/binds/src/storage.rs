@@ -1,0 +1,312 @@
+//! Decides whether a bind mount stays a host path, becomes a volume, or gets its files sent.
+//!
+//! Data stays where an earlier deployment has put it, whichever machine deploys now.
+use crate::{
+    NodeId, Packed, PlanError, Project, Replicas, Service, Stack, Survey, names,
+    stack::{joined, relative},
+};
+use shoal_common::clean_path;
+use shoal_files::PathKind;
+use shoal_model::{
+    binds::{bind_source, is_host_path, is_system_path, is_within, overlap, seed_of},
+    docker::{self, MountType},
+};
+use std::{collections::BTreeSet, path::Path};
+
+/// One bind mount of one service.
+pub(crate) struct Bind<'a> {
+    pub(crate) service: &'a Service,
+    pub(crate) mount: &'a docker::Mount,
+    /// Absolute, on the client's machine.
+    pub(crate) source: String,
+    pub(crate) is_of_project: bool,
+    pub(crate) creates: bool,
+    pub(crate) storage: Storage,
+}
+
+#[derive(Debug)]
+pub(crate) enum Storage {
+    /// This path of a node.
+    Host(String),
+    /// The volume for this project path, which is the source or lies above it.
+    Volume(String),
+    Sent(Packed),
+}
+
+impl Bind<'_> {
+    pub(crate) fn is_writable(&self) -> bool {
+        self.mount.read_only != Some(true)
+    }
+
+    pub(crate) fn host_path(&self) -> Option<&str> {
+        if let Storage::Host(path) = &self.storage { Some(path) } else { None }
+    }
+
+    /// What the deployed service mounts at the same target.
+    pub(crate) fn deployed(&self) -> Option<&docker::Mount> {
+        self.service.deployed_mounts().iter().find(|mount| mount.target == self.mount.target)
+    }
+
+    fn deployed_source(&self) -> Option<String> {
+        self.deployed().and_then(bind_source).map(clean_path)
+    }
+
+    /// Whether the deployed service already mounts this host path.
+    pub(crate) fn is_deployed(&self) -> bool {
+        self.host_path().is_some() && self.deployed_source().as_deref() == self.host_path()
+    }
+}
+
+/// All that the decisions are based on.
+pub(crate) struct Facts<'a> {
+    pub(crate) stack: &'a Stack,
+    pub(crate) survey: &'a Survey,
+    /// The node that has the project.
+    pub(crate) project_node: Option<NodeId>,
+    /// The project paths that already have a volume.
+    pub(crate) volume_roots: BTreeSet<String>,
+}
+
+impl<'a> Facts<'a> {
+    pub(crate) fn of(stack: &'a Stack, survey: &'a Survey) -> Facts<'a> {
+        let deployed = stack.services.iter().flat_map(Service::deployed_mounts);
+        let seeded = deployed.filter(|mount| seed_of(mount).is_some()).flat_map(|it| &it.source);
+        let claimed = survey.claims.iter().filter(|it| it.node.is_none()).map(|claim| &claim.name);
+        let volumes = survey.copies.keys().chain(claimed).chain(seeded);
+        let paths = volumes.filter_map(|name| names::path(&stack.name, name));
+        let volume_roots = paths.map(|path| joined(&stack.directory, &path)).collect();
+        Facts { stack, survey, project_node: stack.node(survey), volume_roots }
+    }
+
+    pub(crate) fn volume_name(&self, root: &str) -> String {
+        names::volume(&self.stack.name, &relative(root, &self.stack.directory))
+    }
+
+    /// The roots of the volumes that a bind needs: its own, and the existing ones below its source.
+    pub(crate) fn roots_of<'b>(&'b self, bind: &'b Bind<'_>) -> Vec<&'b String> {
+        let Storage::Volume(root) = &bind.storage else { return Vec::new() };
+        let below =
+            self.volume_roots.iter().filter(|it| *it != root && is_within(it, &bind.source));
+        [root].into_iter().chain(below).collect()
+    }
+
+    /// All bind mounts, each with its storage.
+    pub(crate) fn binds(&self, project: &mut dyn Project) -> Result<Vec<Bind<'a>>, PlanError> {
+        let mut binds = self.as_written();
+        let is_data = Vec::from_iter(binds.iter().map(|bind| self.is_data(bind, &binds)));
+        let mut data = Vec::new();
+        let mut read = Vec::new();
+        for (bind, is_data) in binds.iter_mut().zip(is_data).filter(|(it, _)| it.is_of_project) {
+            if is_data { data.push(bind) } else { read.push(bind) }
+        }
+        let mut in_place = BTreeSet::new();
+        for root in topmost(data.iter().map(|bind| bind.source.as_str())) {
+            let mut users = Vec::from_iter(data.extract_if(.., |it| is_within(&it.source, &root)));
+            let on_host = self.host_root(&root, &users, project)?;
+            tracing::debug!(root, ?on_host, "decided where a writable project path is stored");
+            for bind in &mut users {
+                bind.storage = match &on_host {
+                    Some(path) => Storage::Host(joined(path, &relative(&bind.source, &root))),
+                    None => Storage::Volume(self.volume_root(bind, &root, project)?),
+                };
+                in_place.extend(on_host.as_ref().map(|_| bind.service.name.as_str()));
+            }
+        }
+        for bind in read {
+            let is_pinned = in_place.contains(bind.service.name.as_str());
+            bind.storage = self.for_reading(bind, is_pinned, project)?;
+            tracing::debug!(bind.source, ?bind.storage, "decided how read-only files reach tasks");
+        }
+        Ok(binds)
+    }
+
+    fn as_written(&self) -> Vec<Bind<'a>> {
+        let mut binds = Vec::new();
+        for service in &self.stack.services {
+            for mount in service.mounts() {
+                let Some(given) = bind_source(mount) else { continue };
+                let written = self.stack.sources.get(given).copied().unwrap_or_default();
+                let source = clean_path(given);
+                let is_of_project =
+                    !source.contains("{{") && (written.is_relative || self.means_project(&source));
+                let storage = Storage::Host(source.clone());
+                let creates = written.creates;
+                binds.push(Bind { service, mount, source, is_of_project, creates, storage });
+            }
+        }
+        binds
+    }
+
+    /// `${PWD}/data` is absolute, but means the project if no node has the project's directory.
+    fn means_project(&self, source: &str) -> bool {
+        let directory = &self.stack.directory;
+        let is_foreign =
+            self.survey.nodes_where(directory, |it| it != PathKind::Missing).is_empty();
+        is_within(source, directory)
+            && !is_system_path(directory)
+            && (is_foreign || self.volume_roots.iter().any(|root| overlap(root, source)))
+    }
+
+    /// Whether some task writes, or has written, what this bind shows.
+    fn is_data(&self, bind: &Bind<'_>, all: &[Bind<'_>]) -> bool {
+        let is_on_node = self.project_node.is_some();
+        let meets = |path: &str| overlap(path, &bind.source);
+        let is_same_disk =
+            |it: &Bind<'_>| it.is_of_project || is_on_node && !is_system_path(&it.source);
+        let mut of_others = self.survey.claims.iter().filter(|claim| {
+            claim.is_in_use
+                && claim.node == self.project_node
+                && !self.survey.services.contains_key(&claim.service)
+        });
+        let was_sent = bind.deployed().is_some_and(|it| it.typ == Some(MountType::IMAGE));
+        all.iter().any(|other| other.is_writable() && is_same_disk(other) && meets(&other.source))
+            || is_on_node && of_others.any(|claim| meets(&claim.name))
+            || !was_sent && self.volume_roots.iter().any(|root| meets(root))
+    }
+
+    /// Whether a host path can be this project path in another checkout.
+    fn corresponds(&self, host: &str, source: &str) -> bool {
+        let own = relative(source, &self.stack.boundary(source));
+        if is_within(host, &self.stack.directory) {
+            host == source
+        } else if own == "." {
+            Path::new(host).file_name() == Path::new(source).file_name()
+        } else {
+            Path::new(host).ends_with(own)
+        }
+    }
+
+    /// The host path that the deployed service has for this project path.
+    fn deployed_path(&self, bind: &Bind<'_>) -> Option<String> {
+        let path = bind.deployed_source()?;
+        // The project's directory itself may have any name in another checkout.
+        let is_whole =
+            is_within(&self.stack.directory, &bind.source) && !is_within(&path, &bind.source);
+        let is_same = is_whole || self.corresponds(&path, &bind.source);
+        let is_kept = self.survey.claims.iter().any(|it| it.is_in_use && overlap(&it.name, &path));
+        // On a node, a path that is gone means that the project was moved with its data.
+        let is_gone =
+            self.survey.is_missing_everywhere(&path) && (self.project_node.is_some() || !is_kept);
+        (is_same && !is_gone).then_some(path)
+    }
+
+    /// The host path that an earlier service of this stack has left its data in.
+    fn former_path(&self, root: &str) -> Option<String> {
+        let prefix = format!("{}_", self.stack.name);
+        let mut own = self.survey.claims.iter().filter(|claim| {
+            self.survey.services.contains_key(&claim.service)
+                || !claim.is_in_use && claim.service.starts_with(&prefix)
+        });
+        let claim = own.find(|claim| {
+            let kind = claim.node.as_ref().and_then(|node| self.survey.kind(node, &claim.name));
+            is_host_path(&claim.name)
+                && self.corresponds(&claim.name, root)
+                && kind.is_none_or(PathKind::has_content)
+        })?;
+        Some(claim.name.clone())
+    }
+
+    /// Where a writable project path is on a host. `None` if it is a volume.
+    fn host_root(
+        &self,
+        root: &str,
+        users: &[&mut Bind<'_>],
+        project: &dyn Project,
+    ) -> Result<Option<String>, PlanError> {
+        let deployed = users.iter().find_map(|bind| {
+            Some(joined(&self.deployed_path(bind)?, &relative(root, &bind.source)))
+        });
+        let volume = self.volume_roots.iter().find(|other| overlap(other, root));
+        let is_seeded = users.iter().any(|bind| bind.deployed().and_then(seed_of).is_some());
+        match (deployed, volume) {
+            (Some(_), Some(volume)) if is_seeded => {
+                let path = self.stack.shown(root);
+                return Err(PlanError::Mixed { path, volume: self.volume_name(volume) });
+            }
+            (Some(path), _) => return Ok(Some(path)),
+            (None, Some(_)) => return Ok(None),
+            (None, None) => {}
+        }
+        let suitable = self.survey.suitable(users.iter().map(|bind| bind.service.name.as_str()));
+        let is_held = !self.survey.holders(root).is_disjoint(&suitable);
+        let Some(node) = &self.project_node else {
+            return Ok(self.former_path(root).or_else(|| is_held.then(|| root.to_owned())));
+        };
+        let is_global = users.iter().all(|bind| bind.service.replicas == Replicas::Global);
+        let is_reachable = if is_global {
+            suitable.is_subset(&self.survey.holders(root))
+        } else {
+            is_held || suitable.contains(node)
+        };
+        Ok((is_reachable || !project.kind(root).has_content()).then(|| root.to_owned()))
+    }
+
+    fn volume_root(
+        &self,
+        bind: &Bind<'_>,
+        root: &str,
+        project: &dyn Project,
+    ) -> Result<String, PlanError> {
+        let above = self.volume_roots.iter().filter(|other| is_within(&bind.source, other));
+        if let Some(nearest) = above.max_by_key(|other| other.len()) {
+            return Ok(nearest.clone());
+        }
+        if self.volume_name(root).len() > names::MAX_LENGTH {
+            return Err(PlanError::TooLong { path: self.stack.shown(root) });
+        }
+        if !bind.creates && project.kind(&bind.source) == PathKind::Missing {
+            return Err(PlanError::Missing { path: bind.source.clone() });
+        }
+        Ok(root.to_owned())
+    }
+
+    fn for_reading(
+        &self,
+        bind: &Bind<'_>,
+        is_pinned: bool,
+        project: &mut dyn Project,
+    ) -> Result<Storage, PlanError> {
+        let source = &bind.source;
+        let local = project.kind(source);
+        let was_writable = bind.deployed().is_some_and(|mount| mount.read_only != Some(true));
+        let has_become_read_only =
+            was_writable && self.project_node.is_some() && local.has_content();
+        // Programs on the hosts may update a path that is already mounted from there.
+        if let Some(path) = self.deployed_path(bind).filter(|_| !has_become_read_only) {
+            return Ok(Storage::Host(path));
+        }
+        // The task runs beside the project anyway, as a media server does beside its library. So it
+        // can use in place what is still to be filled, or cannot be sent.
+        let is_beside_project = is_pinned && self.project_node.is_some();
+        if is_beside_project && !local.has_content() {
+            return Ok(Storage::Host(source.clone()));
+        }
+        if local == PathKind::Missing {
+            if !self.survey.holders(source).is_empty() {
+                return Ok(Storage::Host(source.clone()));
+            }
+            if !bind.creates {
+                return Err(PlanError::Missing { path: source.clone() });
+            }
+        }
+        match self.pack(source, project) {
+            Err(_) if is_beside_project => Ok(Storage::Host(source.clone())),
+            packed => packed.map(Storage::Sent),
+        }
+    }
+
+    pub(crate) fn pack(&self, path: &str, project: &mut dyn Project) -> Result<Packed, PlanError> {
+        project.pack(path, &self.stack.boundary(path)).map_err(|cause| PlanError::Unsendable {
+            path: self.stack.shown(path),
+            cause: cause.to_string(),
+        })
+    }
+}
+
+/// The paths that lie within no other one.
+pub(crate) fn topmost<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let mut sorted = Vec::from_iter(paths);
+    sorted.sort_by_key(|path| Path::new(*path));
+    sorted.dedup_by(|path, above| is_within(path, above));
+    sorted.into_iter().map(str::to_owned).collect()
+}

@@ -1,0 +1,153 @@
+//! What a client and a manager tell each other about a stack's data.
+use serde::{Deserialize, Serialize};
+use shoal_files::{PathKind, PathReport};
+use shoal_model::docker;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The id of a node.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct NodeId(pub String);
+
+pub(crate) type Nodes = BTreeSet<NodeId>;
+
+/// What the client wants to know.
+#[derive(Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SurveyRequest {
+    /// The stack's name.
+    pub stack: String,
+    /// The host paths that each node should describe.
+    pub paths: BTreeSet<String>,
+    /// The placement and the mounts of each service, by its full name.
+    pub services: BTreeMap<String, docker::TaskSpec>,
+}
+
+/// What the cluster has.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Survey {
+    /// The manager that has responded.
+    pub manager: NodeId,
+    /// All nodes.
+    pub nodes: BTreeMap<NodeId, NodeSurvey>,
+    /// The requested services.
+    pub services: BTreeMap<String, ServiceSurvey>,
+    /// The claims on the stack's volumes, and on host paths that concern it.
+    pub claims: Vec<Claim>,
+    /// The nodes that have a copy of each of the stack's volumes.
+    pub copies: BTreeMap<String, BTreeSet<NodeId>>,
+    /// The images with the stack's project files that the manager has, the current ones first.
+    pub files: Vec<String>,
+}
+
+/// One node.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NodeSurvey {
+    /// Its host name.
+    pub hostname: String,
+    /// Whether it takes new tasks.
+    pub is_available: bool,
+    /// Whether its version is too old for project files.
+    pub is_outdated: bool,
+    /// The number of its tasks.
+    pub tasks: usize,
+    /// Lacks the paths for which it has not responded. Empty for a deployer's token.
+    pub paths: BTreeMap<String, PathReport>,
+}
+
+/// One service.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ServiceSurvey {
+    /// The nodes that the new specification allows.
+    pub suitable: BTreeSet<NodeId>,
+    /// Where its tasks run, or where the last one ran.
+    pub running: BTreeSet<NodeId>,
+}
+
+/// A node has the current copy of a volume or host path.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Claim {
+    /// The volume or path.
+    pub name: String,
+    /// `None` if the node was removed.
+    pub node: Option<NodeId>,
+    /// The node's host name.
+    pub hostname: String,
+    /// The service that has made the claim. Empty for an operator's choice.
+    pub service: String,
+    /// Whether that service exists.
+    pub is_in_use: bool,
+}
+
+/// The request to keep tasks with a path of one node.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct KeepPath {
+    /// The path.
+    pub path: String,
+    /// The node that has it.
+    pub node: NodeId,
+    /// Directories that the node creates first.
+    pub create: BTreeSet<String>,
+    /// Whether this becomes the current copy for all services.
+    pub choose: bool,
+}
+
+impl Survey {
+    pub(crate) fn report(&self, node: &NodeId, path: &str) -> Option<&PathReport> {
+        self.nodes.get(node)?.paths.get(path)
+    }
+
+    /// `None` if the node has not responded.
+    pub(crate) fn kind(&self, node: &NodeId, path: &str) -> Option<PathKind> {
+        self.report(node, path).map(|report| report.kind)
+    }
+
+    /// The nodes that have responded with a kind that is wanted.
+    pub(crate) fn nodes_where(&self, path: &str, is_wanted: impl Fn(PathKind) -> bool) -> Nodes {
+        self.nodes
+            .keys()
+            .filter(|id| self.kind(id, path).is_some_and(&is_wanted))
+            .cloned()
+            .collect()
+    }
+
+    pub(crate) fn holders(&self, path: &str) -> Nodes {
+        self.nodes_where(path, PathKind::has_content)
+    }
+
+    pub(crate) fn lacking(&self, path: &str) -> Nodes {
+        self.nodes_where(path, |kind| kind == PathKind::Missing)
+    }
+
+    pub(crate) fn is_missing_everywhere(&self, path: &str) -> bool {
+        self.lacking(path).len() == self.nodes.len()
+    }
+
+    /// The nodes that suit all of these services.
+    pub(crate) fn suitable<'a>(&self, services: impl IntoIterator<Item = &'a str>) -> Nodes {
+        let all = self.nodes.keys().cloned().collect();
+        let known = services.into_iter().filter_map(|name| self.services.get(name));
+        known.fold(all, |common, service| &common & &service.suitable)
+    }
+
+    /// The nodes with the current copy of a volume, or with any copy if none is claimed.
+    pub(crate) fn volume_nodes(&self, volume: &str) -> Nodes {
+        let mut claims = self.claims.iter().filter(|claim| claim.name == volume).peekable();
+        match claims.peek() {
+            Some(_) => claims.filter_map(|claim| claim.node.clone()).collect(),
+            None => self.copies.get(volume).cloned().unwrap_or_default(),
+        }
+    }
+
+    pub(crate) fn hostnames<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+        let known = nodes.into_iter().filter_map(|id| self.nodes.get(id));
+        let mut names = Vec::from_iter(known.map(|node| node.hostname.as_str()));
+        names.sort_unstable();
+        names.join(", ")
+    }
+}
