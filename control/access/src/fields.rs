@@ -50,9 +50,10 @@ pub const FIELDS: &[(&str, &str, &str)] = &[
     ("Service.TaskTemplate.ContainerSpec.Privileges.AppArmor", "Mode", ""),
     (
         "Service.TaskTemplate.ContainerSpec.Mounts",
-        "Target Source Type ReadOnly Consistency VolumeOptions TmpfsOptions",
-        "BindOptions ImageOptions",
+        "Target Source Type ReadOnly Consistency VolumeOptions TmpfsOptions ImageOptions",
+        "BindOptions",
     ),
+    ("Service.TaskTemplate.ContainerSpec.Mounts.ImageOptions", "Subpath", ""),
     (
         "Service.TaskTemplate.ContainerSpec.Mounts.VolumeOptions",
         "NoCopy Labels Subpath DriverConfig",

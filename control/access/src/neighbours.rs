@@ -29,13 +29,7 @@ impl Scope<'_> {
     }
 
     pub(crate) fn check_neighbours(&self, spec: &docker::ServiceSpec) -> Verdict {
-        for own in VolumeNames::of(spec) {
-            let mounts = |it: &&Service| VolumeNames::of(&it.spec).any(|names| names.meets(&own));
-            ensure(
-                !self.state.services.values().filter(mounts).any(|it| self.is_closed(it)),
-                || format!("the volume {own} is mounted by a service that is closed to it"),
-            )?;
-        }
+        VolumeNames::of(spec).try_for_each(|own| self.check_users(&own))?;
         self.check_group(spec)?;
         self.check_hosts(spec)?;
         self.check_aliases(spec)
@@ -54,6 +48,22 @@ impl Scope<'_> {
         ensure(!self.state.services.values().filter(is_bound).any(|it| self.is_closed(it)), || {
             "it would share a network or a placement group with a service that is closed to it"
                 .to_owned()
+        })
+    }
+
+    /// Checks that the deployer could mount a volume, and so may learn what is in it.
+    ///
+    /// # Errors
+    /// If the volume belongs to others.
+    pub fn check_volume(&self, name: &str) -> Verdict {
+        ensure(self.has(name, None), || format!("the volume {name} is not one of its stacks"))?;
+        self.check_users(&VolumeNames::exactly(name))
+    }
+
+    fn check_users(&self, own: &VolumeNames) -> Verdict {
+        let mounts = |it: &&Service| VolumeNames::of(&it.spec).any(|names| names.meets(own));
+        ensure(!self.state.services.values().filter(mounts).any(|it| self.is_closed(it)), || {
+            format!("the volume {own} is mounted by a service that is closed to it")
         })
     }
 

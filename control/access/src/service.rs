@@ -8,7 +8,9 @@ use serde_json::json;
 use shoal_cores::network_of;
 use shoal_images::Reference;
 use shoal_model::{
-    NodeNetwork, borrowed_labels,
+    NodeNetwork,
+    binds::FilesImage,
+    borrowed_labels,
     docker::{self, MountType},
     file_references,
 };
@@ -49,6 +51,10 @@ impl VolumeNames {
                 VolumeNames { start: start.trim_end().to_owned(), is_whole: start == text }
             },
         )
+    }
+
+    pub(crate) fn exactly(name: &str) -> VolumeNames {
+        VolumeNames { start: name.to_owned(), is_whole: true }
     }
 
     /// Whether both may stand for one name.
@@ -108,6 +114,7 @@ impl Scope<'_> {
         check_template(template)?;
         self.check_image(container)?;
         self.check_volumes(stack, spec)?;
+        self.check_project_files(container)?;
         self.check_files(template)?;
         self.check_networks(stack, spec)?;
         self.check_ports(spec)?;
@@ -143,6 +150,16 @@ impl Scope<'_> {
         let name = image.familiar_repository();
         let is_foreign = self.others().iter().any(|it| is_below(&it.to_ascii_lowercase(), name));
         ensure(!is_foreign, || format!("the image {name} belongs to another stack"))
+    }
+
+    fn check_project_files(&self, container: &docker::TaskSpecContainerSpec) -> Verdict {
+        container.mounts.iter().flatten().filter_map(FilesImage::named_by).try_for_each(|name| {
+            let is_own = FilesImage::parse(name).is_some()
+                && Reference::parse(name).is_ok_and(|image| self.has_image(&image));
+            ensure(is_own, || {
+                format!("a seed or a mount of the type image must be project files of its stacks, not {name}")
+            })
+        })
     }
 
     fn check_volumes(&self, stack: &str, spec: &docker::ServiceSpec) -> Verdict {
@@ -249,7 +266,7 @@ impl Scope<'_> {
 fn check_mount_types(container: &docker::TaskSpecContainerSpec) -> Verdict {
     container.mounts.iter().flatten().try_for_each(|mount| {
         let kind = mount.typ.unwrap_or(MountType::VOLUME);
-        ensure([MountType::VOLUME, MountType::TMPFS].contains(&kind), || {
+        ensure([MountType::VOLUME, MountType::TMPFS, MountType::IMAGE].contains(&kind), || {
             admin_only(format_args!("a mount of the type {kind}"))
         })?;
         let config = mount.volume_options.as_ref().and_then(|it| it.driver_config.as_ref());

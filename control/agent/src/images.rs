@@ -101,7 +101,7 @@ impl Images {
     }
 
     /// Flushes new images to the disk in the background, while their tasks are being started.
-    fn sync_behind(&self) {
+    pub(crate) fn sync_behind(&self) {
         let store = Arc::clone(&self.store);
         spawn_blocking(move || {
             if let Err(error) = store.sync() {
@@ -132,7 +132,7 @@ impl Images {
         spawn_blocking(look).await.map_err(|e| e.to_string())?
     }
 
-    async fn find(&self, name: &str) -> Result<Image, Failure> {
+    pub(crate) async fn find(&self, name: &str) -> Result<Image, Failure> {
         let (store, name) = (Arc::clone(&self.store), name.to_owned());
         let found = spawn_blocking(move || store.resolve(&name)).await;
         found.map_err(|e| e.to_string())?.map_err(|error| match error {

@@ -10,6 +10,9 @@
 //!
 //! The runner is cancelled when the daemon ends. Its container keeps running, and the next daemon's
 //! runner adopts it.
+mod anonymous;
+mod host_paths;
+mod project_files;
 mod serving;
 mod shared_network;
 mod volumes;
@@ -123,7 +126,12 @@ pub(crate) async fn run(
     mut orders: watch::Receiver<Order>,
 ) {
     let mut container = context.container_of(&task).await;
-    match context.run_task(&task, &mut orders, &mut container).await {
+    let host_paths = context.follow_host_paths(orders.clone());
+    let outcome = tokio::select! {
+        outcome = context.run_task(&task, &mut orders, &mut container) => outcome,
+        never = host_paths => match never {},
+    };
+    match outcome {
         Err(stop) => context.end_task(&task, stop, &mut orders, container.as_deref()).await,
         // The task has ended, but an earlier daemon ended before it had detached the container.
         Ok(()) if context.plane.netns_of(&task).is_some() => {
@@ -253,6 +261,7 @@ impl RunnerContext {
                 self.wait_for_start(orders).await?;
                 self.join_network(&assigned, &id, orders).await?;
                 self.wait_for_volumes(orders).await?;
+                self.seed_volumes(&assigned, orders).await?;
                 self.record(task, Some(Start::ThisBoot)).await?;
                 // Clients look into a container that is not healthy yet.
                 let created = self.status_of(task, &id).await;
@@ -355,6 +364,7 @@ impl RunnerContext {
         self.report(&task.id, TaskState::Preparing, "preparing", None, None);
         let rejected = |reason: String| Stop::Rejected(reason.into());
         let image = self.image_for(assigned, orders).await?;
+        self.fetch_project_files(assigned, orders).await?;
         let payloads = self.payloads_for(assigned, orders).await?;
         let mtu = self.plane.mtu().await;
         let netns = match node_network_of(&task.spec) {
@@ -389,6 +399,8 @@ impl RunnerContext {
         expanded.map_err(|error| rejected(error.to_string()))?;
         spec.networks.extend(self.plane.node_local_networks(&task.id));
         spec.image = image;
+        project_files::mount_by_id(&mut spec);
+        self.keep_anonymous_volumes(assigned, &mut spec).await.map_err(Stop::Rejected)?;
         self.runtime.create(spec).await.map_err(|e| rejected(e.to_string()))?;
         *container = Some(id.clone());
         // The managers must know of a new volume before they hear of its container.

@@ -71,6 +71,13 @@ impl ImageGc {
                 .retain(|image| containers.iter().all(|container| container.image_id != image.id));
             let time_of = |image: &Image| due.get(&image.id).copied().unwrap_or(now + min_age);
             due = images.iter().map(|image| (image.id.clone(), time_of(image))).collect();
+            // Each edit of a project leaves such an image, and nobody can use it by hand.
+            for image in images.extract_if(.., |image| is_project_files(image)) {
+                if due[&image.id] <= now {
+                    due.insert(image.id.clone(), now + min_age);
+                    self.collect(&image).await;
+                }
+            }
             images.retain(|image| due[&image.id] <= now && self.is_above(threshold));
             images.sort_by_key(|image| (due[&image.id], image.created.clone()));
             for image in
@@ -123,7 +130,9 @@ impl ImageGc {
         let known = || (image.id.clone(), names.iter().map(Reference::to_string).collect());
         // Another node's copy spares the question to the registry.
         if self.ctx.exchange.release(known(), false, delete()).await.is_some()
-            || !is_release(&image.id, &names) && !self.is_in_registry(&names).await
+            || !is_release(&image.id, &names)
+                && !is_project_files(image)
+                && !self.is_in_registry(&names).await
         {
             return;
         }
@@ -164,6 +173,10 @@ impl ImageGc {
         });
         Credentials::decode(str::from_utf8(read.ok().and(found)?.bytes()).ok()?).ok()
     }
+}
+
+fn is_project_files(image: &Image) -> bool {
+    matches!(&image.repo_tags[..], [name] if shoal_model::binds::FilesImage::parse(name).is_some())
 }
 
 /// Whether an image has only the names that `stack deploy --build` and `--send` give. Each deployment adds

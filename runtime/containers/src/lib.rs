@@ -126,4 +126,5 @@ pub use spec::{
 pub use stats::{CpuStats, IoCount, MemoryStats, NetworkStats, Stats};
 pub use top::Top;
 pub use transfer::ByteStream;
+pub use volumes::add_image_volumes;
 pub use wait::WaitCondition;

@@ -44,14 +44,8 @@ pub(crate) fn volumes(mounts: &[Mount]) -> impl Iterator<Item = &VolumeMount> {
     })
 }
 
-/// Creates the container's volumes that do not exist, including those that its image declares.
-/// Stores their names and drivers in the specification, and removes driver options and labels from
-/// it.
-pub(crate) fn claim(
-    all: &Volumes,
-    spec: &mut ContainerSpec,
-    image: &Image,
-) -> Result<(), RuntimeError> {
+/// Adds an anonymous volume for each `VOLUME` of the image at whose path nothing is mounted.
+pub fn add_image_volumes(spec: &mut ContainerSpec, image: &Image) {
     let config = image.config.config().as_ref();
     for path in config.and_then(|c| c.volumes().as_deref()).unwrap_or_default() {
         let target: PathBuf = Path::new(path).components().collect();
@@ -62,6 +56,17 @@ pub(crate) fn claim(
             spec.mounts.push(Mount::Volume(volume));
         }
     }
+}
+
+/// Creates the container's volumes that do not exist, including those that its image declares.
+/// Stores their names and drivers in the specification, and removes driver options and labels from
+/// it.
+pub(crate) fn claim(
+    all: &Volumes,
+    spec: &mut ContainerSpec,
+    image: &Image,
+) -> Result<(), RuntimeError> {
+    add_image_volumes(spec, image);
     for n in 0..spec.mounts.len() {
         let Mount::Volume(volume) = &mut spec.mounts[n] else { continue };
         let new = NewVolume {

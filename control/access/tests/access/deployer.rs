@@ -166,6 +166,24 @@ fn what_ordinary_stacks_have_is_allowed() {
 }
 
 #[test]
+fn only_its_own_project_files_can_be_mounted_or_seeded() {
+    let state = state();
+    for (repository, is_allowed) in
+        [("shop_files-1", true), ("blog_files-1", false), ("shop_web", false)]
+    {
+        let image = format!("{repository}:{}", "0".repeat(64));
+        for mount in [
+            json!({ "Type": "image", "Source": image, "ImageOptions": { "Subpath": "content" } }),
+            json!({ "Source": "shop_a", "VolumeOptions": { "Labels": { "shoal.volume.seed": image } } }),
+        ] {
+            let call = creation(&container(json!({ "Mounts": [mount] })));
+            assert_eq!(verdict(&state, &call).is_ok(), is_allowed, "{mount}");
+        }
+    }
+    assert!(Scope::new(&state, &permit()).check_volume("blog_project-path.data").is_err());
+}
+
+#[test]
 fn nothing_leads_to_the_host() {
     let (state, mount) = (state(), |mount: Value| container(json!({ "Mounts": [mount] })));
     let driver = |config: Value| {

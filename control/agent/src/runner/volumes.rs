@@ -21,7 +21,8 @@ impl RunnerContext {
         loop {
             let order = orders.borrow().clone();
             let Order::Assigned(assigned) = order else { return Err(Stop::Requested) };
-            let leavers = if assigned.own_volumes.is_empty() { Vec::new() } else { self.leavers() };
+            let own = &assigned.own_volumes;
+            let leavers = if own.is_empty() { Vec::new() } else { self.leavers(own) };
             let found = obstacle(&assigned, &leavers, |name| volumes.mark(name).superseded);
             let leases = self.runtime.leases();
             let unleased = assigned.own_volumes.iter().find(|name| leases.has_ended(name));
@@ -59,7 +60,7 @@ impl RunnerContext {
         }
     }
 
-    fn leavers(&self) -> Vec<Leaver> {
+    fn leavers(&self, own: &[String]) -> Vec<Leaver> {
         let leaver = |container: &ContainerInfo| {
             let task = task_of(container).filter(|task| !self.wanted.lock().contains(*task))?;
             let runs = container.state == ContainerState::Running;
@@ -68,7 +69,12 @@ impl RunnerContext {
             let starts = container.state == ContainerState::Created
                 && matches!(reported, Some(TaskState::Starting | TaskState::Running));
             let written = container.mounts.iter().filter(|mount| mount.read_write);
-            let volumes = written.map(|mount| mount.name.clone()).collect();
+            let volumes = written.map(|mount| {
+                let is_above =
+                    |path: &&String| mount.kind == "bind" && mount.source.starts_with(path);
+                own.iter().find(is_above).unwrap_or(&mount.name).clone()
+            });
+            let volumes = volumes.collect();
             (runs || starts).then(|| Leaver { name: container.name.clone(), runs, volumes })
         };
         self.runtime.list().iter().filter_map(leaver).collect()

@@ -295,7 +295,15 @@ fn change(removed: Removed) -> Value {
 /// Removes images and tags that no container uses: by default only images without a tag.
 async fn prune(State(ctx): State<ApiContext>, params: Params) -> Answer {
     let filter = ImageFilter::parse_prune(params.get("filters"), now())?;
-    let selected = move |image: &Image| filter.names(image, created_at(image)).is_some();
+    // No registry has a project's files. Workers have no state, and get them again from a manager.
+    let needed = ctx.read(|state| {
+        let files = state.services.values().flat_map(shoal_model::binds::FilesImage::of_service);
+        Vec::from_iter(files.map(|files| files.image_id()))
+    });
+    let needed = needed.unwrap_or_default();
+    let selected = move |image: &Image| {
+        filter.names(image, created_at(image)).is_some() && !needed.contains(&image.id)
+    };
     let mut wanted = Vec::new();
     for container in ctx.runtime.list() {
         wanted.push(container.image);

@@ -157,17 +157,9 @@ fn is_used(state: &State, image: &ReleaseRequest) -> bool {
         let mut containers =
             specs.filter_map(|spec| spec.task_template.as_ref()?.container_spec.as_ref());
         service.image_id.iter().chain(&service.previous_image_id).any(|id| *id == image.id)
-            || containers.any(|container| {
-                let mounted = container
-                    .mounts
-                    .iter()
-                    .flatten()
-                    .filter(|m| m.typ == Some(docker::MountType::IMAGE));
-                mounted
-                    .flat_map(|mount| &mount.source)
-                    .chain(&container.image)
-                    .any(|name| is_named(name))
-            })
+            || shoal_model::binds::FilesImage::of_service(service)
+                .any(|it| it.image_id() == image.id)
+            || containers.any(|container| container.image.iter().any(|name| is_named(name)))
     })
 }
 

@@ -2,7 +2,10 @@
 use super::{Verdict, check, unsupported};
 use crate::error::invalid;
 use shoal_common::clean_path;
-use shoal_model::docker::{self, MountType};
+use shoal_model::{
+    binds::FilesImage,
+    docker::{self, MountType},
+};
 use shoal_spec::check_mount;
 use shoal_volumes::{LOCAL, check_name, check_options, check_plugin_name};
 use std::collections::BTreeSet;
@@ -35,6 +38,7 @@ fn mount(mount: &docker::Mount) -> Verdict {
         ),
         MountType::VOLUME => volume(source, mount),
         MountType::TMPFS => check(source.is_empty(), "invalid tmpfs source, source must be empty"),
+        MountType::IMAGE if FilesImage::parse(source).is_some() => Ok(()),
         MountType::NPIPE | MountType::CLUSTER | MountType::IMAGE => {
             unsupported(true, &format!("the type \"{kind}\" of the mount at {target}"))
         }
@@ -46,6 +50,10 @@ fn volume(source: &str, mount: &docker::Mount) -> Verdict {
     check(
         !source.starts_with('/'),
         format!("invalid volume mount source, must not be an absolute path: {source}"),
+    )?;
+    check(
+        FilesImage::named_by(mount).is_none_or(|seed| FilesImage::parse(seed).is_some()),
+        format!("the label {} of volume {source} names no project files", shoal_labels::SEED),
     )?;
     let options = mount.volume_options.clone().unwrap_or_default();
     let driver = options.driver_config.unwrap_or_default();
