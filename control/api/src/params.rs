@@ -96,7 +96,12 @@ impl Params {
 /// Maximum length of the JSON body of a request to this path, bytes.
 pub(crate) fn max_json(path: &str) -> usize {
     let is_service = path.contains("/services/");
-    if is_service || path.ends_with("/containers/create") { MAX_WITH_PORTS } else { MAX_JSON }
+    let lists_files = path.ends_with("/seed-preview");
+    if is_service || lists_files || path.ends_with("/containers/create") {
+        MAX_WITH_PORTS
+    } else {
+        MAX_JSON
+    }
 }
 
 /// Like [`buffer`], but a body whose content type is not JSON fails when a handler reads it.

@@ -1,12 +1,17 @@
 //! What handlers of a manager ask other nodes.
 use super::{Cluster, refusal};
 use crate::{error::ApiError, params};
-use axum::{body::Body, extract::Request, http::StatusCode};
+use axum::{
+    body::Body,
+    extract::Request,
+    http::{StatusCode, header::CONTENT_TYPE},
+};
+use bytes::Bytes;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use shoal_common::spawn_blocking;
 use shoal_model::{Node, NodeState, TaskState};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 impl Cluster {
     /// The answer of the node with this host name to a `GET`.
@@ -79,6 +84,38 @@ impl Cluster {
             }
         });
         join_all(posts).await
+    }
+
+    /// `POST` with JSON at one node. Returns the body of its response.
+    pub(crate) async fn post_at(
+        &self,
+        node: &Node,
+        path: &str,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Bytes, ApiError> {
+        let unavailable = |why: &str| {
+            ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("node {} {why}", node.hostname()),
+            )
+        };
+        if node.status.state == NodeState::Down {
+            return Err(unavailable("is down"));
+        }
+        let request =
+            Request::post(path).header(CONTENT_TYPE, "application/json").body(body.into());
+        let request = request.map_err(|error| ApiError::bad(error.to_string()))?;
+        let exchange = async {
+            let response = self.forward(node, request).await?;
+            let status = response.status();
+            let body = params::bytes(response.into_body()).await?;
+            if !status.is_success() {
+                return Err(refusal(status, &serde_json::from_slice(&body).unwrap_or_default()));
+            }
+            Ok(body)
+        };
+        tokio::time::timeout(limit, exchange).await.map_err(|_| unavailable("does not respond"))?
     }
 
     async fn get(&self, node: &Node, path: &str) -> Result<Value, ApiError> {

@@ -135,6 +135,8 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET /images/{*}/json", Readers, Image, All),
     route("POST /images/load", Deployers, Nothing, AsItIs),
     route("POST /shoal/layers/missing", Deployers, Nothing, All),
+    route("POST /shoal/binds/survey", Deployers, Nothing, AsItIs),
+    route("POST /shoal/binds/seed-preview", Deployers, Nothing, AsItIs),
     route("POST /shoal/image-copies/{*}", Deployers, Image, All),
     route("GET /distribution/{*}/json", Deployers, Nothing, All),
     route("GET /volumes", ReadOnlySocket, Nothing, All),
@@ -178,7 +180,9 @@ const LOGGED_READS: [&str; 9] = [
 ];
 
 /// These change nothing that matters, and come often.
-const UNLOGGED_POSTS: [&str; 6] = [
+const UNLOGGED_POSTS: [&str; 8] = [
+    "POST /shoal/binds/survey",
+    "POST /shoal/binds/seed-preview",
     "POST /shoal/layers/missing",
     "POST /containers/{}/wait",
     "POST /containers/{}/resize",

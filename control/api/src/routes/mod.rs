@@ -3,6 +3,7 @@ mod access;
 mod auth;
 mod balancer;
 mod bans;
+mod binds;
 mod build;
 mod cluster_volumes;
 mod container_files;
@@ -76,6 +77,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(container_usage::routes())
         .merge(exec::routes())
         .merge(volumes::routes())
+        .merge(binds::routes())
         .merge(cluster_volumes::routes())
         .merge(volume_archives::routes())
         .merge(failover::routes())

@@ -116,13 +116,16 @@ async fn current_volumes(State(ctx): State<ApiContext>) -> Answer {
 /// Makes the copy on the node `node` the current one.
 async fn use_volume(
     State(ctx): State<ApiContext>,
+    cluster: Option<Extension<Cluster>>,
     Path(name): Path<String>,
     params: Params,
 ) -> Answer {
     ctx.swarm.catch_up().await?;
     let reference = params.get("node").filter(|node| !node.is_empty());
     let reference = reference.ok_or_else(|| ApiError::bad("the parameter node is missing"))?;
-    let node = Some(id(&ctx, reference)?);
+    let node = id(&ctx, reference)?;
+    let name = super::binds::record_if_path(&ctx, cluster.as_deref(), name, &node).await?;
+    let node = Some(node);
     Ok(ok(json!({ "Node": ctx.swarm.call(ControlCall::ChooseVolume { name, node }).await? })))
 }
 

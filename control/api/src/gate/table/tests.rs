@@ -29,6 +29,7 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/backups/jobs /shoal/bans /shoal/bans/lift /shoal/current-volumes/{}/start-empty \
          /shoal/current-volumes/{}/use /shoal/format /shoal/guests /shoal/host-check /shoal/http \
          /shoal/http/certificates /shoal/image-fetches/{*} \
+         /shoal/binds/keep /shoal/node-binds/keep /shoal/node-binds/report /shoal/node-binds/seed-preview \
          /shoal/standbys/{}/takeover /shoal/tokens /shoal/volume-moves/{}",
     ),
     (
