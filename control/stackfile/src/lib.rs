@@ -23,6 +23,7 @@
 //! stack's begin with [`OWN`], with which no name in Docker begins.
 #![forbid(unsafe_code)]
 
+mod bind_sources;
 mod braces;
 mod builds;
 mod deploy;
@@ -51,6 +52,7 @@ mod unused;
 mod values;
 mod yaml;
 
+pub use bind_sources::BindSource;
 pub use builds::{Build, build_of, set_images, with_build};
 pub use error::{FormError, LineError, StackError};
 pub use intent::{Intent, Restart};
@@ -96,6 +98,9 @@ pub struct Stack {
     /// Sources of the secrets' contents, by the secrets' short names. Bundles do not have them.
     #[serde(skip)]
     pub secret_sources: BTreeMap<String, SecretSource>,
+    /// How the source of each bind mount was written, by its absolute path.
+    #[serde(skip)]
+    pub bind_sources: BTreeMap<String, BindSource>,
     /// The TCP ports of each service's `expose`.
     #[serde(skip)]
     pub exposed: BTreeMap<String, BTreeSet<u16>>,
@@ -172,6 +177,8 @@ pub fn convert(
         let variables = context.environment(definition, &mut remarks.warnings).map_err(wrong)?;
         stack.set_variables(name, variables.literal.values().cloned().collect());
         stack.intents.insert(name.clone(), Intent::of(definition, variables).map_err(wrong)?);
+        let mounts = values::entries(definition, "volumes").map_err(wrong)?;
+        bind_sources::add(mounts, |path| context.on_host(path), &mut stack.bind_sources);
         if !definition["tmpfs"].is_null() {
             stack.dropped_by_docker.push(format!("services.{name}.tmpfs"));
         }

@@ -129,7 +129,13 @@ fn resolve(
         Some("volume") if !source.is_empty() => {
             let volume = objects.volume(&source)?;
             mount["Source"] = volume.name.into();
-            if let Some(driver) = volume.driver {
+            if let Some(mut driver) = volume.driver {
+                if driver["Options"]["o"] == "bind"
+                    && let Some(Value::String(device)) = driver.pointer_mut("/Options/device")
+                    && device.starts_with(['.', '~'])
+                {
+                    *device = on_host(device);
+                }
                 mount["VolumeOptions"]["DriverConfig"] = driver;
             }
             if let Some(mut labels) = volume.labels {

@@ -1,7 +1,9 @@
 //! Makes one file of several: those that are given, and those of `include` and `extends`.
 
 use super::{
-    DEFINITIONS, ReadFile, StackError, Variable, decode, dotenv,
+    DEFINITIONS, ReadFile, StackError, Variable,
+    bind_sources::WAS_RELATIVE,
+    decode, dotenv,
     interpolate::{self, Unset},
     merge,
     values::{check_keys, entries, scalar, texts},
@@ -51,6 +53,17 @@ pub fn project_name(sources: &[Source], directory: &str, variable: Variable<'_>)
 /// A merged file as YAML that gives the same stack in any directory.
 pub fn print(mut file: Value, directory: &str) -> Result<String, StackError> {
     make_absolute(&mut file, directory);
+    for (_, service) in definitions(&mut file, "services") {
+        for mount in service.get_mut("volumes").and_then(Value::as_array_mut).into_iter().flatten()
+        {
+            let source = if mount.is_object() { mount.get_mut("source") } else { Some(mount) };
+            if let Some(Value::String(text)) = source
+                && let Some(rest) = text.strip_prefix(WAS_RELATIVE)
+            {
+                *text = format!("/{rest}");
+            }
+        }
+    }
     interpolate::escape(&mut file);
     serde_saphyr::to_string(&file).map_err(|e| StackError::Print(e.to_string()))
 }
@@ -278,9 +291,11 @@ fn make_absolute(file: &mut Value, directory: &str) {
         {
             let short = mount.as_str().filter(|text| text.starts_with('.'));
             if let Some((source, rest)) = short.and_then(|text| text.split_once(':')) {
-                *mount = format!("{}:{rest}", absolute(directory, source)).into();
-            } else if mount["type"] == "bind" {
-                resolve(mount.get_mut("source"));
+                *mount = format!("{}:{rest}", project_path(directory, source)).into();
+            } else if mount["type"] == "bind"
+                && let Some(Value::String(source)) = mount.get_mut("source")
+            {
+                *source = project_path(directory, source);
             }
         }
     }
@@ -292,6 +307,12 @@ fn resolve_context(context: &mut Value, directory: &str) {
     {
         *context = absolute(directory, path).into();
     }
+}
+
+/// The source of a bind mount as an absolute path, which still shows whether it was relative.
+fn project_path(directory: &str, path: &str) -> String {
+    let whole = absolute(directory, path);
+    if whole == path { whole } else { whole.replacen('/', WAS_RELATIVE, 1) }
 }
 
 fn absolute(directory: &str, path: &str) -> String {

@@ -87,11 +87,6 @@ impl Context<'_> {
             ]
             .concat(),
         )?;
-        // Docker's client drops it, and both clients have to make the same service of a file.
-        let creates = |entry: &Value| flag(&entry["bind"]["create_host_path"]) == Ok(true);
-        if entries(service, "volumes")?.iter().any(creates) {
-            ignored.push(format!("services.{}.volumes.bind.create_host_path", self.name));
-        }
         let deploy = &with_short_forms(service);
         let known = [
             "mode",
@@ -205,10 +200,11 @@ impl Context<'_> {
     }
 
     /// The absolute path of a directory of the host, which may begin with `~`.
-    fn on_host(&self, path: &str) -> String {
+    pub(super) fn on_host(&self, path: &str) -> String {
         let of_user = path.strip_prefix('~').zip((self.variable)("HOME"));
         let path = of_user.map_or(path.to_owned(), |(rest, home)| format!("{home}{rest}"));
         match path.starts_with('/') {
+            true if path.starts_with(crate::bind_sources::WAS_RELATIVE) => clean_path(&path),
             true => path,
             false => clean_path(&format!("{}/{path}", self.directory)),
         }

@@ -246,7 +246,8 @@ fn options_that_one_of_the_clients_drops_are_named() {
     let bind = "{ type: bind, source: /a, target: /a, bind: { create_host_path: true } }";
     let text = format!("services: {{ web: {{ image: web, tmpfs: /run, volumes: [{bind}] }} }}");
     let (stack, ignored) = read_all(&text).unwrap();
-    assert_eq!(ignored, ["services.web.volumes.bind.create_host_path"]);
+    assert!(ignored.is_empty(), "{ignored:?}");
+    assert_eq!(stack.bind_sources["/a"], BindSource { is_relative: false, creates: true });
     assert_eq!(stack.dropped_by_docker, ["services.web.tmpfs"]);
 }
 

@@ -6,6 +6,7 @@ mod addresses;
 mod api;
 mod backup;
 mod bans;
+mod binds;
 mod builds;
 mod cadvisor;
 mod churn;

@@ -68,6 +68,15 @@ pub(crate) async fn warn_of_those_on(client: &Client, node: &str) {
     for volume in all.iter().filter(|volume| volume.node_id == node && !volume.services.is_empty())
     {
         let (name, services) = (&volume.name, volume.services.join(", "));
+        if shoal_model::binds::is_host_path(name) {
+            eprintln!(
+                "WARNING: the path {name} stays on {}, and the tasks of {services} wait for it; to \
+                 continue elsewhere, copy it to another node and run `shoal volume use {} NODE`",
+                volume.node,
+                shell_words::quote(name)
+            );
+            continue;
+        }
         eprintln!(
             "WARNING: volume {name} stays on {}, and its task of {services} waits for it; to go on \
              elsewhere: `shoal volume move {name}`, `shoal volume use {name} NODE` with a copy, or \

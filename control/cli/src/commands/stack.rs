@@ -1,6 +1,7 @@
 //! `stack`. The objects of a stack have its name as a label.
 
 mod as_compose;
+mod binds;
 mod bridges;
 mod deploy;
 mod images;

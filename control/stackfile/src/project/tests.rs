@@ -97,7 +97,7 @@ services:
     let others = [("lib/base.yml", BASE), ("db/compose.yml", db), ("db/.env", "NAME=pg\nTAG=1")];
     let file = merged(1, &[&[("a.yml", main)], &others[..]].concat()).unwrap();
     let worker = &file["services"]["worker"];
-    assert_eq!(worker["volumes"], json!(["/srv/lib/src:/app", "data:/data"]));
+    assert_eq!(worker["volumes"], json!(["/./srv/lib/src:/app", "data:/data"]));
     assert_eq!((&worker["command"], &worker["ports"]), (&json!("work"), &json!(["1:1"])));
     assert_eq!(file["services"]["db"], json!({ "image": "pg:7", "env_file": "/srv/db/e" }));
     assert_eq!(file["secrets"]["k"]["file"], "/srv/db/k");

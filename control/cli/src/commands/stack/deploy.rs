@@ -2,6 +2,7 @@
 
 use super::{
     Project,
+    binds::Binds,
     images::{self, Images},
     label, labelled, rollout, routes,
     versions::{self, Version, name_of},
@@ -33,6 +34,7 @@ pub(super) struct Plan {
     versions: Vec<Version>,
     /// What was built or sent.
     images: Images,
+    binds: Binds,
     /// The images and all else are as in the cluster.
     is_repeat: bool,
 }
@@ -45,6 +47,7 @@ pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
         bridges.show();
         return plan.show(client).await;
     }
+    plan.binds.prepare(client).await?;
     bridges.replace(client).await?;
     for version in &plan.versions {
         version.put(client).await?;
@@ -56,6 +59,9 @@ pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
     bundle::networks(client, &plan.stack).await?;
     plan.set_ids(&file_ids::read(client).await?)?;
     rollout::run(client, &plan).await?;
+    if !plan.args.detach {
+        plan.binds.verify(client).await?;
+    }
     versions::remove_unused(client, &plan.versions).await
 }
 
@@ -92,12 +98,25 @@ impl Plan {
         for new in versions.iter().filter(|version| version.present.is_none()) {
             ids.insert((new.kind, new.name().to_owned()), "new".to_owned());
         }
-        let mut plan = Plan { args, stack, present, pruned, versions, images, is_repeat: false };
+        let mut plan = Plan {
+            args,
+            stack,
+            present,
+            pruned,
+            versions,
+            images,
+            binds: Binds::default(),
+            is_repeat: false,
+        };
         plan.set_ids(&ids)?;
         plan.make_jobs()?;
+        plan.binds =
+            Binds::plan(client, &plan.args, project.directory(), &mut plan.stack, &plan.present)
+                .await?;
         plan.add_restarts(client).await?;
         plan.check_networks(client).await?;
-        plan.is_repeat = !plan.images.is_empty() && plan.changes_nothing(client).await;
+        let has_content = !plan.images.is_empty() || plan.binds.has_files();
+        plan.is_repeat = has_content && plan.changes_nothing(client).await;
         Ok(plan)
     }
 
