@@ -28,6 +28,11 @@ pub struct Postgres<'a> {
 }
 
 impl<'a> Postgres<'a> {
+    /// The script that starts a server with its data below this directory.
+    pub fn script(directory: &str) -> String {
+        SERVER.replace("/data", directory)
+    }
+
     /// `root` has the unpacked packages.
     pub fn new(cluster: &'a Cluster, root: &'a Path) -> anyhow::Result<Self> {
         let version =

@@ -9,6 +9,7 @@ mod faults;
 mod history;
 mod inventory;
 mod kernel;
+mod ledger;
 mod plan;
 mod plants;
 mod power_cuts;

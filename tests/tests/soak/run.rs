@@ -45,6 +45,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         upgrade_all(&world)?;
         workload::float(&world)?;
         workload::fetch(&world)?;
+        crate::ledger::deploy(&world)?;
         // So even a short run has both kinds of paths.
         actions::trust::set(&world, actions::trust::MOST_NODES)?;
         let start = Instant::now();

@@ -33,6 +33,7 @@ pub(crate) fn settle(world: &World) -> anyhow::Result<()> {
     world.history.since(begin, Event::Settled);
     let seconds = (world.history.now() - begin) / 1_000;
     world.history.note(format!("settled after {seconds} s; last waited for: {last:.200}"));
+    crate::ledger::check(world)?;
     rows::read_all(world)
 }
 

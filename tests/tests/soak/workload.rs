@@ -28,6 +28,8 @@ pub(crate) struct Wanted {
     pub(crate) has_extra: bool,
     pub(crate) has_address: bool,
     pub(crate) has_fetcher: bool,
+    /// The rows of the database on a bind mount, once it is deployed.
+    pub(crate) ledger_rows: Option<u32>,
 }
 
 impl Wanted {
@@ -40,6 +42,7 @@ impl Wanted {
             has_extra: false,
             has_address: false,
             has_fetcher: false,
+            ledger_rows: None,
         }
     }
 
@@ -49,6 +52,7 @@ impl Wanted {
             [("db", 1), ("shop_web", self.replicas), ("shop_vault", 2), ("shop_caller", NODES)];
         let all = all.into_iter().chain(self.has_extra.then_some(("extra_app", 2)));
         let all = all.chain(self.has_fetcher.then_some(("fetcher", NODES)));
+        let all = all.chain(self.ledger_rows.map(|_| ("ledger_db", 1)));
         all.map(|(service, count)| (service.to_owned(), count)).collect()
     }
 
@@ -140,6 +144,7 @@ pub(crate) fn remove(world: &World) -> anyhow::Result<()> {
     world.command(&format!("address rm {FLOATING}"))?;
     world.command("service rm db fetcher")?;
     world.command("config rm register")?;
+    crate::ledger::remove(world)?;
     remove_stack(world, "extra")?;
     remove_stack(world, "shop")?;
     (0..NODES).try_for_each(|node| remove_volumes(world, node, "rows"))

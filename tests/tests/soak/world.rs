@@ -189,7 +189,9 @@ impl World {
     /// Returns the node with the current copy of the database's volume.
     pub(crate) fn home(&self) -> anyhow::Result<usize> {
         wait_for("the volume's node", PATIENCE, || {
-            index(text(&self.get("/shoal/current-volumes")?[0]["Node"]))
+            let volumes = self.get("/shoal/current-volumes")?;
+            let rows = items(&volumes).iter().find(|volume| volume["Name"] == "rows");
+            index(text(&rows.context("no node has it")?["Node"]))
         })
     }
 }

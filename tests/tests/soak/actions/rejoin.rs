@@ -23,7 +23,8 @@ pub(super) fn run(world: &World, dice: &mut Dice) -> anyhow::Result<()> {
         })?;
         // A join that a fault has broken off may have left a node in the list.
         remove_others(world, node)?;
-        until_worker(world, node)
+        until_worker(world, node)?;
+        crate::ledger::rejoined(world, node)
     })
 }
 
