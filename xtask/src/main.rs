@@ -148,7 +148,7 @@ enum Task {
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
         /// `throughput`, `links`, `latency` or `peers`, of `runtime` `pull`, `spread`, `start`,
-        /// `bundle`, `run`, `memory`, `move`, `build` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
+        /// `bundle`, `run`, `memory`, `move`, `build`, `project` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
         /// `apps`, `nodes`, `rates` or `syns`
         part: Option<String>,
         /// Also write the results to this file

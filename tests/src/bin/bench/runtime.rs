@@ -7,6 +7,7 @@ mod daemon;
 mod image;
 mod memory;
 mod moves;
+mod project;
 mod pull;
 mod registry;
 mod release;
@@ -38,6 +39,8 @@ pub(crate) enum Part {
     Release,
     /// An image is built with a warm cache
     Build,
+    /// A project with 1,000 mounted files is deployed
+    Project,
 }
 
 /// Runs all parts, or one.
@@ -71,6 +74,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if wanted(Part::Build) {
         rows.extend(build::rows(runs)?);
+    }
+    if wanted(Part::Project) {
+        rows.extend(project::rows(runs)?);
     }
     Ok(rows)
 }
