@@ -8,7 +8,7 @@ use crate::{
     survey::Nodes,
 };
 use shoal_files::PathKind;
-use shoal_labels::{DISPOSABLE, FIRST_NODE, is_true};
+use shoal_labels::{DISPOSABLE, FIRST_NODE, PLACEMENT_GROUP, PLACEMENT_HOME, is_true};
 use shoal_model::docker::{self, MountType};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +29,14 @@ impl<'a> Facts<'a> {
         binds: &[Bind<'a>],
         sites: &[Site<'a>],
     ) -> Result<Homes<'a>, PlanError> {
+        // Placement groups are only a wish, and give way to where the data is.
+        let with_placement_groups = self.place(self.groups(binds, sites, true));
+        with_placement_groups.or_else(|_| self.place(self.groups(binds, sites, false)))
+    }
+
+    fn place(&self, groups: Vec<Group<'a, '_>>) -> Result<Homes<'a>, PlanError> {
         let mut homes = Homes::new();
-        for group in self.groups(binds, sites) {
+        for group in groups {
             // The scheduler knows more about the nodes, and is left to place a lone service.
             if group.services.len() < 2
                 && group.sites.is_empty()
@@ -48,7 +54,12 @@ impl<'a> Facts<'a> {
         Ok(homes)
     }
 
-    fn groups<'s>(&self, binds: &[Bind<'a>], sites: &'s [Site<'a>]) -> Vec<Group<'a, 's>> {
+    fn groups<'s>(
+        &self,
+        binds: &[Bind<'a>],
+        sites: &'s [Site<'a>],
+        by_labels: bool,
+    ) -> Vec<Group<'a, 's>> {
         let mut links = Vec::from_iter(sites.iter().map(|site| Group {
             services: site.services.clone(),
             sites: vec![site],
@@ -62,6 +73,7 @@ impl<'a> Facts<'a> {
                 group.has_seeded_volume = true;
             }
         }
+        let mut by_label: BTreeMap<&str, Group<'a, 's>> = BTreeMap::new();
         let owned = self.owned_volumes();
         for service in self.stack.services.iter().filter(|it| it.replicas != Replicas::Global) {
             for name in
@@ -69,10 +81,11 @@ impl<'a> Facts<'a> {
             {
                 by_volume.entry(name.to_owned()).or_default().services.insert(&service.name);
             }
-            if let Some(other) = &service.runs_with {
-                links.push(Group { services: [&*service.name, other].into(), ..Group::default() });
+            if let Some(name) = service.labels.get(PLACEMENT_GROUP).filter(|_| by_labels) {
+                by_label.entry(name).or_default().services.insert(&service.name);
             }
         }
+        links.extend(by_label.into_values());
         for (volume, mut group) in by_volume {
             group.volumes.insert(volume);
             // Services that are pinned to different nodes each have their own copy.
@@ -147,6 +160,7 @@ impl<'a> Facts<'a> {
             );
         }
         let members = self.stack.services.iter().filter(|it| group.services.contains(&*it.name));
+        let asked = members.clone().filter_map(|it| it.labels.get(PLACEMENT_HOME)).min();
         let earlier = BTreeSet::from_iter(members.filter_map(|it| it.deployed_label(FIRST_NODE)));
         let rank = |id: &&NodeId| {
             let node = &survey.nodes[*id];
@@ -157,7 +171,8 @@ impl<'a> Facts<'a> {
             };
             let missing = group.sites.iter().filter(lacks).count();
             let tasks = node.tasks + homes.values().filter(|home| home == id).count();
-            (!node.is_available, missing, !is_beside_project, !earlier.contains(&id.0), tasks)
+            let is_asked = asked.map_or(earlier.contains(&id.0), |host| *host == node.hostname);
+            (!node.is_available, missing, !is_beside_project, !is_asked, tasks)
         };
         match candidates.iter().min_by_key(rank) {
             None if !group.sites.is_empty() => Err(PlanError::NoCommonNode {

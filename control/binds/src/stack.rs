@@ -46,8 +46,6 @@ pub struct Service {
     pub is_job: bool,
     /// Whether an update starts the new task first.
     pub starts_first: bool,
-    /// The full name of a service on whose node it has to run.
-    pub runs_with: Option<String>,
     /// Its placement and mounts.
     pub template: docker::TaskSpec,
     /// What the cluster has of it.

@@ -57,6 +57,11 @@ impl<'a> Groups<'a> {
         match by_data {
             _ if nodes.is_empty() => by_data,
             Placement::On(_, names) => Placement::On(nodes, names),
+            // The data of members that do not exist yet may be on the preferred node.
+            Placement::Preferably(mut preferred) => {
+                preferred.retain(|node| nodes.iter().any(|other| other.id == node.id));
+                Placement::Preferably(if preferred.is_empty() { nodes } else { preferred })
+            }
             _ => Placement::Preferably(nodes),
         }
     }

@@ -47,7 +47,6 @@ fn service(given: &Value, present: Option<&Value>) -> CliResult<Service> {
         replicas,
         is_job: mode.is_job(),
         starts_first: at(given, "/UpdateConfig/Order") == "start-first",
-        runs_with: None,
         template: spec.task_template.unwrap_or_default(),
         deployed: present.map(|service| typed(&service["Spec"]).map(deployed)).transpose()?,
     })
