@@ -44,8 +44,14 @@ struct KernelMaps {
 pub(crate) struct KernelServer {
     /// Id of the container's networks.
     networks: u64,
-    /// Detaches the program when it is dropped.
-    pub(crate) link: Option<SchedClassifierLink>,
+    /// `None` if the kernel has no links: then the program stays until it is replaced.
+    pub(crate) link: Option<ProgramLink>,
+}
+
+/// Keeps the program at a container's loopback device, until it is dropped.
+#[derive(Debug)]
+pub struct ProgramLink {
+    _link: SchedClassifierLink,
 }
 
 impl KernelAnswers {
@@ -64,8 +70,13 @@ impl KernelAnswers {
 
     /// Answers in place of the name server with this socket, in the calling thread's network
     /// namespace. `None` if the kernel refuses, which is logged once.
-    pub(crate) fn serve(&self, socket: &UdpSocket, networks: &[String]) -> Option<KernelServer> {
-        match self.attach(socket, shoal_maps::id(&networks.join(" "))) {
+    pub(crate) fn serve(
+        &self,
+        socket: &UdpSocket,
+        networks: &[String],
+        link: Option<ProgramLink>,
+    ) -> Option<KernelServer> {
+        match self.attach(socket, shoal_maps::id(&networks.join(" ")), link) {
             Ok(server) => Some(server),
             Err(error) => {
                 self.reported.call_once(|| {
@@ -79,7 +90,12 @@ impl KernelAnswers {
         }
     }
 
-    fn attach(&self, socket: &UdpSocket, networks: u64) -> io::Result<KernelServer> {
+    fn attach(
+        &self,
+        socket: &UdpSocket,
+        networks: u64,
+        link: Option<ProgramLink>,
+    ) -> io::Result<KernelServer> {
         let mut maps = self.maps.lock();
         if let Err(error) = maps.servers.insert(socket, networks, 0) {
             // The container may have been on other networks.
@@ -87,9 +103,12 @@ impl KernelAnswers {
             return Err(io::Error::other(error));
         }
         drop(maps);
+        if link.is_some() {
+            return Ok(KernelServer { networks, link });
+        }
         let mut ebpf = self.program.lock();
         let link = attach_to_loopback(program(&mut ebpf)?).map_err(io::Error::other)?;
-        Ok(KernelServer { networks, link })
+        Ok(KernelServer { networks, link: link.map(|_link| ProgramLink { _link }) })
     }
 
     /// Ends all answers from other tables than the one with this number.

@@ -33,11 +33,13 @@ mod zone;
 pub use forward::{
     DomainResolver, Forwarder, MAX_CONTAINER_QUERIES, MAX_FORWARDED_QUERIES, SocketFactory,
 };
+pub use kernel::ProgramLink;
 pub use name::search_domain;
 pub use policies::{MAX_ADDRESSES, NameRefusal, RefusedName, ServicePolicy};
 pub use ports::NamedPort;
 pub use server::{
-    NAME_SERVER, NameServer, NameServerError, NameServerHandle, NameServerState, QueryCounts,
+    NAME_SERVER, NAME_SERVER_SOCKET, NameServer, NameServerError, NameServerHandle,
+    NameServerState, QueryCounts,
 };
 pub use table::{NameChange, NameTable, ServiceNames, TASK_TTL, VIP_TTL};
 pub use zone::{PublicZone, ZoneChange, serve_public};

@@ -3,7 +3,7 @@
 use crate::{
     answer::Found,
     forward::{Forwarder, MAX_CONTAINER_QUERIES},
-    kernel::{KernelAnswers, KernelServer},
+    kernel::{KernelAnswers, KernelServer, ProgramLink},
     listener::{Listeners, Outcome, Responder},
     policies::{NameRefusal, Policies, RefusedName, ServicePolicy},
     query::{MIN_UDP, Query},
@@ -12,7 +12,6 @@ use crate::{
     table::{NameChange, NameTable, TASK_TTL},
     zone::{PublicZone, ZoneChange},
 };
-use aya::programs::tc::SchedClassifierLink;
 use hickory_proto::{op::ResponseCode, rr::RecordType};
 use hickory_server::{net::xfer::Protocol, server::Request};
 use parking_lot::{RwLock, RwLockWriteGuard};
@@ -31,6 +30,9 @@ use tokio_util::sync::DropGuard;
 /// Address of the name server in every container, as in Docker.
 pub const NAME_SERVER: SocketAddr =
     SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53));
+/// Where its sockets are, so that port 53 is free for the container's own programs. The kernel's
+/// program translates the port. No service uses port 51, and no client gets it by chance.
+pub const NAME_SERVER_SOCKET: SocketAddr = SocketAddr::new(NAME_SERVER.ip(), 51);
 
 const NO_RESOLVER: Explanation =
     Explanation { number: 0, text: "this node has no resolvers for names outside the cluster" };
@@ -223,12 +225,18 @@ pub struct NameServerHandle {
     _tasks: DropGuard,
     /// The kernel's program for this server. It is detached with the handle, and not with the tasks,
     /// which end later: until then the container's next server could not attach the same program.
-    _program: Option<SchedClassifierLink>,
+    program: Option<ProgramLink>,
 }
 
 impl NameServerHandle {
     pub(crate) fn new(tasks: DropGuard) -> NameServerHandle {
-        NameServerHandle { _tasks: tasks, _program: None }
+        NameServerHandle { _tasks: tasks, program: None }
+    }
+
+    /// Ends the server, but keeps the kernel's program for the container's next one. Without the
+    /// program, queries would not reach the sockets in between.
+    pub fn into_program(self) -> Option<ProgramLink> {
+        self.program
     }
 }
 
@@ -263,10 +271,12 @@ impl NameServer {
 
     /// Lets the kernel answer in place of this server, if the [`NameServerState`] says so. Must be
     /// called from a thread in the container's network namespace, with the socket for
-    /// [`NameServer::serve`].
-    pub fn answer_in_kernel(&mut self, udp: &UdpSocket) {
+    /// [`NameServer::serve`], which is at [`NAME_SERVER_SOCKET`]. `link` is that of the container's
+    /// last server. Returns whether the kernel now leads queries to that address.
+    pub fn answer_in_kernel(&mut self, udp: &UdpSocket, link: Option<ProgramLink>) -> bool {
         let kernel = self.state.kernel.as_ref();
-        self.in_kernel = kernel.and_then(|kernel| kernel.serve(udp, &self.networks));
+        self.in_kernel = kernel.and_then(|kernel| kernel.serve(udp, &self.networks, link));
+        self.in_kernel.is_some()
     }
 
     /// Starts serving on sockets that were opened in the container's namespace.
@@ -278,7 +288,7 @@ impl NameServer {
         let program = self.in_kernel.as_mut().and_then(|server| server.link.take());
         let state = Arc::clone(&self.state);
         let tasks = state.listeners.serve(self, udp, tcp).map_err(NameServerError::Socket)?;
-        Ok(NameServerHandle { _tasks: tasks, _program: program })
+        Ok(NameServerHandle { _tasks: tasks, program })
     }
 
     fn forwarder(&self) -> Option<Arc<Forwarder>> {

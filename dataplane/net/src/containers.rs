@@ -2,8 +2,8 @@
 //! outside the cluster.
 use crate::protocol::NetEndpoint;
 use shoal_dns::{
-    Forwarder, NAME_SERVER, NameServer, NameServerError, NameServerHandle, NameServerState,
-    SocketFactory, serve_public,
+    Forwarder, NAME_SERVER, NAME_SERVER_SOCKET, NameServer, NameServerError, NameServerHandle,
+    NameServerState, ProgramLink, SocketFactory, serve_public,
 };
 use shoal_links::{LinksError, NetNs};
 use std::{
@@ -26,6 +26,8 @@ enum ServeError {
     Namespace(#[from] LinksError),
     #[error(transparent)]
     Server(#[from] NameServerError),
+    #[error("the kernel does not translate its port")]
+    NoTranslation,
 }
 
 /// Sockets of a name server.
@@ -36,15 +38,24 @@ pub(crate) struct Sockets {
 
 impl Sockets {
     /// Binds the sockets in the container's namespace.
-    fn bind(endpoint: &NetEndpoint) -> Result<Sockets, ServeError> {
+    fn bind(endpoint: &NetEndpoint, address: SocketAddr) -> Result<Sockets, ServeError> {
         let netns = NetNs::open(&endpoint.netns)?;
-        netns.run_in(|| Sockets::bind_to(NAME_SERVER))?
+        netns.run_in(|| Sockets::bind_to(address))?
     }
 
     fn bind_to(address: SocketAddr) -> Result<Sockets, ServeError> {
         let bind =
             || Ok(Sockets { udp: UdpSocket::bind(address)?, tcp: TcpListener::bind(address)? });
         bind().map_err(|error| ServeError::Bind(address, error))
+    }
+
+    /// The name under which a task's sockets are handed over.
+    fn key(&self, task: &str) -> String {
+        if self.udp.local_addr().is_ok_and(|address| address == NAME_SERVER_SOCKET) {
+            translated_key(task)
+        } else {
+            task.to_owned()
+        }
     }
 
     /// The same sockets, for a server that closes them.
@@ -56,6 +67,11 @@ impl Sockets {
     pub(crate) fn as_fds(&self) -> [BorrowedFd<'_>; 2] {
         [self.udp.as_fd(), self.tcp.as_fd()]
     }
+}
+
+/// Versions before 0.5 translate no port. They ignore sockets with this name, and open their own.
+fn translated_key(task: &str) -> String {
+    format!("{task}:{}", NAME_SERVER_SOCKET.port())
 }
 
 /// In the order of [`Sockets::as_fds`].
@@ -76,6 +92,8 @@ pub(crate) struct NameServers {
     pub(crate) failed: BTreeMap<String, String>,
     /// Sockets of the previous process that are not used yet.
     received: HashMap<String, Sockets>,
+    /// The programs of servers that are about to start again, by task.
+    programs: HashMap<String, ProgramLink>,
 }
 
 impl NameServers {
@@ -84,16 +102,17 @@ impl NameServers {
     }
 
     /// Tasks or addresses, and their sockets.
-    pub(crate) fn sockets(&self) -> impl Iterator<Item = (&String, &Sockets)> {
-        let served = self.served.iter().map(|(task, (_, _, sockets))| (task, sockets));
-        served.chain(self.public.iter().map(|(address, (_, sockets))| (address, sockets)))
+    pub(crate) fn sockets(&self) -> impl Iterator<Item = (String, &Sockets)> {
+        let served = self.served.iter().map(|(task, (_, _, sockets))| (sockets.key(task), sockets));
+        served.chain(self.public.iter().map(|(address, (_, sockets))| (address.clone(), sockets)))
     }
 
     /// Starts the containers' name servers again, on the same sockets. Another process has attached
     /// its own program to their devices, and ended.
     pub(crate) fn restart(&mut self, names: &Arc<NameServerState>, wanted: &[NetEndpoint]) {
-        let served = std::mem::take(&mut self.served);
-        self.received.extend(served.into_iter().map(|(task, (_, _, sockets))| (task, sockets)));
+        for (task, (_, handle, sockets)) in std::mem::take(&mut self.served) {
+            self.set_aside(task, handle, sockets);
+        }
         self.serve(names, wanted, &[]);
     }
 
@@ -109,7 +128,6 @@ impl NameServers {
         for address in public {
             self.serve_public(names, *address);
         }
-        let mut received = std::mem::take(&mut self.received);
         let (stay, changed) = std::mem::take(&mut self.served)
             .into_iter()
             .partition(|(_, (have, ..))| wanted.contains(have));
@@ -122,14 +140,14 @@ impl NameServers {
             })
         };
         let changed = changed.into_iter().filter(|(_, (have, ..))| same_namespace(have));
-        received.extend(changed.map(|(task, (_, _, sockets))| (task, sockets)));
+        for (task, (_, handle, sockets)) in changed {
+            self.set_aside(task, handle, sockets);
+        }
         for endpoint in wanted {
             if self.served.contains_key(&endpoint.task) {
                 continue;
             }
-            let sockets = received.remove(&endpoint.task);
-            let sockets = sockets.map_or_else(|| Sockets::bind(endpoint), Ok);
-            match sockets.and_then(|sockets| serve(names, endpoint, sockets)) {
+            match self.start(names, endpoint) {
                 Ok((served, sockets)) => {
                     let all = (endpoint.clone(), served, sockets);
                     self.served.insert(endpoint.task.clone(), all);
@@ -145,10 +163,54 @@ impl NameServers {
                 }
             }
         }
+        self.received.clear();
+        self.programs.clear();
     }
-}
 
-impl NameServers {
+    /// Ends a container's server, and keeps what its next one needs.
+    fn set_aside(&mut self, task: String, handle: NameServerHandle, sockets: Sockets) {
+        self.received.insert(sockets.key(&task), sockets);
+        self.programs.extend(handle.into_program().map(|program| (task, program)));
+    }
+
+    /// Starts a container's server. It takes port 53 only if it could not answer otherwise.
+    fn start(
+        &mut self,
+        names: &Arc<NameServerState>,
+        endpoint: &NetEndpoint,
+    ) -> Result<(NameServerHandle, Sockets), ServeError> {
+        let task = &endpoint.task;
+        let mut server = server_of(names, endpoint)?;
+        let sockets = match self.translated_sockets(&mut server, endpoint) {
+            Ok(sockets) => sockets,
+            Err(error) => {
+                let received = self.received.remove(task);
+                let sockets = received.map_or_else(|| Sockets::bind(endpoint, NAME_SERVER), Ok)?;
+                tracing::warn!(task, %error, "the DNS server of a container occupies its port 53");
+                sockets
+            }
+        };
+        let (udp, tcp) = sockets.duplicate()?;
+        Ok((server.serve(udp, tcp)?, sockets))
+    }
+
+    /// Sockets at another port, to which the kernel leads the container's queries.
+    fn translated_sockets(
+        &mut self,
+        server: &mut NameServer,
+        endpoint: &NetEndpoint,
+    ) -> Result<Sockets, ServeError> {
+        let program = self.programs.remove(&endpoint.task);
+        let received = self.received.remove(&translated_key(&endpoint.task));
+        let sockets = received.map_or_else(|| Sockets::bind(endpoint, NAME_SERVER_SOCKET), Ok)?;
+        let netns = NetNs::open(&endpoint.netns)?;
+        if netns.run_in(|| server.answer_in_kernel(&sockets.udp, program))? {
+            Ok(sockets)
+        } else {
+            Err(ServeError::NoTranslation)
+        }
+    }
+
     fn serve_public(&mut self, names: &Arc<NameServerState>, address: SocketAddr) {
         let key = address.to_string();
         if self.public.contains_key(&key) {
@@ -188,12 +250,10 @@ impl SocketFactory for InNamespace {
     }
 }
 
-fn serve(
+fn server_of(
     names: &Arc<NameServerState>,
     endpoint: &NetEndpoint,
-    sockets: Sockets,
-) -> Result<(NameServerHandle, Sockets), ServeError> {
-    let (udp, tcp) = sockets.duplicate()?;
+) -> Result<NameServer, ServeError> {
     let mut server = NameServer::new(Arc::clone(names), endpoint.networks.clone())
         .of_task(endpoint.task.clone());
     if !endpoint.outbound {
@@ -207,50 +267,8 @@ fn serve(
         let forwarder = Forwarder::with_sockets(Arc::new(InNamespace(netns)), &own);
         server = server.forwarding_to(forwarder);
     }
-    let netns = NetNs::open(&endpoint.netns);
-    if let Err(error) = netns.and_then(|netns| netns.run_in(|| server.answer_in_kernel(&udp))) {
-        let task = &endpoint.task;
-        tracing::debug!(task, %error, "the kernel answers no DNS queries of a container");
-    }
-    Ok((server.serve(udp, tcp)?, sockets))
+    Ok(server)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use std::{path::Path, process::Command};
-
-    fn ip(arguments: &str) {
-        let done = Command::new("ip").args(arguments.split(' ')).output().unwrap();
-        assert!(done.status.success(), "{arguments}: {done:?}");
-    }
-
-    #[tokio::test]
-    async fn a_container_keeps_its_name_server_when_its_networks_change() {
-        let name = format!("shoal-names-{}", std::process::id());
-        ip(&format!("netns add {name}"));
-        ip(&format!("-n {name} link set lo up"));
-        let endpoint = |networks: &[&str]| NetEndpoint {
-            task: "web.1".into(),
-            netns: Path::new("/var/run/netns").join(&name),
-            netns_cookie: 1,
-            networks: networks.iter().map(|id| (*id).to_owned()).collect(),
-            resolvers: Vec::new(),
-            outbound: true,
-        };
-        let names = NameServerState::new(Forwarder::new(&[])).answering_in_kernel();
-        let names = Arc::new(names);
-        let mut servers = NameServers::default();
-        let (mut failed, mut qdiscs) = (Vec::new(), Vec::new());
-        for networks in [&["app", "ingress"][..], &["app"]] {
-            servers.serve(&names, &[endpoint(networks)], &[]);
-            failed.extend(servers.failed.values().cloned());
-            let arguments = ["-n", &name, "qdisc", "show", "dev", "lo"];
-            qdiscs.push(Command::new("tc").args(arguments).output().unwrap().stdout);
-        }
-        ip(&format!("netns delete {name}"));
-        assert_eq!(failed, Vec::<String>::new());
-        assert_eq!(servers.sockets().count(), 1);
-        assert_eq!(qdiscs[0], qdiscs[1], "the second program is attached like the first");
-    }
-}
+mod tests;

@@ -133,7 +133,7 @@ pub(crate) async fn hand_over(
     process.save_whole(&mut state);
     let engine_state = process.engine.hand_over().map_err(io::Error::other)?;
     let (engine, descriptors) = engine_state.map(|e| (e.engine, e.descriptors)).unzip();
-    let tasks = state.servers.sockets().map(|(task, _)| task.clone()).collect();
+    let tasks = state.servers.sockets().map(|(key, _)| key).collect();
     let reply = Reply::HandOver(Box::new(HandoverReply { engine, tasks }));
     let mut frames = Framed::new(stream, codec());
     timeout(ANSWER_TIMEOUT, frames.send(Bytes::from(serde_json::to_vec(&reply)?))).await??;

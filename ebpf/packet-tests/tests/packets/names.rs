@@ -8,8 +8,8 @@ use proptest::{
     test_runner::{Config, TestRunner},
 };
 use shoal_dns::{
-    Forwarder, NAME_SERVER, NameServer, NameServerHandle, NameServerState, NameTable, NamedPort,
-    ServiceNames,
+    Forwarder, NAME_SERVER, NAME_SERVER_SOCKET, NameServer, NameServerHandle, NameServerState,
+    NameTable, NamedPort, ServiceNames,
 };
 use shoal_packet_tests::isolated;
 use std::{
@@ -116,7 +116,7 @@ fn serve(state: &Arc<NameServerState>, address: SocketAddr) -> NameServerHandle 
     let (udp, tcp) = (UdpSocket::bind(address).unwrap(), TcpListener::bind(address).unwrap());
     let networks = vec![CONTAINER.into(), NETWORK.into()];
     let mut server = NameServer::new(Arc::clone(state), networks);
-    server.answer_in_kernel(&udp);
+    server.answer_in_kernel(&udp, None);
     server.serve(udp, tcp).unwrap()
 }
 
@@ -147,7 +147,7 @@ fn the_kernel_answers_as_the_name_server_does_and_only_while_there_is_one() {
         let state = || NameServerState::new(Forwarder::new(&[]));
         let (reference, helped) = (Arc::new(state()), Arc::new(state().answering_in_kernel()));
         let _reference = serve(&reference, REFERENCE);
-        let server = serve(&helped, NAME_SERVER);
+        let server = serve(&helped, NAME_SERVER_SOCKET);
         let (expecting, asking) = (client(REFERENCE), client(NAME_SERVER));
         // Each table has other addresses, and the second one has answers that are too long.
         for tasks in [3, 40, 2] {

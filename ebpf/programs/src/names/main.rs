@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! client ─▶ lo, query to 127.0.0.11:53 ─┬─ answer known ─▶ response ─▶ client
-//!                                       └─ else, unchanged ─▶ name server
+//!                                       └─ else ─▶ name server, at another port (`port.rs`)
 //! ```
 #![no_std]
 #![no_main]
@@ -15,6 +15,7 @@
 #![feature(asm_experimental_arch)]
 
 mod message;
+mod port;
 
 use aya_ebpf::{
     bindings::{__sk_buff, BPF_F_CURRENT_NETNS, TC_ACT_SHOT, TC_ACT_UNSPEC},
@@ -26,7 +27,10 @@ use aya_ebpf::{
     maps::{Array, LruHashMap, PerCpuArray},
     programs::TcContext,
 };
-use message::{ETHERNET, Headers, QUESTION, clamp_from_one, load, load_up_to, store, store_up_to};
+use message::{
+    ETHERNET, Ends, Headers, QUESTION, clamp_from_one, load, load_up_to, store, store_up_to,
+};
+use port::{Ipv4, SOCKET_PORT};
 use shoal_maps::{
     DNSSEC_OK, MAX_ANSWER_RECORDS, MAX_ANSWERED_NAME, MAX_NAME_ANSWERS, NameAnswer, NameKey,
     OPT_FLAGS, OPT_LENGTH, lower_case,
@@ -49,10 +53,18 @@ static NAME_COUNT: PerCpuArray<u64> = PerCpuArray::with_max_entries(1, 0);
 /// Length of type and class, which follow the name in a question (RFC 1035, section 4.1.2).
 const KIND_CLASS: u32 = 4;
 
-/// Answers one packet, if it is a query with a known answer.
+/// Answers one packet, if it is a query with a known answer. Otherwise translates its port.
 #[classifier]
 pub fn answer_names(ctx: TcContext) -> i32 {
-    handle(ctx.skb.skb).unwrap_or(TC_ACT_UNSPEC)
+    let skb = ctx.skb.skb;
+    let Some(ip) = load(skb, ETHERNET).filter(Ipv4::involves_name_server) else {
+        return TC_ACT_UNSPEC;
+    };
+    if let Some(verdict) = handle(skb) {
+        return verdict;
+    }
+    port::translate(skb, &ip);
+    TC_ACT_UNSPEC
 }
 
 /// `None`: the packet is unchanged.
@@ -79,7 +91,7 @@ fn handle(skb: *mut __sk_buff) -> Option<i32> {
     let name_length = after_name.wrapping_sub(QUESTION);
     let mut key = NameKey {
         table: *NAME_TABLE.get(0)?,
-        networks: networks(skb, &mut headers)?,
+        networks: networks(skb, headers.ends)?,
         kind_class: load(skb, after_name)?,
         length: name_length,
         name: [0; MAX_ANSWERED_NAME / 8],
@@ -118,9 +130,11 @@ fn handle(skb: *mut __sk_buff) -> Option<i32> {
 
 /// The networks of the container whose name server a query is for. `None` if there is no server.
 #[inline(always)]
-fn networks(skb: *mut __sk_buff, headers: &mut Headers) -> Option<u64> {
-    let ends = &raw mut headers.ends;
-    let (size, namespace) = (size_of_val(&headers.ends) as u32, BPF_F_CURRENT_NETNS as u64);
+fn networks(skb: *mut __sk_buff, mut ends: Ends) -> Option<u64> {
+    ends.destination_port = SOCKET_PORT.to_be_bytes();
+    let ends = &raw mut ends;
+    let size = size_of::<Ends>() as u32;
+    let namespace = BPF_F_CURRENT_NETNS as u64;
     // SAFETY: the two ends have the layout of `struct bpf_sock_tuple` for IPv4. The socket is
     // released once, after its last use.
     unsafe {

@@ -13,10 +13,10 @@ pub(crate) const ETHERNET: u32 = 14;
 pub(crate) const QUESTION: u32 = ETHERNET + size_of::<Headers>() as u32;
 
 /// Address and port of every container's name server.
-const NAME_SERVER: [u8; 4] = [127, 0, 0, 11];
-const PORT: u16 = 53;
+pub(crate) const NAME_SERVER: [u8; 4] = [127, 0, 0, 11];
+pub(crate) const PORT: u16 = 53;
 /// IP protocol number (RFC 768).
-const UDP: u8 = 17;
+pub(crate) const UDP: u8 = 17;
 /// Length of an IPv4 header without options (RFC 791).
 const IPV4_LENGTH: u32 = 20;
 /// Type of an OPT record (RFC 6891, section 6.1.1).
@@ -29,13 +29,13 @@ const RECURSION_DESIRED: u8 = 0x01;
 const CHECKING_DISABLED: u8 = 0x10;
 
 /// Source and destination, in the layout of `struct bpf_sock_tuple`.
-#[repr(C)]
+#[repr(C, align(4))]
 #[derive(Clone, Copy)]
 pub(crate) struct Ends {
-    source: [u8; 4],
-    destination: [u8; 4],
-    source_port: [u8; 2],
-    destination_port: [u8; 2],
+    pub(crate) source: [u8; 4],
+    pub(crate) destination: [u8; 4],
+    pub(crate) source_port: [u8; 2],
+    pub(crate) destination_port: [u8; 2],
 }
 
 /// Headers of IPv4 without options (RFC 791), UDP (RFC 768) and DNS (RFC 1035). Aligned, so that

@@ -8,7 +8,8 @@ use hickory_proto::{
 };
 use hickory_server::{net::xfer::Protocol, server::Request};
 use shoal_dns::{
-    Forwarder, NAME_SERVER, NameServer, NameServerState, NameTable, NamedPort, ServiceNames,
+    Forwarder, NAME_SERVER, NAME_SERVER_SOCKET, NameServer, NameServerState, NameTable, NamedPort,
+    ServiceNames,
 };
 use std::{
     io::ErrorKind,
@@ -117,7 +118,7 @@ fn serve(state: NameServerState, address: SocketAddr) -> Arc<NameServerState> {
     state.set(table());
     let (udp, tcp) = (UdpSocket::bind(address).unwrap(), TcpListener::bind(address).unwrap());
     let mut server = NameServer::new(state.clone(), vec!["n".into()]);
-    server.answer_in_kernel(&udp);
+    server.answer_in_kernel(&udp, None);
     std::mem::forget(server.serve(udp, tcp).unwrap());
     state
 }
@@ -139,7 +140,7 @@ fn ask(server: SocketAddr, query: &[u8]) -> impl FnOnce() -> Vec<u8> + use<> {
 fn in_kernel() -> Check {
     let state = || NameServerState::new(Forwarder::new(&[]));
     serve(state(), REFERENCE);
-    let helped = serve(state().answering_in_kernel(), NAME_SERVER);
+    let helped = serve(state().answering_in_kernel(), NAME_SERVER_SOCKET);
     Box::new(move |query| {
         // The first time the server may teach the kernel. It takes queries in their order, and alone
         // answers those of the type ANY.
