@@ -2,16 +2,20 @@
 //!
 //! [`assignment`] builds it from the whole state. [`crate::Tables`] produces the same in rows and
 //! differences, without reading the whole state.
-use crate::{liveness::serves, spec::node_local_networks, volumes::own_volumes};
+use crate::{
+    liveness::serves,
+    spec::{network_of, node_local_networks},
+    volumes::own_volumes,
+};
 use ipnetwork::IpNetwork;
 use sha2::{Digest as _, Sha256};
 use shoal_model::{
     AssignedTask, ContainerAttachment, Content, DependencyKind, MeshPorts, Meta, NetAddresses,
-    NodeAssignment, NodeTable, Payload, PublishedPort, Service, ServiceOptions, State,
-    TableNetwork, TablePeer, TableService, TableTask, TableTrust, Task, TaskState, TaskStatus,
-    TaskTimes, Timestamp, TrustedSubnets,
+    NodeAssignment, NodeTable, Payload, PublishedPort, STACK_NETWORKS_OPTION, Service,
+    ServiceOptions, State, TableNetwork, TablePeer, TableService, TableTask, TableTrust, Task,
+    TaskState, TaskStatus, TaskTimes, Timestamp, TrustedSubnets, attachments,
     bugs::{self, Bug},
-    needs, node_options,
+    needs, node_options, stack_in,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -393,7 +397,17 @@ pub(crate) fn ports_and_options(
     let networks: Vec<&str> = networks.map(|network| network.name()).collect();
     let mut options = node_options(&service.spec, &networks);
     options.extend(ports.option());
+    options.extend(stack_networks(state, service).map(|ids| (STACK_NETWORKS_OPTION.into(), ids)));
     (ports.open, options)
+}
+
+/// Ids of a service's networks that belong to its stack, with commas between.
+fn stack_networks(state: &State, service: &Service) -> Option<String> {
+    let stack = stack_in(service.spec.labels.as_ref())?;
+    let networks = attachments(&service.spec).iter().filter_map(|at| network_of(state, at));
+    let own = networks.filter(|network| stack_in(network.spec.labels.as_ref()) == Some(stack));
+    let ids = Vec::from_iter(own.map(|network| network.id.as_str()));
+    (!ids.is_empty()).then(|| ids.join(","))
 }
 
 #[cfg(test)]

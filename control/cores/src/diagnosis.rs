@@ -14,6 +14,7 @@
 //! | `services` | services whose tasks do not run, and updates that have failed |
 //! | `schedules` | scheduled jobs whose runs fail or are left out |
 //! | `labels` | labels that are unknown or misplaced |
+//! | `names` | names that lead to services of several stacks |
 //! | `ports` | published ports that a node uses itself |
 //! | `overlaps` | networks with addresses that the hosts use |
 //! | `volumes` | tasks that wait for a volume, or run on another copy of it |
@@ -26,6 +27,7 @@ mod explanation;
 mod firewall;
 mod host;
 mod labels;
+mod names;
 pub(crate) mod nodes;
 mod oom_kills;
 mod overlaps;
@@ -84,6 +86,7 @@ pub fn cluster_status_at(
     findings.extend(unanswering::findings(state, health, |_| true));
     findings.extend(ports::findings(state, |_| true));
     findings.extend(labels::findings(state));
+    findings.extend(names::findings(state));
     findings.extend(overlaps::findings(state));
     let comparisons = Cell::new(services::MAX_COMPARISONS);
     let volumes = Volumes::of(state);

@@ -208,3 +208,11 @@ pub struct TableTask {
     /// Its addresses on the node's networks.
     pub networks: Vec<NetAddresses>,
 }
+
+impl TableTask {
+    /// Whether its container is started but does not serve. A task has host names from its start
+    /// until it is unhealthy or is to stop.
+    pub fn is_starting(&self) -> bool {
+        !self.serving && !self.ended && !self.host_names.is_empty()
+    }
+}

@@ -84,6 +84,8 @@ pub enum Fault {
     AddressesExhausted,
     /// A service refers to a network that does not exist.
     NetworkMissing,
+    /// A name leads to services of several stacks.
+    NameAmbiguous,
     /// A published port is in use.
     PortConflict,
     /// A node can get an image neither from the registry nor from another node.

@@ -120,8 +120,8 @@ pub use objects::{
 pub use oom_kills::OomKilledContainer;
 pub use options::{
     Algorithm, Canary, HTTP_PORTS_LABEL, Limited, MAX_ALLOWED_SERVICES, OUTSIDE, OptionError,
-    PortName, ServiceOptions, Transport, has_egress_policy, node_options, option_labels,
-    own_resolvers,
+    PortName, STACK_NETWORKS_OPTION, ServiceOptions, Transport, has_egress_policy, node_options,
+    option_labels, own_resolvers, stack_in,
 };
 pub use overlay::{Overlay, OverlayPeer};
 pub use port_addresses::{

@@ -43,6 +43,9 @@ const FOR_REQUESTS: [&str; 4] = [HTTP_PORTS_LABEL, HTTP_RETRIES, HTTP_RETRY_ON, 
 /// stack's.
 const STACK: &str = "com.docker.stack.namespace";
 
+/// The option with [`ServiceOptions::stack_networks`]. It is no label.
+pub const STACK_NETWORKS_OPTION: &str = "stack-networks";
+
 /// Kubernetes' default of `sessionAffinityConfig.clientIP.timeoutSeconds`, seconds.
 const DEFAULT_AFFINITY: u32 = 10_800;
 /// Kubernetes' maximum, seconds.
@@ -51,6 +54,8 @@ const MAX_AFFINITY: u32 = 86_400;
 pub const MAX_ALLOWED_SERVICES: usize = 64;
 /// Maximum number of named ports of a service.
 const MAX_PORT_NAMES: usize = 64;
+/// Maximum length of a stack's name, which is a part of its services' names.
+const MAX_STACK_NAME: usize = 63;
 /// The former name of [`Algorithm::Hash`]. Nodes of earlier versions know no other.
 const MAGLEV: &str = "maglev";
 /// Stands for clients of published ports in [`ServiceOptions::allow_from`].
@@ -185,6 +190,9 @@ pub struct ServiceOptions {
     pub wakes: bool,
     /// Its stack. The names above are looked up there first.
     pub stack: Option<String>,
+    /// Ids of its networks that belong to its stack. Only nodes have them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stack_networks: Vec<String>,
 }
 
 /// Why a label is refused.
@@ -265,6 +273,8 @@ impl ServiceOptions {
             let _ = options.set(label, value);
         }
         options.canary = options.canary.filter(|canary| !canary.of.is_empty());
+        let networks = labels.get(STACK_NETWORKS_OPTION).into_iter().flat_map(|ids| ids.split(','));
+        options.stack_networks = networks.map(str::to_owned).collect();
         let bound = labels.get(crate::port_addresses::BOUND_OPTION);
         options.bound = bound.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
         options
@@ -402,6 +412,13 @@ fn is_option(label: &str) -> bool {
         || label == SCALE_MIN
 }
 
+/// The stack of a service or network with these labels.
+pub fn stack_in<'a>(
+    labels: Option<impl IntoIterator<Item = (&'a String, &'a String)>>,
+) -> Option<&'a str> {
+    labels?.into_iter().find(|(label, _)| *label == STACK).map(|(_, stack)| stack.as_str())
+}
+
 /// Whether a service has a label that limits or watches its connections to the outside.
 pub fn has_egress_policy(spec: &docker::ServiceSpec) -> bool {
     let label = |name| spec.labels.as_ref().and_then(|labels| labels.get(name));
@@ -430,6 +447,12 @@ pub fn option_labels<'a>(
 /// published ports have in the specification, and the names of these networks.
 pub fn node_options(spec: &docker::ServiceSpec, networks: &[&str]) -> BTreeMap<String, String> {
     let mut options = option_labels(spec.labels.iter().flatten());
+    // A task finds the names of its own stack first. Nodes repeat the stack for each of these
+    // names, so a label that is too long for a stack counts as none.
+    match stack_in(spec.labels.as_ref()).filter(|stack| stack.len() <= MAX_STACK_NAME) {
+        Some(stack) => options.insert(STACK.to_owned(), stack.to_owned()),
+        None => options.remove(STACK),
+    };
     if let Some(algorithm) = options.get_mut(ALGORITHM)
         && *algorithm == Algorithm::Hash.as_str()
     {

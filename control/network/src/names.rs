@@ -1,4 +1,8 @@
 //! Builds the DNS names of services from the node's table. Pure.
+mod scopes;
+
+pub(crate) use scopes::add_scopes;
+
 use ipnetwork::IpNetwork;
 use shoal_dns::{NameTable, NamedPort, PublicZone, ServiceNames};
 use shoal_model::{NetAddresses, NodeTable, PublishedPort, TableService};
@@ -12,7 +16,7 @@ pub(crate) fn name_table(table: &NodeTable) -> NameTable {
         let subnets = [IpNetwork::V4(network.subnet)].into_iter().chain(v6).collect();
         let services = table.services.iter().filter_map(|service| names_on(&network.id, service));
         names.add_network(&network.id, &network.name, subnets, services);
-        for (name, (_, addresses)) in host_names(table, &network.id) {
+        for (name, (_, addresses)) in host_names(table.services.iter(), &network.id) {
             names.add_host_name(&network.id, &name, addresses);
         }
     }
@@ -21,9 +25,12 @@ pub(crate) fn name_table(table: &NodeTable) -> NameTable {
 
 /// The host names of the tasks on a network, with whether these serve and their addresses. Of tasks
 /// with the same name only those count that serve, if any does.
-fn host_names(table: &NodeTable, network: &str) -> HashMap<String, (bool, Vec<IpAddr>)> {
+fn host_names<'s>(
+    services: impl Iterator<Item = &'s TableService>,
+    network: &str,
+) -> HashMap<String, (bool, Vec<IpAddr>)> {
     let mut names: HashMap<String, (bool, Vec<IpAddr>)> = HashMap::new();
-    for task in table.services.iter().flat_map(|service| &service.tasks) {
+    for task in services.flat_map(|service| &service.tasks) {
         let Some(at) = task.networks.iter().find(|at| at.network_id == network) else { continue };
         for name in &task.host_names {
             let (serving, addresses) = names.entry(name.to_ascii_lowercase()).or_default();

@@ -29,7 +29,7 @@ pub(crate) use unresponsive::{lost_addresses, without_lost, without_unresponsive
 use crate::{ContainerLink, NetworkDefinition, PortBinding};
 use crate::{
     direct::direct,
-    names::{name_table, public_ports, publish},
+    names::{add_scopes, name_table, public_ports, publish},
     own_networks::subnets,
     ports::on_node,
     services::service_entries,
@@ -325,8 +325,20 @@ fn subnets(table: &NodeTable) -> Vec<Subnet> {
 
 /// Whether a task is a backend. A local task also needs an attached container that has not ended.
 fn serves(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
-    let here = || local.get(&task.id).is_some_and(|e| e.serving);
-    task.serving && (task.node_id != node.node_id || here())
+    task.serving && may_run(task, node, local)
+}
+
+fn may_run(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
+    task.node_id != node.node_id || local.get(&task.id).is_some_and(|e| e.serving)
+}
+
+/// Whether callers on a network get a service's starting tasks. That holds on its stack's own networks
+/// while no task serves: it may become healthy only after another service has set it up. The callers
+/// of a canary have other tasks to go to.
+pub(crate) fn offers_starting_tasks(service: &TableService, network: &str) -> bool {
+    service.options.stack_networks.iter().any(|own| own == network)
+        && service.options.canary.is_none()
+        && !service.tasks.iter().any(|task| task.serving)
 }
 
 fn vips<'a>(
@@ -336,7 +348,10 @@ fn vips<'a>(
 ) -> impl Iterator<Item = VipEntry> + 'a {
     service.vips.iter().flat_map(move |vip| {
         addresses(vip).map(move |address| {
-            let serving = service.tasks.iter().filter(|t| serves(t, node, local));
+            let starting = offers_starting_tasks(service, &vip.network_id);
+            let serving = service.tasks.iter().filter(|task| {
+                (task.serving || starting && task.is_starting()) && may_run(task, node, local)
+            });
             let backends = serving.filter_map(|task| {
                 let at = task.networks.iter().find(|at| at.network_id == vip.network_id)?;
                 let own = addresses(at).find(|a| a.is_ipv4() == address.is_ipv4())?;
@@ -426,7 +441,10 @@ pub(crate) fn net_table(
     local: &Endpoints,
 ) -> NetTable {
     let ingress = table.networks.iter().find(|n| n.ingress).map(|n| n.id.as_str());
+    let mut names = name_table(table);
+    let mut scopes = add_scopes(&mut names, table, local);
     let endpoints = local.iter().map(|(task, endpoint)| {
+        let scopes = scopes.remove(task.as_str()).unwrap_or_default();
         let networks = endpoint.all_addresses().into_iter().map(|at| at.network_id);
         let networks = networks.filter(|n| Some(n.as_str()) != ingress);
         // The first network has the names of its links.
@@ -436,7 +454,7 @@ pub(crate) fn net_table(
             task: task.clone(),
             netns: endpoint.netns.clone(),
             netns_cookie: endpoint.netns_cookie,
-            networks: own.into_iter().chain(networks).collect(),
+            networks: own.into_iter().chain(scopes).chain(networks).collect(),
             resolvers: endpoint.resolvers.clone(),
             outbound: by_child || !outbound(table, &endpoint.networks).is_empty(),
         }
@@ -449,7 +467,6 @@ pub(crate) fn net_table(
         overlay: Some(peer.overlay),
         accepts_aes: peer.accepts_aes,
     });
-    let mut names = name_table(table);
     for (id, endpoint) in local {
         for (network, link) in links(endpoint) {
             names.add_link(id, network, &link.container, &link.alias);

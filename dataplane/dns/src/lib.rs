@@ -41,5 +41,5 @@ pub use server::{
     NAME_SERVER, NAME_SERVER_SOCKET, NameServer, NameServerError, NameServerHandle,
     NameServerState, QueryCounts,
 };
-pub use table::{NameChange, NameTable, ServiceNames, TASK_TTL, VIP_TTL};
+pub use table::{NameChange, NameTable, Scope, ServiceNames, TASK_TTL, VIP_TTL};
 pub use zone::{PublicZone, ZoneChange, serve_public};

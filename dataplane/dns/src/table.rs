@@ -1,7 +1,9 @@
 //! The name table: names and addresses of each network. Pure.
 mod change;
+mod scope;
 
 pub use change::NameChange;
+pub use scope::Scope;
 
 use crate::{
     name::{from_text, search_domain},
@@ -38,6 +40,9 @@ struct NetworkNames {
     subnets: Vec<IpNetwork>,
     /// By name in lower case.
     names: HashMap<String, Entry>,
+    /// The names of each [`Scope`], by its id and the name.
+    #[serde(default)]
+    scoped: HashMap<String, Entry>,
     reverse: HashMap<IpAddr, String>,
 }
 
@@ -121,7 +126,9 @@ impl NameTable {
     /// The addresses of a name and their TTL in seconds, for a container on `networks` (ids, in
     /// order of preference). `name` is in lower case and has no final dot.
     pub fn find(&self, networks: &[String], name: &str) -> Option<(&[IpAddr], u32)> {
-        let (_, entry) = self.entry(networks, name)?;
+        let scoped = self.scoped_entry(scope::TASK, networks, name);
+        let scoped = scoped.or_else(|| self.scoped_entry(scope::STACK, networks, name));
+        let (_, entry) = scoped.or_else(|| self.entry(networks, name))?;
         Some((entry.addresses.as_slice(), entry.ttl))
     }
 
@@ -134,7 +141,9 @@ impl NameTable {
         name: &str,
     ) -> Option<(Vec<Location<'_>>, u32)> {
         let (port, protocol, service) = split_service(name)?;
-        let (network, entry) = self.entry(networks, service)?;
+        // A task's names for itself have no ports, so only its stack counts.
+        let scoped = self.scoped_entry(scope::STACK, networks, service);
+        let (network, entry) = scoped.or_else(|| self.entry(networks, service))?;
         let mut ports: Vec<u16> = entry.ports.find(port, protocol).collect();
         ports.dedup();
         // Addresses of both families have the same name, and follow each other.
@@ -202,14 +211,18 @@ impl NetworkNames {
     }
 
     fn add_service(&mut self, service: ServiceNames<'_>) {
-        let ServiceNames { name, aliases, vips, tasks, ports } = service;
-        let mut of_tasks = Vec::new();
-        for (task, addresses) in tasks {
+        for (task, addresses) in &service.tasks {
             self.reverse.extend(addresses.iter().map(|address| (*address, task.clone())));
-            of_tasks.extend(&addresses);
-            self.add(&task, addresses, TASK_TTL);
+            self.add(task, addresses.clone(), TASK_TTL);
         }
-        self.reverse.extend(vips.iter().map(|vip| (*vip, name.to_owned())));
+        self.reverse.extend(service.vips.iter().map(|vip| (*vip, service.name.to_owned())));
+        self.add_service_names(service);
+    }
+
+    /// Adds the name and the aliases of a service.
+    fn add_service_names(&mut self, service: ServiceNames<'_>) {
+        let ServiceNames { name, aliases, vips, tasks, ports } = service;
+        let of_tasks = Vec::from_iter(tasks.into_iter().flat_map(|(_, addresses)| addresses));
         let (own, ttl) = if vips.is_empty() { (&of_tasks, TASK_TTL) } else { (&vips, VIP_TTL) };
         let ports: PortRanges = ports.into_iter().collect();
         for name in std::iter::once(name).chain(aliases.iter().map(String::as_str)) {

@@ -186,6 +186,10 @@ fn related() -> Input {
     for (number, alias) in [(8, "db"), (9, "DB"), (10, "tasks.s11")] {
         services[number].vips[0].aliases = vec![alias.into()];
     }
+    for (number, service) in services.iter_mut().enumerate().skip(7) {
+        service.options.stack = Some(format!("stack{}", number / 4));
+        service.options.stack_networks = vec!["app".into()];
+    }
     let mut input = Input { unresponsive: ["b".to_owned()].into(), ..input(services) };
     let table = Arc::make_mut(&mut input.table);
     let subnet = "10.0.0.0/22".parse().unwrap();
@@ -254,7 +258,14 @@ fn the_part_of_any_change_of_tasks_makes_every_table_the_next_one() {
         net.peers.retain(|peer| !before.peers.contains(peer));
         net.peers.extend(after.peers);
         net.peers.sort_by_key(|peer| peer.overlay);
-        net.endpoints = after.endpoints;
+        let is_kept = |task: &String| {
+            let [old, new] = [&before.endpoints, &after.endpoints]
+                .map(|all| all.iter().find(|endpoint| endpoint.task == *task));
+            old == new
+        };
+        net.endpoints.retain(|endpoint| is_kept(&endpoint.task));
+        net.endpoints.extend(after.endpoints.iter().filter(|new| !is_kept(&new.task)).cloned());
+        net.endpoints.sort_by_key(|endpoint| endpoint.task.clone());
         assert_eq!(net, next, "round {round}");
 
         let Input { node, local, .. } = &new;

@@ -14,6 +14,10 @@ pub(crate) fn without_unresponsive(
     let nodes = node_ids(&table.peers, unresponsive);
     for service in table.services.iter_mut() {
         let answers = |task: &TableTask| !nodes.contains(task.node_id.as_str());
+        // The task of a node that is down looks like a starting one.
+        if service.tasks.iter().any(|task| task.is_starting() && !answers(task)) {
+            service.options.stack_networks.clear();
+        }
         if service.tasks.iter().any(|task| answers(task) && serves(task, node, local)) {
             service.tasks.iter_mut().for_each(|task| task.serving &= answers(task));
         }

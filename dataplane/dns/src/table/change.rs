@@ -18,6 +18,9 @@ struct NetworkChange {
     name: String,
     subnets: Vec<IpNetwork>,
     names: MapChange<String, Entry>,
+    /// `None` from a daemon before 0.5.
+    #[serde(default)]
+    scoped: Option<MapChange<String, Entry>>,
     reverse: MapChange<IpAddr, String>,
 }
 
@@ -28,11 +31,12 @@ impl NameTable {
         let changed = next.networks.iter().filter(|&(id, new)| self.networks.get(id) != Some(new));
         let networks = changed.map(|(id, new)| {
             let old = self.networks.get(id).unwrap_or(&none);
-            let NetworkNames { name, subnets, names, reverse } = new;
+            let NetworkNames { name, subnets, names, scoped, reverse } = new;
             let change = NetworkChange {
                 name: name.clone(),
                 subnets: subnets.clone(),
                 names: MapChange::between(&old.names, names),
+                scoped: Some(MapChange::between(&old.scoped, scoped)),
                 reverse: MapChange::between(&old.reverse, reverse),
             };
             (id.clone(), change)
@@ -46,10 +50,13 @@ impl NameTable {
         for id in &change.removed {
             self.networks.remove(id);
         }
-        for (id, NetworkChange { name, subnets, names, reverse }) in change.networks {
+        for (id, NetworkChange { name, subnets, names, scoped, reverse }) in change.networks {
             let network = self.networks.entry(id).or_default();
             (network.name, network.subnets) = (name, subnets);
             names.apply(&mut network.names);
+            if let Some(scoped) = scoped {
+                scoped.apply(&mut network.scoped);
+            }
             reverse.apply(&mut network.reverse);
         }
     }
@@ -72,6 +79,7 @@ mod tests {
                 name: (*name).to_owned(),
                 subnets: tasks.iter().map(|task| address(task).into()).collect(),
                 names: tasks.iter().map(|task| (format!("web.{task}"), entry(task))).collect(),
+                scoped: tasks.iter().map(|task| (format!("{task}/web"), entry(task))).collect(),
                 reverse: tasks.iter().map(|task| (address(task), format!("web.{task}"))).collect(),
             };
             (format!("id-{name}"), names)
