@@ -13,6 +13,7 @@
 mod anonymous;
 mod host_paths;
 mod project_files;
+mod resolvers;
 mod serving;
 mod shared_network;
 mod volumes;
@@ -279,6 +280,7 @@ impl RunnerContext {
             biased;
             end = self.follow(&assigned, &id, orders, before) => end,
             () = self.network_lost(&assigned, &id) => Err(Stop::NetworkLost),
+            never = self.follow_resolvers(&assigned.task.spec, &id) => match never {},
         }
     }
 

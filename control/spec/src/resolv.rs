@@ -21,6 +21,13 @@ pub enum Reach {
     NameServer,
 }
 
+impl Reach {
+    /// Whether a container with this file asks the node's name server.
+    pub fn is_name_server(file: &str) -> bool {
+        file.lines().next().and_then(|line| line.strip_prefix("nameserver ")) == Some(NAME_SERVER)
+    }
+}
+
 /// What a container or service has instead of the host's settings. An empty list replaces nothing.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DnsSettings<'a> {

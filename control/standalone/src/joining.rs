@@ -5,27 +5,24 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use shoal_common::short_id;
-use shoal_containers::{AttachedNetwork, ContainerInfo, ContainerSpec, ContainerState, HOST_NETNS};
+use shoal_containers::{
+    AttachedNetwork, ContainerInfo, ContainerSpec, ContainerState, HOST_NETNS, HostResolvers,
+};
 use shoal_model::docker::EndpointSettings;
 use shoal_network::{
     BRIDGE, Endpoint, EndpointRequest, HOST_BINDING, InUse, NetworkDefinition, NetworkRequest,
     endpoint_id,
 };
-use shoal_spec::{
-    DnsSettings, HostEntry, Reach, extra_hosts, needs_upstream_file, own_hosts, resolv_conf,
-};
+use shoal_spec::{DnsSettings, HostEntry, Reach, extra_hosts, own_hosts, resolv_conf};
 
 use crate::conversion::NetworkMode;
 use crate::endpoints::{self, Names, attach_error};
 use crate::error::{StandaloneError, invalid, refused};
-use crate::inside::RESOLV_CONF;
 use crate::links::links_of;
 use crate::ports::{self, Published};
 use crate::request::Request;
 use crate::standalone::{Shared, is_running};
 
-/// The resolvers behind systemd-resolved, whose own address containers cannot reach.
-const BEHIND_RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
 /// Maximum number of attempts to find a free port in the ranges of a request.
 const PORT_ATTEMPTS: u32 = 100;
 
@@ -91,7 +88,7 @@ impl Shared {
         match NetworkMode::of(request) {
             NetworkMode::Container(other) => self.join_container(info, &other),
             NetworkMode::Host => {
-                let file = read(RESOLV_CONF).await;
+                let file = HostResolvers::read().await.file;
                 let gateway = self.host_gateway(vec![Ipv4Addr::LOCALHOST.into()]);
                 Ok(Joined {
                     netns: Some(HOST_NETNS.into()),
@@ -111,7 +108,7 @@ impl Shared {
                 joined
             }
             NetworkMode::None | NetworkMode::Networks => {
-                let file = read(RESOLV_CONF).await;
+                let file = HostResolvers::read().await.file;
                 let gateway = self.host_gateway(self.networks.bridge_gateways());
                 let mut entries = own_hosts(&[], hostname, domain);
                 entries.extend(extra_hosts(host, &gateway)?);
@@ -331,14 +328,7 @@ impl Shared {
         networks: &[NetworkDefinition],
     ) -> String {
         let named = networks.iter().any(|network| network.name != BRIDGE);
-        let (own, daemon) = (DnsSettings::from(&request.host_config), &self.runtime.defaults().dns);
-        let reach = if named { Reach::NameServer } else { own.reach_on_bridge(daemon) };
-        let mut file = read(RESOLV_CONF).await;
-        if needs_upstream_file(&file, reach) {
-            let other = read(BEHIND_RESOLVED).await;
-            file = if other.is_empty() { file } else { other };
-        }
-        resolv_conf(&file, own.or(daemon), reach)
+        self.resolv_conf_from(&HostResolvers::read().await, request, named)
     }
 
     /// Disconnects a container that does not run from its networks.
@@ -348,9 +338,4 @@ impl Shared {
             self.networks.publish("disconnect", network, Some(id));
         }
     }
-}
-
-/// A file of the host. Empty if it cannot be read.
-async fn read(path: &str) -> String {
-    tokio::fs::read_to_string(path).await.unwrap_or_default()
 }

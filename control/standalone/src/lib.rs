@@ -35,6 +35,7 @@ mod order;
 mod policy;
 mod ports;
 mod request;
+mod resolvers;
 mod resume;
 mod routes;
 mod slot;

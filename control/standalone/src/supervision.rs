@@ -25,6 +25,7 @@ use crate::guests::netns_of;
 use crate::links::links_of;
 use crate::policy::Policy;
 use crate::request::Request;
+use crate::resolvers;
 use crate::slot::Slot;
 use crate::standalone::{Shared, is_running};
 
@@ -240,7 +241,10 @@ async fn follow(
     loop {
         match phase {
             // This fails if the container was removed, which `run_ended` notices.
-            Phase::Running => drop(runtime.wait(&id).await),
+            Phase::Running => tokio::select! {
+                _ = runtime.wait(&id) => {}
+                never = resolvers::follow(&shared, &runtime, &slot, &id) => match never {},
+            },
             Phase::Waiting(delay) => {
                 if !slot.pause(delay, run).await {
                     return;

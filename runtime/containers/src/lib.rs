@@ -6,8 +6,8 @@
 //! - **[`Runtime`]** (async, in the daemon) writes a bundle, starts the shim, and monitors it over
 //!   its control socket. One tokio task per running container monitors its shim. A second task runs
 //!   the health check, if there is one, and each attached client has a task. One task for
-//!   all containers looks for processes that the kernel has killed for lack of memory. Containers
-//!   keep running when the `Runtime` is dropped.
+//!   all containers looks for processes that the kernel has killed for lack of memory, and one for
+//!   changes of the host's resolvers. Containers keep running when the `Runtime` is dropped.
 //! - **The shim** (`shim_main`, a separate process) creates the container with libcontainer, owns
 //!   its stdio and log, serves exec, and records the exit status. It is single-threaded until the
 //!   container runs.
@@ -66,6 +66,7 @@ mod probe;
 mod process;
 mod propagation;
 mod rename;
+mod resolvers;
 mod restart;
 mod runtime;
 mod sealed;
@@ -114,6 +115,7 @@ pub use oci::hosts as hosts_file;
 pub use oom::OomKills;
 pub use privileges::enforces_selinux;
 pub use propagation::Propagation;
+pub use resolvers::HostResolvers;
 pub use runtime::{Resolved, Runtime};
 pub use shim::{exec_main, has_journal, shim_main};
 pub use shoal_images::{Change, ChangeKind, ExtractError};

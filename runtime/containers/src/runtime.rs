@@ -72,6 +72,7 @@ pub(crate) struct Shared {
     pub(crate) events: Events,
     pub(crate) restart_decision: OnceLock<Box<RestartDecision>>,
     pub(crate) log_turns: Turns,
+    pub(crate) resolver_changes: watch::Sender<()>,
 }
 
 /// One container in the table.
@@ -224,12 +225,14 @@ impl Runtime {
                 events: Events::default(),
                 restart_decision: OnceLock::new(),
                 log_turns: Turns::for_half_of_the_cpus(),
+                resolver_changes: watch::Sender::new(()),
             };
             shared.find_containers()?;
             Ok(shared)
         })
         .await?;
         let shared = Arc::new(shared);
+        spawn(crate::resolvers::watch(Arc::downgrade(&shared)));
         spawn(oom::watch(Arc::downgrade(&shared)));
         for container in shared.table.all() {
             let shared = Arc::clone(&shared);
