@@ -33,6 +33,7 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | PUBLISH_ADDRESSES
         | START_TIMEOUT
         | DNS_PORTS
+        | FIXED_ADDRESSES
         | FAILOVER
         | REBALANCE
         | MAY_FINISH

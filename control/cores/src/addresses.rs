@@ -1,12 +1,18 @@
 //! Allocation of addresses, and their release after a task's end.
+mod fixed;
+
+pub(crate) use fixed::FixedVips;
+
 use crate::{
     StrayAddresses,
-    ipam::{FIRST_HOST, HostNumbers},
+    ipam::{FIRST_HOST, HostNumbers, host_number},
 };
-use shoal_model::{AddressHolders, Change, NetAddresses, Network, Object, State, Timestamp};
+use shoal_model::{
+    AddressHolders, Change, FixedAddresses, NetAddresses, Network, Object, State, Timestamp,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{Ipv4Addr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     time::Duration,
 };
 
@@ -54,6 +60,9 @@ const MAX_RELEASED: usize = 2_000;
 pub(crate) struct Pools<'a> {
     state: &'a State,
     strays: &'a StrayAddresses,
+    fixed: &'a FixedVips,
+    /// Fixed addresses that were allocated in this call.
+    given: BTreeSet<IpAddr>,
     /// Only for networks from which an address was taken.
     pools: BTreeMap<&'a str, Pool<'a>>,
 }
@@ -70,6 +79,8 @@ struct Pool<'a> {
     held: Option<&'a BTreeMap<Ipv4Addr, AddressHolders>>,
     /// Addresses of nodes, on the routing mesh's network.
     nodes: Option<&'a BTreeMap<Ipv4Addr, u32>>,
+    /// Host numbers of fixed addresses, which are allocated only on request.
+    fixed: BTreeSet<u32>,
     /// Host numbers allocated in this call.
     taken: BTreeSet<u32>,
     /// The host number that was allocated last. The search continues after it, so that a released
@@ -78,8 +89,12 @@ struct Pool<'a> {
 }
 
 impl<'a> Pools<'a> {
-    pub(crate) fn of(state: &'a State, strays: &'a StrayAddresses) -> Pools<'a> {
-        Pools { state, strays, pools: BTreeMap::new() }
+    pub(crate) fn of(
+        state: &'a State,
+        strays: &'a StrayAddresses,
+        fixed: &'a FixedVips,
+    ) -> Pools<'a> {
+        Pools { state, strays, fixed, given: BTreeSet::new(), pools: BTreeMap::new() }
     }
 
     /// Allocates the next free address of a network. `None` if there is none, or no such network.
@@ -98,27 +113,35 @@ impl<'a> Pools<'a> {
         address: Ipv4Addr,
         aliases: Vec<String>,
     ) -> Option<NetAddresses> {
+        let vips = self.fixed;
         let (network, pool) = self.pool(network)?;
         let host = address.to_bits().checked_sub(pool.base.to_bits())?;
-        let is_free = (FIRST_HOST..=pool.last).contains(&host) && pool.is_unused(host);
+        let is_free = (FIRST_HOST..=pool.last).contains(&host)
+            && pool.is_unused(host)
+            && !vips.all().any(|vip| host_number(network, vip) == Some(host));
         is_free.then(|| pool.take(network, host, aliases))
     }
 
     fn pool(&mut self, network: &str) -> Option<(&'a Network, &mut Pool<'a>)> {
         let state = self.state;
         let network = state.networks.get(network)?;
-        let pool = self.pools.entry(&network.id).or_insert_with(|| Pool::of(state, network));
+        let pool =
+            self.pools.entry(&network.id).or_insert_with(|| Pool::of(state, network, self.fixed));
         Some((network, pool))
     }
 }
 
 impl<'a> Pool<'a> {
-    fn of(state: &'a State, network: &Network) -> Pool<'a> {
+    fn of(state: &'a State, network: &Network, vips: &FixedVips) -> Pool<'a> {
+        let fixed =
+            FixedAddresses::of(network.spec.labels.as_ref()).0.into_iter().chain(vips.all());
+        let fixed = BTreeSet::from_iter(fixed.filter_map(|address| host_number(network, address)));
         let base = network.subnet.network();
         let size = network.subnet.broadcast().to_bits() - base.to_bits();
         let held = state.addresses_held(&network.id);
         let nodes = network.ingress.then(|| state.node_addresses());
-        let highest = held.and_then(|held| held.keys().next_back());
+        let is_fixed = |at: &Ipv4Addr| fixed.contains(&at.to_bits().wrapping_sub(base.to_bits()));
+        let highest = held.and_then(|held| held.keys().rfind(|at| !is_fixed(at)));
         let of_nodes = nodes.and_then(|nodes| nodes.keys().next_back());
         let highest = highest.max(of_nodes).map(|a| a.to_bits().saturating_sub(base.to_bits()));
         Pool {
@@ -128,6 +151,7 @@ impl<'a> Pool<'a> {
             numbers: HostNumbers::of(&network.spec, network.subnet, network.subnet6),
             held,
             nodes,
+            fixed,
             taken: held_on_removed_networks(state, network),
             cursor: highest.unwrap_or(0).max(FIRST_HOST - 1),
         }
@@ -147,8 +171,8 @@ impl<'a> Pool<'a> {
         let (first, last) = (*self.numbers.range.start(), *self.numbers.range.end());
         let next = self.cursor.saturating_add(1).max(first);
         // A search passes each used number once at most.
-        let mut unused =
-            (next..=last).chain(first..=last).filter(|h| self.is_unused(*h)).peekable();
+        let is_free = |host: &u32| self.is_unused(*host) && !self.fixed.contains(host);
+        let mut unused = (next..=last).chain(first..=last).filter(is_free).peekable();
         let any = *unused.peek()?;
         unused.find(|host| !strays.contains(self.address(*host))).or(Some(any))
     }

@@ -2,7 +2,7 @@
 //! the addresses of ended tasks.
 use crate::{
     StrayAddresses,
-    addresses::{Pools, release},
+    addresses::{FixedVips, Pools, release},
     ports::{PortError, Ports},
     spec::network_of,
 };
@@ -36,6 +36,7 @@ pub struct Allocator {
     /// Nodes and services to process.
     nodes: BTreeSet<String>,
     services: BTreeSet<String>,
+    fixed: FixedVips,
 }
 
 impl Allocator {
@@ -52,10 +53,12 @@ impl Allocator {
         now: Timestamp,
     ) -> Vec<Change> {
         self.follow(state);
-        let mut pools = Pools::of(state, strays);
+        let mut fixed = std::mem::take(&mut self.fixed);
+        self.services.iter().for_each(|id| fixed.update(state, id));
+        let mut pools = Pools::of(state, strays, &fixed);
         let mut changes: Vec<Change> = release(state, now).collect();
         changes.extend(self.nodes(state, &mut pools));
-        let endpoints = self.endpoints(state, &mut pools, &mut changes);
+        let endpoints = self.endpoints(state, &fixed, &mut pools, &mut changes);
         for id in state.new_tasks() {
             let Some(task) = state.tasks.get(id) else { continue };
             let Some(service) = state.services.get(&task.service_id) else { continue };
@@ -63,6 +66,7 @@ impl Allocator {
             let Some(endpoint) = endpoint else { continue };
             changes.extend(allocate_task(state, task, service, endpoint, &mut pools, now));
         }
+        self.fixed = fixed;
         changes
     }
 
@@ -89,6 +93,7 @@ impl Allocator {
     }
 
     fn queue_all(&mut self, state: &State) {
+        self.fixed = FixedVips::default();
         self.nodes = state.nodes.keys().cloned().collect();
         self.services = state.services.keys().map(str::to_owned).collect();
     }
@@ -140,6 +145,7 @@ impl Allocator {
     fn endpoints<'a>(
         &mut self,
         state: &'a State,
+        fixed: &FixedVips,
         pools: &mut Pools<'a>,
         changes: &mut Vec<Change>,
     ) -> BTreeMap<&'a str, EndpointState> {
@@ -149,7 +155,7 @@ impl Allocator {
             let Some(service) = state.services.get(id) else { return false };
             let endpoint = endpoint(state, service, pools, &mut ports);
             let differs = service.endpoint.as_ref() != Some(&endpoint);
-            let again = differs || !endpoint.err.is_empty();
+            let again = differs || !endpoint.err.is_empty() || fixed.is_waiting(id, &endpoint.vips);
             if differs {
                 let service = Service { endpoint: Some(endpoint.clone()), ..service.clone() };
                 changes.push(Change::Put(Object::Service(Arc::new(service))));
@@ -240,7 +246,7 @@ fn endpoint<'a>(
             .map(|v| NetAddresses { aliases: aliases.clone(), ..v.clone() })
             .or_else(|| pools.take(&network, aliases));
         match vip {
-            Some(vip) => given.vips.push(vip),
+            Some(vip) => given.vips.push(pools.with_fixed(service, vip)),
             None => {
                 let why = exhausted(state, &network);
                 given.err = format!("no virtual address for service {}: {why}", service.name());

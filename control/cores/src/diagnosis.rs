@@ -14,6 +14,7 @@
 //! | `services` | services whose tasks do not run, and updates that have failed |
 //! | `schedules` | scheduled jobs whose runs fail or are left out |
 //! | `labels` | labels that are unknown or misplaced |
+//! | `fixed_addresses` | services that do not have their fixed addresses |
 //! | `names` | names that lead to services of several stacks |
 //! | `ports` | published ports that a node uses itself |
 //! | `overlaps` | networks with addresses that the hosts use |
@@ -25,6 +26,7 @@
 mod binds;
 mod explanation;
 mod firewall;
+mod fixed_addresses;
 mod host;
 mod labels;
 mod names;
@@ -86,6 +88,7 @@ pub fn cluster_status_at(
     findings.extend(unanswering::findings(state, health, |_| true));
     findings.extend(ports::findings(state, |_| true));
     findings.extend(labels::findings(state));
+    findings.extend(fixed_addresses::findings(state));
     findings.extend(names::findings(state));
     findings.extend(overlaps::findings(state));
     let comparisons = Cell::new(services::MAX_COMPARISONS);

@@ -1,7 +1,7 @@
 //! Addresses that the specification of a network keeps free (`--gateway`, `--aux-address`), and the
 //! range from which all others are allocated (`--ip-range`). Pure.
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
-use shoal_model::docker;
+use shoal_model::{Network, docker};
 use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr},
@@ -54,6 +54,19 @@ impl HostNumbers {
         let (first, last) = (u64::from(*self.range.start()), u64::from(*self.range.end()));
         let reserved = self.reserved.iter().filter(|number| self.range.contains(number)).count();
         (last + 1).saturating_sub(first).saturating_sub(reserved as u64)
+    }
+}
+
+/// The host number of an address. `None` if the network does not have it, or the number is too large.
+pub(crate) fn host_number(network: &Network, address: IpAddr) -> Option<u32> {
+    match address {
+        IpAddr::V4(v4) => {
+            network.subnet.contains(v4).then(|| v4.to_bits() - network.subnet.network().to_bits())
+        }
+        IpAddr::V6(v6) => {
+            let subnet = network.subnet6.filter(|subnet| subnet.contains(v6))?;
+            u32::try_from(v6.to_bits() - subnet.network().to_bits()).ok()
+        }
     }
 }
 

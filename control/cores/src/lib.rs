@@ -19,6 +19,7 @@ mod dependencies;
 mod diagnosis;
 mod drains;
 mod filters;
+mod fixed_addresses;
 pub mod floating;
 mod generic;
 mod groups;
@@ -66,6 +67,7 @@ pub use diagnosis::{
     explain_service, node_status, quorum_lost, versions_in_use, without_leader,
 };
 pub use drains::Drains;
+pub use fixed_addresses::{FixedAddressError, check_fixed_addresses};
 pub use images::{HeldImage, ImageAnswer, ImageDirectory, ImageSource, MAX_UPLOADS};
 pub use ipam::{check_ipam, check_without_settings, ipam_config};
 pub use liveness::{Clocks, HEARTBEAT, HOST_SHUT_DOWN, Silence, check_failover, daemon_ends};

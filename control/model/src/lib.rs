@@ -22,6 +22,7 @@ mod failure;
 mod failures;
 mod findings;
 mod firewall;
+mod fixed_addresses;
 pub mod floating;
 mod generic;
 pub mod gojson;
@@ -92,6 +93,7 @@ pub use findings::{
     ServiceExplanation, Severity, VersionInUse,
 };
 pub use firewall::{FirewallBypass, FirewallHealth, FirewallProgram, PortRange};
+pub use fixed_addresses::{FixedAddresses, InvalidFixedAddresses};
 pub use generic::GenericResource;
 pub use guests::{GUEST_PREFIX, GUEST_SUFFIX, Guest, GuestRequest, is_guest};
 pub use host_networks::HostNetworks;

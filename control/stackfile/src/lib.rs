@@ -16,6 +16,7 @@
 //! | `intent`, `readings`, `braces` | what Compose and Swarm read differently: restarts, variables |
 //! | `shared_network`, `edits` | the network of another service; changes of a converted service |
 //! | `one_host`, `unused` | keys that only Compose has: those with an equal in a cluster, and the rest |
+//! | `addresses` | its `ipv4_address` and `ipv6_address` |
 //! | `routes` | routes from the labels of its containers |
 //! | `objects` | networks, volumes, configs and secrets |
 //!
@@ -23,6 +24,7 @@
 //! stack's begin with [`OWN`], with which no name in Docker begins.
 #![forbid(unsafe_code)]
 
+mod addresses;
 mod bind_sources;
 mod braces;
 mod builds;
@@ -199,6 +201,8 @@ pub fn convert(
     stack.order = order::sorted(all_needs)?;
     one_host::apply(services, &mut stack, files, &mut remarks).map_err(StackError::ComposeKey)?;
     objects.requests(&mut stack, files, variable, &mut remarks).map_err(StackError::Object)?;
+    addresses::apply(services, &mut stack, &mut remarks)
+        .map_err(|error| StackError::ComposeKey(error.to_string()))?;
     stack.warnings = BTreeSet::from_iter(remarks.warnings).into_iter().collect();
     Ok((stack, remarks.ignored))
 }

@@ -213,7 +213,11 @@ impl Context<'_> {
     /// A service is known by its short name on all its networks.
     fn networks(&self, given: &Value) -> Result<Vec<Value>, String> {
         let attach = |name: &str, options: &Value| {
-            check_keys(&format!("networks.{name}"), options, &["aliases"])?;
+            check_keys(
+                &format!("networks.{name}"),
+                options,
+                &["aliases", "ipv4_address", "ipv6_address"],
+            )?;
             let aliases = [vec![self.name.to_owned()], texts(&options["aliases"])?].concat();
             let target = self.objects.name("networks", name)?;
             // The nodes' own networks have no names of services.

@@ -1,5 +1,6 @@
 use super::*;
 
+mod addresses;
 mod as_compose;
 mod schema;
 
@@ -178,10 +179,11 @@ fn a_stack_file_becomes_requests_to_the_api() {
 fn files_are_read_as_people_save_them() {
     let text = "\u{feff}x-script: echo $(date)\r\nservices:\r\n  web:\r\n    image: web\r\n    \
                 environment: { V: 1.0, W: 1.5 }\r\n    env_file: saved.env\r\n    \
-                networks: { default: { ipv4_address: 10.0.0.5 } }\r\n";
+                networks: { default: { ipv4_address: 10.0.0.5, priority: 1 } }\r\n";
     let files = |_: &str| Ok::<_, io::Error>("\u{feff}A= a b \r\n\r\n# no\r\n".as_bytes().to_vec());
     let (stack, ignored) = read(text, "/srv", &files, &|_| None).unwrap();
-    assert_eq!(ignored, ["services.web.networks.default.ipv4_address"]);
+    assert_eq!(ignored, ["services.web.networks.default.priority"]);
+    assert_eq!(stack.services["web"]["Labels"][shoal_labels::FIXED_ADDRESSES], "10.0.0.5");
     let container = &stack.services["web"]["TaskTemplate"]["ContainerSpec"];
     assert_eq!(container["Env"], json!(["A= a b ", "V=1", "W=1.5"]));
 }

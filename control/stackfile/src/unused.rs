@@ -43,8 +43,7 @@ const KEYS: &[(&str, &str, Verdict)] = &[
     ),
     (
         "services.*.networks.*",
-        "ipv4_address ipv6_address link_local_ips mac_address interface_name priority gw_priority \
-         driver_opts",
+        "link_local_ips mac_address interface_name priority gw_priority driver_opts",
         Named,
     ),
     ("services.*.volumes.*", "consistency image", Named),

@@ -74,6 +74,8 @@ labels! {
             "how long a task may take until it [serves its ports](updates.md#when-a-task-counts-as-started)";
         DNS_PORTS "shoal.dns.ports" [Service] PLAIN Form("such as `http=80,dns=53/udp`"), "none",
             "names of up to 64 ports, for [SRV records](networking.md#names)";
+        FIXED_ADDRESSES "shoal.fixed-addresses" [Service Network] PLAIN Form("such as `172.20.0.53,fd00::53`"), "none",
+            "the [fixed addresses](networking.md#fixed-addresses) of a service; a network keeps them free for such services";
         FAILOVER "shoal.failover" [Service] PLAIN Words(&["fast", "default"]), "`default`",
             "`fast`: tasks of a [silent node](databases.md#when-the-node-is-away) are replaced after 3 s, not 15 s";
         REBALANCE "shoal.rebalance" [Service Cluster] PLAIN Words(&["true", "once", "false"]), "`false`",

@@ -295,6 +295,8 @@ async fn update(
         pull::pin(&ctx, api, &mut spec, &headers).await;
         warnings = params::warnings(&unknown, &PARAMETERS);
         warnings.extend(ctx.read(|state| ignored_options(state, &spec))?);
+        let lacking = ctx.read(|state| shoal_cores::check_fixed_addresses(state, &spec).err())?;
+        warnings.extend(lacking.map(|error| format!("{error}: {}", error.remedy())));
         warnings.extend(ignored_swappiness(&spec, super::system::has_cgroup_v2()));
         warnings.extend(
             ctx.read(|state| small_canary(&spec, |name| Some(&state.service_named(name)?.spec)))?,

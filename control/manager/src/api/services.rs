@@ -232,6 +232,7 @@ fn check_against_others(
     crate::http::check_service(state, id, spec)?;
     validate::policy_for_managers(state, id, spec)?;
     validate::egress_policy(state, id, spec)?;
+    validate::fixed_addresses(state, id, spec)?;
     check_canary(state, id, spec)?;
     shoal_cores::check_schedule(state, spec, clock::now()).map_err(invalid)?;
     shoal_cores::standby::check_labels(state, spec).map_err(invalid)?;

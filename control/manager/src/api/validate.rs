@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 
 mod container;
 mod egress;
+mod fixed_addresses;
 mod log;
 mod mounts;
 mod network;
@@ -26,6 +27,7 @@ mod sharing;
 mod size;
 
 pub(crate) use egress::egress_policy;
+pub(crate) use fixed_addresses::fixed_addresses;
 pub(crate) use network::network;
 pub(crate) use size::size;
 

@@ -10,7 +10,7 @@ use crate::{
     tables::{ChildInterface, LocalEndpoint},
 };
 use shoal_containers::{AttachedAddress, AttachedNetwork};
-use shoal_model::{AssignedTask, NetAddresses, Network, PublishedPort};
+use shoal_model::{AssignedTask, FixedAddresses, NetAddresses, Network, PublishedPort};
 use std::collections::BTreeMap;
 
 impl Plane {
@@ -36,11 +36,13 @@ impl Plane {
     ) -> Result<Vec<NetworkRequest>, NetworkError> {
         let desired = self.desired.lock();
         let networks = assigned.networks.iter().filter(|network| network.is_node_local());
+        let fixed = FixedAddresses::of(Some(&assigned.service_labels));
         let requests = networks.map(|network| {
+            let defined = define_node_local(&local_network(network), &desired.configurations)?;
             Ok(NetworkRequest {
-                network: define_node_local(&local_network(network), &desired.configurations)?,
-                v4: None,
-                v6: None,
+                v4: fixed.v4_in(defined.subnet),
+                v6: fixed.v6_in(defined.subnet6),
+                network: defined,
                 link_local: Vec::new(),
                 without_v6: false,
                 // The managers know them.

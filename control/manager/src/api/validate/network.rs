@@ -7,6 +7,7 @@ use shoal_model::{ControlError, config_from, docker, is_node_local};
 /// Checks a network's specification, without the state.
 pub(crate) fn network(spec: &docker::NetworkCreateRequest) -> Verdict {
     dotted_name(&spec.name)?;
+    shoal_model::FixedAddresses::parse(spec.labels.as_ref()).map_err(invalid)?;
     if ["host", "bridge", "none"].contains(&spec.name.as_str()) {
         let text = format!("operation is not permitted on predefined {} network", spec.name);
         return Err(ControlError::new(shoal_model::ErrorKind::PermissionDenied, text));

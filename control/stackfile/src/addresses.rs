@@ -1,0 +1,104 @@
+//! `ipv4_address` and `ipv6_address`. They become a label of the service, and one of the network, which
+//! keeps them from the services that are created earlier.
+
+use super::{Remarks, Stack};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use shoal_labels::FIXED_ADDRESSES;
+use shoal_model::{FixedAddresses, InvalidFixedAddresses, pointers::at};
+use std::{collections::BTreeMap, net::IpAddr};
+
+/// Why the addresses of a file cannot work. Each variant has the path of its key.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AddressError {
+    #[error("{0}: an address must be a text")]
+    NoText(String),
+    #[error("{key}: {text:?} is not an address of that family")]
+    Invalid { key: String, text: String },
+    #[error("{key}: service {other} has the address {address}, too")]
+    Twice { key: String, address: IpAddr, other: String },
+    #[error("{0}: {1}")]
+    Label(String, InvalidFixedAddresses),
+}
+
+/// An entry of a service's `networks`.
+#[derive(Default, Deserialize)]
+struct Attachment {
+    ipv4_address: Option<String>,
+    ipv6_address: Option<String>,
+}
+
+struct Request<'a> {
+    /// Its path in the file.
+    key: String,
+    network: &'a str,
+    address: IpAddr,
+}
+
+/// Labels the converted services and networks of a stack.
+pub(super) fn apply(
+    services: &Map<String, Value>,
+    stack: &mut Stack,
+    remarks: &mut Remarks,
+) -> Result<(), AddressError> {
+    let mut owners = BTreeMap::new();
+    for (name, service) in services {
+        let Some(spec) = stack.services.get_mut(name) else { continue };
+        for request in requests(name, service)? {
+            if let Some(other) = owners.insert(request.address, name.clone()) {
+                let Request { key, address, .. } = request;
+                return Err(AddressError::Twice { key, address, other });
+            }
+            if at(spec, "/EndpointSpec/Mode") == "dnsrr" {
+                remarks.lose(&request.key, "it needs the `endpoint_mode` vip");
+                continue;
+            }
+            request.add_to(spec)?;
+            if let Some(network) = stack.networks.get_mut(request.network) {
+                request.add_to(network)?;
+            }
+            remarks.warnings.push(format!(
+                "services.{name} answers at its fixed address, but on an overlay its tasks send \
+                 from other addresses: listen on all addresses, and let peers allow the subnet"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn requests<'a>(name: &str, service: &'a Value) -> Result<Vec<Request<'a>>, AddressError> {
+    let mut requests = Vec::new();
+    for (network, options) in
+        service.get("networks").and_then(Value::as_object).into_iter().flatten()
+    {
+        let path = format!("services.{name}.networks.{network}");
+        let Ok(attachment) = Option::<Attachment>::deserialize(options) else {
+            return Err(AddressError::NoText(path));
+        };
+        let Attachment { ipv4_address, ipv6_address } = attachment.unwrap_or_default();
+        for (version, text) in [(4, ipv4_address), (6, ipv6_address)] {
+            // Files leave the choice to a variable that may be empty.
+            let Some(text) = text.filter(|text| !text.trim().is_empty()) else { continue };
+            let key = format!("{path}.ipv{version}_address");
+            match text.trim().parse::<IpAddr>() {
+                Ok(address) if address.is_ipv4() == (version == 4) => {
+                    requests.push(Request { key, network, address });
+                }
+                _ => return Err(AddressError::Invalid { key, text }),
+            }
+        }
+    }
+    Ok(requests)
+}
+
+impl Request<'_> {
+    /// Adds the address to the label of a service or network.
+    fn add_to(&self, object: &mut Value) -> Result<(), AddressError> {
+        let label = &mut object["Labels"][FIXED_ADDRESSES];
+        let present = label.as_str().unwrap_or_default().parse::<FixedAddresses>();
+        let mut all = present.map_err(|error| AddressError::Label(self.key.clone(), error))?;
+        all.0.insert(self.address);
+        *label = all.to_string().into();
+        Ok(())
+    }
+}
