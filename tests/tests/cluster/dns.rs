@@ -1,11 +1,11 @@
 //! DNS names as seen by containers at 127.0.0.11.
 
 use crate::{
-    fixture::{MEMBERS, Scene, cluster},
+    fixture::{MEMBERS, Scene, cluster, own_swarm, sh, sh_until},
     upstream::Serving,
 };
 use anyhow::ensure;
-use shoal_tests::{RunningTask, metric_sum, nslookup, patiently, wait_for};
+use shoal_tests::{RunningTask, WEB_IMAGE, metric_sum, nslookup, patiently, wait_for};
 use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, UdpSocket},
@@ -149,4 +149,34 @@ fn other_names_are_asked_of_the_hosts_own_resolvers_unless_the_network_is_intern
     drop(serving);
     result.unwrap();
     assert_eq!((own.len(), outside.len()), (1, 0), "an internal network lets no query out");
+}
+
+#[test]
+fn running_containers_follow_the_hosts_resolvers_unless_they_have_edited_their_file() {
+    let cluster = own_swarm(1);
+    let node = cluster.node(0);
+    let idle = format!("--entrypoint sleep {WEB_IMAGE} 1000");
+    for (name, network) in
+        [("edited", "bridge"), ("plain", "bridge"), ("open", "host"), ("guest", "container:plain")]
+    {
+        sh(node, &format!("shoal run -d --name {name} --network {network} {idle}"));
+    }
+    sh(
+        node,
+        &format!("shoal service create -d --no-resolve-image --name task --network host {idle}"),
+    );
+    cluster.wait_for_tasks("task", 1, patiently()).unwrap();
+    sh(node, "shoal exec edited sh -c 'echo nameserver 192.0.2.99 >/etc/resolv.conf'");
+    let all_have = |server: &str| {
+        for exec in ["exec plain", "exec open", "exec guest", "service exec task"] {
+            sh_until(node, &format!("shoal {exec} cat /etc/resolv.conf"), server);
+        }
+    };
+    node.set_resolver([192, 0, 2, 153].into()).unwrap();
+    all_have("192.0.2.153");
+    node.stop_daemon().unwrap();
+    node.set_resolver([192, 0, 2, 54].into()).unwrap();
+    node.start_daemon().unwrap();
+    all_have("192.0.2.54");
+    assert_eq!(sh(node, "shoal exec edited cat /etc/resolv.conf"), "nameserver 192.0.2.99");
 }

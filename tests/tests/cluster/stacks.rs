@@ -1,5 +1,7 @@
 //! `shoal stack` with files as Compose takes them.
 
+mod names;
+
 use crate::fixture::cluster;
 use anyhow::ensure;
 use shoal_tests::{Cluster, WEB_IMAGE, patiently, wait_for};
