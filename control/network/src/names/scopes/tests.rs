@@ -79,7 +79,7 @@ fn a_short_name_is_that_of_the_callers_stack_on_any_of_its_networks() {
     assert_eq!(ask(&services, "a_db"), "", "a stack opens no network");
     services[1] = service("a_db", &["shared"], 20, &[true]);
     assert_eq!(ask(&services, "db"), "10.0.2.20");
-    assert_eq!(ask(&services, "all"), "10.0.2.20 10.0.2.10");
+    assert_eq!(ask(&services, "all"), "10.0.2.10 10.0.2.20");
 }
 
 #[test]
