@@ -7,17 +7,25 @@ use crate::{
 };
 use shoal_common::programs::Running;
 use shoal_containers::cgroup_v2_root;
+use shoal_images::in_own_thread;
 use std::{
     env,
     path::{Path, PathBuf},
     process::Stdio,
 };
-use tokio::process::Command;
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    process::Command,
+};
 
 /// The daemon's variables that Buildah gets, also in lower case: for its helpers, and for `ADD URL`.
 /// Others may have credentials, or would change what it does.
 const VARIABLES: [&str; 6] =
     ["PATH", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "SSL_CERT_FILE", "SSL_CERT_DIR"];
+
+/// Mounts an image, prints where, and keeps the mount namespace until its input ends.
+const MOUNT: &str = r#"container=$("$0" from --quiet --pull-never --signature-policy "$1" "$2") &&
+    "$0" mount "$container" && { read -r _; "$0" rm "$container" >/dev/null; }"#;
 
 /// Buildah for one build, or for one tidying.
 pub(crate) struct Buildah<'a> {
@@ -43,7 +51,39 @@ impl<'a> Buildah<'a> {
 
     /// A command that runs in the cgroup, and in the sandbox's network.
     pub(crate) fn command(&self, verb: &str, sandbox: Sandbox) -> Result<Command, BuildError> {
-        let (mut command, run) = (Command::new(&self.program), &self.places.run);
+        let mut command = self.with_settings(&self.program, sandbox)?;
+        command.arg(verb);
+        if !verb.starts_with("rm") {
+            command.arg("--signature-policy").arg(self.places.policy());
+        }
+        Ok(command)
+    }
+
+    /// Calls `reader` in a thread of its own with the root directory of an image.
+    pub(crate) async fn read_image<T: Send + 'static>(
+        &self,
+        id: &str,
+        reader: impl FnOnce(&Path) -> Result<T, BuildError> + Send + 'static,
+    ) -> Result<T, BuildError> {
+        let mut command = self.with_settings(Path::new("/bin/sh"), Sandbox::default())?;
+        command.args(["-c", MOUNT]).arg(&self.program).arg(self.places.policy()).arg(id);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().at("start", &self.program)?;
+        let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+        let path = lines.next_line().await.at("read from", &self.program)?;
+        let mut result = None;
+        if let Some((pid, path)) = child.id().zip(path) {
+            let root = PathBuf::from(format!("/proc/{pid}/root{path}"));
+            result = Some(in_own_thread(move || reader(&root)).await?);
+        }
+        let errors = child.wait_with_output().await.at("wait for", &self.program)?.stderr;
+        let errors = String::from_utf8_lossy(&errors);
+        result.ok_or_else(|| failure(format!("buildah cannot mount an image: {errors}")))
+    }
+
+    fn with_settings(&self, program: &Path, sandbox: Sandbox) -> Result<Command, BuildError> {
+        let mut command = Command::new(program);
+        let run = &self.places.run;
         let is_passed = |name: &str| VARIABLES.iter().any(|it| it.eq_ignore_ascii_case(name));
         command
             .env_clear()
@@ -52,10 +92,7 @@ impl<'a> Buildah<'a> {
         command.env("CONTAINERS_STORAGE_CONF", run.join("storage.conf"));
         command.env("CONTAINERS_REGISTRIES_CONF", "/dev/null");
         command.env("HOME", run).env("TMPDIR", self.places.tmp());
-        command.current_dir(self.directory).stdin(Stdio::null()).kill_on_drop(true).arg(verb);
-        if !verb.starts_with("rm") {
-            command.arg("--signature-policy").arg(self.places.policy());
-        }
+        command.current_dir(self.directory).stdin(Stdio::null()).kill_on_drop(true);
         Sandbox { cgroup: self.cgroup.clone(), ..sandbox }.apply(&mut command)?;
         Ok(command)
     }

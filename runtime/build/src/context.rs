@@ -2,9 +2,9 @@
 
 use crate::{
     builder::Tidying,
-    dockerfile::{Base, Dockerfile},
+    dockerfile::{Base, Dockerfile, Source},
     error::{At, BuildError, is_full},
-    options::Options,
+    options::{NamedContext, Options},
 };
 use shoal_common::{clean_path, remove_tree};
 use shoal_images::{Cancel, ExtractError, Extraction, Rootfs, host_architecture};
@@ -20,6 +20,8 @@ const MAX_FILE: u64 = 1 << 20;
 const IGNORE: &str = ".dockerignore";
 /// The context's directory in that of its build.
 pub(crate) const FILES: &str = "context";
+/// The directory with the additional contexts: in the archive, and then in the build's directory.
+pub(crate) const ADDITIONAL: &str = ".shoal-contexts";
 
 /// An unpacked context with its Dockerfile. Dropping it deletes the files.
 pub struct Context {
@@ -62,6 +64,7 @@ impl Context {
             other => BuildError::Invalid(format!("invalid build context: {other}")),
         })?;
         complete(&path)?;
+        separate_additional(&directory.path, &options)?;
         let (name, text) = find_dockerfile(&root, options.dockerfile.as_deref())?;
         let host = format!("linux/{}", host_architecture());
         let dockerfile = Dockerfile::read(&text, &options, &host).map_err(BuildError::Invalid)?;
@@ -86,6 +89,35 @@ impl Context {
     pub fn bases(&self) -> &[Base] {
         &self.dockerfile.bases
     }
+}
+
+/// Where a source's files are in a build's directory. `None` for an image.
+pub(crate) fn directory_of(build: &Path, source: Source) -> Option<PathBuf> {
+    match source {
+        Source::Context => Some(build.join(FILES)),
+        Source::Directory(number) => Some(build.join(ADDITIONAL).join(number.to_string())),
+        Source::Scratch | Source::Base(_) | Source::Stage(_) => None,
+    }
+}
+
+/// Moves the additional contexts out of the main one.
+fn separate_additional(build: &Path, options: &Options) -> Result<(), BuildError> {
+    let all = build.join(FILES).join(ADDITIONAL);
+    // A link could lead to the host's files.
+    let is_directory = |path: &Path| fs::symlink_metadata(path).is_ok_and(|found| found.is_dir());
+    let mut has_some = false;
+    for (name, context) in &options.contexts {
+        let NamedContext::Directory(number) = context else { continue };
+        if !is_directory(&all) || !is_directory(&all.join(number.to_string())) {
+            let text = format!("invalid build context: it has no directory for {name}");
+            return Err(BuildError::Invalid(text));
+        }
+        has_some = true;
+    }
+    if has_some {
+        fs::rename(&all, build.join(ADDITIONAL)).at("move", &all)?;
+    }
+    Ok(())
 }
 
 /// The Dockerfile's path without a leading slash, and its text.
@@ -119,7 +151,7 @@ fn read(root: &Rootfs, name: &str) -> Result<Option<String>, BuildError> {
 }
 
 /// Whether the last pattern that matches a file, or a directory above it, is no exception.
-fn ignores(patterns: &str, file: &str) -> bool {
+pub(crate) fn ignores(patterns: &str, file: &str) -> bool {
     let lines = patterns.trim_start_matches('\u{feff}').lines().rev();
     let mut lines = lines.filter(|line| !line.starts_with('#')).map(str::trim);
     let last = lines.find(|line| {

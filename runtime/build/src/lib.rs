@@ -2,8 +2,8 @@
 //!
 //! A build has three parts. [`Builder::receive`] unpacks the client's context and reads from its
 //! Dockerfile which images it needs. The caller puts these into the node's image store, and gets a
-//! network. [`Builder::build`] then runs Buildah, and adds the result to that store. Buildah never
-//! asks a registry. The pure cores are `dockerfile`, `options`, `output` and most of `cache`.
+//! network. [`Builder::build`] then runs Buildah for each stage, and adds the result to that store.
+//! Buildah never asks a registry. The pure cores are `dockerfile`, `options`, `output` and most of `cache`.
 //!
 //! **Tasks.** After each build a task tidies up and trims the cache, unless another build runs. Then
 //! it only measures the cache. A build ends when the receiver of its output is dropped.
@@ -21,16 +21,21 @@
 mod buildah;
 mod builder;
 mod cache;
+mod container;
 mod context;
 mod dockerfile;
 mod error;
+mod files;
+mod interposer;
 mod job;
 mod kept;
 mod options;
 mod output;
 mod places;
+mod recipe;
 mod sandbox;
 mod secrets;
+mod stages;
 mod transfer;
 
 pub use builder::{Builder, BuilderConfig, end_builds};
@@ -40,6 +45,6 @@ pub use dockerfile::Base;
 pub use error::BuildError;
 pub use job::Build;
 pub use kept::ContextKey;
-pub use options::{Limits, Options};
+pub use options::{Limits, NamedContext, Options};
 pub use sandbox::Network;
 pub use secrets::Secrets;

@@ -11,6 +11,8 @@ pub struct Options {
     pub context_key: Option<crate::ContextKey>,
     /// Path of the Dockerfile in the context. Default: `Dockerfile`, or `dockerfile`.
     pub dockerfile: Option<String>,
+    /// What names in `FROM` and `from=` mean instead of a stage or an image.
+    pub contexts: BTreeMap<String, NamedContext>,
     /// Names for the image.
     pub tags: Vec<Reference>,
     /// Values for `ARG`.
@@ -25,6 +27,15 @@ pub struct Options {
     pub no_cache: bool,
     /// Limits of each `RUN`.
     pub limits: Limits,
+}
+
+/// An additional context of a build.
+#[derive(Clone, Debug, serde::Deserialize)]
+pub enum NamedContext {
+    /// The files below `.shoal-contexts/NUMBER` in the context's archive.
+    Directory(usize),
+    /// An image, by its name or id.
+    Image(String),
 }
 
 /// Limits of a step's processes. As in Docker, 0 is the same as none.

@@ -6,6 +6,8 @@ use shoal_common::short_id;
 const MAX_LINE: usize = 16 << 10;
 /// How Buildah's last words begin.
 const ERROR: &str = "Error: ";
+/// Buildah's warning is left out, as it sees only one stage.
+pub(crate) const UNUSED: &str = "[Warning] one or more build args were not consumed:";
 /// Parts of its messages about what it does not know, in lower case.
 const UNKNOWN: [&str; 5] = [
     "unknown flag",
@@ -15,11 +17,18 @@ const UNKNOWN: [&str; 5] = [
     "mount option",
 ];
 
+/// An instruction as Buildah gets it, and as the user has written it.
+pub(crate) struct Alias {
+    pub(crate) internal: String,
+    pub(crate) shown: String,
+}
+
 /// `handle` takes what Buildah writes and returns text for the client; `finish` returns the rest.
 #[derive(Default)]
 pub(crate) struct Output {
-    /// Ids of the bases in Buildah's store, with the names that users know.
-    bases: Vec<(String, String)>,
+    /// Comes before each step.
+    prefix: String,
+    aliases: Vec<Alias>,
     /// Of standard output and of standard error.
     unfinished: [Vec<u8>; 2],
     /// The last line of standard error, if it looks like an error. If another one follows, it was a step's.
@@ -33,8 +42,8 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    pub(crate) fn new(bases: Vec<(String, String)>) -> Output {
-        Output { bases, ..Output::default() }
+    pub(crate) fn new(prefix: String, aliases: Vec<Alias>) -> Output {
+        Output { prefix, aliases, ..Output::default() }
     }
 
     pub(crate) fn handle(&mut self, bytes: &[u8], is_stderr: bool) -> Vec<String> {
@@ -43,10 +52,7 @@ impl Output {
             let unfinished = &mut self.unfinished[usize::from(is_stderr)];
             unfinished.extend(piece);
             if piece.ends_with(b"\n") || piece.ends_with(b"\r") || unfinished.len() > MAX_LINE {
-                let mut line = String::from_utf8_lossy(&std::mem::take(unfinished)).into_owned();
-                for (id, name) in &self.bases {
-                    line = line.replace(id, name);
-                }
+                let line = String::from_utf8_lossy(&std::mem::take(unfinished)).into_owned();
                 match is_stderr {
                     true => self.error_line(line, &mut texts),
                     false => self.line(line, &mut texts),
@@ -74,13 +80,12 @@ impl Output {
 
     fn line(&mut self, line: String, texts: &mut Vec<String>) {
         let in_new_step = std::mem::take(&mut self.in_new_step);
-        // With several stages, `[1/2] ` comes first.
-        let stage = line.strip_prefix('[').and_then(|rest| rest.split_once("] "));
-        let (stage, rest) = line.split_at(stage.map_or(0, |(stage, _)| stage.len() + 3));
-        let step = rest.strip_prefix("STEP ").and_then(|step| step.split_once(": "));
+        let step = line.strip_prefix("STEP ").and_then(|step| step.split_once(": "));
         if let Some((number, instruction)) = step {
             self.in_new_step = true;
-            texts.push(format!("{stage}Step {number} : {instruction}"));
+            let alias = self.aliases.iter().find(|it| it.internal == instruction.trim_end());
+            let shown = alias.map_or(instruction.to_owned(), |it| format!("{}\n", it.shown));
+            texts.push(format!("{}Step {number} : {shown}", self.prefix));
         } else if let Some(id) = line.strip_prefix("--> Using cache ").filter(|_| in_new_step) {
             if self.cached.len() < crate::dockerfile::MAX_INSTRUCTIONS {
                 self.cached.push(id.trim().to_owned());
@@ -88,17 +93,13 @@ impl Output {
             texts.push(" ---> Using cache\n".to_owned());
         } else if let Some(id) = line.trim_end().strip_prefix("--> ").filter(|id| is_hex(id)) {
             texts.push(format!(" ---> {}\n", short_id(id)));
-        } else if !is_about_storing(rest) {
+        } else if !is_about_storing(&line) && !line.starts_with(UNUSED) {
             texts.push(line);
         }
     }
 
     /// The last text, and if Buildah has failed its error, with a remedy if one is known.
-    pub(crate) fn finish(
-        &mut self,
-        has_failed: bool,
-        has_here_documents: bool,
-    ) -> (Vec<String>, Option<String>) {
+    pub(crate) fn finish(&mut self, has_failed: bool) -> (Vec<String>, Option<String>) {
         let mut texts = Vec::new();
         for is_stderr in [false, true] {
             if !self.unfinished[usize::from(is_stderr)].is_empty() {
@@ -112,17 +113,30 @@ impl Output {
             let remedy = if self.is_foreign {
                 "; the step's program is for another architecture: build on a node of that one, or \
                  install qemu-user-static"
-            } else if has_here_documents && (lower.contains("unknown instruction") || error.contains("<<")) {
-                "; if this node's Buildah lacks here-documents, as those before 1.33 and some \
-                 distributions' packages do: install a newer one, or put the text into a file"
+            } else if lower.contains("--keep-git-dir") && lower.contains("only supports the") {
+                "; this node's Buildah cannot add a Git repository: install a newer one, or use \
+                 RUN git clone"
             } else if UNKNOWN.iter().any(|words| lower.contains(words)) {
                 "; this node's Buildah lacks that option: install a newer one, or leave the option out"
             } else {
                 ""
             };
-            format!("{error}{remedy}")
+            format!("{}{remedy}", self.as_written(error))
         });
         (texts, error)
+    }
+
+    /// Puts the user's instruction into an error. Buildah quotes one in JSON form without its syntax.
+    fn as_written(&self, error: &str) -> String {
+        let replaced = self.aliases.iter().find_map(|Alias { internal, shown }| {
+            let plain = internal.split_once(" [").and_then(|(start, list)| {
+                let words: Vec<String> = serde_json::from_str(&format!("[{list}")).ok()?;
+                Some(format!("{start} {}", words.join(" ")))
+            });
+            let quoted = format!("STEP \"{}\"", plain.as_ref().unwrap_or(internal));
+            error.contains(&quoted).then(|| error.replace(&quoted, &format!("STEP \"{shown}\"")))
+        });
+        replaced.unwrap_or_else(|| error.to_owned())
     }
 }
 
@@ -151,45 +165,41 @@ fn is_about_storing(line: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn all(written: &str, has_here_documents: bool) -> (String, Option<String>) {
+    fn all(written: &str) -> (String, Option<String>) {
         let has_failed = written.contains(ERROR);
-        let mut output = Output::new(vec![("4449537b".to_owned(), "app:1".to_owned())]);
+        let alias = Alias { internal: "FROM 4449537b".into(), shown: "FROM app:1".into() };
+        let mut output = Output::new("[1/2] ".to_owned(), vec![alias]);
         let pieces = written.as_bytes().chunks(7);
         let mut texts = Vec::from_iter(pieces.flat_map(|piece| output.handle(piece, has_failed)));
-        let (rest, error) = output.finish(has_failed, has_here_documents);
+        let (rest, error) = output.finish(has_failed);
         texts.extend(rest);
         (texts.concat(), error)
     }
 
     #[test]
     fn steps_are_shown_as_by_docker() {
-        let written = "[1/2] STEP 1/2: FROM 4449537b\nSTEP 2/2: RUN é\n--> Using cache 12ab\n\
-            --> 0123456789abcdef\n[2/2] COMMIT\nStoring signatures\nlast";
-        let expected = "[1/2] Step 1/2 : FROM app:1\nStep 2/2 : RUN é\n ---> Using cache\n \
+        let written = "STEP 1/2: FROM 4449537b\nSTEP 2/2: RUN é\n--> Using cache 12ab\n\
+            --> 0123456789abcdef\nCOMMIT\nStoring signatures\nlast";
+        let expected = "[1/2] Step 1/2 : FROM app:1\n[1/2] Step 2/2 : RUN é\n ---> Using cache\n \
             ---> 0123456789ab\nlast\n";
-        assert_eq!(all(written, false), (expected.to_owned(), None));
+        assert_eq!(all(written), (expected.to_owned(), None));
     }
 
     #[test]
     fn only_the_last_error_is_buildahs() {
-        let (text, error) =
-            all("Error: of npm\nno endError: building at STEP \"RUN x\": 1\n", false);
+        let (text, error) = all("Error: of npm\nno endError: building at STEP \"RUN x\": 1\n");
         assert_eq!(text, red("Error: of npm\n".into()) + &red("no end\n".into()));
         assert_eq!(error.unwrap(), "building at STEP \"RUN x\": 1");
     }
 
     #[test]
     fn what_buildah_lacks_is_named_with_the_remedy() {
-        for (written, has_here_documents, remedy) in [
-            ("Error: COPY only supports the --chmod flag\n", false, "lacks that option"),
-            ("Error: Unknown instruction: \"EOF\"\n", true, "lacks here-documents"),
-            (
-                "exec /bin/sh: exec format error\nError: exit status 1\n",
-                false,
-                "another architecture",
-            ),
+        for (written, remedy) in [
+            ("Error: COPY only supports the --chmod flag\n", "lacks that option"),
+            ("Error: ADD --keep-git-dir=false: ADD only supports the --chmod flag\n", "git clone"),
+            ("exec /bin/sh: exec format error\nError: exit status 1\n", "another architecture"),
         ] {
-            assert!(all(written, has_here_documents).1.unwrap().contains(remedy), "{written}");
+            assert!(all(written).1.unwrap().contains(remedy), "{written}");
         }
     }
 

@@ -66,10 +66,14 @@ impl Transfer<'_> {
         &self,
         id: &str,
         is_base: bool,
+        start_interval: Option<i64>,
         options: &Options,
     ) -> Result<String, BuildError> {
         let mut config_json = cache::configuration(self.places, id)?;
-        let config = parse(&config_json)?;
+        let mut config = parse(&config_json)?;
+        if let Some(interval) = start_interval {
+            config["config"]["Healthcheck"]["StartInterval"] = interval.into();
+        }
         let layers = diff_ids(&config);
         if !is_base || !options.labels.is_empty() {
             config_json = finished(config, &options.labels).to_string().into_bytes();

@@ -2,6 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 
+#[path = "builds/syntax.rs"]
+mod syntax;
+
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::json;

@@ -98,7 +98,8 @@ fn options(params: &Params) -> Result<Options, ApiError> {
     }
     Ok(Options {
         context_key: params.get("shoal-context").map(str::parse).transpose()?,
-        dockerfile: text("dockerfile"),
+        dockerfile: text("shoal-dockerfile").or(text("dockerfile")),
+        contexts: json(params, "shoal-contexts")?,
         tags: params.all("t").filter(|name| !name.is_empty()).map(tag).collect::<Result<_, _>>()?,
         arguments,
         labels: json(params, "labels")?,
