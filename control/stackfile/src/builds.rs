@@ -1,13 +1,14 @@
 //! The `build` of services.
 use crate::{
-    SecretSource, StackError, Variable,
+    BuildContext, SecretSource, StackError, Variable, build_contexts,
     values::{bytes, check_keys, entries, flag, host_entries, pairs, scalar, texts},
 };
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-const APPLIED: [&str; 14] = [
+const APPLIED: [&str; 15] = [
     "context",
+    "additional_contexts",
     "dockerfile",
     "dockerfile_inline",
     "args",
@@ -25,13 +26,15 @@ const APPLIED: [&str; 14] = [
 /// The image is the same without these.
 const IGNORED: [&str; 6] = ["cache_from", "cache_to", "provenance", "sbom", "isolation", "ulimits"];
 /// These need BuildKit.
-const REFUSED: [&str; 4] = ["ssh", "additional_contexts", "privileged", "entitlements"];
+const REFUSED: [&str; 3] = ["ssh", "privileged", "entitlements"];
 
 /// How an image is built.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Build {
     /// A directory, relative to that of the stack file.
     pub context: String,
+    /// Further contexts, by the names that the Dockerfile uses.
+    pub contexts: BTreeMap<String, BuildContext>,
     /// Relative to the context. `None`: the usual name.
     pub dockerfile: Option<String>,
     /// The Dockerfile's text, in place of a file.
@@ -101,6 +104,7 @@ fn read(file: &Value, service: &Value, variable: Variable<'_>) -> Result<Build, 
     let labels = pairs(&given["labels"])?.into_iter();
     Ok(Build {
         context: text(&given["context"])?.unwrap_or_else(|| ".".to_owned()),
+        contexts: build_contexts::read(&given["additional_contexts"])?,
         dockerfile: text(&given["dockerfile"])?,
         inline: text(&given["dockerfile_inline"])?,
         args: args.collect(),

@@ -27,6 +27,7 @@
 mod addresses;
 mod bind_sources;
 mod braces;
+mod build_contexts;
 mod builds;
 mod deploy;
 pub mod dotenv;
@@ -55,6 +56,7 @@ mod values;
 mod yaml;
 
 pub use bind_sources::BindSource;
+pub use build_contexts::BuildContext;
 pub use builds::{Build, build_of, set_images, with_build};
 pub use error::{FormError, LineError, StackError};
 pub use intent::{Intent, Restart};

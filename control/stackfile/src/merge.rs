@@ -9,7 +9,8 @@ use serde_json::{Map, Value};
 use std::{collections::BTreeMap, mem::take};
 
 /// Mappings that may be written as lists of `key=value`, or of keys.
-const MAPPINGS: [&str; 6] = ["environment", "labels", "sysctls", "networks", "depends_on", "args"];
+const MAPPINGS: [&str; 7] =
+    ["additional_contexts", "environment", "labels", "sysctls", "networks", "depends_on", "args"];
 /// Lists that may be written as their only entry.
 const LISTS: [&str; 6] = ["label_file", "dns", "dns_search", "dns_opt", "env_file", "tmpfs"];
 /// Lists that are one value.

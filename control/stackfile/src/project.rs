@@ -274,6 +274,9 @@ fn make_absolute(file: &mut Value, directory: &str) {
     for (_, service) in definitions(file, "services") {
         match service.get_mut("build") {
             Some(Value::Object(build)) => {
+                if let Some(contexts) = build.get_mut("additional_contexts") {
+                    crate::build_contexts::map_directories(contexts, |it| absolute(directory, it));
+                }
                 resolve_context(build.entry("context").or_insert(".".into()), directory)
             }
             Some(context) => resolve_context(context, directory),

@@ -84,3 +84,41 @@ fn a_build_ends_with_its_client_and_with_its_daemon() {
     node.docker(&["builder", "prune", "-f"]).unwrap().ok().unwrap();
     assert!(cache().contains("Build Cache 0B"));
 }
+
+#[test]
+fn additional_contexts_are_directories_images_and_other_services() {
+    let cluster = cluster();
+    let node = cluster.node(0);
+    let directory = cluster.directory().join("contexts");
+    let file = format!(
+        r#"
+services:
+  app:
+    deploy: {{ replicas: 0 }}
+    build:
+      context: app
+      tags: [contexts-result]
+      dockerfile_inline: "FROM parent\nCOPY --from=lib . /got\nCOPY . /got"
+      additional_contexts: {{ parent: "service:base", lib: ./lib }}
+  base:
+    deploy: {{ replicas: 0 }}
+    build:
+      dockerfile_inline: "FROM alpine\nWORKDIR /got/base"
+      additional_contexts: ["alpine:latest=docker-image://{WEB_IMAGE}"]
+"#
+    );
+    for name in ["app/own", "lib/shared", "lib/.hidden", "lib/.dockerignore"] {
+        fs::create_dir_all(directory.join(name).parent().unwrap()).unwrap();
+        fs::write(directory.join(name), ".*").unwrap();
+    }
+    let path = directory.join("compose.yml").display().to_string();
+    fs::write(&path, file).unwrap();
+    let shoal = |words: &[&str]| node.shoal(words).unwrap().ok().unwrap();
+    shoal(&["stack", "deploy", "--build", "-d", "-c", &path, "contexts"]);
+    shoal(&["stack", "rm", "--detach=false", "contexts"]);
+    let seen = shoal(&["run", "--rm", "contexts-result", "ls", "-A", "/got"]);
+    assert_eq!(seen.trim(), "base\nown\nshared");
+    for id in shoal(&["images", "-q", "contexts_*"]).lines() {
+        shoal(&["rmi", "-f", id]);
+    }
+}

@@ -15,6 +15,9 @@ pub struct BuildImage {
     /// Set build-time variables; without a value, that of the environment
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub build_arg: Vec<String>,
+    /// Additional build context: a directory, or "docker-image://IMAGE"
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub build_context: Vec<String>,
     /// Name of the Dockerfile, or "-" to read it from stdin (default: "PATH/Dockerfile")
     #[arg(short, long)]
     pub file: Option<String>,

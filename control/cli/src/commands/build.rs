@@ -20,12 +20,21 @@ use context::Context;
 use hyper::header::HeaderName;
 use known::Known;
 use serde_json::json;
-use shoal_stackfile::{Build, SecretSource};
-use std::{collections::BTreeMap, env, fs, io, path::Path, sync::Arc};
+use shoal_stackfile::{Build, BuildContext, SecretSource};
+use std::{
+    collections::BTreeMap,
+    env, fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 use zeroize::Zeroizing;
 
 /// All secrets of a build together, bytes. They travel in a header.
 const MAX_SECRETS: usize = 500 << 10;
+
+/// An older daemon would ignore additional contexts, and pull images of their names. So it is told to
+/// look for this Dockerfile, and fails.
+const TOO_OLD: &str = "(additional build contexts need Shoal 0.5 on the node)";
 
 /// The contents of a build's secrets, by their ids.
 pub(super) type Secrets = BTreeMap<String, Zeroizing<Vec<u8>>>;
@@ -57,6 +66,12 @@ pub(super) async fn run(client: &Client, args: BuildImage) -> CliResult<()> {
         parameters: parameters.collect(),
         ..Build::default()
     };
+    for (name, value) in args.build_context.iter().map(pair) {
+        let context = value.unwrap_or_default().parse::<BuildContext>();
+        let context =
+            context.map_err(|why| CliError::io(format!("--build-context {name}"), why))?;
+        build.contexts.insert(name, context);
+    }
     let unreadable = |error| CliError::io("read the Dockerfile", error);
     match args.file.as_deref() {
         Some("-") => build.inline = Some(io::read_to_string(io::stdin()).map_err(unreadable)?),
@@ -111,22 +126,26 @@ pub(super) async fn image(
             "the context {name} is no directory: fetch its files first"
         )));
     }
-    let home = name.strip_prefix("~/").zip(env::var_os("HOME"));
-    let path =
-        home.map_or_else(|| directory.join(name), |(rest, home)| Path::new(&home).join(rest));
+    let path = locate(directory, name);
     let context = Context::open(&path, build.dockerfile.as_deref(), build.inline.as_deref());
-    let context = context.map_err(|error| CliError::io("unable to prepare context", error))?;
+    let mut context = context.map_err(|error| CliError::io("unable to prepare context", error))?;
+    let additional = add_contexts(&mut context, directory, build)?;
     let mut args = BTreeMap::from_iter(client.settings().proxies(client.host()));
     args.extend(build.args.clone());
-    let own = [
-        ("dockerfile", context.dockerfile.clone()),
-        ("buildargs", json!(args).to_string()),
-        ("labels", json!(build.labels).to_string()),
-    ];
+    let mut own =
+        vec![("buildargs", json!(args).to_string()), ("labels", json!(build.labels).to_string())];
+    if build.contexts.is_empty() {
+        own.push(("dockerfile", context.dockerfile.clone()));
+    } else {
+        own.push(("dockerfile", TOO_OLD.to_owned()));
+        own.push(("shoal-dockerfile", context.dockerfile.clone()));
+        own.push(("shoal-contexts", additional.clone()));
+    }
     let query =
         own.iter().chain(&build.parameters).map(|(key, it)| format!("{key}={}", escape(it)));
     let path = format!("/build?{}", Vec::from_iter(query).join("&"));
-    let mentioned = format!("{} {}", String::from_utf8_lossy(&context.text), own[1].1);
+    let mentioned =
+        format!("{} {} {additional}", String::from_utf8_lossy(&context.text), json!(args));
     let logins = Credentials::new(client.settings()).header_for_build(&mentioned)?;
     let secrets = secrets_header(secrets)?;
     let headers = [("x-registry-config", &*logins), ("shoal-build-secrets", &**secrets)];
@@ -149,6 +168,31 @@ pub(super) async fn image(
     let result = messages::show_with_result(response, shown).await?;
     let id = Some(at(&result, "/ID").to_owned()).filter(|id| !id.is_empty());
     id.ok_or_else(|| CliError::usage("the build has ended without an image"))
+}
+
+fn locate(directory: &Path, name: &str) -> PathBuf {
+    let home = name.strip_prefix("~/").zip(env::var_os("HOME"));
+    home.map_or_else(|| directory.join(name), |(rest, home)| Path::new(&home).join(rest))
+}
+
+/// Adds the directories of the additional contexts, and returns the parameter that describes them all.
+fn add_contexts(context: &mut Context, directory: &Path, build: &Build) -> CliResult<String> {
+    let mut described = BTreeMap::new();
+    for (name, one) in &build.contexts {
+        let what = format!("build context {name}");
+        let description = match one {
+            BuildContext::Directory(path) => {
+                let number = context.add_directory(&locate(directory, path));
+                json!({ "Directory": number.map_err(|error| CliError::io(what, error))? })
+            }
+            BuildContext::Image(image) => json!({ "Image": image }),
+            BuildContext::Service(_) => {
+                return Err(CliError::io(what, "only a stack file can name a service"));
+            }
+        };
+        described.insert(name, description);
+    }
+    Ok(json!(described).to_string())
 }
 
 fn secrets_header(secrets: &Secrets) -> CliResult<Zeroizing<String>> {

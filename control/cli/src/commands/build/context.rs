@@ -12,11 +12,16 @@ const IGNORE_FILE: &str = ".dockerignore";
 const USUAL_NAMES: [&str; 3] = ["Dockerfile", "dockerfile", "Containerfile"];
 /// The name in the archive of a Dockerfile that is not in the directory, or is ignored there.
 const ADDED: &str = ".dockerfile.shoal";
+/// The directory in the archive that has the additional contexts, by their numbers.
+const ADDITIONAL: &str = ".shoal-contexts";
 
 /// A directory and its Dockerfile.
 pub(super) struct Context {
     directory: PathBuf,
     ignored: Ignored,
+    /// Where its files are in the archive. Empty, except for an additional context.
+    prefix: PathBuf,
+    additional: Vec<Context>,
     /// The Dockerfile's text.
     pub(super) text: Vec<u8>,
     /// Its path in the archive.
@@ -55,23 +60,32 @@ impl Context {
         let within = real.as_deref().and_then(|real| real.strip_prefix(&directory).ok()?.to_str());
         let dockerfile = within.filter(|path| !ignored.has(path)).unwrap_or(ADDED).to_owned();
         let key = hex::encode(Sha256::digest(format!("{directory:?} {rules:?}")));
-        Ok(Context { directory, ignored, text, dockerfile, key })
+        Ok(Context {
+            directory,
+            ignored,
+            text,
+            dockerfile,
+            key,
+            prefix: PathBuf::new(),
+            additional: Vec::new(),
+        })
+    }
+
+    /// Adds a further context, which has a `.dockerignore` of its own, and returns its number.
+    pub(super) fn add_directory(&mut self, directory: &Path) -> io::Result<usize> {
+        let number = self.additional.len();
+        let prefix = Path::new(ADDITIONAL).join(number.to_string());
+        let opened = Context::open(directory, None, Some(""))?;
+        self.additional.push(Context { prefix, dockerfile: String::new(), ..opened });
+        Ok(number)
     }
 
     pub(super) fn pack(&self, out: impl Write, mut known: Option<Known>) -> io::Result<()> {
         let mut tar = Builder::new(out);
-        let mut directories = vec![PathBuf::new()];
-        while let Some(directory) = directories.pop() {
-            let whole = self.directory.join(&directory);
-            let names =
-                fs::read_dir(&whole).and_then(|all| all.map(|it| Ok(it?.file_name())).collect());
-            let mut names: Vec<_> = names.map_err(at(&whole))?;
-            names.sort();
-            for path in names.into_iter().map(|name| directory.join(name)) {
-                let enters = self.add(&mut tar, &path, known.as_mut());
-                let enters = enters.map_err(at(&self.directory.join(&path)))?;
-                directories.extend(enters.then_some(path));
-            }
+        self.add_all(&mut tar, known.as_mut())?;
+        for context in &self.additional {
+            tar.append_dir(&context.prefix, &context.directory)?;
+            context.add_all(&mut tar, known.as_mut())?;
         }
         // The patterns have been applied. These keep the two added files out of the image.
         if self.dockerfile == ADDED {
@@ -82,6 +96,27 @@ impl Context {
         }
         known.map(|known| known.finish(&mut tar)).transpose()?;
         tar.into_inner()?.flush()
+    }
+
+    fn add_all(
+        &self,
+        tar: &mut Builder<impl Write>,
+        mut known: Option<&mut Known>,
+    ) -> io::Result<()> {
+        let mut directories = vec![PathBuf::new()];
+        while let Some(directory) = directories.pop() {
+            let whole = self.directory.join(&directory);
+            let names =
+                fs::read_dir(&whole).and_then(|all| all.map(|it| Ok(it?.file_name())).collect());
+            let mut names: Vec<_> = names.map_err(at(&whole))?;
+            names.sort();
+            for path in names.into_iter().map(|name| directory.join(name)) {
+                let enters = self.add(tar, &path, known.as_deref_mut());
+                let enters = enters.map_err(at(&self.directory.join(&path)))?;
+                directories.extend(enters.then_some(path));
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether the path is a directory that may have something to send.
@@ -98,6 +133,7 @@ impl Context {
         {
             return Ok(found.is_dir() && self.ignored.may_spare_below(&name));
         }
+        let path = &self.prefix.join(path);
         let mut header = Header::new_gnu();
         header.set_metadata_in_mode(&found, HeaderMode::Complete);
         // As with Docker, the files are root's.

@@ -19,7 +19,7 @@ use crate::{
 };
 use serde_json::Value;
 use shoal_common::{SHORT_ID, short_id};
-use shoal_stackfile::Build;
+use shoal_stackfile::{Build, BuildContext};
 use std::collections::BTreeMap;
 
 /// The services' images, by their short names.
@@ -106,7 +106,12 @@ impl Maker<'_> {
     async fn build(&self) -> CliResult<Images> {
         let (built, order) = (self.project.with_build(), self.project.order()?);
         let services = order.into_iter().filter(|service| built.contains_key(service));
-        let builds = services.map(|service| Ok((self.project.build(&service)?, service)));
+        let mut ordered = Vec::new();
+        for service in services {
+            self.add_after_contexts(service, &mut Vec::new(), &mut ordered)?;
+        }
+        let builds =
+            ordered.into_iter().map(|service| Ok((self.project.build(&service)?, service)));
         let builds: Vec<((Build, build::Secrets), String)> = builds.collect::<CliResult<_>>()?;
         if builds.is_empty() {
             eprintln!("Warning: no service has `build`, so --build builds nothing");
@@ -125,6 +130,7 @@ impl Maker<'_> {
                 Some((_, id)) => id.clone(),
                 None => {
                     println!("Building {service}");
+                    let build = &with_images(build, &images);
                     let id =
                         build::image(self.client, self.project.directory(), build, secrets, shown)
                             .await;
@@ -135,6 +141,34 @@ impl Maker<'_> {
             ids.push((build, id));
         }
         Ok(images)
+    }
+
+    /// Adds a service to `ordered`, after those whose images are its additional contexts.
+    fn add_after_contexts(
+        &self,
+        service: String,
+        waiting: &mut Vec<String>,
+        ordered: &mut Vec<String>,
+    ) -> CliResult<()> {
+        if ordered.contains(&service) {
+            return Ok(());
+        }
+        let key = format!("services.{service}.build.additional_contexts");
+        waiting.push(service.clone());
+        for context in self.project.build(&service)?.0.contexts.into_values() {
+            let BuildContext::Service(other) = context else { continue };
+            if waiting.contains(&other) {
+                return Err(CliError::io(key, format!("service:{other} needs this image itself")));
+            }
+            if !self.project.with_build().contains_key(&other) {
+                let text = format!("no service {other} with `build` is in the active profiles");
+                return Err(CliError::io(key, text));
+            }
+            self.add_after_contexts(other, waiting, ordered)?;
+        }
+        waiting.pop();
+        ordered.push(service);
+        Ok(())
     }
 
     async fn tag(&self, service: &str, id: &str) -> CliResult<Placed> {
@@ -210,4 +244,15 @@ impl Maker<'_> {
             _ => Ok(None),
         }
     }
+}
+
+/// The build with images in the place of the services among its contexts, which are built by now.
+fn with_images(build: &Build, images: &Images) -> Build {
+    let mut build = build.clone();
+    for context in build.contexts.values_mut() {
+        if let BuildContext::Service(service) = context {
+            *context = BuildContext::Image(images[service].name.clone());
+        }
+    }
+    build
 }
