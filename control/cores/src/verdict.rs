@@ -99,7 +99,8 @@ impl Judge {
         let status = service.update_status.as_ref()?;
         if !progress.is_empty() {
             next.figures = trial.figures(outcome, history);
-            message = format!("{message}: {}", next.figures);
+            let note = crate::orchestrator::room::note_in(&status.message);
+            message = format!("{message}: {}{note}", next.figures);
             match outcome {
                 Outcome::Passed => next.passed += 1,
                 Outcome::Undecided => next.undecided += 1,

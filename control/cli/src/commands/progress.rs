@@ -91,6 +91,9 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
             let hint = format!("`shoal service explain {name}` shows the cause");
             return Err(CliError::usage(format!("{what}\n{hint}")));
         }
+        if let Some(note) = changed_order(&service) {
+            printer.print("order", note.to_owned());
+        }
         let undone = change == Change::Update && state.starts_with("rollback");
         let label = at(&service, &format!("/Spec/Labels/{}", shoal_model::VERIFY_LABEL));
         let is_verified = label.trim().eq_ignore_ascii_case("true");
@@ -148,6 +151,11 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
 pub(super) fn monitor(service: &Value) -> Duration {
     let given = u64::try_from(number(service, "/Spec/UpdateConfig/Monitor"));
     given.ok().filter(|n| *n > 0).map_or(MONITOR, Duration::from_nanos)
+}
+
+/// The leader's note on a `start-first` update that has had to stop a task first.
+fn changed_order(service: &Value) -> Option<&str> {
+    at(service, "/UpdateStatus/Message").split(['(', ')']).find(|it| it.starts_with("stop-first"))
 }
 
 /// Why the update of a service has ended badly, if it has.

@@ -20,6 +20,7 @@ mod regroup;
 mod replicated;
 mod restart;
 mod revision;
+pub(crate) mod room;
 mod scheduled;
 mod slots;
 mod stacks;

@@ -17,7 +17,7 @@ use super::{
     plan::{NewTask, Plan, SlotId},
     probation,
     reconcile_slot::{Outdated, waiting_task},
-    revision,
+    revision, room,
     slots::{Slots, live},
 };
 use crate::{spec::nanos, stale_nodes::with_reason};
@@ -204,6 +204,9 @@ fn continue_update<'a>(
         let (task, err) = (String::new(), verdict.figures.clone());
         let failure = UpdateFailure { task, err, ended: plan.now };
         return fail(plan, service, status, &settings, &because, failure);
+    }
+    if room::matters(service) && room::make(plan, service, status, slots, &outdated) {
+        return;
     }
     // The first step waits until the judge has stored the old tasks' past.
     if service.is_on_probation()
@@ -421,7 +424,8 @@ fn monitor_replaced(
             }
             _ => String::new(),
         });
-        let message = format!("{message}{}", verdicts.unwrap_or_default());
+        let note = room::note_in(&status.message);
+        let message = format!("{message}{note}{}", verdicts.unwrap_or_default());
         let completed = Some(plan.now);
         set_status(plan, service, UpdateStatus { state, message, completed, ..status.clone() });
     } else if status.monitored_until.is_none() {

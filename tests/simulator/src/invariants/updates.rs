@@ -117,7 +117,7 @@ fn leaves(state: &State, service: &Service, task: &Task) -> bool {
 }
 
 /// With `start-first` a healthy task is stopped only when a new one runs in its slot, unless it has
-/// a volume.
+/// a volume, or the new one needs its room.
 fn stopped(step: &Step<'_>, service: &Service, old: &Task, new: &Task) -> Verdict {
     let by_update = old.desired <= TaskState::Running
         && new.desired == TaskState::Shutdown
@@ -125,7 +125,11 @@ fn stopped(step: &Step<'_>, service: &Service, old: &Task, new: &Task) -> Verdic
         && !may_be_current(service, old)
         && !may_be_lost(step.state, old, step.txn.read)
         && !leaves(step.state, service, old);
-    if !by_update || !starts_first(service) || volume_of(old).is_some() {
+    if !by_update
+        || !starts_first(service)
+        || volume_of(old).is_some()
+        || makes_room(step, service, new)
+    {
         return Ok(());
     }
     let order = |t: &Task| step.tasks.get(&t.id).map(|f| f.order);
@@ -139,4 +143,19 @@ fn stopped(step: &Step<'_>, service: &Service, old: &Task, new: &Task) -> Verdic
         true => Ok(()),
         false => Err(format!("{} is stopped before a new task of its slot runs", old.id)),
     }
+}
+
+/// Whether the update says that it lacks room, and the scheduler has rejected the slot's new task.
+fn makes_room(step: &Step<'_>, service: &Service, stopped: &Task) -> bool {
+    let was_rejected = |task: &Task| {
+        task.service_id == service.id
+            && task.id != stopped.id
+            && slot_of(task) == slot_of(stopped)
+            && (task.status.state == TaskState::Pending && !task.status.err.is_empty()
+                // It may have found a node after the orchestrator's state.
+                || task.status.state > TaskState::Pending && task.meta.version > step.txn.read)
+    };
+    service.update_status.as_ref().is_some_and(|status| status.message.contains("(stop-first"))
+        && (step.others_of_slot(stopped).iter().any(|task| was_rejected(task))
+            || step.old.iter().any(|old| matches!(old, Some(Object::Task(t)) if was_rejected(t))))
 }

@@ -10,6 +10,7 @@ use shoal_model::{
 };
 
 mod rollback;
+mod room;
 mod start_first;
 
 fn three_nodes() -> World {
