@@ -110,6 +110,9 @@ pub trait Swarm: Send + Sync + 'static {
     /// Changes the cluster. Returns the id of the object that was created, or an empty text.
     async fn call(&self, call: ControlCall) -> Result<String, ControlError>;
 
+    /// Makes a change only in a copy of the state, or fails as [`Swarm::call`] would. Blocks.
+    fn rehearse(&self, copy: &mut State, call: ControlCall) -> Result<(), ControlError>;
+
     /// Streams the logs of tasks from their nodes. The stream ends after the present lines. With
     /// `follow` it ends when the tasks have ended, and for a service it never ends.
     async fn service_logs(

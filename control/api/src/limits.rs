@@ -35,9 +35,16 @@ impl Limits {
 
     /// Refuses a change that the client may not make.
     pub(crate) fn check(&self, ctx: &ApiContext, call: &ControlCall) -> Result<(), ApiError> {
+        if self.0.is_none() {
+            return Ok(());
+        }
+        ctx.read(|state| self.check_in(state, call))?
+    }
+
+    /// The same for a given state.
+    pub(crate) fn check_in(&self, state: &State, call: &ControlCall) -> Result<(), ApiError> {
         let Some(permit) = &self.0 else { return Ok(()) };
-        let verdict = ctx.read(|state| Scope::new(state, permit).check_call(call))?;
-        verdict.map_err(|why| forbidden(permit, why))
+        Scope::new(state, permit).check_call(call).map_err(|why| forbidden(permit, why))
     }
 
     /// Makes a change if the client may.

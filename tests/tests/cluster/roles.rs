@@ -90,6 +90,10 @@ fn a_deployer_deploys_its_stack_with_both_clients_and_finds_no_way_out() {
         "1/1",
     );
 
+    let asks_too_much = "echo 'services: { a: { image: web:1, cap_add: [SYS_ADMIN] } }' |
+        shoal stack deploy --dry-run -c - votes";
+    sh_fails(node, &by("ci", asks_too_much), "service votes_a: not allowed for the deployer");
+
     // Both clients reach a task on the other node.
     sh(
         node,

@@ -133,6 +133,50 @@ networks: { default: { driver: bridge } }
 }
 
 #[test]
+fn what_the_leader_would_reject_stops_a_dry_run_and_a_deployment_before_any_change() {
+    let file = "
+services:
+  a: { BASE, secrets: [key], configs: [key], ports: ['18477:80'] }
+  b: { BASE, ports: ['18477:80'] }
+  c: { BASE, deploy: { placement: { constraints: [nonsense] } } }
+  vpn: { BASE, ports: ['51820:51820/udp'] }
+secrets: { key: { file: base.yml } }
+configs: { key: { file: base.yml } }
+";
+    let cluster = cluster();
+    let stack = Stack::new(&cluster, "checked", file);
+    for flag in ["--dry-run", "--detach"] {
+        let error = stack.deploy(&[flag]).unwrap_err();
+        for expected in [
+            "port '18477' is already in use by service 'checked_a'",
+            "service checked_c: ",
+            "port 51820/udp is the cluster's data path port",
+            "--data-path-port",
+        ] {
+            assert!(error.contains(expected), "{error}");
+        }
+        assert!(!error.contains("service checked_a: "), "{error}");
+        assert_eq!(["service", "network", "secret", "config"].map(|kind| stack.has(kind)), [""; 4]);
+    }
+}
+
+#[test]
+fn a_start_first_update_with_a_host_port_stops_the_old_task_first_and_says_so() {
+    let file = "
+services:
+  app:
+    BASE
+    ports: [{ target: 80, published: 18478, mode: host }]
+    deploy: { mode: global, update_config: { order: start-first } }
+";
+    let cluster = cluster();
+    let stack = Stack::new(&cluster, "crowded", file);
+    stack.deploy(&[]).unwrap();
+    let said = stack.shoal("service update --force crowded_app");
+    assert!(said.contains("order: stop-first, as no node has room"), "{said}");
+}
+
+#[test]
 fn edited_files_are_rolled_out_and_a_dry_run_names_the_tasks_that_are_then_replaced() {
     let file = "
 services:

@@ -143,6 +143,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET /volumes/{*}", ReadOnlySocket, Nothing, All),
     route("GET /shoal/identity", Readers, Nothing, All),
     route("POST /shoal/services/{}/preview", Deployers, Service, All),
+    route("POST /shoal/services/check", Deployers, Nothing, All),
     route("POST /shoal/secrets/{}/preview", Deployers, Secret, All),
     route("POST /shoal/configs/{}/preview", Deployers, Config, All),
     route("GET /shoal/services/{}/explanation", Readers, Service, All),

@@ -147,6 +147,11 @@ impl Swarm for MemorySwarm {
         }
     }
 
+    /// This cluster has no leader whose checks could be run.
+    fn rehearse(&self, _: &mut State, _: ControlCall) -> Result<(), ControlError> {
+        Ok(())
+    }
+
     async fn service_logs(
         &self,
         of: LogSelector,

@@ -31,6 +31,7 @@ mod pull;
 mod schedules;
 mod service_usage;
 mod services;
+mod stack_check;
 mod swarm;
 mod system;
 mod tasks;
@@ -60,6 +61,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(swarm::routes())
         .merge(nodes::routes())
         .merge(services::routes())
+        .merge(stack_check::routes())
         .merge(service_usage::routes())
         .merge(tasks::routes())
         .merge(networks::routes())

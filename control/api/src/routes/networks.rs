@@ -240,20 +240,7 @@ async fn create(State(ctx): State<ApiContext>, limits: Limits, body: Body) -> An
         labels::checked(Place::Network, &borrowed_labels(request.labels.as_ref()), &[])?;
     warnings.extend(of_labels.iter().cloned());
     let taken = || ApiError::conflict(format!("network with name {name} already exists"));
-    let for_cluster = match request.driver.as_deref() {
-        // The driver has no meaning then.
-        _ if request.config_only == Some(true) => false,
-        Some("overlay") => {
-            warnings.extend(overlay::check(&request)?);
-            true
-        }
-        _ if request.scope.as_deref() == Some("swarm") => {
-            node_local::check(&ctx, &request)?;
-            true
-        }
-        _ => false,
-    };
-    let id = if for_cluster {
+    let id = if is_for_cluster(&ctx, &request, &mut warnings)? {
         if local_names(&ctx).iter().any(|(_, taken)| *taken == name) {
             return Err(taken());
         }
@@ -268,6 +255,27 @@ async fn create(State(ctx): State<ApiContext>, limits: Limits, body: Body) -> An
         id
     };
     Ok(labels::warned(created(json!({ "Id": id, "Warning": warnings.join("; ") })), &of_labels))
+}
+
+/// Whether a new network belongs to the cluster. If so, checks the options of its driver.
+pub(super) fn is_for_cluster(
+    ctx: &ApiContext,
+    request: &docker::NetworkCreateRequest,
+    warnings: &mut Vec<String>,
+) -> Result<bool, ApiError> {
+    Ok(match request.driver.as_deref() {
+        // The driver has no meaning then.
+        _ if request.config_only == Some(true) => false,
+        Some("overlay") => {
+            warnings.extend(overlay::check(request)?);
+            true
+        }
+        _ if request.scope.as_deref() == Some("swarm") => {
+            node_local::check(ctx, request)?;
+            true
+        }
+        _ => false,
+    })
 }
 
 async fn remove(

@@ -231,6 +231,12 @@ fn ignored_options(state: &shoal_model::State, spec: &docker::ServiceSpec) -> Ve
 /// calls the swarm.
 async fn specification(body: Body) -> Result<Parsed<docker::ServiceSpec>, ApiError> {
     let Parsed { value, unknown } = params::given(body).await?;
+    Ok(Parsed { value: canonical_and_checked(value)?, unknown })
+}
+
+pub(super) fn canonical_and_checked(
+    value: docker::ServiceSpec,
+) -> Result<docker::ServiceSpec, ApiError> {
     let value =
         canonical::specification(value).map_err(|e| ApiError::bad(format!("invalid JSON: {e}")))?;
     let template = value.task_template.as_ref();
@@ -242,7 +248,7 @@ async fn specification(body: Body) -> Result<Parsed<docker::ServiceSpec>, ApiErr
     if let Some(container) = template.and_then(|t| t.container_spec.as_ref()) {
         check_container(container)?;
     }
-    Ok(Parsed { value, unknown })
+    Ok(value)
 }
 
 /// Refuses what no node could run: its tasks would be rejected again and again.

@@ -3,6 +3,7 @@
 mod as_compose;
 mod binds;
 mod bridges;
+mod cluster_check;
 mod deploy;
 mod images;
 mod label_check;

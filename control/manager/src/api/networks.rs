@@ -11,7 +11,7 @@ use shoal_cores::{
 };
 use shoal_identity::id;
 use shoal_model::{
-    ApplyError, Change, ControlError, ErrorKind, Meta, Network, Object, ObjectKind, Service,
+    ApplyError, Change, ControlError, ErrorKind, Meta, Network, Object, ObjectKind, Service, State,
     docker, requested_ports,
 };
 use shoal_store::StoreError;
@@ -29,7 +29,7 @@ impl Manager {
     ) -> Result<String, ControlError> {
         validate::network(&spec)?;
         for attempt in 1.. {
-            let network = self.network_for(&spec)?;
+            let network = self.store().read(|state| new_network(state, &spec))?;
             let id = network.id.clone();
             let change = Change::Put(Object::Network(Box::new(network)));
             match self.store().propose(vec![change]).await {
@@ -46,30 +46,6 @@ impl Manager {
             }
         }
         unreachable!("the last attempt returns")
-    }
-
-    fn network_for(&self, spec: &docker::NetworkCreateRequest) -> Result<Network, ControlError> {
-        self.store().read(|state| {
-            crate::leader::format::check_network(state, spec)?;
-            // The case of letters makes no other name: DNS ignores it.
-            let same = |other: &Network| other.name().eq_ignore_ascii_case(&spec.name);
-            if state.networks.values().any(same) {
-                return Err(taken(&spec.name));
-            }
-            let ingress = spec.ingress == Some(true);
-            if let Some(other) = state.ingress().filter(|_| ingress) {
-                let id = other.id.clone();
-                return Err(refuse(ErrorKind::AlreadyExists, ApplyError::IngressPresent { id }));
-            }
-            let (subnet, subnet6) = allocate_subnet(state, spec).map_err(|error| match error {
-                SubnetError::Exhausted { .. } | SubnetError::NoCluster => {
-                    refuse(ErrorKind::FailedPrecondition, error)
-                }
-                SubnetError::Invalid { .. } | SubnetError::Overlap { .. } => invalid(error),
-            })?;
-            let meta = Meta::default();
-            Ok(Network { id: id::new(), meta, spec: spec.clone(), ingress, subnet, subnet6 })
-        })
     }
 
     /// Removes a network that no service, no task and no rollback needs. Stopping tasks do not count
@@ -113,6 +89,31 @@ impl Manager {
         let change = Change::Delete(ObjectKind::Network, id.to_owned());
         self.store().propose(vec![change]).await.map_err(from_store).map(drop)
     }
+}
+
+pub(super) fn new_network(
+    state: &State,
+    spec: &docker::NetworkCreateRequest,
+) -> Result<Network, ControlError> {
+    crate::leader::format::check_network(state, spec)?;
+    // The case of letters makes no other name: DNS ignores it.
+    let same = |other: &Network| other.name().eq_ignore_ascii_case(&spec.name);
+    if state.networks.values().any(same) {
+        return Err(taken(&spec.name));
+    }
+    let ingress = spec.ingress == Some(true);
+    if let Some(other) = state.ingress().filter(|_| ingress) {
+        let id = other.id.clone();
+        return Err(refuse(ErrorKind::AlreadyExists, ApplyError::IngressPresent { id }));
+    }
+    let (subnet, subnet6) = allocate_subnet(state, spec).map_err(|error| match error {
+        SubnetError::Exhausted { .. } | SubnetError::NoCluster => {
+            refuse(ErrorKind::FailedPrecondition, error)
+        }
+        SubnetError::Invalid { .. } | SubnetError::Overlap { .. } => invalid(error),
+    })?;
+    let meta = Meta::default();
+    Ok(Network { id: id::new(), meta, spec: spec.clone(), ingress, subnet, subnet6 })
 }
 
 /// Docker's daemon refuses this itself, so the text has no gRPC code.

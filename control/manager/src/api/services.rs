@@ -11,10 +11,11 @@ use crate::{
     error::{from_store, invalid, not_found, out_of_sequence, refuse},
     sessions::{broker::LogStream, images::image_name},
 };
+use parking_lot::Mutex;
 use shoal_common::boxed;
 use shoal_cores::{
-    Revision, check_existence, check_ports, check_ports_unneeded, endpoint_without_allocation,
-    revise, roll_back, take_rebalance_once,
+    Revision, TableBudget, check_existence, check_ports, check_ports_unneeded,
+    endpoint_without_allocation, revise, roll_back, take_rebalance_once,
 };
 use shoal_identity::id;
 use shoal_model::{
@@ -61,39 +62,44 @@ impl Manager {
         spec: docker::ServiceSpec,
         auth: RegistryAuth,
     ) -> Result<String, ControlError> {
-        shoal_model::admit_labels(&spec, None).map_err(invalid)?;
-        validate::service(&spec)?;
-        let spec = with_scaled_replicas(None, validate::filled(spec));
-        let service = self.store().read(|state| {
-            let mut spec = resolved(state, spec)?;
-            let name = spec.name.as_deref().unwrap_or_default();
-            if let Some(other) = state.service_with_dns_name(name) {
-                let name = other.name();
-                return Err(refuse(
-                    ErrorKind::AlreadyExists,
-                    format!(
-                        "name conflicts with an existing object: service {name} already exists"
-                    ),
-                ));
-            }
-            check_against_others(state, None, &spec)?;
-            self.0.budget.lock().check(state, None, &spec).map_err(invalid)?;
-            let rebalance = take_rebalance_once(&mut spec);
-            // A service that needs neither a VIP nor a port is complete with this transaction.
-            // Otherwise the allocator fills in its endpoint.
-            let endpoint = endpoint_without_allocation(&spec);
-            let new = Service::new(id::new(), spec, clock::now());
-            let replaced_version = Some(state.version);
-            let mut service = Service { rebalance, endpoint, replaced_version, ..new.clone() };
-            auth.apply_to(&new, &mut service);
-            service.image_id = self.loaded_image(&service.spec);
-            validate::size(state, &service)?;
-            Ok(service)
-        })?;
+        let spec = admitted(spec)?;
+        let service = self.store().read(|state| self.created(state, &self.0.budget, spec, auth))?;
         let id = service.id.clone();
         let change = Change::Put(Object::Service(Arc::new(service)));
         self.store().propose(vec![change]).await.map_err(from_store)?;
         Ok(id)
+    }
+
+    /// The new service for a specification that was [`admitted`].
+    pub(super) fn created(
+        &self,
+        state: &State,
+        budget: &Mutex<TableBudget>,
+        spec: docker::ServiceSpec,
+        auth: RegistryAuth,
+    ) -> Result<Service, ControlError> {
+        let mut spec = resolved(state, spec)?;
+        let name = spec.name.as_deref().unwrap_or_default();
+        if let Some(other) = state.service_with_dns_name(name) {
+            let name = other.name();
+            return Err(refuse(
+                ErrorKind::AlreadyExists,
+                format!("name conflicts with an existing object: service {name} already exists"),
+            ));
+        }
+        check_against_others(state, None, &spec)?;
+        budget.lock().check(state, None, &spec).map_err(invalid)?;
+        let rebalance = take_rebalance_once(&mut spec);
+        // A service that needs neither a VIP nor a port is complete with this transaction.
+        // Otherwise the allocator fills in its endpoint.
+        let endpoint = endpoint_without_allocation(&spec);
+        let new = Service::new(id::new(), spec, clock::now());
+        let replaced_version = Some(state.version);
+        let mut service = Service { rebalance, endpoint, replaced_version, ..new.clone() };
+        auth.apply_to(&new, &mut service);
+        service.image_id = self.loaded_image(&service.spec);
+        validate::size(state, &service)?;
+        Ok(service)
     }
 
     /// Replaces a service's specification by `spec`. With `rollback`, restores the previous
@@ -126,7 +132,8 @@ impl Manager {
         let mut refusal = None;
         // The managers may change the service meanwhile, for example the status of its update.
         let changed = edit::change(self.store(), |state| {
-            match self.updated(state, id, version, spec.clone(), rollback, auth.clone()) {
+            let spec = (!rollback).then(|| spec.clone());
+            match self.updated(state, &self.0.budget, id, version, spec, auth.clone()) {
                 Ok(service) => Some(vec![Change::Put(Object::Service(Arc::new(service)))]),
                 Err(error) => {
                     refusal = Some(error);
@@ -138,14 +145,14 @@ impl Manager {
         refusal.map_or(Ok(()), Err)
     }
 
-    /// The service with a new specification, or with its previous one.
-    fn updated(
+    /// The service with a new specification, or for `None` with its previous one.
+    pub(super) fn updated(
         &self,
         state: &State,
+        budget: &Mutex<TableBudget>,
         id: &str,
         version: u64,
-        spec: docker::ServiceSpec,
-        rollback: bool,
+        spec: Option<docker::ServiceSpec>,
         auth: RegistryAuth,
     ) -> Result<Service, ControlError> {
         let present = state.services.get(id).ok_or_else(|| not_found(ObjectKind::Service, id))?;
@@ -155,12 +162,8 @@ impl Manager {
             return Err(out_of_sequence());
         }
         let now = clock::now();
-        let mut service = if rollback {
-            roll_back(present, now).ok_or_else(|| {
-                let text = format!("service {id} does not have a previous spec");
-                refuse(ErrorKind::FailedPrecondition, text)
-            })?
-        } else {
+        let rollback = spec.is_none();
+        let mut service = if let Some(spec) = spec {
             shoal_model::admit_labels(&spec, Some(&present.spec)).map_err(invalid)?;
             let mut spec = resolved(state, validate::filled(spec))?;
             let rebalance = take_rebalance_once(&mut spec) || present.rebalance;
@@ -176,6 +179,11 @@ impl Manager {
                 revision::restore_version(state, present, &mut service);
             }
             service
+        } else {
+            roll_back(present, now).ok_or_else(|| {
+                let text = format!("service {id} does not have a previous spec");
+                refuse(ErrorKind::FailedPrecondition, text)
+            })?
         };
         auth.apply_to(present, &mut service);
         if service.spec.name != present.spec.name {
@@ -191,7 +199,7 @@ impl Manager {
         } else {
             check_against_others(state, Some(id), &service.spec)?;
         }
-        self.0.budget.lock().check(state, Some(id), &service.spec).map_err(invalid)?;
+        budget.lock().check(state, Some(id), &service.spec).map_err(invalid)?;
         validate::size(state, &service)?;
         Ok(service)
     }
@@ -217,6 +225,13 @@ impl Manager {
     ) -> Result<LogStream, ControlError> {
         self.term()?.log_broker.subscribe(selector, options)
     }
+}
+
+/// A new service's specification with its defaults, after the checks that need no state.
+pub(super) fn admitted(spec: docker::ServiceSpec) -> Result<docker::ServiceSpec, ControlError> {
+    shoal_model::admit_labels(&spec, None).map_err(invalid)?;
+    validate::service(&spec)?;
+    Ok(with_scaled_replicas(None, validate::filled(spec)))
 }
 
 /// Checks a specification against the other objects of the cluster. `id` is that of its service, if

@@ -93,6 +93,14 @@ pub(crate) fn check_return(state: &State) -> Result<(), ControlError> {
 /// A new cluster has format 6 for its first day, too. So the first use of a feature that needs records
 /// migrates at once. With a manager of an earlier version the call itself is refused.
 pub(crate) async fn prepare_for(store: &Store, call: &ControlCall) -> Result<(), StoreError> {
+    if store.read(|state| migrates_for(state, call)) {
+        store.set_format(DataFormat::V7).await?;
+    }
+    Ok(())
+}
+
+/// Whether [`prepare_for`] migrates the state.
+pub(crate) fn migrates_for(state: &State, call: &ControlCall) -> bool {
     let needs_records = match call {
         ControlCall::CreateService { spec, .. } | ControlCall::UpdateService { spec, .. } => {
             wants_protection(spec)
@@ -104,12 +112,7 @@ pub(crate) async fn prepare_for(store: &Store, call: &ControlCall) -> Result<(),
         | ControlCall::Address(AddressCall::Create(_)) => true,
         _ => false,
     };
-    let may_migrate =
-        |state: &State| state.format() == DataFormat::V6 && check_managers(state, "").is_ok();
-    match needs_records && store.read(may_migrate) {
-        true => store.set_format(DataFormat::V7).await,
-        false => Ok(()),
-    }
+    needs_records && state.format() == DataFormat::V6 && check_managers(state, "").is_ok()
 }
 
 #[cfg(test)]

@@ -147,6 +147,10 @@ impl Swarm for Membership {
         })
     }
 
+    fn rehearse(&self, copy: &mut State, call: ControlCall) -> Result<(), ControlError> {
+        self.working_manager()?.rehearse(copy, call)
+    }
+
     async fn service_logs(
         &self,
         of: LogSelector,

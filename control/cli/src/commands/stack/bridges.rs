@@ -72,6 +72,11 @@ impl Bridges {
         Ok(Bridges(replacements))
     }
 
+    /// The requests that create the overlays.
+    pub(super) fn overlays(&self) -> impl Iterator<Item = Value> {
+        self.0.iter().map(|replacement| json!(replacement.overlay))
+    }
+
     pub(super) fn show(&self) {
         self.0.iter().for_each(|replacement| println!("Would replace {replacement}"));
     }

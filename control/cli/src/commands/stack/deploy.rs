@@ -43,6 +43,7 @@ pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
     let mut plan = Plan::make(client, args).await?;
     super::label_check::run(&plan)?;
     let bridges = super::bridges::Bridges::find(client, &plan.stack).await?;
+    super::cluster_check::run(client, &plan, &plan.versions, &plan.pruned, &bridges).await?;
     if plan.args.dry_run {
         bridges.show();
         return plan.show(client).await;

@@ -20,7 +20,7 @@ const MAX_NAME: usize = 64;
 pub(super) struct Version {
     /// `secret` or `config`.
     pub(super) kind: &'static str,
-    request: Value,
+    pub(super) request: Value,
     /// The object with this content, if the cluster has it.
     pub(super) present: Option<Value>,
     /// The stack's other versions.

@@ -1,0 +1,177 @@
+//! Tells whether the cluster would accept a deployment, by making its changes in a copy of the state.
+use super::{methods::post, networks, ok, services};
+use crate::{
+    context::ApiContext,
+    convert::{canonical, node_networks, volume_options},
+    error::{Answer, ApiError},
+    limits::Limits,
+    params,
+};
+use axum::{Router, body::Body, extract};
+use serde::Deserialize;
+use serde_json::json;
+use shoal_model::{ControlCall, DependencyKind, DependencySpec, RegistryAuth, State, docker};
+use tokio::{sync::Mutex, task::spawn_blocking};
+
+/// Begins the error for a deployment with problems. Clients tell it by that from a failed check.
+const REJECTED: &str = "the stack cannot be deployed:";
+/// Objects in one request. A larger deployment is not checked in advance.
+const MAX_OBJECTS: usize = 2_000;
+/// Problems in one response. The check ends there.
+const MAX_PROBLEMS: usize = 20;
+
+/// Held with the copy of the state, which may be large.
+static ONE_COPY: Mutex<()> = Mutex::const_new(());
+
+pub(super) fn routes() -> Router<ApiContext> {
+    Router::new().route("/shoal/services/check", post(check))
+}
+
+/// The changes, in the order in which they are made.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Deployment {
+    secrets: Vec<DependencySpec>,
+    configs: Vec<DependencySpec>,
+    /// Names of services.
+    removed: Vec<String>,
+    networks: Vec<docker::NetworkCreateRequest>,
+    /// Created or updated, by their names. They refer to secrets and configs by name, too.
+    services: Vec<docker::ServiceSpec>,
+    with_registry_auth: bool,
+}
+
+async fn check(
+    extract::State(ctx): extract::State<ApiContext>,
+    limits: Limits,
+    body: Body,
+) -> Answer {
+    let deployment: Deployment = params::json(body).await?;
+    let Deployment { secrets, configs, removed, networks, services, .. } = &deployment;
+    if secrets.len() + configs.len() + removed.len() + networks.len() + services.len() > MAX_OBJECTS
+    {
+        return Err(ApiError::bad(format!("a check takes at most {MAX_OBJECTS} objects")));
+    }
+    ctx.swarm.catch_up().await?;
+    let turn = ONE_COPY.lock().await;
+    let rehearse = move || {
+        let _turn = turn;
+        let copy = ctx.read(State::clone)?;
+        Rehearsal { ctx, limits, copy, problems: Vec::new() }.run(deployment)
+    };
+    spawn_blocking(rehearse).await??;
+    Ok(ok(json!({})))
+}
+
+struct Rehearsal {
+    ctx: ApiContext,
+    limits: Limits,
+    copy: State,
+    problems: Vec<ApiError>,
+}
+
+impl Rehearsal {
+    fn run(mut self, deployment: Deployment) -> Result<(), ApiError> {
+        let secrets = deployment.secrets.into_iter().map(|it| (DependencyKind::Secret, it));
+        let configs = deployment.configs.into_iter().map(|it| (DependencyKind::Config, it));
+        for (kind, spec) in secrets.chain(configs) {
+            self.attempt(&format!("{kind} {}", spec.name), |it| {
+                it.call(ControlCall::CreateDependency { kind, spec: Box::new(spec) })
+            });
+        }
+        for name in deployment.removed {
+            let Some(id) = self.id_of(&name) else { continue };
+            self.attempt(&format!("service {name}"), |it| {
+                it.call(ControlCall::RemoveService { id })
+            });
+        }
+        for request in deployment.networks {
+            self.attempt(&format!("network {}", request.name), |it| it.network(request));
+        }
+        // Services would only repeat that these objects are missing.
+        self.verdict()?;
+        for spec in deployment.services {
+            let what = format!("service {}", spec.name.as_deref().unwrap_or_default());
+            self.attempt(&what, |it| it.service(spec, deployment.with_registry_auth));
+        }
+        self.verdict()
+    }
+
+    fn attempt(&mut self, what: &str, change: impl FnOnce(&mut Self) -> Result<(), ApiError>) {
+        if self.problems.len() < MAX_PROBLEMS
+            && let Err(ApiError { status, message }) = change(self)
+        {
+            tracing::debug!(what, %status, "a deployment's change would be rejected");
+            let without_code =
+                message.strip_prefix("rpc error: ").and_then(|it| it.split_once(" desc = "));
+            let message = without_code.map_or(&*message, |(_, text)| text);
+            self.problems.push(ApiError::new(status, format!("{what}: {message}")));
+        }
+    }
+
+    fn verdict(&self) -> Result<(), ApiError> {
+        let Some(first) = self.problems.first() else { return Ok(()) };
+        let lines = String::from_iter(self.problems.iter().flat_map(|it| ["\n  ", &it.message]));
+        Err(ApiError::new(first.status, format!("{REJECTED}{lines}")))
+    }
+
+    fn call(&mut self, call: ControlCall) -> Result<(), ApiError> {
+        self.limits.check_in(&self.copy, &call)?;
+        Ok(self.ctx.swarm.rehearse(&mut self.copy, call)?)
+    }
+
+    /// Only of a service that the client may see.
+    fn id_of(&self, name: &str) -> Option<String> {
+        let service = self.copy.service_named(name)?;
+        let is_visible = self.limits.scope(&self.copy).is_none_or(|it| it.has_service(service));
+        is_visible.then(|| service.id.clone())
+    }
+
+    fn network(&mut self, request: docker::NetworkCreateRequest) -> Result<(), ApiError> {
+        let mut request = Box::new(request);
+        self.limits
+            .check_in(&self.copy, &ControlCall::CreateNetwork { request: request.clone() })?;
+        self.ctx.containers.complete_network(&mut request);
+        if networks::is_for_cluster(&self.ctx, &request, &mut Vec::new())? {
+            self.ctx.swarm.rehearse(&mut self.copy, ControlCall::CreateNetwork { request })?;
+        }
+        Ok(())
+    }
+
+    fn service(&mut self, spec: docker::ServiceSpec, has_login: bool) -> Result<(), ApiError> {
+        let mut spec = Box::new(services::canonical_and_checked(spec)?);
+        node_networks::names_for_ids(&mut spec, &networks::predefined_ids(&self.ctx));
+        self.set_file_ids(&mut spec);
+        let auth =
+            if has_login { RegistryAuth::New(Vec::new().into()) } else { RegistryAuth::Present };
+        let id = self.id_of(spec.name.as_deref().unwrap_or_default());
+        let Some(present) = id.and_then(|id| self.copy.services.get(&id)) else {
+            return self.call(ControlCall::CreateService { spec, auth });
+        };
+        volume_options::restore(&mut spec, &present.spec);
+        canonical::keep_tasks(&self.copy, &present.spec, &mut spec);
+        let id = present.id.clone();
+        let version = present.meta.version;
+        self.call(ControlCall::UpdateService { id, version, spec, rollback: false, auth })
+    }
+
+    /// The client cannot know the ids of the secrets and configs that only the copy has.
+    fn set_file_ids(&self, spec: &mut docker::ServiceSpec) {
+        let scope = self.limits.scope(&self.copy);
+        let set = |kind, name: Option<&str>, id: &mut Option<String>| {
+            if let Some(found) = self.copy.dependency_named(kind, name.unwrap_or_default())
+                && scope.as_ref().is_none_or(|scope| scope.has_dependency(found))
+            {
+                *id = Some(found.id.clone());
+            }
+        };
+        for container in spec.task_template.iter_mut().flat_map(|it| &mut it.container_spec) {
+            for one in container.secrets.iter_mut().flatten() {
+                set(DependencyKind::Secret, one.secret_name.as_deref(), &mut one.secret_id);
+            }
+            for one in container.configs.iter_mut().flatten() {
+                set(DependencyKind::Config, one.config_name.as_deref(), &mut one.config_id);
+            }
+        }
+    }
+}
