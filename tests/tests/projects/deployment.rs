@@ -244,10 +244,19 @@ impl Ready<'_> {
     }
 }
 
-/// The end of what a client that failed has printed, without its warnings, on one line.
+/// The end of what a client that failed has printed, without its remarks, on one line.
 pub(crate) fn error_of(outcome: &Outcome) -> String {
     const LINES: usize = 3;
-    let is_error = |line: &&str| !line.starts_with("Warning: ") && !line.contains("level=warning");
+    const REMARKS: [&str; 7] = [
+        "Warning: ",
+        "level=warning",
+        "Taking variables",
+        "Ignoring unsupported",
+        "would ignore these",
+        "shows the cause",
+        ": not deployed",
+    ];
+    let is_error = |line: &&str| !REMARKS.iter().any(|remark| line.contains(remark));
     let lines = Vec::from_iter(outcome.stderr.lines().filter(is_error).map(str::trim));
     lines[lines.len().saturating_sub(LINES)..].join(" ")
 }

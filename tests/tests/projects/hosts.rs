@@ -11,6 +11,8 @@ use std::{
 };
 
 const CLUSTER_NODES: usize = 3;
+/// Reserved for benchmarks (RFC 2544). The default pools overlap the subnets that projects choose.
+const ADDRESS_POOL: &str = "base=198.18.0.0/16,size=24";
 
 /// A way to run a project.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,8 +50,10 @@ impl Hosts {
         for node in hosts.cluster.nodes() {
             fs::create_dir_all(node.exec_root())?;
             hosts.isolate(node, &hosts.cluster.directory().join(node.name()))?;
+            let mut daemon = node.daemon_command()?;
+            daemon.args(["--default-address-pool", ADDRESS_POOL]);
             // Debug logs and frequent health rounds, as in other tests, would slow a large run.
-            start_logging(node.daemon_command()?.env_remove("SHOAL_HEALTH_INTERVAL"), &log(node))?;
+            start_logging(daemon.env_remove("SHOAL_HEALTH_INTERVAL"), &log(node))?;
         }
         hosts.isolate(hosts.cluster.client(0), &hosts.cluster.node(0).exec_root())?;
         for node in hosts.cluster.nodes() {

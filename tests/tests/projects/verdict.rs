@@ -53,11 +53,19 @@ impl Verdict {
     }
 
     /// Judges a deployment that failed although its dry run succeeded. A warning explains that if
-    /// it names the same path or flag as the error.
+    /// it names the same path or flag as the error, or says that the service which found no node
+    /// cannot start.
     pub(crate) fn of_failure(error: &str, dry_run: &str) -> Self {
         let is_specific = |word: &&str| word.starts_with('/') || word.starts_with("--");
         let causes = Vec::from_iter(words(error).filter(is_specific));
-        let warning = warnings(dry_run).find(|line| words(line).any(|word| causes.contains(&word)));
+        let predicts_no_node = |line: &str| {
+            let service =
+                line.split_once(" cannot start").and_then(|(start, _)| words(start).last());
+            error.contains("no suitable node")
+                && service.is_some_and(|service| error.contains(&format!("{service}: ")))
+        };
+        let warning = warnings(dry_run)
+            .find(|line| predicts_no_node(line) || words(line).any(|word| causes.contains(&word)));
         match warning {
             Some(warning) => Self::new(Class::Explained, format!("fails after: {warning}")),
             None => Self::new(Class::Unexplained, format!("fails: {error}")),
@@ -152,6 +160,9 @@ mod tests {
         let class = |dry_run| Verdict::of_failure("app: no node has /dev/dri", dry_run).class;
         assert_eq!(class("Warning: app needs /dev/dri"), Class::Explained);
         assert_eq!(class("Warning: app has no hooks"), Class::Unexplained);
+        let class = |dry_run| Verdict::of_failure("shop_app: no suitable node", dry_run).class;
+        assert_eq!(class("Warning: shop_app cannot start until"), Class::Explained);
+        assert_eq!(class("Warning: shop_db cannot start until"), Class::Unexplained);
     }
 
     #[test]
