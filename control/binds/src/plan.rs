@@ -107,6 +107,7 @@ pub fn plan(stack: &Stack, survey: &Survey, project: &mut dyn Project) -> Result
         planner.label_paths(service);
         planner.label_first_node(service);
         planner.anonymous_volumes(service);
+        planner.warn_if_unplaceable(service);
         planner.warn_of_missing_directories(service);
         planner.warn_of_separate_volumes(service);
     }
@@ -158,6 +159,18 @@ impl Planner<'_> {
         let target = bind.mount.target.as_deref().unwrap_or_default();
         let text = format!("{}: {source} at {target}: {text}", bind.service.name);
         self.plan.notes.push(Note { weight, text });
+    }
+
+    /// Compose ignores placement constraints, so a file may have some that were never met.
+    fn warn_if_unplaceable(&mut self, service: &Service) {
+        if self.facts.survey.suitable([&*service.name]).is_empty() {
+            let text = format!(
+                "{} cannot start until a node meets its placement constraints: change them, or \
+                 label a node with `shoal node update --label-add`",
+                service.name
+            );
+            self.plan.notes.push(Note { weight: Weight::Warning, text });
+        }
     }
 
     /// The label only matters for new volumes, so it is not added to a service that has all of its own.

@@ -306,3 +306,11 @@ fn another_path_within_the_project_is_not_taken_for_another_checkout() {
     case.has("n2", "/srv/shop/old/data", "rows");
     assert_eq!(kept(&case.plan().unwrap()), ["/srv/shop/data@n2"]);
 }
+
+#[test]
+fn constraints_that_no_node_meets_are_named() {
+    let mut case = Case::outside();
+    case.service("web", &[]);
+    case.allow("web", &[]);
+    assert!(warns(&case.plan().unwrap(), "web cannot start until"));
+}
