@@ -21,7 +21,7 @@ use std::{collections::BTreeMap, env, path::Path, thread, time::Instant};
 use verdict::{Class, Verdict};
 
 /// How many of our own cases run at once.
-const JOBS: u16 = 4;
+const JOBS: u16 = 6;
 
 /// Runs the folder that `cargo xtask projects` names, or else our own cases.
 #[test]

@@ -58,6 +58,8 @@ impl StandIns<'_> {
         file
     }
 
+    /// Nothing is added under `deploy`, not even a shorter `monitor`: Shoal would take the file for
+    /// one that was written for a cluster.
     fn overrides(&self, name: &str, service: &Service) -> Vec<String> {
         let mut lines = Vec::from_iter(REMOVED.split(' ').map(|key| format!("{key}: !reset null")));
         lines.push(format!("image: {IMAGE}"));
@@ -71,9 +73,6 @@ impl StandIns<'_> {
                 "start_interval": "200ms",
             });
             lines.push(format!("healthcheck: !override {check}"));
-        }
-        if !self.model.runs_once(name) {
-            lines.push("deploy: { update_config: { monitor: 100ms, delay: 0s } }".to_owned());
         }
         // Only the real image knows its users' names.
         if service.user.replace("root", "").contains(char::is_alphabetic) {
