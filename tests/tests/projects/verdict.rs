@@ -61,7 +61,7 @@ impl Verdict {
         let predicts_no_node = |line: &str| {
             let service =
                 line.split_once(" cannot start").and_then(|(start, _)| words(start).last());
-            error.contains("no suitable node")
+            ["no suitable node", "cannot take the task"].iter().any(|text| error.contains(text))
                 && service.is_some_and(|service| error.contains(&format!("{service}: ")))
         };
         let warning = warnings(dry_run)
