@@ -164,8 +164,9 @@ impl<'a> Facts<'a> {
         let earlier = BTreeSet::from_iter(members.filter_map(|it| it.deployed_label(FIRST_NODE)));
         let rank = |id: &&NodeId| {
             let node = &survey.nodes[*id];
-            let is_beside_project =
-                !group.sites.is_empty() && self.project_node.as_ref() == Some(id);
+            // Compose creates a host path on the host that it is connected to.
+            let own_host = self.project_node.as_ref().unwrap_or(&survey.manager);
+            let is_beside_project = !group.sites.is_empty() && own_host == *id;
             let lacks = |site: &&&Site<'_>| {
                 survey.kind(id, &site.path).is_none_or(|it| it == PathKind::Missing)
             };

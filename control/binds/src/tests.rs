@@ -314,3 +314,11 @@ fn constraints_that_no_node_meets_are_named() {
     case.allow("web", &[]);
     assert!(warns(&case.plan().unwrap(), "web cannot start until"));
 }
+
+#[test]
+fn from_outside_a_new_host_path_is_created_on_the_manager() {
+    let mut case = Case::outside();
+    case.survey.manager = id("n3");
+    case.service("db", &["/mnt/db:/d"]);
+    assert_eq!(kept(&case.plan().unwrap()), ["/mnt/db@n3"]);
+}
