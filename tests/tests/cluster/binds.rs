@@ -71,6 +71,8 @@ fn a_project_on_a_node_keeps_its_data_in_place_and_sends_what_is_only_read() {
         !sh(one, &format!("touch /var/lib/shop/conf/site; RELEASE=2 {DEPLOY}")).contains("Sending")
     );
     assert_eq!(sh(one, TASKS), before);
+    assert!(!sh(one, "shoal image ls").contains("shop_files"));
+    assert!(sh(one, "shoal image ls --all").contains("shop_files"));
     for node in [one, two] {
         sh(node, "shoal container prune -f; shoal image prune -af");
     }

@@ -40,6 +40,7 @@ use shoal_access::Scope;
 use shoal_common::spawn_blocking;
 use shoal_images::{Export, Image, ImageStore, Reference, Removed};
 use shoal_model::Timestamp;
+use shoal_model::binds::FilesImage;
 use shoal_registry::{Platform, PushRequest, Pusher};
 
 /// First API version with the filter `reference`. Clients of earlier ones send a name in `filter`.
@@ -94,7 +95,12 @@ async fn list(
     if let Some(name) = params.get("filter").filter(|_| version < HAS_REFERENCE) {
         filter.add_name(name);
     }
+    let is_files = |name: &String| FilesImage::parse(name).is_some();
     let shown = |image: &Image| {
+        // Nobody runs a project's files, so they are listed like Docker's intermediate images.
+        if image.repo_tags.iter().any(is_files) && !params.flag("all") {
+            return None;
+        }
         let created = created_at(image);
         let [tags, digests] = filter.names(image, created)?;
         let mut shown = summary(image, version);
@@ -297,7 +303,7 @@ async fn prune(State(ctx): State<ApiContext>, params: Params) -> Answer {
     let filter = ImageFilter::parse_prune(params.get("filters"), now())?;
     // No registry has a project's files. Workers have no state, and get them again from a manager.
     let needed = ctx.read(|state| {
-        let files = state.services.values().flat_map(shoal_model::binds::FilesImage::of_service);
+        let files = state.services.values().flat_map(FilesImage::of_service);
         Vec::from_iter(files.map(|files| files.image_id()))
     });
     let needed = needed.unwrap_or_default();
