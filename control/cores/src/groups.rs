@@ -57,11 +57,6 @@ impl<'a> Groups<'a> {
         match by_data {
             _ if nodes.is_empty() => by_data,
             Placement::On(_, names) => Placement::On(nodes, names),
-            // The data of members that do not exist yet may be on the preferred node.
-            Placement::Preferably(mut preferred) => {
-                preferred.retain(|node| nodes.iter().any(|other| other.id == node.id));
-                Placement::Preferably(if preferred.is_empty() { nodes } else { preferred })
-            }
             _ => Placement::Preferably(nodes),
         }
     }
@@ -118,6 +113,7 @@ impl<'a> Groups<'a> {
 
     fn suitable(&self, volumes: &Volumes<'a>, services: &[&'a Service]) -> Vec<&'a Node> {
         let mut nodes = Vec::from_iter(self.state.nodes.values().filter(|node| takes_tasks(node)));
+        let mut preferences = Vec::new();
         for task in services.iter().filter_map(|service| newest_task(self.state, service)) {
             let requirements = Filters::of(self.state, task).requirements;
             let by_data = volumes.by_data(task);
@@ -126,9 +122,20 @@ impl<'a> Groups<'a> {
             nodes.retain(|node| {
                 requirements.refusal(node).is_none() && (is_open || allows(&by_data, node))
             });
+            if let Placement::Preferably(preferred) = by_data {
+                preferences.push(preferred);
+            }
         }
         if services.iter().any(|service| SharedNetwork::of_service(&service.spec).is_some()) {
             nodes.retain(|node| node.description.as_ref().is_some_and(|it| it.knows_sharing));
+        }
+        // The node for a new volume was chosen with members in mind that may not exist yet. So it
+        // comes before the group's home.
+        for preferred in preferences {
+            let is_preferred = |node: &&Node| preferred.iter().any(|other| other.id == node.id);
+            if nodes.iter().any(is_preferred) {
+                nodes.retain(is_preferred);
+            }
         }
         nodes
     }

@@ -82,6 +82,18 @@ fn the_owner_follows_the_data_of_a_later_client_and_stays_there() {
 }
 
 #[test]
+fn the_planned_node_of_a_new_volume_comes_before_the_home() {
+    let mut world = cluster();
+    member(&mut world, "vpn", |spec| {
+        set_label(spec, "shoal.placement.home", "host-n1");
+        set_label(spec, "shoal.volume.first-node", "n3");
+        let container = spec.task_template.as_mut().unwrap().container_spec.as_mut().unwrap();
+        container.mounts = Some(vec![volume("keys")]);
+    });
+    assert_eq!(nodes(&mut world, "vpn"), "n3");
+}
+
+#[test]
 fn a_shared_network_stays_together_when_the_rest_of_the_group_cannot() {
     let mut world = cluster();
     member_with_data(&mut world, "db", "n2");
