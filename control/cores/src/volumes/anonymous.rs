@@ -34,8 +34,12 @@ pub(super) fn home<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
     };
     let node =
         state.nodes.values().filter(|node| has_prefix(node, &prefix)).max_by_key(last_use)?;
-    let must_leave = node.status.state == NodeState::Down
-        || node.availability == Availability::Drain
-        || Filters::of(state, task).requirements.refusal(node).is_some();
-    (!must_leave).then_some(node)
+    can_stay(state, task, node).then_some(node)
+}
+
+/// Whether a task that no claim holds can still run on this node.
+pub(super) fn can_stay(state: &State, task: &Task, node: &Node) -> bool {
+    node.status.state != NodeState::Down
+        && node.availability != Availability::Drain
+        && Filters::of(state, task).requirements.refusal(node).is_none()
 }

@@ -1,17 +1,24 @@
 //! The host paths that keep a service's tasks on one node. Only a label turns that on, so services
 //! that rely on moving freely are not changed by an upgrade.
+use super::{anonymous, claims};
 use crate::schedules::label;
 use shoal_common::clean_path;
-use shoal_labels::{BIND_PATHS, BINDS, word};
+use shoal_labels::{BIND_PATHS, BINDS, STANDBY, word};
 use shoal_model::{
-    Service,
+    Node, Service, State, Task,
     binds::{bind_source, is_system_path, mounts_of, overlap},
     docker,
 };
+use std::path::Path;
 
 pub(crate) struct KeptPath {
     pub(crate) path: String,
     pub(crate) is_written: bool,
+}
+
+pub(super) struct FormerClaim<'a> {
+    pub(super) path: &'a str,
+    pub(super) node: &'a Node,
 }
 
 /// The paths that the tasks of this template stay with.
@@ -31,6 +38,24 @@ pub(crate) fn kept(service: &Service, template: &docker::TaskSpec) -> Vec<KeptPa
         Some(KeptPath { path, is_written })
     });
     mounted.collect()
+}
+
+/// The path that the service was kept with until it lost its labels, as by a rollback to a
+/// specification from 0.4.0. Its next task must not start on an empty directory elsewhere.
+pub(super) fn formerly_kept<'a>(state: &'a State, task: &Task) -> Option<FormerClaim<'a>> {
+    let service = state.services.get(&task.service_id).filter(|service| service.is_single())?;
+    written(&task.spec).find_map(|source| {
+        let is_decided =
+            [BINDS, BIND_PATHS, STANDBY].iter().any(|it| label(&service.spec, it).is_some());
+        let mut above =
+            Path::new(&source).ancestors().filter_map(Path::to_str).filter(|_| !is_decided);
+        let (claim, node) = above.find_map(|path| claims::of_service(state, service, path))?;
+        // The task may have moved on since then.
+        let started = state.tasks_of_service(&service.id).filter(|it| it.times.running.is_some());
+        let last = started.max_by_key(|it| (it.times.running, it.meta.created))?;
+        let node = node.filter(|node| last.node_id.as_ref() == Some(&node.id))?;
+        anonymous::can_stay(state, task, node).then_some(FormerClaim { path: &claim.volume, node })
+    })
 }
 
 /// The sources of writable bind mounts that may hold an application's data.

@@ -3,7 +3,7 @@ use super::{
     anonymous,
     claims::{self, Use, has_lapsed, has_owner, is_missing},
     generations::Copies,
-    host_paths::quoted,
+    host_paths::{formerly_kept, quoted},
     mounts::{self, Mounted, mounts_data},
 };
 use crate::{
@@ -148,9 +148,13 @@ impl<'a> Volumes<'a> {
     /// The nodes that the task's volumes allow.
     pub(crate) fn by_data(&self, task: &Task) -> Placement<'a> {
         let placement = self.by_named_volumes(task);
-        if matches!(placement, Placement::Anywhere | Placement::Preferably(_))
-            && let Some(node) = anonymous::home(self.state, task)
-        {
+        if matches!(placement, Placement::On(..) | Placement::Waits(_)) {
+            return placement;
+        }
+        if let Some(former) = formerly_kept(self.state, task) {
+            return Placement::On(vec![former.node], vec![former.path.to_owned()]);
+        }
+        if let Some(node) = anonymous::home(self.state, task) {
             return Placement::On(vec![node], Vec::new());
         }
         placement

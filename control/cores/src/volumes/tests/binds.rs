@@ -98,3 +98,17 @@ fn the_copies_of_a_global_service_do_not_block_another_service() {
     run(&mut world);
     assert_eq!(nodes(&world, "reader").len(), 1);
 }
+
+#[test]
+fn a_task_stays_with_its_path_when_a_rollback_drops_the_label() {
+    let mut world = cluster();
+    world.service("db", 1, &[], |spec| {
+        mount(spec, bind("/srv/data"));
+        label(spec, BINDS, "keep");
+    });
+    run(&mut world);
+    world.set_service("db", |service| service.spec.labels = None);
+    update_on_busy_node(&mut world);
+    assert_eq!(nodes(&world, "db"), ["n1"]);
+    assert!(is_warned(&world));
+}
