@@ -19,7 +19,10 @@ impl Planner<'_> {
              prevent that"
                 .to_owned()
         } else {
-            format!("starts empty in each new task; the service label {ANONYMOUS}=keep keeps it")
+            format!(
+                "starts empty in each new task; the service label {ANONYMOUS}=keep keeps what \
+                 later tasks write"
+            )
         };
         let volumes = service.mounts().iter().filter(|mount| mount.typ == Some(MountType::VOLUME));
         for mount in volumes.filter(|mount| mount.source.as_deref().is_none_or(str::is_empty)) {
