@@ -248,6 +248,19 @@ impl Agent {
         self.session.borrow().clone()
     }
 
+    /// Waits until the manager sends something or the session fails. A session with a host that has
+    /// just lost power looks open until a heartbeat goes unanswered.
+    #[boxed]
+    pub async fn check_session(&self) {
+        /// Longer than a heartbeat and its timeout, except in very large clusters.
+        const LIMIT: Duration = Duration::from_secs(5);
+        let mut session = self.session.clone();
+        let has_failed = !session.borrow_and_update().error.is_empty();
+        if !has_failed && timeout(LIMIT, session.changed()).await.is_err() {
+            tracing::debug!("the session was neither confirmed nor lost in time");
+        }
+    }
+
     /// Waits until the leader has answered.
     ///
     /// # Errors

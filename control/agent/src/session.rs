@@ -27,7 +27,11 @@ use shoal_rpc::{
     TaskStatus, TaskStatuses, Tls, Tunnels, agent_message, dispatcher_client::DispatcherClient,
     manager_message::Kind,
 };
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until, timeout},
@@ -76,6 +80,8 @@ pub struct SessionState {
     pub connected: bool,
     /// Why the last session ended; empty when there is none.
     pub error: String,
+    /// Since when there has been no session, at most since the daemon started.
+    pub disconnected_since: Option<SystemTime>,
 }
 
 /// A node's session with the leading manager.
@@ -84,7 +90,7 @@ pub struct Session<B> {
     pub config: SessionConfig,
     /// Receives assignments and provides statuses.
     pub handler: Arc<B>,
-    /// Published state of the session.
+    /// Published state of the session. Receivers are also notified of each message of the manager.
     pub state: watch::Sender<SessionState>,
 }
 
@@ -126,7 +132,11 @@ impl<B: SessionHandler> Session<B> {
                 } else if errors.is_new(&manager.to_string(), &reason) {
                     tracing::warn!(%manager, "no session with the manager: {reason}");
                 }
-                self.state.send_replace(SessionState { connected: false, error: reason });
+                self.state.send_modify(|state| {
+                    state.connected = false;
+                    state.error = reason;
+                    state.disconnected_since.get_or_insert_with(SystemTime::now);
+                });
             }
             let longest = timing.borrow().max_retry_delay;
             let pause = self.config.selector().retry_delay(attempt, longest);
@@ -172,7 +182,7 @@ impl<B: SessionHandler> Session<B> {
             .await
             .context("the manager accepted the session but sent nothing in time")??;
         let first = first.context("the manager closed the session")?;
-        self.state.send_replace(SessionState { connected: true, error: String::new() });
+        self.state.send_replace(SessionState { connected: true, ..SessionState::default() });
         self.handler.reports().resend();
         let last_received = watch::Sender::new(Instant::now());
         let (ask, asked) = watch::channel(Vec::new());
@@ -182,6 +192,7 @@ impl<B: SessionHandler> Session<B> {
             let mut unpacker = RowUnpacker::default();
             while let Some(mut received) = next {
                 last_received.send_replace(Instant::now());
+                self.state.send_modify(|_| {});
                 if let Some(Kind::Assignment(part)) = &mut received.kind
                     && !part.packed.is_empty()
                 {

@@ -33,6 +33,7 @@ mod names;
 pub(crate) mod nodes;
 mod oom_kills;
 mod overlaps;
+mod own_copies;
 mod own_node;
 mod paths;
 mod plain;
@@ -51,6 +52,7 @@ mod volumes;
 pub use explanation::explain_service;
 pub use host::{DockerPresence, HostFacts, ManagerProbe, check_host};
 pub use nodes::NODE_LEFT;
+pub use own_copies::{OwnCopies, OwnStandby};
 pub use own_node::{
     ManagerContact, OwnMembership, OwnNode, node_status, quorum_lost, without_leader,
 };

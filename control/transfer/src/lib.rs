@@ -7,6 +7,7 @@
 //! [`Transfers::clean_up`].
 
 mod backup;
+mod own_copies;
 mod service;
 mod source;
 mod standby;
@@ -14,5 +15,6 @@ mod target;
 mod writers;
 
 pub use backup::{BackupError, Moment, is_frozen_for_backup, restore, thaw_all, try_restore};
+pub use own_copies::own_copies;
 pub use service::{Member, Transfers};
 pub use standby::{StandbyService, Standbys, renew_saved_leases};

@@ -24,6 +24,8 @@ impl Diagnosis for MemorySwarm {
                     hostname: "alpha",
                     membership: OwnMembership::None,
                     session_error: "",
+                    disconnected_since: None,
+                    copies: Default::default(),
                     manager_error: "",
                     health: None,
                 };

@@ -71,7 +71,14 @@ pub(super) fn volume(v: &VolumeInfo) -> Value {
 async fn list(State(ctx): State<ApiContext>, params: Params) -> Answer {
     let filters = Filters::parse(params.get("filters"), &["dangling", "driver", "label", "name"])?;
     let dangling = filters.flag("dangling")?;
-    let listing = blocking(&ctx, Volumes::list).await?;
+    let mut listing = blocking(&ctx, Volumes::list).await?;
+    // Standby copies are not volumes, and normally the managers list them.
+    if !ctx.swarm.info().error.is_empty() {
+        let copies = blocking(&ctx, shoal_transfer::own_copies).await?;
+        listing.warnings.extend(copies.standby.iter().map(|copy| {
+            format!("this node also holds {copy}; run `shoal status` for the steps to recover")
+        }));
+    }
     let wanted = listing.volumes.iter().filter(|v| {
         dangling.is_none_or(|dangling| dangling == (v.containers == 0))
             && filters.exact("driver", &v.driver)

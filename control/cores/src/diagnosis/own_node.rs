@@ -1,6 +1,6 @@
 //! What a node knows without the cluster: on a worker, on a host in no cluster, on a locked
 //! manager, and on a manager without a leader.
-use super::{finding, plural, reports};
+use super::{OwnCopies, finding, plural, reports};
 use shoal_model::{ClusterStatus, Fault, Finding, NodeHealth, Severity, Timestamp};
 
 /// A node's membership in a cluster.
@@ -28,6 +28,10 @@ pub struct OwnNode<'a> {
     /// Why it has no session with a manager, or why it has not joined or resumed its membership;
     /// empty otherwise.
     pub session_error: &'a str,
+    /// Since when a member has had no session.
+    pub disconnected_since: Option<Timestamp>,
+    /// The copies of volumes that it holds. Only needed for a member without a session.
+    pub copies: OwnCopies,
     /// Why its manager part does not run; empty if it runs, or on a worker.
     pub manager_error: &'a str,
     /// Its own report.
@@ -131,13 +135,6 @@ fn own_findings(node: &OwnNode<'_>, now: Timestamp) -> Vec<Finding> {
             "remove the cause, and it resumes by itself; or leave with `shoal swarm leave --force`, \
              and join again",
         ),
-        OwnMembership::Member if !error.is_empty() => add(
-            Severity::Warning,
-            Fault::ManagersUnreachable,
-            format!("no manager answers it: {error}"),
-            "its containers continue; start a manager, and open port 2377/tcp of the managers for \
-             this node",
-        ),
         OwnMembership::Member => {}
     }
     if !node.manager_error.is_empty() {
@@ -147,6 +144,9 @@ fn own_findings(node: &OwnNode<'_>, now: Timestamp) -> Vec<Finding> {
             format!("its manager does not run: {}", node.manager_error),
             "remove the cause, and it starts again by itself, or at once if you restart the daemon",
         );
+    }
+    if node.membership == OwnMembership::Member && !error.is_empty() {
+        found.push(managers_unreachable(node, &object));
     }
     if let Some(health) = node.health {
         found.extend(reports::of_node(name, health, now));
@@ -166,6 +166,22 @@ fn own_findings(node: &OwnNode<'_>, now: Timestamp) -> Vec<Finding> {
         }));
     }
     found
+}
+
+/// With one manager, this is all that an operator has to recover from.
+fn managers_unreachable(node: &OwnNode<'_>, object: &str) -> Finding {
+    let what =
+        format!("no manager answers it: {}; this node holds {}", node.session_error, node.copies);
+    let remedy = "start the manager, and open its port 2377/tcp for this node; if another manager \
+         is left, run `shoal status` there. If the disks of all managers are lost and you have \
+         backups, run `shoal swarm restore --force-new-cluster --repository LOCATION \
+         --password-file FILE` on a replacement host while its daemon is stopped, and follow the \
+         steps that it prints; if that host has another address, also run `shoal swarm leave` and \
+         `shoal join TOKEN` here, which keeps this node's copies. Without backups, run \
+         `shoal swarm leave --force` and `shoal init` here, then `shoal volume recover VOLUME` for \
+         each standby copy, and deploy your stacks again";
+    let found = finding(Severity::Warning, Fault::ManagersUnreachable, object, what, remedy);
+    Finding { since: node.disconnected_since, ..found }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::{JoinTask, Membership};
 use crate::{addresses::remotes, host_check};
 use shoal_api::Diagnosis;
 use shoal_common::boxed;
-use shoal_cores::{OwnMembership, OwnNode, check_host, node_status, without_leader};
+use shoal_cores::{OwnCopies, OwnMembership, OwnNode, check_host, node_status, without_leader};
 use shoal_model::{
     ClusterStatus, ControlError, HostCheckRequest, NodeHealth, ServiceExplanation, Timestamp,
 };
@@ -15,7 +15,12 @@ use tokio::task::block_in_place;
 #[boxed]
 impl Diagnosis for Membership {
     async fn status(&self, probe: bool) -> ClusterStatus {
-        let Ok(control) = self.control() else { return self.own_status() };
+        let Ok(control) = self.control() else {
+            if let Some(member) = self.member() {
+                member.agent.check_session().await;
+            }
+            return self.own_status();
+        };
         let Ok(status) = control.status(probe).await else {
             let (others, since) = (control.contact_managers().await, control.leaderless_since());
             return self.with_own_node(|node| without_leader(node, &others, since, now()));
@@ -102,11 +107,11 @@ impl Membership {
     fn with_own_node<R>(&self, look: impl FnOnce(&OwnNode<'_>) -> R) -> R {
         let member = self.member();
         let joining = self.join_task.lock().as_ref().and_then(JoinTask::info);
-        let session_error = match (&member, &joining) {
-            (Some(member), _) => Some(member.agent.session())
-                .filter(|session| !session.connected)
-                .map(|session| session.error)
-                .unwrap_or_default(),
+        let session = member.as_ref().map(|member| member.agent.session());
+        let session_error = match (&session, &joining) {
+            (Some(session), _) if session.connected => String::new(),
+            (Some(session), _) if session.error.is_empty() => "still connecting".to_owned(),
+            (Some(session), _) => session.error.clone(),
             (None, Some(joining)) => joining.error.clone(),
             (None, None) => self.suspended().unwrap_or_default(),
         };
@@ -124,10 +129,17 @@ impl Membership {
             ..NodeHealth::default()
         };
         let health = member.as_ref().map_or_else(alone, |member| member.agent.health());
+        let copies = if session_error.is_empty() {
+            OwnCopies::default()
+        } else {
+            block_in_place(|| shoal_transfer::own_copies(self.host.runtime.volumes()))
+        };
         look(&OwnNode {
             hostname: &self.host.daemon.hostname,
             membership,
             session_error: &session_error,
+            disconnected_since: session.and_then(|it| it.disconnected_since).map(Timestamp::from),
+            copies,
             manager_error: &self.manager_error(),
             health: Some(&health),
         })

@@ -78,6 +78,8 @@ fn a_lost_quorum_is_named_by_the_manager_that_is_left_and_by_the_worker() {
     let what = lost["What"].as_str().unwrap();
     assert!(what.starts_with("1 of its 3 managers answer"), "{lost}");
     assert!(others.iter().all(|node| what.contains(node.name())), "{lost}");
-    alone.unwrap();
+    let alone = alone.unwrap();
+    assert!(alone["SinceNano"].is_number(), "{alone}");
+    assert!(alone["What"].as_str().unwrap().contains("this node holds"), "{alone}");
     healthy(&cluster);
 }

@@ -1,7 +1,15 @@
 use super::*;
 
 fn own(membership: OwnMembership, session_error: &'static str) -> OwnNode<'static> {
-    OwnNode { hostname: "beta", membership, session_error, manager_error: "", health: None }
+    OwnNode {
+        hostname: "beta",
+        membership,
+        session_error,
+        disconnected_since: None,
+        copies: OwnCopies::default(),
+        manager_error: "",
+        health: None,
+    }
 }
 
 #[test]
@@ -45,4 +53,22 @@ fn a_lost_quorum_names_the_managers_that_do_not_answer() {
     assert_eq!(what, expected);
     let status = without_leader(&node, &[manager("gamma", None)], None, Timestamp(9));
     assert!(status.findings[0].what.contains("none of its 2 managers leads"), "{status:?}");
+}
+
+#[test]
+fn a_worker_without_a_manager_says_since_when_and_which_copies_it_holds() {
+    let standby = crate::OwnStandby { volume: "rows".into(), time: Timestamp(5_000_000_000) };
+    let node = OwnNode {
+        disconnected_since: Some(Timestamp(7)),
+        copies: OwnCopies { current: vec!["files".into()], standby: vec![standby] },
+        ..own(OwnMembership::Member, "refused")
+    };
+    let status = node_status(&node, Timestamp(9));
+    assert!(!status.is_healthy());
+    assert_eq!(status.findings[0].since, Some(Timestamp(7)));
+    assert_eq!(
+        status.findings[0].what,
+        "no manager answers it: refused; this node holds a standby copy of rows from \
+         1970-01-01T00:00:05Z, the current copy of files"
+    );
 }
