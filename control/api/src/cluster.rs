@@ -10,6 +10,7 @@ mod events;
 mod flows;
 mod forward;
 mod questions;
+mod reference;
 mod target;
 
 use crate::{
@@ -26,10 +27,11 @@ use axum::{
 };
 use containers::ListQuery;
 use futures_util::future::join_all;
+use reference::Match;
 use serde_json::Value;
 use shoal_common::boxed;
 use shoal_model::{ControlError, Node, NodeState};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 use target::{Object, Target};
 use tokio::io::DuplexStream;
 
@@ -148,15 +150,19 @@ impl Cluster {
             let named = nodes.iter().find(|node| node.hostname() == name);
             return named.ok_or_else(|| ApiError::not_found(format!("node {name} not found")));
         }
-        let (mut having, mut failure) = (Vec::new(), None);
+        let mut matches = BTreeMap::<Match, Vec<&Node>>::new();
+        let mut failure = None;
         for (node, answer) in nodes.iter().zip(self.ask_all(nodes, &object.inspection).await) {
             match answer {
-                Ok((StatusCode::OK, _)) => having.push(node),
+                Ok((StatusCode::OK, found)) => {
+                    matches.entry(Match::of(&object.reference, &found)).or_default().push(node);
+                }
                 Ok((StatusCode::NOT_FOUND, _)) => {}
                 Ok((status, body)) => failure = Some(refusal(status, &body)),
                 Err(error) => failure = Some(error),
             }
         }
+        let having = matches.into_values().next().unwrap_or_default();
         match (&having[..], failure) {
             ([node], _) => Ok(*node),
             ([], None) => Err(ApiError::not_found(object.missing())),

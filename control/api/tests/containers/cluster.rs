@@ -143,7 +143,13 @@ pub(crate) fn docker_works_on_the_containers_of_all_nodes() {
     assert_eq!(started, BTreeSet::from(["db alpha", "web beta"]));
     assert!(ok(&["info"]).contains("Is Manager: true"), "other requests are for the manager");
 
-    for name in ["db", "web"] {
+    // A name wins over the same prefix of an id on another node.
+    let id = ok(&["inspect", "-f", "{{.Id}}", "web"]);
+    let prefix = &id[..8];
+    ok(&["rename", "db", prefix]);
+    assert_eq!(ok(&["container", "inspect", "-f", "{{.Node.Name}}", prefix]), "alpha\n");
+
+    for name in [prefix, "web"] {
         ok(&["kill", name]);
         ok(&["wait", name]);
         ok(&["rm", name]);

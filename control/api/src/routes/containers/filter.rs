@@ -68,8 +68,9 @@ impl ContainerFilter {
         }
         let created = |reference: &str| {
             let name = reference.trim_start_matches('/');
-            let same = |c: &&ContainerView| c.info.name == name || c.info.id.starts_with(reference);
-            let found = all.iter().find(same).map(|c| c.info.created);
+            let named = all.iter().find(|c| c.info.name == name);
+            let found = named.or_else(|| all.iter().find(|c| c.info.id.starts_with(reference)));
+            let found = found.map(|c| c.info.created);
             found.ok_or_else(|| ApiError::not_found(format!("No such container: {reference}")))
         };
         // As in Docker, a prefix that several ids have selects none of them.
