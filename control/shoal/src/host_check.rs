@@ -5,6 +5,7 @@ use anyhow::Result;
 use futures_util::future::join_all;
 use ipnetwork::{IpNetwork, Ipv4Network};
 use shoal_agent::nearly_full_disk;
+use shoal_common::Mounts;
 use shoal_cores::{HostFacts, ManagerProbe};
 use shoal_identity::fetch_clock_offset;
 use shoal_lb::HostProbe;
@@ -110,11 +111,9 @@ async fn routes(links: &Links) -> Result<Vec<(Ipv4Network, String)>> {
 fn enabled_controllers() -> String {
     let unified = shoal_lb::cgroup_root().map(|root| root.join("cgroup.controllers"));
     let unified = unified.and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default();
-    let mounts = fs::read_to_string("/proc/thread-self/mountinfo").unwrap_or_default();
-    // After the separator come the type, the source, and the options of the file system (proc(5)).
-    let version_1 =
-        mounts.lines().filter_map(|line| line.split_once(" - cgroup ")?.1.split_once(' '));
-    let version_1 = version_1.map(|(_, options)| options.replace(',', " "));
+    let mounts = Mounts::read().unwrap_or_default();
+    let version_1 = mounts.iter().filter(|mount| mount.file_system == "cgroup");
+    let version_1 = version_1.map(|mount| mount.options.replace(',', " "));
     [unified].into_iter().chain(version_1).collect::<Vec<_>>().join(" ")
 }
 

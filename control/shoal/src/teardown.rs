@@ -5,7 +5,7 @@
 //! this before the host shuts down, and the Debian package before its removal.
 use crate::{arguments::DaemonArguments, daemon, docker_host::DockerHost, presence};
 use anyhow::{Context, Result};
-use rustix::mount::{UnmountFlags, unmount};
+use shoal_common::unmount_below;
 use shoal_containers::{Runtime, RuntimeConfig, remove_cgroup_parent};
 use shoal_images::ImageStore;
 use shoal_volumes::PluginDirectories;
@@ -51,18 +51,8 @@ pub(crate) async fn run(arguments: DaemonArguments) -> Result<()> {
 fn remove(directory: &Path, by: impl FnOnce(&Path) -> io::Result<()>) -> Result<()> {
     let failed = || format!("remove {}", directory.display());
     let Ok(directory) = directory.canonicalize() else { return Ok(()) };
-    let table = fs::read_to_string("/proc/self/mountinfo").with_context(failed)?;
-    for point in mount_points(&table, &directory) {
-        unmount(point, UnmountFlags::DETACH).with_context(failed)?;
-    }
+    unmount_below(&directory).with_context(failed)?;
     by(&directory).with_context(failed)
-}
-
-/// Mount points at or below a directory, the last one mounted first. The format is described in
-/// proc(5).
-fn mount_points<'a>(table: &'a str, directory: &Path) -> Vec<&'a Path> {
-    let points = table.lines().rev().filter_map(|line| line.split(' ').nth(4)).map(Path::new);
-    points.filter(|point| point.starts_with(directory)).collect()
 }
 
 #[cfg(test)]
@@ -70,12 +60,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mounts_are_removed_in_reverse_order_and_only_below_the_directory() {
-        let table = "27 1 8:1 / / rw shared:1 - ext4 /dev/vda rw\n\
-                     30 27 0:5 / /run/shoal/netns rw - tmpfs run rw\n\
-                     31 30 0:4 net:[1] /run/shoal/netns/a rw - nsfs nsfs rw\n\
-                     32 27 0:6 / /run/shoal-other rw - tmpfs tmpfs rw\n";
-        let found = mount_points(table, Path::new("/run/shoal"));
-        assert_eq!(found, [Path::new("/run/shoal/netns/a"), Path::new("/run/shoal/netns")]);
+    fn mounted_files_survive_whatever_the_names_of_their_mount_points() {
+        let home = tempfile::tempdir().unwrap();
+        let data = home.path().join("data");
+        fs::create_dir(&data).unwrap();
+        let root = home.path().join("exec root");
+        let neighbour = home.path().join("exec root 2");
+        // The second mount hides the first.
+        for point in [root.join("a\t\\/b"), root.join("a\t\\"), neighbour.clone()] {
+            fs::create_dir_all(&point).unwrap();
+            let source = tempfile::tempdir_in(&data).unwrap().keep();
+            fs::write(source.join("row"), "").unwrap();
+            rustix::mount::mount_bind(&source, &point).expect("needs CAP_SYS_ADMIN");
+        }
+        let removed = remove(&root, |directory| fs::remove_dir_all(directory));
+        let is_neighbour_mounted = neighbour.join("row").exists();
+        unmount_below(home.path()).unwrap();
+        assert!(fs::read_dir(&data).unwrap().all(|it| it.unwrap().path().join("row").exists()));
+        removed.unwrap();
+        assert!(is_neighbour_mounted && !root.exists());
     }
 }

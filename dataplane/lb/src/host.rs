@@ -4,10 +4,8 @@ use aya::{
     programs::{ProgramType, SchedClassifier, TcAttachType},
     sys::{BpfHelper, is_helper_supported},
 };
-use std::{
-    fmt, fs, io,
-    path::{Path, PathBuf},
-};
+use shoal_common::Mounts;
+use std::{fmt, fs, io, path::PathBuf};
 
 /// Oldest kernel Shoal is tested with.
 const TESTED_SINCE: &str = "6.1";
@@ -234,18 +232,13 @@ fn probe_tcx() -> Option<bool> {
 
 /// Where a cgroup v2 file system is mounted.
 pub fn cgroup_root() -> Option<PathBuf> {
-    cgroup2_of(&fs::read_to_string("/proc/thread-self/mountinfo").unwrap_or_default())
+    let mounts = Mounts::read().inspect_err(|error| tracing::error!(%error, "cannot list mounts"));
+    cgroup2_of(&mounts.ok()?)
 }
 
-/// Finds the last cgroup v2 mount in the table, since later mounts cover earlier ones. The fields
-/// are described in proc(5).
-fn cgroup2_of(mountinfo: &str) -> Option<PathBuf> {
-    mountinfo.lines().rev().find_map(|line| {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let of_kind = file_system.split(' ').next() == Some("cgroup2");
-        let point = mount.split(' ').nth(4)?;
-        of_kind.then(|| Path::new(&point.replace("\\040", " ")).to_path_buf())
-    })
+/// Finds the last cgroup v2 mount in the table, since later mounts cover earlier ones.
+fn cgroup2_of(mounts: &Mounts) -> Option<PathBuf> {
+    mounts.iter().rfind(|mount| mount.file_system == "cgroup2").map(|mount| mount.point.clone())
 }
 
 #[cfg(test)]
@@ -361,7 +354,7 @@ mod tests {
         let table = "30 24 0:26 / /sys/fs/cgroup ro - tmpfs tmpfs ro\n\
                      31 30 0:27 / /sys/fs/cgroup/unified rw shared:9 - cgroup2 cgroup2 rw\n\
                      32 30 0:28 / /sys/fs/cgroup/memory rw shared:10 - cgroup cgroup rw,memory\n";
-        assert_eq!(cgroup2_of(table), Some("/sys/fs/cgroup/unified".into()));
-        assert_eq!(cgroup2_of("30 24 0:26 / / rw - ext4 /dev/vda rw\n"), None);
+        assert_eq!(cgroup2_of(&Mounts::parse(table)), Some("/sys/fs/cgroup/unified".into()));
+        assert_eq!(cgroup2_of(&Mounts::parse("30 24 0:26 / / rw - ext4 /dev/vda rw\n")), None);
     }
 }

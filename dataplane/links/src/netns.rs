@@ -6,6 +6,7 @@ use rustix::{
     mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount},
     thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe},
 };
+use shoal_common::Mounts;
 use std::{
     fs::{self, File},
     io,
@@ -221,26 +222,7 @@ fn share(dir: &Path) -> io::Result<()> {
 /// Whether the mount that contains `dir` is shared.
 fn on_a_shared_mount(dir: &Path) -> io::Result<bool> {
     let dir = dir.canonicalize()?;
-    let table = fs::read_to_string("/proc/thread-self/mountinfo")?;
-    Ok(is_shared(&table, &dir))
-}
-
-/// In mountinfo, field 5 is the mount point, and fields from 7 to `-` are tags (proc(5)).
-fn is_shared(table: &str, dir: &Path) -> bool {
-    let mut best: Option<(usize, bool)> = None;
-    for line in table.lines() {
-        let mut fields = line.split(' ');
-        let Some(point) = fields.nth(4) else { continue };
-        if !dir.starts_with(point) {
-            continue;
-        }
-        let shared = fields.skip(1).take_while(|f| *f != "-").any(|f| f.starts_with("shared:"));
-        // Later mounts are on top of earlier ones.
-        if best.is_none_or(|(length, _)| point.len() >= length) {
-            best = Some((point.len(), shared));
-        }
-    }
-    best.is_some_and(|(_, shared)| shared)
+    Ok(Mounts::read()?.containing(&dir).is_some_and(|mount| mount.is_shared))
 }
 
 /// Runs `f` on a new thread, whose namespaces end with it.
@@ -289,8 +271,7 @@ mod tests {
                     });
                 }
             });
-            let table = fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
-            table.lines().filter(|line| line.split(' ').nth(4) == dir.to_str()).count()
+            Mounts::read().unwrap().iter().filter(|mount| mount.point == dir).count()
         };
         let mounts = on_a_thread(|| {
             // SAFETY: only the mounts of this thread change, and the thread ends here.
@@ -300,16 +281,5 @@ mod tests {
         });
         fs::remove_dir_all(&top).unwrap();
         assert_eq!(mounts.expect("needs CAP_SYS_ADMIN"), [1; ROUNDS]);
-    }
-
-    #[test]
-    fn a_directory_is_on_the_mount_with_the_longest_point_above_it() {
-        let table = "27 1 8:1 / / rw shared:1 - ext4 /dev/vda rw\n\
-                     30 27 0:5 / /run rw,nosuid - tmpfs tmpfs rw\n\
-                     31 30 0:5 /n /run/n rw shared:7 master:2 - tmpfs tmpfs rw\n";
-        assert!(is_shared(table, Path::new("/var/lib")));
-        assert!(!is_shared(table, Path::new("/run/shoal/netns")));
-        assert!(is_shared(table, Path::new("/run/n/x")));
-        assert!(!is_shared("", Path::new("/run")));
     }
 }

@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
+use shoal_common::Mounts;
+
 /// Number of attempts to remove a cgroup that still has dying processes, and the pause between
 /// them: initial and maximum value.
 const REMOVE_TRIES: u32 = 100;
@@ -33,10 +35,9 @@ pub(crate) struct Hierarchies {
 }
 
 impl Hierarchies {
-    /// Reads `/proc/self/mountinfo`.
+    /// Reads the table of mounts.
     pub(crate) fn find() -> io::Result<Self> {
-        let text = fs::read_to_string("/proc/self/mountinfo")?;
-        parse(&text).ok_or_else(|| {
+        hierarchies_in(&Mounts::read()?).ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::NotFound,
                 "no cgroup2 file system is mounted; mount one: mount -t cgroup2 none /sys/fs/cgroup/unified",
@@ -185,17 +186,13 @@ pub(crate) fn oom_count(text: &str) -> Option<u64> {
     count.and_then(|n| n.trim().parse().ok())
 }
 
-fn parse(mountinfo: &str) -> Option<Hierarchies> {
+fn hierarchies_in(mounts: &Mounts) -> Option<Hierarchies> {
     let mut v2: Vec<PathBuf> = Vec::new();
     let mut v1 = Vec::new();
-    for line in mountinfo.lines() {
-        // "36 35 98:0 /root /mount/point options… - type source super-options" (proc(5)).
-        let Some((left, right)) = line.split_once(" - ") else { continue };
-        let Some(point) = left.split(' ').nth(4) else { continue };
-        let mut right = right.split(' ');
-        match right.next() {
-            Some("cgroup2") => v2.push(point.into()),
-            Some("cgroup") if !line.contains("name=") => v1.push(point.into()),
+    for mount in mounts.iter() {
+        match mount.file_system.as_str() {
+            "cgroup2" => v2.push(mount.point.clone()),
+            "cgroup" if !mount.options.contains("name=") => v1.push(mount.point.clone()),
             _ => {}
         }
     }
@@ -218,6 +215,7 @@ mod tests {
 
     #[test]
     fn hybrid_and_unified_hosts_are_distinguished() {
+        let parse = |table: &str| hierarchies_in(&Mounts::parse(table));
         let hybrid = "1 0 0:1 / /sys/fs/cgroup rw - tmpfs tmpfs rw\n\
             2 1 0:2 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n\
             3 1 0:3 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,name=systemd\n\

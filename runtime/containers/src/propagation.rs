@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
+use shoal_common::Mounts;
 
 use crate::error::RuntimeError;
 use crate::mount::{Mount, on_host};
@@ -149,10 +150,9 @@ fn is_shared(path: &Path) -> io::Result<bool> {
     // `PATH`, since opening a named pipe for reading would block until it has a writer.
     let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd()))?;
-    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
-    let mounts = fs::read_to_string("/proc/self/mountinfo")?;
-    let mount = mounts.lines().find(|line| line.split(' ').next() == id);
-    Ok(mount.is_some_and(|line| line.split(' ').any(|field| field.starts_with("shared:"))))
+    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"));
+    let id = id.and_then(|id| id.trim().parse().ok());
+    Ok(Mounts::read()?.iter().any(|mount| Some(mount.id) == id && mount.is_shared))
 }
 
 #[cfg(test)]

@@ -5,14 +5,10 @@
 //! time, one system call mounts it at its target. If it is late, it is dropped and was never
 //! visible.
 
-use std::cmp::Reverse;
-use std::ffi::OsString;
-use std::fs;
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::ffi::OsStringExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,42 +66,6 @@ pub(crate) fn unmount_all(target: &Path) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Unmounts everything at or below `directory`, so that its content can be deleted without deleting
-/// files of other file systems.
-pub(crate) fn unmount_below(directory: &Path) -> io::Result<()> {
-    let text = fs::read_to_string("/proc/self/mountinfo")?;
-    let directory = match directory.canonicalize() {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        other => other?,
-    };
-    let mounts = text.lines().filter_map(|line| line.split(' ').nth(4)).map(unescaped);
-    let mut below: Vec<PathBuf> = mounts.filter(|path| path.starts_with(&directory)).collect();
-    // The innermost first.
-    below.sort_by_key(|path| Reverse(path.components().count()));
-    below.iter().try_for_each(|path| unmount_all(path))
-}
-
-/// Decodes a path of `/proc/self/mountinfo`, where blanks and the like are octal numbers.
-pub(crate) fn unescaped(text: &str) -> PathBuf {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, after @ ..] = rest {
-        let octal = after.get(..3).filter(|_| *first == b'\\');
-        let octal = octal.and_then(|digits| str::from_utf8(digits).ok());
-        match octal.and_then(|digits| u8::from_str_radix(digits, 8).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &after[3..];
-            }
-            None => {
-                bytes.push(*first);
-                rest = after;
-            }
-        }
-    }
-    OsString::from_vec(bytes).into()
 }
 
 /// Prepares the file system without a mount point. It is dropped with the returned descriptor.
@@ -239,7 +199,9 @@ fn describe(error: Errno) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_common::unmount_below;
     use std::collections::BTreeMap;
+    use std::fs;
 
     fn device(kind: &str, source: &str, o: &str) -> Device {
         let options = [("type", kind), ("device", source), ("o", o)];

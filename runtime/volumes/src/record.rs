@@ -9,9 +9,9 @@ use std::path::Path;
 use chrono::{DateTime, Utc};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use serde::{Deserialize, Serialize};
+use shoal_common::unmount_below;
 
 use crate::error::{IoContext, VolumeError};
-use crate::local::unmount_below;
 use crate::name::{anonymous_name, check_name, directory_of, name_of};
 use crate::volumes::LOCAL;
 

@@ -7,9 +7,10 @@ use std::path::Path;
 use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, fstat, openat2};
 use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
+use shoal_common::unmount_below;
 
 use crate::error::{IoContext, VolumeError};
-use crate::local::{unmount_all, unmount_below};
+use crate::local::unmount_all;
 use crate::within::with_timeout;
 
 /// Mounts `subpath` of a volume or image at `target`, which is created. `volume` is the path of its

@@ -4,7 +4,6 @@
 //! A thread that is blocked in the kernel cannot be ended. So while one waits for a path beyond its
 //! limit, further accesses to that path fail at once, and the number of threads has a bound.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
@@ -13,8 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::local::unescaped;
+use shoal_common::Mounts;
 
 /// Time limit for access to a file system. A server that answers takes milliseconds.
 const ACCESS_TIMEOUT: Duration =
@@ -96,15 +94,8 @@ fn is_blocked(path: &Path) -> bool {
 /// The device number of the file system with this path, by the mount table alone: a look at the path
 /// could block. So links are not followed.
 fn file_system(path: &Path) -> String {
-    let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    // "36 35 98:0 /root /mount/point …" (proc(5)).
-    let mounts = table.lines().filter_map(|line| {
-        let mut fields = line.split(' ');
-        Some((fields.nth(2)?, unescaped(fields.nth(1)?)))
-    });
-    let above = mounts.filter(|(_, point)| path.starts_with(point));
-    let innermost = above.max_by_key(|(_, point)| point.components().count());
-    innermost.map(|(device, _)| device.to_owned()).unwrap_or_default()
+    let mounts = Mounts::read().unwrap_or_default();
+    mounts.containing(path).map(|mount| mount.device.clone()).unwrap_or_default()
 }
 
 #[cfg(test)]
