@@ -112,6 +112,7 @@ impl Agent {
     #[boxed]
     pub async fn start(config: AgentConfig, runtime: Runtime) -> Result<Agent> {
         let node_id = config.certificate.borrow().identity().node_id.clone();
+        let starts = crate::starts::Starts::open(&config.state_dir)?;
         let (ifname, uplink_mtu) = uplink(config.data_path_addr).await?;
         ifname.iter().for_each(|ifname| config.exchange.set_uplink(ifname));
         let settings = ClusterSettings {
@@ -152,7 +153,7 @@ impl Agent {
             },
             plane: Arc::clone(&plane),
             reports: Reports::default(),
-            starts: crate::starts::Starts::open(&config.state_dir),
+            starts,
             released: watch::Sender::new(Default::default()),
         });
         let assignment_file = config.state_dir.join(ASSIGNMENT_FILE);

@@ -1,7 +1,7 @@
 //! What the leader gives the HTTP proxy. The node keeps a copy on its disk, with the certificates' keys, so
 //! that it serves HTTPS after a boot without a leader.
 use anyhow::Result;
-use shoal_common::{Durability, replace_file, spawn_blocking};
+use shoal_common::{Durability, JsonFile, OnDamage, replace_file, spawn_blocking};
 use shoal_network::{Plane, ProxyReport};
 use shoal_routes::{Entries, Entry};
 use shoal_rpc::{FollowHttpRequest, HttpEntries, dispatcher_client::DispatcherClient};
@@ -162,7 +162,11 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 }
 
 fn read(directory: &Path) -> Option<Entries> {
-    serde_json::from_slice(&Zeroizing::new(fs::read(directory.join(FILE)).ok()?)).ok()
+    let file = JsonFile::new(directory.join(FILE), OnDamage::Ignore);
+    let read = file
+        .bytes()
+        .and_then(|json| json.map_or(Ok(None), |json| file.parse(&Zeroizing::new(json))));
+    read.unwrap_or_else(|error| error.logged("the HTTP proxy waits for the leader's routes"))
 }
 
 fn write(directory: &Path, entries: Option<&Entries>) -> Result<()> {

@@ -2,10 +2,10 @@
 //! and [`load_managers`].
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
 use shoal_model::Role;
 use shoal_rpc::ManagersInfo;
-use std::{fs, net::SocketAddr, path::Path, time::Duration};
+use std::{net::SocketAddr, path::Path, time::Duration};
 
 /// File in the state directory with the managers' addresses.
 pub(crate) const MANAGERS_FILE: &str = "managers.json";
@@ -200,8 +200,10 @@ pub(crate) fn role(managers_info: &ManagersInfo) -> Option<Role> {
 
 /// The list that an earlier daemon saved. Empty if it is missing or cannot be read.
 pub(crate) fn load_managers(file: &Path) -> Vec<KnownManager> {
-    let bytes = fs::read(file).unwrap_or_default();
-    serde_json::from_slice(&bytes).unwrap_or_default()
+    JsonFile::new(file, OnDamage::Ignore)
+        .read()
+        .unwrap_or_else(|error| error.logged("only the managers known from joining are tried"))
+        .unwrap_or_default()
 }
 
 /// Saves the list for the next daemon.
@@ -213,6 +215,7 @@ pub(crate) fn save_managers(file: &Path, managers: &[KnownManager]) -> Result<()
 mod tests {
     use super::*;
     use shoal_rpc::ManagerAddress;
+    use std::fs;
 
     const MAX_DELAY: Duration = Duration::from_secs(8);
 

@@ -1,10 +1,11 @@
 //! The node's assignment on disk.
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use shoal_common::{Durability, Journal, replace_file, spawn_blocking, sync_file};
+use shoal_common::{
+    Durability, Journal, JsonFile, OnDamage, replace_file, spawn_blocking, sync_file,
+};
 use shoal_model::{NodeAssignment, NodeTable, TableEntry, TableList};
 use std::{
-    fs,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -26,11 +27,10 @@ const SAVE_RETRY: Duration = Duration::from_secs(10);
 
 /// Loads the assignment that was saved last. So the node knows its tasks before a manager answers.
 pub(crate) fn load_assignment(file: &Path) -> Option<Arc<NodeAssignment>> {
-    let bytes = fs::read(file).ok()?;
-    let whole = serde_json::from_slice(&bytes).ok()?;
-    let changes = Journal::read(file, &bytes).into_iter();
-    let changes = changes.map_while(|line| serde_json::from_slice::<Change>(&line).ok());
-    Some(Arc::new(changes.fold(whole, |old, change| change.apply(old))))
+    JsonFile::new(file, OnDamage::Ignore)
+        .read_with_journal(|old, change: Change| change.apply(old))
+        .unwrap_or_else(|error| error.logged("the node waits for the leader's assignment"))
+        .map(Arc::new)
 }
 
 /// A line of the journal.
@@ -188,6 +188,7 @@ mod tests {
     use super::*;
     use crate::dispatch::tests::assigned;
     use shoal_model::{TableService, TaskState::Running};
+    use std::fs;
 
     #[test]
     fn a_killed_daemon_leaves_its_last_table_unless_writing_has_taken_too_long() {

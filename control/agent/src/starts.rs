@@ -4,7 +4,7 @@
 //! and a container's files may be older than the start, and a client may have removed the container.
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use shoal_common::{Durability, replace_file, spawn_blocking};
+use shoal_common::{Durability, JsonFile, JsonFileError, OnDamage, replace_file, spawn_blocking};
 use std::{
     collections::BTreeSet,
     fs, io,
@@ -49,15 +49,16 @@ pub(crate) struct Starts {
 
 impl Starts {
     /// Reads the file, or creates it.
-    pub(crate) fn open(state_dir: &Path) -> Arc<Starts> {
+    pub(crate) fn open(state_dir: &Path) -> Result<Arc<Starts>, JsonFileError> {
         Starts::in_boot(
             state_dir.join(FILE),
             fs::read_to_string(BOOT_ID).unwrap_or_default().trim(),
         )
     }
 
-    fn in_boot(file: PathBuf, boot: &str) -> Arc<Starts> {
-        let read = fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    fn in_boot(file: PathBuf, boot: &str) -> Result<Arc<Starts>, JsonFileError> {
+        let on_damage = OnDamage::SetAside { consequence: "a task that has run may run again" };
+        let read = JsonFile::new(&file, on_damage).read()?;
         let mut records: Records = read.unwrap_or_default();
         if records.boot != boot {
             (records.boot, records.is_changed) = (boot.to_owned(), true);
@@ -69,7 +70,7 @@ impl Starts {
         if let Err(error) = starts.write() {
             tracing::warn!(%error, "cannot write {FILE}; no task starts until that is possible");
         }
-        Arc::new(starts)
+        Ok(Arc::new(starts))
     }
 
     pub(crate) fn get(&self, task: &str) -> Option<Start> {
@@ -119,7 +120,7 @@ mod tests {
     #[tokio::test]
     async fn a_start_is_known_to_the_next_daemon_and_after_a_boot() {
         let dir = tempfile::tempdir().unwrap();
-        let open = |boot| Starts::in_boot(dir.path().join(FILE), boot);
+        let open = |boot| Starts::in_boot(dir.path().join(FILE), boot).unwrap();
         open("1").set("a", Some(Start::ThisBoot)).await.unwrap();
         open("1").set("b", Some(Start::Complete)).await.unwrap();
         for (boot, a) in [("1", Start::ThisBoot), ("2", Start::EarlierBoot)] {
@@ -133,7 +134,7 @@ mod tests {
     #[test]
     fn only_the_oldest_records_of_unassigned_tasks_are_dropped() {
         let dir = tempfile::tempdir().unwrap();
-        let starts = Starts::open(dir.path());
+        let starts = Starts::open(dir.path()).unwrap();
         starts
             .records
             .lock()
@@ -141,5 +142,14 @@ mod tests {
             .extend((0..MAX_UNASSIGNED + 2).map(|n| (n.to_string(), Start::Complete)));
         starts.trim(&["0"].into());
         assert_eq!(["0", "1", "2"].map(|task| starts.get(task).is_some()), [true, false, true]);
+    }
+
+    #[test]
+    fn unreadable_records_are_not_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        // A link to itself cannot be read, but could be replaced.
+        std::os::unix::fs::symlink(FILE, dir.path().join(FILE)).unwrap();
+        assert!(Starts::open(dir.path()).is_err());
+        assert!(dir.path().join(FILE).is_symlink());
     }
 }

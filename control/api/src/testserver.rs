@@ -191,7 +191,8 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
         tunnel: Arc::clone(&swarm) as _,
         image_source: Arc::clone(&swarm) as _,
         diagnosis: Arc::clone(&swarm) as _,
-        guests: shoal_network::Guests::open(Arc::new(MemoryNetworks::default()), dir.to_owned(), 0),
+        guests: shoal_network::Guests::open(Arc::new(MemoryNetworks::default()), dir.to_owned(), 0)
+            .expect("a new directory has no guests"),
         swarm,
         images,
         runtime,

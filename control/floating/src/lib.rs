@@ -10,7 +10,7 @@ mod command;
 
 use address::Address;
 use futures_util::future::join_all;
-use shoal_common::{Durability, boxed, chain, replace_file};
+use shoal_common::{Durability, JsonFile, OnDamage, boxed, chain, replace_file};
 use shoal_links::Links;
 use shoal_model::floating::{AddressOrders, AddressReport, Fitness};
 use shoal_peer::{KnownManagers, check_caller};
@@ -20,7 +20,6 @@ use shoal_rpc::{
 };
 use std::{
     collections::BTreeMap,
-    fs,
     net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
@@ -68,9 +67,9 @@ impl Holder {
     /// Goes on with the orders in this run-time directory. `command` moves an address in a cloud.
     pub fn new(links: Links, exec_root: &Path, command: Option<PathBuf>) -> Arc<Holder> {
         let file = exec_root.join("addresses.json");
-        let orders = fs::read(&file).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let orders = saved_orders(&file);
         let (addresses, report, heard) = Default::default();
-        let held = Held { orders: orders.unwrap_or_default(), addresses, report }.into();
+        let held = Held { orders, addresses, report }.into();
         Arc::new(Holder { links, file, command, heard, held })
     }
 
@@ -144,6 +143,13 @@ impl Holder {
             }
         }
     }
+}
+
+fn saved_orders(file: &Path) -> AddressOrders {
+    JsonFile::new(file, OnDamage::Ignore)
+        .read()
+        .unwrap_or_else(|error| error.logged("floating addresses wait for the leader's orders"))
+        .unwrap_or_default()
 }
 
 /// Answers the calls of [`Holder::service`].

@@ -4,7 +4,7 @@ mod calls;
 
 use crate::{Manager, clock, edit};
 use futures_util::future::join_all;
-use shoal_common::chain;
+use shoal_common::{JsonFile, OnDamage, chain};
 use shoal_cores::{
     alerts::{Alerter, Message, request},
     quorum_lost,
@@ -107,9 +107,9 @@ impl Manager {
         }
         let file = self.0.dir.with_file_name(format!("alerts-{name}.json"));
         let own = channel.own.get_or_insert_with(|| {
-            Alerter::new(
-                serde_json::from_slice(&fs::read(&file).unwrap_or_default()).unwrap_or_default(),
-            )
+            let sent = JsonFile::new(&file, OnDamage::Ignore).read();
+            let sent = sent.unwrap_or_else(|error| error.logged("alerts may be sent again"));
+            Alerter::new(sent.unwrap_or_default())
         });
         if self.tell(name, receiver, own, &sight.own, sight.elapsed).await
             && let Err(error) = fs::write(file, serde_json::json!(own.delivered()).to_string())

@@ -10,7 +10,7 @@ use ipnetwork::Ipv4Network;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use shoal_common::{Durability, boxed, replace_file};
+use shoal_common::{Durability, JsonFile, JsonFileError, OnDamage, boxed, replace_file};
 use shoal_dns::NAME_SERVER;
 use shoal_guests::{Gateway, Key, Place, Visit};
 use shoal_model::{GUEST_PREFIX, GUEST_SUFFIX, Guest, GuestRequest, Timestamp, is_guest};
@@ -55,13 +55,18 @@ struct Record {
 
 impl Guests {
     /// Reads the records in a directory that only root can enter. [`Guests::run`] admits them.
-    pub fn open(plane: Arc<dyn DataPlane>, directory: PathBuf, port: u16) -> Arc<Guests> {
-        let read = fs::read(directory.join(RECORDS)).ok().map(|json| serde_json::from_slice(&json));
-        let read = read.transpose().inspect_err(
-            |error| tracing::error!(%error, "{RECORDS} is damaged: invite the guests again"),
-        );
-        let all = Mutex::new(read.ok().flatten().unwrap_or_default());
-        Arc::new(Guests { plane, directory, port, all, gateway: Default::default() })
+    ///
+    /// # Errors
+    /// If the records cannot be read.
+    pub fn open(
+        plane: Arc<dyn DataPlane>,
+        directory: PathBuf,
+        port: u16,
+    ) -> Result<Arc<Guests>, JsonFileError> {
+        let on_damage = OnDamage::SetAside { consequence: "invite the guests again" };
+        let records = JsonFile::new(directory.join(RECORDS), on_damage).read()?;
+        let all = Mutex::new(records.unwrap_or_default());
+        Ok(Arc::new(Guests { plane, directory, port, all, gateway: Default::default() }))
     }
 
     /// The guests, by name.
@@ -273,4 +278,18 @@ fn attachment(guest: &Guest, network: &NetworkDefinition, v4: Option<Ipv4Addr>) 
 
 fn now() -> Timestamp {
     SystemTime::now().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_list_does_not_count_as_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        // A link to itself cannot be read, but could be replaced.
+        std::os::unix::fs::symlink(RECORDS, dir.path().join(RECORDS)).unwrap();
+        let plane = Arc::new(crate::testing::MemoryNetworks::default());
+        assert!(Guests::open(plane, dir.path().to_owned(), 0).is_err());
+    }
 }

@@ -134,7 +134,8 @@ impl NodePlane {
     /// Starts nothing yet.
     pub fn new(config: NodePlaneConfig) -> NodePlane {
         let is_attached = |container: &str, network: &str| {
-            let record = read_record(&config.exec_root, container);
+            // If in doubt, the container keeps what its plugins have given it.
+            let Ok(record) = read_record(&config.exec_root, container) else { return true };
             record.is_some_and(|it| it.all_addresses().iter().any(|at| at.network_id == network))
         };
         let plugins = NetworkPlugins::open(&config.data_root, config.plugins.clone(), is_attached);

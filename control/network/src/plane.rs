@@ -52,7 +52,7 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use ipnetwork::{IpNetwork, Ipv4Network};
 use parking_lot::Mutex;
-use shoal_common::{RepeatedErrors, boxed};
+use shoal_common::{JsonFile, OnDamage, RepeatedErrors, boxed};
 use shoal_lb::{Counters, FlowUsage, Lb, LbConfig, LbError};
 use shoal_links::Links;
 use shoal_model::{ClientPolicy, NetAddresses, NodeTable, PortKey, is_proxy};
@@ -579,11 +579,11 @@ fn load(dir: &std::path::Path) -> Result<Endpoints> {
             fs::remove_file(&path)?;
             continue;
         }
-        // If a record cannot be read, the container's veth pair and namespace are removed later,
+        // If a record is damaged, the container's veth pair and namespace are removed later,
         // see [`Plane::remove_unrecorded`].
-        match serde_json::from_slice(&fs::read(&path)?) {
-            Ok(endpoint) => drop(local.insert(task.to_owned(), endpoint)),
-            Err(_) => fs::remove_file(&path)?,
+        match JsonFile::new(&path, OnDamage::Ignore).read()? {
+            Some(endpoint) => drop(local.insert(task.to_owned(), endpoint)),
+            None => fs::remove_file(&path)?,
         }
     }
     Ok(local)

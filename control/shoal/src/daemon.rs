@@ -174,7 +174,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         addresses: arguments.networks.addresses()?,
     })
     .await?;
-    let guests = Guests::open(Arc::clone(&plane) as _, state_dir.clone(), arguments.guest_port);
+    let guests = Guests::open(Arc::clone(&plane) as _, state_dir.clone(), arguments.guest_port)?;
     let (addr, served_at) = watch::channel(None);
     let exchange = Exchange::new(Arc::clone(&images), served_at);
     let transfers = Transfers::new(runtime.clone(), Arc::clone(&forwarded) as _);

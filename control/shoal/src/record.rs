@@ -5,7 +5,7 @@ use crate::addresses::{
 };
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
 use shoal_links::Links;
 use shoal_model::ControlError;
 use std::{
@@ -117,14 +117,7 @@ impl Record {
     }
 
     pub(crate) fn load(state_dir: &Path) -> Result<Option<Record>> {
-        let path = file(state_dir);
-        match fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes)
-                .map(Some)
-                .with_context(|| format!("{} is damaged; restore it", path.display())),
-            Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
-            Err(e) => Err(e).with_context(|| format!("read {}", path.display())),
-        }
+        Ok(JsonFile::new(file(state_dir), OnDamage::Fail).read()?)
     }
 
     pub(crate) fn save(&self, state_dir: &Path) -> Result<()> {

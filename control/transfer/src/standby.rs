@@ -13,7 +13,7 @@ use crate::{Member, source::refused};
 use keeper::{Keeper, Purpose};
 use link::{Link, Outgoing, Word};
 use parking_lot::Mutex;
-use shoal_common::{Durability, boxed, replace_file, spawn_blocking};
+use shoal_common::{Durability, JsonFile, OnDamage, boxed, replace_file, spawn_blocking};
 use shoal_containers::{Runtime, RuntimeError, uptime};
 use shoal_cores::standby::StandbyNode;
 use shoal_identity::Peer;
@@ -204,10 +204,7 @@ impl Standbys {
 }
 
 fn saved_duties(directory: &Path) -> io::Result<Duties> {
-    match fs::read(directory.join(DUTIES)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Duties::default()),
-        json => Ok(serde_json::from_slice(&json?)?),
-    }
+    Ok(JsonFile::new(directory.join(DUTIES), OnDamage::Fail).read()?.unwrap_or_default())
 }
 
 /// Answers the calls of [`Standbys::service`].

@@ -11,7 +11,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, de::DeserializeOwned};
 use sha2::{Digest, Sha256};
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -93,9 +93,9 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    pub(crate) fn read(places: &Places) -> Contents {
-        let images = read(&places.store().join("overlay-images/images.json"));
-        Contents { images, layers: read(&places.store().join("overlay-layers/layers.json")) }
+    pub(crate) fn read(places: &Places) -> Result<Contents, BuildError> {
+        let images = read(&places.store().join("overlay-images/images.json"))?;
+        Ok(Contents { images, layers: read(&places.store().join("overlay-layers/layers.json"))? })
     }
 
     pub(crate) fn has_image(&self, id: &str) -> bool {
@@ -134,7 +134,12 @@ impl Contents {
 
 /// All records, those that are built on others after these.
 pub(crate) fn records(places: &Places) -> Vec<CacheRecord> {
-    let mut records = Contents::read(places).records(&read(&places.data.join("used.json")));
+    let of_steps = Contents::read(places)
+        .and_then(|contents| Ok(contents.records(&read(&places.data.join("used.json"))?)));
+    let mut records = of_steps.unwrap_or_else(|error| {
+        tracing::error!(%error, "cached steps are neither listed nor pruned");
+        Vec::new()
+    });
     records.extend(places.cache_mounts().into_iter().map(mount_record));
     let contexts = entries(&places.contexts()).map(mount_record);
     records.extend(contexts.map(|record| CacheRecord { is_context: true, ..record }));
@@ -158,8 +163,10 @@ fn mount_record(directory: PathBuf) -> CacheRecord {
 
 /// Notes that a build has used these images, and forgets those that are gone.
 pub(crate) fn note_uses(places: &Places, ids: BTreeSet<String>) -> Result<(), BuildError> {
-    let (path, now, contents) = (places.data.join("used.json"), Utc::now(), Contents::read(places));
-    let mut uses: Uses = read(&path);
+    let path = places.data.join("used.json");
+    let now = Utc::now();
+    let contents = Contents::read(places)?;
+    let mut uses: Uses = read(&path)?;
     for id in ids {
         let (time, count) = uses.entry(id).or_default();
         (*time, *count) = (now, *count + 1);
@@ -202,8 +209,8 @@ impl Prune {
 }
 
 /// A file of JSON; the default if it is missing or damaged.
-fn read<T: DeserializeOwned + Default>(path: &Path) -> T {
-    fs::read(path).ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+fn read<T: DeserializeOwned + Default>(path: &Path) -> Result<T, BuildError> {
+    Ok(JsonFile::new(path, OnDamage::Ignore).read().at("read", path)?.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -45,7 +45,8 @@ impl Transfer<'_> {
         let (image, directory) = (image.to_owned(), self.directory.join("base"));
         let write = move || {
             let config = with_history(images.configuration(&image)?)?;
-            let (id, contents) = (hex::encode(Sha256::digest(&config)), Contents::read(&places));
+            let id = hex::encode(Sha256::digest(&config));
+            let contents = Contents::read(&places)?;
             let is_new = !contents.has_image(&id);
             if is_new {
                 write_base(&images, &config, &id, &contents, &directory, &cancel)?;

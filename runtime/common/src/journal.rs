@@ -2,9 +2,10 @@
 //!
 //! The first line has the length and the CRC-32 of the file, so the journal of another content is
 //! ignored. Each further line is a change.
+use crate::json_file::read_if_present;
 use std::{
     fs::{self, OpenOptions},
-    io::Write as _,
+    io::{self, Write as _},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
@@ -33,11 +34,11 @@ impl Journal {
     }
 
     /// The changes since `file` got this content. One that was cut short is left out.
-    pub fn read(file: &Path, content: &[u8]) -> Vec<Vec<u8>> {
-        let all = fs::read(path_of(file)).unwrap_or_default();
+    pub(crate) fn read(file: &Path, content: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+        let all = read_if_present(&path_of(file))?.unwrap_or_default();
         let changes = all.strip_prefix(header(content).as_bytes()).unwrap_or_default();
         let lines = changes.split_inclusive(|byte| *byte == b'\n');
-        lines.filter_map(|line| Some(line.strip_suffix(b"\n")?.to_vec())).collect()
+        Ok(lines.filter_map(|line| Some(line.strip_suffix(b"\n")?.to_vec())).collect())
     }
 
     /// Whether it may take a change.
@@ -88,12 +89,12 @@ mod tests {
         let mut journal = Journal::begin(&file, &content);
         assert!(journal.append(b"one") && journal.append(b"two"));
         assert!(!journal.append(&content) && !journal.append(b"after a gap"));
-        assert_eq!(Journal::read(&file, &content), [b"one", b"two"]);
-        assert!(Journal::read(&file, &vec![2; MIN_FILE]).is_empty());
+        assert_eq!(Journal::read(&file, &content).unwrap(), [b"one", b"two"]);
+        assert!(Journal::read(&file, &vec![2; MIN_FILE]).unwrap().is_empty());
         let written = fs::read(path_of(&file)).unwrap();
         fs::write(path_of(&file), &written[..written.len() - 1]).unwrap();
-        assert_eq!(Journal::read(&file, &content), [b"one"]);
+        assert_eq!(Journal::read(&file, &content).unwrap(), [b"one"]);
         assert_eq!(Journal::begin(&file, &content).path(), None);
-        assert!(Journal::read(&file, &content).is_empty());
+        assert!(Journal::read(&file, &content).unwrap().is_empty());
     }
 }

@@ -1,7 +1,7 @@
 //! Functions for all other crates: replacing whole files, texts of errors with their causes,
 //! durations, sizes, booleans, short ids, clean paths, the keys that detach a client from a terminal,
-//! tasks that panic or fail again and again, verifiers for TLS, deleting deep directories, and
-//! messages about huge values.
+//! tasks that panic or fail again and again, verifiers for TLS, deleting deep directories,
+//! messages about huge values, the table of mounts, and reading state files.
 
 mod booleans;
 mod detach;
@@ -10,6 +10,7 @@ pub mod effort;
 mod files;
 mod ids;
 mod journal;
+mod json_file;
 mod messages;
 mod mounts;
 mod panics;
@@ -30,6 +31,7 @@ pub use detach::DetachKeys;
 pub use files::{Durability, replace_file, sync_file};
 pub use ids::{SHORT_ID, short_id};
 pub use journal::Journal;
+pub use json_file::{JsonFile, JsonFileError, OnDamage};
 pub use messages::shortened;
 pub use mounts::{MountEntry, Mounts, unmount_below};
 pub use panics::has_panicked;

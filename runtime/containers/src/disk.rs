@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, JsonFile, JsonFileError, OnDamage, replace_file};
 
 use crate::error::{IoContext, RuntimeError};
 use crate::info::{ExitStatus, Started};
@@ -177,12 +177,10 @@ fn json(path: &Path, value: &impl Serialize) -> Result<Vec<u8>, RuntimeError> {
 
 /// Reads a JSON file; `None` if it does not exist.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, RuntimeError> {
-    match fs::read(path) {
-        Ok(bytes) => serde_json::from_slice(&bytes)
-            .map(Some)
-            .map_err(|source| RuntimeError::Damaged { path: path.to_owned(), source }),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(e).at("read", path),
+    match JsonFile::new(path, OnDamage::Fail).read() {
+        Ok(value) => Ok(value),
+        Err(JsonFileError::Damaged { path, source }) => Err(RuntimeError::Damaged { path, source }),
+        Err(JsonFileError::Io { action, source, .. }) => Err(source).at(action, path),
     }
 }
 

@@ -1,11 +1,10 @@
 //! Remembers in which compressed form registries have a layer, so that a push does not send it
 //! again.
 
-use std::fs;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
 
 use crate::digest::hex_of;
 use crate::error::{ImageError, IoContext};
@@ -29,9 +28,12 @@ impl ImageStore {
     /// The compressed forms of a layer that registries had, the latest first. They may have removed
     /// them meanwhile.
     pub fn blobs(&self, diff_id: &str) -> Vec<Blob> {
+        let Some(path) = self.blobs_path(diff_id) else { return Vec::new() };
         // The file may be empty after a power cut.
-        let blobs = self.blobs_path(diff_id).and_then(|path| fs::read(path).ok());
-        blobs.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+        JsonFile::new(path, OnDamage::Ignore)
+            .read()
+            .unwrap_or_else(|error| error.logged("a push uploads the layer again"))
+            .unwrap_or_default()
     }
 
     /// Remembers a compressed form of a stored layer.

@@ -6,10 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io;
 use std::path::Path;
 
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
 
 use crate::configuration;
 use crate::digest::{digest_of, hex_of};
@@ -20,8 +19,6 @@ use crate::store::names_in;
 const INDEX: &str = "index.json";
 /// Written after the index, without waiting for the disk.
 const COPY: &str = "index.copy.json";
-/// A damaged index is kept under this name.
-const DAMAGED: &str = "index.damaged.json";
 
 /// What is left of an index that was lost or damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,11 +32,12 @@ pub enum Recovery {
 /// Reads the index of the store below `root`.
 pub(crate) fn read(root: &Path) -> Result<(Index, Option<Recovery>), ImageError> {
     let (path, copy) = (root.join(INDEX), root.join(COPY));
-    let bytes = match fs::read(&path) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
-        bytes => bytes.at("read", &path)?,
-    };
-    if let Ok(index) = serde_json::from_slice(&bytes) {
+    let consequence = "it is rebuilt from the images' files";
+    let file = JsonFile::new(&path, OnDamage::SetAside { consequence });
+    let bytes = file.bytes().at("read", &path)?.unwrap_or_default();
+    if !bytes.is_empty()
+        && let Some(index) = file.parse(&bytes).at("rename", &path)?
+    {
         if !copy.exists() {
             // Earlier versions wrote none. If it fails, the next change of the index writes it.
             let _ = replace_file(&copy, &bytes, Durability::ProcessEnd);
@@ -50,11 +48,7 @@ pub(crate) fn read(root: &Path) -> Result<(Index, Option<Recovery>), ImageError>
     if bytes.is_empty() && images.is_empty() {
         return Ok((Index::default(), None)); // a new store
     }
-    if !bytes.is_empty() {
-        let kept = root.join(DAMAGED);
-        fs::rename(&path, &kept).at("rename", &path)?;
-    }
-    let copy = fs::read(&copy).ok().and_then(|bytes| serde_json::from_slice::<Index>(&bytes).ok());
+    let copy = JsonFile::new(&copy, OnDamage::Ignore).read::<Index>().at("read", &copy)?;
     let recovery = if copy.is_some() { Recovery::Complete } else { Recovery::WithoutNames };
     let mut index = Index { images, ..copy.unwrap_or_default() };
     index.forget_absent();

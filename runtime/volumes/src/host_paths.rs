@@ -1,10 +1,10 @@
 //! The host paths that keep tasks on this node. The node reports them among its volumes, but never
 //! copies or deletes their content.
 use crate::{HeldVolume, Mark, VolumeError, Volumes, error::IoContext as _, incoming::refusal};
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    fs,
     path::Path,
 };
 
@@ -13,14 +13,10 @@ const LIST: &str = ".host-paths.json";
 /// The length of all paths together, so that the managers accept the node's description.
 const MAX_BYTES: usize = 128 << 10;
 
-pub(crate) fn load(root: &Path) -> BTreeSet<String> {
-    let list = fs::read(root.join(LIST)).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-    list.unwrap_or_else(|error| {
-        if error.kind() != io::ErrorKind::NotFound {
-            tracing::error!(%error, "cannot read {LIST}: deploy the stacks with bind mounts again");
-        }
-        BTreeSet::new()
-    })
+pub(crate) fn load(root: &Path) -> Result<BTreeSet<String>, VolumeError> {
+    let list = root.join(LIST);
+    let on_damage = OnDamage::SetAside { consequence: "deploy the stacks with bind mounts again" };
+    Ok(JsonFile::new(&list, on_damage).read().at("read", &list)?.unwrap_or_default())
 }
 
 impl Volumes {
@@ -82,6 +78,7 @@ impl Volumes {
 
 #[cfg(test)]
 mod tests {
+    use super::{LIST, load};
     use crate::{PluginDirectories, Volumes, VolumesConfig};
 
     #[test]
@@ -97,5 +94,13 @@ mod tests {
         open().remove(path, false).unwrap();
         assert!(home.path().exists());
         assert!(open().held().is_empty());
+    }
+
+    #[test]
+    fn an_unreadable_list_does_not_count_as_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        // A link to itself cannot be read, but could be replaced.
+        std::os::unix::fs::symlink(LIST, dir.path().join(LIST)).unwrap();
+        assert!(load(dir.path()).is_err());
     }
 }

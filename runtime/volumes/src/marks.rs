@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, JsonFile, OnDamage, chain, replace_file};
 
 use crate::error::{IoContext, VolumeError};
 use crate::incoming::{refusal, sync_directory};
@@ -50,13 +50,9 @@ pub enum Standing {
 
 impl Mark {
     pub(crate) fn read(directory: &Path) -> Mark {
-        let path = directory.join(GENERATION);
-        let stored = match fs::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Some(Mark::default()),
-            read => read.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()),
-        };
-        let stored = stored.unwrap_or_else(|| {
-            tracing::error!("{} is damaged; the copy counts as superseded", path.display());
+        let stored = JsonFile::new(directory.join(GENERATION), OnDamage::Fail).read();
+        let stored = stored.map(Option::unwrap_or_default).unwrap_or_else(|error| {
+            tracing::error!("{}; the copy counts as superseded", chain(&error));
             Mark { generation: FIRST, superseded: true, ..Mark::default() }
         });
         Mark { copied: time_of_copy(directory), ..stored }

@@ -9,7 +9,7 @@ use std::path::Path;
 use chrono::{DateTime, Utc};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use serde::{Deserialize, Serialize};
-use shoal_common::unmount_below;
+use shoal_common::{JsonFile, OnDamage, unmount_below};
 
 use crate::error::{IoContext, VolumeError};
 use crate::name::{anonymous_name, check_name, directory_of, name_of};
@@ -117,21 +117,17 @@ pub(crate) fn load(root: &Path) -> Result<Vec<(String, Record)>, VolumeError> {
 /// operator copied there.
 pub(crate) fn read(volume: &Path) -> Result<Option<Record>, VolumeError> {
     let path = volume.join(RECORD);
-    match fs::read(&path) {
-        Ok(bytes) => {
-            let record = serde_json::from_slice(&bytes).map_err(io::Error::other);
-            return record.at("parse", &path).map(Some);
-        }
-        Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-        Err(e) => return Err(e).at("read", &path),
+    if let Some(record) = JsonFile::new(&path, OnDamage::Fail).read().at("read", &path)? {
+        return Ok(Some(record));
     }
     // A file system whose server is gone may be mounted there. With this flag the server is not asked.
     let cached = AtFlags::SYMLINK_NOFOLLOW | AtFlags::STATX_DONT_SYNC;
     let Ok(data) = statx(CWD, volume.join(DATA), cached, StatxFlags::MTIME) else {
         return Ok(None);
     };
-    let dockers = fs::read(volume.join(DOCKERS_RECORD)).unwrap_or_default();
-    let dockers: DockersOptions = serde_json::from_slice(&dockers).unwrap_or_default();
+    let path = volume.join(DOCKERS_RECORD);
+    let dockers = JsonFile::new(&path, OnDamage::Ignore).read().at("read", &path)?;
+    let dockers: DockersOptions = dockers.unwrap_or_default();
     let options =
         [("type", dockers.mount_type), ("o", dockers.mount_opts), ("device", dockers.mount_device)];
     let given = options.into_iter().filter(|(_, value)| !value.is_empty());

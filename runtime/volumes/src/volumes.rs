@@ -73,7 +73,7 @@ impl Volumes {
             plugins: Plugins::new(config.plugins),
             table: Mutex::new(table.collect()),
             pruning: Mutex::default(),
-            host_paths: Mutex::new(crate::host_paths::load(&config.root)),
+            host_paths: Mutex::new(crate::host_paths::load(&config.root)?),
             saving_host_paths: Mutex::default(),
             changes: watch::Sender::new(0),
             events: broadcast::Sender::new(MAX_QUEUED),

@@ -1,6 +1,6 @@
 //! A list of bans with its file: a line of JSON for each change, with times of day.
 use super::now;
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
 use shoal_model::{BanChange, BanList, Timestamp};
 use std::{
     fs::{self, OpenOptions},
@@ -20,17 +20,18 @@ pub(super) struct SavedBans {
     /// Clients that the file names. `None` if nothing can be appended: it is missing, damaged or
     /// outdated.
     written: Option<usize>,
+    /// The file may have bans that the list lacks, so it must not be replaced.
+    is_unread: bool,
 }
 
 impl SavedBans {
     /// Reads a file, if there is one. Damaged lines are left out: a power cut may cut the last one.
     pub(super) fn read(path: PathBuf, durability: Durability) -> SavedBans {
-        let content = fs::read(&path).unwrap_or_else(|error| {
-            if error.kind() != ErrorKind::NotFound {
-                tracing::error!(%error, "cannot read the bans in {}", path.display());
-            }
-            Vec::new()
-        });
+        let read = JsonFile::new(&path, OnDamage::Ignore).bytes();
+        let is_unread = read.is_err();
+        let content = read
+            .unwrap_or_else(|error| error.logged("its bans are not in force"))
+            .unwrap_or_default();
         let (mut list, mut written) = (BanList::default(), content.ends_with(b"\n").then_some(0));
         let (time_of_day, now) = (Timestamp::from(SystemTime::now()), now());
         for line in content.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
@@ -47,12 +48,14 @@ impl SavedBans {
             }
         }
         while list.pop_ended(now).is_some() {}
-        SavedBans { list, path, durability, written }
+        SavedBans { list, path, durability, written, is_unread }
     }
 
     /// Empties the list. The file follows at the next [`SavedBans::save`].
     pub(super) fn clear(&mut self) {
-        (self.list, self.written) = (BanList::default(), None);
+        self.list = BanList::default();
+        self.written = None;
+        self.is_unread = false;
     }
 
     /// Saves changes that the list has already. Returns a warning if that fails; the next call then
@@ -62,6 +65,9 @@ impl SavedBans {
         let appended = self.written.take().map(|written| written + added);
         let saved = match appended.filter(|clients| *clients <= 2 * self.list.len() + SPARE) {
             Some(clients) => self.append(changes).map(|()| Some(clients)),
+            None if self.is_unread => {
+                Err(io::Error::other("it was unreadable when the daemon started"))
+            }
             None if self.list.is_empty() => self.remove().map(|()| None),
             None => self.replace().map(|()| Some(self.list.len())),
         };
@@ -108,4 +114,19 @@ fn lines(changes: Vec<BanChange>) -> io::Result<Vec<u8>> {
         lines.push(b'\n');
     }
     Ok(lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_file_is_not_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        // A link to itself cannot be read, but could be replaced.
+        std::os::unix::fs::symlink("bans", dir.path().join("bans")).unwrap();
+        let mut bans = SavedBans::read(dir.path().join("bans"), Durability::ProcessEnd);
+        assert!(bans.save(Vec::new()).is_some());
+        assert!(bans.path.is_symlink());
+    }
 }

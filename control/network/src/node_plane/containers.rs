@@ -9,7 +9,7 @@ use crate::{
     tables::{LocalEndpoint, describe, is_bridge},
 };
 use anyhow::{Context, Result, bail};
-use shoal_common::boxed;
+use shoal_common::{JsonFile, JsonFileError, OnDamage, boxed};
 use shoal_links::Links;
 use shoal_model::{AttachmentRequest, ContainerAttachment};
 use std::{collections::BTreeSet, fs, net::IpAddr, path::Path, sync::Arc};
@@ -187,14 +187,14 @@ impl DataPlane for NodePlane {
         if let Some(plane) = self.present.read().as_ref() {
             return plane.endpoint(container);
         }
-        describe(&read_record(&self.config.exec_root, container)?)
+        describe(&shown_record(&self.config.exec_root, container)?)
     }
 
     fn networks_of(&self, container: &str) -> Vec<NetworkDefinition> {
         if let Some(plane) = self.present.read().as_ref() {
             return plane.networks_of(container);
         }
-        let record = read_record(&self.config.exec_root, container);
+        let record = shown_record(&self.config.exec_root, container);
         record.as_ref().map(LocalEndpoint::definitions).unwrap_or_default()
     }
 
@@ -210,9 +210,16 @@ impl DataPlane for NodePlane {
 }
 
 /// The record of an attached task or single container.
-pub(super) fn read_record(exec_root: &Path, id: &str) -> Option<LocalEndpoint> {
-    let record = fs::read(exec_root.join(ENDPOINTS).join(format!("{id}.json"))).ok()?;
-    serde_json::from_slice(&record).ok()
+pub(super) fn read_record(
+    exec_root: &Path,
+    id: &str,
+) -> Result<Option<LocalEndpoint>, JsonFileError> {
+    JsonFile::new(exec_root.join(ENDPOINTS).join(format!("{id}.json")), OnDamage::Ignore).read()
+}
+
+fn shown_record(exec_root: &Path, id: &str) -> Option<LocalEndpoint> {
+    read_record(exec_root, id)
+        .unwrap_or_else(|error| error.logged("the container's networks are unknown"))
 }
 
 /// Whether a container is on the same networks of the cluster, with the same names and addresses.

@@ -2,7 +2,7 @@
 use super::NodePlane;
 use crate::{BRIDGE, tables::LocalEndpoint};
 use anyhow::Result;
-use shoal_common::boxed;
+use shoal_common::{JsonFile, OnDamage, boxed};
 use shoal_links::{Links, is_global_unicast};
 use shoal_model::HostNetworks;
 use shoal_net::{DomainResolver, host_resolvers};
@@ -33,8 +33,9 @@ impl NodePlane {
     /// The address of some task or single container on the default bridge, by the records.
     pub(super) fn recorded_on_bridge(&self) -> Option<Ipv4Addr> {
         fs::read_dir(self.endpoints()).ok()?.flatten().find_map(|record| {
-            let endpoint: LocalEndpoint =
-                serde_json::from_slice(&fs::read(record.path()).ok()?).ok()?;
+            let endpoint: LocalEndpoint = JsonFile::new(record.path(), OnDamage::Ignore)
+                .read()
+                .unwrap_or_else(|error| error.logged("trying the next record"))?;
             endpoint.networks.iter().find(|at| at.network_id == BRIDGE).map(|at| at.v4)
         })
     }

@@ -5,32 +5,19 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shoal_common::{Durability, replace_file, spawn_blocking};
+use shoal_common::{Durability, JsonFile, OnDamage, chain, replace_file, spawn_blocking};
 
 use crate::error::NetworkError;
 
 /// Reads a file. `None` if it is missing or damaged.
-pub(super) async fn read<T: DeserializeOwned>(file: &Path) -> Result<Option<T>, NetworkError> {
-    let failed = |action: &str, error: io::Error| {
-        NetworkError::Internal(format!("cannot {action} {}: {error}", file.display()))
-    };
-    let text = match tokio::fs::read(file).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        text => text.map_err(|error| failed("read", error))?,
-    };
-    match serde_json::from_slice(&text) {
-        Ok(networks) => Ok(Some(networks)),
-        Err(error) => {
-            let kept = file.with_extension("damaged.json");
-            tracing::error!(
-                %error, kept = %kept.display(),
-                "a file with this node's networks is damaged: only those of running containers are \
-                 left"
-            );
-            tokio::fs::rename(file, kept).await.map_err(|error| failed("rename", error))?;
-            Ok(None)
-        }
-    }
+pub(super) async fn read<T: DeserializeOwned + Send + 'static>(
+    file: &Path,
+) -> Result<Option<T>, NetworkError> {
+    let consequence = "only the networks of running containers are left";
+    let file = JsonFile::new(file, OnDamage::SetAside { consequence });
+    let read = spawn_blocking(move || file.read()).await;
+    let read = read.map_err(|error| NetworkError::Internal(chain(&error)))?;
+    read.map_err(|error| NetworkError::Internal(chain(&error)))
 }
 
 /// Replaces a file.

@@ -10,7 +10,7 @@ use std::{fs, io};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
 use tokio::sync::watch;
 use tokio::task::block_in_place;
 
@@ -266,7 +266,7 @@ fn make_directory(directory: &Path) -> io::Result<()> {
 }
 
 fn read(path: &Path) -> io::Result<Account> {
-    Ok(serde_json::from_slice(&fs::read(path)?)?)
+    JsonFile::new(path, OnDamage::Fail).read()?.ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
 fn warn_of(written: Result<(), NetworkError>) {

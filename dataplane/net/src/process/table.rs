@@ -1,12 +1,12 @@
 //! The process's table: applying, saving and restoring it.
 use super::{Applied, NetError, Process};
 use crate::{change::TableChange, protocol::NetTable, resolvers};
-use shoal_common::Journal;
+use shoal_common::{Journal, JsonFile, OnDamage};
 use shoal_dns::Forwarder;
 use shoal_links::LinksError;
 use shoal_overlay::{Cipher, KeyError, OverlayAddresses, OverlayError, Peer, decode_public_key};
 use std::{
-    fs::{self, OpenOptions},
+    fs::OpenOptions,
     io::{self, Write as _},
     net::{IpAddr, Ipv4Addr},
     os::unix::fs::OpenOptionsExt as _,
@@ -182,11 +182,12 @@ impl Process {
 }
 
 fn read(file: &Path) -> Option<NetTable> {
-    let content = fs::read(file).ok()?;
-    let mut table: NetTable = serde_json::from_slice(&content).ok()?;
-    let lines = Journal::read(file, &content).into_iter();
-    lines.map_while(|line| serde_json::from_slice(&line).ok()).for_each(|c| table.change(c));
-    Some(table)
+    let read =
+        JsonFile::new(file, OnDamage::Ignore).read_with_journal(|mut table: NetTable, change| {
+            table.change(change);
+            table
+        });
+    read.unwrap_or_else(|error| error.logged("waiting for the daemon's table"))
 }
 
 /// Replaces the file by a rename, so that the next process finds a whole table.
@@ -235,7 +236,7 @@ mod tests {
     use shoal_dns::NameServerState;
     use shoal_links::{Links, NetNs};
     use shoal_overlay::{EngineConfig, PrivateKey};
-    use std::{os::unix::fs::symlink, process::Command, sync::Arc};
+    use std::{fs, os::unix::fs::symlink, process::Command, sync::Arc};
     use tokio::sync::{Mutex, Notify, mpsc, watch};
 
     const MTU: u32 = 1_420;

@@ -319,7 +319,7 @@ impl LaneThread {
             *until = now + RECEIVER_LEASE;
         }
         // On a path with a smaller MTU the engine has to lower the MSS in SYNs.
-        let takes_syns = self.path_mtu(&lanes.peer).is_none_or(|mtu| mtu == self.mtu.into());
+        let takes_syns = self.path_mtu(&lanes.peer).is_none_or(|mtu| mtu == usize::from(self.mtu));
         let arrived = session.take(Count::Probes) > 0 && is_witnessed;
         Control::Renewed { renewal, arrived, takes_syns }
     }
