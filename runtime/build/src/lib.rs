@@ -26,6 +26,7 @@ mod context;
 mod dockerfile;
 mod error;
 mod files;
+mod follow;
 mod interposer;
 mod job;
 mod kept;

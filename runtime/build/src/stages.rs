@@ -10,6 +10,7 @@ use crate::{
     context::{Context, FILES},
     dockerfile::{BaseSettings, Inherited, Source, Stage},
     error::{At, BuildError},
+    follow::{follow, say},
     interposer::Interposer,
     job::Build,
     output::{Alias, Output, UNUSED},
@@ -23,12 +24,10 @@ use shoal_containers::app_armor_profile;
 use shoal_images::{Cancel, in_own_thread};
 use std::{
     collections::BTreeMap,
-    fs, io,
+    fs,
     path::{Path, PathBuf},
-    process::{ExitStatus, Stdio},
-    time::Duration,
 };
-use tokio::{io::AsyncReadExt, process::Command, sync::mpsc, time::sleep};
+use tokio::process::Command;
 
 /// Flags of every build.
 const FLAGS: [&str; 8] = [
@@ -42,10 +41,6 @@ const FLAGS: [&str; 8] = [
     // The client has applied .dockerignore.
     "--ignorefile=/dev/null",
 ];
-/// Bytes of output that are read at once.
-const CHUNK: usize = 16 << 10;
-/// Time for more output after Buildah's end. A process that it has left may keep the pipes open.
-const LAST_OUTPUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Stages<'a> {
     pub(crate) places: &'a Places,
@@ -253,36 +248,4 @@ fn own_ulimits(context: &Context) -> impl Iterator<Item = String> {
     let limits = [("nofile", getrlimit(Resource::Nofile).maximum), ("nproc", processes)];
     let limits = limits.into_iter().filter(move |(name, _)| !is_given(*name));
     limits.filter_map(|(name, most)| most.map(|most| format!("--ulimit={name}={most}:{most}")))
-}
-
-/// Runs Buildah to its end, and passes on what it and the steps write.
-async fn follow(
-    mut command: Command,
-    output: &mut Output,
-    client: &mpsc::Sender<String>,
-) -> io::Result<ExitStatus> {
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-    let (mut stdout, mut stderr) =
-        child.stdout.take().zip(child.stderr.take()).ok_or(io::ErrorKind::BrokenPipe)?;
-    let (mut chunks, mut is_open) = ([vec![0; CHUNK], vec![0; CHUNK]], [true; 2]);
-    while is_open.contains(&true) {
-        let [out, errors] = &mut chunks;
-        let (pipe, length) = tokio::select! {
-            // The line that begins a step comes before the step's errors.
-            biased;
-            length = stdout.read(out), if is_open[0] => (0, length?),
-            length = stderr.read(errors), if is_open[1] => (1, length?),
-            _ = async { (child.wait().await, sleep(LAST_OUTPUT).await) } => break,
-        };
-        is_open[pipe] = length > 0;
-        say(client, output.handle(&chunks[pipe][..length], pipe == 1)).await;
-    }
-    child.wait().await
-}
-
-async fn say(client: &mpsc::Sender<String>, texts: Vec<String>) {
-    for text in texts {
-        // The caller notices if the client is gone.
-        let _ = client.send(text).await;
-    }
 }
