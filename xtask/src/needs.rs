@@ -16,6 +16,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("busybox-static", "the images of tests are made of it"),
     ("procps", "lists the processes of a container"),
     ("bzip2", "decompresses archives for containers"),
+    ("xz-utils", "compresses the tarball"),
     ("buildah", "builds images"),
     ("runc", "runs the steps of builds"),
     ("iproute2", "links and addresses of tests"),

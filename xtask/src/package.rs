@@ -29,10 +29,13 @@ use std::{
 };
 pub(crate) use version::is_build_of;
 
+/// The file that operators edit.
+const SETTINGS: &str = "etc/shoal/daemon.json";
+
 /// Files in `xtask/packaging/`, and where they are installed.
 const FILES: [(&str, &str); 10] = [
     ("apparmor.profile", "etc/apparmor.d/shoal"),
-    ("daemon.json", "etc/shoal/daemon.json"),
+    ("daemon.json", SETTINGS),
     ("firewalls/etc/fail2ban/action.d/shoal.conf", "etc/fail2ban/action.d/shoal.conf"),
     ("firewalls/etc/ufw/applications.d/shoal", "etc/ufw/applications.d/shoal"),
     ("firewalls/usr/lib/firewalld/services/shoal.xml", "usr/lib/firewalld/services/shoal.xml"),
@@ -269,6 +272,9 @@ impl Packer {
     /// `/` does not change any.
     fn pack_tarball(&self, tree: &Path) -> anyhow::Result<PathBuf> {
         let tarball = self.file("shoal", "tar.xz");
+        // Unlike dpkg, tar overwrites an edited file. The example still creates the directory.
+        let settings = tree.join(SETTINGS);
+        fs::rename(&settings, settings.with_extension("json.example"))?;
         set_modes(tree)?;
         let mut tar = Command::new("tar");
         tar.current_dir(tree)
@@ -378,4 +384,30 @@ fn relative_files(tree: &Path) -> anyhow::Result<Vec<PathBuf>> {
 /// Makes the modes independent of this user's umask.
 fn set_modes(tree: &Path) -> anyhow::Result<()> {
     process::run(Command::new("chmod").args(["--recursive", "u=rwX,go=rX"]).arg(tree))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unpacking_the_tarball_keeps_the_settings() {
+        let packer = Packer {
+            directory: env::temp_dir().join(format!("shoal-tarball-{}", std::process::id())),
+            version: "1".to_owned(),
+            architecture: Architecture::Amd64,
+            time: "1".to_owned(),
+        };
+        let tree = packer.empty("tree").unwrap();
+        let host = packer.empty("host").unwrap();
+        for (_, installed) in FILES {
+            write(&tree.join(installed), "new").unwrap();
+        }
+        write(&host.join(SETTINGS), "edited").unwrap();
+        let tarball = packer.pack_tarball(&tree).unwrap();
+        process::run(Command::new("tar").arg("-xJf").arg(tarball).current_dir(&host)).unwrap();
+        let contents = [SETTINGS, FILES[0].1].map(|file| read(&host.join(file)).unwrap());
+        fs::remove_dir_all(&packer.directory).unwrap();
+        assert_eq!(contents, ["edited", "new"]);
+    }
 }
