@@ -112,7 +112,7 @@ impl Scope<'_> {
         }
         check_process(container)?;
         check_template(template)?;
-        self.check_image(container)?;
+        self.check_image(container.image.as_deref().unwrap_or_default())?;
         self.check_volumes(stack, spec)?;
         self.check_project_files(container)?;
         self.check_files(template)?;
@@ -142,8 +142,11 @@ impl Scope<'_> {
         })
     }
 
-    fn check_image(&self, container: &docker::TaskSpecContainerSpec) -> Verdict {
-        let text = container.image.as_deref().unwrap_or_default();
+    /// Checks that its services may run an image.
+    ///
+    /// # Errors
+    /// If the image is named by its id, or belongs to another stack.
+    pub fn check_image(&self, text: &str) -> Verdict {
         let is_id = text.starts_with("sha256:") || text.bytes().all(|it| it.is_ascii_hexdigit());
         let image = Reference::parse(text).ok().filter(|_| !is_id);
         let image = image.ok_or_else(|| Refusal(admin_only("an image without a name and tag")))?;

@@ -72,6 +72,27 @@ impl Registries {
         Err(last.unwrap_or_else(|| invalid_host(image.registry())))
     }
 
+    /// The configuration of an image for this host's platform. No layer is fetched.
+    ///
+    /// # Errors
+    /// Why the registry did not return it.
+    #[boxed]
+    pub async fn configuration(
+        &self,
+        image: &Reference,
+        credentials: &Credentials,
+    ) -> Result<serde_json::Value, RegistryError> {
+        let mut last = None;
+        for session in self.sessions(image, credentials).await? {
+            match manifest::find(&session, image, None).await {
+                Err(e) if try_next(&session, &e) => last = Some(e),
+                // `find` has parsed it already.
+                found => return Ok(serde_json::from_slice(&found?.config_json).unwrap_or_default()),
+            }
+        }
+        Err(last.unwrap_or_else(|| invalid_host(image.registry())))
+    }
+
     /// All tags of an image's repository.
     pub(crate) async fn tags(
         &self,

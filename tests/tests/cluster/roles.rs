@@ -94,6 +94,8 @@ fn a_deployer_deploys_its_stack_with_both_clients_and_finds_no_way_out() {
         shoal stack deploy --dry-run -c - votes";
     sh_fails(node, &by("ci", asks_too_much), "service votes_a: not allowed for the deployer");
 
+    a_route_gets_the_port_of_an_image_that_may_only_be_run(node);
+
     // Both clients reach a task on the other node.
     sh(
         node,
@@ -130,6 +132,24 @@ fn a_deployer_deploys_its_stack_with_both_clients_and_finds_no_way_out() {
     sh(node, &by("ci", "shoal stack rm votes"));
     a_removed_token_ends_its_streams(&cluster);
     the_log_has_it_all_without_a_secret(&cluster);
+}
+
+fn a_route_gets_the_port_of_an_image_that_may_only_be_run(node: &Node) {
+    sh(
+        node,
+        "tar -c votes.yml | shoal import -c 'EXPOSE 3000' - acme/site:1; shoal tag acme/site:1 blog_site:1",
+    );
+    let deploy =
+        "echo 'services: { a: { image: acme/site:1, labels: [shoal.http.host=votes.example] } }' |
+        shoal stack deploy --dry-run -c - votes 2>&1";
+    let shown = sh(node, &by("ci", deploy));
+    assert!(shown.contains("shoal.http.port=3000"), "{shown}");
+    let id = sh(node, "shoal images -q acme/site:1");
+    for image in ["blog_site:1", &id] {
+        let refusal = sh(node, &by("ci", &format!("api /shoal/image-ports/{image}")));
+        assert!(refusal.contains("not allowed for the deployer"), "{refusal}");
+    }
+    sh(node, "shoal rmi acme/site:1 blog_site:1");
 }
 
 fn wrong_tokens_open_nothing_and_fill_no_log(node: &Node) {

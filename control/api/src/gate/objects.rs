@@ -185,6 +185,7 @@ fn of_cluster(
             (scope.has_network(network) || scope.shares_network(network.name()), Some(&network.id))
         }
         Object::Image => (scope.has_image(&Reference::parse(reference)?), None),
+        Object::RunnableImage => (scope.check_image(reference).is_ok(), None),
         Object::Nothing | Object::Container | Object::NewExec | Object::Exec => (false, None),
     };
     match is_own {

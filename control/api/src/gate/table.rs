@@ -39,6 +39,8 @@ pub(crate) enum Object {
     Config,
     Network,
     Image,
+    /// An image that its services may run, which need not be its own.
+    RunnableImage,
     /// The container of a task.
     Container,
     /// The same, for a command in it.
@@ -138,6 +140,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("POST /shoal/binds/survey", Deployers, Nothing, AsItIs),
     route("POST /shoal/binds/seed-preview", Deployers, Nothing, AsItIs),
     route("POST /shoal/image-copies/{*}", Deployers, Image, All),
+    route("GET /shoal/image-ports/{*}", Deployers, RunnableImage, AsItIs),
     route("GET /distribution/{*}/json", Deployers, Nothing, All),
     route("GET /volumes", ReadOnlySocket, Nothing, All),
     route("GET /volumes/{*}", ReadOnlySocket, Nothing, All),

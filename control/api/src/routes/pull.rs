@@ -31,6 +31,7 @@ pub(super) fn routes() -> Router<ApiContext> {
     Router::new()
         .route("/images/create", post(create))
         .route("/distribution/{*rest}", get(distribution))
+        .route("/shoal/image-ports/{*name}", get(exposed_ports))
 }
 
 /// Pulls an image, or imports one from the request's body.
@@ -92,6 +93,25 @@ async fn distribution(
         },
         "Platforms": found.platforms.iter().map(platform).collect::<Vec<_>>(),
     })))
+}
+
+/// Returns only the ports that an image exposes, for clients that may run it but neither inspect nor
+/// pull it. With `registry`, an image that this node lacks is looked up there.
+async fn exposed_ports(
+    State(ctx): State<ApiContext>,
+    Path(name): Path<String>,
+    params: Params,
+    headers: HeaderMap,
+) -> Answer {
+    let image = Reference::parse(&name)?;
+    let config = match blocking(&ctx, move |images| Ok(images.resolve(&name))).await? {
+        Err(ImageError::NotFound { .. }) if params.flag("registry") => {
+            ctx.puller.registries().configuration(&image, &auth::of_request(&headers)).await?
+        }
+        local => local?.config_json,
+    };
+    let ports = config["config"]["ExposedPorts"].as_object().into_iter().flatten();
+    Ok(ok(json!(Vec::from_iter(ports.map(|(port, _)| port)))))
 }
 
 fn platform(platform: &Platform) -> Value {

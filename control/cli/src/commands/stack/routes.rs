@@ -4,7 +4,8 @@ use crate::{
     args::{ResolveImage, StackDeploy},
     client::Client,
     commands::{messages::Shown, registry::pull_image},
-    error::CliResult,
+    credentials::Credentials,
+    error::{CliError, CliResult},
     reference::ImageName,
     text::{at, escape},
 };
@@ -50,8 +51,23 @@ pub(super) async fn take(
     }
 }
 
-/// The TCP ports that an image exposes. The API tells them only of an image that the daemon has.
+/// The TCP ports that an image exposes.
 async fn exposed(client: &Client, args: &StackDeploy, image: &str) -> CliResult<BTreeSet<u16>> {
+    match inspected(client, args, image).await {
+        // A deployer may run images that it may neither inspect nor pull.
+        Err(CliError::Daemon { status: 403, .. }) => {}
+        other => return other,
+    }
+    let name = ImageName::parse(image).or_latest();
+    let login = Credentials::new(client.settings()).header_for(&name.repository)?;
+    let asks_registry = args.resolve_image != ResolveImage::Never;
+    let path = format!("/shoal/image-ports/{}?registry={asks_registry}", escape(&name.familiar()));
+    let ports: Vec<String> = client.get_with(&path, login.as_deref()).await?;
+    Ok(ports.iter().filter_map(|port| routes::tcp_port(port)).collect())
+}
+
+/// The same by Docker's API, which knows only the images that the daemon has.
+async fn inspected(client: &Client, args: &StackDeploy, image: &str) -> CliResult<BTreeSet<u16>> {
     let path = format!("/images/{}/json", escape(image));
     let may_pull = !args.dry_run && args.resolve_image != ResolveImage::Never;
     let found: Value = match client.get(&path).await {
