@@ -39,14 +39,19 @@ pub(crate) enum Refusal {
 
 /// The metrics: name after `shoal_http_`, type, labels and meaning.
 pub const METRICS: [[&str; 4]; 7] = [
-    ["requests_total", "counter", "router, service, code", "Requests that have ended."],
+    [
+        "requests_total",
+        "counter",
+        "router, service, service_name, code",
+        "Requests that have ended.",
+    ],
     [
         "request_duration_seconds",
         "histogram",
-        "router, service",
+        "router, service, service_name",
         "Time to the end of the response.",
     ],
-    ["retries_total", "counter", "service", "Further attempts to reach a task."],
+    ["retries_total", "counter", "service, service_name", "Further attempts to reach a task."],
     ["ejections_total", "counter", "service", "Times that a task was left out after errors."],
     ["connections", "gauge", "entry_point", "Open connections of clients."],
     ["refused_total", "counter", "reason", "Requests and connections that the proxy refused."],
@@ -211,12 +216,24 @@ impl Counts {
         }
     }
 
-    /// `connections`: the open ones, by entry point.
-    pub(crate) fn text(&self, connections: &[(&str, usize)]) -> String {
+    /// `connections`: the open ones, by entry point. `services`: the names of the cluster's services, by
+    /// the pools that have their tasks.
+    pub(crate) fn text(
+        &self,
+        connections: &[(&str, usize)],
+        services: &BTreeMap<&str, &str>,
+    ) -> String {
+        // `service` is the pool, as in Traefik's metrics.
+        let of_pool = |pool: &str| match services.get(pool) {
+            Some(name) if !name.is_empty() => {
+                format!("service={},service_name={}", quoted(pool), quoted(name))
+            }
+            _ => format!("service={}", quoted(pool)),
+        };
         let [answered, duration, retried, ejected, open, refused, lost] = &METRICS;
         let mut page = Page { prefix: "shoal_http_", ..Page::default() };
         let labelled = self.requests.iter().map(|((router, service), requests)| {
-            (format!("router={},service={}", quoted(router), quoted(service)), requests)
+            (format!("router={},{}", quoted(router), of_pool(service)), requests)
         });
         let labelled: Vec<_> = labelled.collect();
         page.begin(answered);
@@ -243,7 +260,7 @@ impl Counts {
             *retries.entry(service).or_default() += requests.retries;
         }
         for (service, count) in retries {
-            page.row(format_args!("{{service={}}} {count}", quoted(service)));
+            page.row(format_args!("{{{}}} {count}", of_pool(service)));
         }
         self.by_service(&mut page, ejected, |counts| counts.ejections);
         page.begin(open);
@@ -297,8 +314,8 @@ mod tests {
             one.refused.count(Refusal::NoTask);
             all.add(one);
         }
-        let text = all.text(&[("web", 3)]);
-        let labels = r#"router="a\"}\n",service="s""#;
+        let text = all.text(&[("web", 3)], &[("s", "shop")].into());
+        let labels = r#"router="a\"}\n",service="s",service_name="shop""#;
         for line in [
             format!("requests_total{{{labels},code=\"201\"}} 2"),
             format!("requests_total{{{labels},code=\"500\"}} 200"),

@@ -338,7 +338,10 @@ impl Process {
         let open = |port| self.shared.admission.lock().at(port);
         let connections =
             routes.entry_points.iter().map(|(port, entry)| (&*entry.name, open(*port)));
-        all.text(&connections.collect::<Vec<_>>())
+        let snapshot = self.snapshot.borrow();
+        let pools = snapshot.pools.iter().filter(|pool| !pool.is_canary);
+        let services = pools.filter_map(|pool| Some((&*pool.name, &*pool.service.as_ref()?.name)));
+        all.text(&connections.collect::<Vec<_>>(), &services.collect())
     }
 
     async fn ask_workers<T>(&self, order: impl Fn(oneshot::Sender<T>) -> Order) -> Vec<T> {

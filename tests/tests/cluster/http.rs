@@ -188,7 +188,7 @@ fn one_label_gives_https_on_all_nodes() {
             ask(&["-o", "/dev/null", "-w", "%{redirect_url}", &format!("http://{NAME}/a?b")]);
         assert_eq!(plain, format!("https://{NAME}/a?b"));
         wait_for("the request in metrics and log", patiently(), || {
-            let labels = [("service", "shop@shoal"), ("code", "200")];
+            let labels = [("service", "shop@shoal"), ("service_name", "shop"), ("code", "200")];
             ensure!(metric_sum(&node.metrics()?, "shoal_http_requests_total", &labels)? >= 2.0);
             let log = fs::read_to_string(node.exec_root().join("http-access.log"))?;
             let line =

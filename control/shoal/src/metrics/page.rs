@@ -29,6 +29,7 @@ A metric without any value yet is left out.
 | label | value |
 |---|---|
 | `service`, `backend`, `node` | name of the service and of its task, id of the task's node |
+| `service_name` | name of the service, in the HTTP proxy's metrics. Their `service` is the route's target: `shop_web@shoal`, or the name in Traefik's labels |
 | `caller` | name of the calling service or single container; `outside`: by a route; `(others)`: pairs beyond 500 |
 | `peer` | host name of the other node |
 | `direction` | `rx`: received, `tx`: sent |
