@@ -92,7 +92,15 @@ pub fn orders(state: &State, reports: &Reports) -> BTreeMap<String, AddressOrder
     let busy = reports.iter().filter(|(_, report)| report.as_ref().is_ok_and(|it| !it.is_empty()));
     let mut all = BTreeMap::from_iter(busy.map(|(id, _)| (id.clone(), AddressOrders::default())));
     for one in ADDRESSES.values(state) {
-        for node in candidates(state, &one).into_iter().filter(|node| !is_holder(&one, node)) {
+        // A former holder learns that it has a successor to wait for, even if it is no candidate.
+        let reporting = reports.keys().filter_map(|id| state.nodes.get(id));
+        let holding = reporting.filter(|node| {
+            matches!(fitness(reports, &one, node), Some(Fitness::Holds | Fitness::Taken(_)))
+        });
+        let told = BTreeMap::from_iter(
+            holding.chain(candidates(state, &one)).map(|node| (&node.id, node)),
+        );
+        for node in told.into_values().filter(|node| !is_holder(&one, node)) {
             all.entry(node.id.clone()).or_default().consider.push(one.clone());
         }
         if let Some(holder) = one.holder.clone() {

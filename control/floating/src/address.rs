@@ -2,18 +2,19 @@
 use crate::{Holder, command::Calls};
 use shoal_common::{chain, spawn_blocking};
 use shoal_cores::floating::{Conduct, ORDERS_LIFE, conduct};
-use shoal_links::{Lan, Links};
+use shoal_links::{AddressLifetime, Lan, Links};
 use shoal_model::floating::{Fitness, Floating};
-use std::error::Error;
+use std::{error::Error, net::IpAddr, time::Duration};
+use tokio::time::timeout;
 
 /// A new holder announces itself this many times, since one packet may be lost, and then once in
 /// this many rounds, for a neighbour that has missed them all.
 const ANNOUNCEMENTS: u32 = 5;
 const REMINDER: u32 = 30;
-/// Each renewal wakes all programs that watch the host's addresses, so one in this many rounds does.
-const RENEWAL: u32 = 3;
+/// How long a new holder waits for its load balancer. Its other addresses are not renewed meanwhile.
+const PLANE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-type Failure = Box<dyn Error + Send + Sync>;
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 #[derive(Default)]
 pub(crate) struct Address {
@@ -51,13 +52,16 @@ impl Address {
             links.drop_floating(address).await?;
             return Err("it has no Ethernet link that is up in that subnet".into());
         };
+        if is_ours && floats.is_some() {
+            links.hold_floating(&lan, address, AddressLifetime::Short).await?;
+        }
         if !one.cloud && is_ours {
             return self.defend(holder, one, lan, floats.is_some()).await;
         }
         if one.cloud {
             let program = holder.command.as_ref().ok_or("its daemon has no address-command")?;
-            if is_ours {
-                self.renew(one, &lan, floats.is_some()).await?;
+            if is_ours && floats.is_none() {
+                self.take(holder, address, &lan).await?;
             }
             // A call without the leader's word might take the address from its next holder.
             if self.calls.tend(program, address, is_ours && holder.age() < ORDERS_LIFE)? {
@@ -85,7 +89,10 @@ impl Address {
             Conduct::Announce => self.rounds = 0,
             Conduct::Hold => {}
         }
-        self.renew(one, &lan, holds).await?;
+        if !holds {
+            self.take(holder, address, &lan).await?;
+        }
+        self.rounds = self.rounds.wrapping_add(1);
         if stranger.is_some() {
             self.rounds = 0;
         } else if self.rounds <= ANNOUNCEMENTS || self.rounds.is_multiple_of(REMINDER) {
@@ -94,14 +101,15 @@ impl Address {
         Ok(stranger.unwrap_or(Fitness::Holds))
     }
 
-    async fn renew(&mut self, one: &Floating, lan: &Lan, holds: bool) -> Result<(), Failure> {
-        if !holds {
-            tracing::info!(address = %one.address, "this node takes a floating address");
+    /// The load balancer learns the address before the kernel, which would reset connections to it.
+    async fn take(&mut self, holder: &Holder, address: IpAddr, lan: &Lan) -> Result<(), Failure> {
+        tracing::info!(%address, "this node takes a floating address");
+        let arriving = holder.plane.get().and_then(|plane| plane.expect_address(address));
+        if let Some(arriving) = &arriving
+            && !matches!(timeout(PLANE_TIMEOUT, arriving.served()).await, Ok(Ok(())))
+        {
+            tracing::warn!(%address, "the load balancer is not ready for a floating address yet");
         }
-        if !holds || self.rounds.is_multiple_of(RENEWAL) {
-            self.links()?.hold_floating(lan, one.address).await?;
-        }
-        self.rounds = self.rounds.wrapping_add(1);
-        Ok(())
+        Ok(self.links()?.hold_floating(lan, address, AddressLifetime::Short).await?)
     }
 }

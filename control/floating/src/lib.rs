@@ -2,17 +2,19 @@
 //! others it could hold. `shoal_cores::floating` has the decisions.
 //!
 //! The daemon runs [`Holder::run`], and so does the supervisor while no daemon runs. It has one more
-//! tokio task for each run of a cloud's command.
+//! tokio task for each run of a cloud's command, and for each address that it hands over.
 #![forbid(unsafe_code)]
 
 mod address;
 mod command;
+mod handover;
 
 use address::Address;
 use futures_util::future::join_all;
-use shoal_common::{Durability, JsonFile, OnDamage, boxed, chain, replace_file};
+use shoal_common::{Durability, JsonFile, OnDamage, boxed, chain, replace_file, spawn};
 use shoal_links::Links;
 use shoal_model::floating::{AddressOrders, AddressReport, Fitness};
+use shoal_network::NodePlane;
 use shoal_peer::{KnownManagers, check_caller};
 use shoal_rpc::{
     Json,
@@ -22,13 +24,14 @@ use std::{
     collections::BTreeMap,
     net::IpAddr,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 use tokio::{
     sync::{Mutex, watch},
     time::sleep,
 };
+use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -55,12 +58,16 @@ pub struct Holder {
     /// When the leader has last given orders.
     heard: watch::Sender<Option<Instant>>,
     held: Mutex<Held>,
+    plane: OnceLock<Arc<NodePlane>>,
 }
 
+#[derive(Default)]
 struct Held {
     orders: AddressOrders,
     addresses: BTreeMap<IpAddr, Address>,
     report: AddressReport,
+    /// Addresses that stay until their next holder answers.
+    handovers: BTreeMap<IpAddr, AbortOnDropHandle<()>>,
 }
 
 impl Holder {
@@ -68,9 +75,22 @@ impl Holder {
     pub fn new(links: Links, exec_root: &Path, command: Option<PathBuf>) -> Arc<Holder> {
         let file = exec_root.join("addresses.json");
         let orders = saved_orders(&file);
-        let (addresses, report, heard) = Default::default();
-        let held = Held { orders, addresses, report }.into();
-        Arc::new(Holder { links, file, command, heard, held })
+        let held = Held { orders, ..Held::default() }.into();
+        let heard = watch::Sender::default();
+        Arc::new(Holder { links, file, command, heard, held, plane: OnceLock::new() })
+    }
+
+    /// From now on, an address is taken only when published ports answer at it.
+    pub fn set_plane(&self, plane: Arc<NodePlane>) {
+        self.plane.get_or_init(|| plane);
+    }
+
+    /// Makes the addresses outlast a restart. Call it after [`Self::run`] was cancelled.
+    #[boxed]
+    pub async fn prepare_restart(&self) {
+        for one in &self.held.lock().await.orders.hold {
+            handover::to_next_process(&self.links, one).await;
+        }
     }
 
     /// The service for the node's server.
@@ -109,10 +129,14 @@ impl Holder {
         if let Err(error) = replace_file(&self.file, &json, Durability::ProcessEnd) {
             tracing::warn!(%error, "floating addresses will not outlast this daemon");
         }
-        for former in &held.orders.hold {
-            if orders.hold.iter().all(|one| one.address != former.address)
-                && let Err(error) = self.links.drop_floating(former.address).await
-            {
+        let is_ours = |address: IpAddr| orders.hold.iter().any(|one| one.address == address);
+        held.handovers.retain(|address, task| !task.is_finished() && !is_ours(*address));
+        for former in held.orders.hold.iter().filter(|former| !is_ours(former.address)) {
+            let next = orders.consider.iter().find(|one| one.address == former.address);
+            if next.is_some_and(|one| one.holder.is_some()) {
+                let task = spawn(handover::to_next_holder(former.clone()));
+                held.handovers.insert(former.address, AbortOnDropHandle::new(task));
+            } else if let Err(error) = self.links.drop_floating(former.address).await {
                 tracing::warn!(
                     error = chain(&error),
                     "a floating address ends only with its lifetime"
@@ -123,7 +147,7 @@ impl Holder {
         true
     }
 
-    async fn tend(&self, Held { orders, addresses, report }: &mut Held) {
+    async fn tend(&self, Held { orders, addresses, report, .. }: &mut Held) {
         let all = orders
             .hold
             .iter()

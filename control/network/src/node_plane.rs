@@ -11,7 +11,7 @@ mod containers;
 mod host_networks;
 mod run_time;
 
-use crate::{Bans, Configuration, NetworkDefinition, NetworkPlugins};
+use crate::{ArrivingAddress, Bans, Configuration, NetworkDefinition, NetworkPlugins};
 use crate::{
     attachable::ClusterNetworks,
     plane::{OVERLAY, Plane, PlaneNode, PlanePaths, launch, overlay_mtu},
@@ -304,6 +304,11 @@ impl NodePlane {
     /// addresses do not count.
     pub fn container_with_port(&self, port: shoal_model::PortKey) -> Option<String> {
         self.present.read().as_ref()?.container_with_port(port)
+    }
+
+    /// Prepares for an address that the host is about to get. `None` while no data plane runs.
+    pub fn expect_address(&self, address: IpAddr) -> Option<ArrivingAddress> {
+        Some(ArrivingAddress::new(self.present.read().clone()?, address))
     }
 
     /// What there is to report of the host's firewall.

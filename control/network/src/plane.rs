@@ -4,6 +4,7 @@
 //! `DesiredState` is the whole desired state. [`Plane::run`] applies it whenever it changes, and
 //! checks the `shoal net` process once a second. If it is cancelled, there are no more changes, but
 //! traffic continues.
+mod arriving;
 mod children;
 mod clients;
 mod drains;
@@ -30,6 +31,7 @@ mod update;
 mod veths;
 mod witness;
 
+pub use arriving::ArrivingAddress;
 pub(crate) use children::{remove_parents, update_parents};
 pub use drains::{CallerNode, Ends};
 pub use edge::{EdgeConfig, HostFirewall};
@@ -143,6 +145,8 @@ struct DesiredState {
     table: Arc<NodeTable>,
     local: Endpoints,
     node: NodeLinks,
+    /// See [`ArrivingAddress`].
+    arriving: BTreeSet<IpAddr>,
     /// The host's own address that the overlay uses. `None` without a cluster.
     data_path_addr: Option<IpAddr>,
     /// The address that other nodes know in its place, if a router translates it.
@@ -244,6 +248,7 @@ impl Plane {
             daemon_ports: Vec::new(),
             plugins: None,
             desired: Mutex::new(DesiredState {
+                arriving: BTreeSet::new(),
                 generation,
                 table: Arc::default(),
                 local,

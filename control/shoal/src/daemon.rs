@@ -164,6 +164,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     fs::set_permissions(&state_dir, fs::Permissions::from_mode(0o700))?;
     plane.served.extend(listeners.iter().filter_map(Listener::tcp_addr));
     let plane = Arc::new(NodePlane::new(plane));
+    holder.set_plane(Arc::clone(&plane));
     // It defines the node's own networks, which the data plane needs first.
     let containers = Standalone::open(StandaloneConfig {
         runtime: runtime.clone(),
@@ -267,6 +268,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     restarts.abort();
     // It holds the data plane's lock while the kernel verifies programs.
     preparation.abort();
+    holder.prepare_restart().await;
     membership.shutdown().await;
     plane.shutdown().await;
     drop((socket_files, docker_host));

@@ -65,13 +65,18 @@ async fn stand_in(arguments: &DaemonArguments, turn: Turn) -> Result<()> {
     let firewall = installation::host_firewall(arguments.host_firewall, &arguments.data_root);
     let plane = Arc::new(NodePlane::new(daemon::plane_config(arguments, firewall)?));
     let (handed_over, runtime) = (Arc::clone(&plane), tokio::runtime::Handle::current());
+    let links = shoal_links::Links::new()?;
+    let holder = Holder::new(links, &arguments.exec_root, arguments.address_command.clone());
+    let holding = shoal_common::spawn(Arc::clone(&holder).run(Box::new(|| Contact::None)));
     // A thread of its own, so that no work on the data plane delays the end.
     let _end = spawn_blocking::<()>(move || {
         turn.wait_for_end();
-        let _ = runtime.block_on(async { timeout(LAST_STEP, handed_over.shutdown()).await });
+        holding.abort();
+        let last_step = async { tokio::join!(handed_over.shutdown(), holder.prepare_restart()) };
+        let _ = runtime.block_on(async { timeout(LAST_STEP, last_step).await });
         process::exit(0)
     });
-    keep_failover(arguments)?;
+    keep_leases(arguments);
     let errors = RepeatedErrors::default();
     let _tasks = loop {
         match start(arguments, &plane).await.map_err(|error| format!("{error:#}")) {
@@ -87,18 +92,13 @@ async fn stand_in(arguments: &DaemonArguments, turn: Turn) -> Result<()> {
     std::future::pending().await
 }
 
-/// Renews the floating addresses and the leases, until the process ends.
-fn keep_failover(
-    DaemonArguments { data_root, exec_root, address_command, .. }: &DaemonArguments,
-) -> Result<()> {
-    let holder = Holder::new(shoal_links::Links::new()?, exec_root, address_command.clone());
-    shoal_common::spawn(holder.run(Box::new(|| Contact::None)));
+/// Renews the leases, until the process ends.
+fn keep_leases(DaemonArguments { data_root, exec_root, .. }: &DaemonArguments) {
     if let Ok(Some(certificate)) = CertificateDir::new(data_root).load() {
         let duties = data_root.join("volumes").join(shoal_volumes::STANDBY_DIRECTORY);
         let leases = shoal_containers::Leases::beside(&exec_root.join("containers"));
         shoal_common::spawn(shoal_transfer::renew_saved_leases(duties, leases, certificate));
     }
-    Ok(())
 }
 
 async fn start(arguments: &DaemonArguments, plane: &Arc<NodePlane>) -> Result<JoinSet<()>> {

@@ -1,6 +1,6 @@
 //! The kernel's notices that the host's network or firewall has changed. They tell only that something
 //! has: the caller reads the state anew, so a lost notice does no harm.
-use crate::{LinksError, VETH_PREFIX, messages::messages};
+use crate::{LinksError, VETH_PREFIX, floating::is_notice_of_floating, messages::messages};
 use netlink_sys::{
     AsyncSocket as _, AsyncSocketExt as _, TokioSocket,
     protocols::{NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_XFRM},
@@ -89,6 +89,10 @@ fn concerns_host(kind: u16, body: &[u8]) -> bool {
     if SETTINGS.contains(&kind) {
         // The first attribute is the interface's index. Only the loopback device's settings matter.
         return body.get(8..12) == Some(&1_u32.to_ne_bytes());
+    }
+    // A floating address is renewed each second. When it is new, its local route has a notice, too.
+    if kind == libc::RTM_NEWADDR && is_notice_of_floating(body) {
+        return false;
     }
     !body.windows(VETH_PREFIX.len()).any(|bytes| bytes == VETH_PREFIX.as_bytes())
 }

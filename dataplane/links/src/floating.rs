@@ -16,8 +16,15 @@ use rtnetlink::packet_route::{
 use shoal_common::boxed;
 use std::net::IpAddr;
 
-/// Seconds for which an address outlasts its last renewal. A daemon's restart fits into them.
-const LIFETIME: u32 = 15;
+/// Seconds for which an address outlasts its last renewal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AddressLifetime {
+    /// While it is renewed each second. If all programs of a host die, it expires about when the leader
+    /// gives it to another node.
+    Short = 4,
+    /// A daemon's restart fits into it.
+    Restart = 15,
+}
 
 /// An Ethernet link that is up and has a carrier.
 #[derive(Clone, Debug)]
@@ -39,7 +46,22 @@ fn mac(link: &LinkMessage) -> Option<[u8; 6]> {
 
 fn is_floating(message: &AddressMessage) -> bool {
     message.attributes.iter().any(|attribute| {
-        matches!(attribute, AddressAttribute::CacheInfo(it) if it.ifa_preferred == 0 && it.ifa_valid <= LIFETIME)
+        matches!(attribute, AddressAttribute::CacheInfo(it) if has_floating_times(it.ifa_preferred, it.ifa_valid))
+    })
+}
+
+fn has_floating_times(preferred: u32, valid: u32) -> bool {
+    preferred == 0 && valid <= AddressLifetime::Restart as u32
+}
+
+/// Whether the body of an `RTM_NEWADDR` notice is about a floating address.
+pub(crate) fn is_notice_of_floating(body: &[u8]) -> bool {
+    // The attribute's length and type, which the two lifetimes follow (`struct ifa_cacheinfo`).
+    let header = [20_u16.to_ne_bytes(), libc::IFA_CACHEINFO.to_ne_bytes()].concat();
+    let (words, _) = body.as_chunks::<4>();
+    words.windows(3).any(|words| {
+        words[0] == header[..]
+            && has_floating_times(u32::from_ne_bytes(words[1]), u32::from_ne_bytes(words[2]))
     })
 }
 
@@ -83,11 +105,16 @@ impl Links {
     /// # Errors
     /// When the kernel refuses.
     #[boxed]
-    pub async fn hold_floating(&self, lan: &Lan, address: IpAddr) -> Result<(), LinksError> {
+    pub async fn hold_floating(
+        &self,
+        lan: &Lan,
+        address: IpAddr,
+        lifetime: AddressLifetime,
+    ) -> Result<(), LinksError> {
         let prefix = IpNetwork::from(address).prefix();
         let mut request = self.handle.address().add(lan.index, address, prefix).replace();
         let mut times = CacheInfo::default();
-        times.ifa_valid = LIFETIME;
+        times.ifa_valid = lifetime as u32;
         let attributes = &mut request.message_mut().attributes;
         attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Broadcast(_)));
         attributes.push(AddressAttribute::CacheInfo(times));

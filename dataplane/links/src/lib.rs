@@ -48,7 +48,7 @@ pub use events::Events;
 pub use firewall::{
     EgressRule, PriorityTag, set_egress_rule, set_firewall_rules, set_precedence_over_nat,
 };
-pub use floating::Lan;
+pub use floating::{AddressLifetime, Lan};
 pub use hops::NextHop;
 pub use host::{AdvertiseError, HostAddress, Uplink, choose_advertise_address, is_global_unicast};
 pub use ipsec::ipsec_destinations;

@@ -77,3 +77,19 @@ fn a_node_displaces_a_former_holder_but_no_stranger_and_gives_way_without_a_lead
     assert_eq!(row(false, Duration::MAX), [Announce, GiveWay, GiveWay]);
     assert_eq!(row(true, Duration::MAX), [Hold, GiveWay, GiveWay]);
 }
+
+#[test]
+fn a_holder_that_has_lost_its_label_is_told_of_its_successor() {
+    let mut world = World::with_database("");
+    let one = Floating {
+        holder: Some("n2".into()),
+        node_label: Some("edge".into()),
+        ..floating("192.0.2.9")
+    };
+    world.apply(create(&world.state, one.clone()).unwrap());
+    let told = |fitness| {
+        let reports = [("n1".into(), Ok([(one.address, fitness)].into()))].into();
+        orders(&world.state, &reports)["n1"].consider.len()
+    };
+    assert_eq!([Fitness::Holds, Fitness::Ready([0; 6])].map(told), [1, 0]);
+}

@@ -106,8 +106,12 @@ impl Plane {
 
     /// The host's own addresses, on which published ports answer. The gateways are among them.
     async fn host_addresses(&self, uplink: &Uplink) -> Result<Vec<IpAddr>> {
+        // Read first: an address leaves this set only after the kernel has it.
+        let mut arriving = self.desired.lock().arriving.clone();
         let all = self.links.node_addresses(&[OVERLAY]).await?;
         let mut addresses: Vec<IpAddr> = all.into_iter().map(|a| a.address).collect();
+        arriving.retain(|address| !addresses.contains(address));
+        addresses.extend(arriving);
         if uplink.ifname == HOST_VETH_PEER {
             addresses.extend(HOST_VETH_ADDRESSES);
         }

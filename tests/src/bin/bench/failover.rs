@@ -197,10 +197,13 @@ fn death(root: &Path, scale: u32, runs: usize) -> anyhow::Result<Vec<Row>> {
             "shoal node update --label-add run{run}=1 {host}
              for a in {four} {six}; do shoal address create --node-label run{run} $a; shoal address create $a; done"
         ))?;
-        ensure!(
-            cluster.holders(four)? == [victim] && cluster.holders(six)? == [victim],
-            "another node has them"
-        );
+        wait_for("the handover", patiently(), || {
+            ensure!(
+                cluster.holders(four)? == [victim] && cluster.holders(six)? == [victim],
+                "another node has them"
+            );
+            Ok(())
+        })?;
         sites.iter().try_for_each(|site| served(&cluster, *site))?;
         let began = Instant::now();
         cluster.kill_host(victim)?;

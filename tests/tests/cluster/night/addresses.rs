@@ -6,7 +6,11 @@ use crate::{
 };
 use anyhow::ensure;
 use shoal_tests::{Cluster, patiently, wait_for};
-use std::{net::SocketAddr, thread::sleep, time::Duration};
+use std::{
+    net::{SocketAddr, TcpStream},
+    thread::{scope, sleep},
+    time::Duration,
+};
 
 const SITES: [&str; 2] = ["192.0.2.100:8080", "[2001:db8:0:1::100]:8080"];
 
@@ -58,6 +62,45 @@ fn an_address_of_either_family_follows_a_failure_and_stays_through_a_daemons_abs
     let last = SITES.map(|site| holder(&cluster, site, Some(kept)))[0];
     sh(cluster.node(last), "shoal address rm 192.0.2.100");
     sh_until(cluster.node(last), "ip -o address show to 192.0.2.100 | wc -l", "0");
+}
+
+#[test]
+fn a_drain_moves_an_address_without_refusing_a_connection() {
+    let cluster = own_swarm(3);
+    let one = cluster.node(0);
+    sh(
+        one,
+        "shoal service create -d --name web --constraint node.hostname==node1 -p 8080:80 shoal-web:1
+         for node in node2 node3; do shoal node update --label-add edge=1 $node; done
+         shoal address create --node-label edge 192.0.2.100",
+    );
+    let site: SocketAddr = SITES[0].parse().unwrap();
+    for node in cluster.nodes() {
+        let url = format!("http://{}:8080/", node.addr());
+        wait_for(&url, patiently(), || cluster.client(0).http_get(&url)).unwrap();
+    }
+    let mut present = holder(&cluster, SITES[0], None);
+    scope(|scope| {
+        let drains = scope.spawn(|| {
+            for _ in 0..2 {
+                let name = cluster.node(present).name();
+                sh(one, &format!("shoal node update --availability drain {name}"));
+                present = holder(&cluster, SITES[0], Some(present));
+                assert_eq!(holder(&cluster, SITES[0], None), present);
+                sh(one, &format!("shoal node update --availability active {name}"));
+            }
+        });
+        let connect = || {
+            while !drains.is_finished() {
+                TcpStream::connect_timeout(&site, patiently()).unwrap();
+                sleep(Duration::from_millis(5));
+            }
+        };
+        cluster.client(0).in_network(connect).unwrap();
+    });
+    // This is how long the address would stay if all programs of its host died.
+    let shown = sh(cluster.node(present), "ip -o address show to 192.0.2.100");
+    assert!((0..=4).any(|left| shown.contains(&format!("valid_lft {left}sec"))), "{shown}");
 }
 
 #[test]
