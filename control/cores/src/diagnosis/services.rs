@@ -329,6 +329,11 @@ impl<'a> Case<'a> {
                  name; if it is only slow, wait, and give it time by the label {}",
                 shoal_model::START_TIMEOUT_LABEL
             ),
+            Fault::ImageMissing if self.service.image_id.is_some() => format!(
+                "its image was built, sent or loaded, and no reachable node has it: repeat your \
+                 stack deploy --build or --send; or load the image on a manager, and then: `shoal \
+                 service update --force --with-registry-auth {name}`"
+            ),
             Fault::ImageMissing => format!(
                 "correct the image's name: `shoal service update --image IMAGE {name}`; or log in to \
                  its registry or load it on a manager, and then: `shoal service update --force \

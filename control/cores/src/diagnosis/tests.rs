@@ -255,6 +255,17 @@ const CASES: &[Case] = &[
         "--image IMAGE bad`",
     ),
     (
+        "a built image that is lost",
+        |s| {
+            s.failing(false, "No such image: app:1: manifest unknown");
+            s.world.set_service("bad", |bad| bad.image_id = Some("sha256:1".to_owned()));
+        },
+        Severity::Critical,
+        Fault::ImageMissing,
+        "service bad",
+        "stack deploy --build",
+    ),
+    (
         "a missing secret",
         |s| s.failing(false, "secret not found: key"),
         Severity::Critical,
