@@ -81,6 +81,7 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | SHM_SIZE
         | MULTICAST
         | DISPOSABLE => LabelClass::Free,
+        BACKUP_EXCLUDE => LabelClass::Kept,
         CANARY_OF | VERSION_OF | NETWORK_OF => LabelClass::OwnName,
         STANDBY | STANDBY_TAKEOVER | STANDBY_PAUSE | BACKUP | BACKUP_KEEP | MIGRATE_FROM => {
             LabelClass::Kept

@@ -598,6 +598,7 @@ impl RunnerContext {
         let hostname = info.spec.hostname.clone().filter(is_told).unwrap_or_default();
         let known = self.reports.get(task).and_then(|status| status.container);
         Some(ContainerStatus {
+            anonymous_volumes: anonymous::paths(&info),
             id: info.id,
             hostname,
             pid,

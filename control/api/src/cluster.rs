@@ -40,7 +40,8 @@ use tokio::io::DuplexStream;
 pub(crate) const NODE_HEADER: &str = "shoal-node";
 
 /// Shoal's own routes that may have that header.
-const OF_ONE_NODE: &[&str] = &["/shoal/volumes/", "/shoal/guests", "/shoal/ended-logs/"];
+const OF_ONE_NODE: &[&str] =
+    &["/shoal/volumes/", "/shoal/guests", "/shoal/ended-logs/", "/images/get"];
 
 /// Connections to the API of the cluster's other nodes.
 #[boxed]

@@ -242,6 +242,15 @@ impl Client {
         parse(&read(self.call(Method::GET, path, headers.as_slice(), empty()).await?).await?)
     }
 
+    /// Posts JSON and returns the response as a stream.
+    pub(crate) async fn post_for_stream(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> CliResult<Response<Incoming>> {
+        self.call(Method::POST, path, &[JSON], json(body)?).await
+    }
+
     /// Uploads a tar archive and returns the response as a stream.
     pub(crate) async fn upload(
         &self,

@@ -1,23 +1,42 @@
 //! Which backup, test or cleanup is due, and where a volume is restored.
 //!
-//! A *series* is the snapshots of one volume of one service, or those of the cluster's state. Only
+//! A *series* is the snapshots of one volume or host path of one service, or of the cluster's state. Only
 //! results are stored, so a new leader repeats what the last one has not finished.
+mod contents;
+mod data;
 mod findings;
+mod gaps;
+mod plan;
 mod restores;
+mod retention;
+mod revived;
+mod sets;
 #[cfg(test)]
 mod tests;
 
+pub use contents::{
+    accept, images, is_far_smaller, record_replaced_host, record_restored, record_saved,
+    stopped_services,
+};
+pub use data::knows_sets;
 pub use findings::{findings, overview};
+pub use plan::{Plan, Step, keep_anonymous_volumes, plan};
 pub use restores::{Target, choose_snapshot, target, trial_nodes};
+pub use retention::{Rule, expired};
+pub use revived::revived;
+pub use sets::{restorable, saved_with, with_siblings};
 
 use crate::{
     protection::{self, check_managers},
     schedules::{Times, label},
 };
-use shoal_labels::{BACKUP, BACKUP_KEEP};
+use contents::is_stopped;
+use retention::{is_in_doubt, retention};
+use shoal_labels::{BACKUP, BACKUP_EXCLUDE, BACKUP_KEEP};
 use shoal_model::{
-    Change, Node, NodeState, State, Timestamp,
-    backups::{Attempts, Enable, HISTORIES, History, SETTINGS, STATE, Settings, is_named},
+    Change, Node, NodeState, Service, State, Timestamp,
+    backups::{Attempts, Enable, HISTORIES, History, Place, SETTINGS, STATE, Settings, is_named},
+    binds::mounts_of,
     docker,
 };
 use std::time::Duration;
@@ -27,8 +46,6 @@ const WEEK: Duration = Duration::from_secs(7 * 86_400);
 /// Failed work is tried again after this time, which doubles up to about an hour.
 const RETRY: Duration = Duration::from_secs(15);
 const MAX_DOUBLINGS: u32 = 8;
-/// The rules of restic's `--keep-…`.
-const PERIODS: [&str; 6] = ["last", "hourly", "daily", "weekly", "monthly", "yearly"];
 
 /// The kinds of work, the most urgent first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -53,13 +70,19 @@ impl Work {
 }
 
 /// A series that labels or settings ask for.
+#[derive(Clone)]
 pub struct Series {
     /// `VOLUME@SERVICE`, or [`STATE`].
     pub name: String,
     /// Id of the node with the current copy of its volume, while that is within reach.
     pub node: Option<String>,
-    /// restic's flags for its retention. Without any, nothing is deleted.
-    pub keep: Vec<String>,
+    /// Where that node has it. `None` for the state.
+    pub place: Option<Place>,
+    /// Its retention. Without any rule, nothing is deleted.
+    pub keep: Vec<Rule>,
+    slot: u64,
+    /// Whether the saved state has 0 replicas for a service that runs again.
+    is_outdated: bool,
     times: Times,
     history: History,
 }
@@ -93,19 +116,6 @@ fn times(text: &str) -> Result<Times, String> {
     Ok(times)
 }
 
-fn retention(text: &str) -> Result<Vec<String>, String> {
-    let text = shoal_labels::word(text);
-    let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty() && text != "all");
-    let flag = |rule: &str| {
-        let (period, count) = rule.split_once('=')?;
-        let (period, count) = (period.trim(), count.trim().parse::<u16>().ok()?);
-        (PERIODS.contains(&period) && count > 0).then(|| format!("--keep-{period}={count}"))
-    };
-    rules.map(flag).collect::<Option<_>>().ok_or_else(|| {
-        format!("want all, or counts such as daily=7,weekly=4 of: {}", PERIODS.join(", "))
-    })
-}
-
 pub(crate) fn schedule_of(spec: &docker::ServiceSpec) -> Option<&str> {
     label(spec, BACKUP).filter(|text| !text.eq_ignore_ascii_case("none"))
 }
@@ -120,9 +130,28 @@ pub fn check_labels(state: &State, spec: &docker::ServiceSpec) -> Result<(), Str
             .ok_or_else(|| format!("label {BACKUP_KEEP} needs {BACKUP}, such as @daily"))?;
         retention(keep).map_err(|why| format!("invalid label {BACKUP_KEEP}={keep}: {why}"))?;
     }
+    if let Some(path) = data::excluded(spec).find(|path| !path.starts_with('/')) {
+        return Err(format!(
+            "invalid label {BACKUP_EXCLUDE}: {path} is not a path in the container"
+        ));
+    }
     let Some(schedule) = schedule_of(spec) else { return Ok(()) };
     times(schedule).map_err(|why| format!("invalid label {BACKUP}={schedule}: {why}"))?;
+    if may_have_unnamed_data(spec) {
+        return check_managers(state, &format!("label {BACKUP}"));
+    }
     protection::check_service(state, spec, BACKUP)
+}
+
+/// Whether the service has a host path or an anonymous volume to save. Without any writable mount its
+/// image may declare one, which only a node can tell.
+fn may_have_unnamed_data(spec: &docker::ServiceSpec) -> bool {
+    let service = Service::new(String::new(), spec.clone(), Timestamp::default());
+    let mounts = spec.task_template.iter().flat_map(mounts_of).filter(gaps::holds_data);
+    let sources = Vec::from_iter(mounts.map(|it| it.source.as_deref().unwrap_or_default()));
+    let is_saved = |path: &String| service.is_single() || data::kept_path(&service, path).is_some();
+    let has_path = data::written_paths(&service).iter().any(is_saved);
+    !service.mode().is_global() && (has_path || sources.is_empty() || sources.contains(&""))
 }
 
 fn history(state: &State, series: &str) -> History {
@@ -131,28 +160,34 @@ fn history(state: &State, series: &str) -> History {
 
 /// All series: the volumes by name, and then the state.
 pub fn series(state: &State, settings: &Settings) -> Vec<Series> {
-    let new = |name: String, node: Option<String>, schedule: &str, keep: &str| {
-        let (times, keep) = (times(schedule).ok()?, retention(keep).unwrap_or_default());
-        Some(Series { history: history(state, &name), name, node, keep, times })
+    let new = |name: String, schedule: &str, keep: &str| {
+        Some(Series {
+            history: history(state, &name),
+            name,
+            node: None,
+            place: None,
+            slot: 0,
+            keep: retention(keep).unwrap_or_default(),
+            times: times(schedule).ok()?,
+            is_outdated: false,
+        })
     };
     let mut all = Vec::new();
     for service in state.services.values() {
         let Some(schedule) = schedule_of(&service.spec) else { continue };
         let keep = label(&service.spec, BACKUP_KEEP).unwrap_or(&settings.keep);
-        let mut volumes = protection::claimed_by_slot(state, service).concat();
-        // The claim of a service without tasks lapses with its volume, which its backups outlast.
-        let unclaimed = crate::volumes::owned_by_slot(service, 1).into_iter();
-        let name = |volume: &str| format!("{volume}@{}", service.name());
-        let known = unclaimed.filter(|volume| HISTORIES.bytes(state, &name(volume)).is_some());
-        volumes.extend(known.map(|volume| (volume, None)));
-        for (volume, node) in volumes {
-            let node = node.filter(|node| has_at_hand(node, &volume)).map(|node| node.id.clone());
-            all.extend(new(name(&volume), node, schedule, keep));
+        for data in data::of_service(state, service, settings.paused) {
+            let Some(series) = new(data.series, schedule, keep) else { continue };
+            let node = data.node.map(|node| node.id.clone());
+            all.push(Series { node, place: Some(data.place), slot: data.slot, ..series });
         }
     }
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all.dedup_by(|a, b| a.name == b.name);
-    all.extend(new(STATE.to_owned(), None, &settings.state, &settings.keep));
+    if let Some(series) = new(STATE.to_owned(), &settings.state, &settings.keep) {
+        let runs = |name: &String| state.service_named(name).is_some_and(|it| !is_stopped(it));
+        all.push(Series { is_outdated: series.history.saved.stopped.iter().any(runs), ..series });
+    }
     all
 }
 
@@ -168,6 +203,18 @@ impl Series {
         self.node.is_none() && self.name != STATE
     }
 
+    /// Bytes of its last backup, if that is known.
+    pub fn last_size(&self) -> Option<u64> {
+        let size = self.history.saved.size;
+        (size > 0).then_some(size)
+    }
+
+    /// Equal for the series that are saved together.
+    fn set(&self) -> String {
+        let node = self.node.as_deref().unwrap_or_default();
+        format!("{}.{}.{node}", sets::owner(&self.name), self.slot)
+    }
+
     /// The first backup is due at once. So is one whose predecessor was made by a clock that was ahead.
     fn next_backup(&self, now: Timestamp) -> Option<Timestamp> {
         match self.history.backup.succeeded.filter(|last| *last <= now) {
@@ -178,7 +225,7 @@ impl Series {
 
     /// Since when this work is due, if it is.
     fn due_since(&self, work: Work, all: &[Series], now: Timestamp) -> Option<Timestamp> {
-        let History { backup, test, held, .. } = &self.history;
+        let History { backup, held, .. } = &self.history;
         let attempts = work.of(&self.history);
         let last = attempts.succeeded.filter(|last| *last <= now);
         let newer = |time: Option<Timestamp>| time.filter(|time| Some(*time) > last);
@@ -187,12 +234,7 @@ impl Series {
         let weekly = |first: Timestamp| last.map_or(first, |last| last.after(WEEK));
         let since = match work {
             Work::Backup if *held || self.is_lost() => None,
-            // The newest snapshot may be the damaged one.
-            Work::Forget
-                if self.keep.is_empty() || test.failures > 0 || test.succeeded.is_none() =>
-            {
-                None
-            }
+            Work::Forget if self.keep.is_empty() || is_in_doubt(&self.history) => None,
             _ if attempts.failures > 0 => {
                 let pause = RETRY * (1 << (attempts.failures - 1).min(MAX_DOUBLINGS));
                 attempts.failed.map(|failed| if failed > now { now } else { failed.after(pause) })
@@ -201,6 +243,7 @@ impl Series {
             Work::Backup if self.name == STATE && of_any(work).is_some_and(|it| it <= now) => {
                 self.next_backup(now).map(|next| next.min(now))
             }
+            Work::Backup if self.is_outdated => Some(now),
             Work::Backup => self.next_backup(now),
             Work::Test => backup.succeeded.map(weekly),
             Work::Forget => newer(backup.succeeded),

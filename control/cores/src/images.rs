@@ -265,6 +265,12 @@ impl ImageDirectory {
         self.version_of(only).filter(|(_, proven)| *proven).map(|(v, _)| v.image.as_str())
     }
 
+    /// Whether any node has an image with this name.
+    pub fn has_name(&self, name: &str) -> bool {
+        let mut all = self.names.range((name.to_owned(), String::new())..);
+        all.next().is_some_and(|((first, _), _)| first == name)
+    }
+
     /// Nodes that have an image.
     pub fn holders_of(&self, image: &str) -> impl Iterator<Item = &str> {
         self.holders.get(image).into_iter().flatten().map(String::as_str)

@@ -2,6 +2,7 @@
 use crate::spec::node_local_networks;
 use shoal_model::{
     Change, NetAddresses, Object, State, Task, TaskState, TaskStatus,
+    backups::{MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES},
     bugs::{self, Bug},
 };
 use std::{collections::BTreeMap, mem};
@@ -83,6 +84,12 @@ fn truncate_texts(mut status: TaskStatus) -> TaskStatus {
             end -= 1;
         }
         text.truncate(end);
+    }
+    if let Some(container) = &mut status.container {
+        container.anonymous_volumes.truncate(MAX_ANONYMOUS_VOLUMES);
+        for path in &mut container.anonymous_volumes {
+            *path = format!("{path:.MAX_ANONYMOUS_PATH$}");
+        }
     }
     status
 }

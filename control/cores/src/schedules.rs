@@ -20,6 +20,7 @@ pub(crate) enum Overlap {
     Allow,
 }
 
+#[derive(Clone)]
 pub(crate) enum Times {
     Cron(Box<Cron>, TimeZone),
     Every(Duration),

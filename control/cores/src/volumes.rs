@@ -17,7 +17,7 @@
 //! | `course` | the order of those steps, further attempts, and giving up |
 //! | `generations` | finds claims that are behind the copies, as after a restore |
 //! | `starts` | what a node checks before it starts a task on its volumes |
-mod anonymous;
+pub(crate) mod anonymous;
 mod choice;
 mod claims;
 pub mod course;

@@ -37,6 +37,7 @@ pub struct Restore {
     backup: Backup,
     unlock_key: Option<UnlockKey>,
     repository: Option<Repository>,
+    is_new_host: bool,
 }
 
 impl Restore {
@@ -49,7 +50,7 @@ impl Restore {
     pub fn read(content: &[u8], unlock_key: Option<&str>) -> Result<Restore, ManagerError> {
         let unlock_key = unlock_key.map(UnlockKey::parse).transpose().map_err(StoreError::from)?;
         let backup = SealedBackup::parse(content)?.open(unlock_key.as_ref())?;
-        Ok(Restore { backup, unlock_key, repository: None })
+        Ok(Restore { backup, unlock_key, repository: None, is_new_host: false })
     }
 
     /// Id of the manager's node.
@@ -60,6 +61,21 @@ impl Restore {
     /// Makes the cluster use the repository that this backup came from, which may have moved.
     pub fn set_repository(&mut self, repository: Repository) {
         self.repository = Some(repository);
+    }
+
+    /// Says that this host has none of the data of the manager's node.
+    pub fn set_new_host(&mut self) {
+        self.is_new_host = true;
+    }
+
+    /// The saved state.
+    pub fn state(&self) -> &State {
+        &self.backup.state
+    }
+
+    /// Warnings about the tokens and the stopped services that come back.
+    pub fn revived(&self) -> Vec<String> {
+        shoal_cores::backups::revived(self.state(), clock::now())
     }
 
     /// Host name of the manager's node.
@@ -119,12 +135,16 @@ impl Restore {
     /// become workers, and scheduled backups pause. [`Manager::restart`] starts the manager.
     #[boxed]
     pub async fn write(self, dir: &Path, advertise: SocketAddr) -> Result<(), ManagerError> {
-        let Restore { mut backup, unlock_key, repository } = self;
+        let Restore { mut backup, unlock_key, repository, is_new_host } = self;
         let mut changes = demotions(&backup.state, &backup.node_id);
         if let Some(settings) = shoal_cores::backups::settings(&backup.state) {
             let repository = repository.unwrap_or(settings.repository);
             let paused = Settings { repository, paused: true, ..settings };
             changes.extend(SETTINGS.put(&backup.state, "", &paused).map_err(invalid)?);
+        }
+        if is_new_host {
+            changes
+                .extend(shoal_cores::backups::record_replaced_host(&backup.state, &backup.node_id));
         }
         if !changes.is_empty() {
             let version = backup.state.version + 1;

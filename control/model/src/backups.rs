@@ -1,12 +1,24 @@
 //! Scheduled backups of volumes and of the cluster's state.
+mod parts;
+
+pub use parts::{Captured, Installed, MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES, Part, Place};
+
 use crate::{Content, RecordKind, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// One record with an empty key, while backups are enabled.
 pub const SETTINGS: RecordKind<Settings> = RecordKind::new("backup-settings");
 /// The history of each series, by its name: `VOLUME@SERVICE`, or [`STATE`].
 pub const HISTORIES: RecordKind<History> = RecordKind::new("backup-histories");
+/// One record with an empty key: the images that are saved with the state.
+pub const IMAGES: RecordKind<Images> = RecordKind::new("backup-images");
 
+/// The names of images, by id.
+pub type Images = BTreeMap<String, BTreeSet<String>>;
+
+/// The series of an image is this, followed by its id.
+pub const IMAGE_PREFIX: &str = "@image-";
 /// The series of the cluster's state.
 pub const STATE: &str = "@state";
 
@@ -61,6 +73,38 @@ pub struct History {
     pub prune: Attempts,
     /// Set when the volume has started empty, so that empty backups push out no good ones.
     pub held: bool,
+    /// What the last backup holds.
+    pub saved: Saved,
+    /// Set while the backups are suspiciously small: the size before that, or 0 if they have always
+    /// been empty.
+    pub shrunk_from: Option<u64>,
+}
+
+/// What a backup holds.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Saved {
+    /// Bytes of its archive; 0 if unknown.
+    pub size: u64,
+    /// Whether no file has any content.
+    pub is_empty: bool,
+    /// Id of the node that it came from; empty once a new host has replaced that node.
+    #[serde(rename = "NodeID")]
+    pub node: String,
+    /// What it lacks.
+    pub gaps: Vec<Gap>,
+    /// For the state: the services with backups that had 0 replicas.
+    pub stopped: Vec<String>,
+}
+
+/// Something that a backup lacks.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Gap {
+    /// What is missing, and why.
+    pub what: String,
+    /// What to do before the next backup.
+    pub remedy: String,
 }
 
 /// The last attempts at one kind of work.
@@ -110,6 +154,11 @@ pub enum Job {
     },
     /// A test of the restore.
     Test {
+        /// A volume or a series.
+        name: String,
+    },
+    /// Accepts the size of the last backup as normal.
+    Accept {
         /// A volume or a series.
         name: String,
     },
@@ -170,6 +219,8 @@ pub struct SeriesStatus {
     pub next: Option<Timestamp>,
     /// Whether no ready node has the current copy of its volume.
     pub lost: bool,
+    /// Series with the same value are saved together. Empty from a leader of an earlier version.
+    pub set: String,
     /// What has been done.
     pub history: History,
 }
@@ -192,6 +243,17 @@ pub struct Snapshot {
     pub size: u64,
 }
 
+/// A snapshot with its tags.
+#[derive(Clone, Debug, Default)]
+pub struct Stored {
+    /// The snapshot.
+    pub snapshot: Snapshot,
+    /// The number of snapshots in its set. They have the same cluster, service and time.
+    pub set_size: usize,
+    /// For the state: the ids of the images that it needs.
+    pub images: Vec<String>,
+}
+
 /// Whether a user means this series by this name.
 pub fn is_named(series: &str, name: &str) -> bool {
     series == name || !name.is_empty() && volume_and_service(series).0 == name
@@ -199,5 +261,5 @@ pub fn is_named(series: &str, name: &str) -> bool {
 
 /// The parts of a series' name. The volume of the state's is empty.
 pub fn volume_and_service(series: &str) -> (&str, &str) {
-    series.split_once('@').unwrap_or((series, ""))
+    series.rsplit_once('@').unwrap_or((series, ""))
 }

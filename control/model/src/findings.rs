@@ -118,6 +118,12 @@ pub enum Fault {
     StandbyStale,
     /// A scheduled backup has failed, or the test of its restore.
     BackupFailed,
+    /// Backups leave out data that a service writes, or an image that it needs.
+    BackupIncomplete,
+    /// The last backup is empty, or far smaller than the one before.
+    BackupShrunk,
+    /// A service writes data that its standby does not copy.
+    StandbyIncomplete,
     /// Scheduled backups are not made.
     BackupOverdue,
     /// Volumes of databases have neither a standby nor backups.

@@ -127,6 +127,9 @@ pub struct ContainerStatus {
     /// Those of its routed and published ports at which it has been seen to serve.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub served: Vec<u16>,
+    /// The paths of its writable anonymous volumes. Only its node knows the ones of its image.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub anonymous_volumes: Vec<String>,
     /// Ports of its node that lead to it while it runs (publish mode `host`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(with = "crate::port_ranges::list")]

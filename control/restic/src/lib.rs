@@ -5,18 +5,19 @@
 #![forbid(unsafe_code)]
 
 mod error;
+mod locks;
+mod names;
 
 pub use error::ResticError;
+pub use locks::Access;
 
+use names::file;
 use serde_json::Value;
 use shoal_common::{
     boxed,
     programs::{Running, variables},
 };
-use shoal_model::{
-    Timestamp,
-    backups::{Repository, STATE, Snapshot},
-};
+use shoal_model::backups::{Repository, Snapshot, Stored};
 use std::{
     env,
     ffi::{OsStr, OsString},
@@ -46,6 +47,8 @@ const STALL: Duration = Duration::from_secs(3 * 3_600);
 const NICE: i32 = 5;
 /// Most bytes of a response that is read whole.
 const MAX_OUTPUT: u64 = 256 << 20;
+/// Snapshots that one command removes, so that its arguments stay within the kernel's limit.
+const FORGET_BATCH: usize = 1_000;
 /// Variables that would choose another repository or password than the cluster's.
 const OVERRIDES: [&str; 3] =
     ["RESTIC_REPOSITORY_FILE", "RESTIC_PASSWORD_FILE", "RESTIC_PASSWORD_COMMAND"];
@@ -90,10 +93,6 @@ fn in_background(program: &str) -> Command {
     command
 }
 
-fn file(series: &str) -> String {
-    format!("/{series}.{}", if series == STATE { "backup" } else { "tar" })
-}
-
 impl Restic {
     /// Checks the program, and that the repository answers and opens. With `create` a missing one is made.
     #[boxed]
@@ -118,19 +117,17 @@ impl Restic {
         }
     }
 
-    /// Stores the output of a command, unless that fails. Returns the snapshot's id.
+    /// Stores the output of a command, unless that fails. Returns the snapshot with its id and size.
     #[boxed]
     pub async fn back_up(
         &self,
-        (cluster, series): (&str, &str),
+        new: &Stored,
         source: &[OsString],
         progress: Progress<'_>,
-    ) -> Result<String, ResticError> {
-        self.unlock().await?;
-        let mut command = self.command(&["backup", "--json", "--tag=shoal", "--host", cluster])?;
-        command
-            .args(["--stdin-filename", &file(series)[1..], "--stdin-from-command", "--"])
-            .args(source);
+    ) -> Result<Snapshot, ResticError> {
+        let mut command = self.locking_command(&new.snapshot.cluster, &["backup", "--json"])?;
+        command.env("TZ", "UTC").args(names::flags(new));
+        command.args(["--stdin-from-command", "--"]).args(source);
         let mut running = Running::start(command.env("RESTIC_PROGRESS_FPS", "2"))?;
         let mut lines = BufReader::new(running.stdout.take().ok_or(ResticError::Missing)?).lines();
         let (mut id, mut bytes, mut moved) = (None, 0, Instant::now());
@@ -140,29 +137,20 @@ impl Restic {
                 (bytes, moved) = (done, Instant::now());
                 progress(bytes);
             }
+            bytes = message["total_bytes_processed"].as_u64().unwrap_or(bytes);
             id = message["snapshot_id"].as_str().map(str::to_owned).or(id);
         }
         self.finish(running).await?;
-        id.ok_or_else(|| ResticError::Failed("it has made no snapshot".to_owned()))
+        let id = id.ok_or_else(|| ResticError::Failed("it has made no snapshot".to_owned()))?;
+        Ok(Snapshot { id, size: bytes, ..new.snapshot.clone() })
     }
 
     /// Shoal's snapshots, of all clusters.
     #[boxed]
-    pub async fn snapshots(&self) -> Result<Vec<Snapshot>, ResticError> {
+    pub async fn snapshots(&self) -> Result<Vec<Stored>, ResticError> {
         let json = self.run(&["snapshots", "--json", "--no-lock", "--tag=shoal"], LIST).await?;
         let all: Value = serde_json::from_slice(&json).map_err(std::io::Error::from)?;
-        let read = all.as_array().into_iter().flatten().filter_map(|one| {
-            let (series, _) = one["paths"][0].as_str()?.strip_prefix('/')?.rsplit_once('.')?;
-            let time: jiff::Timestamp = one["time"].as_str()?.parse().ok()?;
-            Some(Snapshot {
-                id: one["id"].as_str()?.to_owned(),
-                series: series.to_owned(),
-                cluster: one["hostname"].as_str()?.to_owned(),
-                time: Timestamp(time.as_nanosecond().try_into().ok()?),
-                size: one["summary"]["total_bytes_processed"].as_u64().unwrap_or(0),
-            })
-        });
-        Ok(read.collect())
+        Ok(all.as_array().into_iter().flatten().filter_map(names::parse).collect())
     }
 
     /// Writes the file of a snapshot. It takes no lock, so no backup and no dead host holds it up.
@@ -198,31 +186,21 @@ impl Restic {
         self.dump(snapshot, &mut *content, &|_| {}).await.map(|()| content)
     }
 
-    /// Removes the snapshots of one series that these flags do not keep.
+    /// Removes the snapshots with these ids.
     #[boxed]
-    pub async fn forget(
-        &self,
-        (cluster, series): (&str, &str),
-        keep: &[String],
-    ) -> Result<(), ResticError> {
-        self.unlock().await?;
-        let path = file(series);
-        let mut words =
-            vec!["forget", "--quiet", "--tag=shoal", "--host", cluster, "--path", &path];
-        words.extend(keep.iter().map(String::as_str));
-        self.run(&words, LIST).await.map(drop)
+    pub async fn forget(&self, cluster: &str, ids: &[String]) -> Result<(), ResticError> {
+        for batch in ids.chunks(FORGET_BATCH) {
+            let mut command = self.locking_command(cluster, &["forget", "--quiet", "--"])?;
+            self.output(Running::start(command.args(batch))?, LIST).await?;
+        }
+        Ok(())
     }
 
     /// Removes the data that no snapshot needs.
     #[boxed]
-    pub async fn prune(&self) -> Result<(), ResticError> {
-        self.unlock().await?;
-        self.run(&["prune", "--quiet"], STALL).await.map(drop)
-    }
-
-    /// Removes only the locks that restic knows to be stale, such as that of a dead leader.
-    async fn unlock(&self) -> Result<(), ResticError> {
-        self.run(&["unlock"], LIST).await.map(drop)
+    pub async fn prune(&self, cluster: &str) -> Result<(), ResticError> {
+        let mut command = self.locking_command(cluster, &["prune", "--quiet"])?;
+        self.output(Running::start(&mut command)?, STALL).await.map(drop)
     }
 
     async fn run(&self, words: &[&str], limit: Duration) -> Result<Vec<u8>, ResticError> {
@@ -243,7 +221,9 @@ impl Restic {
         self.finish(running).await.map(|()| output)
     }
 
-    async fn finish(&self, running: Running) -> Result<(), ResticError> {
+    async fn finish(&self, mut running: Running) -> Result<(), ResticError> {
+        // Closing the input would interrupt a locking command.
+        let _input = running.stdin.take();
         let (status, errors) = timeout(LIST, running.wait()).await??;
         if status.success() {
             return Ok(());
@@ -279,7 +259,20 @@ impl Restic {
 
     fn command(&self, words: &[&str]) -> Result<Command, ResticError> {
         let mut command = in_background("restic");
-        command.stdin(Stdio::null()).stdout(Stdio::piped());
+        command.stdin(Stdio::null());
+        self.completed(command, words)
+    }
+
+    /// A command that locks the repository in the cluster's name.
+    fn locking_command(&self, cluster: &str, words: &[&str]) -> Result<Command, ResticError> {
+        let mut command = in_background("sh");
+        command.args(["-c", locks::LAUNCHER, &locks::host_name(cluster), "restic"]);
+        command.stdin(Stdio::piped());
+        self.completed(command, words)
+    }
+
+    fn completed(&self, mut command: Command, words: &[&str]) -> Result<Command, ResticError> {
+        command.stdout(Stdio::piped());
         // systemd gives a service no home, in which ssh and rclone look for their settings.
         command.envs(env::home_dir().map(|home| ("HOME", home))).envs(self.variables()?);
         for name in OVERRIDES {

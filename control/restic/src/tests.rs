@@ -68,3 +68,29 @@ async fn restic_has_the_same_priority_whichever_thread_starts_it() {
     let shown = in_background("nice").output().await.unwrap().stdout;
     assert_eq!(shown, format!("{}\n", own.clamp(NICE, 19)).as_bytes());
 }
+
+#[test]
+fn a_series_is_read_back_from_its_file_and_a_volume_keeps_its_plain_name() {
+    assert_eq!(file("shop_rows@shop_db"), "/shop_rows@shop_db.tar");
+    for series in ["rows@db", "@state", "/srv/50%2F a@b.c@db", "db.1:/var/db@db"] {
+        let listed = serde_json::json!({
+            "id": "a", "hostname": "ours", "time": "2026-12-31T23:00:00.5+01:00",
+            "paths": [file(series)], "tags": ["shoal"],
+        });
+        let stored = names::parse(&listed).unwrap();
+        assert_eq!(stored.snapshot.series, series);
+        assert_eq!(stored.set_size, 1);
+        assert!(names::flags(&stored).contains(&"--time=2026-12-31 22:00:00.5".to_owned()));
+    }
+}
+
+#[tokio::test]
+async fn a_locking_command_has_the_clusters_name_and_ends_with_the_daemon() {
+    let mut command = Command::new("sh");
+    command.args(["-c", locks::LAUNCHER, &locks::host_name("ours")]);
+    command.args(["env", "--default-signal=INT", "sh", "-c", "uname -n; exec sleep 60"]);
+    let mut running = Running::start(command.stdin(Stdio::piped()).stdout(Stdio::piped())).unwrap();
+    let mut lines = BufReader::new(running.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next_line().await.unwrap().unwrap(), "shoal-ours");
+    assert_eq!(running.wait().await.unwrap().0.signal(), Some(2));
+}

@@ -3,6 +3,8 @@
 //! On the node that wrote the backup, everything but the cluster's state stays, so its containers go
 //! on. On another host the node's membership is created, too.
 
+mod images;
+
 use crate::{
     addresses::{self, CONTROL_PORT},
     daemon,
@@ -10,7 +12,10 @@ use crate::{
 };
 use anyhow::{Context, Result, anyhow, bail};
 use shoal_cli::SwarmRestore;
-use shoal_cores::{backups::choose_snapshot, utc};
+use shoal_cores::{
+    backups::{choose_snapshot, restorable},
+    utc,
+};
 use shoal_identity::{CertificateDir, Identity, KeyLock};
 use shoal_links::Links;
 use shoal_manager::Restore;
@@ -64,6 +69,13 @@ pub(crate) async fn run(arguments: &SwarmRestore) -> Result<()> {
     let earlier = certificates.load_with(lock.as_ref()).ok().flatten();
     let record = record(arguments, &backup, present).await?;
     let certificate = backup.certificate(earlier.as_ref()).await?;
+    if !is_node {
+        backup.set_new_host();
+    }
+    if let Some(restic) = &restic {
+        images::load(restic, &backup, &arguments.data_root).await?;
+    }
+    let revived = backup.revived();
 
     let (node, locked) = (backup.node_id().to_owned(), lock.is_some());
     let (tokens, former) = (backup.join_tokens()?.clone(), backup.hostname().to_owned());
@@ -86,6 +98,7 @@ pub(crate) async fn run(arguments: &SwarmRestore) -> Result<()> {
         "WARNING: tasks that have started since the backup will be replaced. Requests to their \
          services may fail until the new tasks run."
     );
+    revived.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
     println!("Start the daemon: the node is then the swarm's only manager.");
     if locked {
         println!("Then unlock it with `shoal swarm unlock`.");
@@ -116,7 +129,7 @@ async fn fetch(
     let explained = |error: ResticError| anyhow!("{error}; {}", error.remedy());
     restic.reach(false).await.map_err(explained)?;
     let all = restic.snapshots().await.map_err(explained)?;
-    let snapshot = choose_snapshot(all, STATE, arguments.snapshot.as_deref(), "")
+    let snapshot = choose_snapshot(restorable(&all), STATE, arguments.snapshot.as_deref(), "")
         .map_err(|why| anyhow!(why))?;
     let name = format!("snapshot {:.8} of {}", snapshot.id, utc(snapshot.time));
     Ok((name, restic.read(&snapshot).await.map_err(explained)?))

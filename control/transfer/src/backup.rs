@@ -1,16 +1,25 @@
 //! A volume as it was at one moment, as a tar, and back. All but [`thaw_all`] blocks.
-use crate::writers::writers;
+mod capture;
+mod host_path;
+mod install;
+
+pub use capture::{Capture, capture};
+pub use install::install;
+
+use capture::{Draft, Original};
 use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
 use shoal_common::boxed;
 use shoal_containers::{ContainerInfo, Runtime, RuntimeError};
 use shoal_images::{ExtractError, pack_exactly, unpack_exactly};
-use shoal_mirror::{Digests, Pass, Receiver, Sender, check_room, disk_usage};
+use shoal_mirror::check_room;
+use shoal_model::backups::Place;
 use shoal_volumes::{Incoming, Usage, VolumeError};
 use std::{
     collections::BTreeMap,
     fs,
     io::{self, Read, Write},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 use tokio::runtime::Handle;
 
@@ -38,6 +47,32 @@ pub enum BackupError {
     /// The content is not that of one moment.
     #[error("a container has started, ended or continued meanwhile: try again")]
     Disturbed,
+    /// A host path is not application data of this node.
+    #[error("{} {reason}", path.display())]
+    HostPath {
+        /// The path.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: &'static str,
+    },
+    /// A host path cannot be restored while it is written.
+    #[error("container {container} writes to {}: stop it first", path.display())]
+    Written {
+        /// The path.
+        path: PathBuf,
+        /// Name of the container.
+        container: String,
+    },
+    /// Only some parts of a set were replaced.
+    #[error(
+        "{cause}; the data is only partly restored, so repeat the restore before you start the service; volumes with its former content: {kept:?}"
+    )]
+    Partial {
+        /// Why the restore has stopped.
+        cause: Box<BackupError>,
+        /// The volumes with the replaced content.
+        kept: Vec<String>,
+    },
     /// The disk or the client has failed.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -62,22 +97,18 @@ impl Moment {
         if in_place {
             return Ok(Moment {
                 directory,
-                frozen: Some(Frozen::new(runtime, name)?),
+                frozen: Some(Frozen::new(runtime, Original::Volume(name.to_owned()))?),
                 _copy: None,
             });
         }
-        let (copy, size) = (runtime.volumes().temporary(name)?, disk_usage(&directory)?);
-        check_room(&copy.data(), size).map_err(BackupError::NoRoom)?;
-        let digests = Digests::for_size(size);
-        let mut receiver = Receiver::new(&copy.data(), digests.clone())?;
-        let mut sender = Sender::new(&directory, digests);
-        let mut pass = |pass| sender.pass(pass, &mut |batch| receiver.apply(&batch).map(drop));
-        // The second one catches up with what was written during the long first one.
-        pass(Pass::Live).and_then(|()| pass(Pass::Live))?;
-        let frozen = Frozen::new(runtime, name)?;
-        pass(Pass::Last)?;
-        frozen.check()?;
-        Ok(Moment { directory: copy.data(), frozen: None, _copy: Some(copy) })
+        let mut draft = match Draft::begin(runtime, &Place::Volume(name.to_owned())) {
+            Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::StorageFull => {
+                return Err(BackupError::NoRoom(error));
+            }
+            draft => draft?,
+        };
+        Draft::finish(runtime, &mut [&mut draft])?;
+        Ok(Moment { directory: draft.copy.data(), frozen: None, _copy: Some(draft.copy) })
     }
 
     /// Writes the tar.
@@ -90,21 +121,20 @@ impl Moment {
     }
 }
 
-/// The writers of a volume, frozen while this value lives.
+/// The writers of a volume or host path, frozen while this value lives.
 struct Frozen {
     runtime: Runtime,
-    volume: String,
+    original: Original,
     usage: Option<Usage>,
     held: Vec<ContainerInfo>,
 }
 
 impl Frozen {
-    fn new(runtime: &Runtime, volume: &str) -> Result<Frozen, BackupError> {
-        let (usage, held) = (runtime.volumes().usage(volume), Vec::new());
-        let mut frozen =
-            Frozen { runtime: runtime.clone(), volume: volume.to_owned(), usage, held };
+    fn new(runtime: &Runtime, original: Original) -> Result<Frozen, BackupError> {
+        let usage = original.usage(runtime);
+        let mut frozen = Frozen { runtime: runtime.clone(), original, usage, held: Vec::new() };
         let mut holds = HOLDS.lock();
-        for writer in writers(runtime, volume) {
+        for writer in frozen.original.writers(runtime) {
             // One that a user has paused stays so afterwards.
             if !writer.paused || holds.contains_key(&writer.id) {
                 *holds.entry(writer.id.clone()).or_default() += 1;
@@ -119,8 +149,8 @@ impl Frozen {
     }
 
     fn check(&self) -> Result<(), BackupError> {
-        let has_rested = self.runtime.volumes().usage(&self.volume) == self.usage
-            && writers(&self.runtime, &self.volume).iter().all(|writer| writer.paused);
+        let has_rested = self.original.usage(&self.runtime) == self.usage
+            && self.original.writers(&self.runtime).iter().all(|writer| writer.paused);
         if has_rested { Ok(()) } else { Err(BackupError::Disturbed) }
     }
 }
@@ -141,6 +171,11 @@ async fn thaw(runtime: &Runtime, container: &ContainerInfo) {
     // Both fail if it has ended and was removed meanwhile.
     let _ = runtime.unpause(&container.id).await;
     let _ = fs::remove_file(container.directory.join(FROZEN));
+}
+
+/// The name of the anonymous volume at `target` that passes from task to task in a slot.
+pub fn kept_anonymous_name(prefix: &str, target: &Path) -> String {
+    format!("{prefix}{:.12x}", Sha256::digest(target.as_os_str().as_encoded_bytes()))
 }
 
 /// Whether a backup keeps this container frozen.

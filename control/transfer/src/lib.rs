@@ -14,7 +14,10 @@ mod standby;
 mod target;
 mod writers;
 
-pub use backup::{BackupError, Moment, is_frozen_for_backup, restore, thaw_all, try_restore};
+pub use backup::{
+    BackupError, Capture, Moment, capture, install, is_frozen_for_backup, kept_anonymous_name,
+    restore, thaw_all, try_restore,
+};
 pub use own_copies::own_copies;
 pub use service::{Member, Transfers};
 pub use standby::{StandbyService, Standbys, renew_saved_leases};

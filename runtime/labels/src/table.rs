@@ -146,6 +146,8 @@ labels! {
             "when its volumes are [backed up](backups.md)";
         BACKUP_KEEP "shoal.backup.keep" [Service] GUARD Form("such as `daily=7,weekly=4`; `all`"), "that of `shoal backup enable`",
             "which [snapshots stay](backups.md#retention)";
+        BACKUP_EXCLUDE "shoal.backup.exclude" [Service] GUARD Form("paths in the container, such as `/cache,/media`"), "none",
+            "mounts that [need no backup](backups.md#what-is-saved)";
     }
     "schedules" {
         SCHEDULE "shoal.schedule" [Service] PLAIN

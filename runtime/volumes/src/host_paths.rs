@@ -1,5 +1,5 @@
 //! The host paths that keep tasks on this node. The node reports them among its volumes, but never
-//! copies or deletes their content.
+//! moves or deletes their content.
 use crate::{HeldVolume, Mark, VolumeError, Volumes, error::IoContext as _, incoming::refusal};
 use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
 use std::{

@@ -1,10 +1,14 @@
 //! Names a task's anonymous volumes after its slot, so that its successor mounts them again.
 use super::RunnerContext;
 use crate::failure::Failure;
-use sha2::{Digest as _, Sha256};
-use shoal_containers::{ContainerSpec, Mount, add_image_volumes};
+use shoal_containers::{ContainerInfo, ContainerSpec, Mount, add_image_volumes};
 use shoal_labels::{ANONYMOUS, word};
-use shoal_model::{AssignedTask, binds::anonymous_prefix};
+use shoal_model::{
+    AssignedTask,
+    backups::{MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES},
+    binds::anonymous_prefix,
+};
+use shoal_transfer::kept_anonymous_name;
 use shoal_volumes::{ANONYMOUS_LABEL, KEPT_ANONYMOUS, LOCAL};
 
 impl RunnerContext {
@@ -24,8 +28,7 @@ impl RunnerContext {
             if !volume.name.is_empty() {
                 continue;
             }
-            let target = Sha256::digest(volume.target.as_os_str().as_encoded_bytes());
-            volume.name = format!("{prefix}{target:.12x}");
+            volume.name = kept_anonymous_name(&prefix, &volume.target);
             volume.named = true;
             // `volume prune` removes it once no container uses it, as after `compose down`.
             volume.labels.insert(ANONYMOUS_LABEL.to_owned(), KEPT_ANONYMOUS.to_owned());
@@ -36,4 +39,17 @@ impl RunnerContext {
         }
         Ok(())
     }
+}
+
+/// The paths of the container's writable anonymous volumes.
+pub(super) fn paths(container: &ContainerInfo) -> Vec<String> {
+    let service = container.labels.get("com.docker.swarm.service.id").map_or("", String::as_str);
+    let kept = format!("anonymous.{service}.");
+    let paths = container.spec.mounts.iter().filter_map(|mount| {
+        let Mount::Volume(volume) = mount else { return None };
+        let is_anonymous = !volume.named || volume.name.starts_with(&kept);
+        let path = volume.target.to_string_lossy();
+        (is_anonymous && !volume.read_only).then(|| format!("{path:.MAX_ANONYMOUS_PATH$}"))
+    });
+    paths.take(MAX_ANONYMOUS_VOLUMES).collect()
 }

@@ -169,7 +169,7 @@ impl<'a> Sight<'a> {
             Shown::Volumes => retain(Some(value), |one| items(&one["Volumes"]).all(has_volume)),
             Shown::Backups => {
                 let has = |series: &&Value| {
-                    let service = text(&series["Name"]).split_once('@').unwrap_or_default().1;
+                    let service = text(&series["Name"]).rsplit_once('@').unwrap_or_default().1;
                     self.scope.has_service_named(service)
                 };
                 *value = json!({ "Series": Vec::from_iter(items(&value["Series"]).filter(has)) });

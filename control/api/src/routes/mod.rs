@@ -1,6 +1,7 @@
 //! Routes, one file per kind of object.
 mod access;
 mod auth;
+mod backup_sets;
 mod balancer;
 mod bans;
 mod binds;
@@ -81,6 +82,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(volumes::routes())
         .merge(binds::routes())
         .merge(cluster_volumes::routes())
+        .merge(backup_sets::routes())
         .merge(volume_archives::routes())
         .merge(failover::routes())
         .merge(plugins::routes())

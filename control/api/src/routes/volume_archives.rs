@@ -36,12 +36,20 @@ pub(super) fn routes() -> Router<ApiContext> {
 }
 
 async fn backup(State(ctx): State<ApiContext>, Path(name): Path<String>, params: Params) -> Answer {
-    let ((pieces, mut queued), in_place) = (mpsc::channel(QUEUE), params.flag("in-place"));
-    let written = in_own_thread(move || {
-        let out = BufWriter::with_capacity(PIECE, ToClient(pieces));
+    let in_place = params.flag("in-place");
+    send(move |out| {
         let written = Moment::take(&ctx.runtime, &name, in_place).and_then(|it| it.write(out));
         written.map_err(|error| refusal("back up", &name, error))
-    });
+    })
+    .await
+}
+
+/// Responds with the tar that `write` makes.
+pub(super) async fn send(
+    write: impl FnOnce(BufWriter<ToClient>) -> Result<(), ApiError> + Send + 'static,
+) -> Answer {
+    let (pieces, mut queued) = mpsc::channel(QUEUE);
+    let written = in_own_thread(move || write(BufWriter::with_capacity(PIECE, ToClient(pieces))));
     let Some(first) = queued.recv().await else {
         return written.await.and(Err(ApiError::internal("the archive is empty")));
     };
@@ -79,7 +87,7 @@ async fn trial(
     tried.await.map(|()| ok(json!({})))
 }
 
-async fn unpack<T: Send + 'static>(
+pub(super) async fn unpack<T: Send + 'static>(
     body: Body,
     work: impl FnOnce(FromClient) -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
@@ -103,7 +111,7 @@ fn refusal(action: &str, name: &str, error: BackupError) -> ApiError {
     }
 }
 
-struct ToClient(mpsc::Sender<Bytes>);
+pub(super) struct ToClient(mpsc::Sender<Bytes>);
 
 impl Write for ToClient {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -121,7 +129,7 @@ impl Write for ToClient {
 }
 
 /// The pieces to come, and the rest of the last one.
-struct FromClient(mpsc::Receiver<Bytes>, Bytes);
+pub(super) struct FromClient(mpsc::Receiver<Bytes>, Bytes);
 
 impl Read for FromClient {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

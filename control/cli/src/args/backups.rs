@@ -1,7 +1,7 @@
 //! `backup`.
 
 use super::FormatFlag;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use shoal_model::{Content, backups::Repository};
 use std::{
     fs::File,
@@ -15,6 +15,12 @@ const MAX_FILE: usize = 64 << 10;
 /// Commands on scheduled backups. NAME is a volume, or `@state` for the cluster's state.
 #[derive(Subcommand, Clone, Debug)]
 pub enum BackupCommand {
+    /// Accept that the last backup is empty or far smaller, which ends the warning
+    Accept {
+        /// Volumes
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
     /// Make no more backups, and forget the repository's password; its snapshots stay
     Disable,
     /// Back up the cluster's state, and the volumes of services with the label shoal.backup
@@ -50,7 +56,17 @@ pub enum BackupCommand {
         #[arg(long)]
         trial: bool,
     },
-    /// Give a volume the content of a snapshot; what it had is kept as another volume
+    /// Connect standard input and output to a request to a node; the leader gives this to restic
+    #[command(hide = true)]
+    Relay {
+        /// Id of the node
+        node: String,
+        /// Method of the request
+        method: RelayMethod,
+        /// Path of the request
+        path: String,
+    },
+    /// Restore a volume and the other data of its task; what they had is kept as other volumes
     Restore {
         /// VOLUME
         volume: String,
@@ -60,7 +76,7 @@ pub enum BackupCommand {
         /// On this node, instead of the one with its current copy or one that suits its service
         #[arg(long)]
         node: Option<String>,
-        /// Into a volume of this name, so that its service can go on
+        /// Only this one, into a volume of this name, so that its service can keep running
         #[arg(long = "as", value_name = "NAME")]
         rename: Option<String>,
     },
@@ -74,6 +90,17 @@ pub enum BackupCommand {
         /// Volumes, or @state; all if none is given
         names: Vec<String>,
     },
+}
+
+/// The requests of `backup relay`.
+#[derive(ValueEnum, Clone, Copy, Debug)]
+pub enum RelayMethod {
+    /// Downloads an archive
+    Get,
+    /// Uploads an archive
+    Put,
+    /// Sends JSON
+    Post,
 }
 
 /// A repository of restic.

@@ -1,23 +1,31 @@
 //! `backup`.
+mod unnamed;
+
 use super::{
+    container::copy,
     each,
     prune::confirm,
+    upload,
     volume_move::{draw_bar, patiently},
 };
 use crate::{
-    args::BackupCommand,
+    args::{BackupCommand, RelayMethod},
     client::Client,
     error::{CliError, CliResult},
+    output::put,
     table::Table,
     text::{ago, at, escape, number, size, utc},
 };
 use chrono::Utc;
+use hyper::Method;
 use serde_json::Value;
 use shoal_model::backups::{
-    Attempts, BackupOverview, Enable, Job, JobStatus, RestoreRequest, Snapshot, volume_and_service,
+    Attempts, BackupOverview, Enable, Job, JobStatus, Part, RestoreRequest, Snapshot,
+    volume_and_service,
 };
 use std::{
-    io::{IsTerminal, stdout},
+    collections::BTreeSet,
+    io::{IsTerminal, stdin, stdout},
     time::{Duration, Instant},
 };
 use tokio::time::sleep;
@@ -29,6 +37,12 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(client: &Client, command: BackupCommand) -> CliResult<()> {
     match command {
+        BackupCommand::Accept { names } => {
+            for_each(client, names, |name| Job::Accept { name }).await
+        }
+        BackupCommand::Relay { node, method, path } => {
+            relay(&client.at_node(&node)?, method, &path).await
+        }
         BackupCommand::Disable => client.post_empty(&format!("{PATH}/disable")).await.map(drop),
         BackupCommand::Enable { repository, state, keep } => {
             let repository =
@@ -45,7 +59,7 @@ pub(super) async fn run(client: &Client, command: BackupCommand) -> CliResult<()
         BackupCommand::Restore { volume: name, snapshot, node, rename } => {
             follow(client, &Job::Restore(RestoreRequest { name, snapshot, node, rename })).await
         }
-        BackupCommand::Run { names } => for_each(client, names, |name| Job::Run { name }).await,
+        BackupCommand::Run { names } => back_up(client, names).await,
         BackupCommand::Test { names } => for_each(client, names, |name| Job::Test { name }).await,
     }
 }
@@ -69,6 +83,7 @@ async fn list(client: &Client, format: Option<&str>) -> CliResult<()> {
         ("NAME", "Name"),
         ("SERVICE", "Service"),
         ("LAST BACKUP", "LastBackup"),
+        ("SIZE", "Size"),
         ("LAST TEST", "LastTest"),
         ("NEXT", "Next"),
         ("ERROR", "Error"),
@@ -82,11 +97,17 @@ async fn list(client: &Client, format: Option<&str>) -> CliResult<()> {
             .unwrap_or((&one.name, ""));
         let all = [&one.history.backup, &one.history.test, &one.history.forget, &one.history.prune];
         let error = all.iter().find(|it| it.failures > 0).map(|it| it.error.clone());
+        let saved = match one.history.saved.size {
+            0 => String::new(),
+            _ if one.history.saved.is_empty => "empty".to_owned(),
+            bytes => size(bytes as i64),
+        };
         let next = one.next.map_or("paused".to_owned(), utc);
         table.row(vec![
             name.to_owned(),
             service.to_owned(),
             last(all[0]),
+            saved,
             last(all[1]),
             next,
             error.unwrap_or_default(),
@@ -119,7 +140,36 @@ async fn snapshots(client: &Client, name: &str, format: Option<&str>) -> CliResu
     table.print_as(format)
 }
 
-/// A volume that has started empty is only backed up by its name.
+/// Saves each set once. A volume that has started empty is only backed up by its name.
+async fn back_up(client: &Client, mut names: Vec<String>) -> CliResult<()> {
+    if names.is_empty() {
+        let mut sets = BTreeSet::new();
+        let mut all = overview(client).await?.series;
+        all.retain(|one| !one.history.held && (one.set.is_empty() || sets.insert(one.set.clone())));
+        names = all.into_iter().map(|one| one.name).collect();
+    }
+    let outcome = for_each(client, names, |name| Job::Run { name }).await;
+    let overview: BackupOverview = client.get(PATH).await?;
+    overview.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+    outcome
+}
+
+async fn relay(client: &Client, method: RelayMethod, path: &str) -> CliResult<()> {
+    let response = match method {
+        RelayMethod::Get => client.stream(path).await?,
+        RelayMethod::Put => {
+            client.upload(Method::PUT, path, upload::chunks(upload::open(None).await?)).await?
+        }
+        RelayMethod::Post => {
+            let body = serde_json::from_reader::<_, Value>(stdin());
+            let body = body.map_err(|error| CliError::io("cannot read the request", error))?;
+            client.post_for_stream(path, &body).await?
+        }
+    };
+    copy(response, true, put).await
+}
+
+/// Without names, this leaves out the volumes that have started empty.
 async fn for_each(
     client: &Client,
     mut names: Vec<String>,
@@ -177,6 +227,7 @@ async fn recover(client: &Client, force: bool, trial: bool) -> CliResult<()> {
         client.delete(&format!("/nodes/{}?force=1", at(node, "/ID"))).await?;
         println!("The former {} is removed.", host(node));
     }
+    let lost = Vec::from_iter(lost.into_iter().filter(|name| Part::of(name).is_volume()));
     each(&lost, async |name| {
         // Two services may share the volume that was just restored.
         if overview(client).await?.series.iter().any(|one| one.name == name && one.lost) {
@@ -186,6 +237,7 @@ async fn recover(client: &Client, force: bool, trial: bool) -> CliResult<()> {
         Ok(())
     })
     .await?;
+    unnamed::recover(client).await?;
     if trial { Ok(()) } else { enable(client, &Enable::default()).await }
 }
 

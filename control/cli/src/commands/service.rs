@@ -178,7 +178,7 @@ async fn rollback(client: &Client, service: &str, wait: Wait) -> CliResult<()> {
     if wait.detach { Ok(()) } else { progress::wait_for_rollback(client, &id, wait.quiet).await }
 }
 
-async fn scale(client: &Client, scales: &[String], detach: bool) -> CliResult<()> {
+pub(super) async fn scale(client: &Client, scales: &[String], detach: bool) -> CliResult<()> {
     let mut ids = Vec::new();
     let result = each(scales, async |text| {
         let (name, count) = text.split_once('=').ok_or_else(|| {

@@ -1,9 +1,10 @@
 //! What operators see of backups.
-use super::{Series, Work, schedule_of, series, settings};
+use super::{Series, Work, gaps, schedule_of, series, settings};
 use crate::{
     diagnosis::{finding, list},
     protection::{claimed_by_slot, utc},
     schedules::label,
+    volumes::host_paths::quoted,
 };
 use shoal_labels::{BACKUP, STANDBY};
 use shoal_model::{
@@ -24,19 +25,13 @@ pub fn overview(state: &State, now: Timestamp) -> BackupOverview {
     let status = |one: Series| SeriesStatus {
         next: one.next_backup(now).filter(|_| !settings.paused && !one.history.held),
         lost: one.is_lost(),
+        set: one.set(),
         name: one.name,
         history: one.history,
     };
-    let loaded = named(state, |service| service.image_id.is_some()).map(|names| {
-        format!("backups have no images; keep those of {names}, which were loaded into the cluster")
-    });
-    let has_several = |service: &Service| {
-        schedule_of(&service.spec).is_some()
-            && claimed_by_slot(state, service).iter().any(|slot| slot.len() > 1)
-    };
-    let several = named(state, has_several).map(|names| {
-        format!("the volumes of {names} are saved at different moments; a database needs all its files in one")
-    });
+    let all = series(state, &settings);
+    let lacks = lacks(state, &all).into_iter();
+    let lacks = lacks.map(|it| format!("{}: {}; {}", it.object, it.what, it.remedy));
     let is_local = [&b"/"[..], b"local:"]
         .iter()
         .any(|it| settings.repository.location.bytes().starts_with(it));
@@ -44,8 +39,8 @@ pub fn overview(state: &State, now: Timestamp) -> BackupOverview {
         "the repository is a directory: mount it on each manager, from a disk outside the cluster".to_owned()
     });
     BackupOverview {
-        series: series(state, &settings).into_iter().map(status).collect(),
-        warnings: [local, loaded, several].into_iter().flatten().collect(),
+        series: all.into_iter().map(status).collect(),
+        warnings: local.into_iter().chain(lacks).collect(),
     }
 }
 
@@ -62,6 +57,7 @@ pub fn findings(state: &State, now: Timestamp) -> Vec<Finding> {
         finding(Severity::Warning, Fault::BackupOverdue, "cluster", what, remedy)
     };
     let mut found = Vec::from_iter(unprotected(state));
+    found.extend(gaps::of_standbys(state));
     match settings(state) {
         None => found.extend(named(state, |it| schedule_of(&it.spec).is_some()).map(|names| {
             overdue(
@@ -73,17 +69,68 @@ pub fn findings(state: &State, now: Timestamp) -> Vec<Finding> {
             "backups are paused since the state was restored".to_owned(),
             "when the volumes are back, and unless this cluster is a trial: `shoal backup enable`",
         )),
-        Some(settings) => found.extend(series(state, &settings).iter().filter_map(|one| of_series(one, now))),
+        Some(settings) => {
+            let all = series(state, &settings);
+            found.extend(all.iter().filter_map(|one| of_series(one, now)));
+            found.extend(lacks(state, &all));
+        }
     }
     found
 }
 
-fn of_series(series: &Series, now: Timestamp) -> Option<Finding> {
-    let Series { name, history, .. } = series;
-    let object = match volume_and_service(name) {
+fn object(series: &str) -> String {
+    match volume_and_service(series) {
         ("", _) => "cluster".to_owned(),
         (volume, _) => format!("volume {volume}"),
+    }
+}
+
+/// A series as one word of a command. An image can give its volumes any path.
+fn argument(series: &str) -> String {
+    let plain = series.replace(['@', ':'], "");
+    if quoted(&plain) == plain { series.to_owned() } else { quoted(series).replace('`', "?") }
+}
+
+/// Data that backups lack although they succeed.
+fn lacks(state: &State, all: &[Series]) -> Vec<Finding> {
+    let mut found = gaps::of_backups(state, all);
+    found.extend(all.iter().flat_map(|series| [incomplete(series), shrunk(series)]).flatten());
+    found
+}
+
+fn incomplete(series: &Series) -> Option<Finding> {
+    let gaps = &series.history.saved.gaps;
+    let name = argument(&series.name);
+    let remedy = format!("{}; then back up again: `shoal backup run {name}`", gaps.first()?.remedy);
+    let missing = list(&Vec::from_iter(gaps.iter().map(|gap| gap.what.as_str())));
+    let what = format!("its last backup leaves out {missing}");
+    Some(finding(Severity::Warning, Fault::BackupIncomplete, &object(&series.name), what, remedy))
+}
+
+fn shrunk(series: &Series) -> Option<Finding> {
+    let before = series.history.shrunk_from?;
+    let saved = &series.history.saved;
+    let mut what = if saved.is_empty {
+        "its last backup is empty".to_owned()
+    } else {
+        let percent = saved.size.saturating_mul(100).div_ceil(before.max(1));
+        format!("its last backup has only {percent}% of the former size")
     };
+    if before > 0 {
+        what.push_str(", so its earlier snapshots are all kept");
+    }
+    let name = argument(&series.name);
+    let remedy = format!(
+        "check that the service's data is there, restore it if not, and back up again: `shoal backup \
+         run {name}`; or, if this size is expected: `shoal backup accept {name}`"
+    );
+    Some(finding(Severity::Warning, Fault::BackupShrunk, &object(&series.name), what, remedy))
+}
+
+fn of_series(series: &Series, now: Timestamp) -> Option<Finding> {
+    let Series { name, history, .. } = series;
+    let object = object(name);
+    let name = argument(name);
     let last = history.backup.succeeded.map_or("it has no backup".to_owned(), |time| {
         format!("its last backup is of {}", utc(time))
     });

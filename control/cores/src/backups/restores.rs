@@ -1,12 +1,16 @@
 //! Which snapshot is restored, and where.
-use super::{Series, has_at_hand};
+use super::{
+    Series,
+    data::{is_ready, kept_path},
+    has_at_hand, history,
+};
 use crate::{
     protection::{check_host, check_version},
-    volumes::{Constraints, claim_of_service, local_volumes},
+    volumes::{Constraints, anonymous, claim_of_service, local_volumes},
 };
 use shoal_model::{
     Node, NodeState, State, Task, TaskState,
-    backups::{RestoreRequest, STATE, Snapshot, is_named, volume_and_service},
+    backups::{Part, RestoreRequest, Snapshot, is_named, volume_and_service},
 };
 use std::collections::BTreeSet;
 
@@ -60,15 +64,16 @@ pub fn choose_snapshot(
 /// # Errors
 /// If no node can take it, or if a task runs with the volume there.
 pub fn target(state: &State, series: &str, request: &RestoreRequest) -> Result<Target, String> {
-    if series == STATE {
+    if series.starts_with('@') {
         return Err("the state is restored while the daemon is stopped, by `shoal swarm restore --repository`".to_owned());
     }
     let (volume, service) = volume_and_service(series);
-    let volume = request.rename.as_deref().unwrap_or(volume).to_owned();
     let service = state.service_named(service);
+    let kept = service.and_then(|service| kept_path(service, volume));
+    let volume = request.rename.clone().or(kept).unwrap_or_else(|| volume.to_owned());
     let claim = service.and_then(|service| claim_of_service(state, service, &volume));
     let claim = claim.or_else(|| state.volume_claims(&volume).pop().filter(|_| service.is_none()));
-    let home = claim.and_then(|(_, node)| node);
+    let home = claim.map_or_else(|| unclaimed_home(state, series), |(_, node)| node);
     let former = claim.map(|(claim, node)| node.map_or(&*claim.removed_node, Node::hostname));
     let is_home = |node: &Node| home.is_some_and(|home| home.id == node.id);
     let check = |node: &Node| match service.filter(|_| request.rename.is_none() && !is_home(node)) {
@@ -113,6 +118,19 @@ pub fn target(state: &State, series: &str, request: &RestoreRequest) -> Result<T
     let is_safe = home.is_some_and(|home| is_home(node) || has_at_hand(home, &volume));
     let (host, replaces_lost) = (node.hostname().to_owned(), claim.is_some() && !is_safe);
     Ok(Target { volume, node: node.id.clone(), host, replaces_lost })
+}
+
+/// The node on which the next task expects an anonymous volume, or a host path that is not kept.
+fn unclaimed_home<'a>(state: &'a State, series: &str) -> Option<&'a Node> {
+    let holder = match Part::of(series) {
+        Part::Volume(_) => return None,
+        Part::HostPath(_) => None,
+        Part::Anonymous { service, slot, .. } => {
+            anonymous::holder(state, state.service_named(service)?, slot).filter(is_ready)
+        }
+    };
+    let last = state.nodes.get(&history(state, series).saved.node);
+    holder.or(last.filter(|node| crate::filters::takes_tasks(node)))
 }
 
 /// Ids of the nodes that may unpack a test. The database's own disk is spared if there is another.

@@ -1,3 +1,5 @@
+mod whole;
+
 use super::*;
 use crate::testing::World;
 use shoal_model::{
@@ -81,7 +83,7 @@ fn a_volume_that_has_started_empty_or_is_lost_gets_no_backup_and_a_finding() {
 fn a_retention_is_read_as_people_write_it_and_never_keeps_nothing() {
     assert_eq!(
         retention("\"Daily = 7,, weekly=4,\"\r").unwrap(),
-        ["--keep-daily=7", "--keep-weekly=4"]
+        ["daily=7", "weekly=4"].map(|rule| retention(rule).unwrap()[0])
     );
     assert!(
         ["daily=0", "7", "days=7", "daily=7 --prune"].iter().all(|text| retention(text).is_err())

@@ -6,7 +6,7 @@ use crate::{filters::Filters, schedules::label};
 use shoal_labels::{ANONYMOUS, word};
 use shoal_model::{Availability, Node, NodeState, Service, State, Task, binds::anonymous_prefix};
 
-fn are_kept(service: &Service) -> bool {
+pub(crate) fn are_kept(service: &Service) -> bool {
     label(&service.spec, ANONYMOUS).is_some_and(|value| word(value) == "keep")
 }
 
@@ -26,15 +26,18 @@ pub(super) fn are_with(state: &State, service: &Service, task: &Task) -> bool {
 /// The node with the anonymous volumes of the task's slot, unless the task has to leave it.
 pub(super) fn home<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
     let service = state.services.get(&task.service_id).filter(|service| are_kept(service))?;
-    let prefix = anonymous_prefix(&service.id, task.slot);
+    holder(state, service, task.slot).filter(|node| can_stay(state, task, node))
+}
+
+/// The node whose anonymous volumes of this slot were used last. Without tasks, a live one wins.
+pub(crate) fn holder<'a>(state: &'a State, service: &Service, slot: u64) -> Option<&'a Node> {
+    let prefix = anonymous_prefix(&service.id, slot);
     let last_use = |node: &&Node| {
         let on_node = state.tasks_of_node(&node.id);
-        let of_slot = on_node.filter(|it| it.service_id == service.id && it.slot == task.slot);
-        of_slot.map(|earlier| earlier.meta.created).max()
+        let of_slot = on_node.filter(|it| it.service_id == service.id && it.slot == slot);
+        (of_slot.map(|earlier| earlier.meta.created).max(), node.status.state != NodeState::Down)
     };
-    let node =
-        state.nodes.values().filter(|node| has_prefix(node, &prefix)).max_by_key(last_use)?;
-    can_stay(state, task, node).then_some(node)
+    state.nodes.values().filter(|node| has_prefix(node, &prefix)).max_by_key(last_use)
 }
 
 /// Whether a task that no claim holds can still run on this node.

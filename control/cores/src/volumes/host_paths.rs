@@ -66,7 +66,7 @@ pub(crate) fn written(template: &docker::TaskSpec) -> impl Iterator<Item = Strin
 }
 
 /// A path as one word of a shell command.
-pub(super) fn quoted(path: &str) -> String {
+pub(crate) fn quoted(path: &str) -> String {
     if path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
         path.to_owned()
     } else {

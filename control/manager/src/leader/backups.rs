@@ -1,6 +1,10 @@
 //! Runs the scheduled backups, one after another, and users' jobs beside them.
 //!
 //! Each job has a tokio task, which ends with the term, and with it its restic.
+mod node_set;
+mod restore;
+mod save;
+mod state;
 mod work;
 
 use crate::{Manager, clock, edit, error::chain};
@@ -10,7 +14,7 @@ use shoal_common::spawn;
 use shoal_cores::backups::{self, Series, Work};
 use shoal_model::{
     ControlError, ErrorKind, State,
-    backups::{BackupCall, Enable, HISTORIES, Job, JobStatus, SETTINGS, is_named},
+    backups::{BackupCall, Enable, HISTORIES, IMAGES, Job, JobStatus, SETTINGS, is_named},
 };
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::time::sleep;
@@ -108,7 +112,9 @@ impl Backups {
     async fn begin_anew(&self, manager: &Manager) -> Result<(), ControlError> {
         std::mem::take(&mut *self.present.lock()).cancel();
         let all = |state: &State| {
-            Ok(HISTORIES.all(state).iter().flat_map(|it| HISTORIES.remove(state, it.0)).collect())
+            let histories = HISTORIES.all(state);
+            let removed = histories.iter().flat_map(|it| HISTORIES.remove(state, it.0));
+            Ok(removed.chain(IMAGES.remove(state, "")).collect())
         };
         edit::records(manager.store(), all).await
     }
@@ -137,6 +143,7 @@ impl Backups {
     async fn carry_out(&self, runner: &Runner, job: Job) -> Result<String, Failure> {
         let (work, name) = match job {
             Job::Restore(request) => return runner.restore(&request).await,
+            Job::Accept { name } => return accept(runner, &name).await,
             Job::Run { .. } if runner.settings.paused => {
                 let why = "backups are paused since the state was restored; `shoal backup enable` ends that";
                 return Err(why.to_owned().into());
@@ -145,19 +152,31 @@ impl Backups {
             Job::Test { name } => (Work::Test, name),
         };
         let _turn = self.turn.lock().await;
-        let all: Vec<Series> =
-            runner.manager.store().read(|state| backups::series(state, &runner.settings));
         let mut results = Vec::new();
-        for series in all.iter().filter(|one| is_named(&one.name, &name)) {
-            results.push(runner.recorded(work, series).await?);
+        for series in named(runner, &name)? {
+            results.push(runner.recorded(work, &series).await?);
         }
-        match results.is_empty() {
-            true => Err(format!(
-                "no service with the label {} has a volume {name}",
-                shoal_labels::BACKUP
-            )
-            .into()),
-            false => Ok(results.join("\n")),
-        }
+        Ok(results.join("\n"))
     }
+}
+
+/// The series that a user means by this name.
+fn named(runner: &Runner, name: &str) -> Result<Vec<Series>, String> {
+    let mut all = runner.manager.store().read(|state| backups::series(state, &runner.settings));
+    all.retain(|one| is_named(&one.name, name));
+    if all.is_empty() {
+        return Err(format!(
+            "no service with the label {} has a volume {name}",
+            shoal_labels::BACKUP
+        ));
+    }
+    Ok(all)
+}
+
+async fn accept(runner: &Runner, name: &str) -> Result<String, Failure> {
+    for series in named(runner, name)? {
+        edit::step(runner.manager.store(), |state| Ok(backups::accept(state, &series.name)))
+            .await?;
+    }
+    Ok(format!("The size of the last backup of {name} now counts as normal."))
 }

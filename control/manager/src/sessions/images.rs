@@ -171,6 +171,14 @@ impl Manager {
         self.image_of(&name.to_string())
     }
 
+    /// Whether any node has this tag from an archive or a build, rather than from a registry.
+    pub(crate) fn is_loaded_anywhere(&self, name: &str) -> bool {
+        let tag = Reference::parse(name).ok().filter(|name| name.digest.is_none());
+        tag.zip(self.term().ok()).is_some_and(|(tag, term)| {
+            term.image_sources.streams().directory.has_name(&tag.to_string())
+        })
+    }
+
     /// The image that a name (in normal form) refers to in the cluster. `None` on a manager that
     /// does not lead.
     pub fn image_of(&self, name: &str) -> Option<String> {

@@ -3,7 +3,7 @@ use crate::{
     managers::whole,
     status::advised,
 };
-use shoal_tests::{Cluster, Node, web_image};
+use shoal_tests::{Cluster, Node};
 use std::fs;
 
 const PAGE: &str = include_str!("../../../../docs/backups.md");
@@ -46,8 +46,6 @@ pub(super) fn from_nothing(cluster: &mut Cluster) {
         fs::remove_dir_all(node.data_root()).unwrap();
         node.start_daemon().unwrap();
     }
-    // This stands in for a registry.
-    cluster.load_image(&web_image().unwrap()).unwrap();
     let section = PAGE.split("\n## ").find(|section| section.starts_with("From nothing")).unwrap();
     let commands = Vec::from_iter(
         section.lines().filter_map(|line| line.strip_prefix("node")?.split_once("# ")),
@@ -125,10 +123,22 @@ fn backups_are_made_tested_and_thinned_out_and_each_failure_is_named() {
         "first"
     );
 
+    // This is how version 0.4.0 made a snapshot.
+    let id = cluster.object("/swarm").unwrap()["ID"].as_str().unwrap().to_owned();
+    let old = sh(
+        one,
+        &format!(
+            "shoal volume backup data | {restic} backup --tag=shoal --host {id} --time '2020-01-01 00:00:00' \
+         --stdin-filename data@app.tar --stdin | sed -n 's/^snapshot \\(.*\\) saved/\\1/p'"
+        ),
+    );
+    sh(one, &format!("shoal backup restore data --snapshot {old} --as old --node node2"));
+    assert_eq!(sh(two, "cat volumes/old/_data/row"), "first");
+
     // A volume that cannot be read leaves no snapshot, and a repository that is away is not made anew.
     sh(two, "mv volumes/data/_data volumes/data/away");
     sh_fails(one, "shoal backup run data", "cannot back up volume data");
-    assert_eq!(snapshots(), first);
+    assert_eq!(snapshots(), format!("{old}\n{first}"));
     sh(
         two,
         &format!(
@@ -139,7 +149,8 @@ fn backups_are_made_tested_and_thinned_out_and_each_failure_is_named() {
     let failed = advised(one, "backup-failed", "volume data").saying("there is no repository");
     sh(one, &format!("mv -T {location}.away {location}"));
     failed.follow("shoal backup run *", &[]);
-    sh_until(one, &format!("shoal backup ls data | grep -c {first} || true"), "0");
+    sh_until(one, &format!("shoal backup ls data | grep -c {old} || true"), "0");
+    assert!(snapshots().contains(&first), "the last two days are kept whole");
 
     // This restic holds an exclusive lock while it waits for its input.
     sh(
@@ -151,6 +162,12 @@ fn backups_are_made_tested_and_thinned_out_and_each_failure_is_named() {
     sh_until(one, "shoal backup run @state 2>&1", "the repository is locked");
     sh(one, "kill -KILL $(cat pid)");
     sh_until(one, "shoal backup run @state", "is saved");
+    // A leader has died on another host while it held such a lock. The pipe opens once it has it.
+    sh(one, &format!(
+        "unshare --uts busybox sh -c 'hostname shoal-{id}; exec {restic} --retry-lock 1m key passwd --new-password-file input' &>/dev/null &
+         timeout 300 sh -c \"exec 3>input; kill -KILL $!\""
+    ));
+    sh(one, "shoal backup run @state");
 
     sh_fails(one, "shoal backup restore data", "shoal service scale app=0");
     sh(one, "shoal backup restore data --as look --node node1");
@@ -181,4 +198,56 @@ fn backups_are_made_tested_and_thinned_out_and_each_failure_is_named() {
     }
     one.restart_daemon().unwrap();
     advised(one, "backup-overdue", "cluster").saying("paused").follow("shoal backup enable", &[]);
+}
+
+#[test]
+fn all_data_of_a_task_is_saved_at_one_moment_and_comes_back_from_nothing() {
+    let mut cluster = own_swarm(1);
+    let [location, key] = repository(&cluster);
+    let flags = format!("--repository {location} --password-file {key}");
+    let node = cluster.node(0);
+    sh(node,
+        "shoal create --name base shoal-web:1; shoal commit -c 'VOLUME /db/data' base app:1
+         mkdir site; shoal token create ci --role admin
+         create='shoal service create -d -l shoal.backup=@yearly --restart-delay 0s --stop-signal KILL'
+         $create --name notes app:1
+         $create --name app --mount src=rows,dst=/db --mount type=bind,src=$PWD/site,dst=/site app:1"
+    );
+    let inside = |service, script| format!("shoal service exec {service} sh -c '{script}'");
+    // At any moment, these two files differ by one line at most.
+    let write =
+        "(while :; do echo >>/db/data/n; echo >>/site/n; usleep 20000; done) >/dev/null 2>&1 &";
+    sh_until(node, &inside("notes", "echo note | tee /db/data/row"), "note");
+    sh_until(node, &inside("app", "echo page | tee /site/row"), "page");
+    sh(node, &inside("app", write));
+    let printed = sh(node, &format!("shoal backup enable {flags}; shoal backup run rows 2>&1"));
+    assert!(printed.contains("WARNING: volume rows: its last backup is empty"), "{printed}");
+    advised(node, "backup-shrunk", "volume rows").follow("shoal backup accept *", &[]);
+    sh(node, "shoal backup run notes.1:/db/data @state");
+    let is_back = |node: &Node| {
+        sh_until(node, &inside("app", "cat /site/row"), "page");
+        let counts = sh(node, &inside("app", "wc -l </db/data/n; wc -l </site/n"));
+        let counts = Vec::from_iter(counts.lines().map(|line| line.parse::<u32>().unwrap()));
+        assert!(counts[0].abs_diff(counts[1]) <= 1, "{counts:?}");
+    };
+
+    sh(node, "echo spoilt >site/row; shoal service scale -d app=0");
+    sh_until(node, "shoal service ps -q app | wc -l", "0");
+    let printed = sh(node, "shoal backup restore rows; shoal service scale -d app=1");
+    assert!(printed.contains("app.1:/db/data on node1 has the content"), "{printed}");
+    assert_eq!(sh(node, "cat volumes/host-*.replaced-*/_data/row"), "spoilt");
+    is_back(node);
+    sh(node, "shoal backup run @state");
+
+    cluster.boot(&[0]).unwrap();
+    let node = cluster.node(0);
+    fs::remove_dir_all(node.data_root()).unwrap();
+    fs::create_dir(node.data_root()).unwrap();
+    let printed = sh(node, &format!("shoal swarm restore {flags} --data-root $PWD 2>&1"));
+    assert!(printed.contains("token ci (admin) is valid"), "{printed}");
+    node.start_daemon().unwrap();
+    sh_until(node, &inside("notes", "echo started empty"), "started empty");
+    sh(node, "shoal backup recover --force --trial");
+    sh_until(node, &inside("notes", "cat /db/data/row"), "note");
+    is_back(node);
 }

@@ -10,7 +10,7 @@ const ADMIN: [(&str, &str); 5] = [
          /containers/{}/attach/ws /distribution/{*} /shoal/addresses /shoal/alerts /shoal/all/{} \
          /shoal/audit /shoal/backup /shoal/backups/jobs/{} /shoal/backups/program \
          /shoal/backups/snapshots /shoal/balancer /shoal/balancer/{} /shoal/bans /shoal/connections \
-         /shoal/build-contexts/{} \
+         /shoal/build-contexts/{} /shoal/volumes/{}/set/archive \
          /shoal/current-volumes /shoal/docker-user-rules /shoal/format /shoal/guest-nodes /shoal/guests \
          /shoal/host /shoal/http /shoal/nodes/{}/docker-user-rules /shoal/nodes/{}/volumes \
          /shoal/policy/observation/{} \
@@ -28,13 +28,14 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/alerts/receivers/{}/test /shoal/backup /shoal/backups/disable /shoal/backups/enable \
          /shoal/backups/jobs /shoal/bans /shoal/bans/lift /shoal/current-volumes/{}/start-empty \
          /shoal/current-volumes/{}/use /shoal/format /shoal/guests /shoal/host-check /shoal/http \
-         /shoal/http/certificates /shoal/image-fetches/{*} \
+         /shoal/http/certificates /shoal/image-fetches/{*} /shoal/volumes/{}/set /shoal/volumes/{}/set/install \
          /shoal/binds/keep /shoal/node-binds/keep /shoal/node-binds/report /shoal/node-binds/seed-preview \
          /shoal/standbys/{}/takeover /shoal/tokens /shoal/volume-moves/{}",
     ),
     (
         "PUT",
-        "/containers/{}/archive /volumes/{*} /shoal/volumes/{}/archive /shoal/volumes/{}/trial/archive",
+        "/containers/{}/archive /volumes/{*} /shoal/volumes/{}/archive /shoal/volumes/{}/trial/archive \
+         /shoal/volumes/{}/set/archive",
     ),
     (
         "DELETE",

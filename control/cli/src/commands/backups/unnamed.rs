@@ -1,0 +1,64 @@
+//! The part of `backup recover` for host paths and anonymous volumes that did not come back together
+//! with a named volume. Their tasks may not have waited, and may run on empty data.
+use super::{POLL_INTERVAL, follow, overview};
+use crate::{
+    client::Client,
+    commands::{each, filters, service::scale},
+    error::CliResult,
+    text::{at, escape, number},
+};
+use serde_json::Value;
+use shoal_model::backups::{Job, Part, RestoreRequest, volume_and_service};
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::{sleep, timeout};
+
+/// After this time the restore is tried anyway, and reports the task that still runs.
+const STOP_TIME: Duration = Duration::from_secs(120);
+const ENDED: [&str; 5] = ["complete", "shutdown", "failed", "rejected", "orphaned"];
+
+/// Restores them, and names the services with backups that stay at 0 replicas.
+pub(super) async fn recover(client: &Client) -> CliResult<()> {
+    let mut all = overview(client).await?.series;
+    all.retain(|one| !volume_and_service(&one.name).0.is_empty());
+    let services = BTreeSet::from_iter(all.iter().map(|it| volume_and_service(&it.name).1.into()));
+    all.retain(|one| one.lost && !Part::of(&one.name).is_volume());
+    each(&Vec::from_iter(services), async |service| {
+        let lost = all.iter().map(|one| one.name.as_str());
+        let lost = Vec::from_iter(lost.filter(|it| volume_and_service(it).1 == service));
+        recover_service(client, service, &lost).await
+    })
+    .await
+}
+
+async fn recover_service(client: &Client, name: &str, lost: &[&str]) -> CliResult<()> {
+    let service: Value = client.get(&format!("/services/{}", escape(name))).await?;
+    let replicas = number(&service, "/Spec/Mode/Replicated/Replicas");
+    if service["Spec"]["Mode"]["Replicated"]["Replicas"] == 0 {
+        eprintln!("WARNING: {name} has 0 replicas. Start it with `shoal service scale {name}=1`.");
+    }
+    let must_stop = replicas > 0 && !lost.is_empty();
+    if must_stop {
+        scale(client, &[format!("{name}=0")], true).await?;
+        timeout(STOP_TIME, stopped(client, at(&service, "/ID"))).await.unwrap_or(Ok(()))?;
+    }
+    for series in lost {
+        // It may have been in the set that was just restored.
+        if overview(client).await?.series.iter().any(|one| one.name == *series && one.lost) {
+            let request = RestoreRequest { name: (*series).to_owned(), ..Default::default() };
+            follow(client, &Job::Restore(request)).await?;
+        }
+    }
+    if must_stop {
+        scale(client, &[format!("{name}={replicas}")], true).await?;
+    }
+    Ok(())
+}
+
+async fn stopped(client: &Client, service: &str) -> CliResult<()> {
+    let path = format!("/tasks?{}", filters(&[format!("service={service}")])?);
+    let has_ended = |task: &Value| ENDED.contains(&at(task, "/Status/State"));
+    while !client.get::<Vec<Value>>(&path).await?.iter().all(has_ended) {
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}

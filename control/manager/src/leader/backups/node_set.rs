@@ -1,0 +1,73 @@
+//! The copies that a node holds while a set is saved or restored.
+use super::work::{Failure, Runner};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use shoal_common::{programs::Running, spawn};
+use shoal_model::backups::{Captured, Installed, Place};
+use std::{ffi::OsString, time::Duration};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy, sink},
+    time::timeout,
+};
+
+/// Time for a node to copy all data of a task on its own disks.
+const COPY_TIME: Duration = Duration::from_secs(3 * 3_600);
+/// A longer response of a node is an error, bytes.
+const MAX_RESPONSE: u64 = 64 << 10;
+
+/// Dropping this makes the node delete its copies.
+pub(super) struct NodeSet<'a> {
+    runner: &'a Runner,
+    node: &'a str,
+    path: String,
+    /// The commands whose responses have not ended.
+    requests: Vec<Running>,
+}
+
+impl<'a> NodeSet<'a> {
+    pub(super) fn new(runner: &'a Runner, node: &'a str) -> NodeSet<'a> {
+        let path = format!("/shoal/volumes/{}/set", shoal_identity::id::new());
+        NodeSet { runner, node, path, requests: Vec::new() }
+    }
+
+    /// Begins the set with copies of these places, as of one moment.
+    pub(super) async fn open(&mut self, places: &[Place]) -> Result<Vec<Captured>, Failure> {
+        self.post("", places).await
+    }
+
+    /// Moves the uploaded parts to these places.
+    pub(super) async fn install(&mut self, places: &[Place]) -> Result<Vec<Installed>, Failure> {
+        self.post("/install", places).await
+    }
+
+    /// The command that downloads (`get`) or uploads (`put`) the archive of a part.
+    pub(super) fn archive(&self, method: &str, part: usize) -> Result<Vec<OsString>, String> {
+        self.runner.relay(self.node, method, &format!("{}/archive?part={part}", self.path))
+    }
+
+    async fn post<T: DeserializeOwned>(
+        &mut self,
+        action: &str,
+        places: &[Place],
+    ) -> Result<Vec<T>, Failure> {
+        let line = self.runner.relay(self.node, "post", &format!("{}{action}", self.path))?;
+        let mut running = Runner::start(&line)?;
+        let mut input = running.stdin.take().expect("it is piped");
+        input.write_all(json!(places).to_string().as_bytes()).await?;
+        drop(input);
+        let mut output = BufReader::new(running.stdout.take().expect("it is piped"));
+        let mut first = String::new();
+        let read = timeout(COPY_TIME, (&mut output).take(MAX_RESPONSE).read_line(&mut first)).await;
+        if read.map_err(|_| "the node has not finished its copy in time".to_owned())?? == 0 {
+            Runner::finish(running).await?;
+        } else {
+            // The rest is heartbeats, which end with the command.
+            spawn(async move { drop(copy(&mut output, &mut sink()).await) });
+            self.requests.push(running);
+        }
+        match serde_json::from_str::<Vec<T>>(&first) {
+            Ok(results) if results.len() == places.len() => Ok(results),
+            _ => Err("the node has sent an invalid response".to_owned().into()),
+        }
+    }
+}

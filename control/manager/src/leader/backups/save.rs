@@ -1,0 +1,135 @@
+//! Saves all data of one task.
+use super::{
+    node_set::NodeSet,
+    work::{Failure, Runner},
+};
+use crate::{clock, edit};
+use shoal_cores::backups::{self, Series, Work, choose_snapshot};
+use shoal_model::{
+    Node,
+    backups::{Captured, Gap, Part, Saved, Snapshot, Stored},
+};
+use shoal_restic::Access;
+
+/// Bytes of the archive of a directory without entries.
+const EMPTY_ARCHIVE: u64 = 4_096;
+
+/// A new snapshot.
+pub(super) struct Written {
+    pub(super) snapshot: Snapshot,
+    pub(super) saved: Saved,
+}
+
+type Outcome = Result<Written, Failure>;
+
+impl Runner {
+    /// Saves the series with the others of its task, and records the result of each.
+    pub(super) async fn back_up(&self, asked: &Series) -> Result<String, Failure> {
+        let store = self.manager.store();
+        let set = store.read(|state| backups::saved_with(state, &self.settings, asked));
+        tracing::debug!(series = asked.name, parts = set.len(), "saving a set");
+        let mut earlier = Vec::new();
+        let outcomes = async {
+            self.restic.reach(false).await?;
+            self.unlock(Access::Shared).await?;
+            if asked.place.is_none() {
+                return Ok(vec![self.save_state().await]);
+            }
+            // The history of an earlier version has no sizes, and a new service has no history.
+            if set.iter().any(|series| series.last_size().is_none()) {
+                earlier = backups::restorable(&self.restic.snapshots().await?);
+                earlier.retain(|snapshot| snapshot.cluster == self.cluster());
+            }
+            self.save_data(asked, &set).await
+        };
+        let outcomes = outcomes.await;
+        let outcomes =
+            outcomes.unwrap_or_else(|failure| set.iter().map(|_| Err(failure.clone())).collect());
+        let mut lines = Vec::new();
+        for (series, outcome) in set.iter().zip(&outcomes) {
+            let name = &series.name;
+            match outcome {
+                Ok(Written { snapshot, saved }) => {
+                    let previous = choose_snapshot(earlier.clone(), name, None, self.cluster());
+                    let before = series.last_size().unwrap_or(previous.map_or(0, |it| it.size));
+                    let record = |state: &_| {
+                        Ok(backups::record_saved(state, name, saved, before, snapshot.time))
+                    };
+                    edit::step(store, record).await?;
+                    lines.push(format!("{name} is saved as snapshot {:.8}.", snapshot.id));
+                }
+                Err(failure) => {
+                    self.record(Work::Backup, name, Err(failure)).await?;
+                    lines.push(failure.to_string());
+                }
+            }
+        }
+        lines.dedup();
+        let text = lines.join("\n");
+        if outcomes.iter().all(Result::is_ok) { Ok(text) } else { Err(text.into()) }
+    }
+
+    /// An error concerns the whole set.
+    async fn save_data(&self, asked: &Series, set: &[Series]) -> Result<Vec<Outcome>, Failure> {
+        let names = Vec::from_iter(set.iter().map(|series| Part::of(&series.name).to_string()));
+        let names = names.join(", ");
+        let node =
+            self.manager.store().read(|state| state.nodes.get(asked.node.as_ref()?).cloned());
+        let node = node.ok_or_else(|| format!("no ready node has volume {names}"))?;
+        let mut outcomes = Vec::new();
+        if !backups::knows_sets(&node) {
+            for series in set {
+                outcomes.push(self.save_alone(series, &node).await);
+            }
+            return Ok(outcomes);
+        }
+        let moment = clock::now();
+        let places = Vec::from_iter(set.iter().filter_map(|series| series.place.clone()));
+        let mut copies = NodeSet::new(self, &node.id);
+        let reports = copies.open(&places).await;
+        let reports = reports.map_err(|why| format!("cannot back up volume {names}: {why}"))?;
+        let set_size = reports.iter().filter(|report| report.error.is_none()).count();
+        for (index, (series, report)) in set.iter().zip(reports).enumerate() {
+            let Captured { error, is_empty, outside } = report;
+            if let Some(why) = error {
+                outcomes.push(Err(Failure {
+                    cause: format!("cannot back up {}: {why}", Part::of(&series.name)),
+                    remedy: Some("fix that, or add its mount to the label shoal.backup.exclude"),
+                }));
+                continue;
+            }
+            let new = Stored { set_size, ..self.new_snapshot(&series.name, moment) };
+            let snapshot = self.write(&new, &copies.archive("get", index)?).await?;
+            let gaps = outside.iter().map(|path| Gap {
+                what: format!("{path}, which a symbolic link leads to"),
+                remedy: "mount it by its real path".to_owned(),
+            });
+            outcomes.push(Ok(Written::new(snapshot, &node, is_empty, gaps.collect())));
+        }
+        Ok(outcomes)
+    }
+
+    /// Saves a named volume of a node with version 0.4.0.
+    async fn save_alone(&self, series: &Series, node: &Node) -> Outcome {
+        let volume = Part::of(&series.name).to_string();
+        let source = self.own_command(&["volume", "backup", "--node", &node.id, "--", &volume])?;
+        let snapshot = self.write(&self.new_snapshot(&series.name, clock::now()), &source).await?;
+        let gap = Gap {
+            what: format!(
+                "any other data of its task at that moment, because {} has an earlier version",
+                node.hostname()
+            ),
+            remedy: format!("upgrade {}", node.hostname()),
+        };
+        let is_empty = snapshot.size <= EMPTY_ARCHIVE;
+        Ok(Written::new(snapshot, node, is_empty, vec![gap]))
+    }
+}
+
+impl Written {
+    fn new(snapshot: Snapshot, node: &Node, is_empty: bool, gaps: Vec<Gap>) -> Written {
+        let node = node.id.clone();
+        let saved = Saved { size: snapshot.size, is_empty, node, gaps, stopped: Vec::new() };
+        Written { snapshot, saved }
+    }
+}
