@@ -4,7 +4,7 @@ use crate::{
     KeepPath, NodeId, PlanError, Replicas, Service, sites::Site, storage::Bind, survey::Nodes,
 };
 use shoal_files::PathKind;
-use shoal_labels::{BACKUP, BIND_PATHS, BINDS};
+use shoal_labels::{BIND_PATHS, BINDS};
 use shoal_model::{
     binds::{is_within, overlap},
     docker,
@@ -142,13 +142,6 @@ impl Planner<'_> {
                 survey.hostnames(silent)
             );
             self.note(Weight::Warning, bind, &text);
-        }
-        if bind.is_writable() && bind.service.labels.get(BACKUP).is_some_and(|it| it != "none") {
-            self.note(
-                Weight::Warning,
-                bind,
-                "backups do not include host paths; use a named volume",
-            );
         }
         self.stamp(bind, path, node);
         Ok(())
