@@ -169,10 +169,11 @@ impl<'a> Slot<'a, '_> {
             let series = self.series(Part::HostPath(path));
             let claim = kept.as_ref().and_then(|it| claim_of_service(self.state, self.service, it));
             self.is_recovering &= claim.is_none_or(|(claim, _)| claim.volume != *path);
-            let node = match (claim, self.task()) {
+            let last_used = self.task().and_then(|task| node_of(self.state, task));
+            let node = match (claim, last_used) {
                 _ if self.awaits_recovery(&series) => None,
                 (Some((claim, node)), _) => node.filter(|it| has_at_hand(it, &claim.volume)),
-                (None, Some(task)) => node_of(self.state, task).filter(is_ready),
+                (None, Some(_)) => last_used.filter(is_ready),
                 (None, None) => self.saved_on(&series),
             };
             let can_save = |node| knows_sets(node) && !is_on_network(node, path);

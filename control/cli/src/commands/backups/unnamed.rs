@@ -21,10 +21,19 @@ pub(super) async fn recover(client: &Client) -> CliResult<()> {
     let mut all = overview(client).await?.series;
     all.retain(|one| !volume_and_service(&one.name).0.is_empty());
     let services = BTreeSet::from_iter(all.iter().map(|it| volume_and_service(&it.name).1.into()));
-    all.retain(|one| one.lost && !Part::of(&one.name).is_volume());
     each(&Vec::from_iter(services), async |service| {
-        let lost = all.iter().map(|one| one.name.as_str());
-        let lost = Vec::from_iter(lost.filter(|it| volume_and_service(it).1 == service));
+        let own = Vec::from_iter(all.iter().filter(|it| volume_and_service(&it.name).1 == service));
+        let lost = own.iter().filter(|one| one.lost && !Part::of(&one.name).is_volume());
+        let mut lost = Vec::from_iter(lost.map(|one| one.name.as_str()));
+        // Its named volumes may have come from a newer copy, which the set would replace.
+        if own.iter().any(|one| Part::of(&one.name).is_volume()) {
+            for series in lost.drain(..) {
+                eprintln!(
+                    "WARNING: {series} is not restored, because that would also roll back the \
+                     volumes of {service}. Get its files with `shoal backup restore {series} --as NAME`."
+                );
+            }
+        }
         recover_service(client, service, &lost).await
     })
     .await
