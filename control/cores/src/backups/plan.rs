@@ -88,6 +88,18 @@ pub fn plan(state: &State, set: &[Snapshot], request: &RestoreRequest) -> Result
         }
         warnings.push(why);
     }
+    // This check comes first, because the advice of the others would delete such a volume silently.
+    if let Some(service) = service
+        && !anonymous::are_kept(service)
+        && let Some(step) = steps.iter().find(|step| matches!(step.place, Place::Anonymous { .. }))
+        && let Err(why) = check_unused(state, service, Part::of(&step.snapshot.series))
+    {
+        return Err(format!(
+            "{why}. Stopping it deletes its anonymous volumes: to keep their present content, run \
+             `shoal backup run` first, and then restore with --snapshot {:.8}",
+            named.id
+        ));
+    }
     let claimed = steps.iter().find(|step| step.claimed().is_some());
     let to = target(state, &claimed.map_or(named, |step| &step.snapshot).series, request)?;
     let there = RestoreRequest { node: Some(to.node.clone()), ..request.clone() };

@@ -159,6 +159,8 @@ fn a_restore_writes_only_to_a_host_path_that_the_stopped_service_mounts() {
         plan(&world.state, &[stored(series, 1, 1).snapshot], &RestoreRequest::default())
     };
     assert!(planned(&world, "/srv/a@db").unwrap_err().contains("scale db=0"));
+    let advice = planned(&world, "db.1:/var/db/data@db").unwrap_err();
+    assert!(advice.contains("Stopping it deletes its anonymous volumes"), "{advice}");
     save(&mut world, "/srv/a@db", Saved { node: "n1".into(), ..Saved::default() });
     world.scale("db", 0);
     world.run();
