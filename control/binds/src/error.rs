@@ -35,6 +35,11 @@ pub enum PlanError {
     )]
     NoCommonNode { services: String, places: String },
     #[error(
+        "no node satisfies the placement constraints of {services}, so there is no place for the \
+         data. Change the constraints, or label a node"
+    )]
+    NoSuitableNode { services: String },
+    #[error(
         "a part of {path} is on a host, and another part is in the volume {volume}. Mount the parts \
          separately"
     )]

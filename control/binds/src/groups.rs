@@ -136,8 +136,11 @@ impl<'a> Facts<'a> {
     ) -> Result<Option<NodeId>, PlanError> {
         let survey = self.survey;
         let mut candidates = survey.suitable(group.services.iter().copied());
-        let allowed =
-            if candidates.is_empty() { "no node".into() } else { survey.hostnames(&candidates) };
+        if candidates.is_empty() && !group.sites.is_empty() {
+            let services = Vec::from_iter(group.services.iter().copied()).join(", ");
+            return Err(PlanError::NoSuitableNode { services });
+        }
+        let allowed = survey.hostnames(&candidates);
         let mut places = vec![format!("the constraints allow {allowed}")];
         let mut require = |name: &str, nodes: Nodes| {
             if !nodes.is_empty() {

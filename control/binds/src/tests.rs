@@ -313,6 +313,9 @@ fn constraints_that_no_node_meets_are_named() {
     case.service("web", &[]);
     case.allow("web", &[]);
     assert!(warns(&case.plan().unwrap(), "web cannot start until"));
+    case.service("db", &["/srv/data:/data"]);
+    case.allow("db", &[]);
+    assert!(matches!(case.plan(), Err(PlanError::NoSuitableNode { .. })));
 }
 
 #[test]
