@@ -139,6 +139,14 @@ bugs! {
     ReleaseOldWriter,
     /// A node without a leader keeps a floating address that another one has taken over.
     KeepMovedAddress,
+    /// A standby follows a volume whose content was replaced, as by a restore.
+    FollowReplacedContent,
+    /// A deployment drops the standby and backup labels that its file lacks, without a message.
+    DropProtection,
+    /// A standby copies only the volumes of the labelled service.
+    CopyOneService,
+    /// Old copies are pruned whatever they have.
+    PruneNewerCopy,
 }
 
 /// Whether the bug is switched on.

@@ -128,6 +128,10 @@ pub enum Fault {
     BackupOverdue,
     /// Volumes of databases have neither a standby nor backups.
     VolumesUnprotected,
+    /// A volume in use had a standby or backups, and nobody has ended them explicitly.
+    ProtectionLost,
+    /// A standby's former copy may have writes that the current copy lacks.
+    CopyKept,
     /// No node holds a floating address.
     AddressDown,
     /// Another host has a floating address.

@@ -92,6 +92,8 @@ pub struct Duties {
     pub keeps: BTreeMap<PairId, Duty>,
     /// The volumes that are written only under a lease.
     pub leased: BTreeSet<String>,
+    /// The volumes with a standby or backups, which `volume prune` leaves.
+    pub protected: BTreeSet<String>,
 }
 
 /// The leader's response to a node's last [`Report`], made after it has confirmed its quorum.
@@ -110,6 +112,8 @@ pub struct Directions {
     pub retire: Vec<PairId>,
     /// Tasks whose images a takeover would need.
     pub tasks: Vec<AssignedTask>,
+    /// The volumes to list in [`Report::contents`].
+    pub inquired: BTreeSet<String>,
 }
 
 /// A node's response to [`Directions`].
@@ -124,6 +128,31 @@ pub struct Report {
     pub copies: BTreeMap<PairId, StandbyCopy>,
     /// Why it cannot follow its directions.
     pub error: String,
+    /// What it has of each inquired volume. `None` from 0.4.0.
+    pub contents: Option<BTreeMap<String, Option<ContentId>>>,
+    /// When its daemon started. `None` from 0.4.0.
+    pub started: Option<Timestamp>,
+}
+
+/// Identifies the directory with a volume's files. Writes keep it. A restore, a move and a new volume of
+/// the same name have another one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ContentId {
+    /// The directory's inode number.
+    pub inode: u64,
+    /// When it was created, since inode numbers are reused.
+    pub created: Timestamp,
+    /// The last round that the writer has sent, for the first volume of a pair. It goes back if the
+    /// writer's disk is rolled back to a snapshot.
+    pub sent: Option<Timestamp>,
+}
+
+impl ContentId {
+    /// Whether both lists name the same directories.
+    pub fn are_same(one: &[ContentId], other: &[ContentId]) -> bool {
+        let directory = |id: &ContentId| ContentId { sent: None, ..*id };
+        one.iter().map(directory).eq(other.iter().map(directory))
+    }
 }
 
 /// The state of a standby copy.
@@ -156,6 +185,10 @@ pub struct Round {
     pub pause: Duration,
     /// Bytes sent.
     pub bytes: u64,
+    /// What was copied, for each volume. Empty if one of the two nodes had 0.4.0.
+    pub contents: Vec<ContentId>,
+    /// Disk space of each volume, bytes. Empty in the same case.
+    pub sizes: Vec<u64>,
 }
 
 /// A user's call. The response is the JSON of all [`StandbyStatus`].
@@ -166,6 +199,10 @@ pub enum StandbyCall {
     List,
     /// Begins the takeover of this volume.
     TakeOver(String),
+    /// Responds with the [`CopyList`](crate::copies::CopyList) of this volume, or of all, instead.
+    Copies(Option<String>),
+    /// Ends the protection that this volume has kept from a former service.
+    Unprotect(String),
 }
 
 /// A pair, as the API shows it.

@@ -11,6 +11,7 @@ mod files;
 mod ids;
 mod journal;
 mod json_file;
+pub mod kept_volumes;
 mod messages;
 mod mounts;
 mod panics;

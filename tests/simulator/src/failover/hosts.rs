@@ -76,7 +76,7 @@ impl Host {
             ticket,
             leased: self.node.duties().leased.clone(),
             copies: self.copies.clone(),
-            error: String::new(),
+            ..Report::default()
         }
     }
 }
