@@ -15,6 +15,7 @@ mod assignment;
 pub mod backups;
 mod budget;
 mod constraints;
+pub mod copies;
 mod dependencies;
 mod diagnosis;
 mod drains;
@@ -30,7 +31,7 @@ mod networks;
 mod orchestrator;
 mod own_ports;
 mod ports;
-mod protection;
+pub mod protection;
 #[cfg(test)]
 mod random_events;
 mod registrations;

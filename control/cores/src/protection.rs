@@ -1,4 +1,16 @@
 //! What standby copies and backups share: the volumes of a service, and the nodes that could take them.
+mod findings;
+mod kinds;
+mod labels;
+mod records;
+#[cfg(test)]
+mod tests;
+
+pub use findings::findings;
+pub(crate) use kinds::Kind;
+pub use labels::{CannotKeep, Omission, after_rollback, carry, inherited};
+pub use records::{UnprotectError, after_update, before_removal, plan, unprotect};
+
 use crate::{
     filters::{Filters, takes_tasks},
     volumes::{Constraints, claim_of_service, host_paths, owned_by_slot},
@@ -23,9 +35,7 @@ pub(crate) fn claimed_by_slot<'a>(
 
 /// Whether a service's labels ask for a standby or for backups.
 pub fn wants_protection(spec: &docker::ServiceSpec) -> bool {
-    crate::schedules::label(spec, shoal_labels::STANDBY)
-        .or(crate::backups::schedule_of(spec))
-        .is_some()
+    Kind::ALL.iter().any(|kind| kind.is_on(spec))
 }
 
 /// Refuses a label that would protect nothing.

@@ -9,35 +9,41 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | `policy` | what the labels ask for |
 //! | `groups` | the volumes that labels want copied, and the nodes that suit them |
 //! | `pairs` | the leader's changes of pairs, and the steps of a takeover |
 //! | `directions` | what the leader tells a node |
+//! | `former` | when a copy may be overwritten or deleted |
 //! | `node` | which directions a node follows, and when it grants a lease |
 //! | `findings` | what operators see |
 mod directions;
 mod findings;
+mod former;
 mod groups;
 mod node;
 mod pairs;
+mod policy;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use directions::{directed_nodes, directions};
 pub use findings::{findings, statuses};
-pub use groups::check_labels;
+pub(crate) use former::is_leaving;
+pub use former::is_replaced;
 pub use node::{LEASE, StandbyNode};
 pub use pairs::{plan, take_over};
+pub use policy::check_labels;
 
 use shoal_model::{
     Node, NodeState, State,
-    standby::{Pair, Report, Round, StandbyCopy, Step},
+    standby::{PAIRS, Pair, Report, Round, StandbyCopy, Step},
 };
 use std::collections::BTreeMap;
 
 /// Each node's last response to this leader, or why it gave none.
 pub type Reports = BTreeMap<String, Result<Report, String>>;
 
-fn report_of<'a>(reports: &'a Reports, node: &str) -> Option<&'a Report> {
+pub(crate) fn report_of<'a>(reports: &'a Reports, node: &str) -> Option<&'a Report> {
     reports.get(node)?.as_ref().ok()
 }
 
@@ -45,7 +51,7 @@ fn copy_of<'a>(reports: &'a Reports, pair: &Pair) -> Option<&'a StandbyCopy> {
     report_of(reports, &pair.standby)?.copies.get(&pair.id)
 }
 
-fn round_of<'a>(reports: &'a Reports, pair: &Pair) -> Option<&'a Round> {
+pub(crate) fn round_of<'a>(reports: &'a Reports, pair: &Pair) -> Option<&'a Round> {
     copy_of(reports, pair)?.round.as_ref()
 }
 
@@ -56,6 +62,10 @@ fn is_leased(reports: &Reports, pair: &Pair) -> bool {
 
 fn step_of(pair: &Pair) -> Option<&Step> {
     pair.takeover.as_ref().map(|takeover| &takeover.step)
+}
+
+pub(crate) fn live_pairs(state: &State) -> Vec<Pair> {
+    PAIRS.values(state).into_iter().filter(|pair| !is_done(pair)).collect()
 }
 
 fn is_done(pair: &Pair) -> bool {

@@ -383,6 +383,31 @@ impl World {
         });
     }
 
+    /// The names have to be in order.
+    pub(crate) fn set_volumes(&mut self, node: &str, names: &[&str]) {
+        let names = names.iter().map(|name| (*name).to_owned()).collect();
+        self.set_node(node, |node| node.description.as_mut().unwrap().volumes = names);
+    }
+
+    /// Starts a second service beside the database, with `rows` and its own volume `own`.
+    pub(crate) fn add_side(&mut self, edit: impl FnOnce(&mut docker::ServiceSpec)) {
+        self.set_volumes("n1", &["own", "rows"]);
+        self.service("side", 1, &[], |spec| {
+            let container = spec.task_template.as_mut().unwrap().container_spec.as_mut().unwrap();
+            container.mounts = Some(vec![volume("own"), volume("rows")]);
+            edit(spec);
+        });
+        self.run();
+    }
+
+    /// Removes a service, as the manager does.
+    pub(crate) fn remove_protected(&mut self, name: &str) {
+        let mut changes = crate::protection::before_removal(&self.state, self.of(name));
+        changes.push(Change::Delete(shoal_model::ObjectKind::Service, self.of(name).id.clone()));
+        self.apply(changes);
+        self.run();
+    }
+
     pub(crate) fn lose(&mut self, node: &str) {
         self.set_node(node, |node| (node.status.state, node.grace) = (NodeState::Down, None));
         self.settle();

@@ -16,6 +16,7 @@
 //! | `moves` | the steps by which the current copy passes to another node |
 //! | `course` | the order of those steps, further attempts, and giving up |
 //! | `generations` | finds claims that are behind the copies, as after a restore |
+//! | `sharing` | the volumes and services that have to stay on one node |
 //! | `starts` | what a node checks before it starts a task on its volumes |
 pub(crate) mod anonymous;
 mod choice;
@@ -26,6 +27,7 @@ pub(crate) mod host_paths;
 mod mounts;
 pub mod moves;
 mod placement;
+pub(crate) mod sharing;
 pub mod starts;
 #[cfg(test)]
 mod tests;
@@ -33,8 +35,11 @@ mod tests;
 pub(crate) use choice::pass_to_standby;
 pub use choice::{VolumeError, choose_copy, current_volumes, strand_volumes, volume_copies};
 pub(crate) use claims::{
-    ClaimEdits, claimed_node, has_data, is_missing, is_tied, of_service as claim_of_service,
+    ClaimEdits, claimed_node, current as current_claims, has_data, is_missing, is_tied,
+    of_service as claim_of_service,
 };
-pub(crate) use mounts::{local_volumes, mounts_data, mounts_volumes, own_volumes, owned_by_slot};
+pub(crate) use mounts::{
+    local_volumes, mounts_data, mounts_volumes, own_volumes, owned_by_slot, written_volumes,
+};
 pub use placement::suitable_nodes;
 pub(crate) use placement::{Constraints, Placement, Volumes, Wait};

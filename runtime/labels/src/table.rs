@@ -136,7 +136,7 @@ labels! {
             "how long fewer replicas, or none, must have been enough";
     }
     "data" {
-        STANDBY "shoal.standby" [Service] GUARD Form("`1s` to `24h`"), "none",
+        STANDBY "shoal.standby" [Service] GUARD Form("`1s` to `24h`; `none`"), "`none`",
             "a second node keeps a [copy of its volumes](standby.md), with this time between two rounds";
         STANDBY_TAKEOVER "shoal.standby.takeover" [Service] GUARD Form("two rounds and at least `30s`, up to `168h`"), "only by hand",
             "that node [takes over by itself](standby.md#automatic-takeover) if its copy is no older than this";

@@ -89,7 +89,8 @@ pub(super) fn roll_back_failed_update(
 
 fn with_previous_spec(present: &Service) -> Option<Service> {
     let mut service = present.clone();
-    service.spec = with_scaled_replicas(Some(&present.spec), service.previous_spec.take()?);
+    let previous = crate::protection::after_rollback(&present.spec, service.previous_spec.take()?);
+    service.spec = with_scaled_replicas(Some(&present.spec), previous);
     service.replaced_version = Some(present.meta.version);
     let (auth, previous) = (&mut service.registry_auth, &mut service.previous_registry_auth);
     std::mem::swap(auth, previous);

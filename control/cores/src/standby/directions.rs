@@ -1,23 +1,50 @@
 //! What the leader tells a node.
-use super::{Reports, has_at_hand, is_done, report_of, round_of};
-use crate::protection::newest_task;
+use super::{
+    Reports,
+    former::{Fate, fate, inquiries},
+    live_pairs,
+    pairs::has_restarted,
+    report_of,
+};
+use crate::{protection::newest_task, volumes::sharing::Sharing};
 use shoal_model::{
     AssignedTask, Node, State,
+    binds::is_host_path,
     bugs::{self, Bug},
-    standby::{Directions, Duty, PAIRS, Pair},
+    protection::PROTECTIONS,
+    standby::{Directions, Duty},
 };
-use std::collections::BTreeSet;
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
-fn live_pairs(state: &State) -> Vec<Pair> {
-    PAIRS.values(state).into_iter().filter(|pair| !is_done(pair)).collect()
-}
-
-/// Ids of the nodes that the leader calls: those of pairs, and those with the remains of one.
-pub fn directed_nodes(state: &State) -> BTreeSet<String> {
+/// Ids of the nodes that the leader calls: all with a protected volume, a pair or the remains of one.
+pub fn directed_nodes(state: &State, reports: &Reports) -> BTreeSet<String> {
     let has_duties = |node: &&Node| node.description.iter().any(|said| said.has_standby_duties);
     let with_duties = state.nodes.values().filter(has_duties).map(|node| node.id.clone());
-    let paired = live_pairs(state).into_iter().flat_map(|pair| [pair.writer, pair.standby]);
-    with_duties.chain(paired).collect()
+    let pairs = live_pairs(state);
+    let mut all = BTreeSet::from_iter(with_duties);
+    all.extend(protected_by_node(state).into_keys().map(str::to_owned));
+    all.extend(inquiries(reports, &pairs).into_keys().filter(|id| state.nodes.contains_key(id)));
+    for pair in pairs {
+        // Their reports tell a power cut from a restart of the standby alone.
+        if pair.takeover.is_some() && has_restarted(reports, &pair, &pair.standby) {
+            all.extend(state.managers().map(|manager| manager.id.clone()));
+        }
+        all.extend([pair.writer, pair.standby]);
+    }
+    all
+}
+
+fn protected_by_node(state: &State) -> BTreeMap<&str, BTreeSet<String>> {
+    let mut all: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    for record in PROTECTIONS.values(state).iter().filter(|it| !is_host_path(&it.volume)) {
+        for node in state.volume_claims(&record.volume).into_iter().filter_map(|(_, node)| node) {
+            all.entry(&node.id).or_default().insert(record.volume.clone());
+        }
+    }
+    all
 }
 
 /// The response to a node's last report. The leader must have confirmed its quorum since that report.
@@ -27,6 +54,9 @@ pub fn directions(state: &State, reports: &Reports, id: &str) -> Directions {
     };
     let mut out = Directions { ticket: Some(report.ticket), ..Directions::default() };
     let pairs = live_pairs(state);
+    let sharing = LazyCell::new(|| Sharing::of(state));
+    out.inquired = inquiries(reports, &pairs).remove(id).unwrap_or_default();
+    out.duties.protected = protected_by_node(state).remove(id).unwrap_or_default();
     for pair in &pairs {
         let duty = |peer: &str| {
             let peer = state.nodes.get(peer).and_then(|n| n.description.as_ref()?.control_addr);
@@ -34,12 +64,13 @@ pub fn directions(state: &State, reports: &Reports, id: &str) -> Directions {
         };
         if pair.standby == id {
             out.duties.keeps.insert(pair.id, duty(&pair.writer));
-            let service = state.service_named(&pair.service);
-            out.tasks.extend(service.and_then(|service| {
+            let together = sharing.together(state.nodes.get(&pair.writer), pair.volumes.clone());
+            out.tasks.extend(together.services.into_values().filter_map(|service| {
                 Some(AssignedTask::for_image(service, newest_task(state, service)?))
             }));
         } else if pair.writer == id {
             out.duties.writes.insert(pair.id, duty(&pair.standby));
+            out.duties.protected.extend(pair.volumes.iter().cloned());
             for name in pair.volumes.iter().filter(|_| pair.lease.is_some()) {
                 out.duties.leased.insert(name.clone());
                 out.granted.extend(pair.takeover.is_none().then(|| name.clone()));
@@ -54,17 +85,10 @@ pub fn directions(state: &State, reports: &Reports, id: &str) -> Directions {
         };
     }
     for (former, copy) in report.copies.iter().filter(|it| !out.duties.keeps.contains_key(it.0)) {
-        let is_awaited = |volumes: &[String]| {
-            let mut next =
-                pairs.iter().filter(|pair| pair.volumes == volumes && pair.standby != id);
-            next.any(|pair| round_of(reports, pair).is_none())
-        };
-        match copy.round.as_ref().filter(|_| !copy.installed) {
-            Some(round) if !has_at_hand(state, &round.writer, &round.volumes) => {
-                out.retire.push(*former);
-            }
-            Some(round) if is_awaited(&round.volumes) => {}
-            _ => out.discard.push(*former),
+        match fate(state, reports, id, copy) {
+            Fate::Retired => out.retire.push(*former),
+            Fate::Discarded => out.discard.push(*former),
+            Fate::Undecided | Fate::Stays => {}
         }
     }
     out

@@ -4,6 +4,7 @@ use super::{
     groups::{Group, groups, is_indispensable},
     has_at_hand, hostname, is_done, is_leased,
     pairs::check_automatic,
+    policy::contradiction,
     round_of, step_of,
 };
 use crate::{
@@ -23,6 +24,8 @@ const SLACK: Duration = Duration::from_secs(30);
 const FIRST_ROUND: Duration = Duration::from_secs(3_600);
 /// A takeover is a warning at least for this time, so that it becomes an alert.
 const WARNED: Duration = Duration::from_secs(30);
+/// How the errors of a pair's writer begin. Its standby passes them on as text.
+const OF_THE_WRITER: [&str; 3] = ["the writer cannot", "cannot read", "a round would freeze"];
 
 /// All pairs, the oldest first.
 pub fn statuses(state: &State, reports: &Reports, now: Timestamp) -> Vec<StandbyStatus> {
@@ -57,16 +60,17 @@ pub fn statuses(state: &State, reports: &Reports, now: Timestamp) -> Vec<Standby
 /// What is wrong with standby copies, and the recent takeovers.
 pub fn findings(state: &State, reports: &Reports, now: Timestamp) -> Vec<Finding> {
     let pairs = PAIRS.values(state);
-    let of_groups = groups(state).into_iter().filter_map(|group| {
+    let in_use = groups(state).into_iter().filter(|group| !group.services.is_empty());
+    let of_groups = in_use.filter_map(|group| {
         let Some(pair) = pairs.iter().find(|p| !is_done(p) && group.is_of(state, p)) else {
             let what = format!("it has no standby: {}", group.best_standby(state, &pairs).err()?);
             let remedy = "add a node that suits its service, or loosen the service's constraints";
             return Some(warning(Fault::StandbyMissing, &group.volumes, what, remedy));
         };
         match has_at_hand(state, &pair.writer, &pair.volumes) {
-            true => {
-                stale(state, reports, pair, now).or_else(|| unable(state, reports, &group, pair))
-            }
+            true => stale(state, reports, pair, now)
+                .or_else(|| unable(state, reports, &group, pair))
+                .or_else(|| incomplete(state, &group, pair)),
             false => takeover_due(state, reports, &group, pair, now),
         }
     });
@@ -104,6 +108,14 @@ fn stale(state: &State, reports: &Reports, pair: &Pair, now: Timestamp) -> Optio
         None => (format!("its standby {standby} gives no report"), Duration::ZERO),
     };
     let (severity, why, remedy) = match error {
+        Some(error) if OF_THE_WRITER.iter().any(|start| error.starts_with(start)) => {
+            let writer = hostname(state, &pair.writer);
+            let remedy = format!(
+                "fix that on {writer}, which has the volume and needs free space for the changes of \
+                 one round; another standby would not help"
+            );
+            (Severity::Warning, error, remedy)
+        }
         Some(error) => {
             let other = format!("`shoal node update --availability pause {standby}`");
             let remedy = format!("remove the cause, or let another node be the standby: {other}");
@@ -146,6 +158,20 @@ fn unable(state: &State, reports: &Reports, group: &Group<'_>, pair: &Pair) -> O
     Some(warning(Fault::StandbyMissing, &pair.volumes, what, &remedy))
 }
 
+/// The standby works, but not for all services that share its volumes.
+fn incomplete(state: &State, group: &Group<'_>, pair: &Pair) -> Option<Finding> {
+    if let Some(what) = contradiction(&group.services) {
+        let remedy = "keep the labels on one service; until then a takeover is automatic only if all allow it";
+        return Some(warning(Fault::StandbyMissing, &pair.volumes, what, remedy));
+    }
+    let standby =
+        state.nodes.get(&pair.standby).filter(|it| it.status.state == NodeState::Ready)?;
+    let why = group.tied_to_host().or_else(|| group.check_all(state, standby).err())?;
+    let what = format!("a takeover by {} would leave a service behind: {why}", standby.hostname());
+    let remedy = "change that service so that it can run there, or stop sharing the volume with it";
+    Some(warning(Fault::StandbyMissing, &pair.volumes, what, remedy))
+}
+
 fn takeover_due(
     state: &State,
     reports: &Reports,
@@ -173,9 +199,10 @@ fn takeover_due(
     let time = utc(round_of(reports, pair)?.time);
     let what =
         format!("it is out of reach on {writer}; {standby} has a copy of {time}, and {next}");
+    let volume = pair.volumes.first()?;
     let remedy = format!(
-        "bring it back, or give up the later writes: `shoal volume takeover {}`",
-        pair.volumes.first()?
+        "list its copies and recover from the newest: `shoal volume recover {volume}`, or use this \
+         one: `shoal volume takeover {volume}`; only bringing {writer} back saves the later writes"
     );
     Some(Finding { severity, ..warning(Fault::TakeoverDue, &pair.volumes, what, &remedy) })
 }
@@ -187,7 +214,12 @@ fn taken_over(state: &State, pair: &Pair, now: Timestamp) -> Option<Finding> {
         "{standby} has taken it over from {writer}, without the writes after {}",
         utc(copied)
     );
-    let remedy = format!("if those matter, get them from the old copy on {writer}, which is kept");
+    let remedy = match crate::copies::left_behind(state, pair.volumes.first()?, &pair.writer, at) {
+        Some(copy) => format!("if those matter, get them from {copy}, which is kept"),
+        None => {
+            format!("those are not in the cluster; only the former disk of {writer} may have them")
+        }
+    };
     let down_since = state.nodes.get(&pair.writer).and_then(|node| node.down_since);
     let is_news = !pair.takeover.as_ref()?.by_hand
         && (now.since(at) < WARNED || down_since.is_some_and(|since| since <= at));

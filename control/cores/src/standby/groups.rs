@@ -1,81 +1,96 @@
 //! The volumes that labels want copied, and the nodes that suit them.
-use crate::{
-    protection::{self, check_version},
-    schedules::label,
+use super::{
+    live_pairs,
+    policy::{policy, safest},
 };
-use shoal_common::durations;
-use shoal_labels::{STANDBY, STANDBY_PAUSE, STANDBY_TAKEOVER};
+use crate::{
+    protection::{self, Kind, check_version},
+    volumes::{
+        current_claims, host_paths,
+        sharing::{Sharing, is_same},
+    },
+};
 use shoal_model::{
-    DataFormat, Node, RecordError, Role, Service, State, docker,
+    DataFormat, Node, RecordError, Role, Service, State,
+    bugs::{self, Bug},
+    docker,
+    protection::PROTECTIONS,
     standby::{Pair, Policy},
 };
-use std::{collections::BTreeSet, time::Duration};
 
 /// Most pairs of a cluster. The leader calls their nodes each second.
 const MAX_PAIRS: usize = 256;
-const DEFAULT_PAUSE: Duration = Duration::from_secs(2);
-const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
-const WEEK: Duration = Duration::from_secs(7 * 86_400);
 
 /// Volumes that are copied as of one moment.
 pub(super) struct Group<'a> {
-    pub(super) service: &'a Service,
+    /// Name of a service whose labels ask for it, or did so until it was removed.
+    pub(super) name: String,
+    /// The services that have to follow the volumes.
+    pub(super) services: Vec<&'a Service>,
     pub(super) volumes: Vec<String>,
     /// `None` if it was removed.
     pub(super) writer: Option<&'a Node>,
     pub(super) policy: Policy,
 }
 
-fn policy(spec: &docker::ServiceSpec) -> Result<Option<Policy>, String> {
-    let time = |key: &str, least: Duration, most: Duration| {
-        let Some(text) = label(spec, key) else { return Ok(None) };
-        let nanos = durations::parse(&text.to_ascii_lowercase()).ok();
-        let time = nanos.and_then(|nanos| nanos.try_into().ok()).map(Duration::from_nanos);
-        time.filter(|time| (least..=most).contains(time)).map(Some).ok_or_else(|| {
-            let [least, most] = [least, most].map(protection::span);
-            format!("invalid label {key}={text}: want a time from {least} to {most}")
-        })
-    };
-    let Some(interval) = time(STANDBY, SECOND, WEEK / 7)? else {
-        let other =
-            [STANDBY_TAKEOVER, STANDBY_PAUSE].into_iter().find(|key| label(spec, key).is_some());
-        return other
-            .map_or(Ok(None), |key| Err(format!("label {key} needs {STANDBY}, such as 1m")));
-    };
-    let pause = time(STANDBY_PAUSE, SECOND / 1_000, MINUTE)?.unwrap_or(DEFAULT_PAUSE);
-    // A copy is more than an interval old before the next round ends, and a failure takes time to show.
-    let takeover = time(STANDBY_TAKEOVER, (interval * 2).max(MINUTE / 2), WEEK)?;
-    Ok(Some(Policy { interval, pause, takeover }))
-}
-
-/// Checks the labels that ask for a standby.
-///
-/// # Errors
-/// The message for the user.
-pub fn check_labels(state: &State, spec: &docker::ServiceSpec) -> Result<(), String> {
-    policy(spec)?.map_or(Ok(()), |_| protection::check_service(state, spec, STANDBY))
-}
-
 pub(super) fn groups(state: &State) -> Vec<Group<'_>> {
+    let mut wanted = by_labels(state);
+    wanted.extend(by_records(state));
+    if wanted.is_empty() {
+        return wanted;
+    }
+    let sharing = Sharing::of(state);
+    let pairs = live_pairs(state);
     let mut all: Vec<Group<'_>> = Vec::new();
+    for mut group in wanted {
+        if all.iter().any(|other| other.overlaps(group.writer, &group.volumes)) {
+            continue;
+        }
+        if !bugs::active(Bug::CopyOneService) {
+            group.complete(state, &sharing, &pairs);
+        }
+        // A pair's unused volumes may have joined groups that were separate so far.
+        all.retain(|other| !other.overlaps(group.writer, &group.volumes));
+        all.push(group);
+    }
+    all
+}
+
+fn by_labels(state: &State) -> Vec<Group<'_>> {
+    let mut all = Vec::new();
     for service in state.services.values() {
         let Ok(Some(policy)) = policy(&service.spec) else { continue };
         for slot in protection::claimed_by_slot(state, service) {
             let Some(&(_, writer)) = slot.first() else { continue };
-            let is_here = |node: Option<&Node>| node.map(|n| &n.id) == writer.map(|n| &n.id);
-            let here = slot.into_iter().filter(|(_, node)| is_here(*node));
-            let mut volumes: BTreeSet<String> = here.map(|(name, _)| name).collect();
-            // Tasks that write a common volume can only go to the same node.
-            let shares = |other: &mut Group<'_>| {
-                is_here(other.writer) && other.volumes.iter().any(|name| volumes.contains(name))
-            };
-            let merged = Vec::from_iter(all.extract_if(.., shares));
-            volumes.extend(merged.into_iter().flat_map(|other| other.volumes));
-            all.push(Group { service, volumes: Vec::from_iter(volumes), writer, policy });
+            let here = slot.into_iter().filter(|(_, node)| is_same(*node, writer));
+            let volumes = here.map(|(name, _)| name).collect();
+            let name = service.name().to_owned();
+            all.push(Group { name, services: vec![service], volumes, writer, policy });
         }
     }
     all
+}
+
+/// A volume keeps its standby between `stack rm` and the next deployment.
+fn by_records(state: &State) -> Vec<Group<'_>> {
+    let groups = PROTECTIONS.values(state).into_iter().filter_map(|record| {
+        let labels = Some(record.labels.into_iter().collect());
+        let policy = policy(&docker::ServiceSpec { labels, ..Default::default() }).ok()??;
+        let claims = current_claims(state, &record.volume).into_iter();
+        let (_, writer) = claims.min_by_key(|(claim, _)| claim.service != record.service)?;
+        can_be_copied(writer, &record.volume).then(|| Group {
+            name: record.service,
+            services: Vec::new(),
+            volumes: vec![record.volume],
+            writer,
+            policy: Policy { takeover: None, ..policy },
+        })
+    });
+    groups.collect()
+}
+
+fn can_be_copied(writer: Option<&Node>, volume: &str) -> bool {
+    !shoal_model::binds::is_host_path(volume) && writer.is_none_or(|node| node.has_volume(volume))
 }
 
 impl<'a> Group<'a> {
@@ -84,10 +99,54 @@ impl<'a> Group<'a> {
         pair.volumes == self.volumes && writer == self.writer.map(|node| &node.id)
     }
 
-    /// Checks that the task could run on this node after a takeover.
+    fn overlaps(&self, writer: Option<&Node>, volumes: &[String]) -> bool {
+        is_same(self.writer, writer) && volumes.iter().any(|name| self.volumes.contains(name))
+    }
+
+    /// Adds all that has to move with the volumes. Volumes also stay in their pair while no service
+    /// links them, as during a deployment, because a pair with other volumes starts from nothing.
+    fn complete(&mut self, state: &'a State, sharing: &Sharing<'a>, pairs: &[Pair]) {
+        loop {
+            let own =
+                pairs.iter().filter(|it| self.overlaps(state.nodes.get(&it.writer), &it.volumes));
+            let paired = own.flat_map(|it| &it.volumes).filter(|it| can_be_copied(self.writer, it));
+            let together =
+                sharing.together(self.writer, paired.chain(&self.volumes).cloned().collect());
+            self.services = together.services.into_values().collect();
+            if together.volumes.len() <= self.volumes.len() {
+                break;
+            }
+            self.volumes = together.volumes.into_iter().collect();
+        }
+        let policies = self.services.iter().filter_map(|service| policy(&service.spec).ok()?);
+        self.policy = policies.reduce(safest).unwrap_or(self.policy);
+    }
+
+    /// The services that ask for the standby.
+    pub(super) fn labelled(&self) -> impl Iterator<Item = &'a Service> {
+        self.services.iter().copied().filter(|service| Kind::Standby.is_on(&service.spec))
+    }
+
+    /// Checks that the labelled services could run on this node after a takeover.
     pub(super) fn check_standby(&self, state: &State, node: &Node) -> Result<(), String> {
         check_version(node)?;
-        protection::check_host(state, self.service, &self.volumes, node)
+        self.labelled().try_for_each(|it| protection::check_host(state, it, &self.volumes, node))
+    }
+
+    /// The same for all services. A node that suits only the labelled ones is still better than none.
+    pub(super) fn check_all(&self, state: &State, node: &Node) -> Result<(), String> {
+        check_version(node)?;
+        self.services
+            .iter()
+            .try_for_each(|it| protection::check_host(state, it, &self.volumes, node))
+    }
+
+    /// Names a service that no takeover can move.
+    pub(super) fn tied_to_host(&self) -> Option<String> {
+        self.services.iter().find_map(|service| {
+            let kept = host_paths::kept(service, service.spec.task_template.as_ref()?).pop()?;
+            Some(format!("{} stays with the host path {}", service.name(), kept.path))
+        })
     }
 
     pub(super) fn best_standby(
@@ -97,6 +156,10 @@ impl<'a> Group<'a> {
     ) -> Result<&'a Node, String> {
         let writer = self.writer.ok_or("its node was removed")?;
         check_version(writer)?;
+        if self.services.is_empty() {
+            // The removed service's constraints may have kept its data from some nodes.
+            return Err("no service uses it".to_owned());
+        }
         if state.format() == DataFormat::V6 {
             return Err(RecordError::EarlierFormat("it".to_owned()).to_string());
         }
@@ -106,7 +169,13 @@ impl<'a> Group<'a> {
         let others = state.nodes.values().filter(|node| node.id != writer.id);
         let best = others.min_by_key(|node| {
             let kept = pairs.iter().filter(|pair| pair.standby == node.id).count();
-            (self.check_standby(state, node).is_err(), is_indispensable(state, &node.id), kept)
+            let strands_some = self.check_all(state, node).is_err();
+            (
+                self.check_standby(state, node).is_err(),
+                strands_some,
+                is_indispensable(state, &node.id),
+                kept,
+            )
         });
         let best = best.ok_or("there is no other node")?;
         self.check_standby(state, best).map(|()| best)

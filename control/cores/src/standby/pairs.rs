@@ -2,7 +2,7 @@
 use super::{
     Reports, copy_of,
     groups::{Group, groups, is_indispensable, is_needed_now},
-    has_at_hand, hostname, is_done, is_leased, round_of,
+    has_at_hand, hostname, is_done, is_leased, report_of, round_of,
 };
 use crate::{
     HOST_SHUT_DOWN, generations, liveness::has_lost, protection::span, volumes::pass_to_standby,
@@ -48,7 +48,7 @@ pub fn plan(state: &State, reports: &Reports, now: Timestamp) -> Vec<Change> {
         let writer = group.writer.filter(|node| has_at_hand(state, &node.id, &group.volumes))?;
         let pair = Pair {
             id: pairs.iter().map(|pair| pair.id + 1).fold(now.0, i64::max),
-            service: group.service.name().to_owned(),
+            service: group.name.clone(),
             volumes: group.volumes.clone(),
             writer: writer.id.clone(),
             standby: group.best_standby(state, &pairs).ok()?.id.clone(),
@@ -123,7 +123,8 @@ fn followed(
     // demotion after that, must not end it.
     let has_quorum = is_away && pair.lease.is_some()
         || ![&pair.writer, &pair.standby].iter().any(|node| is_needed_now(state, node));
-    (pair.service, pair.policy) = (group.service.name().to_owned(), group.policy);
+    pair.service.clone_from(&group.name);
+    pair.policy = group.policy;
     pair.lease = (pair.policy.takeover.is_some() && has_quorum).then(|| pair.lease.unwrap_or(now));
     if is_away && check_automatic(state, reports, group, &pair, now).is_ok() {
         pair.takeover = Some(Takeover { began: now, by_hand: false, step: Step::Fencing });
@@ -145,9 +146,16 @@ fn has_better_standby(
     };
     let prevents_lease =
         |node: &Node| pair.policy.takeover.is_some() && is_indispensable(state, &node.id);
-    (is_unfit || prevents_lease(standby))
+    let strands_some = |node: &Node| {
+        node.status.state == NodeState::Ready && group.check_all(state, node).is_err()
+    };
+    // In the order in which `best_standby` ranks them.
+    let flaws = |node: &Node| [strands_some(node), prevents_lease(node)];
+    (is_unfit || flaws(standby).contains(&true))
         && has_at_hand(state, &pair.writer, &pair.volumes)
-        && group.best_standby(state, pairs).is_ok_and(|best| is_unfit || !prevents_lease(best))
+        && group
+            .best_standby(state, pairs)
+            .is_ok_and(|best| is_unfit || flaws(best) < flaws(standby))
 }
 
 fn advance(
@@ -181,8 +189,10 @@ fn advance(
         return with(None);
     }
     let is_given_up = |writer: &Node| {
-        has_lost(Some(group.service), writer)
-            && (writer.status.message != HOST_SHUT_DOWN || now.since(takeover.began) > REBOOT)
+        let is_booting =
+            writer.status.message == HOST_SHUT_DOWN || have_all_restarted(state, reports, pair);
+        group.labelled().all(|service| has_lost(Some(service), writer))
+            && (!is_booting || now.since(takeover.began) > REBOOT)
     };
     let is_wanted = takeover.by_hand
         || group.writer.is_none_or(is_given_up)
@@ -193,6 +203,20 @@ fn advance(
     }
     let numbered = |name: &String| (name.clone(), generations::of_arrival(state, name));
     with(Some(Step::Installing(pair.volumes.iter().map(numbered).collect())))
+}
+
+/// Whether the standby and all managers have started since the last round, as after a power cut. The
+/// writer's host has then probably lost power too, and is only slower to start.
+fn have_all_restarted(state: &State, reports: &Reports, pair: &Pair) -> bool {
+    let mut reporting = state.managers().filter(|node| report_of(reports, &node.id).is_some());
+    has_restarted(reports, pair, &pair.standby)
+        && reporting.all(|manager| has_restarted(reports, pair, &manager.id))
+}
+
+/// Whether a node's daemon has started since the pair's last round.
+pub(super) fn has_restarted(reports: &Reports, pair: &Pair, node: &str) -> bool {
+    let started = report_of(reports, node).and_then(|report| report.started);
+    round_of(reports, pair).is_some_and(|round| started > Some(round.time))
 }
 
 /// This cannot fail: a pair is small, and none is made in data format 6.

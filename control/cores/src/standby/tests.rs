@@ -1,10 +1,12 @@
+mod groups;
+
 use super::*;
 use crate::{HOST_SHUT_DOWN, choose_copy, testing::World};
-use shoal_model::{Availability, Fault, Object, ObjectKind, Role, standby::PAIRS};
+use shoal_model::{Availability, Fault, Object, ObjectKind, Role, Timestamp, standby::ContentId};
 
 const AUTOMATIC: &str = "shoal.standby=1m;shoal.standby.takeover=5m";
 
-fn planned(world: &mut World, reports: &Reports) -> Pair {
+pub(crate) fn planned(world: &mut World, reports: &Reports) -> Pair {
     while let changes @ [_, ..] = &plan(&world.state, reports, world.now)[..] {
         world.apply(changes.to_vec());
     }
@@ -22,7 +24,7 @@ fn reported(world: &World, pair: &Pair) -> Reports {
         .into()
 }
 
-fn paired(labels: &str) -> (World, Pair, Reports) {
+pub(crate) fn paired(labels: &str) -> (World, Pair, Reports) {
     let mut world = World::with_database(labels);
     let pair = planned(&mut world, &Reports::new());
     let reports = reported(&world, &pair);
@@ -138,6 +140,7 @@ fn a_former_copy_is_deleted_only_when_its_data_is_safe_elsewhere() {
     world.pass(1);
     world.set_node(&first.standby, |node| node.availability = Availability::Pause);
     let second = planned(&mut world, &reports);
+    reports.insert(first.writer.clone(), Ok(Report::default()));
     assert_eq!(fate(&world, &reports), (0, 0));
     reports.extend(reported(&world, &second));
     assert_eq!(fate(&world, &reports), (1, 0));
@@ -158,4 +161,78 @@ fn a_lease_is_suspended_while_one_more_failure_would_end_it() {
     assert!(planned(&mut world, &reports).lease.is_some());
     world.lose("n3");
     assert_eq!(planned(&mut world, &reports).lease, None);
+}
+
+#[test]
+fn a_former_copy_is_kept_unless_the_writer_itself_reports_the_same_content() {
+    let (mut world, pair, mut reports) = paired("shoal.standby=1m");
+    let original = ContentId { inode: 7, created: Timestamp(0), sent: Some(Timestamp(i64::MAX)) };
+    let restored = ContentId { created: Timestamp(world.now.0 + 1), ..original };
+    world.set_service("db", |db| db.spec.labels = None);
+    world.apply(plan(&world.state, &reports, world.now));
+    let told = directions(&world.state, &reports, &pair.standby);
+    assert!(told.discard.is_empty() && told.retire.is_empty());
+    assert!(directed_nodes(&world.state, &reports).contains("n1"));
+    for (content, is_kept) in [(None, true), (Some(restored), true), (Some(original), false)] {
+        let contents = Some([("rows".to_owned(), content)].into());
+        reports.insert("n1".to_owned(), Ok(Report { contents, ..Report::default() }));
+        let told = directions(&world.state, &reports, &pair.standby);
+        assert_eq!(if is_kept { told.retire } else { told.discard }, [pair.id]);
+    }
+    // A clock that is behind does not hide a restore.
+    let round = Round { time: Timestamp(i64::MAX), contents: vec![original], ..Round::default() };
+    assert!(is_replaced(&round, &[restored]) && !is_replaced(&round, &[original]));
+    let rolled_back = ContentId { sent: Some(world.now), ..original };
+    assert!(is_replaced(&round, &[rolled_back]));
+}
+
+#[test]
+fn after_a_power_cut_of_all_hosts_the_writer_gets_ten_minutes_but_not_after_one_restart() {
+    for has_manager_restarted in [true, false] {
+        let (mut world, _, reports) = paired(AUTOMATIC);
+        world.set_node("n3", |node| {
+            node.role = Role::Manager;
+            node.manager_addr = Some(String::new());
+        });
+        world.lose("n1");
+        let pair = planned(&mut world, &reports);
+        let mut reports = reported(&world, &pair);
+        world.pass(60_000);
+        reports.values_mut().flatten().for_each(|report| report.started = Some(world.now));
+        assert!(directed_nodes(&world.state, &reports).contains("n3"));
+        let started = Some(if has_manager_restarted { world.now } else { Timestamp(0) });
+        reports.insert("n3".to_owned(), Ok(Report { started, ..Report::default() }));
+        world.pass(539_000);
+        let waits = step_of(&planned(&mut world, &reports)) == Some(&Step::Fencing);
+        assert_eq!(waits, has_manager_restarted);
+        world.pass(2_000);
+        assert!(matches!(step_of(&planned(&mut world, &reports)), Some(Step::Installing(_))));
+    }
+}
+
+#[test]
+fn a_full_disk_of_the_writer_is_not_blamed_on_the_standby() {
+    let (world, _, mut reports) = paired(AUTOMATIC);
+    for copy in reports.values_mut().flatten().flat_map(|report| report.copies.values_mut()) {
+        copy.error = "the writer cannot make a round: No space left on device".to_owned();
+    }
+    let remedy = findings(&world.state, &reports, world.now).remove(0).remedy;
+    assert!(remedy.contains("on host-n1") && !remedy.contains("pause"), "{remedy}");
+}
+
+#[test]
+fn after_failing_back_the_notice_names_the_volume_with_the_lost_writes() {
+    const KEPT: &str = "rows.replaced-20270101-030000.000";
+    let (mut world, _, mut reports) = paired(AUTOMATIC);
+    world.lose("n1");
+    world.give_volume("n2");
+    while let pair = planned(&mut world, &reports)
+        && !is_done(&pair)
+    {
+        reports = reported(&world, &pair);
+    }
+    let remedy = |world: &World| findings(&world.state, &reports, world.now).pop().unwrap().remedy;
+    assert!(remedy(&world).contains("the old copy on host-n1"));
+    world.set_volumes("n1", &["rows", KEPT]);
+    assert!(remedy(&world).contains(KEPT));
 }

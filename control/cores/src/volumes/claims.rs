@@ -18,7 +18,7 @@ const CLAIM_OVERHEAD: usize = 64;
 pub(super) type Claim<'a> = (&'a VolumeClaim, Option<&'a Node>);
 
 /// The claims on a volume that count: one for each service, the newest first.
-pub(super) fn current<'a>(state: &'a State, volume: &str) -> Vec<Claim<'a>> {
+pub(crate) fn current<'a>(state: &'a State, volume: &str) -> Vec<Claim<'a>> {
     let mut claims = state.volume_claims(volume);
     claims.sort_by_key(|(claim, _)| (&claim.service, Reverse(claim.since)));
     claims.dedup_by_key(|(claim, _)| claim.service.clone());
@@ -146,8 +146,14 @@ pub(super) fn has_lapsed(state: &State, claim: &VolumeClaim, node: &Node) -> boo
         (task.times.running.is_some() || task.status.state != TaskState::Rejected)
             && service.is_some_and(|service| own_volumes(service, task).contains(&claim.volume))
     };
+    // Its standby or backups can bring the volume back, so the service must not start empty.
+    let is_protected = |service: &Service| {
+        crate::wants_protection(&service.spec)
+            && mounts::of_service(service).contains_key(&claim.volume)
+    };
     disposable.into_iter().any(|name| *name == claim.volume)
         || is_missing(claim, node)
+            && !state.service_named(&claim.service).is_some_and(is_protected)
             && !state.tasks_of_node(&node.id).any(used)
             && !state.nodes.values().any(|other| other.has_volume(&claim.volume))
 }

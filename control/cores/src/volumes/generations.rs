@@ -49,7 +49,7 @@ pub struct DueMark {
 
 impl<'a> Copies<'a> {
     /// Reads all nodes. For many volumes [`Volumes::compare`] is faster.
-    pub(super) fn of(state: &'a State, volume: &str) -> Copies<'a> {
+    pub(crate) fn of(state: &'a State, volume: &str) -> Copies<'a> {
         Copies::on(state, volume, state.nodes.values().filter(|n| n.has_volume(volume)).collect())
     }
 

@@ -3,7 +3,7 @@
 use super::{anonymous, claims};
 use crate::schedules::label;
 use shoal_common::clean_path;
-use shoal_labels::{BIND_PATHS, BINDS, STANDBY, word};
+use shoal_labels::{BIND_PATHS, BINDS, word};
 use shoal_model::{
     Node, Service, State, Task,
     binds::{bind_source, is_system_path, mounts_of, overlap},
@@ -45,8 +45,8 @@ pub(crate) fn kept(service: &Service, template: &docker::TaskSpec) -> Vec<KeptPa
 pub(super) fn formerly_kept<'a>(state: &'a State, task: &Task) -> Option<FormerClaim<'a>> {
     let service = state.services.get(&task.service_id).filter(|service| service.is_single())?;
     written(&task.spec).find_map(|source| {
-        let is_decided =
-            [BINDS, BIND_PATHS, STANDBY].iter().any(|it| label(&service.spec, it).is_some());
+        let is_decided = [BINDS, BIND_PATHS].iter().any(|it| label(&service.spec, it).is_some())
+            || crate::protection::Kind::Standby.is_on(&service.spec);
         let mut above =
             Path::new(&source).ancestors().filter_map(Path::to_str).filter(|_| !is_decided);
         let (claim, node) = above.find_map(|path| claims::of_service(state, service, path))?;

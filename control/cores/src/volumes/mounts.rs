@@ -142,6 +142,13 @@ pub(crate) fn local_volumes(state: &State, task: &Task) -> Vec<String> {
     volumes.unwrap_or_default().into_keys().collect()
 }
 
+/// Names of the volumes that the service's first task writes, alone or with others.
+pub(crate) fn written_volumes(service: &Service) -> Vec<String> {
+    let volumes = service.spec.task_template.iter().flat_map(|it| all(service, it, 1));
+    let written = volumes.filter(|(name, volume)| volume.writable && !binds::is_host_path(name));
+    written.map(|(name, _)| name).collect()
+}
+
 /// Names of the volumes that belong to the task.
 pub(crate) fn own_volumes(service: &Service, task: &Task) -> Vec<String> {
     let volumes = of_slot(service, &task.spec, task.slot).into_iter();

@@ -200,7 +200,8 @@ impl<'a> Volumes<'a> {
         if let Some((fate, name)) = lost.first() {
             let what = format!("volume {name} {fate}");
             let names: Vec<String> = lost.iter().map(|(_, name)| name.clone()).collect();
-            return Placement::Waits(self.wait_for(what, &restore(&names), &names, &[]));
+            let back = self.after_loss(None, &names);
+            return Placement::Waits(self.wait_for(what, &back, &names, &[]));
         }
         let Some((first, node)) = at.first() else {
             return self.first_placement(service, unclaimed);
@@ -219,7 +220,7 @@ impl<'a> Volumes<'a> {
                         let (name, away) =
                             if is_first_up { (second, *other) } else { (first, *node) };
                         let names = std::slice::from_ref(name);
-                        let back = format!("start {}, or {}", away.hostname(), restore(names));
+                        let back = self.after_loss(Some(away), names);
                         return Placement::Waits(self.wait_for(what, &back, names, &[away]));
                     }
                 };
@@ -249,7 +250,7 @@ impl<'a> Volumes<'a> {
         let host = node.hostname();
         let back = match refusal {
             Refusal::NotReady if node.status.state != NodeState::Ready => {
-                format!("start {host}, or {}", restore(&volumes))
+                self.after_loss(Some(node), &volumes)
             }
             Refusal::NotReady if node.availability != Availability::Active => {
                 let node = selector(self.state, node);
@@ -292,6 +293,17 @@ impl<'a> Volumes<'a> {
             Some((name, node))
         });
         elsewhere.collect()
+    }
+
+    /// The ways to get the data back. `away` is the node that still has it.
+    fn after_loss(&self, away: Option<&Node>, volumes: &[String]) -> String {
+        let start = away.map(|node| format!("start {}, or ", node.hostname())).unwrap_or_default();
+        let mut named = volumes.iter().filter(|name| !is_host_path(name));
+        let recovery = named.find_map(|name| crate::copies::advice(self.state, name));
+        match recovery {
+            Some(ways) => format!("{ways}, or {start}{}", restore(volumes)),
+            None => format!("{start}{}", restore(volumes)),
+        }
     }
 
     fn wait_for(&self, what: String, back: &str, volumes: &[String], without: &[&Node]) -> Wait {

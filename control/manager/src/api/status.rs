@@ -34,6 +34,8 @@ impl Manager {
         let all = [
             term.http.findings(&term.requests, now),
             term.scaler.findings(),
+            self.store().read(shoal_cores::protection::findings),
+            self.store().read(shoal_cores::copies::findings),
             term.standby.read(|state, reports| standby::findings(state, reports, now)),
             term.addresses.read(floating::findings),
             self.store().read(|state| backups::findings(state, now)),

@@ -3,7 +3,10 @@ use super::polls::{Polls, Subject};
 use crate::{clock, edit};
 use serde_json::json;
 use shoal_common::{Boxed, boxed};
-use shoal_cores::standby::{self, Reports};
+use shoal_cores::{
+    copies, protection,
+    standby::{self, Reports},
+};
 use shoal_model::{
     Change, ControlError, State,
     standby::{Directions, Report, StandbyCall, StandbyStatus},
@@ -19,11 +22,11 @@ impl Subject for Standby {
     type Report = Report;
 
     fn plan(&self, state: &State, reports: &Reports) -> Vec<Change> {
-        standby::plan(state, reports, clock::now())
+        [standby::plan(state, reports, clock::now()), protection::plan(state, reports)].concat()
     }
 
-    fn nodes(state: &State, _: &Reports) -> BTreeSet<String> {
-        standby::directed_nodes(state)
+    fn nodes(state: &State, reports: &Reports) -> BTreeSet<String> {
+        standby::directed_nodes(state, reports)
     }
 
     fn orders(state: &State, reports: &Reports, node: &str) -> Directions {
@@ -41,12 +44,27 @@ impl Polls<Standby> {
     }
 
     pub(crate) async fn call(&self, call: StandbyCall) -> Result<String, ControlError> {
-        if let StandbyCall::TakeOver(volume) = call {
-            let step = |state: &State| {
-                standby::take_over(state, &self.reports.lock(), &volume, clock::now())
-            };
-            edit::step(&self.store, step).await?;
-            tracing::warn!(volume, "an operator lets a standby take over");
+        match call {
+            StandbyCall::List => {}
+            StandbyCall::Copies(volume) => {
+                let list =
+                    self.read(|state, reports| copies::list(state, reports, volume.as_deref()));
+                return Ok(json!(list).to_string());
+            }
+            StandbyCall::TakeOver(volume) => {
+                let step = |state: &State| {
+                    standby::take_over(state, &self.reports.lock(), &volume, clock::now())
+                };
+                edit::step(&self.store, step).await?;
+                tracing::warn!(volume, "an operator lets a standby take over");
+            }
+            StandbyCall::Unprotect(volume) => {
+                let step = |state: &State| {
+                    protection::unprotect(state, &volume).map_err(|error| error.to_string())
+                };
+                edit::step(&self.store, step).await?;
+                tracing::warn!(volume, "an operator has ended the protection of a volume");
+            }
         }
         Ok(json!(self.statuses()).to_string())
     }

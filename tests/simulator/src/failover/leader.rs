@@ -84,7 +84,8 @@ impl Night {
     }
 
     fn poll(&mut self, leader: &mut Leader) {
-        let (directed, now) = (standby::directed_nodes(&self.state), self.uptime());
+        let directed = standby::directed_nodes(&self.state, &leader.standby);
+        let now = self.uptime();
         leader.standby.retain(|id, _| directed.contains(id));
         let mut orders = floating::orders(&self.state, &leader.addresses);
         for (index, host) in self.hosts.iter_mut().enumerate() {

@@ -1,0 +1,46 @@
+//! The copies that other findings point to.
+use super::{
+    kept,
+    listing::{list, located, of_kept},
+};
+use crate::{standby::Reports, utc};
+use shoal_common::kept_volumes::Reason;
+use shoal_model::{
+    State, Timestamp, VolumeClaim,
+    copies::{CopyKind, ListedCopy},
+};
+
+/// The first ways out for a task whose volume is out of reach. `None` if there is no other copy.
+pub(crate) fn advice(state: &State, volume: &str) -> Option<String> {
+    let copies = list(state, &Reports::new(), Some(volume)).copies;
+    let first = |kind: CopyKind| copies.iter().find(|copy| copy.kind == kind);
+    if copies.iter().all(|copy| copy.kind == CopyKind::Current) {
+        return None;
+    }
+    let mut ways = vec![format!(
+        "list its copies and recover from the newest: `shoal volume recover {volume}`"
+    )];
+    if let Some(standby) = first(CopyKind::Standby) {
+        ways.push(format!("use {standby}: `shoal volume takeover {volume}`"));
+    }
+    if let Some(time) = first(CopyKind::Snapshot).and_then(|snapshot| snapshot.time) {
+        ways.push(format!("use the backup of {}: `shoal backup restore {volume}`", utc(time)));
+    }
+    Some(ways.join(", or "))
+}
+
+/// Where the content is now that a node had when it stopped being the writer at this time.
+pub(crate) fn left_behind(
+    state: &State,
+    volume: &str,
+    node: &str,
+    since: Timestamp,
+) -> Option<ListedCopy> {
+    let node = state.nodes.get(node)?;
+    let mut all = kept::of_volume(node, volume).into_iter();
+    if let Some(kept) = all.find(|kept| kept.reason == Reason::Replaced && kept.time >= since) {
+        return Some(of_kept(node, &kept));
+    }
+    let is_old = node.has_volume(volume) && VolumeClaim::on(&node.volume_claims, volume).is_empty();
+    is_old.then(|| located(node, volume, CopyKind::Old))
+}

@@ -1,0 +1,119 @@
+use super::*;
+use crate::{
+    HealthReports,
+    backups::{self, Work},
+    choose_copy, cluster_status,
+    standby::{Reports, tests::paired},
+    testing::World,
+};
+use shoal_model::{
+    CopyMark, Fault, Timestamp,
+    backups::Snapshot,
+    copies::{CopyKind, CopyList},
+};
+
+const SECOND: i64 = 1_000_000_000;
+
+fn with_snapshot(world: &World, reports: &Reports, time: Timestamp) -> CopyList {
+    let snapshot = Snapshot {
+        id: "5f0c21aa77".to_owned(),
+        series: "rows@db".to_owned(),
+        cluster: "cluster".to_owned(),
+        time,
+        ..Snapshot::default()
+    };
+    let mut all = list(&world.state, reports, Some("rows"));
+    add_snapshots(&world.state, &mut all, Some(&[snapshot]));
+    all
+}
+
+#[test]
+fn the_newest_available_copy_is_the_default_and_a_volume_in_use_is_left_alone() {
+    let (mut world, _, reports) = paired("shoal.standby=1m");
+    let source = |world: &World, offset: i64, from: Option<&str>| {
+        let all = with_snapshot(world, &reports, Timestamp(world.now.0 + offset));
+        plan(&world.state, &all, from).map(|plan| plan.map(|plan| plan.source.kind))
+    };
+    assert_eq!(source(&world, 1, None), Ok(None));
+    world.set_volumes("n1", &[]);
+    assert_eq!(source(&world, -1, None), Ok(Some(CopyKind::Standby)));
+    assert_eq!(source(&world, 1, None), Ok(Some(CopyKind::Snapshot)));
+    assert_eq!(source(&world, -1, Some("5f0c21aa")), Ok(Some(CopyKind::Snapshot)));
+    assert!(matches!(source(&world, 1, Some("host-n1")), Err(RecoveryError::Unavailable(_))));
+    assert!(matches!(source(&world, 1, Some("other")), Err(RecoveryError::Unknown(_))));
+}
+
+#[test]
+fn a_standby_that_has_not_reported_is_awaited_and_one_that_is_down_is_named() {
+    let (mut world, pair, _) = paired("shoal.standby=1m");
+    let planned =
+        |world: &World| plan(&world.state, &with_snapshot(world, &Reports::new(), world.now), None);
+    world.set_node(&pair.standby, |it| it.description.as_mut().unwrap().has_standby_duties = true);
+    world.lose("n1");
+    assert_eq!(planned(&world), Err(RecoveryError::Awaited("host-n2".to_owned())));
+    world.lose("n2");
+    let warnings = planned(&world).unwrap().unwrap().warnings.concat();
+    assert!(warnings.contains("the standby copy on host-n2 may be newer"), "{warnings}");
+}
+
+#[test]
+fn the_volumes_of_one_kept_round_come_back_together() {
+    let mut world = World::with_database("");
+    let kept = [
+        "rows.standby-20261231-030000.000",
+        "rows.standby-20270101-030000.120",
+        "wal.standby-20261231-030000.000",
+        "wal.standby-20270101-030000.120",
+    ];
+    world.set_volumes("n2", &kept);
+    world.lose("n1");
+    let all = with_snapshot(&world, &Reports::new(), world.now);
+    let planned = plan(&world.state, &all, None).unwrap().unwrap();
+    assert_eq!(planned.reinstated, [kept[1], kept[3]]);
+    assert_eq!(planned.chosen, ["rows", "wal"]);
+    assert_eq!(findings(&world.state).len(), kept.len());
+}
+
+#[test]
+fn the_advice_in_an_outage_starts_with_recover_and_ends_with_starting_empty() {
+    let (mut world, ..) = paired("shoal.standby=1m;shoal.backup=@daily");
+    world.apply(backups::record(&world.state, (Work::Backup, "rows@db"), Ok(world.now), world.now));
+    world.lose("n1");
+    world.pass(120_000);
+    world.run();
+    let all = cluster_status(&world.state, &HealthReports::new(), world.now).findings;
+    let remedy = &all.iter().find(|it| it.fault == Fault::VolumeUnavailable).unwrap().remedy;
+    let commands = Vec::from_iter(remedy.split('`').skip(1).step_by(2));
+    let first =
+        ["shoal volume recover rows", "shoal volume takeover rows", "shoal backup restore rows"];
+    assert_eq!(commands[..3], first);
+    assert_eq!(commands.last(), Some(&"shoal volume start-empty rows"));
+}
+
+#[test]
+fn an_old_copy_counts_as_newer_unless_the_current_one_is_known_to_be_later() {
+    // All times are seconds after the choice of the current copy.
+    let is_newer = |old: i64, current: i64, moved: Option<i64>| {
+        let mut world = World::with_database("");
+        let chosen = world.now;
+        let at = |seconds: i64| Timestamp(chosen.0 + seconds * SECOND);
+        world.give_volume("n2");
+        world.apply(
+            choose_copy(&world.state, "rows", world.state.nodes.get("n2"), chosen).unwrap().0,
+        );
+        let copied = moved.map(|seconds| at(seconds).0.unsigned_abs() / 1_000_000);
+        let mark = CopyMark { superseded: true, copied, ..CopyMark::default() };
+        world.set_node("n1", |it| it.description.as_mut().unwrap().volume_marks = Some(vec![mark]));
+        let mut all = list(&world.state, &Reports::new(), None);
+        add_measurements(&world.state, &mut all, |copy| {
+            let seconds = if copy.kind == CopyKind::Old { old } else { current };
+            Some(Measured { size: 1, written: Some(at(seconds)) })
+        });
+        all.copies[1].newer
+    };
+    assert!(is_newer(-10, -20, None), "an older copy was chosen");
+    assert!(is_newer(-10, 20, None), "it may have been, and was written since");
+    assert!(is_newer(-10, 20, Some(-5)), "the move was before the choice");
+    assert!(!is_newer(-20, -10, None), "a newer copy was chosen");
+    assert!(!is_newer(10, 20, Some(15)), "the current copy was moved from it");
+}

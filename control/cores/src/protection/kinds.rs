@@ -1,0 +1,64 @@
+//! The two kinds of protection, and their labels.
+use crate::schedules::label;
+use shoal_labels::{BACKUP, BACKUP_EXCLUDE, BACKUP_KEEP, STANDBY, STANDBY_PAUSE, STANDBY_TAKEOVER};
+use shoal_model::docker::ServiceSpec;
+use std::{collections::BTreeMap, fmt};
+
+pub(super) type Labels = BTreeMap<String, String>;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    Standby,
+    Backups,
+}
+
+impl Kind {
+    pub(super) const ALL: [Kind; 2] = [Kind::Standby, Kind::Backups];
+
+    /// The label that turns it on or off.
+    pub(super) fn switch(self) -> &'static str {
+        match self {
+            Kind::Standby => STANDBY,
+            Kind::Backups => BACKUP,
+        }
+    }
+
+    pub(super) fn has(self, name: &str) -> bool {
+        match self {
+            Kind::Standby => [STANDBY, STANDBY_TAKEOVER, STANDBY_PAUSE].contains(&name),
+            Kind::Backups => [BACKUP, BACKUP_EXCLUDE, BACKUP_KEEP].contains(&name),
+        }
+    }
+
+    /// An empty value, as from an unset variable, counts as no label.
+    pub(crate) fn is_mentioned(self, spec: &ServiceSpec) -> bool {
+        label(spec, self.switch()).is_some()
+    }
+
+    pub(crate) fn is_declined(self, spec: &ServiceSpec) -> bool {
+        label(spec, self.switch()).is_some_and(|value| value.eq_ignore_ascii_case("none"))
+    }
+
+    pub(crate) fn is_on(self, spec: &ServiceSpec) -> bool {
+        self.is_mentioned(spec) && !self.is_declined(spec)
+    }
+
+    pub(super) fn labels_of(self, spec: &ServiceSpec) -> Labels {
+        let own = spec.labels.iter().flatten().filter(|(name, _)| self.has(name));
+        own.map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Kind::Standby => "standby copy",
+            Kind::Backups => "backups",
+        })
+    }
+}
+
+/// `a="1", b="2"`.
+pub(super) fn shown(labels: &Labels) -> String {
+    Vec::from_iter(labels.iter().map(|(name, value)| format!("{name}={value:?}"))).join(", ")
+}

@@ -1,0 +1,150 @@
+//! Gives a new specification the protection that its data had, so that no omission ends it.
+use super::{
+    kinds::{Kind, Labels, shown},
+    records::{data_of, is_orphan},
+};
+use crate::{backups, schedules::label, standby, volumes::mounts_data};
+use shoal_model::{
+    Service, State, Timestamp,
+    binds::is_host_path,
+    bugs::{self, Bug},
+    docker::ServiceSpec,
+    protection::PROTECTIONS,
+};
+
+/// What it means that an update lacks a label which the service has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Omission {
+    /// The specification was built from a file, whose author may not know of the label.
+    Keeps,
+    /// The client read the present specification, and removed the label.
+    Ends,
+}
+
+/// A specification does not suit the protection that its data has.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "the service's data is protected by {labels}, which this change does not allow: {cause}; to end \
+     that protection, set the label {switch}=none"
+)]
+pub struct CannotKeep {
+    labels: String,
+    switch: &'static str,
+    cause: String,
+}
+
+/// Adds the labels that the service or its volumes had. Returns messages for the user about each
+/// protection that is kept in this way, or that ends.
+///
+/// # Errors
+/// If the labels are not valid for the new specification.
+pub fn carry(
+    state: &State,
+    present: Option<&ServiceSpec>,
+    spec: &mut ServiceSpec,
+    omission: Omission,
+) -> Result<Vec<String>, CannotKeep> {
+    let mut messages = Vec::new();
+    if bugs::active(Bug::DropProtection) && omission == Omission::Keeps {
+        return Ok(messages);
+    }
+    let name = spec.name.clone().unwrap_or_default();
+    let of_volumes = inherited(state, spec);
+    for kind in Kind::ALL {
+        let switch = kind.switch();
+        let before = present.filter(|present| kind.is_mentioned(present));
+        let mut kept = before.map_or_else(|| of_volumes.clone(), |it| kind.labels_of(it));
+        let was_on = before.map_or(kept.contains_key(switch), |it| kind.is_on(it));
+        let is_removed = before.is_some() && omission == Omission::Ends;
+        kept.retain(|name, _| kind.has(name) && label(spec, name).is_none());
+        if !is_removed && !kind.is_declined(spec) && add(state, kind, &kept, spec)? {
+            messages.push(format!(
+                "{name} keeps its {kind} ({}); to end that, set the label {switch}=none",
+                shown(&kept)
+            ));
+        } else if was_on && !kind.is_on(spec) {
+            messages.push(ending(kind, &name));
+        }
+    }
+    Ok(messages)
+}
+
+/// Returns whether the added labels protect anything.
+fn add(
+    state: &State,
+    kind: Kind,
+    labels: &Labels,
+    spec: &mut ServiceSpec,
+) -> Result<bool, CannotKeep> {
+    if labels.is_empty() {
+        return Ok(false);
+    }
+    let mut completed = spec.clone();
+    completed.labels.get_or_insert_default().extend(labels.clone());
+    let checked = match kind {
+        Kind::Standby => standby::check_labels(state, &completed),
+        Kind::Backups => backups::check_labels(state, &completed),
+    };
+    match checked {
+        Ok(()) => *spec = completed,
+        // The volumes that the service no longer mounts keep their records.
+        Err(_) if !spec.task_template.as_ref().is_some_and(mounts_data) => return Ok(false),
+        Err(cause) => {
+            return Err(CannotKeep { labels: shown(labels), switch: kind.switch(), cause });
+        }
+    }
+    Ok(kind.is_on(spec))
+}
+
+fn ending(kind: Kind, service: &str) -> String {
+    match kind {
+        Kind::Standby => format!(
+            "WARNING: {service} no longer has a standby copy, unless a service that shares its \
+             volumes asks for one"
+        ),
+        Kind::Backups => {
+            format!(
+                "WARNING: {service} no longer has backups; its snapshots stay in the repository"
+            )
+        }
+    }
+}
+
+/// The labels that this service's volumes have kept from earlier services.
+pub fn inherited(state: &State, spec: &ServiceSpec) -> Labels {
+    let mut records = PROTECTIONS.values(state);
+    let mut labels = Labels::new();
+    if records.is_empty() {
+        return labels;
+    }
+    let service = Service::new(String::new(), spec.clone(), Timestamp::default());
+    let data = data_of(state, &service);
+    // Unrelated services often use one host path, such as /data, on different nodes.
+    records.retain(|record| {
+        data.contains(&record.volume)
+            && (record.service == service.name()
+                || !is_host_path(&record.volume) && is_orphan(state, record))
+    });
+    records.sort_by_key(|record| record.service != service.name());
+    for kind in Kind::ALL {
+        if let Some(record) = records.iter().find(|it| it.labels.contains_key(kind.switch())) {
+            labels.extend(record.labels.clone().into_iter().filter(|(name, _)| kind.has(name)));
+        }
+    }
+    labels
+}
+
+/// The previous specification with the protection that was turned on since. A rollback can be
+/// automatic, and then nobody would see a message.
+pub fn after_rollback(present: &ServiceSpec, mut previous: ServiceSpec) -> ServiceSpec {
+    // Backups also cover the volumes that an image declares.
+    let has_mounts = previous.task_template.as_ref().is_some_and(mounts_data);
+    for kind in Kind::ALL.into_iter().filter(|kind| has_mounts || *kind == Kind::Backups) {
+        if kind.is_on(present) && !kind.is_on(&previous) {
+            let labels = previous.labels.get_or_insert_default();
+            labels.retain(|name, _| !kind.has(name));
+            labels.extend(kind.labels_of(present));
+        }
+    }
+    previous
+}

@@ -1,0 +1,163 @@
+//! Records each volume's protection, so that it outlasts the service whose labels asked for it.
+use super::{kinds::Kind, wants_protection};
+use crate::{
+    copies,
+    standby::Reports,
+    volumes::{host_paths, owned_by_slot},
+};
+use shoal_model::{
+    Change, Service, State,
+    binds::is_host_path,
+    protection::{PROTECTIONS, Protection},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Changes in one step of the leader. The rest follow in the next steps.
+const MAX_CHANGES: usize = 100;
+
+/// Why the protection of a volume cannot be ended.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum UnprotectError {
+    /// There is nothing to end.
+    #[error("volume {0} has no standby and no backups")]
+    NotProtected(String),
+    /// This service's labels would protect the volume again at once.
+    #[error(
+        "the labels of service {0} protect it: set shoal.standby=none or shoal.backup=none there"
+    )]
+    Labelled(String),
+}
+
+/// The records as they will be.
+struct Records(BTreeMap<String, Protection>);
+
+impl Records {
+    fn of(state: &State) -> Records {
+        let entries = PROTECTIONS.entries(state).into_iter();
+        Records(entries.map(|(key, record)| (key.to_owned(), record)).collect())
+    }
+
+    /// A service's labels replace what its volumes had from removed services.
+    fn follow(&mut self, state: &State, service: &Service) {
+        for kind in Kind::ALL.into_iter().filter(|kind| kind.is_mentioned(&service.spec)) {
+            for volume in data_of(state, service) {
+                self.end(state, service, &volume, kind);
+                if kind.is_on(&service.spec) {
+                    let record = self.0.entry(format!("{volume}@{}", service.name())).or_default();
+                    record.volume = volume;
+                    record.service = service.name().to_owned();
+                    record.labels.extend(kind.labels_of(&service.spec));
+                }
+            }
+        }
+    }
+
+    fn end(&mut self, state: &State, service: &Service, volume: &str, kind: Kind) {
+        let from = self.0.range_mut(format!("{volume}@")..).map(|(_, record)| record);
+        for record in from.take_while(|record| record.volume == volume) {
+            if record.service == service.name() || !is_host_path(volume) && is_orphan(state, record)
+            {
+                record.labels.retain(|name, _| !kind.has(name));
+            }
+        }
+    }
+
+    fn into_changes(self, state: &State) -> Vec<Change> {
+        let write = |(key, record): (String, Protection)| {
+            if record.labels.is_empty() {
+                PROTECTIONS.remove(state, &key)
+            } else {
+                // This fails only in data format 6, which has neither standbys nor backups.
+                PROTECTIONS.put(state, &key, &record).unwrap_or_default()
+            }
+        };
+        self.0.into_iter().flat_map(write).collect()
+    }
+}
+
+/// Brings the records up to date with the labels, and forgets volumes of which no copy is left.
+pub fn plan(state: &State, reports: &Reports) -> Vec<Change> {
+    let mut records = Records::of(state);
+    for record in records.0.values_mut().filter(|record| is_gone(state, reports, &record.volume)) {
+        record.labels.clear();
+    }
+    for service in state.services.values() {
+        records.follow(state, service);
+    }
+    let mut changes = records.into_changes(state);
+    changes.truncate(MAX_CHANGES);
+    changes
+}
+
+/// Nodes do not report every host path, so only the operator ends the protection of a path.
+fn is_gone(state: &State, reports: &Reports, volume: &str) -> bool {
+    !is_host_path(volume)
+        && state.volume_claims(volume).is_empty()
+        && copies::list(state, reports, Some(volume)) == Default::default()
+}
+
+/// The changes that go with an update, whose specification has been through [`carry`](super::carry).
+/// A label that is still missing was therefore removed on purpose.
+pub fn after_update(state: &State, present: &Service, updated: &Service) -> Vec<Change> {
+    if !wants_protection(&present.spec) {
+        return Vec::new();
+    }
+    let mut records = Records::of(state);
+    records.follow(state, present);
+    let has_dropped_its_data = data_of(state, updated).is_empty();
+    for kind in Kind::ALL {
+        let is_removed = kind.is_on(&present.spec) && !kind.is_mentioned(&updated.spec);
+        if kind.is_declined(&updated.spec) || is_removed && !has_dropped_its_data {
+            for record in records.0.values_mut().filter(|it| it.service == present.name()) {
+                record.labels.retain(|name, _| !kind.has(name));
+            }
+        }
+    }
+    records.follow(state, updated);
+    records.into_changes(state)
+}
+
+/// The changes that go with a service's removal, in case [`plan`] has not seen its labels yet.
+pub fn before_removal(state: &State, service: &Service) -> Vec<Change> {
+    let mut records = Records::of(state);
+    records.follow(state, service);
+    records.into_changes(state)
+}
+
+/// Ends the protection that a volume has kept although no service's labels ask for it.
+///
+/// # Errors
+/// If there is no such protection.
+pub fn unprotect(state: &State, volume: &str) -> Result<Vec<Change>, UnprotectError> {
+    let mut records = Records::of(state);
+    records.0.retain(|_, record| record.volume == volume);
+    let mut refusal = UnprotectError::NotProtected(volume.to_owned());
+    for record in records.0.values_mut() {
+        refusal = UnprotectError::Labelled(record.service.clone());
+        let owner = owner(state, record);
+        for kind in
+            Kind::ALL.into_iter().filter(|kind| !owner.is_some_and(|it| kind.is_on(&it.spec)))
+        {
+            record.labels.retain(|name, _| !kind.has(name));
+        }
+    }
+    let changes = records.into_changes(state);
+    if changes.is_empty() { Err(refusal) } else { Ok(changes) }
+}
+
+/// The volumes and host paths that a service's labels apply to.
+pub(super) fn data_of(state: &State, service: &Service) -> BTreeSet<String> {
+    let tasks = state.tasks_of_service(&service.id);
+    let slots: BTreeSet<u64> = tasks.map(|task| task.slot).chain([1]).collect();
+    let volumes = slots.into_iter().flat_map(|slot| owned_by_slot(service, slot));
+    volumes.chain(service.spec.task_template.iter().flat_map(host_paths::written)).collect()
+}
+
+fn owner<'a>(state: &'a State, record: &Protection) -> Option<&'a Service> {
+    state.service_named(&record.service).filter(|it| data_of(state, it).contains(&record.volume))
+}
+
+/// Whether the record's service was removed, or no longer has the volume.
+pub(super) fn is_orphan(state: &State, record: &Protection) -> bool {
+    owner(state, record).is_none()
+}
