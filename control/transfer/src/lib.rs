@@ -7,6 +7,7 @@
 //! [`Transfers::clean_up`].
 
 mod backup;
+mod contents;
 mod own_copies;
 mod service;
 mod source;

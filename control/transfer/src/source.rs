@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use shoal_common::spawn_blocking;
 use shoal_containers::Runtime;
 use shoal_mirror::{Digests, Pass, Sender, disk_usage};
+use shoal_model::standby::ContentId;
 use shoal_rpc::{FetchOrder, VolumeOffer, VolumePiece, fetch_order::Kind};
 use shoal_volumes::Volumes;
 use std::{
@@ -33,6 +34,8 @@ pub(crate) struct Description {
     pub(crate) size: u64,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) digests: Digests,
+    /// `None` from 0.4.0.
+    pub(crate) content: Option<ContentId>,
 }
 
 impl Description {
@@ -40,7 +43,8 @@ impl Description {
         let labels = volumes.inspect(name).map_err(refused)?.labels;
         let size = disk_usage(&volumes.content(name).map_err(refused)?);
         let size = size.map_err(|error| refused(format!("cannot read {name}: {error}")))?;
-        Ok(Description { size, labels, digests: Digests::for_size(size) })
+        let content = crate::contents::content_id(volumes, name);
+        Ok(Description { size, labels, digests: Digests::for_size(size), content })
     }
 }
 

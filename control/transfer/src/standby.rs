@@ -9,7 +9,7 @@ mod rounds;
 
 pub use renewal::renew_saved_leases;
 
-use crate::{Member, source::refused};
+use crate::{Member, contents::content_id, source::refused};
 use keeper::{Keeper, Purpose};
 use link::{Link, Outgoing, Word};
 use parking_lot::Mutex;
@@ -18,7 +18,7 @@ use shoal_containers::{Runtime, RuntimeError, uptime};
 use shoal_cores::standby::StandbyNode;
 use shoal_identity::Peer;
 use shoal_model::{
-    AssignedTask,
+    AssignedTask, Timestamp,
     standby::{Directions, Duties, PairId, Report, StandbyCopy, Step},
 };
 use shoal_peer::check_caller;
@@ -46,6 +46,7 @@ pub struct Standbys {
     /// Dropping one ends the rounds that this node sends.
     senders: Mutex<BTreeMap<PairId, DropGuard>>,
     tasks: Mutex<Vec<AssignedTask>>,
+    started: Timestamp,
 }
 
 impl Standbys {
@@ -62,9 +63,19 @@ impl Standbys {
             Duties { leased: unused.map(|volume| volume.name).collect(), ..Duties::default() }
         });
         runtime.leases().require(&duties.leased)?;
+        volumes.set_protected(&duties.protected);
         node.handle_saved(duties, uptime());
+        let started = std::time::SystemTime::now().into();
         let (keepers, senders, tasks) = Default::default();
-        Ok(Arc::new(Standbys { runtime, member, node: node.into(), keepers, senders, tasks }))
+        Ok(Arc::new(Standbys {
+            runtime,
+            member,
+            node: node.into(),
+            keepers,
+            senders,
+            tasks,
+            started,
+        }))
     }
 
     /// The service for the node's server.
@@ -141,12 +152,16 @@ impl Standbys {
             let progress = keepers.get(&id).map(Keeper::progress).unwrap_or_default();
             report.copies.insert(id, StandbyCopy { round, fenced, ..progress });
         }
+        let content = |name: &String| (name.clone(), content_id(self.runtime.volumes(), name));
+        report.contents = Some(directions.inquired.iter().map(content).collect());
+        report.started = Some(self.started);
         Report { leased: self.node.lock().duties().leased.clone(), ..report }
     }
 
     /// A duty counts only once it is on the disk, but a full disk must end no lease.
     fn adopt(&self, directions: &Directions, until: Duration) -> io::Result<()> {
         let Directions { duties, granted, tasks, .. } = directions;
+        self.runtime.volumes().set_protected(&duties.protected);
         let is_same = self.node.lock().duties() == duties;
         let saved = if is_same { Ok(()) } else { self.save(duties) };
         let (mut node, leases) = (self.node.lock(), self.runtime.leases());

@@ -66,7 +66,7 @@ impl Target {
         let unwritable = |error| refused(format!("cannot write the copy of {name}: {error}"));
         volumes.check_replaceable(name).map_err(refused)?;
         let mut link = self.wait(Link::open(&*self.member, first))?;
-        let Description { size: total, labels, digests } =
+        let Description { size: total, labels, digests, .. } =
             serde_json::from_slice(&self.wait(link.piece())?).map_err(refused)?;
         for task in &first.tasks {
             let task = serde_json::from_slice(task).map_err(refused)?;

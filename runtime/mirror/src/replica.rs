@@ -55,6 +55,12 @@ impl Replica {
             .ok()
     }
 
+    /// Whether this directory may have a complete round, even if its note cannot be read.
+    pub fn may_have_round(directory: &Path) -> bool {
+        let notes = [directory.join(JOURNAL).join(NOTE), directory.join(NOTE)];
+        notes.iter().any(|note| note.try_exists().unwrap_or(true))
+    }
+
     /// Applies a complete round of the journal, and deletes an incomplete one.
     ///
     /// # Errors

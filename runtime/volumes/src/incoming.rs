@@ -175,8 +175,11 @@ impl Volumes {
         let is_empty = fs::read_dir(&content).at("list", &content)?.next().is_none();
         // A move brings a later state of what was handed over, but an archive may have anything.
         let is_move = !incoming.is_temporary;
-        let is_spare = is_empty || is_move && self.mark(name).copied.is_some();
-        let kept = (!is_spare).then(|| crate::standby::aside(name, "replaced"));
+        // An operator's choice sets the generation to its time. After a later choice the source may
+        // have started empty, or from a backup.
+        let is_ancestor = self.mark(name).copied.is_some_and(|handed| Some(handed) > source);
+        let is_spare = is_empty || is_move && is_ancestor;
+        let kept = (!is_spare).then(|| crate::kept::replaced_name(name));
         self.forget_handover(name)?;
         // The former content gets its place first, so that no crash leaves it among the unfinished.
         let other = kept.as_ref().map_or_else(|| self.trash(), |kept| self.directory(kept));

@@ -65,3 +65,14 @@ pub struct HeldVolume {
     /// Its place among the copies on other nodes.
     pub mark: Mark,
 }
+
+/// The result of a prune.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Pruned {
+    /// Names of the removed volumes.
+    pub removed: Vec<String>,
+    /// Names of the selected volumes that may be the newest copy of their data.
+    pub spared: Vec<String>,
+    /// Freed bytes.
+    pub bytes: u64,
+}

@@ -229,7 +229,7 @@ mod tests {
     fn a_prune_takes_a_moved_copy_only_if_the_present_leader_knows_of_it() {
         let home = tempfile::tempdir().unwrap();
         let volumes = open(home.path());
-        let pruned = || volumes.prune(|_| true).unwrap().0.len();
+        let pruned = || volumes.prune(|_| true).unwrap().removed.len();
         volumes.set_mark("db", Disputed, 1).unwrap();
         assert_eq!(pruned(), 0);
         volumes.set_mark("db", Current, 2).unwrap();

@@ -5,7 +5,6 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use chrono::Utc;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use shoal_common::{Durability, replace_file};
 
@@ -86,16 +85,7 @@ impl Volumes {
                 .at("replace", &content)?;
         }
         sync_directory(copy).and_then(|()| sync_directory(&self.directory(name)))?;
-        self.keep_aside(name, "replaced", copy).map(drop)
-    }
-
-    /// Makes a copy the volume `NAME.WORD-TIME`, and returns that name.
-    ///
-    /// # Errors
-    /// If the disk fails.
-    pub fn keep_aside(&self, name: &str, word: &str, copy: &Path) -> Result<String, VolumeError> {
-        let kept = aside(name, word);
-        self.add(&kept, copy).map(|()| kept)
+        self.add(&crate::kept::replaced_name(name), copy)
     }
 
     /// Deletes a directory on the volumes' disk, so that no crash leaves half of it at its path.
@@ -106,8 +96,4 @@ impl Volumes {
         let trash = self.trash();
         fs::rename(directory, &trash).at("remove", directory).map(|()| discard(&trash))
     }
-}
-
-pub(crate) fn aside(name: &str, word: &str) -> String {
-    format!("{name:.200}.{word}-{}", Utc::now().format("%Y%m%d-%H%M%S%.3f"))
 }

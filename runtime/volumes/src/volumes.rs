@@ -13,7 +13,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::error::VolumeError;
 use crate::events::{MAX_QUEUED, VolumeEvent};
-use crate::info::{HeldVolume, Listing, NewVolume, VolumeInfo};
+use crate::info::{HeldVolume, Listing, NewVolume, Pruned, VolumeInfo};
 use crate::marks::Mark;
 use crate::name::{ANONYMOUS_LABEL, anonymous_name, check_name, check_plugin_name, directory_of};
 use crate::options::{check_options, masked};
@@ -49,6 +49,8 @@ pub(crate) struct Shared {
     plugins: Plugins,
     pub(crate) table: Mutex<BTreeMap<String, Arc<Volume>>>,
     pruning: Mutex<()>,
+    /// The volumes with a standby or backups.
+    pub(crate) protected: Mutex<BTreeSet<String>>,
     /// Never held while the disk works.
     pub(crate) host_paths: Mutex<BTreeSet<String>>,
     pub(crate) saving_host_paths: Mutex<()>,
@@ -74,6 +76,7 @@ impl Volumes {
             table: Mutex::new(table.collect()),
             pruning: Mutex::default(),
             host_paths: Mutex::new(crate::host_paths::load(&config.root)?),
+            protected: Mutex::default(),
             saving_host_paths: Mutex::default(),
             changes: watch::Sender::new(0),
             events: broadcast::Sender::new(MAX_QUEUED),
@@ -380,42 +383,39 @@ impl Volumes {
     }
 
     /// Removes local volumes that no container uses and that `wanted` selects. Volumes with options
-    /// are left out, because removing them frees no space. Returns the names of the removed volumes
-    /// and the number of freed bytes.
+    /// are left out, because removing them frees no space.
     ///
     /// # Errors
     /// When another prune is running.
-    pub fn prune(
-        &self,
-        wanted: impl Fn(&VolumeInfo) -> bool,
-    ) -> Result<(Vec<String>, u64), VolumeError> {
+    pub fn prune(&self, wanted: impl Fn(&VolumeInfo) -> bool) -> Result<Pruned, VolumeError> {
         let _alone = self.shared.pruning.try_lock().ok_or(VolumeError::Pruning)?;
         let table = self.shared.table.lock().clone();
-        let (mut removed, mut freed) = (Vec::new(), 0);
+        let mut pruned = Pruned::default();
         for (name, volume) in table {
             let info = self.info(&volume, None);
             let plain = volume.is_local() && volume.record.options.is_empty();
             if !plain || info.containers > 0 || !wanted(&info) {
                 continue;
             }
-            if volume.mark.lock().is_kept() {
+            if self.is_spared(&name) {
                 tracing::warn!(
                     name,
                     "a volume is not pruned, as it may be the newest of its copies"
                 );
+                pruned.spared.push(name);
                 continue;
             }
             let bytes = size(&info.mountpoint);
             match self.remove(&name, false) {
                 Ok(()) => {
-                    removed.push(name);
-                    freed += bytes;
+                    pruned.removed.push(name);
+                    pruned.bytes += bytes;
                 }
                 // A container may have started to use it meanwhile.
                 Err(error) => tracing::debug!(%error, "a volume was not pruned"),
             }
         }
-        Ok((removed, freed))
+        Ok(pruned)
     }
 
     /// Registers a container of an earlier daemon as a user of a volume.

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use shoal_common::spawn_blocking;
 use shoal_labels::Place;
 use shoal_model::{Timestamp, borrowed_labels, docker};
-use shoal_volumes::{ANONYMOUS_LABEL, NewVolume, VolumeError, VolumeInfo, Volumes};
+use shoal_volumes::{ANONYMOUS_LABEL, NewVolume, Pruned, VolumeError, VolumeInfo, Volumes};
 use std::collections::BTreeMap;
 
 /// Since this version, pruning removes only anonymous volumes by default.
@@ -141,7 +141,11 @@ async fn prune(
                 && !(filters.has("label!") && filters.labels("label!", label))
         })
     });
-    let (names, bytes) = pruned.await??;
+    let Pruned { removed, spared, bytes } = pruned.await??;
     ctx.events.publish(Event::pruned("volume", bytes));
-    Ok(ok(json!({ "VolumesDeleted": names, "SpaceReclaimed": bytes })))
+    let mut response = json!({ "VolumesDeleted": removed, "SpaceReclaimed": bytes });
+    if !spared.is_empty() {
+        response["VolumesKept"] = json!(spared);
+    }
+    Ok(ok(response))
 }

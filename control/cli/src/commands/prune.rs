@@ -41,6 +41,12 @@ impl Kind {
             deleted.iter().for_each(|one| println!("{}", name(one)));
             println!();
         }
+        for kept in list(&answer, "/VolumesKept").iter().filter_map(Value::as_str) {
+            eprintln!(
+                "WARNING: {kept} is kept, because it may be the newest copy of its data; to remove \
+                 it: `shoal volume rm {kept}`"
+            );
+        }
         Ok(number(&answer, "/SpaceReclaimed"))
     }
 }

@@ -4,10 +4,11 @@ use crate::{Member, source::refused, target::INVENTORY_PART};
 use parking_lot::Mutex;
 use shoal_common::spawn_blocking;
 use shoal_containers::Runtime;
+use shoal_cores::standby::is_replaced;
 use shoal_mirror::{Digests, Replica, check_room, inventory};
 use shoal_model::{
     Timestamp,
-    standby::{Duty, PairId, Policy, Round, StandbyCopy},
+    standby::{ContentId, Duty, PairId, Policy, Round, StandbyCopy},
 };
 use shoal_volumes::Volumes;
 use std::{
@@ -200,6 +201,17 @@ impl Work {
             Received::Word(Word::Volumes(all)) if all.len() == names.len() => all,
             _ => return Err(unexpected()),
         };
+        self.check_note()?;
+        let present: Option<Vec<ContentId>> = all.iter().map(|one| one.content).collect();
+        if let Some(present) = present
+            && last_round(&self.runtime, self.id).is_some_and(|round| is_replaced(&round, &present))
+        {
+            tracing::debug!(
+                pair = self.id,
+                "the writer has other content; keeping the former copy"
+            );
+            self.retire()?;
+        }
         fs::create_dir_all(directory(&self.runtime, self.id)).map_err(unwritable)?;
         let settled = replica.settle().or_else(|error| match error.kind() {
             io::ErrorKind::StorageFull => Err(error),
@@ -248,13 +260,15 @@ impl Work {
     }
 
     fn retire(&self) -> Result<(), Status> {
+        let Some(round) = last_round(&self.runtime, self.id) else { return self.discard() };
+        let moment = SystemTime::UNIX_EPOCH + round.time.since(Timestamp(0));
         for (index, name) in
             self.settled()?.iter().enumerate().filter(|it| self.copy(it.0).exists())
         {
             let kept = self
                 .runtime
                 .volumes()
-                .keep_aside(name, "standby", &self.copy(index))
+                .keep_standby(name, moment, &self.copy(index))
                 .map_err(refused)?;
             tracing::warn!(
                 name,
@@ -265,7 +279,20 @@ impl Work {
         self.discard()
     }
 
+    /// Without its note nobody can tell whether the copy is the newest.
+    fn check_note(&self) -> Result<(), Status> {
+        let directory = directory(&self.runtime, self.id);
+        if last_round(&self.runtime, self.id).is_none() && Replica::may_have_round(&directory) {
+            return Err(refused(format!(
+                "the standby cannot read the time of its copy in {}, and keeps it: save or delete that directory",
+                directory.display()
+            )));
+        }
+        Ok(())
+    }
+
     fn discard(&self) -> Result<(), Status> {
+        self.check_note()?;
         let directory = Some(directory(&self.runtime, self.id)).filter(|it| it.exists());
         directory.map_or(Ok(()), |it| self.runtime.volumes().discard_standby(&it).map_err(refused))
     }
@@ -288,6 +315,9 @@ fn receive(
     };
     // A writer whose clock is ahead must not make the copy look younger than it is.
     let time = round.time.min(Timestamp::from(SystemTime::now()));
+    if round.contents.len().max(round.sizes.len()) > source.volumes.len() {
+        return Err(unexpected());
+    }
     let round =
         Round { time, writer: source.writer.clone(), volumes: source.volumes.clone(), ..round };
     intake.commit(&serde_json::to_vec(&round).map_err(refused)?).map_err(unwritable)

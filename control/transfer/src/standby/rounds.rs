@@ -5,13 +5,14 @@ use super::{
     link::{Link, Received, Word, lost, unexpected},
 };
 use crate::{
+    contents::{content_id, note_round},
     source::{Description, MAX_INVENTORY, refused},
     writers::writers,
 };
 use shoal_containers::{Held, Runtime, uptime};
 use shoal_labels::STANDBY_PAUSE;
-use shoal_mirror::{Clones, Pass, Sender, Spool};
-use shoal_model::standby::{Pair, PairId, Round};
+use shoal_mirror::{Clones, Pass, Sender, Spool, disk_usage};
+use shoal_model::standby::{ContentId, Pair, PairId, Round};
 use std::{
     collections::BTreeSet,
     io,
@@ -27,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Sends rounds until the duty or the link ends. An error goes to the standby, which reports it.
 pub(super) fn send(own: &Standbys, id: PairId, link: Link) {
-    let mut rounds = Rounds { own, id, link, senders: Vec::new(), bytes: 0 };
+    let mut rounds = Rounds { own, id, link, senders: Vec::new(), contents: Vec::new(), bytes: 0 };
     let Err(status) = rounds.run();
     // The standby may have left.
     let _ = rounds.link.send(Err(status));
@@ -38,6 +39,8 @@ struct Rounds<'a> {
     id: PairId,
     link: Link,
     senders: Vec<Sender>,
+    /// What the standby has agreed to follow.
+    contents: Vec<ContentId>,
     bytes: u64,
 }
 
@@ -85,6 +88,7 @@ impl Rounds<'_> {
         let (volumes, names) = (self.own.runtime.volumes(), self.pair()?.volumes);
         let all = names.iter().map(|name| Description::of(volumes, name));
         let all: Vec<Description> = all.collect::<Result<_, _>>()?;
+        self.contents = all.iter().filter_map(|one| one.content).collect();
         self.link.say(&Word::Volumes(all.clone()))?;
         for (name, Description { digests, .. }) in names.iter().zip(all) {
             let mut inventory = Vec::new();
@@ -107,6 +111,7 @@ impl Rounds<'_> {
         if pair.volumes.iter().any(|name| self.own.runtime.volumes().mark(name).superseded) {
             return Err(Status::unavailable("the writer's copy is not the current one"));
         }
+        self.same_contents(pair)?;
         self.bytes = 0;
         for _ in 0..MAX_LIVE_PASSES {
             let began = Instant::now();
@@ -127,10 +132,26 @@ impl Rounds<'_> {
             self.pass(volume, |_, send| spool.replay(send))?;
             self.pass(volume, |sender, send| sender.pass_over_clones(clones, send))?;
         }
-        self.link.say(&Word::Commit(Round { bytes: self.bytes, ..round }))?;
+        let volumes = self.own.runtime.volumes();
+        let size = |name: &String| disk_usage(&volumes.content(name).ok()?).ok();
+        let sizes = pair.volumes.iter().map(size).collect::<Option<_>>().unwrap_or_default();
+        let contents = self.same_contents(pair)?;
+        if let Some(first) = pair.volumes.first() {
+            note_round(volumes, first, round.time).map_err(unreadable)?;
+        }
+        self.link.say(&Word::Commit(Round { bytes: self.bytes, contents, sizes, ..round }))?;
         matches!(self.link.receive()?, Received::Word(Word::Applied))
             .then_some(())
             .ok_or_else(unexpected)
+    }
+
+    /// After a restore the standby has to connect again, and then sets its copy aside.
+    fn same_contents(&self, pair: &Pair) -> Result<Vec<ContentId>, Status> {
+        let present = pair.volumes.iter().map(|name| content_id(self.own.runtime.volumes(), name));
+        let same = present
+            .collect::<Option<Vec<_>>>()
+            .filter(|present| ContentId::are_same(present, &self.contents));
+        same.ok_or_else(|| Status::unavailable("the writer's volume was replaced or removed"))
     }
 
     fn pass(

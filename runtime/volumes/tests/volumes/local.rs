@@ -50,7 +50,7 @@ fn a_volume_is_kept_while_a_container_uses_it_and_found_again() {
     volumes.add_user(&scratch, "c1");
     let held: Vec<String> = volumes.held().into_iter().map(|volume| volume.name).collect();
     assert_eq!(held, ["db"], "anonymous volumes are left out");
-    assert_eq!(volumes.prune(|_| true).unwrap().0, Vec::<String>::new());
+    assert_eq!(volumes.prune(|_| true).unwrap().removed, Vec::<String>::new());
     for name in ["db", &scratch] {
         volumes.release(name, "c1", true);
     }
@@ -59,7 +59,8 @@ fn a_volume_is_kept_while_a_container_uses_it_and_found_again() {
     assert_eq!((listing.volumes[0].containers, &*listing.volumes[0].name), (0, "db"));
     let other = NewVolume { driver: "sshfs".to_owned(), ..named("db", &[]) };
     assert!(volumes.create(other).unwrap_err().to_string().contains("must be unique"));
-    assert_eq!(volumes.prune(|_| true).unwrap(), (vec!["db".to_owned()], 1));
+    let pruned = volumes.prune(|_| true).unwrap();
+    assert_eq!((pruned.removed, pruned.bytes), (vec!["db".to_owned()], 1));
     assert_eq!(volumes.remove("db", false).unwrap_err().to_string(), "get db: no such volume");
     volumes.remove("db", true).unwrap();
     assert_eq!(fs::read_dir(home.path().join("volumes")).unwrap().count(), 0);
