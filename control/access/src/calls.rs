@@ -66,8 +66,11 @@ impl<'a> Scope<'a> {
         spec: Option<&docker::ServiceSpec>,
         auth: &RegistryAuth,
     ) -> Verdict {
+        let previous = present.previous_spec.clone();
+        let previous =
+            previous.map(|it| shoal_cores::protection::after_rollback(&present.spec, it));
         // The leader refuses a rollback that has no earlier specification.
-        let Some(new) = spec.or(present.previous_spec.as_ref()) else { return Ok(()) };
+        let Some(new) = spec.or(previous.as_ref()) else { return Ok(()) };
         let stack = |spec| self.stack_of(name_of(spec), label_of(spec));
         ensure(stack(new) == stack(&present.spec), || {
             "a service's stack cannot change".to_owned()

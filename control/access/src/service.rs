@@ -102,8 +102,15 @@ impl Scope<'_> {
         };
         check_mount_types(container)?;
         fields::check("Service", &json!(spec))?;
-        let before = borrowed_labels(present.and_then(|present| present.labels.as_ref()));
-        self.check_labels(stack, &borrowed_labels(spec.labels.as_ref()), &before)?;
+        let inherited = shoal_cores::protection::inherited(self.state, spec);
+        let labels = borrowed_labels(spec.labels.as_ref());
+        let mut before = borrowed_labels(present.and_then(|present| present.labels.as_ref()));
+        // An admin gave these to the service's volumes before the stack was removed.
+        for (name, value) in inherited.iter().filter(|(name, _)| labels.contains_key(name.as_str()))
+        {
+            before.entry(name).or_insert(value);
+        }
+        self.check_labels(stack, &labels, &before)?;
         let options = container.mounts.iter().flatten().flat_map(|it| &it.volume_options);
         for labels in options.map(|it| &it.labels).chain([&container.labels]) {
             // Those that only an admin changes have no effect in these places.

@@ -156,7 +156,8 @@ impl Service {
 
     /// Such a service has to be able to leave its node.
     pub(crate) fn has_standby(&self) -> bool {
-        self.labels.contains_key(STANDBY)
+        let given = self.labels.get(STANDBY).or(self.deployed_label(STANDBY));
+        given.is_some_and(|value| word(value) != "none")
     }
 }
 

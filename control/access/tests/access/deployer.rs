@@ -331,6 +331,22 @@ fn what_an_admin_has_given_can_be_neither_used_nor_brought_back() {
 }
 
 #[test]
+fn a_removed_service_can_be_created_again_with_the_protection_of_its_volume_and_no_other() {
+    let with_schedule = |schedule: &str| {
+        let mut fields = volume("shop_rows");
+        fields["Labels"] = json!({ "shoal.backup": schedule });
+        fields
+    };
+    let mut state = state();
+    refuses(&state, &creation(&with_schedule("@daily")), "label shoal.backup");
+    let removed = service("shop", "web", &with_schedule("@daily"));
+    let records = shoal_cores::protection::before_removal(&state, &removed);
+    apply(&mut state, records);
+    assert_eq!(verdict(&state, &creation(&with_schedule("@daily"))), Ok(()));
+    refuses(&state, &creation(&with_schedule("none")), "label shoal.backup");
+}
+
+#[test]
 fn stored_credentials_stay_with_their_repository() {
     let (mut state, image) = (state(), |name: &str| container(json!({ "Image": name })));
     let (login, present) =

@@ -28,6 +28,7 @@ mod overlay;
 mod plugins;
 mod policies;
 mod progress;
+mod protection;
 mod pull;
 mod schedules;
 mod service_usage;

@@ -2,7 +2,7 @@
 use super::{
     auth, created, done, labels,
     methods::{get, post},
-    networks, ok, ok_blocking, pull, tasks,
+    networks, ok, ok_blocking, protection, pull, tasks,
 };
 use crate::{
     api_version::ApiVersion,
@@ -24,7 +24,7 @@ use axum::{
 use serde_json::json;
 use shoal_cores::{
     changed_addresses, check_port_addresses, ports_kept, ports_left_out, ports_unreachable,
-    slow_start_warning,
+    protection::Omission, slow_start_warning,
 };
 use shoal_images::Reference;
 use shoal_labels::{ALLOW_TO, CANARY_HEADER, WATCH};
@@ -96,6 +96,7 @@ async fn create(
     warnings.extend(scaling_warnings(None, &spec));
     warnings.extend(reserved_name(&spec));
     check_addresses(&ctx, None, &spec)?;
+    warnings.extend(ctx.read(|state| protection::carry(state, None, &mut spec, Omission::Keeps))??);
     let id = limits.call(&ctx, ControlCall::CreateService { spec: Box::new(spec), auth }).await?;
     Ok(created(json!({ "ID": id, "Warnings": unless_empty(warnings) })))
 }
@@ -315,6 +316,10 @@ async fn update(
     }
     let (id, present) = align(&ctx, cluster, &reference, &mut spec).await?;
     if !rollback {
+        let omission = protection::omission(&params, &spec);
+        warnings.extend(
+            ctx.read(|state| protection::carry(state, Some(&present), &mut spec, omission))??,
+        );
         warnings.extend(labels::of_service(&spec, Some(&present))?);
         warnings.extend(scaling_warnings(Some(&present), &spec));
         warnings.extend(unverified(&present, &spec));
@@ -329,6 +334,7 @@ async fn update(
         ctx.read(|state| state.services.get(&id)?.previous_spec.clone())?
     {
         warnings.extend(changed_addresses(&present, &previous));
+        warnings.extend(ctx.read(|state| protection::of_rollback(state, &present, previous))?);
     }
     let spec = Box::new(spec);
     limits.call(&ctx, ControlCall::UpdateService { id, version, spec, rollback, auth }).await?;
@@ -383,6 +389,7 @@ async fn preview_update(
     let mut spec = specification(body).await?.value;
     node_networks::names_for_ids(&mut spec, &networks::predefined_ids(&ctx));
     let (_, present) = align(&ctx, cluster, &reference, &mut spec).await?;
+    ctx.read(|state| protection::carry(state, Some(&present), &mut spec, Omission::Keeps))??;
     Ok(ok(ctx.read(|state| preview(state, &present, spec))?))
 }
 

@@ -1,5 +1,5 @@
 //! Tells whether the cluster would accept a deployment, by making its changes in a copy of the state.
-use super::{methods::post, networks, ok, services};
+use super::{methods::post, networks, ok, protection, services};
 use crate::{
     context::ApiContext,
     convert::{canonical, node_networks, volume_options},
@@ -10,6 +10,7 @@ use crate::{
 use axum::{Router, body::Body, extract};
 use serde::Deserialize;
 use serde_json::json;
+use shoal_cores::protection::Omission;
 use shoal_model::{ControlCall, DependencyKind, DependencySpec, RegistryAuth, State, docker};
 use tokio::{sync::Mutex, task::spawn_blocking};
 
@@ -57,10 +58,9 @@ async fn check(
     let rehearse = move || {
         let _turn = turn;
         let copy = ctx.read(State::clone)?;
-        Rehearsal { ctx, limits, copy, problems: Vec::new() }.run(deployment)
+        Rehearsal { ctx, limits, copy, problems: Vec::new(), messages: Vec::new() }.run(deployment)
     };
-    spawn_blocking(rehearse).await??;
-    Ok(ok(json!({})))
+    Ok(ok(json!({ "Warnings": spawn_blocking(rehearse).await?? })))
 }
 
 struct Rehearsal {
@@ -68,10 +68,12 @@ struct Rehearsal {
     limits: Limits,
     copy: State,
     problems: Vec<ApiError>,
+    /// What the deployment will say about standbys and backups.
+    messages: Vec<String>,
 }
 
 impl Rehearsal {
-    fn run(mut self, deployment: Deployment) -> Result<(), ApiError> {
+    fn run(mut self, deployment: Deployment) -> Result<Vec<String>, ApiError> {
         let secrets = deployment.secrets.into_iter().map(|it| (DependencyKind::Secret, it));
         let configs = deployment.configs.into_iter().map(|it| (DependencyKind::Config, it));
         for (kind, spec) in secrets.chain(configs) {
@@ -94,7 +96,7 @@ impl Rehearsal {
             let what = format!("service {}", spec.name.as_deref().unwrap_or_default());
             self.attempt(&what, |it| it.service(spec, deployment.with_registry_auth));
         }
-        self.verdict()
+        self.verdict().map(|()| self.messages)
     }
 
     fn attempt(&mut self, what: &str, change: impl FnOnce(&mut Self) -> Result<(), ApiError>) {
@@ -145,7 +147,10 @@ impl Rehearsal {
         let auth =
             if has_login { RegistryAuth::New(Vec::new().into()) } else { RegistryAuth::Present };
         let id = self.id_of(spec.name.as_deref().unwrap_or_default());
-        let Some(present) = id.and_then(|id| self.copy.services.get(&id)) else {
+        let present = id.and_then(|id| self.copy.services.get(&id));
+        let before = present.map(|service| &service.spec);
+        self.messages.extend(protection::carry(&self.copy, before, &mut spec, Omission::Keeps)?);
+        let Some(present) = present else {
             return self.call(ControlCall::CreateService { spec, auth });
         };
         volume_options::restore(&mut spec, &present.spec);

@@ -167,7 +167,9 @@ async fn update(client: &Client, update: ServiceUpdate) -> CliResult<()> {
     };
     let with_login = update.settings.with_registry_auth;
     let resolve = update.image.is_some() && !update.settings.no_resolve_image;
-    let id = change(client, &update.service, "", (with_login, resolve), change_spec).await?;
+    // Docker's client sends this, too. It tells the daemon that a missing label was removed on purpose.
+    let query = "&registryAuthFrom=spec";
+    let id = change(client, &update.service, query, (with_login, resolve), change_spec).await?;
     println!("{}", update.service);
     if update.wait.detach { Ok(()) } else { progress::wait(client, &id, update.wait.quiet).await }
 }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use shoal_common::boxed;
 use shoal_cores::{
     Revision, TableBudget, check_existence, check_ports, check_ports_unneeded,
-    endpoint_without_allocation, revise, roll_back, take_rebalance_once,
+    endpoint_without_allocation, protection, revise, roll_back, take_rebalance_once,
 };
 use shoal_identity::id;
 use shoal_model::{
@@ -134,7 +134,12 @@ impl Manager {
         let changed = edit::change(self.store(), |state| {
             let spec = (!rollback).then(|| spec.clone());
             match self.updated(state, &self.0.budget, id, version, spec, auth.clone()) {
-                Ok(service) => Some(vec![Change::Put(Object::Service(Arc::new(service)))]),
+                Ok(service) => {
+                    let mut changes =
+                        protection::after_update(state, &state.services[id], &service);
+                    changes.push(Change::Put(Object::Service(Arc::new(service))));
+                    Some(changes)
+                }
                 Err(error) => {
                     refusal = Some(error);
                     None
@@ -210,8 +215,12 @@ impl Manager {
         if !self.store().read(|state| state.services.contains_key(id)) {
             return Err(not_found(ObjectKind::Service, id));
         }
-        let change = Change::Delete(ObjectKind::Service, id.to_owned());
-        self.store().propose(vec![change]).await.map_err(from_store).map(drop)
+        let removed = edit::change(self.store(), |state| {
+            let mut changes = protection::before_removal(state, state.services.get(id)?);
+            changes.push(Change::Delete(ObjectKind::Service, id.to_owned()));
+            Some(changes)
+        });
+        removed.await.map_err(from_store)
     }
 
     /// Streams the logs of tasks. The stream ends when all nodes have delivered their lines; its

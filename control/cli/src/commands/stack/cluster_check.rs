@@ -5,7 +5,7 @@ use crate::{
     client::Client,
     commands::bundle,
     error::{CliError, CliResult},
-    text::at,
+    text::{at, list},
 };
 use serde_json::{Value, json};
 
@@ -44,7 +44,7 @@ pub(super) async fn run(
         "Services": services,
         "WithRegistryAuth": plan.args.with_registry_auth,
     });
-    match client.post("/shoal/services/check", &deployment).await {
+    match client.post_json::<Value>("/shoal/services/check", &deployment).await {
         // An older daemon lacks the route. The leader still checks each change when it is made.
         Err(CliError::Daemon { message, .. }) if !message.starts_with(REJECTED) => {
             if plan.args.dry_run {
@@ -53,6 +53,14 @@ pub(super) async fn run(
                      reject it (the check needs Shoal 0.5): {message}"
                 );
             }
+            Ok(())
+        }
+        // A real deployment prints these with each service.
+        Ok(response) if plan.args.dry_run => {
+            list(&response, "/Warnings")
+                .iter()
+                .filter_map(Value::as_str)
+                .for_each(|it| eprintln!("{it}"));
             Ok(())
         }
         checked => checked.map(drop),

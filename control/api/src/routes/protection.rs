@@ -1,0 +1,44 @@
+//! Keeps the standby and backup labels that a client's specification lacks.
+use crate::{error::ApiError, params::Params};
+use shoal_access::STACK_LABEL;
+use shoal_cores::protection::{self, Omission};
+use shoal_model::{State, docker::ServiceSpec};
+
+/// A deployment and `service update --label-rm` use the same route. Docker's client and Shoal's send
+/// `registryAuthFrom` only when they have edited the present specification.
+pub(super) fn omission(params: &Params, spec: &ServiceSpec) -> Omission {
+    let is_in_stack = spec.labels.as_ref().is_some_and(|labels| labels.contains_key(STACK_LABEL));
+    if is_in_stack && params.get("registryAuthFrom").is_none() {
+        Omission::Keeps
+    } else {
+        Omission::Ends
+    }
+}
+
+/// Completes the specification, and returns the messages for the user.
+pub(super) fn carry(
+    state: &State,
+    present: Option<&ServiceSpec>,
+    spec: &mut ServiceSpec,
+    omission: Omission,
+) -> Result<Vec<String>, ApiError> {
+    let carried = protection::carry(state, present, spec, omission);
+    let messages = carried.map_err(|error| ApiError::bad(error.to_string()))?;
+    if !messages.is_empty() {
+        tracing::debug!(service = spec.name, ?omission, ?messages, "protection is kept or ended");
+    }
+    Ok(messages)
+}
+
+/// The messages for a rollback, in which the leader keeps the protection.
+pub(super) fn of_rollback(
+    state: &State,
+    present: &ServiceSpec,
+    previous: ServiceSpec,
+) -> Vec<String> {
+    let mut restored = protection::after_rollback(present, previous.clone());
+    if restored != previous {
+        return vec!["the rollback keeps the service's standby and backup labels".to_owned()];
+    }
+    carry(state, Some(present), &mut restored, Omission::Ends).unwrap_or_default()
+}
