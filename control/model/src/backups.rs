@@ -179,6 +179,8 @@ pub struct RestoreRequest {
     /// The name of another volume that gets the content.
     #[serde(rename = "As")]
     pub rename: Option<String>,
+    /// Leaves out the named volumes of the set, which were recovered from newer copies.
+    pub without_volumes: bool,
 }
 
 /// How far a job is.

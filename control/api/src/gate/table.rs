@@ -162,6 +162,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET /shoal/all/host", Readers, Nothing, All),
     route("GET /shoal/all/overlay", Readers, Nothing, All),
     route("GET /shoal/load", Readers, Nothing, All),
+    route("GET /shoal/copies", Readers, Nothing, Copies),
     route("GET /shoal/volume-copies", Readers, Nothing, Copies),
     route("GET /shoal/volume-moves", Readers, Nothing, Volumes),
     route("GET /shoal/standbys", Readers, Nothing, Volumes),

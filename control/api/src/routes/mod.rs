@@ -40,6 +40,7 @@ mod tasks;
 mod ui;
 mod unsupported;
 mod volume_archives;
+mod volume_recovery;
 mod volumes;
 
 use crate::{
@@ -84,6 +85,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(binds::routes())
         .merge(cluster_volumes::routes())
         .merge(backup_sets::routes())
+        .merge(volume_recovery::routes())
         .merge(volume_archives::routes())
         .merge(failover::routes())
         .merge(plugins::routes())

@@ -87,6 +87,13 @@ pub enum VolumeCommand {
         /// NODE
         node: String,
     },
+    /// List all copies of a volume, and recover it from the newest or a chosen one
+    Recover(VolumeRecover),
+    /// End the standby and backups that a volume has kept from a removed service
+    Unprotect {
+        /// VOLUME
+        volume: String,
+    },
     /// Go on with a volume's standby copy, and lose the writes since its last round
     Takeover {
         /// VOLUME
@@ -138,4 +145,23 @@ pub struct VolumeMove {
     /// End its move, or forget that it has failed
     #[arg(long, conflicts_with_all = ["node", "from", "bandwidth", "detach"])]
     pub cancel: bool,
+}
+
+/// `volume recover`.
+#[derive(Args, Clone, Debug, Default)]
+pub struct VolumeRecover {
+    /// VOLUME
+    pub volume: String,
+    /// Use this copy from the list, instead of the newest
+    #[arg(long, value_name = "COPY")]
+    pub from: Option<String>,
+    /// Only list the copies
+    #[arg(short, long, conflicts_with_all = ["from", "force"])]
+    pub list: bool,
+    /// Format the list with a Go template, or as json
+    #[arg(long, requires = "list")]
+    pub format: Option<String>,
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    pub force: bool,
 }

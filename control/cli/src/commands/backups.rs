@@ -1,12 +1,12 @@
 //! `backup`.
+mod recover;
 mod unnamed;
 
 use super::{
     container::copy,
-    each,
-    prune::confirm,
-    upload,
+    each, upload,
     volume_move::{draw_bar, patiently},
+    volume_recover,
 };
 use crate::{
     args::{BackupCommand, RelayMethod},
@@ -14,15 +14,15 @@ use crate::{
     error::{CliError, CliResult},
     output::put,
     table::Table,
-    text::{ago, at, escape, number, size, utc},
+    text::{ago, escape, size, utc},
 };
 use chrono::Utc;
 use hyper::Method;
 use serde_json::Value;
 use shoal_model::backups::{
-    Attempts, BackupOverview, Enable, Job, JobStatus, Part, RestoreRequest, Snapshot,
-    volume_and_service,
+    Attempts, BackupOverview, Enable, Job, JobStatus, RestoreRequest, Snapshot, volume_and_service,
 };
+use shoal_model::copies::{CopyKind, ListedCopy};
 use std::{
     collections::BTreeSet,
     io::{IsTerminal, stdin, stdout},
@@ -43,7 +43,13 @@ pub(super) async fn run(client: &Client, command: BackupCommand) -> CliResult<()
         BackupCommand::Relay { node, method, path } => {
             relay(&client.at_node(&node)?, method, &path).await
         }
-        BackupCommand::Disable => client.post_empty(&format!("{PATH}/disable")).await.map(drop),
+        BackupCommand::Disable => {
+            client.post_empty(&format!("{PATH}/disable")).await?;
+            eprintln!(
+                "WARNING: no volume is backed up any more. The snapshots stay in the repository."
+            );
+            Ok(())
+        }
         BackupCommand::Enable { repository, state, keep } => {
             let repository =
                 repository.read().map_err(|error| CliError::usage(error.to_string()))?;
@@ -55,9 +61,15 @@ pub(super) async fn run(client: &Client, command: BackupCommand) -> CliResult<()
         BackupCommand::Ls { name, shown, .. } => {
             snapshots(client, &name.unwrap_or_default(), shown.format.as_deref()).await
         }
-        BackupCommand::Recover { force, trial } => recover(client, force, trial).await,
+        BackupCommand::Recover { force, trial } => recover::run(client, force, trial).await,
         BackupCommand::Restore { volume: name, snapshot, node, rename } => {
-            follow(client, &Job::Restore(RestoreRequest { name, snapshot, node, rename })).await
+            if rename.is_none() && !name.starts_with('@') {
+                let is_used = |copy: &ListedCopy| copy.kind == CopyKind::Snapshot;
+                volume_recover::before_restore(client, volume_and_service(&name).0, is_used)
+                    .await?;
+            }
+            let request = RestoreRequest { name, snapshot, node, rename, without_volumes: false };
+            follow(client, &Job::Restore(request)).await
         }
         BackupCommand::Run { names } => back_up(client, names).await,
         BackupCommand::Test { names } => for_each(client, names, |name| Job::Test { name }).await,
@@ -183,7 +195,7 @@ async fn for_each(
 }
 
 /// The leader does the job, so Ctrl-C only ends the progress.
-async fn follow(client: &Client, job: &Job) -> CliResult<()> {
+pub(super) async fn follow(client: &Client, job: &Job) -> CliResult<()> {
     let begun: JobStatus = client.post_json(&format!("{PATH}/jobs"), job).await?;
     let (path, mut printed) = (format!("{PATH}/jobs/{}", begun.id), Instant::now());
     let ask = async || match client.get::<JobStatus>(&path).await {
@@ -201,57 +213,6 @@ async fn follow(client: &Client, job: &Job) -> CliResult<()> {
         if !stdout().is_terminal() && printed.elapsed() > LINE_INTERVAL {
             println!("{} so far", size(done as i64));
             printed = Instant::now();
-        }
-    }
-}
-
-async fn recover(client: &Client, force: bool, trial: bool) -> CliResult<()> {
-    let nodes: Vec<Value> = client.get("/nodes").await?;
-    let (ready, gone): (Vec<Value>, Vec<Value>) =
-        nodes.into_iter().partition(|it| at(it, "/Status/State") == "ready");
-    let lost = overview(client).await?.series.into_iter().filter(|one| one.lost);
-    let lost = Vec::from_iter(lost.map(|one| one.name));
-    let host = |node: &Value| at(node, "/Description/Hostname").to_owned();
-    let listed =
-        |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    let warning = format!(
-        "These nodes are not ready, and will be removed: {}.\nThese volumes will go back to their last backups: {}.",
-        listed(&Vec::from_iter(gone.iter().map(host))),
-        listed(&lost)
-    );
-    confirm(force, &warning)?;
-    for node in &gone {
-        if let Some(successor) = ready.iter().find(|other| host(other) == host(node)) {
-            inherit_labels(client, at(successor, "/ID"), node).await?;
-        }
-        client.delete(&format!("/nodes/{}?force=1", at(node, "/ID"))).await?;
-        println!("The former {} is removed.", host(node));
-    }
-    let lost = Vec::from_iter(lost.into_iter().filter(|name| Part::of(name).is_volume()));
-    each(&lost, async |name| {
-        // Two services may share the volume that was just restored.
-        if overview(client).await?.series.iter().any(|one| one.name == name && one.lost) {
-            let request = RestoreRequest { name: name.to_owned(), ..RestoreRequest::default() };
-            follow(client, &Job::Restore(request)).await?;
-        }
-        Ok(())
-    })
-    .await?;
-    unnamed::recover(client).await?;
-    if trial { Ok(()) } else { enable(client, &Enable::default()).await }
-}
-
-/// The services' constraints need them.
-async fn inherit_labels(client: &Client, id: &str, former: &Value) -> CliResult<()> {
-    loop {
-        let mut node: Value = client.get(&format!("/nodes/{id}")).await?;
-        for (key, value) in former["Spec"]["Labels"].as_object().into_iter().flatten() {
-            node["Spec"]["Labels"][key] = value.clone();
-        }
-        let path = format!("/nodes/{id}/update?version={}", number(&node, "/Version/Index"));
-        match client.post(&path, &node["Spec"]).await {
-            Err(error) if error.is_out_of_sequence() => sleep(POLL_INTERVAL).await,
-            other => return other.map(drop),
         }
     }
 }

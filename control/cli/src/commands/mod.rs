@@ -73,6 +73,7 @@ mod volume;
 mod volume_backup;
 mod volume_copies;
 mod volume_move;
+mod volume_recover;
 
 pub(crate) use top::Order;
 

@@ -1,7 +1,7 @@
 //! `volume`.
 use super::{
     current_volumes, each, filters, format_of, inspect, pairs, prune, volume_backup, volume_copies,
-    volume_move,
+    volume_move, volume_recover,
 };
 use crate::{
     args::{Listing, VolumeCommand, VolumeCreate},
@@ -11,6 +11,7 @@ use crate::{
     text::{at, escape, labels, list, number, sort_by_name, total_size},
 };
 use serde_json::{Value, json};
+use shoal_model::copies::{CopyKind, ListedCopy};
 
 pub(crate) async fn run(client: &Client, command: VolumeCommand) -> CliResult<()> {
     match command {
@@ -27,17 +28,38 @@ pub(crate) async fn run(client: &Client, command: VolumeCommand) -> CliResult<()
                 .await
         }
         VolumeCommand::Restore { volume, input, node, trial } => {
+            if trial.is_none() {
+                volume_recover::before_restore(client, &volume, |_| false).await?;
+            }
             volume_backup::restore(client, &volume, node.as_deref(), input.as_deref(), trial).await
         }
         VolumeCommand::Takeover { volume, force } => {
+            volume_recover::mention_newest(client, &volume, |it| it.kind == CopyKind::Standby)
+                .await;
             super::takeover::run(client, &volume, force).await
+        }
+        VolumeCommand::Recover(asked) => volume_recover::run(client, &asked).await,
+        VolumeCommand::Unprotect { volume } => {
+            client.post_empty(&format!("/shoal/copies/{}/unprotect", escape(&volume))).await?;
+            println!(
+                "{volume} no longer has the standby and backups of its former service. Its snapshots stay."
+            );
+            Ok(())
         }
         VolumeCommand::Where => current_volumes::list(client).await,
         VolumeCommand::Use { volume, node } => {
+            let is_chosen = |it: &ListedCopy| {
+                it.stored_as == volume && [&it.node, &it.node_id].contains(&&node)
+            };
+            volume_recover::mention_newest(client, &volume, is_chosen).await;
             current_volumes::choose(client, &volume, &node).await
         }
         VolumeCommand::StartEmpty { volumes } => {
-            each(&volumes, async |volume| current_volumes::start_empty(client, volume).await).await
+            each(&volumes, async |volume| {
+                volume_recover::mention_newest(client, volume, |_| false).await;
+                current_volumes::start_empty(client, volume).await
+            })
+            .await
         }
         VolumeCommand::Prune { prune, old: false } => prune::volumes(client, &prune).await,
         VolumeCommand::Prune { prune, .. } => volume_copies::prune(client, &prune).await,

@@ -78,6 +78,11 @@ pub(super) async fn list(client: &Client, listing: &Listing) -> CliResult<()> {
 pub(super) async fn prune(client: &Client, prune: &PruneAll) -> CliResult<()> {
     let mut old = selected(all(client, true).await?, &prune.filter)?;
     old.retain(|copy| copy.state == "old");
+    let has_filter = |key: &str| prune.filter.iter().any(|filter| filter.starts_with(key));
+    let are_named = has_filter("name=") && has_filter("node=");
+    if !are_named && !old.is_empty() {
+        spare_newer(client, &mut old).await?;
+    }
     let names: String =
         old.iter().map(|copy| format!("  {} on {}\n", copy.name, copy.node)).collect();
     let question = format!(
@@ -101,4 +106,20 @@ pub(super) async fn prune(client: &Client, prune: &PruneAll) -> CliResult<()> {
     }
     println!("Total reclaimed space: {}", total_size(freed as i64));
     outcome
+}
+
+/// Takes the copies out of a prune that only the operator can judge.
+async fn spare_newer(client: &Client, old: &mut Vec<VolumeCopy>) -> CliResult<()> {
+    let mut listed = super::volume_recover::all(client, true).await?;
+    listed.retain(|copy| copy.newer);
+    let is_newer = |copy: &mut VolumeCopy| {
+        listed.iter().any(|it| it.name == copy.name && it.node_id == copy.node_id)
+    };
+    for VolumeCopy { name, node, .. } in old.extract_if(.., is_newer) {
+        eprintln!(
+            "WARNING: {name} on {node} is kept, because it may have writes that the current copy lacks; \
+             to remove it: `shoal volume prune --old --filter name={name} --filter node={node}`"
+        );
+    }
+    Ok(())
 }

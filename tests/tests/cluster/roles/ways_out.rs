@@ -117,7 +117,7 @@ pub(super) fn are_closed(cluster: &Cluster, own: &str) {
 pub(super) fn nothing_of_the_blog_is_shown(node: &Node) {
     sh(node, "shoal service create -d --name blog_stuck --constraint node.hostname==none web:1");
     let lists = "services tasks networks secrets configs containers/json?all=1 shoal/status shoal/balancers \
-        shoal/requests shoal/all/connections shoal/volume-copies shoal/volume-moves shoal/standbys \
+        shoal/requests shoal/all/connections shoal/copies shoal/volume-copies shoal/volume-moves shoal/standbys \
         shoal/backups shoal/http/routes shoal/schedules nodes info shoal/load shoal/all/overlay";
     let all = |more: &str| format!("for path in {lists}; do api /$path -f {more}; echo; done");
     let for_admin =

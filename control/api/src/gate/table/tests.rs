@@ -11,6 +11,7 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/audit /shoal/backup /shoal/backups/jobs/{} /shoal/backups/program \
          /shoal/backups/snapshots /shoal/balancer /shoal/balancer/{} /shoal/bans /shoal/connections \
          /shoal/build-contexts/{} /shoal/volumes/{}/set/archive \
+         /shoal/copies/{}/recovery \
          /shoal/current-volumes /shoal/docker-user-rules /shoal/format /shoal/guest-nodes /shoal/guests \
          /shoal/host /shoal/http /shoal/nodes/{}/docker-user-rules /shoal/nodes/{}/volumes \
          /shoal/policy/observation/{} \
@@ -29,6 +30,7 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/backups/jobs /shoal/bans /shoal/bans/lift /shoal/current-volumes/{}/start-empty \
          /shoal/current-volumes/{}/use /shoal/format /shoal/guests /shoal/host-check /shoal/http \
          /shoal/http/certificates /shoal/image-fetches/{*} /shoal/volumes/{}/set /shoal/volumes/{}/set/install \
+         /shoal/copies/{}/unprotect /shoal/volumes/reinstate \
          /shoal/binds/keep /shoal/node-binds/keep /shoal/node-binds/report /shoal/node-binds/seed-preview \
          /shoal/standbys/{}/takeover /shoal/tokens /shoal/volume-moves/{}",
     ),

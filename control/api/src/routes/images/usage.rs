@@ -9,7 +9,7 @@ use crate::{
     routes::{build, containers, ok, volumes},
 };
 use axum::{Extension, extract::State};
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, SubsecRound as _, Utc};
 use serde_json::{Value, json};
 use shoal_common::spawn_blocking;
 use shoal_containers::{ContainerInfo, RuntimeError};
@@ -154,15 +154,17 @@ fn volume_usage(volume: &VolumeInfo, with_times: bool) -> Value {
         let born = fs::metadata(&volume.mountpoint).and_then(|data| data.created());
         let born = born.map(|time| json!(DateTime::<Utc>::from(time).to_rfc3339()));
         shown["UsageData"]["CreatedAt"] = born.unwrap_or_else(|_| shown["CreatedAt"].clone());
-        let written = written.and_then(|seconds| DateTime::from_timestamp(seconds, 0));
-        shown["UsageData"]["WrittenAt"] = json!(written.map(|time| time.to_rfc3339()));
+        shown["UsageData"]["WrittenAt"] =
+            json!(written.map(|time| time.trunc_subsecs(0).to_rfc3339()));
+        shown["UsageData"]["WrittenNano"] =
+            json!(written.and_then(|time| time.timestamp_nanos_opt()));
     }
     shown
 }
 
-/// Bytes of all files below a directory, and their latest time of modification in seconds since the
-/// epoch. A file with several names counts once.
-fn directory_usage(directory: &Path) -> io::Result<(u64, Option<i64>)> {
+/// Bytes of all files below a directory, and their latest time of modification. A file with
+/// several names counts once.
+fn directory_usage(directory: &Path) -> io::Result<(u64, Option<DateTime<Utc>>)> {
     let (mut size, mut written, mut seen) = (0, None, BTreeSet::new());
     let mut directories = vec![directory.to_owned()];
     while let Some(next) = directories.pop() {
@@ -182,7 +184,8 @@ fn directory_usage(directory: &Path) -> io::Result<(u64, Option<i64>)> {
                 directories.push(entry.path());
             } else if metadata.nlink() == 1 || seen.insert((metadata.dev(), metadata.ino())) {
                 size += metadata.len();
-                written = written.max(Some(metadata.mtime()));
+                let nanos = metadata.mtime_nsec().try_into().unwrap_or(0);
+                written = written.max(DateTime::from_timestamp(metadata.mtime(), nanos));
             }
         }
     }

@@ -3,12 +3,15 @@
 use super::{POLL_INTERVAL, follow, overview};
 use crate::{
     client::Client,
-    commands::{each, filters, service::scale},
+    commands::{each, filters, service::scale, volume_recover},
     error::CliResult,
     text::{at, escape, number},
 };
 use serde_json::Value;
-use shoal_model::backups::{Job, Part, RestoreRequest, volume_and_service};
+use shoal_model::{
+    backups::{Job, Part, RestoreRequest, volume_and_service},
+    copies::CopyKind,
+};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{sleep, timeout};
 
@@ -53,7 +56,12 @@ async fn recover_service(client: &Client, name: &str, lost: &[&str]) -> CliResul
     for series in lost {
         // It may have been in the set that was just restored.
         if overview(client).await?.series.iter().any(|one| one.name == *series && one.lost) {
-            let request = RestoreRequest { name: (*series).to_owned(), ..Default::default() };
+            let request = RestoreRequest {
+                name: (*series).to_owned(),
+                node: node_with_volumes(client, name).await?,
+                without_volumes: true,
+                ..Default::default()
+            };
             follow(client, &Job::Restore(request)).await?;
         }
     }
@@ -61,6 +69,15 @@ async fn recover_service(client: &Client, name: &str, lost: &[&str]) -> CliResul
         scale(client, &[format!("{name}={replicas}")], true).await?;
     }
     Ok(())
+}
+
+/// The node to which the service's volumes were recovered, unless its replicas have several.
+async fn node_with_volumes(client: &Client, service: &str) -> CliResult<Option<String>> {
+    let mut copies = volume_recover::all(client, false).await?;
+    copies.retain(|copy| copy.kind == CopyKind::Current && copy.unavailable.is_none());
+    copies.retain(|copy| copy.services.iter().any(|name| name == service));
+    let mut nodes = BTreeSet::from_iter(copies.into_iter().map(|copy| copy.node_id));
+    Ok(if nodes.len() == 1 { nodes.pop_first() } else { None })
 }
 
 async fn stopped(client: &Client, service: &str) -> CliResult<()> {

@@ -6,7 +6,7 @@ use super::{
 use crate::{clock, edit};
 use shoal_cores::{
     backups::{self, Plan, Step, choose_snapshot},
-    utc,
+    copies, utc,
 };
 use shoal_labels::ANONYMOUS;
 use shoal_model::{
@@ -25,10 +25,14 @@ impl Runner {
         let all = self.snapshots().await?;
         let id = request.snapshot.as_deref();
         let chosen = choose_snapshot(all.clone(), &request.name, id, self.cluster())?;
-        let set = match request.rename {
+        let mut set = match request.rename {
             Some(_) => vec![chosen],
             None => backups::with_siblings(&all, &chosen),
         };
+        if request.without_volumes {
+            let is_volume = |sibling: &mut Snapshot| Part::of(&sibling.series).is_volume();
+            set.extract_if(1.., is_volume).for_each(drop);
+        }
         let plan = store.read(|state| backups::plan(state, &set, request))?;
         tracing::debug!(?plan, "restoring a set");
         let there = RestoreRequest { node: Some(plan.node.clone()), ..request.clone() };
@@ -133,7 +137,8 @@ impl Runner {
         if let Some(volume) = step.claimed() {
             // The node with the newer data may have come back meanwhile.
             let target = store.read(|state| backups::target(state, series, there));
-            if target.is_ok_and(|target| target.replaces_lost) {
+            let is_in_place = store.read(|state| copies::is_only_current(state, volume, node));
+            if is_in_place || target.is_ok_and(|target| target.replaces_lost) {
                 self.manager.choose_volume(volume, Some(node)).await?;
             }
             let is_elsewhere = store.read(|state| {

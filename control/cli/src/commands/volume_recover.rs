@@ -1,0 +1,183 @@
+//! `volume recover`, and the look at a volume's copies before another command replaces one.
+use super::{backups, current_volumes, prune::confirm, takeover};
+use crate::{
+    args::VolumeRecover,
+    client::Client,
+    error::{CliError, CliResult},
+    table::Table,
+    text::{escape, size, utc},
+};
+use shoal_model::{
+    backups::{Job, RestoreRequest},
+    copies::{CopyKind, CopyList, ListedCopy, Recovery, RecoveryPlan},
+};
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+const PATH: &str = "/shoal/copies";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long nodes may take to report their standby copies to a new leader.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) async fn run(client: &Client, asked: &VolumeRecover) -> CliResult<()> {
+    let volume = &asked.volume;
+    wait_for_reports(client, volume).await?;
+    let from = escape(asked.from.as_deref().unwrap_or_default());
+    let recovery: Recovery =
+        client.get(&format!("{PATH}/{}/recovery?from={from}", escape(volume))).await?;
+    recovery.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+    if recovery.list.copies.is_empty() {
+        return Err(CliError::usage(format!("the cluster knows of no copy of volume {volume}")));
+    }
+    table(&recovery.list).print_as(asked.format.as_deref())?;
+    if asked.list {
+        return Ok(());
+    }
+    if let Some(error) = recovery.error {
+        return Err(CliError::usage(format!("cannot recover {volume}: {error}")));
+    }
+    let Some(plan) = recovery.plan else {
+        println!(
+            "The current copy of {volume} is available. To use another one, name it with --from."
+        );
+        return Ok(());
+    };
+    println!("Recovering {volume} from {}.", dated(&plan.source));
+    plan.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+    carry_out(client, &plan, asked.force).await
+}
+
+async fn carry_out(client: &Client, plan: &RecoveryPlan, force: bool) -> CliResult<()> {
+    let source = &plan.source;
+    if source.kind == CopyKind::Standby {
+        return takeover::run(client, &source.name, force).await;
+    }
+    confirm(
+        force,
+        "Tasks will continue without the writes that this copy lacks. No copy is deleted.",
+    )?;
+    if source.kind == CopyKind::Snapshot {
+        let request = RestoreRequest {
+            name: source.stored_as.clone(),
+            snapshot: Some(source.id.clone()),
+            ..RestoreRequest::default()
+        };
+        before_restore(client, &source.name, |_| true).await?;
+        return backups::follow(client, &Job::Restore(request)).await;
+    }
+    if !plan.reinstated.is_empty() {
+        let node = client.at_node(&source.node_id)?;
+        let replaced: Vec<String> =
+            match node.post_json("/shoal/volumes/reinstate", &plan.reinstated).await {
+                Err(error) if error.is_not_found() => {
+                    return Err(CliError::io(
+                        format!("{} needs Shoal 0.5 and that copy", source.node),
+                        error,
+                    ));
+                }
+                response => response?,
+            };
+        for kept in replaced {
+            println!("The former content is the volume {kept} on {}.", source.node);
+        }
+    }
+    for volume in &plan.chosen {
+        current_volumes::choose(client, volume, &source.node_id).await?;
+    }
+    Ok(())
+}
+
+/// An empty name stands for all volumes.
+pub(super) async fn wait_for_reports(client: &Client, volume: &str) -> CliResult<()> {
+    let began = Instant::now();
+    while !copies_of(client, volume).await?.awaited.is_empty() && began.elapsed() < REPORT_TIMEOUT {
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+pub(super) async fn copies_of(client: &Client, volume: &str) -> CliResult<CopyList> {
+    client.get(&format!("{PATH}?name={}", escape(volume))).await
+}
+
+/// The copies of all volumes. A daemon of an earlier version lists none.
+pub(super) async fn all(client: &Client, measured: bool) -> CliResult<Vec<ListedCopy>> {
+    match client.get::<CopyList>(&format!("{PATH}?size={measured}")).await {
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        list => Ok(list?.copies),
+    }
+}
+
+/// Warns if the current copy is lost, and the command does not use the newest of the others. Workers
+/// and earlier versions have no list; the command itself reports any other error.
+pub(super) async fn mention_newest(
+    client: &Client,
+    volume: &str,
+    is_used: impl Fn(&ListedCopy) -> bool,
+) {
+    if !copies_of(client, volume).await.is_ok_and(|list| list.replacement().is_some()) {
+        return;
+    }
+    let measured = format!("{PATH}?name={}&size=1", escape(volume));
+    let list: CopyList = client.get(&measured).await.unwrap_or_default();
+    if let Some(newest) = list.replacement().filter(|newest| !is_used(newest)) {
+        eprintln!(
+            "WARNING: the newest copy of {volume} is {}, which this command does not use. It is \
+             kept: see `shoal volume recover --list {volume}`",
+            dated(newest)
+        );
+    }
+}
+
+/// The same for a restore, which is rejected if the next round would overwrite the standby's copy.
+pub(super) async fn before_restore(
+    client: &Client,
+    volume: &str,
+    is_used: impl Fn(&ListedCopy) -> bool,
+) -> CliResult<()> {
+    let list = copies_of(client, volume).await.unwrap_or_default();
+    if let Some(standby) = list.replacement().filter(|newest| newest.overwritable) {
+        return Err(CliError::usage(format!(
+            "{} is the newest copy of {volume}, and a node with an earlier version could overwrite it \
+             after a restore: run `shoal volume recover {volume}`, or upgrade the nodes first",
+            dated(standby)
+        )));
+    }
+    mention_newest(client, volume, is_used).await;
+    Ok(())
+}
+
+fn dated(copy: &ListedCopy) -> String {
+    copy.time.map_or_else(|| copy.to_string(), |time| format!("{copy} ({})", utc(time)))
+}
+
+fn table(list: &CopyList) -> Table {
+    let columns = [
+        ("COPY", "ID"),
+        ("KIND", "Kind"),
+        ("PLACE", "Place"),
+        ("TIME", "Time"),
+        ("SIZE", "Size"),
+        ("NOTE", "Note"),
+    ];
+    let mut table = Table::of(&columns, &[]);
+    let newest = list.replacement();
+    for copy in &list.copies {
+        let note = match &copy.unavailable {
+            Some(why) => why,
+            None if Some(copy) == newest => "newest available",
+            None if copy.newer => "may have writes that the current copy lacks",
+            None => "",
+        };
+        let place = if copy.kind == CopyKind::Snapshot { "repository" } else { &copy.node };
+        table.row(vec![
+            if copy.id.is_empty() { "-".to_owned() } else { copy.id.clone() },
+            copy.kind.to_string(),
+            place.to_owned(),
+            copy.time.map_or("N/A".to_owned(), utc),
+            copy.size.map_or("N/A".to_owned(), |bytes| size(bytes as i64)),
+            note.to_owned(),
+        ]);
+    }
+    table
+}
