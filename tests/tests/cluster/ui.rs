@@ -261,6 +261,7 @@ fn a_volume_has_its_standby_and_its_backup(browser: &mut Browser, node: &Node) {
         "cell('volumes', 'shop_rows', 'Standby') === 'none' && cell('volumes', 'shop_rows', 'Last backup') === 'never'",
         r"/^node\d\s+copied/.test(cell('volumes', 'letters', 'Standby'))",
         "['Last backup', 'Last tested restore'].every((one) => cell('volumes', 'letters', one).endsWith(' ago'))",
+        "cell('copies', 'letters', 'Kind') === 'standby' && cell('copies', 'letters', 'Size').endsWith('B')",
     ] {
         browser.sees("volumes", condition);
     }

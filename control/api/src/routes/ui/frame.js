@@ -24,7 +24,7 @@ export const VIEWS = new Map(Object.entries({
   stacks: { title: 'Stacks', draw: stacks, needs: ['services'] },
   stack: { tab: 'stacks', draw: stack, needs: ['services'] },
   routes: { title: 'Routes', draw: routes, needs: ['routes'], objects: found(isAboutRoutes) },
-  volumes: { title: 'Volumes', draw: volumes, needs: ['volumes', 'moves', 'standbys', 'backups', 'sizes'], objects: found(isAboutVolumes) },
+  volumes: { title: 'Volumes', draw: volumes, needs: ['volumes', 'copies', 'moves', 'standbys', 'backups', 'sizes'], objects: found(isAboutVolumes) },
   schedules: { title: 'Schedules', draw: schedules, needs: ['schedules'], objects: found(isAboutSchedules) },
   nodes: { title: 'Nodes', draw: nodes, needs: OF_NODES, objects: found(isAboutNodes) },
   node: { tab: 'nodes', draw: nodes, needs: OF_NODES },

@@ -24,6 +24,7 @@ const SOURCES = {
   routes: { path: 'shoal/http/routes', pause: LONG_PAUSE },
   schedules: { path: 'shoal/schedules' },
   moves: { path: 'shoal/volume-moves' },
+  copies: { path: 'shoal/copies', pause: LONG_PAUSE },
   standbys: { path: 'shoal/standbys' },
   backups: { path: 'shoal/backups', pause: LONG_PAUSE },
   // Nodes walk through all files for this.

@@ -3,7 +3,7 @@ import { fromNow, size, utc } from '../format.js';
 import { worstFirst } from '../model.js';
 import { badge, card, detail, findings, joined, link, note, prose, serviceLink, table } from '../parts.js';
 
-export const isAboutVolumes = (finding) => /^(volume|move|standby|takeover|backup)/.test(finding.Fault);
+export const isAboutVolumes = (finding) => /^(volume|move|standby|takeover|backup|protection|copy)/.test(finding.Fault);
 
 export function volumes(page) {
   const keyOf = (copy) => `${copy.Name} ${copy.NodeID}`;
@@ -33,7 +33,27 @@ export function volumes(page) {
       ['Created', time('CreatedAt')],
       ['Last written', time('WrittenAt')],
     ]), note('Sizes and times are read every five minutes.')),
+    recoverable(page, measured),
   ];
+}
+
+// The list that `shoal volume recover` chooses from, without the copies that tasks use.
+function recoverable(page, measured) {
+  const rows = (page.data.copies?.Copies ?? [])
+    .filter((copy) => !['current', 'local'].includes(copy.Kind) && page.matches(copy.Name, copy.Node, ...copy.Services))
+    .map((copy) => {
+      const files = measured.get(`${copy.StoredAs} ${copy.NodeID}`) ?? {};
+      const time = copy.TimeNano ? copy.TimeNano / 1e6 : Date.parse(files.WrittenAt) || null;
+      return { ...copy, key: `${copy.Name} ${copy.Kind} ${copy.StoredAs} ${copy.NodeID}`, time, bytes: copy.Size ?? files.Size };
+    })
+    .sort((a, b) => a.Name.localeCompare(b.Name) || b.time - a.time);
+  return rows.length > 0 && card('Copies to recover from', table('copies', rows, [
+    ['Volume', (copy) => copy.Name],
+    ['Kind', ({ Kind, Unavailable }) => [badge({ tone: Unavailable ? 'idle' : 'good', state: Kind }), Unavailable && detail(Unavailable)]],
+    ['Place', ({ Node, Kind, StoredAs }) => [Node ? link('node', Node) : 'repository', Kind === 'kept' && detail(StoredAs)]],
+    ['Time', ({ time }) => time && utc(time)],
+    ['Size', ({ bytes }) => typeof bytes === 'number' && size(bytes)],
+  ]), note(prose('`shoal volume recover VOLUME` also lists the earlier snapshots.')));
 }
 
 function standby({ data, now }, { Name, Node }) {
