@@ -19,6 +19,7 @@ mod log;
 mod manager;
 mod net;
 mod node;
+mod operator;
 mod phases;
 pub mod release;
 mod rng;
@@ -57,6 +58,9 @@ pub fn simulate(seed: u64, print: bool) -> Outcome {
     if seed & FAILOVER != 0 {
         return failover::simulate(seed, print);
     }
+    if seed & OPERATOR != 0 {
+        return operator::simulate(seed, print);
+    }
     let mut world = World::new(seed, print);
     let violation = world.run();
     Outcome { seed, trace: world.trace.hash(), violation, stats: world.stats.clone() }
@@ -69,9 +73,10 @@ pub fn report(outcome: &Outcome) -> String {
         Some(violation) => (violation.invariant, violation.text.as_str()),
         None => ("nothing", "all invariants hold"),
     };
-    let seed = match seed & (VOLUMES | FAILOVER) {
+    let seed = match seed & (VOLUMES | FAILOVER | OPERATOR) {
         VOLUMES => format!("volumes:{}", seed ^ VOLUMES),
         FAILOVER => format!("failover:{}", seed ^ FAILOVER),
+        OPERATOR => format!("operator:{}", seed ^ OPERATOR),
         _ => seed.to_string(),
     };
     format!(
@@ -97,13 +102,17 @@ pub const VOLUMES: u64 = 1 << 60;
 /// This bit makes a seed with standby copies, backups, alerts and a floating address.
 pub const FAILOVER: u64 = 1 << 59;
 
+/// This bit makes a seed in which an operator runs random commands on protected volumes.
+pub const OPERATOR: u64 = 1 << 58;
+
 /// The number of a seed without its bits.
 pub(crate) fn number_of(seed: u64) -> u64 {
-    seed & !(PLAIN | EARLIER | FORMER | VOLUMES | FAILOVER)
+    seed & !(PLAIN | EARLIER | FORMER | VOLUMES | FAILOVER | OPERATOR)
 }
 
 /// Seeds that have found a fault. `plain:` stands for [`PLAIN`], `earlier:` for [`EARLIER`],
-/// `former:` for [`FORMER`], `volumes:` for [`VOLUMES`], `failover:` for [`FAILOVER`].
+/// `former:` for [`FORMER`], `volumes:` for [`VOLUMES`], `failover:` for [`FAILOVER`],
+/// `operator:` for [`OPERATOR`].
 pub fn saved_seeds() -> Vec<u64> {
     let lines = include_str!("../seeds.txt").lines();
     lines.filter_map(|line| parse_seed(line.split_whitespace().next()?)).collect()
@@ -117,6 +126,7 @@ pub fn parse_seed(word: &str) -> Option<u64> {
         Some(("former", number)) => (FORMER, number),
         Some(("volumes", number)) => (VOLUMES, number),
         Some(("failover", number)) => (FAILOVER, number),
+        Some(("operator", number)) => (OPERATOR, number),
         Some(_) => return None,
         None => (0, word),
     };

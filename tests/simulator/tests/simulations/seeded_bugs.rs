@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use shoal_common::effort::short_or_long;
 use shoal_model::bugs::{Bug, with};
-use shoal_simulator::{FAILOVER, Outcome, VOLUMES, report, simulate, simulate_many};
+use shoal_simulator::{FAILOVER, OPERATOR, Outcome, VOLUMES, report, simulate, simulate_many};
 use std::{
     collections::BTreeSet,
     io::{Write as _, stderr},
@@ -73,6 +73,10 @@ const PROOFS: &[Proof] = &[
     Proof(Bug::TakeOverWithoutLease, &["leases"], 60, FAILOVER | 1),
     Proof(Bug::ReleaseOldWriter, &["leases"], 60, FAILOVER | 1),
     Proof(Bug::KeepMovedAddress, &["holders"], 60, FAILOVER | 1),
+    Proof(Bug::FollowReplacedContent, &["copies"], 60, OPERATOR | 5),
+    Proof(Bug::DropProtection, &["protection"], 60, OPERATOR | 1),
+    Proof(Bug::CopyOneService, &["together"], 60, OPERATOR | 1),
+    Proof(Bug::PruneNewerCopy, &["copies"], 60, OPERATOR | 1),
 ];
 
 /// The recorded seed if it still finds the bug, else the first one that does. A long run always
@@ -81,7 +85,7 @@ fn find(Proof(bug, invariants, budget, recorded): &Proof) -> Option<Outcome> {
     let is_due = |outcome: &Outcome| {
         outcome.violation.as_ref().is_some_and(|found| invariants.contains(&found.invariant))
     };
-    let run = |seed: u64| simulate(seed | (recorded & (VOLUMES | FAILOVER)), false);
+    let run = |seed: u64| simulate(seed | (recorded & (VOLUMES | FAILOVER | OPERATOR)), false);
     with(*bug, || {
         let recorded = short_or_long(Some(*recorded), None).map(run).filter(is_due);
         recorded.or_else(|| (1..=*budget).map(run).find(|outcome| outcome.violation.is_some()))
@@ -129,7 +133,7 @@ fn every_seeded_bug_is_found_by_its_invariant_within_its_budget_and_nothing_is_w
     let most = PROOFS.iter().map(|p| p.2).max().unwrap_or(0);
     let seeds = short_or_long(
         seeds.into_inner(),
-        (1..=most).flat_map(|n| [n, n | VOLUMES, n | FAILOVER]).collect(),
+        (1..=most).flat_map(|n| [n, n | VOLUMES, n | FAILOVER, n | OPERATOR]).collect(),
     );
     let campaign = simulate_many(seeds.into_iter(), THREADS, usize::MAX, |_| true);
     let reports: Vec<String> = campaign.failures.iter().map(report).collect();

@@ -8,8 +8,8 @@ use shoal_model::{
 use std::collections::BTreeMap;
 
 impl World {
-    /// Objects of a new cluster that all hosts have joined.
-    pub(in crate::manager) fn found(&mut self) -> Vec<Change> {
+    /// Objects of a new cluster without nodes.
+    pub(crate) fn first_objects(&self) -> Vec<Change> {
         let pool = |text: &str| text.parse().expect("a constant");
         let mut spec = docker::SwarmSpec::default();
         spec.orchestration.get_or_insert_default().task_history_retention_limit =
@@ -41,10 +41,15 @@ impl World {
             subnet: pool("10.255.0.0/24"),
             subnet6: None,
         };
-        let mut changes = vec![
+        vec![
             Change::Put(Object::Cluster(Box::new(cluster))),
             Change::Put(Object::Network(Box::new(ingress))),
-        ];
+        ]
+    }
+
+    /// Objects of a new cluster that all hosts have joined.
+    pub(in crate::manager) fn found(&mut self) -> Vec<Change> {
+        let mut changes = self.first_objects();
         for host in 0..self.config.hosts {
             let id = self.agents[host].node_id.clone();
             changes.push(Change::Put(Object::Node(Box::new(self.new_node(host, id)))));
