@@ -9,12 +9,13 @@ use std::{
     thread,
 };
 
-/// Starts the server that is mounted at `/pg`, with this machine's libraries.
+/// Starts the server that is mounted at `/pg`, with this machine's libraries. `WAL` may name another
+/// directory for its log.
 const SERVER: &str = r#"set -e; bin=$(echo /pg/usr/lib/postgresql/*/bin)
-    echo postgres:x:999:999::/:/bin/sh >>/etc/passwd; chown 999 /data
+    echo postgres:x:999:999::/:/bin/sh >>/etc/passwd; chown 999 /data $WAL
     as="/usr/bin/setpriv --reuid=999 --regid=999 --clear-groups"
     if [ ! -e /data/db ]; then
-        $as $bin/initdb -D /data/db --no-sync -A trust >/dev/null
+        $as $bin/initdb -D /data/db ${WAL:+-X $WAL/log} --no-sync -A trust >/dev/null
         echo host all all all trust >>/data/db/pg_hba.conf
     fi
     exec $as $bin/postgres -D /data/db -h '*' -k '' -c jit=off"#;
@@ -40,7 +41,7 @@ impl<'a> Postgres<'a> {
         Ok(Postgres { cluster, root, programs: version?.path().join("bin"), entrance: 0 })
     }
 
-    /// Lets the clients connect to this node.
+    /// Lets the clients, and Docker's client, connect to this node.
     pub fn through(self, entrance: usize) -> Self {
         Postgres { entrance, ..self }
     }
@@ -60,7 +61,7 @@ impl<'a> Postgres<'a> {
         };
         let fixed = "service create -d --name db -p 5432:5432 --mount src=rows,dst=/data \
                      --stop-signal SIGINT --restart-delay 1s";
-        let mut docker = self.cluster.node(0).docker_command();
+        let mut docker = self.cluster.node(self.entrance).docker_command();
         docker.args(fixed.split(' ')).args(flags.split_whitespace()).args(binds.map(bind));
         Outcome::of(docker.args([WEB_IMAGE, "/bin/sh", "-c", SERVER]))?.ok().map(drop)
     }

@@ -5,6 +5,7 @@ mod addresses;
 mod alerts;
 mod backups;
 mod logs;
+mod recovery;
 mod standby;
 
 use crate::{

@@ -22,6 +22,7 @@ pub(super) const LOOKS: &[&str] = &[
     "shoal status",
     "shoal swarm unlock-key",
     "shoal volume ls --cluster",
+    "shoal volume recover --list ",
     "shoal volume where",
 ];
 

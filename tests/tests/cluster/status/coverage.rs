@@ -7,7 +7,8 @@ use std::{
 };
 
 /// Files with remedies, besides those that name a `Severity`.
-const WITH_REMEDIES: [&str; 4] = [
+const WITH_REMEDIES: [&str; 5] = [
+    "cores/src/copies/advice.rs",
     "cores/src/diagnosis/",
     "cores/src/volumes/generations.rs",
     "cores/src/volumes/placement.rs",

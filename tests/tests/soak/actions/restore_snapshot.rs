@@ -18,11 +18,13 @@ pub(super) fn run(world: &World, dice: &mut Dice) -> anyhow::Result<()> {
         Ok(world.get("/shoal/backups")?["Series"][0]["History"]["Backup"]["SucceededNano"]
             .is_number())
     })?;
-    rewind(
-        world,
-        begin,
-        &format!("backup restore --node {} rows", crate::world::name(world.home()?)),
-    )?;
+    let restore = if dice.pick(&[true, false]) {
+        format!("backup restore --node {} rows", crate::world::name(world.home()?))
+    } else {
+        let snapshots = world.insist("backup ls rows --format {{.ID}}")?;
+        format!("volume recover -f --from {} rows", snapshots.lines().next().unwrap_or_default())
+    };
+    rewind(world, begin, &restore)?;
     world.insist("service update -d --label-rm shoal.backup db")?;
     world.insist("backup disable").map(drop)
 }
