@@ -5,6 +5,7 @@ use crate::{
     standby::Reports,
     volumes::{host_paths, owned_by_slot},
 };
+use shoal_labels::{BACKUP, STANDBY};
 use shoal_model::{
     Change, Service, State,
     binds::is_host_path,
@@ -22,9 +23,7 @@ pub enum UnprotectError {
     #[error("volume {0} has no standby and no backups")]
     NotProtected(String),
     /// This service's labels would protect the volume again at once.
-    #[error(
-        "the labels of service {0} protect it: set shoal.standby=none or shoal.backup=none there"
-    )]
+    #[error("the labels of service {0} protect it: set {STANDBY}=none or {BACKUP}=none there")]
     Labelled(String),
 }
 

@@ -5,6 +5,7 @@ use super::{
 };
 use crate::{clock, edit};
 use shoal_cores::backups::{self, Series, Work, choose_snapshot};
+use shoal_labels::BACKUP_EXCLUDE;
 use shoal_model::{
     Node,
     backups::{Captured, Gap, Part, Saved, Snapshot, Stored},
@@ -93,8 +94,11 @@ impl Runner {
             let Captured { error, is_empty, outside } = report;
             if let Some(why) = error {
                 outcomes.push(Err(Failure {
-                    cause: format!("cannot back up {}: {why}", Part::of(&series.name)),
-                    remedy: Some("fix that, or add its mount to the label shoal.backup.exclude"),
+                    cause: format!(
+                        "cannot back up {}: {why} (the label {BACKUP_EXCLUDE} does not list it)",
+                        Part::of(&series.name)
+                    ),
+                    remedy: Some("fix the cause, or add its mount to that label"),
                 }));
                 continue;
             }
