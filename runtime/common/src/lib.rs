@@ -13,6 +13,7 @@ mod journal;
 mod json_file;
 pub mod kept_volumes;
 mod messages;
+#[cfg(target_os = "linux")]
 mod mounts;
 mod panics;
 mod paths;
@@ -34,6 +35,7 @@ pub use ids::{SHORT_ID, short_id};
 pub use journal::Journal;
 pub use json_file::{JsonFile, JsonFileError, OnDamage};
 pub use messages::shortened;
+#[cfg(target_os = "linux")]
 pub use mounts::{MountEntry, Mounts, unmount_below};
 pub use panics::has_panicked;
 pub use paths::clean_path;
