@@ -209,7 +209,8 @@ fn a_missing_privilege_is_named() {
 fn a_corrupt_archive_is_refused_and_no_image_lost() {
     let cluster = cluster();
     let node = cluster.node(SPARE);
-    let images = || node.docker(&["images", "--no-trunc"]).unwrap().ok().unwrap();
+    let format = "--format={{.Repository}} {{.Tag}} {{.ID}} {{.CreatedAt}} {{.Size}}";
+    let images = || node.docker(&["images", "--no-trunc", format]).unwrap().ok().unwrap();
     let before = images();
     let archive = web_image().unwrap();
     let mut flipped = archive.clone();
