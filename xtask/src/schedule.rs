@@ -43,11 +43,11 @@ const LONG_TESTS: [(&str, usize); 32] = [
 /// Other programs that take long and mostly wait. They begin first.
 const FIRST: [&str; 6] = [
     "runtime/containers: runtime",
-    "control/manager: over_grpc",
+    "control/manager/leader: over_grpc",
     "ebpf/packet-tests: packets",
     "dataplane/http: proxy",
     "dataplane/overlay: overlay",
-    "control/certificates: acme",
+    "control/manager/proxy-certificates: acme",
 ];
 /// Programs that compute all the time, in simulated time and on several cores. They run at the
 /// lowest priority beside all others: they use what those leave, and disturb no test that depends

@@ -58,7 +58,7 @@ fn each_crate_is_in_the_map_and_uses_only_crates_above_it() {
 #[test]
 fn siblings_do_not_use_each_other() {
     let crates = crates();
-    assert!(!crates["control/agent"].iter().any(|used| used == "control/standalone"));
+    assert!(!crates["control/node/agent"].iter().any(|used| used == "control/node/standalone"));
     for (directory, used) in crates.iter().filter(|(path, _)| path.starts_with("runtime/")) {
         assert!(used.iter().all(|used| used.starts_with("runtime/")), "{directory} uses {used:?}");
     }
@@ -66,8 +66,8 @@ fn siblings_do_not_use_each_other() {
 
 #[test]
 fn stack_files_know_neither_the_commands_nor_the_daemon() {
-    let allowed = ["runtime/common", "runtime/labels", "control/model", "control/spec/template"];
-    let used = &crates()["control/stackfile"];
+    let allowed = ["runtime/common", "runtime/labels", "control/model", "control/template"];
+    let used = &crates()["control/client/stackfile"];
     assert!(used.iter().all(|used| allowed.contains(&used.as_str())), "{used:?}");
 }
 
@@ -78,7 +78,7 @@ fn the_files_that_the_page_names_exist() {
     let quoted = PAGE.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
     let paths: Vec<&str> =
         quoted.filter(|text| top.iter().any(|top| text.starts_with(top.as_str()))).collect();
-    assert!(paths.contains(&"control/agent/src/runner.rs"), "{paths:?}");
+    assert!(paths.contains(&"control/node/agent/src/runner.rs"), "{paths:?}");
     for path in paths {
         assert!(root().join(path).exists(), "{path}");
     }

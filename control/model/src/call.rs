@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 /// A user's change of the cluster. The API sends it, and the leader carries it out. Managers of
 /// other versions use the same names and fields, so these must not change.
 ///
-/// A new call needs a variant here, a route in `control/api/src/routes`, and an arm in three `match`
-/// expressions: `forward.rs` and `forward/unconfirmed.rs` in `control/manager/src/api`, and
-/// `control/api/src/memory/swarm.rs` for the API's tests.
+/// A new call needs a variant here, a route in `control/api/server/src/routes`, and an arm in three `match`
+/// expressions: `forward.rs` and `forward/unconfirmed.rs` in `control/manager/leader/src/api`, and
+/// `control/api/server/src/memory/swarm.rs` for the API's tests.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "method", content = "arguments", rename_all = "snake_case")]
 pub enum ControlCall {

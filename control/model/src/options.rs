@@ -6,7 +6,7 @@
 //!
 //! A new option needs a row in the crate `shoal-labels`, a field of [`ServiceOptions`]
 //! and an arm of [`ServiceOptions::set`]. The agent passes it on to the load balancer
-//! (`control/network/src/services.rs`).
+//! (`control/node/network/src/services.rs`).
 mod limited;
 
 pub use limited::Limited;

@@ -2,7 +2,7 @@
 //! private, and the instrumented build does without the largest crates.
 #![allow(dead_code, unreachable_pub, reason = "their own crates use and export the rest")]
 
-#[path = "../../../control/api/src/server"]
+#[path = "../../../control/api/server/src/server"]
 pub(crate) mod api {
     mod heads;
     mod limiter;

@@ -1,4 +1,4 @@
-//! Several real stores (`control/store`: openraft, redb, write-ahead log) in one process, on the
+//! Several real stores (`control/manager/store`: openraft, redb, write-ahead log) in one process, on the
 //! simulated network and time of turmoil. One number decides how many there are, which faults
 //! happen and when. Clients on other hosts write and read meanwhile.
 //!

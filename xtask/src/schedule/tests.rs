@@ -27,10 +27,10 @@ fn programs_that_wait_begin_first_and_simulations_are_of_another_kind() {
     let mut programs = [
         "control/model: shoal_model (lib)",
         "dataplane/overlay: overlay (test)",
-        "control/manager: over_grpc (test)",
+        "control/manager/leader: over_grpc (test)",
     ];
     programs.sort_by_key(|program| rank(program));
-    let expected = ["control/manager", "dataplane/overlay", "control/model"];
+    let expected = ["control/manager/leader", "dataplane/overlay", "control/model"];
     assert!(programs.iter().zip(expected).all(|(program, name)| program.starts_with(name)));
     assert!(programs.iter().all(|program| kind(program) == Kind::Other));
     assert_eq!(kind("tests/raft: bugs (test)"), Kind::Simulation);

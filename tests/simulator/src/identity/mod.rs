@@ -4,8 +4,8 @@
 //!
 //! Real functions are [`shoal_cores::renewal_at`], [`shoal_cores::plan_root`],
 //! [`shoal_cores::Renewals`] and [`shoal_cores::complete_rotation`]. The logic of
-//! `control/identity`, of `ca/certificates.rs`, `ca/membership.rs` and `leader/rotation.rs` in
-//! `control/manager`, and of `control/shoal/src/role.rs` is copied.
+//! `control/wire/identity`, of `ca/certificates.rs`, `ca/membership.rs` and `leader/rotation.rs` in
+//! `control/manager/leader`, and of `control/shoal/src/role.rs` is copied.
 mod authority;
 mod renewal;
 mod rotation;
@@ -23,7 +23,7 @@ use crate::{
 use shoal_cores::renewal_at;
 use shoal_model::{Role, Timestamp};
 
-/// The begin of a certificate is this long before its signature (`control/identity`).
+/// The begin of a certificate is this long before its signature (`control/wire/identity`).
 const BACKDATE: i64 = 3_600_000_000_000;
 
 /// The first root.

@@ -12,7 +12,7 @@ use shoal_model::{Role, Timestamp};
 /// is isolated for hours.
 pub(super) const FIRST_PAUSE: Ns = SEC;
 const LAST_PAUSE: Ns = 30 * SEC;
-/// Timeout of a certificate request (`control/agent/src/join.rs`).
+/// Timeout of a certificate request (`control/node/agent/src/join.rs`).
 const CERTIFICATE_TIMEOUT: Ns = 20 * SEC;
 
 impl NodeIdentity {

@@ -15,7 +15,7 @@ use shoal_cores::{
 use shoal_model::{Change, Cluster, JoinTokens, Object, RootRotation, State};
 use std::mem;
 
-/// Pauses of the loop (`control/manager/src/leader/rotation.rs`).
+/// Pauses of the loop (`control/manager/leader/src/leader/rotation.rs`).
 const DEBOUNCE: Ns = 50 * MS;
 const RETRY: Ns = SEC;
 

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// Minimum and maximum election timeout. An election begins within a second of the leader's loss.
 const TIMEOUT: (Ns, Ns) = (500 * MS, 1_000 * MS);
-/// A leader without a majority steps down after this time (`control/store/src/leadership.rs`).
+/// A leader without a majority steps down after this time (`control/manager/store/src/leadership.rs`).
 const MAJORITY_TIMEOUT: Ns = 1_500 * MS;
 
 impl World {

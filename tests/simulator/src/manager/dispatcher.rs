@@ -1,4 +1,4 @@
-//! Sessions with agents, like `control/manager/src/sessions/dispatcher.rs` and `statuses.rs`.
+//! Sessions with agents, like `control/manager/leader/src/sessions/dispatcher.rs` and `statuses.rs`.
 use super::{ATTEMPTS, Answered, Waiter, World};
 use crate::{
     event::Event,

@@ -1,4 +1,4 @@
-//! A leader's work: a model of `control/manager` around the real cores.
+//! A leader's work: a model of `control/manager/leader` around the real cores.
 //!
 //! Every change goes through the log. A [`Waiter`] gets the result of a proposal when the entry is
 //! applied here, or when leadership is lost.
@@ -27,9 +27,9 @@ use std::{
     rc::Rc,
 };
 
-/// Maximum number of proposals in an entry (`control/store`).
+/// Maximum number of proposals in an entry (`control/manager/store`).
 const MAX_BATCH: usize = 128;
-/// Attempts at a change of an object that others change, too (`control/manager`).
+/// Attempts at a change of an object that others change, too (`control/manager/leader`).
 pub(crate) const ATTEMPTS: u32 = 20;
 
 /// State of a manager while it leads.

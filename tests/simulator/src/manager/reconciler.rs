@@ -1,4 +1,4 @@
-//! The loop around the cores, like `control/manager/src/leader/reconciler.rs`.
+//! The loop around the cores, like `control/manager/leader/src/leader/reconciler.rs`.
 use super::{Waiter, World};
 use crate::{
     event::Event,

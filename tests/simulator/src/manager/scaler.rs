@@ -1,4 +1,4 @@
-//! The loop around the scaler, like `control/manager/src/leader/scaler.rs`.
+//! The loop around the scaler, like `control/manager/leader/src/leader/scaler.rs`.
 use super::{Waiter, World};
 use crate::{log::Author, traffic::TrafficReport};
 use shoal_cores::{RequestLoad, SCALE_INTERVAL, Scaler, Sight};

@@ -22,7 +22,7 @@ impl World {
         self.judge_updates(m);
     }
 
-    /// Like `control/manager/src/leader/verdicts.rs`.
+    /// Like `control/manager/leader/src/leader/verdicts.rs`.
     fn judge_updates(&mut self, m: usize) {
         let now = self.uptime();
         let Some(leadership) = &mut self.leaderships[m] else { return };

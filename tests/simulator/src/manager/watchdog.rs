@@ -1,4 +1,4 @@
-//! Marks nodes without heartbeats as down, like `control/manager/src/leader/watchdog.rs`.
+//! Marks nodes without heartbeats as down, like `control/manager/leader/src/leader/watchdog.rs`.
 //!
 //! Heartbeats are not events. A node with a working session is alive. When the session stops
 //! working, that moment is its last heartbeat, and the watchdog checks again when one of the

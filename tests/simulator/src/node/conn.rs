@@ -11,7 +11,7 @@ use shoal_cores::Subscriber;
 use shoal_model::{NodeAssignment, Role, Rows, TaskStatus};
 use std::{mem, rc::Rc};
 
-/// Keep-alive interval and timeout (`control/identity`).
+/// Keep-alive interval and timeout (`control/wire/identity`).
 const KEEPALIVE: Ns = 5 * SEC;
 
 /// A connection.

@@ -1,4 +1,4 @@
-//! A model of `control/agent`: session and runners.
+//! A model of `control/node/agent`: session and runners.
 //!
 //! The real agent is asynchronous and manages real containers. Its logic is copied state by state
 //! from `session.rs`, `agent.rs`, `runner.rs` and `reports.rs`.

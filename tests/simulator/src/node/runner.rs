@@ -1,4 +1,4 @@
-//! The runner of a task, from its assignment to its end. It follows `control/agent/src/runner.rs`
+//! The runner of a task, from its assignment to its end. It follows `control/node/agent/src/runner.rs`
 //! state by state.
 use super::runtime::{Container, ContainerState, Image};
 use crate::{

@@ -1,4 +1,4 @@
-//! The operator's commands on volumes, like `control/cli`. Each returns `None` if it is rejected.
+//! The operator's commands on volumes, like `control/client/cli`. Each returns `None` if it is rejected.
 use super::{Saved, Site, index_of, stack::VOLUMES};
 use shoal_common::kept_volumes::KeptName;
 use shoal_cores::{

@@ -1,4 +1,4 @@
-//! The commands on the stack's services, like `control/api` and `control/manager`.
+//! The commands on the stack's services, like `control/api/server` and `control/manager/leader`.
 use super::Site;
 use shoal_cores::{
     Revision,

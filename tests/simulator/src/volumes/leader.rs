@@ -1,4 +1,4 @@
-//! The loop around the cores for volumes, like `control/manager/src/leader/moves.rs`.
+//! The loop around the cores for volumes, like `control/manager/leader/src/leader/moves.rs`.
 use super::{
     Marks, VolumeEvent, describe, name_of,
     transfers::{Call, Step, Transfer},

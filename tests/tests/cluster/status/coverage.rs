@@ -8,17 +8,17 @@ use std::{
 
 /// Files with remedies, besides those that name a `Severity`.
 const WITH_REMEDIES: [&str; 5] = [
-    "cores/src/copies/advice.rs",
-    "cores/src/diagnosis/",
-    "cores/src/volumes/generations.rs",
-    "cores/src/volumes/placement.rs",
+    "decisions/src/copies/advice.rs",
+    "decisions/src/diagnosis/",
+    "decisions/src/volumes/generations.rs",
+    "decisions/src/volumes/placement.rs",
     "model/src/firewall.rs",
 ];
 /// The command line only prints findings. The others are no part of the status.
 const OTHERS: [&str; 4] = [
     "cli/",
-    "cores/src/diagnosis/host.rs",
-    "cores/src/diagnosis/explanation.rs",
+    "decisions/src/diagnosis/host.rs",
+    "decisions/src/diagnosis/explanation.rs",
     "shoal/src/doctor/",
 ];
 

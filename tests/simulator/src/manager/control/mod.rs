@@ -1,4 +1,4 @@
-//! The control API: turns requests into changes, like `control/manager/src/api`.
+//! The control API: turns requests into changes, like `control/manager/leader/src/api`.
 mod dependencies;
 mod found;
 mod networks;

@@ -11,7 +11,7 @@ use crate::{
 use shoal_model::{Change, Object};
 use std::mem;
 
-/// Pauses between attempts to connect, and timeouts (`control/agent/src/session.rs`).
+/// Pauses between attempts to connect, and timeouts (`control/node/agent/src/session.rs`).
 pub(super) const FIRST_PAUSE: Ns = 100 * MS;
 const LAST_PAUSE: Ns = 8 * SEC;
 const CONNECT_TIMEOUT: Ns = 5 * SEC;

@@ -1,5 +1,5 @@
 //! The manager over real gRPC on the loopback interface, with agents that run no containers.
-#[path = "../../../identity/tests/identity/cfssl.rs"]
+#[path = "../../../../wire/identity/tests/identity/cfssl.rs"]
 mod cfssl;
 mod cluster;
 mod control;

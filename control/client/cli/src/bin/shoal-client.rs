@@ -5,7 +5,7 @@ use std::{process::ExitCode, sync::LazyLock};
 
 /// The product's version is that of the crate with the daemon.
 static VERSION: LazyLock<&str> = LazyLock::new(|| {
-    let mut lines = include_str!("../../../shoal/Cargo.toml").lines();
+    let mut lines = include_str!("../../../../shoal/Cargo.toml").lines();
     lines.find_map(|line| line.strip_prefix("version = ")).unwrap_or_default().trim_matches('"')
 });
 
