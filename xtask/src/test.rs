@@ -57,7 +57,7 @@ pub(crate) struct Options {
     /// Run only the tests whose name contains this, and no other check
     #[arg(long, value_name = "NAME")]
     filter: Option<String>,
-    /// Build and run only the tests of this crate, such as shoal-cores, and no other check
+    /// Build and run only the tests of this crate, such as shoal-decisions, and no other check
     #[arg(long, short, value_name = "CRATE", conflicts_with = "clusters")]
     package: Option<String>,
     /// Of that crate, only the unit tests of its library

@@ -1,4 +1,4 @@
-//! Tokens for the API, and the lines of the audit log. `shoal-access` has the rules.
+//! Tokens for the API, and the lines of the audit log. `shoal-roles` has the rules.
 use crate::{RecordKind, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
 //! What is wrong with the cluster or a host, for operators, and why a service's tasks do not run.
-//! The pure functions of `shoal-cores` make it from the cluster's state and the nodes' reports.
+//! The pure functions of `shoal-decisions` make it from the cluster's state and the nodes' reports.
 use crate::Timestamp;
 use serde::{Deserialize, Serialize};
 

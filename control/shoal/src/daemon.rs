@@ -25,17 +25,17 @@ use shoal_api::{
 use shoal_build::{Builder, BuilderConfig};
 use shoal_common::{boxed, spawn};
 use shoal_containers::{Runtime, RuntimeConfig};
-use shoal_exchange::Exchange;
-use shoal_floating::Holder;
+use shoal_floating_addresses::Holder;
+use shoal_image_sharing::Exchange;
 use shoal_images::{ImageStore, Recovery};
 use shoal_lb::FlowSettings;
 use shoal_links::Links;
 use shoal_net::{CipherChoice, EngineChoice, Offload};
 use shoal_network::{Guests, NodePlane, NodePlaneConfig};
-use shoal_peer::{PeerServer, api_server, drains_server, paths_server};
+use shoal_node_server::{PeerServer, api_server, drains_server, paths_server};
 use shoal_registry::Puller;
 use shoal_standalone::{Standalone, StandaloneConfig};
-use shoal_transfer::{Standbys, Transfers};
+use shoal_volume_copies::{Standbys, Transfers};
 use shoal_volumes::PluginDirectories;
 use std::{
     env,
@@ -149,7 +149,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         cache_size: arguments.image_gc.build_cache_max_size,
     };
     let builder = Builder::open(builds, Arc::clone(&images)).await;
-    shoal_transfer::thaw_all(&runtime).await;
+    shoal_volume_copies::thaw_all(&runtime).await;
     let standbys = Standbys::open(runtime.clone(), Arc::clone(&forwarded) as _)?;
     chores.spawn(boxed(Arc::clone(&standbys).run()));
     chores.spawn(boxed(crate::kept_logs::trim(runtime.clone())));

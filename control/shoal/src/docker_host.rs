@@ -6,7 +6,7 @@
 //! from starting in Shoal's data.
 use crate::sockets;
 use anyhow::{Context, Result};
-use shoal_cores::DockerPresence;
+use shoal_decisions::DockerPresence;
 use std::{
     fs, io,
     path::{Path, PathBuf, absolute},

@@ -14,7 +14,7 @@ use anyhow::{Result, ensure};
 use clap::{Args, Command};
 use ipnetwork::Ipv4Network;
 use report::{Facts, Report, Subject};
-use shoal_cores::DockerPresence;
+use shoal_decisions::DockerPresence;
 use shoal_lb::HostProbe;
 use shoal_links::Links;
 use shoal_model::{ControlError, HostCheckRequest, PortRange};

@@ -7,11 +7,11 @@ use crate::membership::Membership;
 use axum::Router;
 use shoal_api::{Swarm, Tunnel, serve_connection};
 use shoal_common::{boxed, spawn};
-use shoal_floating::Contact;
+use shoal_floating_addresses::Contact;
 use shoal_identity::NodeCertificate;
 use shoal_model::{AssignedTask, Overlay};
 use shoal_network::Ends;
-use shoal_peer::{Connection, KnownManagers, NodeApi, NodeDrains, NodePaths};
+use shoal_node_server::{Connection, KnownManagers, NodeApi, NodeDrains, NodePaths};
 use std::sync::{Arc, OnceLock, Weak};
 
 const STARTING: &str = "its daemon is starting";
@@ -83,7 +83,7 @@ impl NodeDrains for ForwardedApi {
 }
 
 #[boxed]
-impl shoal_transfer::Member for ForwardedApi {
+impl shoal_volume_copies::Member for ForwardedApi {
     fn certificate(&self) -> Option<Arc<NodeCertificate>> {
         Some(self.0.get()?.1.upgrade()?.member()?.certificate.borrow().clone())
     }

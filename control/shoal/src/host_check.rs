@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use ipnetwork::{IpNetwork, Ipv4Network};
 use shoal_agent::nearly_full_disk;
 use shoal_common::Mounts;
-use shoal_cores::{HostFacts, ManagerProbe};
+use shoal_decisions::{HostFacts, ManagerProbe};
 use shoal_identity::fetch_clock_offset;
 use shoal_lb::HostProbe;
 use shoal_links::Links;

@@ -1,7 +1,7 @@
 //! The API's way to the images of other nodes.
 use shoal_api::ImageSource;
 use shoal_common::boxed;
-use shoal_exchange::{Exchange, ProvideError, Wanted};
+use shoal_image_sharing::{Exchange, ProvideError, Wanted};
 use shoal_images::{ImageError, Reference};
 use std::{future::ready, sync::Arc};
 

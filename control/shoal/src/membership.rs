@@ -37,14 +37,14 @@ use shoal_agent::{Agent, AgentConfig};
 use shoal_api::DaemonInfo;
 use shoal_common::{spawn, supervised};
 use shoal_containers::Runtime;
-use shoal_exchange::Exchange;
 use shoal_identity::{CertificateDir, KeyLock, NodeCertificate};
+use shoal_image_sharing::Exchange;
 use shoal_images::ImageStore;
 use shoal_links::Links;
 use shoal_manager::{Control, Manager, ManagerConfig};
 use shoal_model::{ControlError, NodeDescription, Role};
 use shoal_network::NodePlane;
-use shoal_peer::PeerServer;
+use shoal_node_server::PeerServer;
 use shoal_registry::Puller;
 use std::{
     collections::BTreeMap,

@@ -12,7 +12,7 @@ use crate::{
 };
 use anyhow::{Context, Result, anyhow, bail};
 use shoal_cli::SwarmRestore;
-use shoal_cores::{
+use shoal_decisions::{
     backups::{choose_snapshot, restorable},
     utc,
 };

@@ -10,11 +10,11 @@
 use crate::membership::{Host, Member};
 use anyhow::{Context, Result, bail};
 use shoal_agent::{DesiredTls, renew};
-use shoal_cores::renewal_at;
+use shoal_decisions::renewal_at;
 use shoal_identity::{CertificateDir, KeyLock, NodeCertificate, Trust, chain};
 use shoal_manager::{Manager, ManagerConfig};
 use shoal_model::Role;
-use shoal_peer::PeerServer;
+use shoal_node_server::PeerServer;
 use std::{
     error::Error,
     io::ErrorKind,

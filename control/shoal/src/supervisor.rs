@@ -19,7 +19,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use shoal_agent::{Follower, FollowerConfig, uplink};
 use shoal_common::{RepeatedErrors, spawn_blocking};
-use shoal_floating::{Contact, Holder};
+use shoal_floating_addresses::{Contact, Holder};
 use shoal_identity::CertificateDir;
 use shoal_network::{ClusterSettings, NodePlane, OwnNetworks};
 use std::{env, ffi::OsString, io, process, sync::Arc, thread, time::Duration};
@@ -97,7 +97,7 @@ fn keep_leases(DaemonArguments { data_root, exec_root, .. }: &DaemonArguments) {
     if let Ok(Some(certificate)) = CertificateDir::new(data_root).load() {
         let duties = data_root.join("volumes").join(shoal_volumes::STANDBY_DIRECTORY);
         let leases = shoal_containers::Leases::beside(&exec_root.join("containers"));
-        shoal_common::spawn(shoal_transfer::renew_saved_leases(duties, leases, certificate));
+        shoal_common::spawn(shoal_volume_copies::renew_saved_leases(duties, leases, certificate));
     }
 }
 

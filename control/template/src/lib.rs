@@ -5,7 +5,7 @@
 //! ([`expand_payload`]). The tag of a log is a template with its container's data ([`expand_tag`]).
 //! A [`Format`] is a template of the command line, over JSON.
 //!
-//! The crate is pure and runs no tokio task. It is apart from `shoal-spec` and uses no other crate
+//! The crate is pure and runs no tokio task. It is apart from `shoal-container-spec` and uses no other crate
 //! of the workspace, because the cores and the command line need it without the container runtime.
 //!
 //! **Why not a crate.** The crate for Go's templates, `gtmpl` (0.7.1), supports only UTF-8, but a

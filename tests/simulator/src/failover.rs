@@ -111,14 +111,15 @@ impl Night {
             holder: None,
             macs: Vec::new(),
         };
-        night.apply(shoal_cores::floating::create(&night.state, address).expect("it is unused"));
+        night
+            .apply(shoal_decisions::floating::create(&night.state, address).expect("it is unused"));
         let enable = Enable {
             repository: Some(Default::default()),
             state: None,
             keep: Some("last=3".to_owned()),
         };
         let settings =
-            shoal_cores::backups::enabled(&night.state, enable).expect("they are complete");
+            shoal_decisions::backups::enabled(&night.state, enable).expect("they are complete");
         night.apply(SETTINGS.put(&night.state, "", &settings).expect("the format has records"));
         night
     }

@@ -10,7 +10,7 @@ mod stack;
 
 use crate::{Outcome, Violation, rng::Rng, stats::Stats, trace::Trace, world::World};
 use hosts::{Host, Writes};
-use shoal_cores::{backups, standby::Reports};
+use shoal_decisions::{backups, standby::Reports};
 use shoal_model::{
     Change, DataFormat, Node, NodeDescription, Object, Role, State, Timestamp,
     backups::{Enable, SETTINGS, Snapshot},

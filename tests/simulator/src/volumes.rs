@@ -15,7 +15,7 @@ pub(crate) use disks::{Marks, VolumeCopy, describe, volume_of};
 pub(crate) use leader::Movers;
 
 use crate::{invariants::Lineage, world::World};
-use shoal_cores::course::Outcome;
+use shoal_decisions::course::Outcome;
 use std::collections::BTreeMap;
 use transfers::Call;
 

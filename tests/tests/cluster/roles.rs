@@ -1,4 +1,4 @@
-//! Tokens, the read-only socket and the audit log, with both clients. `shoal-access` tests each rule;
+//! Tokens, the read-only socket and the audit log, with both clients. `shoal-roles` tests each rule;
 //! here they meet real requests. The manager that is asked is not the leader.
 
 mod read_only;

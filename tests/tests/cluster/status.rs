@@ -1,5 +1,5 @@
 //! Faults that are injected into real clusters, and what `shoal status` names. When they are over,
-//! it names nothing. The table of all faults is a test of `shoal-cores`.
+//! it names nothing. The table of all faults is a test of `shoal-decisions`.
 
 mod advice;
 mod coverage;

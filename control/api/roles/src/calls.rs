@@ -68,7 +68,7 @@ impl<'a> Scope<'a> {
     ) -> Verdict {
         let previous = present.previous_spec.clone();
         let previous =
-            previous.map(|it| shoal_cores::protection::after_rollback(&present.spec, it));
+            previous.map(|it| shoal_decisions::protection::after_rollback(&present.spec, it));
         // The leader refuses a rollback that has no earlier specification.
         let Some(new) = spec.or(previous.as_ref()) else { return Ok(()) };
         let stack = |spec| self.stack_of(name_of(spec), label_of(spec));

@@ -105,7 +105,8 @@ impl Scope<'_> {
             taken.extend(servers_in(&text.unwrap_or_default()));
         }
         let is_shared = attachments(spec).iter().any(|attachment| {
-            shoal_cores::network_of(self.state, attachment).is_some_and(|it| !self.has_network(it))
+            shoal_decisions::network_of(self.state, attachment)
+                .is_some_and(|it| !self.has_network(it))
         });
         new.iter().try_for_each(|alias| {
             let named = self.state.service_with_dns_name(alias);

@@ -5,7 +5,7 @@ use crate::{
     scope::{container_of, is_below, label_of, name_of},
 };
 use serde_json::json;
-use shoal_cores::network_of;
+use shoal_decisions::network_of;
 use shoal_images::Reference;
 use shoal_model::{
     NodeNetwork,
@@ -102,7 +102,7 @@ impl Scope<'_> {
         };
         check_mount_types(container)?;
         fields::check("Service", &json!(spec))?;
-        let inherited = shoal_cores::protection::inherited(self.state, spec);
+        let inherited = shoal_decisions::protection::inherited(self.state, spec);
         let labels = borrowed_labels(spec.labels.as_ref());
         let mut before = borrowed_labels(present.and_then(|present| present.labels.as_ref()));
         // An admin gave these to the service's volumes before the stack was removed.

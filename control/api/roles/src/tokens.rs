@@ -2,7 +2,7 @@
 //! in hex. The cluster stores only the digest of that text.
 use crate::scope::{ALL_STACKS, is_below, stacks_of_services};
 use sha2::{Digest, Sha256};
-use shoal_cores::{check_managers, utc};
+use shoal_decisions::{check_managers, utc};
 use shoal_model::{
     Change, State, Timestamp,
     access::{Permit, TOKEN_PREFIX, TOKENS, Token, TokenCall, TokenRole},

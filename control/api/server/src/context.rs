@@ -35,7 +35,7 @@ pub struct ApiContext {
     /// Pulls images from registries.
     pub puller: Arc<Puller>,
     /// Gets images from other nodes.
-    pub exchange: Arc<shoal_exchange::Exchange>,
+    pub exchange: Arc<shoal_image_sharing::Exchange>,
     /// Builds images.
     pub builder: Arc<shoal_build::Builder>,
     /// All containers of this node, and what is the same for tasks and single containers.

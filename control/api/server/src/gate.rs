@@ -31,8 +31,8 @@ use axum::{
 use futures_util::StreamExt;
 use objects::Execs;
 use record::Record;
-use shoal_access::{TokenError, authenticate};
 use shoal_model::access::{Permit, TOKEN_PREFIX, Token, TokenRole};
+use shoal_roles::{TokenError, authenticate};
 use std::{
     sync::Arc,
     time::{Duration, Instant},

@@ -5,8 +5,8 @@ use axum::{
     extract::FromRequestParts,
     http::{StatusCode, request::Parts},
 };
-use shoal_access::Scope;
 use shoal_model::{ControlCall, State, access::Permit};
+use shoal_roles::Scope;
 use std::{convert::Infallible, fmt::Display, sync::Arc};
 
 /// An extension of requests. `None`: the client has no limits.

@@ -109,8 +109,8 @@ impl Inner {
     }
 
     fn check_networks(&self, spec: &docker::ServiceSpec) -> Result<(), ControlError> {
-        for attachment in shoal_cores::attachments(spec) {
-            if shoal_cores::network_of(&self.state, attachment).is_none()
+        for attachment in shoal_decisions::attachments(spec) {
+            if shoal_decisions::network_of(&self.state, attachment).is_none()
                 && NodeNetwork::of(attachment).is_none()
             {
                 let target = attachment.target.as_deref().unwrap_or_default();

@@ -33,7 +33,7 @@ pub async fn serve_each(
     }
     for tls in listeners.iter().filter_map(|(listener, _)| listener.tls()) {
         let swarm = Arc::clone(&ctx.swarm);
-        tls.take_tokens(move || read(&*swarm, shoal_access::are_tokens_used).unwrap_or(false));
+        tls.take_tokens(move || read(&*swarm, shoal_roles::are_tokens_used).unwrap_or(false));
     }
     let (events, swarm) = (ctx.events.clone(), Arc::clone(&ctx.swarm));
     let of_cluster = restarted(move || follow(events.clone(), Arc::clone(&swarm)));

@@ -182,7 +182,7 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
     };
     ApiContext {
         puller: Arc::new(Puller::new(registries, images.clone())),
-        exchange: shoal_exchange::Exchange::new(
+        exchange: shoal_image_sharing::Exchange::new(
             images.clone(),
             tokio::sync::watch::channel(None).1,
         ),

@@ -1,7 +1,7 @@
 //! What a node does for one address, each second.
 use crate::{Holder, command::Calls};
 use shoal_common::{chain, spawn_blocking};
-use shoal_cores::floating::{Conduct, ORDERS_LIFE, conduct};
+use shoal_decisions::floating::{Conduct, ORDERS_LIFE, conduct};
 use shoal_links::{AddressLifetime, Lan, Links};
 use shoal_model::floating::{Fitness, Floating};
 use std::{error::Error, net::IpAddr, time::Duration};

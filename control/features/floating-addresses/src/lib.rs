@@ -1,5 +1,5 @@
 //! A node's part in floating addresses: it holds those that the leader gives it, and reports which
-//! others it could hold. `shoal_cores::floating` has the decisions.
+//! others it could hold. `shoal_decisions::floating` has the decisions.
 //!
 //! The daemon runs [`Holder::run`], and so does the supervisor while no daemon runs. It has one more
 //! tokio task for each run of a cloud's command, and for each address that it hands over.
@@ -15,7 +15,7 @@ use shoal_common::{Durability, JsonFile, OnDamage, boxed, chain, replace_file, s
 use shoal_links::Links;
 use shoal_model::floating::{AddressOrders, AddressReport, Fitness};
 use shoal_network::NodePlane;
-use shoal_peer::{KnownManagers, check_caller};
+use shoal_node_server::{KnownManagers, check_caller};
 use shoal_rpc::{
     Json,
     addresses_server::{Addresses, AddressesServer},

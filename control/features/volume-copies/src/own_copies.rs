@@ -1,5 +1,5 @@
 //! Lists this node's copies of volumes from its disk, without a manager.
-use shoal_cores::{OwnCopies, OwnStandby};
+use shoal_decisions::{OwnCopies, OwnStandby};
 use shoal_mirror::Replica;
 use shoal_model::standby::Round;
 use shoal_volumes::Volumes;

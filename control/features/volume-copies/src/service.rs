@@ -13,7 +13,7 @@ use shoal_common::{boxed, spawn_blocking};
 use shoal_containers::{ContainerState, Runtime};
 use shoal_identity::{NodeCertificate, Peer};
 use shoal_model::AssignedTask;
-use shoal_peer::{KnownManagers, check_caller};
+use shoal_node_server::{KnownManagers, check_caller};
 use shoal_rpc::{
     FetchOrder, ReceiveOrder, ReceiveReport, VolumeAck, VolumeDiscard, VolumeMark, VolumeOffer,
     VolumePiece,

@@ -15,13 +15,13 @@ use link::{Link, Outgoing, Word};
 use parking_lot::Mutex;
 use shoal_common::{Durability, JsonFile, OnDamage, boxed, replace_file, spawn_blocking};
 use shoal_containers::{Runtime, RuntimeError, uptime};
-use shoal_cores::standby::StandbyNode;
+use shoal_decisions::standby::StandbyNode;
 use shoal_identity::Peer;
 use shoal_model::{
     AssignedTask, Timestamp,
     standby::{Directions, Duties, PairId, Report, StandbyCopy, Step},
 };
-use shoal_peer::check_caller;
+use shoal_node_server::check_caller;
 use shoal_rpc::{
     Json, LeaseRequest, StandbyPiece, VolumeAck,
     standby_server::{Standby, StandbyServer},

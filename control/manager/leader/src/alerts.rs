@@ -5,7 +5,7 @@ mod calls;
 use crate::{Manager, clock, edit};
 use futures_util::future::join_all;
 use shoal_common::{JsonFile, OnDamage, chain};
-use shoal_cores::{
+use shoal_decisions::{
     alerts::{Alerter, Message, request},
     quorum_lost,
 };
@@ -180,7 +180,8 @@ impl Manager {
         if !url.path().ends_with(request.path) {
             url.set_path(&format!("{}{}", url.path().trim_end_matches('/'), request.path));
         }
-        let client = shoal_certificates::web_client(&url.origin().ascii_serialization(), None)?;
+        let client =
+            shoal_proxy_certificates::web_client(&url.origin().ascii_serialization(), None)?;
         let bare = match request.body {
             Some(body) => client.post(url).body(body),
             None => client.get(url),

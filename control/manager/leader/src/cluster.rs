@@ -2,7 +2,7 @@
 //! specification.
 use crate::{api::root, ca::authority, clock, error::invalid, manager::ManagerConfig};
 use ipnetwork::{Ipv4Network, Ipv6Network};
-use shoal_cores::{RequiredCa, RootRefusal, allocate_subnet};
+use shoal_decisions::{RequiredCa, RootRefusal, allocate_subnet};
 use shoal_identity::{
     Identity, JoinToken, NODE_VALIDITY, NodeCertificate, NodeKey, RootCa, RootCertificate, id,
 };

@@ -31,8 +31,8 @@ mod tests;
 pub(crate) use calls::{check_service, check_unused};
 
 use parking_lot::Mutex;
-use shoal_certificates::{Inputs, Record, Records};
 use shoal_model::{NodeState, State};
+use shoal_proxy_certificates::{Inputs, Record, Records};
 use shoal_routes::{NodeStatus, Overview, RouteTable, Settings};
 use shoal_rpc::{FollowHttpRequest, HttpEntries};
 use shoal_store::Store;
@@ -187,7 +187,7 @@ impl Http {
     /// What there is to tell of the proxy.
     pub(crate) fn overview(&self) -> Overview {
         let Published { version, routes, records, inputs, .. } = self.published.borrow().clone();
-        let own_root = shoal_certificates::own_root(&records);
+        let own_root = shoal_proxy_certificates::own_root(&records);
         let (Some(routes), Some(inputs)) = (routes, inputs) else {
             return Overview { own_root, ..Overview::default() };
         };
@@ -195,7 +195,7 @@ impl Http {
         table.problems.extend(self.store.read(containers::problems));
         Overview {
             nodes: self.store.read(|state| self.nodes(state, &settings, version)),
-            certificates: shoal_certificates::statuses(&records, &inputs),
+            certificates: shoal_proxy_certificates::statuses(&records, &inputs),
             settings: Some(settings),
             table,
             own_root,

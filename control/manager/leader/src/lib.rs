@@ -1,4 +1,4 @@
-//! The manager of a cluster. It runs the pure functions of `shoal-cores` on the replicated state,
+//! The manager of a cluster. It runs the pure functions of `shoal-decisions` on the replicated state,
 //! and does all I/O for them.
 //!
 //! [`Manager`] holds the replicated store and serves gRPC to the nodes and the other managers. It
@@ -47,4 +47,4 @@ pub use cluster::InitRequest;
 pub use error::ManagerError;
 pub use manager::{Manager, ManagerConfig};
 pub use restore::Restore;
-pub use shoal_certificates::use_proxies_of;
+pub use shoal_proxy_certificates::use_proxies_of;

@@ -107,7 +107,7 @@ pub(crate) struct Shared {
     /// Two managers that are demoted at once might otherwise each count on the other one.
     pub(crate) demoting: tokio::sync::Mutex<()>,
     /// What the services need of the nodes' maps. It is locked only while the state is read.
-    pub(crate) budget: Mutex<shoal_cores::TableBudget>,
+    pub(crate) budget: Mutex<shoal_decisions::TableBudget>,
     /// Since when this manager knows no leader.
     leaderless_since: Mutex<Option<Timestamp>>,
     pub(crate) stop: CancellationToken,

@@ -2,7 +2,7 @@
 use crate::{Control, Manager, api::forward::ManagerCall, clock, traffic::Reports};
 use parking_lot::Mutex;
 use shoal_common::boxed;
-use shoal_cores::FailingRequests;
+use shoal_decisions::FailingRequests;
 use shoal_model::{ControlError, Finding, NodeState, State, TaskState};
 use shoal_routes::{RequestHistory, RequestOverview, RouteTable};
 use shoal_store::Store;

@@ -75,7 +75,7 @@ impl Restore {
 
     /// Warnings about the tokens and the stopped services that come back.
     pub fn revived(&self) -> Vec<String> {
-        shoal_cores::backups::revived(self.state(), clock::now())
+        shoal_decisions::backups::revived(self.state(), clock::now())
     }
 
     /// Host name of the manager's node.
@@ -137,14 +137,16 @@ impl Restore {
     pub async fn write(self, dir: &Path, advertise: SocketAddr) -> Result<(), ManagerError> {
         let Restore { mut backup, unlock_key, repository, is_new_host } = self;
         let mut changes = demotions(&backup.state, &backup.node_id);
-        if let Some(settings) = shoal_cores::backups::settings(&backup.state) {
+        if let Some(settings) = shoal_decisions::backups::settings(&backup.state) {
             let repository = repository.unwrap_or(settings.repository);
             let paused = Settings { repository, paused: true, ..settings };
             changes.extend(SETTINGS.put(&backup.state, "", &paused).map_err(invalid)?);
         }
         if is_new_host {
-            changes
-                .extend(shoal_cores::backups::record_replaced_host(&backup.state, &backup.node_id));
+            changes.extend(shoal_decisions::backups::record_replaced_host(
+                &backup.state,
+                &backup.node_id,
+            ));
         }
         if !changes.is_empty() {
             let version = backup.state.version + 1;

@@ -25,8 +25,8 @@ use futures_util::Stream;
 use parking_lot::Mutex;
 use shoal_common::{boxed, supervised};
 use shoal_containers::Runtime;
-use shoal_exchange::Exchange;
 use shoal_identity::NodeCertificate;
+use shoal_image_sharing::Exchange;
 use shoal_images::ImageStore;
 use shoal_lb::{Counters, FlowUsage};
 use shoal_links::{Links, LinksError};
@@ -38,7 +38,7 @@ use shoal_net::NetStatus;
 use shoal_network::{
     BackendCounts, ClusterSettings, Ends, FIRST_MTU, NodePlane, OpenConnections, PortBinding,
 };
-use shoal_peer::PeerServer;
+use shoal_node_server::PeerServer;
 use shoal_registry::Puller;
 use std::{
     collections::BTreeMap,

@@ -3,7 +3,7 @@
 use crate::runner::RunnerContext;
 use futures_util::future::join_all;
 use shoal_network::{CallerNode, Ends};
-use shoal_peer::MAX_IDENTIFIED;
+use shoal_node_server::MAX_IDENTIFIED;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -69,7 +69,7 @@ async fn of_others(context: &RunnerContext, node: CallerNode, mut all: Vec<Ends>
         CallerNode::Own => context.plane.identify(None, &all).await,
         CallerNode::Other(node, addr) => {
             let own = context.certificate.borrow().clone();
-            match timeout(ANSWER, shoal_peer::identify(&own, &node, addr, &all)).await {
+            match timeout(ANSWER, shoal_node_server::identify(&own, &node, addr, &all)).await {
                 Ok(Ok(answer)) => answer,
                 failure => {
                     tracing::debug!(node, ?failure, "a node does not name its proxy's connections");

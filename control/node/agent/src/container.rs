@@ -2,6 +2,10 @@
 use crate::files::{Payloads, files};
 use ipnetwork::IpNetwork;
 use shoal_common::short_id;
+use shoal_container_spec::{
+    DnsSettings, HostEntry, Reach, expand_container, health, mount, own_hosts, resolv_conf,
+    service_host, service_log, task_context, ulimit,
+};
 use shoal_containers::{
     AttachedAddress, AttachedNetwork, ContainerDefaults, ContainerSpec, Replaced, Seccomp,
 };
@@ -10,10 +14,6 @@ use shoal_model::{
     docker::{self, TaskSpecRestartPolicyConditionEnum as Condition},
 };
 use shoal_network::gateway;
-use shoal_spec::{
-    DnsSettings, HostEntry, Reach, expand_container, health, mount, own_hosts, resolv_conf,
-    service_host, service_log, task_context, ulimit,
-};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
 
 /// Labels that Docker puts on the containers of tasks.

@@ -1,8 +1,8 @@
 //! The privileges and devices that this node has, and that its daemon allows to tasks. It blocks.
 use fast_glob::glob_match;
+use shoal_container_spec::give_privileges;
 use shoal_containers::{ContainerSpec, Runtime};
 use shoal_model::{Privileges, docker};
-use shoal_spec::give_privileges;
 use std::{collections::BTreeSet, fs};
 
 /// Most grants in a node's description.

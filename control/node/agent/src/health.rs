@@ -14,7 +14,7 @@ use frozen::frozen_tasks;
 use parking_lot::Mutex;
 use ports::FailingPorts;
 use rustix::fs::statvfs;
-use shoal_cores::renewal_at;
+use shoal_decisions::renewal_at;
 use shoal_identity::NodeCertificate;
 use shoal_model::{FaultyPath, NearlyFullDisk, NodeHealth, PathFault, Timestamp};
 use shoal_network::{Plane, Standing, overlay_state};

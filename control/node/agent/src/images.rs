@@ -2,7 +2,7 @@
 //! from the registry.
 use crate::failure::Failure;
 use shoal_common::spawn_blocking;
-use shoal_exchange::{Exchange, ProvideError, Wanted};
+use shoal_image_sharing::{Exchange, ProvideError, Wanted};
 use shoal_images::{Image, ImageError, ImageStore, Reference};
 use shoal_model::{AssignedTask, Content, FailureCause};
 use shoal_registry::{Credentials, Flights, Platform, PullRequest, Puller, RegistryError};

@@ -33,6 +33,7 @@ use crate::{
     starts::{Start, Starts},
 };
 use shoal_common::{short_id, shortened};
+use shoal_container_spec::expand_log_tag;
 use shoal_containers::{
     ContainerInfo, ContainerState, ExitStatus, HOST_NETNS, Health, HealthStatus, Runtime,
     RuntimeError, new_id,
@@ -42,7 +43,6 @@ use shoal_model::{
     NodeDescription, NodeNetwork, TaskState, TaskStatus, Timestamp,
 };
 use shoal_network::Plane;
-use shoal_spec::expand_log_tag;
 use std::{
     collections::BTreeSet,
     fs,

@@ -21,7 +21,7 @@ use prost::Message;
 use shoal_common::{RepeatedErrors, boxed};
 use shoal_identity::{IdentityError, NodeCertificate, chain};
 use shoal_model::{NodeDescription, manager_timeout};
-use shoal_packing::RowUnpacker;
+use shoal_row_packing::RowUnpacker;
 use shoal_rpc::{
     AgentMessage, Applied, Description, Heartbeat, Hello, ManagerMessage, ManagersInfo, Resync,
     TaskStatus, TaskStatuses, Tls, Tunnels, agent_message, dispatcher_client::DispatcherClient,

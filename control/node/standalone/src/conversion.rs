@@ -15,12 +15,12 @@ mod security;
 use std::collections::BTreeSet;
 
 use shoal_common::clean_path;
+use shoal_container_spec::ulimit;
 use shoal_containers::{
     ContainerDefaults, ContainerSpec, Controller, Device, DeviceRequest, LogConfig, Ulimit,
 };
 use shoal_model::docker::{self, HostConfigIsolationEnum as Isolation, RestartPolicyNameEnum};
 use shoal_options::{check_device_rule, is_device_access};
-use shoal_spec::ulimit;
 
 use crate::endpoints;
 use crate::error::{StandaloneError, invalid, unsupported};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use shoal_common::{boxed, short_id, spawn_blocking};
+use shoal_container_spec::expand_log_tag;
 use shoal_containers::{ContainerSpec, Mount, RuntimeError, new_id};
 use shoal_images::{Image, host_architecture};
 use shoal_model::{docker, gojson};
-use shoal_spec::expand_log_tag;
 
 use crate::conversion::{NetworkMode, convert};
 use crate::error::StandaloneError;

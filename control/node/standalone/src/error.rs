@@ -1,10 +1,10 @@
 //! Errors of operations on single containers and their networks, in Docker's wording where Docker
 //! has one.
 
+use shoal_container_spec::SpecError;
 use shoal_containers::RuntimeError;
 use shoal_images::ImageError;
 use shoal_network::NetworkError;
-use shoal_spec::SpecError;
 
 /// Why an operation failed. Each variant stands for a status of Docker's API.
 #[derive(Debug, thiserror::Error)]

@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
+use shoal_container_spec::{HostEntry, extra_hosts};
 use shoal_model::docker;
-use shoal_spec::{HostEntry, extra_hosts};
 
 use crate::error::{StandaloneError, invalid};
 

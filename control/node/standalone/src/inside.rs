@@ -6,8 +6,8 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
+use shoal_container_spec::HostEntry;
 use shoal_containers::ContainerInfo;
-use shoal_spec::HostEntry;
 
 use crate::hosts;
 

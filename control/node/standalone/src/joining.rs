@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use shoal_common::short_id;
+use shoal_container_spec::{DnsSettings, HostEntry, Reach, extra_hosts, own_hosts, resolv_conf};
 use shoal_containers::{
     AttachedNetwork, ContainerInfo, ContainerSpec, ContainerState, HOST_NETNS, HostResolvers,
 };
@@ -13,7 +14,6 @@ use shoal_network::{
     BRIDGE, Endpoint, EndpointRequest, HOST_BINDING, InUse, NetworkDefinition, NetworkRequest,
     endpoint_id,
 };
-use shoal_spec::{DnsSettings, HostEntry, Reach, extra_hosts, own_hosts, resolv_conf};
 
 use crate::conversion::NetworkMode;
 use crate::endpoints::{self, Names, attach_error};

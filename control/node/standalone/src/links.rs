@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use shoal_common::{SHORT_ID, boxed, spawn, spawn_blocking};
+use shoal_container_spec::{HostEntry, extra_hosts};
 use shoal_containers::ContainerInfo;
 use shoal_network::{BRIDGE, ContainerLink, Endpoint, NetworkDefinition};
-use shoal_spec::{HostEntry, extra_hosts};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 

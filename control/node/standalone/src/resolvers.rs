@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::sync::Weak;
 
+use shoal_container_spec::{DnsSettings, Reach, needs_upstream_file, resolv_conf};
 use shoal_containers::{HostResolvers, Runtime};
-use shoal_spec::{DnsSettings, Reach, needs_upstream_file, resolv_conf};
 
 use crate::conversion::NetworkMode;
 use crate::request::Request;

@@ -1,6 +1,6 @@
 //! From the facts about a host to the report and the exit code. Pure.
 use serde::Serialize;
-use shoal_cores::{HostFacts, check_host};
+use shoal_decisions::{HostFacts, check_host};
 use shoal_model::{Fault, Finding, Severity, Timestamp};
 use shoal_network::ClosedPort;
 use std::{collections::BTreeMap, fmt, path::PathBuf};
@@ -182,7 +182,7 @@ impl fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_cores::{DockerPresence, ManagerProbe};
+    use shoal_decisions::{DockerPresence, ManagerProbe};
 
     fn report(edit: impl FnOnce(&mut Facts)) -> Report {
         let mut facts = Facts::default();

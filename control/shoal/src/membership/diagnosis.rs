@@ -4,7 +4,7 @@ use super::{JoinTask, Membership};
 use crate::{addresses::remotes, host_check};
 use shoal_api::Diagnosis;
 use shoal_common::boxed;
-use shoal_cores::{OwnCopies, OwnMembership, OwnNode, check_host, node_status, without_leader};
+use shoal_decisions::{OwnCopies, OwnMembership, OwnNode, check_host, node_status, without_leader};
 use shoal_model::{
     ClusterStatus, ControlError, HostCheckRequest, NodeHealth, ServiceExplanation, Timestamp,
 };
@@ -132,7 +132,7 @@ impl Membership {
         let copies = if session_error.is_empty() {
             OwnCopies::default()
         } else {
-            block_in_place(|| shoal_transfer::own_copies(self.host.runtime.volumes()))
+            block_in_place(|| shoal_volume_copies::own_copies(self.host.runtime.volumes()))
         };
         look(&OwnNode {
             hostname: &self.host.daemon.hostname,

@@ -1,7 +1,7 @@
 //! Loads the images that were saved with a state. That happens before the daemon starts, so no node
 //! asks a registry for their names.
 use anyhow::{Result, anyhow, ensure};
-use shoal_cores::backups::{choose_snapshot, images};
+use shoal_decisions::backups::{choose_snapshot, images};
 use shoal_images::{ImageStore, Reference};
 use shoal_manager::Restore;
 use shoal_model::backups::{IMAGE_PREFIX, Snapshot};

@@ -6,7 +6,7 @@ use shoal_identity::{
     serve, server_config,
 };
 use shoal_model::{Overlay, Role, Timestamp};
-use shoal_peer::{
+use shoal_node_server::{
     Connection, KnownManagers, NodeApi, NodePaths, api_server, connect, paths_server, probe_paths,
 };
 use std::{

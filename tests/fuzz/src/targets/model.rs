@@ -31,8 +31,8 @@ fn json(input: &[u8]) -> bool {
 
 /// Nodes compare rows by the digests of their encodings, so a row has only one.
 fn rows(input: &[u8]) -> bool {
-    let (mut packed, mut unpacker) = (Vec::new(), shoal_packing::RowUnpacker::default());
-    shoal_packing::RowPacker::default().pack(input, &mut packed);
+    let (mut packed, mut unpacker) = (Vec::new(), shoal_row_packing::RowUnpacker::default());
+    shoal_row_packing::RowPacker::default().pack(input, &mut packed);
     assert_eq!(unpacker.unpack(&packed).unwrap(), input);
     drop(unpacker.unpack(input));
     let Ok(rows) = Row::read_all(input).collect::<Result<Vec<_>, _>>() else { return false };

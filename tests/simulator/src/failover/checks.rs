@@ -1,7 +1,7 @@
 //! What holds after each tick, and once all is healed.
 use super::{HOSTS, Night, OLDEST};
 use crate::Violation;
-use shoal_cores::floating::ORDERS_LIFE;
+use shoal_decisions::floating::ORDERS_LIFE;
 use shoal_model::{
     backups::HISTORIES,
     standby::{PAIRS, Step},

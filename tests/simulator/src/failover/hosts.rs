@@ -1,7 +1,7 @@
 //! What the hosts do, like `control/features/volume-copies` and `control/features/floating-addresses`.
 use super::{HOSTS, Night, VOLUME};
 use crate::volumes::VolumeCopy;
-use shoal_cores::{
+use shoal_decisions::{
     floating::{Conduct, conduct},
     standby::{LEASE, StandbyNode},
 };

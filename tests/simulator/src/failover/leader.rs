@@ -1,7 +1,7 @@
 //! The leader's loops around the real cores.
 use super::{ADDRESS, HOSTS, Night, VOLUME, checks::ensure};
 use crate::{Violation, volumes::describe};
-use shoal_cores::{
+use shoal_decisions::{
     Clocks, Silence,
     alerts::Alerter,
     backups::{self, Work},

@@ -2,8 +2,8 @@
 //! and signatures are modelled as names: a root is identified by its digest, and forgery does not
 //! occur.
 //!
-//! Real functions are [`shoal_cores::renewal_at`], [`shoal_cores::plan_root`],
-//! [`shoal_cores::Renewals`] and [`shoal_cores::complete_rotation`]. The logic of
+//! Real functions are [`shoal_decisions::renewal_at`], [`shoal_decisions::plan_root`],
+//! [`shoal_decisions::Renewals`] and [`shoal_decisions::complete_rotation`]. The logic of
 //! `control/wire/identity`, of `ca/certificates.rs`, `ca/membership.rs` and `leader/rotation.rs` in
 //! `control/manager/leader`, and of `control/shoal/src/role.rs` is copied.
 mod authority;
@@ -20,7 +20,7 @@ use crate::{
     time::{EPOCH, Ns},
     world::World,
 };
-use shoal_cores::renewal_at;
+use shoal_decisions::renewal_at;
 use shoal_model::{Role, Timestamp};
 
 /// The begin of a certificate is this long before its signature (`control/wire/identity`).

@@ -1,4 +1,4 @@
-//! Rotation of the root: users' requests, and the leader's loop with [`shoal_cores::Renewals`].
+//! Rotation of the root: users' requests, and the leader's loop with [`shoal_decisions::Renewals`].
 use super::authority::roots;
 use crate::{
     event::Event,
@@ -9,7 +9,7 @@ use crate::{
     time::{MS, Ns, SEC, ns},
     world::World,
 };
-use shoal_cores::{
+use shoal_decisions::{
     Renewals, RootChange, RootChangeRequest, all_renewed, complete_rotation, plan_root,
 };
 use shoal_model::{Change, Cluster, JoinTokens, Object, RootRotation, State};

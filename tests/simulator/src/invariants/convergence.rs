@@ -6,7 +6,7 @@ use crate::{
     node::{ContainerState, Image},
     world::World,
 };
-use shoal_cores::assignment;
+use shoal_decisions::assignment;
 use shoal_model::{
     Availability, Mode, Node, NodeState, Service, State, Task, TaskState, Timestamp, UpdateState,
 };

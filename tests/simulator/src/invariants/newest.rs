@@ -7,7 +7,7 @@ use crate::{
     volumes::{NAMES, Place},
     world::World,
 };
-use shoal_cores::{course::MoveKey, volume_copies};
+use shoal_decisions::{course::MoveKey, volume_copies};
 
 /// The truth about a volume since its first claim or the last choice.
 pub(crate) struct Lineage {

@@ -1,6 +1,6 @@
 //! If the incremental cores return no changes, a full pass must not return any either.
 use super::{Invariant, Rest, Step, Verdict};
-use shoal_cores::{allocate, orchestrate};
+use shoal_decisions::{allocate, orchestrate};
 
 pub(super) struct Overlooked;
 

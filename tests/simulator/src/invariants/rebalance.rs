@@ -3,7 +3,7 @@
 //! rest nothing is left to move. This is independent of the orchestrator's code.
 use super::{Invariant, Rest, Step, Verdict, capacity, may_be_current, may_be_lost};
 use crate::log::Author;
-use shoal_cores::REBALANCE_LABEL;
+use shoal_decisions::REBALANCE_LABEL;
 use shoal_model::{Availability, MadeBy, Mode, Node, Service, State, Task, TaskState};
 use std::{
     collections::{BTreeMap, HashMap},

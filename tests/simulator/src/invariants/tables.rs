@@ -1,6 +1,6 @@
 //! The assignment that a node builds from differences equals that of the state.
 use super::Verdict;
-use shoal_cores::assignment;
+use shoal_decisions::assignment;
 use shoal_model::{NodeAssignment, State};
 
 /// A node gets an assignment that was made from a state.

@@ -100,7 +100,7 @@ fn changed(author: &Author, old: &Task, new: &Task) -> Verdict {
         Author::Orchestrator => matches!(to, S::Orphaned | S::Rejected) && !from.is_terminal(),
         Author::Nodes(reports) => {
             let reporters = reports.iter().filter(|r| r.task == new.id && r.status.state == to);
-            let own = |r: &shoal_cores::Report| Some(&r.node) == new.node_id.as_ref();
+            let own = |r: &shoal_decisions::Report| Some(&r.node) == new.node_id.as_ref();
             (S::Accepted..=S::Rejected).contains(&to)
                 && !from.is_terminal()
                 && reporters.into_iter().any(own)

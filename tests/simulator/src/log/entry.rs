@@ -1,6 +1,6 @@
 //! Log entries, and messages between managers.
 use crate::volumes::Place;
-use shoal_cores::Report;
+use shoal_decisions::Report;
 use shoal_model::{Change, State, Timestamp};
 use std::{collections::VecDeque, rc::Rc};
 

@@ -10,7 +10,7 @@ use crate::{
     time::MS,
     volumes::describe,
 };
-use shoal_cores::{EncodedDifference, Report, Subscriber, accept};
+use shoal_decisions::{EncodedDifference, Report, Subscriber, accept};
 use shoal_model::{Change, Difference, NodeDescription, NodeState, Object, Row};
 use std::{mem, rc::Rc};
 

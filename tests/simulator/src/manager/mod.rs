@@ -20,7 +20,7 @@ use crate::{
     world::World,
 };
 use reconciler::Reconciler;
-use shoal_cores::{Judge, Report, Tables, course::Outcome};
+use shoal_decisions::{Judge, Report, Tables, course::Outcome};
 use shoal_model::{ApplyError, Change, NodeState, Object, Timestamp};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

@@ -6,7 +6,7 @@ use crate::{
     stats::Count,
     time::{MS, Ns, SEC},
 };
-use shoal_cores::{Allocator, Orchestrator, Scheduler, next_release};
+use shoal_decisions::{Allocator, Orchestrator, Scheduler, next_release};
 use shoal_model::{Change, MadeBy, Object};
 
 const DEBOUNCE: Ns = 20 * MS;

@@ -1,7 +1,7 @@
 //! The loop around the scaler, like `control/manager/leader/src/leader/scaler.rs`.
 use super::{Waiter, World};
 use crate::{log::Author, traffic::TrafficReport};
-use shoal_cores::{RequestLoad, SCALE_INTERVAL, Scaler, Sight};
+use shoal_decisions::{RequestLoad, SCALE_INTERVAL, Scaler, Sight};
 use shoal_model::{Change, Timestamp};
 use std::time::Duration;
 

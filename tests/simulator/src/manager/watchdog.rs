@@ -9,7 +9,7 @@ use crate::{
     log::Author,
     time::{Ns, SEC, ns},
 };
-use shoal_cores::{Clocks, Silence};
+use shoal_decisions::{Clocks, Silence};
 use shoal_model::{Change, NodeState, Object, Timestamp};
 
 /// Time for nodes to reconnect to a new leader.

@@ -7,7 +7,7 @@ use crate::{
     volumes::Marks,
     world::World,
 };
-use shoal_cores::Subscriber;
+use shoal_decisions::Subscriber;
 use shoal_model::{NodeAssignment, Role, Rows, TaskStatus};
 use std::{mem, rc::Rc};
 

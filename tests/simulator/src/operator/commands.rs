@@ -1,7 +1,7 @@
 //! The operator's commands on volumes, like `control/client/cli`. Each returns `None` if it is rejected.
 use super::{Saved, Site, index_of, stack::VOLUMES};
 use shoal_common::kept_volumes::KeptName;
-use shoal_cores::{
+use shoal_decisions::{
     backups, choose_copy,
     copies::{self, Measured},
     generations, moves, standby,

@@ -2,7 +2,7 @@
 use super::{Site, index_of};
 use crate::volumes::VolumeCopy;
 use shoal_common::kept_volumes::{KeptName, Reason, TIME_FORMAT};
-use shoal_cores::standby::{StandbyNode, is_replaced};
+use shoal_decisions::standby::{StandbyNode, is_replaced};
 use shoal_model::{
     Change, CopyStanding, NodeDescription, Object, Task, TaskState, Timestamp,
     binds::mounts_of,

@@ -1,6 +1,6 @@
 //! The leader's loops around the real cores.
 use super::{START, Site, index_of};
-use shoal_cores::{allocate, generations, orchestrate, protection, schedule, standby};
+use shoal_decisions::{allocate, generations, orchestrate, protection, schedule, standby};
 use shoal_model::{NodeState, State};
 
 impl Site {

@@ -1,6 +1,6 @@
 //! The commands on the stack's services, like `control/api/server` and `control/manager/leader`.
 use super::Site;
-use shoal_cores::{
+use shoal_decisions::{
     Revision,
     protection::{self, Omission},
     revise, roll_back,

@@ -5,7 +5,7 @@ use crate::{
     stats::Count,
     world::World,
 };
-use shoal_cores::starts::{Leaver, obstacle};
+use shoal_decisions::starts::{Leaver, obstacle};
 use shoal_model::{CopyMark, CopyStanding, NodeAssignment, NodeDescription, Task, TaskState};
 use std::collections::BTreeMap;
 

@@ -11,7 +11,7 @@ use crate::{
     time::{MS, Ns},
     world::World,
 };
-use shoal_cores::{
+use shoal_decisions::{
     course::{Course, Ending, MoveKey, Now, Order, Outcome},
     generations,
 };

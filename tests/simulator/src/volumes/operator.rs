@@ -9,7 +9,7 @@ use crate::{
     time::SEC,
     world::World,
 };
-use shoal_cores::{choose_copy, moves};
+use shoal_decisions::{choose_copy, moves};
 use shoal_model::{Change, MoveRequest, Object};
 use std::rc::Rc;
 

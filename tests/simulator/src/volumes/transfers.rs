@@ -7,7 +7,7 @@ use crate::{
     time::{MS, Ns, SEC},
     world::World,
 };
-use shoal_cores::{course::Outcome, generations::DueMark};
+use shoal_decisions::{course::Outcome, generations::DueMark};
 use shoal_model::CopyStanding;
 
 /// One attempt to copy a volume.

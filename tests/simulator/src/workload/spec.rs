@@ -8,7 +8,7 @@ use crate::{
     node::Image,
     rng::Rng,
 };
-use shoal_cores::REBALANCE_LABEL;
+use shoal_decisions::REBALANCE_LABEL;
 use shoal_model::{Mode, State, docker};
 
 /// Changes the number of tasks. For a global service this depends on the constraints.

@@ -8,7 +8,7 @@
 use crate::report::{Aim, Row, median};
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
-use shoal_cores::Scheduler;
+use shoal_decisions::Scheduler;
 use shoal_model::{
     Availability, Change, MadeBy, Meta, Node, NodeDescription, NodeOverlay, NodeState, NodeStatus,
     Object, Role, Service, State, Task, TaskState, TaskStatus, TaskTimes, Timestamp, docker,

@@ -7,8 +7,8 @@ use serde::{
     },
     forward_to_deserialize_any,
 };
-use shoal_access::{FIELDS, label_class};
 use shoal_model::docker;
+use shoal_roles::{FIELDS, label_class};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},

@@ -1,13 +1,13 @@
 //! What the deployer of `shop` may do beside the stack `blog`.
 use crate::{apply, empty_state, merge, permit, put, service, spec};
 use serde_json::{Value, json};
-use shoal_access::{STACK_LABEL, Scope};
 use shoal_images::Reference;
 use shoal_model::{
     Change, ControlCall, Dependency, DependencyKind, HTTP_SETTINGS, Meta, Network, Object,
     RecordKind, RegistryAuth, Service, State,
     access::{Permit, TokenRole},
 };
+use shoal_roles::{STACK_LABEL, Scope};
 use shoal_routes::Settings;
 use std::sync::Arc;
 
@@ -340,7 +340,7 @@ fn a_removed_service_can_be_created_again_with_the_protection_of_its_volume_and_
     let mut state = state();
     refuses(&state, &creation(&with_schedule("@daily")), "label shoal.backup");
     let removed = service("shop", "web", &with_schedule("@daily"));
-    let records = shoal_cores::protection::before_removal(&state, &removed);
+    let records = shoal_decisions::protection::before_removal(&state, &removed);
     apply(&mut state, records);
     assert_eq!(verdict(&state, &creation(&with_schedule("@daily"))), Ok(()));
     refuses(&state, &creation(&with_schedule("none")), "label shoal.backup");

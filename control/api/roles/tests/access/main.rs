@@ -7,11 +7,11 @@ mod deployer;
 mod tokens;
 
 use serde_json::{Value, json};
-use shoal_access::STACK_LABEL;
 use shoal_model::{
     Change, DataFormat, Object, Service, State, Timestamp,
     access::{Permit, TokenRole},
 };
+use shoal_roles::STACK_LABEL;
 use std::sync::Arc;
 
 const NOW: Timestamp = Timestamp(1_000);

@@ -1,12 +1,12 @@
 use crate::{NOW, apply, empty_state, permit, put, service};
 use proptest::prelude::*;
 use serde_json::json;
-use shoal_access::{
-    TokenError, are_tokens_used, authenticate, change_tokens, forget_removed_tokens, mint,
-};
 use shoal_model::{
     State, Timestamp,
     access::{Permit, TOKENS, TokenCall, TokenRole},
+};
+use shoal_roles::{
+    TokenError, are_tokens_used, authenticate, change_tokens, forget_removed_tokens, mint,
 };
 
 fn create(state: &mut State, permit: Permit, seed: u8) -> Result<String, String> {

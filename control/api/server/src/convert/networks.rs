@@ -3,7 +3,7 @@ use crate::times::rfc3339;
 use ipnetwork::IpNetwork;
 use serde_json::{Map, Value, json};
 use shoal_common::short_id;
-use shoal_cores::ipam_config;
+use shoal_decisions::ipam_config;
 use shoal_model::{
     NetAddresses, Network, Node, NodeState, Service, State, Task, attachments, config_from,
 };

@@ -1,7 +1,7 @@
 //! What an update of a service would change. Pure.
 use super::canonical::{essence, move_networks};
 use serde_json::{Value, json};
-use shoal_cores::uses_routing_mesh;
+use shoal_decisions::uses_routing_mesh;
 use shoal_model::{State, comparable, docker, with_scaled_replicas};
 use std::collections::BTreeSet;
 

@@ -24,9 +24,9 @@ use axum::{
 };
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
-use shoal_access::Scope;
 use shoal_images::Reference;
 use shoal_model::{DependencyKind, State, Task, access::Permit, docker};
+use shoal_roles::Scope;
 use std::collections::VecDeque;
 
 /// Execs that are remembered. The oldest can then no longer be started or inspected.

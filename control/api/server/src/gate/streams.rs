@@ -7,9 +7,9 @@ use crate::{
     server::{ClientConnection, WeakConnection},
 };
 use parking_lot::Mutex;
-use shoal_access::check_token;
 use shoal_common::spawn;
 use shoal_model::access::Token;
+use shoal_roles::check_token;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 

@@ -12,8 +12,8 @@ use axum::{
 };
 use futures_util::{StreamExt, TryStreamExt, future::ready};
 use serde_json::{Value, json};
-use shoal_access::{STACK_LABEL, Scope};
 use shoal_model::{State, access::Permit};
+use shoal_roles::{STACK_LABEL, Scope};
 use std::{io, sync::Arc};
 use tokio_util::{
     codec::{FramedRead, LinesCodec},

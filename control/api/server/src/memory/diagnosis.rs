@@ -3,7 +3,7 @@
 use super::{MemorySwarm, now};
 use crate::Diagnosis;
 use shoal_common::boxed;
-use shoal_cores::{
+use shoal_decisions::{
     HealthReports, HostFacts, OwnMembership, OwnNode, check_host, cluster_status, explain_service,
     node_status,
 };

@@ -23,11 +23,11 @@ impl Inner {
                 next += 1;
                 numbered("task", next)
             };
-            let changes = shoal_cores::orchestrate(&self.state, now, &mut new_id);
+            let changes = shoal_decisions::orchestrate(&self.state, now, &mut new_id);
             self.next = next;
             self.apply(changes)?;
-            self.apply(shoal_cores::allocate(&self.state, now))?;
-            self.apply(shoal_cores::schedule(&self.state, now))?;
+            self.apply(shoal_decisions::allocate(&self.state, now))?;
+            self.apply(shoal_decisions::schedule(&self.state, now))?;
             let reported = self.run_nodes(now);
             self.apply(reported)?;
             if self.state.version == before {

@@ -4,7 +4,7 @@ use super::{Inner, MemorySwarm, now};
 use crate::backend::{LocalState, LogStream, Swarm, SwarmInfo};
 use futures_util::StreamExt;
 use shoal_common::boxed;
-use shoal_cores::{
+use shoal_decisions::{
     DependencyError, Revision, dependency_object, new_dependency, relabel, revise, roll_back,
     take_rebalance_once,
 };
@@ -122,7 +122,7 @@ impl Swarm for MemorySwarm {
                 let mut inner = self.manager()?;
                 let migration = inner.state.migration(shoal_model::DataFormat::V7);
                 inner.apply(vec![migration])?;
-                let changes = shoal_access::change_tokens(&inner.state, &call, now());
+                let changes = shoal_roles::change_tokens(&inner.state, &call, now());
                 let refused = |why| ControlError::new(ErrorKind::FailedPrecondition, why);
                 inner.apply(changes.map_err(refused)?).map(done)
             }

@@ -59,13 +59,13 @@ async fn create(State(ctx): State<ApiContext>, params: Params, body: Body) -> An
         return Err(ApiError::bad("a token works for at least a second, and at most ten years"));
     }
     let permit = Permit { created: now(), expires: now().after(life), ..permit };
-    let (token, text) = shoal_access::mint(permit.clone(), &Zeroizing::new(rand::random()));
+    let (token, text) = shoal_roles::mint(permit.clone(), &Zeroizing::new(rand::random()));
     ctx.swarm.call(ControlCall::Token(TokenCall::Create(Box::new(token)))).await?;
     Ok(created(json!({ "Token": *text, "Permit": permit, "Warnings": warnings(&ctx, &permit)? })))
 }
 
 fn warnings(ctx: &ApiContext, permit: &Permit) -> Result<Vec<String>, ApiError> {
-    let mut all = ctx.read(|state| shoal_access::Scope::new(state, permit).closed_services())?;
+    let mut all = ctx.read(|state| shoal_roles::Scope::new(state, permit).closed_services())?;
     all.retain(|_| permit.role == TokenRole::Deployer);
     all.extend((!ctx.daemon.verifies_clients).then(|| {
         format!(

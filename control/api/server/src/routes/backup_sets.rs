@@ -97,7 +97,7 @@ async fn open(State(ctx): State<ApiContext>, Path(name): Path<String>, body: Bod
     let places = places(body).await?;
     let set = OpenSet::new(name.clone())?;
     let first = in_own_thread(move || {
-        let captures = shoal_transfer::capture(&ctx.runtime, &places).map_err(failed)?;
+        let captures = shoal_volume_copies::capture(&ctx.runtime, &places).map_err(failed)?;
         let mut reports = Vec::new();
         for (index, capture) in captures.into_iter().enumerate() {
             capture.copy.map_or(Ok(()), |copy| add_part(&name, index, copy))?;
@@ -141,7 +141,7 @@ async fn install(State(ctx): State<ApiContext>, Path(name): Path<String>, body: 
         let parts = (0..places.len()).map(|index| part(&name, index));
         let parts = parts.collect::<Result<Vec<_>, _>>()?;
         let copies = Vec::from_iter(parts.iter().map(Arc::as_ref));
-        shoal_transfer::install(&ctx.runtime, &places, &copies).map_err(failed)
+        shoal_volume_copies::install(&ctx.runtime, &places, &copies).map_err(failed)
     });
     Ok(ok(json!(installed.await?)))
 }

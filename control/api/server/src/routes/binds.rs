@@ -19,7 +19,7 @@ use axum::{
 };
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use shoal_binds::{KeepPath, NodeId};
+use shoal_bind_mounts::{KeepPath, NodeId};
 use shoal_common::clean_path;
 use shoal_model::{ControlCall, Node, binds::is_host_path};
 use std::time::Duration;
@@ -103,7 +103,7 @@ async fn seed_preview(
     shoal_volumes::check_name(volume)?;
     if let Some(permit) = &limits.0 {
         let verdict =
-            ctx.read(|state| shoal_access::Scope::new(state, permit).check_volume(volume))?;
+            ctx.read(|state| shoal_roles::Scope::new(state, permit).check_volume(volume))?;
         verdict.map_err(|why| forbidden(permit, why))?;
     }
     let node = find_node(&ctx, params.get("node").unwrap_or_default())?;

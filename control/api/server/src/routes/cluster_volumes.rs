@@ -35,7 +35,7 @@ async fn copies(
     params: Params,
 ) -> Answer {
     ctx.swarm.catch_up().await?;
-    let (mut copies, mut warnings) = (ctx.read(shoal_cores::volume_copies)?, Vec::new());
+    let (mut copies, mut warnings) = (ctx.read(shoal_decisions::volume_copies)?, Vec::new());
     if let Some(cluster) = cluster.filter(|_| params.flag("size")) {
         let has_some = |node: &&Node| node.description.iter().any(|said| !said.volumes.is_empty());
         let nodes =

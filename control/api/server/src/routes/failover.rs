@@ -89,7 +89,7 @@ async fn read<T: DeserializeOwned>(body: Body) -> Result<T, ApiError> {
 /// Any manager may be the next leader, so each needs restic.
 async fn enable(ctx: Ctx, cluster: Option<Extension<Cluster>>, body: Body) -> Answer {
     let change = read(body).await?;
-    ctx.read(|state| shoal_cores::check_managers(state, "a scheduled backup"))?
+    ctx.read(|state| shoal_decisions::check_managers(state, "a scheduled backup"))?
         .map_err(ApiError::bad)?;
     if let Some(cluster) = cluster {
         let is_ready = |node: &&Node| node.status.state == NodeState::Ready;

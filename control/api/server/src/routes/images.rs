@@ -36,12 +36,12 @@ use axum::{
 };
 use filter::ImageFilter;
 use serde_json::{Value, json};
-use shoal_access::Scope;
 use shoal_common::spawn_blocking;
 use shoal_images::{Export, Image, ImageStore, Reference, Removed};
 use shoal_model::Timestamp;
 use shoal_model::binds::FilesImage;
 use shoal_registry::{Platform, PushRequest, Pusher};
+use shoal_roles::Scope;
 
 /// First API version with the filter `reference`. Clients of earlier ones send a name in `filter`.
 const HAS_REFERENCE: ApiVersion = ApiVersion(1, 25);

@@ -25,7 +25,7 @@ use axum::{
 };
 use serde_json::{Value, json};
 use shoal_containers::ContainerState;
-use shoal_cores::network_user;
+use shoal_decisions::network_user;
 use shoal_labels::Place;
 use shoal_model::{
     ControlCall, ErrorKind, Network, State as Cluster, borrowed_labels, docker, gojson::Parsed,

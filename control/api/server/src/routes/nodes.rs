@@ -110,7 +110,7 @@ async fn volumes_of_node(
 /// The current copies of the volumes that belong to tasks. Not part of Docker's API.
 async fn current_volumes(State(ctx): State<ApiContext>) -> Answer {
     ctx.swarm.catch_up().await?;
-    Ok(ok(json!(ctx.read(shoal_cores::current_volumes)?)))
+    Ok(ok(json!(ctx.read(shoal_decisions::current_volumes)?)))
 }
 
 /// Makes the copy on the node `node` the current one.

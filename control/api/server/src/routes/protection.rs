@@ -1,8 +1,8 @@
 //! Keeps the standby and backup labels that a client's specification lacks.
 use crate::{error::ApiError, params::Params};
-use shoal_access::STACK_LABEL;
-use shoal_cores::protection::{self, Omission};
+use shoal_decisions::protection::{self, Omission};
 use shoal_model::{State, docker::ServiceSpec};
+use shoal_roles::STACK_LABEL;
 
 /// A deployment and `service update --label-rm` use the same route. Docker's client and Shoal's send
 /// `registryAuthFrom` only when they have edited the present specification.

@@ -22,7 +22,7 @@ use axum::{
     http::HeaderMap,
 };
 use serde_json::json;
-use shoal_cores::{
+use shoal_decisions::{
     changed_addresses, check_port_addresses, ports_kept, ports_left_out, ports_unreachable,
     protection::Omission, slow_start_warning,
 };
@@ -214,7 +214,7 @@ fn missing_services(ctx: &ApiContext, spec: &docker::ServiceSpec) -> Result<Vec<
 /// Warnings about driver options of a service's networks that have no effect, as in Docker.
 fn ignored_options(state: &shoal_model::State, spec: &docker::ServiceSpec) -> Vec<String> {
     let has_plugin = |at| {
-        shoal_cores::network_of(state, at)
+        shoal_decisions::network_of(state, at)
             .and_then(|n| shoal_model::network_plugin(&n.spec))
             .is_some()
     };
@@ -302,7 +302,8 @@ async fn update(
         pull::pin(&ctx, api, &mut spec, &headers).await;
         warnings = params::warnings(&unknown, &PARAMETERS);
         warnings.extend(ctx.read(|state| ignored_options(state, &spec))?);
-        let lacking = ctx.read(|state| shoal_cores::check_fixed_addresses(state, &spec).err())?;
+        let lacking =
+            ctx.read(|state| shoal_decisions::check_fixed_addresses(state, &spec).err())?;
         warnings.extend(lacking.map(|error| format!("{error}: {}", error.remedy())));
         warnings.extend(ignored_swappiness(&spec, super::system::has_cgroup_v2()));
         warnings.extend(

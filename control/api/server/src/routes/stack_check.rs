@@ -10,7 +10,7 @@ use crate::{
 use axum::{Router, body::Body, extract};
 use serde::Deserialize;
 use serde_json::json;
-use shoal_cores::protection::Omission;
+use shoal_decisions::protection::Omission;
 use shoal_model::{ControlCall, DependencyKind, DependencySpec, RegistryAuth, State, docker};
 use tokio::{sync::Mutex, task::spawn_blocking};
 

@@ -16,7 +16,7 @@ use bytes::{Buf as _, Bytes};
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
 use shoal_images::in_own_thread;
-use shoal_transfer::{BackupError, Moment};
+use shoal_volume_copies::{BackupError, Moment};
 use std::{
     io::{self, BufWriter, Read, Write},
     time::Duration,
@@ -66,7 +66,7 @@ pub(super) async fn send(
 
 async fn restore(State(ctx): State<ApiContext>, Path(name): Path<String>, body: Body) -> Answer {
     let restored = unpack(body, move |tar| {
-        shoal_transfer::restore(&ctx.runtime, &name, tar)
+        shoal_volume_copies::restore(&ctx.runtime, &name, tar)
             .map_err(|error| refusal("restore", &name, error))
     });
     Ok(ok(json!({ "Replaced": restored.await? })))
@@ -81,7 +81,7 @@ async fn trial(
 ) -> Answer {
     let tried = unpack(body, move |tar| {
         let size = params.number("size")?.unwrap_or(0);
-        shoal_transfer::try_restore(&ctx.runtime, &name, size, tar)
+        shoal_volume_copies::try_restore(&ctx.runtime, &name, size, tar)
             .map_err(|error| refusal("unpack", &name, error))
     });
     tried.await.map(|()| ok(json!({})))

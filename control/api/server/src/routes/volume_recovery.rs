@@ -18,7 +18,7 @@ use chrono::DateTime;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use shoal_common::spawn_blocking;
-use shoal_cores::copies::{self, Measured};
+use shoal_decisions::copies::{self, Measured};
 use shoal_model::{
     ControlCall, ErrorKind, Timestamp,
     backups::{BackupCall, Snapshot},
@@ -55,7 +55,7 @@ async fn recovery(
 ) -> Answer {
     let mut list = from_leader(&ctx, Some(&volume)).await?;
     let mut warnings = measure(&ctx, nodes, &mut list).await?;
-    if ctx.read(shoal_cores::backups::settings)?.is_some() {
+    if ctx.read(shoal_decisions::backups::settings)?.is_some() {
         let call = ControlCall::Backup(BackupCall::Snapshots(volume.clone()));
         let snapshots: Option<Vec<Snapshot>> = match ctx.swarm.call(call).await {
             Ok(json) => Some(parsed(&json)?),

@@ -74,7 +74,7 @@ async fn list(State(ctx): State<ApiContext>, params: Params) -> Answer {
     let mut listing = blocking(&ctx, Volumes::list).await?;
     // Standby copies are not volumes, and normally the managers list them.
     if !ctx.swarm.info().error.is_empty() {
-        let copies = blocking(&ctx, shoal_transfer::own_copies).await?;
+        let copies = blocking(&ctx, shoal_volume_copies::own_copies).await?;
         listing.warnings.extend(copies.standby.iter().map(|copy| {
             format!("this node also holds {copy}; run `shoal status` for the steps to recover")
         }));

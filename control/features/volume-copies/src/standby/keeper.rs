@@ -4,7 +4,7 @@ use crate::{Member, source::refused, target::INVENTORY_PART};
 use parking_lot::Mutex;
 use shoal_common::spawn_blocking;
 use shoal_containers::Runtime;
-use shoal_cores::standby::is_replaced;
+use shoal_decisions::standby::is_replaced;
 use shoal_mirror::{Digests, Replica, check_room, inventory};
 use shoal_model::{
     Timestamp,

@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use shoal_common::boxed;
 use shoal_containers::{Leases, uptime};
-use shoal_cores::standby::{LEASE, StandbyNode};
+use shoal_decisions::standby::{LEASE, StandbyNode};
 use shoal_identity::NodeCertificate;
 use shoal_rpc::LeaseRequest;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};

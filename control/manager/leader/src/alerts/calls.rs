@@ -2,7 +2,7 @@
 use super::url_of;
 use crate::{Manager, clock, edit};
 use serde_json::json;
-use shoal_cores::{alerts::Message, check_managers};
+use shoal_decisions::{alerts::Message, check_managers};
 use shoal_model::{
     Change, ControlError, ErrorKind, Finding, State,
     alerts::{

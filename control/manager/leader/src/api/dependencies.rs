@@ -4,7 +4,7 @@ use crate::{
     error::{from_store, invalid, not_found, out_of_sequence, refuse},
 };
 use shoal_common::boxed;
-use shoal_cores::{
+use shoal_decisions::{
     DependencyError, check_dependency_unneeded, dependency_object, new_dependency, relabel,
 };
 use shoal_identity::id;

@@ -248,7 +248,7 @@ impl Manager {
                 // They would keep a cluster that has no tokens any more from returning to format 6.
                 if to == shoal_model::DataFormat::V6 {
                     self.store().read(crate::leader::format::check_return)?;
-                    let forget = |state: &_| Ok(shoal_access::forget_removed_tokens(state));
+                    let forget = |state: &_| Ok(shoal_roles::forget_removed_tokens(state));
                     crate::edit::records(self.store(), forget).await?;
                 }
                 self.store().set_format(to).await.map(done).map_err(from_store)
@@ -269,7 +269,7 @@ impl Manager {
             ControlCall::Address(call) => self.term()?.addresses.call(call).await.map(Value::from),
             ControlCall::Token(call) => {
                 let step =
-                    |state: &_| shoal_access::change_tokens(state, &call, crate::clock::now());
+                    |state: &_| shoal_roles::change_tokens(state, &call, crate::clock::now());
                 crate::edit::step(self.store(), step).await.map(done)
             }
             ControlCall::Http(call) => self.term()?.http.call(call).await.map(Value::from),

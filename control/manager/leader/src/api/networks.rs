@@ -6,7 +6,7 @@ use crate::{
     error::{from_store, invalid, not_found, refuse},
 };
 use shoal_common::boxed;
-use shoal_cores::{
+use shoal_decisions::{
     NetworkUser, SubnetError, allocate_subnet, check_network_unneeded, network_user,
 };
 use shoal_identity::id;

@@ -131,7 +131,7 @@ fn removal(state: &State, id: &str, now: Timestamp) -> Vec<Change> {
         }
         cluster.removed_nodes.insert(id.to_owned(), ends);
         if let Some(node) = state.nodes.get(id) {
-            shoal_cores::strand_volumes(&mut cluster, node);
+            shoal_decisions::strand_volumes(&mut cluster, node);
         }
         changes.push(Change::Put(Object::Cluster(Box::new(cluster))));
     }

@@ -2,7 +2,7 @@
 use crate::{Manager, leader::Term, sessions::paths::REPORT_TIMEOUT};
 use futures_util::future::join_all;
 use shoal_common::boxed;
-use shoal_cores::NODE_LEFT;
+use shoal_decisions::NODE_LEFT;
 use shoal_identity::node_config;
 use shoal_model::{ControlError, Node, NodeState, Overlay};
 use std::{
@@ -64,7 +64,7 @@ impl Manager {
         let call = async {
             let _permit = calls.acquire().await;
             let tls = node_config(&self.certificate(), node)?;
-            shoal_peer::probe_paths(addr, tls).await
+            shoal_node_server::probe_paths(addr, tls).await
         };
         match timeout(REPORT_TIMEOUT, call).await {
             Ok(report) => report.map_err(|error| format!("{unavailable}: {error}")),

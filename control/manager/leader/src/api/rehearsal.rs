@@ -5,7 +5,7 @@ use crate::{
     error::{from_store, invalid},
     leader::format::migrates_for,
 };
-use shoal_cores::{allocate, dependency_object, new_dependency};
+use shoal_decisions::{allocate, dependency_object, new_dependency};
 use shoal_identity::id;
 use shoal_model::{Change, ControlCall, ControlError, DataFormat, Object, ObjectKind, State};
 use shoal_store::StoreError;

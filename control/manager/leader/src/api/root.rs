@@ -5,7 +5,7 @@ use crate::{
     error::{chain, invalid, refuse},
 };
 use futures_util::future::join_all;
-use shoal_cores::{CrossSigner, RequiredCa, RootChange, RootChangeRequest, plan_root};
+use shoal_decisions::{CrossSigner, RequiredCa, RootChange, RootChangeRequest, plan_root};
 use shoal_identity::{ExternalCa, NodeCertificate, RootCa, RootCertificate};
 use shoal_model::{Cluster, ControlError, ErrorKind, RootRotation, Timestamp, docker};
 use shoal_store::Store;

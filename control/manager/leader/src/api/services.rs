@@ -13,7 +13,7 @@ use crate::{
 };
 use parking_lot::Mutex;
 use shoal_common::boxed;
-use shoal_cores::{
+use shoal_decisions::{
     Revision, TableBudget, check_existence, check_ports, check_ports_unneeded,
     endpoint_without_allocation, protection, revise, roll_back, take_rebalance_once,
 };
@@ -258,9 +258,9 @@ fn check_against_others(
     validate::egress_policy(state, id, spec)?;
     validate::fixed_addresses(state, id, spec)?;
     check_canary(state, id, spec)?;
-    shoal_cores::check_schedule(state, spec, clock::now()).map_err(invalid)?;
-    shoal_cores::standby::check_labels(state, spec).map_err(invalid)?;
-    shoal_cores::backups::check_labels(state, spec).map_err(invalid)?;
+    shoal_decisions::check_schedule(state, spec, clock::now()).map_err(invalid)?;
+    shoal_decisions::standby::check_labels(state, spec).map_err(invalid)?;
+    shoal_decisions::backups::check_labels(state, spec).map_err(invalid)?;
     check_dependencies(state, spec)
 }
 

@@ -3,7 +3,7 @@
 use crate::{Control, Manager, api::forward::ManagerCall, clock, error::not_found, leader::Term};
 use futures_util::future::join_all;
 use shoal_common::boxed;
-use shoal_cores::{
+use shoal_decisions::{
     HealthReports, ManagerContact, backups, cluster_status, cluster_status_at, explain_service,
     floating, standby, versions_in_use,
 };
@@ -34,8 +34,8 @@ impl Manager {
         let all = [
             term.http.findings(&term.requests, now),
             term.scaler.findings(),
-            self.store().read(shoal_cores::protection::findings),
-            self.store().read(shoal_cores::copies::findings),
+            self.store().read(shoal_decisions::protection::findings),
+            self.store().read(shoal_decisions::copies::findings),
             term.standby.read(|state, reports| standby::findings(state, reports, now)),
             term.addresses.read(floating::findings),
             self.store().read(|state| backups::findings(state, now)),

@@ -6,12 +6,12 @@ use crate::{
     api::dependencies::refused,
     error::{invalid, not_found},
 };
-use shoal_cores::{Constraint, check_references, network_of, requested_ports, uses_vip};
+use shoal_container_spec::check_service;
+use shoal_decisions::{Constraint, check_references, network_of, requested_ports, uses_vip};
 use shoal_model::{
     ControlError, INTERFACE_OPTIONS, Network, NodeNetwork, ObjectKind, ServiceOptions, State,
     attachments, docker, protocol_number,
 };
-use shoal_spec::check_service;
 use std::collections::BTreeSet;
 
 mod container;
@@ -75,7 +75,7 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     sharing::labels(spec, &expanded)?;
     shoal_model::Scaling::parse(spec).map_err(invalid)?;
     shoal_model::Tolerance::of(spec).map_err(invalid)?;
-    shoal_cores::check_failover(spec).map_err(invalid)?;
+    shoal_decisions::check_failover(spec).map_err(invalid)?;
     if let Some(time) =
         spec.labels.as_ref().and_then(|all| all.get(shoal_model::START_TIMEOUT_LABEL))
     {
@@ -142,7 +142,7 @@ fn task(template: &docker::TaskSpec, expanded: &docker::TaskSpecContainerSpec) -
         // Preferences other than labels are not checked: the scheduler ignores them, as SwarmKit's
         // does.
         check(placement.max_replicas.unwrap_or(0) >= 0, "MaxReplicas cannot be negative")?;
-        let most = shoal_cores::SpreadDescriptor::MAX_LEVELS;
+        let most = shoal_decisions::SpreadDescriptor::MAX_LEVELS;
         if placement.preferences.as_ref().is_some_and(|all| all.len() > most) {
             return Err(invalid(format!(
                 "Placement: a service can have at most {most} preferences"

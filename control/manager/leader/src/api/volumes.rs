@@ -4,7 +4,7 @@ use crate::{
     error::{from_store, not_found, refuse},
 };
 use shoal_common::boxed;
-use shoal_cores::{backups, choose_copy};
+use shoal_decisions::{backups, choose_copy};
 use shoal_model::{ControlError, ErrorKind, ObjectKind, State};
 use std::time::Duration;
 

@@ -66,7 +66,7 @@ impl Http {
         let all: Vec<Imported> = serde_json::from_slice(json.bytes())
             .map_err(|_| wrong("give a list of objects with resolver, chain and key"))?;
         let records = all.into_iter().map(|Imported { resolver, chain, key }| {
-            shoal_certificates::imported(&resolver, &KeyedChain { chain, key }).map_err(wrong)
+            shoal_proxy_certificates::imported(&resolver, &KeyedChain { chain, key }).map_err(wrong)
         });
         let writes = records.map(|read| read.map(|(key, record)| (key, Some(record))));
         let writes: BTreeMap<_, _> = writes.collect::<Result<_, _>>()?;

@@ -1,9 +1,9 @@
 //! The task that orders certificates while the proxy is on, and what it knows of the cluster.
 use super::{Http, stored};
 use crate::edit;
-use shoal_certificates::{Cluster, Record, Records, Writes};
 use shoal_common::boxed;
 use shoal_model::{DependencyKind, State};
+use shoal_proxy_certificates::{Cluster, Record, Records, Writes};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -25,7 +25,7 @@ pub(crate) async fn run(http: Arc<Http>, stop: CancellationToken) {
             };
             tokio::select! {
                 () = pass_on => {}
-                () = shoal_certificates::run(http.clone(), given) => {}
+                () = shoal_proxy_certificates::run(http.clone(), given) => {}
             }
         }
     };

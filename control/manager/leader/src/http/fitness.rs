@@ -1,9 +1,9 @@
 //! Whether new settings can work on the cluster's nodes, and with its secrets.
 use super::{Http, findings::finding, stored};
-use shoal_certificates::{Cluster, check_resolver, default_entry};
 use shoal_model::{
     ControlError, ErrorKind, Fault, Finding, Node, NodeState, Severity, State, some_of,
 };
+use shoal_proxy_certificates::{Cluster, check_resolver, default_entry};
 use shoal_routes::{Challenge, Resolver, Settings};
 
 impl Http {

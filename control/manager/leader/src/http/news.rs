@@ -1,6 +1,6 @@
 //! Changes of what is published. Their cost does not depend on what stays as it is. Pure.
 use super::Published;
-use shoal_certificates::Record;
+use shoal_proxy_certificates::Record;
 use shoal_routes::Entry;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -39,7 +39,7 @@ impl News {
             let keys = (0_usize..).map(|index| format!("{index}/{key}"));
             let before = keys.clone().take_while(|key| published.entries.contains_key(key));
             entries.extend(before.map(|key| (key, None)));
-            let now = record.iter().flat_map(|record| shoal_certificates::entries(record));
+            let now = record.iter().flat_map(|record| shoal_proxy_certificates::entries(record));
             entries.extend(keys.zip(now.map(|entry| Some(json(&entry)))));
             set(&mut published.records, key, record);
         }

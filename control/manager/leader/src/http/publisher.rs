@@ -8,9 +8,9 @@ use super::{
     stored::{self, CERTIFICATES, CONTAINERS, SETTINGS},
 };
 use crate::edit;
-use shoal_certificates::{Inputs, OWN_LABEL, Record, default_entry};
 use shoal_common::spawn_blocking;
 use shoal_model::{Dependency, ObjectKind, State};
+use shoal_proxy_certificates::{Inputs, OWN_LABEL, Record, default_entry};
 use shoal_routes::{Entry, RouteTable, Settings};
 use std::{
     collections::{BTreeMap, BTreeSet},

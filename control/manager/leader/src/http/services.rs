@@ -1,6 +1,6 @@
 //! What routes are made from, copied from the state so that it need not be locked meanwhile. Pure.
 use super::containers;
-use shoal_cores::network_of;
+use shoal_decisions::network_of;
 use shoal_labels::{ALLOW_FROM, HTTP_ALLOW};
 use shoal_model::{
     ALLOW_CLIENTS, DENY_CLIENTS, DependencyKind, Network, OUTSIDE, Service, ServiceOptions, State,

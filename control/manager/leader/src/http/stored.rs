@@ -1,12 +1,12 @@
 //! The kinds of records that the proxy has in the store.
-use shoal_certificates::{Record, Writes};
 use shoal_model::{Change, Dependency, HTTP_SETTINGS, RecordError, RecordKind, State};
+use shoal_proxy_certificates::{Record, Writes};
 use shoal_routes::{Container, Settings};
 
 /// One record with the key [`ONLY`], which exists while the proxy is on.
 pub(super) const SETTINGS: RecordKind<Settings> = RecordKind::new(HTTP_SETTINGS);
 pub(super) const ONLY: &str = "";
-/// Accounts, certificates and the own CA, with the keys and contents of `shoal-certificates`.
+/// Accounts, certificates and the own CA, with the keys and contents of `shoal-proxy-certificates`.
 pub(super) const CERTIFICATES: RecordKind = RecordKind::new("http-certificates");
 /// What nodes report of their single containers, by the nodes' ids.
 pub(super) const CONTAINERS: RecordKind<Vec<Container>> = RecordKind::new("http-containers");

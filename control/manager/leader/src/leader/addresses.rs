@@ -3,7 +3,7 @@ use super::polls::{Polls, Subject};
 use crate::{edit, http::Http};
 use serde_json::json;
 use shoal_common::{Boxed, boxed};
-use shoal_cores::floating::{self, Reports};
+use shoal_decisions::floating::{self, Reports};
 use shoal_model::{
     Change, ControlError, State,
     floating::{ADDRESSES, AddressCall, AddressOrders, AddressReport},

@@ -11,7 +11,7 @@ use crate::{Manager, clock, edit, error::chain};
 use parking_lot::Mutex;
 use serde_json::json;
 use shoal_common::spawn;
-use shoal_cores::backups::{self, Series, Work};
+use shoal_decisions::backups::{self, Series, Work};
 use shoal_model::{
     ControlError, ErrorKind, State,
     backups::{BackupCall, Enable, HISTORIES, IMAGES, Job, JobStatus, SETTINGS, is_named},

@@ -1,7 +1,7 @@
 //! Migrates the state to the newest data format, a day after all managers have come to read it. Until
 //! then an upgrade can be taken back without a command.
 use crate::error::refuse;
-use shoal_cores::{check_managers, wants_protection};
+use shoal_decisions::{check_managers, wants_protection};
 use shoal_model::{
     ControlCall, ControlError, DataFormat, ErrorKind, Node, Role, State, access::TokenCall,
     alerts::AlertCall, backups::BackupCall, docker, floating::AddressCall, network_plugin,

@@ -12,7 +12,7 @@ use crate::{
 use mover::Mover;
 use parking_lot::Mutex;
 use shoal_common::spawn;
-use shoal_cores::{course::MoveKey, moves};
+use shoal_decisions::{course::MoveKey, moves};
 use shoal_identity::NodeCertificate;
 use shoal_model::{
     Change, ControlError, ErrorKind, MovePhase, MoveStatus, Node, Object, State, VolumeCall,

@@ -2,7 +2,7 @@
 //! functions of the state ("cores"), and proposes the changes that they return.
 use crate::{clock, edit, error::chain};
 use parking_lot::Mutex;
-use shoal_cores::{Allocator, Orchestrator, Scheduler, StrayAddresses, next_release};
+use shoal_decisions::{Allocator, Orchestrator, Scheduler, StrayAddresses, next_release};
 use shoal_identity::id;
 use shoal_model::{Change, State, Timestamp};
 use shoal_store::{Store, StoreError};

@@ -1,8 +1,8 @@
 //! Rotates the root CA. Nodes are asked to renew their certificates, some at a time. When all have
-//! done so, the next root becomes the present one. [`shoal_cores::Renewals`] decides which nodes
+//! done so, the next root becomes the present one. [`shoal_decisions::Renewals`] decides which nodes
 //! are asked.
 use crate::{clock::Uptime, edit, error::chain, sessions::Sessions};
-use shoal_cores::{Renewals, all_renewed, complete_rotation};
+use shoal_decisions::{Renewals, all_renewed, complete_rotation};
 use shoal_identity::{JoinToken, RootCertificate};
 use shoal_model::{Change, JoinTokens, Object, State};
 use shoal_rpc::{RenewCertificate, manager_message::Kind};

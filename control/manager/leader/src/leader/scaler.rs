@@ -7,7 +7,7 @@ use crate::{
     traffic::{NodeTraffic, Reports},
 };
 use parking_lot::Mutex;
-use shoal_cores::{RequestLoad, SCALE_INTERVAL, Scaler, Sight};
+use shoal_decisions::{RequestLoad, SCALE_INTERVAL, Scaler, Sight};
 use shoal_model::{Change, Finding, Object, ServiceExplanation, State, replicas_of};
 use shoal_store::{Store, StoreError};
 use std::{sync::Arc, time::Duration};

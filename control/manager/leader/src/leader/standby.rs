@@ -3,7 +3,7 @@ use super::polls::{Polls, Subject};
 use crate::{clock, edit};
 use serde_json::json;
 use shoal_common::{Boxed, boxed};
-use shoal_cores::{
+use shoal_decisions::{
     copies, protection,
     standby::{self, Reports},
 };

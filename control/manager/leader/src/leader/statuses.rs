@@ -1,6 +1,6 @@
 //! Writes the task statuses that agents report into the state, many in one proposal.
 use crate::{edit, error::chain, sessions::Sessions};
-use shoal_cores::{Report, accept};
+use shoal_decisions::{Report, accept};
 use shoal_store::{Store, StoreError};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::{Mutex, mpsc};

@@ -1,6 +1,6 @@
 //! Gives the judge of updates the nodes' reports, and stores its verdicts. One task, which ends with the term.
 use crate::{clock::Uptime, error::chain, traffic::Reports};
-use shoal_cores::Judge;
+use shoal_decisions::Judge;
 use shoal_store::{Store, StoreError};
 use std::sync::Arc;
 use tokio::time::{MissedTickBehavior, interval};

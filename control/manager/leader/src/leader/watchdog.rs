@@ -7,7 +7,7 @@ use crate::{
     sessions::{Sessions, publisher::AssignmentPublisher},
 };
 use parking_lot::Mutex;
-use shoal_cores::{Clocks, Silence};
+use shoal_decisions::{Clocks, Silence};
 use shoal_model::{Change, Grace, Node, NodeState, Object, Role, State, Timestamp};
 use shoal_store::{Member, Store};
 use std::{

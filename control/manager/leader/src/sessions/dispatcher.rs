@@ -27,10 +27,10 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::{StreamExt, stream::BoxStream};
 use serde::Serialize;
 use shoal_common::boxed;
-use shoal_cores::{HOST_SHUT_DOWN, NODE_LEFT, Report, Subscriber, daemon_ends};
+use shoal_decisions::{HOST_SHUT_DOWN, NODE_LEFT, Report, Subscriber, daemon_ends};
 use shoal_identity::{Peer, unknown_node};
 use shoal_model::{NodeDescription, NodeState, NodeTls, TaskStatus, Timestamp};
-use shoal_packing::RowPacker;
+use shoal_row_packing::RowPacker;
 use shoal_rpc::{
     AgentMessage, Announcement, AnnouncementAck, Assignment, AttachReply, AttachRequest, BanPart,
     ChangeBansReply, ChangeBansRequest, ContainerReport, ContainerReportAck, FindNetworkReply,

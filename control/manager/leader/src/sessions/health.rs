@@ -2,7 +2,7 @@
 //! the nodes' sessions.
 use crate::clock;
 use parking_lot::Mutex;
-use shoal_cores::{HealthReports as Reports, Returns};
+use shoal_decisions::{HealthReports as Reports, Returns};
 use shoal_model::{NodeHealth, NodeState, State};
 use std::sync::Arc;
 use tonic::Status;

@@ -8,7 +8,7 @@ use crate::{Manager, manager::Shared};
 use futures_util::{StreamExt, stream::BoxStream};
 use parking_lot::{Mutex, MutexGuard};
 use shoal_common::boxed;
-use shoal_cores::{HeldImage, ImageDirectory};
+use shoal_decisions::{HeldImage, ImageDirectory};
 use shoal_identity::{Members, MembershipStatus, Peer};
 use shoal_images::Reference;
 use shoal_model::{ClusterStatus, Role, State, docker};

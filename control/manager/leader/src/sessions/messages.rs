@@ -1,6 +1,6 @@
 //! Splits a difference into messages of bounded size. Pure.
-use shoal_cores::{CHUNK_SIZE, EncodedDifference};
-use shoal_packing::RowPacker;
+use shoal_decisions::{CHUNK_SIZE, EncodedDifference};
+use shoal_row_packing::RowPacker;
 use shoal_rpc::Assignment;
 use std::collections::VecDeque;
 
@@ -69,7 +69,7 @@ pub(crate) fn next_packed(
 mod tests {
     use super::*;
     use shoal_model::RowKey;
-    use shoal_packing::RowUnpacker;
+    use shoal_row_packing::RowUnpacker;
 
     #[test]
     fn packed_messages_are_fewer_and_have_all_keys_and_rows_in_order() {

@@ -7,7 +7,7 @@ use super::pace::{self, CommonUpdates};
 use crate::{ca::authority::AuthorityCache, raft::managers::managers_info, sessions::Sessions};
 use parking_lot::{Mutex, MutexGuard};
 use shoal_common::spawn_blocking;
-use shoal_cores::{Clocks, Drains, EncodedDifference, HEARTBEAT, Subscriber, Tables, Touched};
+use shoal_decisions::{Clocks, Drains, EncodedDifference, HEARTBEAT, Subscriber, Tables, Touched};
 use shoal_model::{State, max_reconnect_interval};
 use shoal_rpc::{ManagersInfo, Release, manager_message::Kind};
 use shoal_store::Store;

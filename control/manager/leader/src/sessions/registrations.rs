@@ -2,7 +2,7 @@
 //! manager.
 use crate::clock::Uptime;
 use parking_lot::Mutex;
-use shoal_cores::RegistrationWindow;
+use shoal_decisions::RegistrationWindow;
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 use tonic::Status;
 

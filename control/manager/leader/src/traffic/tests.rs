@@ -15,7 +15,7 @@ async fn cluster() -> (TempDir, Store) {
     let objects = nodes.into_iter().chain([Object::Service(Arc::new(service))]);
     store.propose(objects.map(Change::Put).collect()).await.unwrap();
     let mut changes =
-        store.read(|state| shoal_cores::orchestrate(state, Timestamp(0), &mut || "t".into()));
+        store.read(|state| shoal_decisions::orchestrate(state, Timestamp(0), &mut || "t".into()));
     for change in &mut changes {
         if let Change::Put(Object::Task(task)) = change {
             Arc::make_mut(task).node_id = Some("a".into());

@@ -3,7 +3,7 @@
 use crate::support::*;
 use shoal_common::boxed;
 use shoal_model::{NodeDescription, NodeState, Overlay};
-use shoal_peer::{KnownManagers, NodePaths, PeerServer, paths_server};
+use shoal_node_server::{KnownManagers, NodePaths, PeerServer, paths_server};
 use shoal_rpc::{Description, PathReport, agent_message, manager_message::Kind};
 use std::{net::TcpListener, sync::Arc, time::Duration};
 use tokio::{

@@ -7,8 +7,8 @@ use rustls::{
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
-use shoal_certificates::{Inputs, Record, Records, Writes, entries, statuses};
 use shoal_common::boxed;
+use shoal_proxy_certificates::{Inputs, Record, Records, Writes, entries, statuses};
 use shoal_routes::{CertificateStatus, Entry, KeyedChain, Resolver, WantedCertificate};
 use std::{
     collections::BTreeMap,
@@ -116,7 +116,7 @@ pub(crate) struct Cluster {
 }
 
 #[boxed]
-impl shoal_certificates::Cluster for Cluster {
+impl shoal_proxy_certificates::Cluster for Cluster {
     fn records(&self) -> Records {
         self.state.lock().unwrap().records.clone()
     }
@@ -174,7 +174,7 @@ impl Cluster {
     }
 
     pub(crate) fn lead(self: &Arc<Self>) -> JoinHandle<()> {
-        tokio::spawn(shoal_certificates::run(self.clone(), self.inputs.subscribe()))
+        tokio::spawn(shoal_proxy_certificates::run(self.clone(), self.inputs.subscribe()))
     }
 
     pub(crate) fn change(&self, change: impl FnOnce(&mut Inputs)) {

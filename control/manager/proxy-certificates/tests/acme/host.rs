@@ -88,7 +88,7 @@ async fn the_daemons_proxy_goes_before_that_of_the_environment() {
         return;
     }
     let https_proxy = Some("http://127.0.0.1:3129".to_owned());
-    shoal_certificates::use_proxies_of(&RegistryConfig { https_proxy, ..Default::default() });
+    shoal_proxy_certificates::use_proxies_of(&RegistryConfig { https_proxy, ..Default::default() });
     is_asked_for_the_ca("127.0.0.1:3129").await;
 }
 

@@ -19,7 +19,7 @@ fn certificate(name: &str, days_left: i64) -> KeyedChain {
 
 pub(crate) fn import(cluster: &Cluster, name: &str, days_left: i64) -> KeyedChain {
     let pem = certificate(name, days_left);
-    let (key, record) = shoal_certificates::imported("r", &pem).unwrap();
+    let (key, record) = shoal_proxy_certificates::imported("r", &pem).unwrap();
     cluster.state.lock().unwrap().records.insert(key, Arc::new(record));
     pem
 }
@@ -32,7 +32,7 @@ async fn openssl_accepts_what_the_own_ca_signs_and_its_key_reaches_no_proxy() {
     let all = cluster.certificates().await;
     assert_eq!(all.keys().collect::<Vec<_>>(), ["*.shop.lan 10.0.0.1 nas", "other.lan"]);
     assert!(cluster.statuses().iter().all(|status| status.source == "own CA"));
-    let root = shoal_certificates::own_root(&cluster.state.lock().unwrap().records).unwrap();
+    let root = shoal_proxy_certificates::own_root(&cluster.state.lock().unwrap().records).unwrap();
     assert!(!root.contains("KEY"));
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("root"), root).unwrap();

@@ -3,7 +3,7 @@
 use crate::container::task_of;
 use shoal_containers::{ContainerInfo, ContainerState, Runtime};
 use shoal_model::{FrozenBy, FrozenTask, NodeHealth, Timestamp};
-use shoal_transfer::is_frozen_for_backup;
+use shoal_volume_copies::is_frozen_for_backup;
 use std::fs;
 
 /// The tasks that are frozen at this moment.

@@ -8,7 +8,7 @@ use shoal_model::{
     backups::{MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES},
     binds::anonymous_prefix,
 };
-use shoal_transfer::kept_anonymous_name;
+use shoal_volume_copies::kept_anonymous_name;
 use shoal_volumes::{ANONYMOUS_LABEL, KEPT_ANONYMOUS, LOCAL};
 
 impl RunnerContext {

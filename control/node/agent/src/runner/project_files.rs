@@ -5,8 +5,8 @@ use anyhow::Context as _;
 use sha2::{Digest as _, Sha256};
 use shoal_common::spawn_blocking;
 use shoal_containers::{ContainerSpec, Mount};
-use shoal_exchange::{ProvideError, Wanted};
 use shoal_files::{REPOSITORY_LABEL, ROOT, SeededVolume};
+use shoal_image_sharing::{ProvideError, Wanted};
 use shoal_images::{Image, ImageStore, Reference};
 use shoal_model::{
     AssignedTask, FailureCause,

@@ -1,8 +1,8 @@
 //! Keeps the `resolv.conf` of a task's container in step with the host's.
 use super::RunnerContext;
+use shoal_container_spec::{DnsSettings, Reach, resolv_conf};
 use shoal_containers::HostResolvers;
 use shoal_model::docker::TaskSpec;
-use shoal_spec::{DnsSettings, Reach, resolv_conf};
 use std::convert::Infallible;
 
 impl RunnerContext {

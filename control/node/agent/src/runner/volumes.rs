@@ -2,7 +2,7 @@
 use super::{Order, RunnerContext, Stop, check_stop, stop_requested};
 use crate::container::task_of;
 use shoal_containers::{ContainerInfo, ContainerState, HealthStatus};
-use shoal_cores::starts::{Leaver, Obstacle, obstacle};
+use shoal_decisions::starts::{Leaver, Obstacle, obstacle};
 use shoal_model::{AssignedTask, TaskState};
 use std::{pin::pin, time::Duration};
 use tokio::{sync::watch, time::sleep};

@@ -5,14 +5,14 @@ use futures_util::{StreamExt, stream, stream::BoxStream};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use shoal_common::boxed;
-use shoal_exchange::{Exchange, Wanted};
 use shoal_identity::{
     JoinToken, Members, MembershipStatus, NodeCertificate, NodeKey, Trust, client_config, connect,
     fetch_root, node_config, server_config,
 };
+use shoal_image_sharing::{Exchange, Wanted};
 use shoal_images::{Cancel, ImageStore, Intake, NewImage, Reference, host_architecture};
 use shoal_manager::{InitRequest, Manager, ManagerConfig};
-use shoal_peer::PeerServer;
+use shoal_node_server::PeerServer;
 use shoal_rpc::{
     ContentPiece, ContentRequest, HeldImage, ImageMessage, ImagesHeld, IssueRequest,
     certificates_client::CertificatesClient,

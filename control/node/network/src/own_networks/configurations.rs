@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use chrono::Utc;
-use shoal_cores::check_without_settings;
+use shoal_decisions::check_without_settings;
 use shoal_model::{config_from, docker};
 
 use super::file::{read, write};

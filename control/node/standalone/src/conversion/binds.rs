@@ -1,8 +1,8 @@
 //! `source:target:options`, the form of `HostConfig.Binds` (`docker run -v`).
 
 use shoal_common::clean_path;
+use shoal_container_spec::check_mount_target;
 use shoal_containers::{BindOptions, Mount, Propagation, VolumeMount};
-use shoal_spec::check_mount_target;
 
 use crate::error::{StandaloneError, invalid};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use shoal_common::clean_path;
+use shoal_container_spec::{check_mount, check_mount_target, tmpfs};
 use shoal_containers::{ContainerSpec, Mount, VolumeMount};
-use shoal_spec::{check_mount, check_mount_target, tmpfs};
 
 use super::binds;
 use crate::error::{StandaloneError, invalid};
@@ -30,7 +30,7 @@ pub(super) fn convert(
     }
     for mount in host.mounts.iter().flatten() {
         check_mount(mount)?;
-        add(&mut own, shoal_spec::mount(mount.clone())?)?;
+        add(&mut own, shoal_container_spec::mount(mount.clone())?)?;
     }
     if request.flat_read_only {
         for mount in own.values_mut() {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use shoal_container_spec::check_health;
 use shoal_containers::{ContainerSpec, HealthSpec, TerminalSize, parse_signal};
 use shoal_model::docker;
-use shoal_spec::check_health;
 
 use crate::error::{StandaloneError, invalid};
 
@@ -67,7 +67,7 @@ fn terminal_size(size: &[usize]) -> Result<Option<TerminalSize>, StandaloneError
 /// The health check, with the request's own shell if it has one.
 fn health(check: &docker::HealthConfig, shell: &[String]) -> Result<HealthSpec, StandaloneError> {
     check_health(check)?;
-    let mut health = shoal_spec::health(check);
+    let mut health = shoal_container_spec::health(check);
     // The runtime only knows the image's shell.
     if !shell.is_empty() && health.test.first().is_some_and(|kind| kind == "CMD-SHELL") {
         health.test = [&["CMD".to_owned()][..], shell, &health.test[1..]].concat();

@@ -1,6 +1,6 @@
 //! Secrets and configs.
 use super::Refusal;
-use shoal_cores::{dependency_object, new_dependency, relabel};
+use shoal_decisions::{dependency_object, new_dependency, relabel};
 use shoal_model::{Change, DependencyKind, DependencySpec, Object, ObjectKind, State};
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -6,7 +6,7 @@ mod services;
 
 use super::{Waiter, World};
 use crate::{event::Event, identity::rotated, log::Author, stats::Count};
-use shoal_cores::REBALANCE_LABEL;
+use shoal_decisions::REBALANCE_LABEL;
 use shoal_model::{
     ApplyError, Availability, Change, DependencyKind, DependencySpec, NodeState, Object,
     ObjectKind, Role, State, Timestamp, docker,

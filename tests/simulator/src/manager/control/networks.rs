@@ -1,6 +1,6 @@
 //! Networks.
 use super::Refusal;
-use shoal_cores::{allocate_subnet, network_user};
+use shoal_decisions::{allocate_subnet, network_user};
 use shoal_model::{Meta, Network, State, docker};
 
 pub(super) fn create(

@@ -1,6 +1,6 @@
 //! Services.
 use super::Refusal;
-use shoal_cores::{
+use shoal_decisions::{
     Revision, check_existence, check_ports, check_references, network_of, revise, roll_back,
     take_rebalance_once,
 };

@@ -8,7 +8,7 @@ use crate::{
 };
 use axum::{body::Body, extract::State};
 use serde_json::json;
-use shoal_binds::KeepPath;
+use shoal_bind_mounts::KeepPath;
 use shoal_common::spawn_blocking;
 use shoal_files::{PathReport, SeededVolume, Tree};
 use shoal_model::binds::{is_host_path, is_system_path};

@@ -11,12 +11,12 @@ use axum::{Extension, body::Body, extract};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde_json::json;
-use shoal_access::Scope;
-use shoal_binds::{Claim, NodeId, NodeSurvey, ServiceSurvey, Survey, SurveyRequest};
+use shoal_bind_mounts::{Claim, NodeId, NodeSurvey, ServiceSurvey, Survey, SurveyRequest};
 use shoal_model::{
     Availability, Node, NodeState, Service, State, TaskState, VolumeClaim,
     binds::{FilesImage, bind_source, is_host_path, mounts_of, overlap},
 };
+use shoal_roles::Scope;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of different bind mount sources in one stack.
@@ -132,7 +132,7 @@ fn of_state(state: &State, request: &SurveyRequest, scope: Option<&Scope<'_>>) -
     for (name, template) in &request.services {
         let service =
             state.service_named(name).filter(|it| scope.is_none_or(|scope| scope.has_service(it)));
-        let suitable = shoal_cores::suitable_nodes(state, template).into_iter();
+        let suitable = shoal_decisions::suitable_nodes(state, template).into_iter();
         let found = ServiceSurvey {
             suitable: suitable.map(|node| NodeId(node.id.clone())).collect(),
             running: service.map(|service| running(state, service)).unwrap_or_default(),

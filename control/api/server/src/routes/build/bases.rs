@@ -7,7 +7,7 @@ use crate::{
     routes::{images::blocking, progress::Reporter},
 };
 use shoal_build::Base;
-use shoal_exchange::{ProvideError, Wanted};
+use shoal_image_sharing::{ProvideError, Wanted};
 use shoal_images::{Image, ImageError, Reference};
 use shoal_registry::{Platform, PullRequest};
 

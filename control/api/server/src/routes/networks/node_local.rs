@@ -2,7 +2,7 @@
 //! the scope `swarm`.
 use crate::{context::ApiContext, error::ApiError};
 use axum::http::StatusCode;
-use shoal_cores::check_without_settings;
+use shoal_decisions::check_without_settings;
 use shoal_model::{config_from, docker, is_node_local, network_plugin};
 
 /// As in Docker, the node that the client asks must have the plugin and the configuration network,

@@ -1,6 +1,6 @@
 //! Checks requests for overlay networks. Pure.
 use crate::error::ApiError;
-use shoal_cores::check_ipam;
+use shoal_decisions::check_ipam;
 use shoal_model::{MTU_OPTION, config_from, docker, multicast_rate};
 use std::collections::BTreeSet;
 

@@ -10,7 +10,7 @@ use crate::{
 };
 use axum::extract::State;
 use serde_json::json;
-use shoal_cores::network_user;
+use shoal_decisions::network_user;
 use shoal_model::{ControlCall, Network, Timestamp};
 
 pub(super) async fn prune(State(ctx): State<ApiContext>, params: Params) -> Answer {

@@ -1,4 +1,4 @@
-//! The bind mounts of `stack deploy`: asks the cluster, lets `shoal_binds` plan, and carries that out.
+//! The bind mounts of `stack deploy`: asks the cluster, lets `shoal_bind_mounts` plan, and carries that out.
 mod files;
 mod specs;
 
@@ -11,7 +11,7 @@ use crate::{
 use files::LocalFiles;
 use futures_util::future::try_join_all;
 use serde_json::Value;
-use shoal_binds::{Plan, Seed, Survey, Weight};
+use shoal_bind_mounts::{Plan, Seed, Survey, Weight};
 use shoal_files::{MergeSummary, ROOT};
 use shoal_stackfile::Stack;
 use std::{collections::BTreeMap, path::Path};
@@ -42,7 +42,7 @@ impl Binds {
             body => serde_json::from_slice(&body?).map_err(CliError::bad_response)?,
         };
         let mut files = LocalFiles::new(&args.stack, &survey.files);
-        let plan = shoal_binds::plan(&wanted, &survey, &mut files);
+        let plan = shoal_bind_mounts::plan(&wanted, &survey, &mut files);
         let plan = plan.map_err(|error| CliError::usage(error.to_string()))?;
         specs::change(stack, &plan);
         for note in &plan.notes {

@@ -1,11 +1,11 @@
 //! Checks the container specification of a service, except mounts and resources.
 use super::{Verdict, check, mounts, privileges, unsupported};
 use crate::error::invalid;
+use shoal_container_spec::{check_health, check_service_host, ulimit};
 use shoal_model::{container_references, docker};
 use shoal_options::{
     capabilities, check_file_target, check_image, check_process_texts, check_sysctl, parse_signal,
 };
-use shoal_spec::{check_health, check_service_host, ulimit};
 use std::net::IpAddr;
 
 /// Longest host name (Linux).

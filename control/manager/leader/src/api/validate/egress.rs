@@ -2,7 +2,7 @@
 //! them is refused.
 use super::{Verdict, check};
 use crate::error::invalid;
-use shoal_cores::network_of;
+use shoal_decisions::network_of;
 use shoal_labels::{ALLOW_TO, PRIVILEGED, WATCH};
 use shoal_model::{
     NodeNetwork, Privileges, State, attachments, docker, has_egress_policy, is_node_local,

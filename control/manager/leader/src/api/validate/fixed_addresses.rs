@@ -1,7 +1,7 @@
 //! Checks the fixed addresses of a service.
 use super::Verdict;
 use crate::error::invalid;
-use shoal_cores::{FixedAddressError, check_fixed_addresses};
+use shoal_decisions::{FixedAddressError, check_fixed_addresses};
 use shoal_model::{State, docker};
 
 /// Rejects a new service that cannot have its addresses. An existing one, with an `id`, keeps its VIP

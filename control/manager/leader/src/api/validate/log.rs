@@ -1,8 +1,8 @@
 //! Checks log drivers.
 use super::Verdict;
 use crate::error::invalid;
+use shoal_container_spec::service_log;
 use shoal_model::docker;
-use shoal_spec::service_log;
 use shoal_template::{LogContext, expand_tag};
 
 /// Checks a log driver with all its options.

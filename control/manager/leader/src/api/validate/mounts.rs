@@ -2,11 +2,11 @@
 use super::{Verdict, check, unsupported};
 use crate::error::invalid;
 use shoal_common::clean_path;
+use shoal_container_spec::check_mount;
 use shoal_model::{
     binds::FilesImage,
     docker::{self, MountType},
 };
-use shoal_spec::check_mount;
 use shoal_volumes::{LOCAL, check_name, check_options, check_plugin_name};
 use std::collections::BTreeSet;
 

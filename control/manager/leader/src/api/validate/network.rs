@@ -1,7 +1,7 @@
 //! Checks networks.
 use super::{Verdict, check, name, unsupported};
 use crate::error::invalid;
-use shoal_cores::{check_ipam, check_without_settings};
+use shoal_decisions::{check_ipam, check_without_settings};
 use shoal_model::{ControlError, config_from, docker, is_node_local};
 
 /// Checks a network's specification, without the state.

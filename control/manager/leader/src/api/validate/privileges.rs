@@ -29,7 +29,7 @@ pub(super) fn privileges(asked: &docker::TaskSpecContainerSpecPrivileges) -> Ver
 /// Checks the labels for devices and privileges.
 pub(super) fn labels(template: &docker::TaskSpec) -> Verdict {
     let asked = shoal_model::Privileges::of(template).map_err(crate::error::invalid)?;
-    shoal_spec::give_privileges(&asked, &[], &mut Default::default())
+    shoal_container_spec::give_privileges(&asked, &[], &mut Default::default())
         .map_err(crate::error::invalid)?;
     Ok(())
 }

@@ -4,7 +4,7 @@
 //! keeps the previous specification. If that did not fit into one proposal, the reconciler would
 //! fail for ever, and no task of any service would be scheduled.
 use super::{Verdict, check};
-use shoal_cores::network_of;
+use shoal_decisions::network_of;
 use shoal_model::{
     MAX_LISTED_PORTS, Service, State, attachments, docker, host_mode_ports, packed_spec,
     requested_ports,

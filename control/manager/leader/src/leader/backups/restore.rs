@@ -4,7 +4,7 @@ use super::{
     work::{Failure, Runner},
 };
 use crate::{clock, edit};
-use shoal_cores::{
+use shoal_decisions::{
     backups::{self, Plan, Step, choose_snapshot},
     copies, utc,
 };

@@ -4,7 +4,7 @@ use super::{
     work::{Failure, Runner},
 };
 use crate::{clock, edit};
-use shoal_cores::backups::{self, Series, Work, choose_snapshot};
+use shoal_decisions::backups::{self, Series, Work, choose_snapshot};
 use shoal_labels::BACKUP_EXCLUDE;
 use shoal_model::{
     Node,

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::{Restore, clock, edit, error::chain, sessions::images::image_name};
 use shoal_common::spawn_blocking;
-use shoal_cores::backups::{self, choose_snapshot};
+use shoal_decisions::backups::{self, choose_snapshot};
 use shoal_model::{
     Service, State,
     backups::{Gap, HISTORIES, IMAGE_PREFIX, IMAGES, Images, STATE, Saved, Snapshot, Stored},

@@ -3,7 +3,7 @@
 use crate::{Manager, clock, edit};
 use parking_lot::Mutex;
 use shoal_common::programs::Running;
-use shoal_cores::backups::{self, Series, Work, choose_snapshot};
+use shoal_decisions::backups::{self, Series, Work, choose_snapshot};
 use shoal_model::{
     ControlError, Timestamp,
     backups::{JobStatus, Part, Repository, STATE, Settings, Snapshot, Stored},

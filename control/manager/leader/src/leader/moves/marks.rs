@@ -2,7 +2,7 @@
 use super::{INTERVAL, Moves};
 use crate::{clock, edit, error::chain};
 use futures_util::{StreamExt as _, stream};
-use shoal_cores::generations::{self, DueMark};
+use shoal_decisions::generations::{self, DueMark};
 use shoal_model::{CopyStanding, State};
 use shoal_rpc::{VolumeMark, volume_mark::Standing};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

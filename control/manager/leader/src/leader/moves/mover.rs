@@ -5,7 +5,7 @@ use crate::{
     error::from_store,
 };
 use shoal_common::spawn;
-use shoal_cores::{
+use shoal_decisions::{
     course::{Course, Ending, MoveKey, Now, Order, Outcome},
     generations, moves,
 };

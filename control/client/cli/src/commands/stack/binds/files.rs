@@ -10,7 +10,7 @@ use crate::{
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
-use shoal_binds::{Packed, Project};
+use shoal_bind_mounts::{Packed, Project};
 use shoal_files::{Budget, PackedFiles, PathKind, Tree, scan_project};
 use shoal_model::binds::FilesImage;
 use std::{

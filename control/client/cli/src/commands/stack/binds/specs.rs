@@ -4,7 +4,7 @@ use crate::{
     text::at,
 };
 use serde_json::{Value, json};
-use shoal_binds::{Deployed, Plan, Replicas, Service, Source};
+use shoal_bind_mounts::{Deployed, Plan, Replicas, Service, Source};
 use shoal_files::FileIdentity;
 use shoal_labels::BIND_STAMP;
 use shoal_model::{Mode, binds::mounts_of, docker, gojson};
@@ -16,13 +16,13 @@ pub(super) fn read(
     directory: &Path,
     stack: &Stack,
     present: &BTreeMap<String, Value>,
-) -> CliResult<shoal_binds::Stack> {
+) -> CliResult<shoal_bind_mounts::Stack> {
     let services =
         stack.services.values().map(|spec| service(spec, present.get(at(spec, "/Name"))));
     let sources = stack.bind_sources.iter().map(|(path, source)| {
         (path.clone(), Source { is_relative: source.is_relative, creates: source.creates })
     });
-    Ok(shoal_binds::Stack {
+    Ok(shoal_bind_mounts::Stack {
         name: name.to_owned(),
         directory: shoal_common::clean_path(&directory.to_string_lossy()),
         identity: FileIdentity::of(directory),
