@@ -1,6 +1,8 @@
 //! Completions for shells and manual pages, made from the definition of the command line.
 #[cfg(test)]
 mod page;
+#[cfg(test)]
+mod tests;
 
 use anyhow::{Context, Result};
 use clap::Command;
@@ -26,6 +28,6 @@ pub(crate) fn completion(mut program: Command, shell: Shell) -> Result<()> {
 /// Writes a manual page for each command that the help lists.
 pub(crate) fn man_pages(program: Command, directory: &Path) -> Result<()> {
     fs::create_dir_all(directory)
-        .and_then(|()| clap_mangen::generate_to(program, directory))
+        .and_then(|()| clap_mangen::generate_to(shoal_cli::help::with_help(program), directory))
         .with_context(|| format!("write manual pages in {}", directory.display()))
 }

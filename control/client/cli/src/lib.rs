@@ -17,6 +17,7 @@ mod credentials;
 mod demux;
 mod endpoint;
 mod error;
+pub mod help;
 mod lines;
 mod moment;
 mod paths;
@@ -53,6 +54,7 @@ pub fn parse<P: clap::Parser>() -> P {
         false => Err(refusal),
     });
     parsed.unwrap_or_else(|refusal| {
+        let refusal = with_full_help::<P>(refusal);
         // An error that cannot be printed cannot be reported.
         let _ = refusal.print();
         exit(match refusal.kind() {
@@ -64,6 +66,17 @@ pub fn parse<P: clap::Parser>() -> P {
             _ => 125,
         })
     })
+}
+
+/// Adds groups and examples if `error` is a help text, so that other runs do not pay for them.
+fn with_full_help<P: clap::Parser>(error: clap::Error) -> clap::Error {
+    match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            let command = help::with_help(P::command().args_override_self(true));
+            command.try_get_matches().err().unwrap_or(error)
+        }
+        _ => error,
+    }
 }
 
 fn parse_with<P: clap::Parser>(command: clap::Command) -> Result<P, clap::Error> {

@@ -4,19 +4,17 @@ use crate::{
     manual::{cell, check, code},
 };
 use clap::{Arg, ArgAction, Command, CommandFactory};
+use shoal_cli::help::{OWN_COMMANDS, examples_of};
 use std::{collections::BTreeMap, fmt::Write as _};
 
 const BEGINNING: &str = "\
 # Command line
 
-Made from the program's own definition, and compared with it in each test run. `shoal COMMAND --help` prints the same.
-Commands that Docker has, too, work as there. Flags before the command are those of [shoal](#shoal), and the daemon's
-flags are below [shoal daemon](#shoal-daemon), with their keys in `/etc/shoal/daemon.json`.
+This page is generated from the same definitions as `shoal COMMAND --help`. Commands that Docker also has work as they
+do in Docker. Global options are listed under [shoal](#shoal). The daemon's options are listed under
+[shoal daemon](#shoal-daemon), with their keys in `/etc/shoal/daemon.json`.
 
-Shoal's own commands: [doctor](#shoal-doctor), [init](#shoal-init), [join](#shoal-join), [status](#shoal-status),
-[service explain](#shoal-service-explain), [flows](#shoal-flows), [top](#shoal-top), [lb](#shoal-lb),
-[http](#shoal-http), [overlay](#shoal-overlay), [bundle](#shoal-bundle), [deploy](#shoal-deploy),
-[migrate](#shoal-migrate), [swarm backup](#shoal-swarm-backup), [swarm restore](#shoal-swarm-restore).
+Shoal's own commands:
 ";
 
 /// Shorter tables are repeated for each command that has them.
@@ -26,7 +24,9 @@ const MIN_SHARED_ROWS: usize = 3;
 fn docs_reference_has_every_command_and_flag() {
     let mut program = Cli::command();
     program.build();
-    let mut page = BEGINNING.to_owned();
+    let link = |name: &str| format!("[{name}](#shoal-{})", name.replace(' ', "-"));
+    let links: Vec<_> = OWN_COMMANDS.iter().map(|own| link(own.name)).collect();
+    let mut page = format!("{BEGINNING}{}.\n", links.join(",\n"));
     describe(&mut page, &mut program, "", &mut BTreeMap::new());
     check("reference.md", &page);
 }
@@ -59,10 +59,14 @@ fn describe(
     let earlier = known.get(&table).filter(|_| rows.len() >= MIN_SHARED_ROWS);
     if let Some(earlier) = earlier {
         let link = earlier.replace(' ', "-");
-        let _ = write!(page, "\nArguments as those of [{earlier}](#{link}).\n");
+        let _ = write!(page, "\nTakes the same arguments as [{earlier}](#{link}).\n");
     } else if !rows.is_empty() {
         let _ = write!(page, "\n{table}");
         known.insert(table, name.clone());
+    }
+    let examples = examples_of(&name).join("\n");
+    if !examples.is_empty() {
+        let _ = write!(page, "\nExamples:\n\n```text\n{examples}\n```\n");
     }
     let parent = format!("{name} ");
     for command in command.get_subcommands_mut() {
