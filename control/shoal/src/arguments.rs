@@ -51,7 +51,7 @@ pub(crate) struct DaemonArguments {
     /// and dashboards
     #[arg(long = "read-only-host", value_name = "HOST")]
     pub(crate) read_only_hosts: Vec<String>,
-    /// Serve a web page with nodes, services and traffic at /ui/ on the sockets of the API, for clients of the API
+    /// Serve the web UI at /ui/ on the API sockets, with the same access control as the API
     #[arg(long)]
     pub(crate) ui: bool,
     /// Group for the unix socket(s), by name or number
@@ -76,14 +76,14 @@ pub(crate) struct DaemonArguments {
     #[arg(short = 'l', long, value_name = "LEVEL", default_value = "info")]
     #[arg(value_parser = ["debug", "info", "warn", "error", "fatal"])]
     pub(crate) log_level: String,
-    /// Log without colors, also to a terminal
+    /// Log without colors, even to a terminal
     #[arg(long)]
     pub(crate) raw_logs: bool,
     /// Address to serve Prometheus metrics on
     #[arg(long, default_value = "127.0.0.1:9323")]
     pub(crate) metrics_addr: SocketAddr,
-    /// OpenTelemetry collector for the spans of HTTP requests, by OTLP over HTTP, such as http://127.0.0.1:4318. Without
-    /// it, OTEL_EXPORTER_OTLP_ENDPOINT and its related variables count
+    /// OpenTelemetry collector (OTLP over HTTP) for traces of HTTP requests, such as
+    /// http://127.0.0.1:4318. Defaults to OTEL_EXPORTER_OTLP_ENDPOINT and related variables
     #[arg(long, value_name = "URL", value_parser = crate::spans::endpoint)]
     pub(crate) otlp_endpoint: Option<reqwest::Url>,
     /// Set key=value labels to the daemon
@@ -96,16 +96,17 @@ pub(crate) struct DaemonArguments {
     pub(crate) image_gc: crate::image_gc::ImageGcArguments,
     #[command(flatten)]
     pub(crate) kept_logs: crate::kept_logs::KeptLogArguments,
-    /// Program that tells a cloud to route a floating address, its argument, to this host
+    /// Script that makes your cloud route a floating IP address (its argument) to this host
     #[arg(long, value_name = "FILE")]
     pub(crate) address_command: Option<PathBuf>,
-    /// UDP port for the guests that this node invites; open only while it has some
+    /// UDP port for the guests that this node invites; open only while there are guests
     #[arg(long, value_name = "PORT", default_value_t = 4790, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) guest_port: u16,
     /// Directory with files of the Container Device Interface
     #[arg(long = "cdi-spec-dir", value_name = "DIRECTORY", default_values = ["/etc/cdi", "/var/run/cdi"])]
     pub(crate) cdi_spec_dirs: Vec<String>,
-    /// Let tasks have privileged, pid=host, ipc=host, gpus, or the devices that match: /dev/ttyUSB*, vendor.com/class=*
+    /// Allow tasks to use privileged, pid=host, ipc=host, gpus, or matching devices: /dev/ttyUSB*,
+    /// vendor.com/class=*
     #[arg(long, value_name = "PRIVILEGE", value_delimiter = ',', value_parser = shoal_model::parse_allowance)]
     pub(crate) allow_tasks: Vec<String>,
     /// DNS server for a domain and the names below it, such as corp.example=10.0.0.2
@@ -130,7 +131,7 @@ pub(crate) struct DaemonArguments {
     /// Defaults of containers.
     #[command(flatten)]
     pub(crate) containers: ContainerArguments,
-    /// Keep containers alive while the daemon is down, as is always done
+    /// Keep containers alive while the daemon is down (always enabled)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub(crate) live_restore: Option<bool>,
@@ -158,19 +159,18 @@ pub(crate) struct DaemonArguments {
     /// Disable an offload that fails with this host's kernel or driver: udp-gso, udp-gro, tun-gso, tun-gro. Slower
     #[arg(long = "overlay-without-offload", value_name = "OFFLOAD")]
     pub(crate) overlay_without_offloads: Vec<Offload>,
-    /// Never poll for a packet that is expected from another node or a container. Saves idle CPU time, and makes round
-    /// trips between nodes longer
+    /// Disable busy polling for packets. Saves idle CPU time, but increases latency between nodes
     #[arg(long)]
     pub(crate) overlay_without_polling: bool,
-    /// Do not encrypt short packets between nodes in eBPF, with Shoal's own code for ChaCha20-Poly1305. The library ring
-    /// then encrypts all packets, and round trips take longer
+    /// Disable the eBPF fast path, which encrypts small packets with Shoal's own ChaCha20-Poly1305
+    /// code. The ring library then encrypts all packets, and latency increases
     #[arg(long)]
     pub(crate) overlay_without_lane: bool,
     /// Attach an XDP program to the uplink: it drops malformed and spoofed packets early, and sends traffic of services
     /// with label shoal.lb.transport=direct between nodes without the tunnel
     #[arg(long)]
     pub(crate) xdp: bool,
-    /// Let the host's firewall decide about connections to published ports, as for a server of the host. Default: true,
+    /// Apply the host's firewall to published ports, as for any server on the host. Default: true,
     /// unless the node was installed with version 0.2 or earlier
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
@@ -178,8 +178,8 @@ pub(crate) struct DaemonArguments {
     /// The settings of the configuration file, as flags.
     #[arg(skip)]
     pub(crate) flags_of_file: Vec<std::ffi::OsString>,
-    /// Let the host's firewall decide about containers' outgoing connections, so that a VPN's kill switch holds for
-    /// them. Default: false
+    /// Apply the host's firewall, such as a VPN kill switch, to containers' outgoing connections.
+    /// Default: false
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub(crate) host_firewall_egress: Option<bool>,
@@ -268,7 +268,7 @@ pub(crate) struct NetworkArguments {
     /// With none, there is no default bridge network, and containers on it have no network
     #[arg(short = 'b', long, value_name = "none", value_parser = no_bridge)]
     bridge: Option<String>,
-    /// Let containers on the default bridge network reach each other, as they do without this flag
+    /// Allow containers on the default bridge network to reach each other. Default: true
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
     icc: Option<bool>,
@@ -380,8 +380,8 @@ pub(crate) struct RegistryArguments {
     /// Preferred registry mirror of Docker Hub
     #[arg(long = "registry-mirror", value_name = "URL")]
     mirrors: Vec<Mirror>,
-    /// Registry whose certificate is not checked and that may speak plain HTTP: HOST[:PORT] or addresses in CIDR
-    /// notation. Those on this host always may
+    /// Allow plain HTTP and unverified certificates for a registry: HOST[:PORT] or a CIDR range.
+    /// Always allowed for registries on this host
     #[arg(long = "insecure-registry", value_name = "REGISTRY")]
     insecure: Vec<InsecureRegistry>,
     /// Set the max concurrent downloads for each pull

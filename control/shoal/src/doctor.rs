@@ -36,8 +36,8 @@ const UNFIT_FILE_SYSTEMS: [(rustix::fs::FsWord, &str); 2] =
 /// Flags of `shoal doctor`.
 #[derive(Args, Debug)]
 pub(crate) struct DoctorArguments {
-    /// Address of a manager that this host is to join, or a token that ends with one. Without it, the host is checked for a
-    /// new cluster
+    /// Address of the manager to join, or a join token that includes it. If omitted, the host is
+    /// checked for a new cluster
     manager: Option<String>,
     /// Advertised address, as for init and join
     #[arg(long, value_name = "ADDRESS")]
@@ -58,7 +58,7 @@ pub(crate) struct DoctorArguments {
     /// The daemon's configuration file, if it is not /etc/shoal/daemon.json
     #[arg(long, value_name = "FILE")]
     config_file: Option<PathBuf>,
-    /// The daemon's root directory of persistent state, if its command line names one
+    /// The daemon's root directory of persistent state, if you set it on the daemon's command line
     #[arg(long, value_name = "DIR")]
     data_root: Option<PathBuf>,
     /// Print the report as JSON

@@ -28,10 +28,10 @@ const REPRIEVE: u32 = 3;
 /// When images are deleted.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct ImageGcArguments {
-    /// Delete unused images while their disk is fuller than this; 100 for never
+    /// Delete unused images when disk usage exceeds this percentage; 100 disables this
     #[arg(long, value_name = "PERCENT", default_value_t = 85, value_parser = clap::value_parser!(u64).range(..=100))]
     image_gc_threshold: u64,
-    /// Time for which such an image must have been unused
+    /// How long an image must be unused before it is deleted
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
     image_gc_min_age: Duration,
     /// Size to which the build cache is trimmed after builds

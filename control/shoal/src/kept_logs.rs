@@ -10,10 +10,10 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// How long the logs of removed tasks stay.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct KeptLogArguments {
-    /// Keep the logs of removed tasks for this time; 0s for not at all
+    /// How long to keep the logs of removed tasks; 0s disables this
     #[arg(long, value_name = "DURATION", default_value = "168h", value_parser = crate::image_gc::duration)]
     ended_logs_max_age: Duration,
-    /// Most disk space for those logs
+    /// Maximum disk space for the logs of removed tasks
     #[arg(long, value_name = "SIZE", default_value = "1g", value_parser = size)]
     ended_logs_max_size: u64,
 }

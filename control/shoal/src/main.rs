@@ -58,7 +58,7 @@ use configuration::Configuration;
 use reload::Reload;
 use version::VERSION;
 
-/// Containers on a cluster of hosts: Swarm mode with eBPF load balancing and a WireGuard overlay.
+/// A Docker-compatible container orchestrator with a built-in overlay network and service mesh.
 #[derive(Parser)]
 #[command(name = "shoal", version = VERSION, propagate_version = true)]
 struct Cli {
@@ -80,7 +80,7 @@ enum Command {
     Net(NetCommand),
     /// Generate the autocompletion script for the specified shell
     Completion {
-        /// The shell
+        /// Shell to generate the script for
         shell: Shell,
     },
     /// Write the manual pages

@@ -129,48 +129,47 @@ pub enum Command {
     Login(Login),
     /// Log out from a registry
     Logout(Logout),
-    /// Watch connections on the daemon's node: forwarded, refused, dropped
+    /// Watch connections live (on a manager: across all nodes)
     Flows(Flows),
-    /// Inspect the load balancer of the daemon's node
+    /// Inspect this node's load balancer
     #[command(subcommand)]
     Lb(LbCommand),
-    /// Manage the proxy that routes HTTP and HTTPS to services by their labels
+    /// Manage HTTP and HTTPS ingress: routes and certificates
     #[command(subcommand)]
     Http(Box<HttpCommand>),
     /// Manage scheduled backups of volumes and of the cluster's state
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Manage who is told when something is wrong
+    /// Manage alert notifications
     #[command(subcommand)]
     Alert(AlertCommand),
-    /// Manage floating addresses, which move to another node when theirs fails
+    /// Manage floating IP addresses, which fail over between nodes
     #[command(subcommand)]
     Address(AddressCommand),
-    /// Manage tokens, which give a person or a CI job a role
+    /// Manage API tokens for users and CI jobs
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Show who has changed what on all nodes, and what was refused
+    /// Show the audit log: changes and denied requests on all nodes
     Audit(Audit),
-    /// Keep clients from all published ports, on all nodes
+    /// Block IP addresses from all published ports, on all nodes
     Ban(Ban),
-    /// Lift bans
+    /// Remove IP bans
     Unban(Unban),
-    /// Find out which connections services need
+    /// Suggest network policies from observed connections
     #[command(subcommand)]
     Policy(PolicyCommand),
-    /// Join a network of a cluster as a guest, until Ctrl-C
+    /// Connect this machine to a cluster network as a guest, until Ctrl-C
     Connect {
-        /// FILE from `network invite`
+        /// Invitation file created by `shoal network invite`
         file: std::path::PathBuf,
-        /// Leave this machine's name servers as they are
+        /// Do not change this machine's DNS settings
         #[arg(long)]
         no_dns: bool,
     },
-    /// Inspect the overlay between the daemon's node and the others
+    /// Inspect and test the overlay network between nodes
     #[command(subcommand)]
     Overlay(OverlayCommand),
-    /// Display the running processes of a container, or without one the services on the daemon's
-    /// node with their backends and rates
+    /// Show live traffic by service (on a manager: across all nodes), or a container's processes
     #[command(override_usage = "shoal top [OPTIONS]\n       shoal top CONTAINER [ps OPTIONS]")]
     Top(Top),
     /// Manage application bundles
@@ -178,22 +177,22 @@ pub enum Command {
     Bundle(BundleCommand),
     /// Deploy a stack from an application bundle
     Deploy(Deploy),
-    /// Move the services of a Docker Swarm here, while they serve
+    /// Migrate running services from a Docker Swarm to this cluster
     Migrate(Migrate),
     /// Return low-level information on objects
     Inspect(Inspect),
     /// Check this host and make it the first manager of a new cluster
     Init(Box<FirstInit>),
-    /// Check this host and let it join a cluster
+    /// Check this host and join it to a cluster
     Join(Box<FirstJoin>),
-    /// Show whether the cluster is healthy, and if not, what is wrong and what to do
+    /// Show the cluster's health, its problems and how to fix them
     Status(Status),
 }
 
 /// `inspect`.
 #[derive(Args, Clone, Debug)]
 pub struct Inspect {
-    /// NAME|ID
+    /// Object name or ID
     #[arg(required = true)]
     pub names: Vec<String>,
     /// Only inspect objects of the given type

@@ -6,15 +6,15 @@ use clap::{Args, Subcommand, ValueEnum};
 /// Commands on tokens.
 #[derive(Subcommand, Clone, Debug)]
 pub enum TokenCommand {
-    /// Create a token, and print it this once
+    /// Create a token and print it. You cannot display it again
     Create(TokenCreate),
     /// List tokens
     #[command(visible_alias = "list")]
     Ls(FormatFlag),
-    /// Remove one or more tokens, and end their open streams
+    /// Remove one or more tokens and close their open streams
     #[command(visible_alias = "remove")]
     Rm {
-        /// NAME
+        /// Token name
         #[arg(required = true)]
         names: Vec<String>,
     },
@@ -23,35 +23,35 @@ pub enum TokenCommand {
 /// The roles of tokens.
 #[derive(ValueEnum, Clone, Copy, Debug)]
 pub enum RoleName {
-    /// Reads its stacks and their logs
+    /// Can read the token's stacks and their logs
     Viewer,
-    /// Also deploys them, and runs commands in their tasks
+    /// Can also deploy the token's stacks and run commands in their tasks
     Deployer,
-    /// May do everything, and so is root on all nodes
+    /// Has full access, equivalent to root on all nodes
     Admin,
 }
 
 /// Flags of `token create`.
 #[derive(Args, Clone, Debug)]
 pub struct TokenCreate {
-    /// NAME, by which the audit log knows its bearer
+    /// Token name, which identifies the user in the audit log
     pub name: String,
-    /// What its bearer may do
+    /// Role that the token grants
     #[arg(long, ignore_case = true)]
     pub role: RoleName,
-    /// A stack of a viewer or deployer; a viewer's may be '*'
+    /// Stack that a viewer or deployer can access; '*' gives a viewer all stacks
     #[arg(long = "stack", value_name = "STACK", value_delimiter = ',')]
     pub stacks: Vec<String>,
-    /// A host name that a deployer's routes may have, such as shop.example or '*.shop.example'
+    /// Hostname that a deployer may use in routes, such as shop.example or '*.shop.example'
     #[arg(long = "domain", value_name = "HOST", value_delimiter = ',')]
     pub domains: Vec<String>,
     /// A port or range that a deployer may publish, such as 8080 or 8000-8010
     #[arg(long = "port", value_name = "PORT", value_delimiter = ',')]
     pub ports: Vec<String>,
-    /// A network of others that a deployer's services may join
+    /// External network that a deployer's services may join
     #[arg(long = "network", value_name = "NETWORK", value_delimiter = ',')]
     pub networks: Vec<String>,
-    /// How long it works, such as 12h or 30d
+    /// Time until the token expires, such as 12h or 30d
     #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = seconds)]
     pub expires: u64,
 }
@@ -67,16 +67,16 @@ fn seconds(text: &str) -> Result<u64, String> {
 /// Flags of `audit`.
 #[derive(Args, Clone, Debug)]
 pub struct Audit {
-    /// Only requests since a time (2013-01-02T13:23:37Z) or within a span (42m)
+    /// Only requests since a timestamp (2013-01-02T13:23:37Z) or relative time (42m)
     #[arg(long)]
     pub since: Option<String>,
-    /// Only requests before a time or span
+    /// Only requests before a timestamp or relative time
     #[arg(long)]
     pub until: Option<String>,
-    /// Only requests of a user, such as ci, token:ci, cert:admin or uid:0
+    /// Only requests by this user, such as ci, token:ci, cert:admin or uid:0
     #[arg(long)]
     pub user: Option<String>,
-    /// Only requests about objects whose names begin so, such as shop_
+    /// Only requests for objects with this name prefix, such as shop_
     #[arg(long, value_name = "NAME")]
     pub object: Option<String>,
     /// Only requests with this result

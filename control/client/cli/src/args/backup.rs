@@ -20,22 +20,23 @@ pub struct SwarmRestore {
     /// The scheduled backups to restore from instead.
     #[command(flatten)]
     pub source: RepositoryFlags,
-    /// This snapshot of the repository, instead of the newest
+    /// Snapshot to restore from the repository (default: the newest)
     #[arg(long, value_name = "ID", conflicts_with = "file")]
     pub snapshot: Option<String>,
-    /// Create a new cluster although the backup has other managers. They must be lost for good
+    /// Create a new cluster even if the backup lists other managers. Use this only if they are
+    /// permanently lost
     #[arg(long)]
     pub force_new_cluster: bool,
     /// Root directory of the daemon's persistent state
     #[arg(long, default_value = "/var/lib/shoal")]
     pub data_root: PathBuf,
-    /// Advertised address (format: "<ip|interface>[:port]"), if the node has another one now
+    /// New advertised address (format: "<ip|interface>[:port]")
     #[arg(long)]
     pub advertise_addr: Option<String>,
-    /// Listen address (format: "<ip|interface>[:port]"), if it is to change
+    /// New listen address (format: "<ip|interface>[:port]")
     #[arg(long)]
     pub listen_addr: Option<String>,
-    /// Address or interface to use for data path traffic (format: "<ip|interface>[:port]"), if it is to change
+    /// New address or interface for data path traffic (format: "<ip|interface>[:port]")
     #[arg(long)]
     pub data_path_addr: Option<String>,
 }

@@ -15,32 +15,33 @@ const MAX_FILE: usize = 64 << 10;
 /// Commands on scheduled backups. NAME is a volume, or `@state` for the cluster's state.
 #[derive(Subcommand, Clone, Debug)]
 pub enum BackupCommand {
-    /// Accept that the last backup is empty or far smaller, which ends the warning
+    /// Accept an empty or much smaller backup as correct, and clear the warning
     Accept {
-        /// Volumes
+        /// Volume names
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Make no more backups, and forget the repository's password; its snapshots stay
+    /// Stop making backups and delete the stored repository password. Snapshots are kept
     Disable,
     /// Back up the cluster's state, and the volumes of services with the label shoal.backup
     Enable {
         /// Where to.
         #[command(flatten)]
         repository: RepositoryFlags,
-        /// When the state is saved, besides after each volume (default @daily)
+        /// Schedule for the cluster's state, which is also saved after each volume (default @daily)
         #[arg(long, value_name = "SCHEDULE")]
         state: Option<String>,
-        /// Snapshots that stay unless a label says otherwise, such as daily=7,weekly=4 (default all)
+        /// Retention for volumes without a retention label, such as daily=7,weekly=4 (default all)
         #[arg(long, value_name = "COUNTS")]
         keep: Option<String>,
     },
     /// List what is backed up, or the snapshots of one volume
     #[command(visible_alias = "list")]
     Ls {
-        /// A volume, or @state
+        /// Volume name, or @state for the cluster's state
         name: Option<String>,
-        /// List all snapshots of the repository, also those of removed services and other clusters
+        /// List all snapshots in the repository, including those from removed services and other
+        /// clusters
         #[arg(short, long, conflicts_with = "name")]
         all: bool,
         /// The format.
@@ -66,28 +67,29 @@ pub enum BackupCommand {
         /// Path of the request
         path: String,
     },
-    /// Restore a volume and the other data of its task; what they had is kept as other volumes
+    /// Restore a volume and its task's other data. The previous content is kept in separate volumes
     Restore {
-        /// VOLUME
+        /// Volume name
         volume: String,
-        /// This snapshot, instead of the newest
+        /// Snapshot to restore (default: the newest)
         #[arg(long, value_name = "ID")]
         snapshot: Option<String>,
-        /// On this node, instead of the one with its current copy or one that suits its service
+        /// Node to restore on (default: the node with the current copy, or one that can run the
+        /// service)
         #[arg(long)]
         node: Option<String>,
-        /// Only this one, into a volume of this name, so that its service can keep running
+        /// Restore only this volume, under a new name, so that the service can keep running
         #[arg(long = "as", value_name = "NAME")]
         rename: Option<String>,
     },
     /// Make backups now
     Run {
-        /// Volumes, or @state; all if none is given
+        /// Volume names, or @state for the cluster's state (default: all)
         names: Vec<String>,
     },
     /// Restore the newest snapshots for a test, and discard the result
     Test {
-        /// Volumes, or @state; all if none is given
+        /// Volume names, or @state for the cluster's state (default: all)
         names: Vec<String>,
     },
 }
@@ -106,13 +108,13 @@ pub enum RelayMethod {
 /// A repository of restic.
 #[derive(Args, Clone, Debug)]
 pub struct RepositoryFlags {
-    /// A repository of restic, such as s3:HOST/BUCKET or sftp:USER@HOST:/PATH
+    /// restic repository, such as s3:HOST/BUCKET or sftp:USER@HOST:/PATH
     #[arg(long, value_name = "LOCATION", requires = "password_file", value_parser = location)]
     pub repository: Option<String>,
-    /// File with its password. Keep a copy outside the cluster
+    /// File with the repository password. Keep a copy outside the cluster
     #[arg(long, value_name = "FILE", requires = "repository")]
     pub password_file: Option<PathBuf>,
-    /// File with lines NAME=VALUE for restic, such as the credentials of S3
+    /// File with environment variables for restic (NAME=VALUE), such as S3 credentials
     #[arg(long, value_name = "FILE", requires = "repository")]
     pub env_file: Option<PathBuf>,
 }

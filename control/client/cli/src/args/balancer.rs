@@ -6,16 +6,16 @@ use shoal_model::{TraceProtocol, Verdict};
 /// Text or JSON.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Output {
-    /// Text for people
+    /// Human-readable text
     Text,
-    /// JSON for programs
+    /// Machine-readable JSON
     Json,
 }
 
 /// `flows`.
 #[derive(Args, Clone, Debug)]
 pub struct Flows {
-    /// Only flows from or to this service (several times: any of them)
+    /// Only flows from or to this service (can be repeated)
     #[arg(short, long, value_name = "NAME")]
     pub service: Vec<String>,
     /// Only flows with this verdict: forwarded, dropped, refused, retried, ejected
@@ -33,10 +33,11 @@ pub struct Flows {
     /// Show only one in this number of flows, chosen at random
     #[arg(long, value_name = "FLOWS", default_value_t = 1)]
     pub sample: u32,
-    /// On a manager, only the flows of its own node instead of those of all nodes
+    /// On a manager, show only this node's flows
     #[arg(long)]
     pub local: bool,
-    /// Show HTTP requests instead of connections: every ten seconds rate, errors and latency of each caller and service
+    /// Show HTTP requests instead of connections: rate, errors and latency by caller and service,
+    /// every ten seconds
     #[arg(long, conflicts_with_all = ["verdict", "port", "protocol", "sample", "local"])]
     pub requests: bool,
     /// Print each flow as text or as a JSON object
@@ -49,7 +50,7 @@ pub struct Flows {
 pub enum LbCommand {
     /// Show how services are balanced: addresses, ports, backends with state and counts
     Inspect {
-        /// SERVICE
+        /// Service name or ID
         #[arg(required = true)]
         services: Vec<String>,
         /// Also list backends that are out of service
@@ -61,7 +62,7 @@ pub enum LbCommand {
     },
     /// Show what each BPF program would do with a connection, and why
     Trace {
-        /// Client: a task, service or address, with :PORT if it matters
+        /// Client: a task, service or address, with an optional :PORT
         from: String,
         /// Destination: a service, task or address, with :PORT
         to: String,
@@ -80,7 +81,7 @@ pub enum LbCommand {
 /// `top`: of a container as Docker's, else of the services.
 #[derive(Args, Clone, Debug)]
 pub struct Top {
-    /// CONTAINER and options of ps
+    /// Container name or ID, followed by options for ps
     #[arg(trailing_var_arg = true, value_name = "CONTAINER [ps OPTIONS]")]
     #[arg(conflicts_with_all = ["delay", "sort", "services", "once", "local", "requests"])]
     pub words: Vec<String>,
@@ -93,10 +94,10 @@ pub struct Top {
     /// Hide the tasks of the services
     #[arg(long)]
     pub services: bool,
-    /// On a manager, only the connections of its own node instead of those of all nodes
+    /// On a manager, show only this node's connections
     #[arg(long)]
     pub local: bool,
-    /// Show only HTTP requests: of each caller and service, or those of one service and its tasks
+    /// Show only HTTP requests, by caller and service, or for one service and its tasks
     #[arg(long, value_name = "SERVICE", conflicts_with_all = ["services", "local"])]
     pub requests: Option<Option<String>>,
     /// Print once and exit; the default if the output is not a terminal

@@ -15,7 +15,7 @@ pub struct Ban {
     /// Who is banned.
     #[command(flatten)]
     pub clients: BannedClients,
-    /// How long the ban lasts, such as 90s, 1h30m or 7d [default: until it is lifted]
+    /// How long the ban lasts, such as 90s, 1h30m or 7d [default: until you remove it]
     #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
     pub seconds: Option<u64>,
 }
@@ -23,7 +23,7 @@ pub struct Ban {
 /// Commands below `ban`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum BanCommand {
-    /// List the bans that hold on the daemon's node
+    /// List the bans in effect on this node
     #[command(visible_alias = "list")]
     Ls {
         /// Format output using a custom template ('table', 'table TEMPLATE', 'json', or a Go template)
@@ -41,7 +41,7 @@ pub struct Unban {
     /// Whose bans are lifted.
     #[command(flatten)]
     pub clients: BannedClients,
-    /// Lift only bans that the daemon's node has made, and succeed if there is none
+    /// Remove only bans created by this node, and succeed if there are none
     #[arg(long)]
     pub own: bool,
 }
@@ -49,10 +49,10 @@ pub struct Unban {
 /// The clients of `ban` and `unban`.
 #[derive(Args, Clone, Debug)]
 pub struct BannedClients {
-    /// Addresses or prefixes, of IPv4 or IPv6
+    /// IPv4 or IPv6 addresses or CIDR prefixes
     #[arg(value_name = "ADDRESS|PREFIX", required_unless_present = "file")]
     pub given: Vec<String>,
-    /// Read them from a file, or with - from standard input. # and ; begin a comment
+    /// Read addresses from a file, or - for STDIN. # and ; start a comment
     #[arg(short, long)]
     pub file: Option<PathBuf>,
 }

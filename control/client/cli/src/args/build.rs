@@ -6,7 +6,7 @@ use std::path::PathBuf;
 /// `build`.
 #[derive(Args, Clone, Debug)]
 pub struct BuildImage {
-    /// The directory with the build's files
+    /// Build context directory
     #[arg(value_name = "PATH")]
     pub context: String,
     /// Add a custom host-to-IP mapping ("host:ip")
@@ -56,7 +56,7 @@ pub struct BuildImage {
 /// `image send`.
 #[derive(Args, Clone, Debug)]
 pub struct SendImages {
-    /// IMAGE
+    /// Image name or ID
     #[arg(required = true)]
     pub images: Vec<String>,
     /// Which engine has them.
@@ -67,7 +67,7 @@ pub struct SendImages {
 /// The engine on this machine from which images are sent.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct SendFrom {
-    /// The program on this machine that has the images (default: the first that is installed)
+    /// Local container engine to read the images from (default: the first one installed)
     #[arg(long, value_enum)]
     pub from: Option<LocalEngine>,
 }

@@ -19,10 +19,10 @@ pub struct BundleCreate {
     /// Read variables for the stack file from this file, such as .env
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
-    /// File to write [default: the stack file's name with the ending .dab]
+    /// File to write [default: the stack file's name with the extension .dab]
     #[arg(short, long)]
     pub output: Option<PathBuf>,
-    /// Put the images into the bundle, for places without a registry
+    /// Include the images in the bundle, to deploy without a registry
     #[arg(long)]
     pub images: bool,
 }
@@ -30,7 +30,7 @@ pub struct BundleCreate {
 /// `deploy`.
 #[derive(Args, Clone, Debug)]
 pub struct Deploy {
-    /// FILE.dab
+    /// Bundle file (.dab)
     pub file: PathBuf,
     /// Name of the stack [default: the file's name]
     pub stack: Option<String>,

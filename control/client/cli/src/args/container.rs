@@ -21,7 +21,7 @@ pub enum ContainerAction {
     Create(Box<Create>),
     /// Inspect changes to files or directories on a container's filesystem
     Diff {
-        /// CONTAINER
+        /// Container name or ID
         container: String,
     },
     /// Execute a command in a running container
@@ -29,7 +29,7 @@ pub enum ContainerAction {
     Exec(Exec),
     /// Export a container's filesystem as a tar archive
     Export {
-        /// CONTAINER
+        /// Container name or ID
         container: String,
         /// Write to a file, instead of STDOUT
         #[arg(short, long)]
@@ -37,7 +37,7 @@ pub enum ContainerAction {
     },
     /// Kill one or more running containers
     Kill {
-        /// CONTAINER
+        /// Container name or ID
         #[arg(required = true)]
         containers: Vec<String>,
         /// Signal to send to the container
@@ -48,22 +48,22 @@ pub enum ContainerAction {
     Logs(Logs),
     /// Pause all processes within one or more containers
     Pause {
-        /// CONTAINER
+        /// Container name or ID
         #[arg(required = true)]
         containers: Vec<String>,
     },
     /// List port mappings or a specific mapping for the container
     Port {
-        /// CONTAINER
+        /// Container name or ID
         container: String,
-        /// PRIVATE_PORT[/PROTO]
+        /// Container port to look up (PORT or PORT/PROTO)
         port: Option<String>,
     },
     /// Rename a container
     Rename {
-        /// CONTAINER
+        /// Container name or ID
         container: String,
-        /// NEW_NAME
+        /// New name for the container
         name: String,
     },
     /// Restart one or more containers
@@ -71,7 +71,7 @@ pub enum ContainerAction {
     /// Remove one or more containers
     #[command(visible_alias = "remove")]
     Rm {
-        /// CONTAINER
+        /// Container name or ID
         #[arg(required = true)]
         containers: Vec<String>,
         /// Force the removal of a running container (uses SIGKILL)
@@ -96,13 +96,13 @@ pub enum ContainerAction {
     Stop(Stop),
     /// Unpause all processes within one or more containers
     Unpause {
-        /// CONTAINER
+        /// Container name or ID
         #[arg(required = true)]
         containers: Vec<String>,
     },
     /// Update configuration of one or more containers
     Update {
-        /// CONTAINER
+        /// Container name or ID
         #[arg(required = true)]
         containers: Vec<String>,
         /// What to change.
@@ -111,7 +111,7 @@ pub enum ContainerAction {
     },
     /// Block until one or more containers stop, then print their exit codes
     Wait {
-        /// CONTAINER
+        /// Container name or ID
         #[arg(required = true)]
         containers: Vec<String>,
     },
@@ -125,7 +125,7 @@ pub enum ContainerCommand {
     Action(ContainerAction),
     /// Display detailed information on one or more containers
     Inspect {
-        /// CONTAINER
+        /// Container name or ID
         #[arg(required = true)]
         containers: Vec<String>,
         /// The format.
@@ -143,7 +143,7 @@ pub enum ContainerCommand {
     /// Display the running processes of a container
     #[command(override_usage = "shoal container top CONTAINER [ps OPTIONS]")]
     Top {
-        /// CONTAINER and options of ps
+        /// Container name or ID, followed by options for ps
         #[arg(required = true, trailing_var_arg = true, value_name = "CONTAINER [ps OPTIONS]")]
         words: Vec<String>,
     },
@@ -186,7 +186,7 @@ pub struct ContainerList {
 /// `logs`.
 #[derive(Args, Clone, Debug)]
 pub struct Logs {
-    /// CONTAINER
+    /// Container name or ID
     pub container: String,
     /// Which lines.
     #[command(flatten)]
@@ -199,7 +199,7 @@ pub struct Logs {
 /// `exec`.
 #[derive(Args, Clone, Debug)]
 pub struct Exec {
-    /// CONTAINER, COMMAND and ARG...
+    /// Container name or ID, followed by the command and its arguments
     #[arg(required = true, trailing_var_arg = true, value_name = "CONTAINER COMMAND [ARG...]")]
     pub words: Vec<String>,
     /// Detached mode: run command in the background
@@ -234,7 +234,7 @@ pub struct Exec {
 /// `attach`.
 #[derive(Args, Clone, Debug)]
 pub struct Attach {
-    /// CONTAINER
+    /// Container name or ID
     pub container: String,
     /// Override the key sequence for detaching a container
     #[arg(long, value_name = "KEYS")]
@@ -251,7 +251,7 @@ pub struct Attach {
 /// `start`.
 #[derive(Args, Clone, Debug)]
 pub struct Start {
-    /// CONTAINER
+    /// Container name or ID
     #[arg(required = true)]
     pub containers: Vec<String>,
     /// Attach STDOUT/STDERR and forward signals
@@ -268,7 +268,7 @@ pub struct Start {
 /// `stop` and `restart`.
 #[derive(Args, Clone, Debug)]
 pub struct Stop {
-    /// CONTAINER
+    /// Container name or ID
     #[arg(required = true)]
     pub containers: Vec<String>,
     /// Signal to send to the container
@@ -282,9 +282,9 @@ pub struct Stop {
 /// `commit`.
 #[derive(Args, Clone, Debug)]
 pub struct Commit {
-    /// CONTAINER
+    /// Container name or ID
     pub container: String,
-    /// REPOSITORY[:TAG]
+    /// Image name (REPOSITORY or REPOSITORY:TAG)
     pub reference: Option<String>,
     /// Author (e.g., "John Hannibal Smith <hannibal@a-team.com>")
     #[arg(short, long, default_value = "", hide_default_value = true)]
@@ -304,9 +304,9 @@ pub struct Commit {
 /// `cp`.
 #[derive(Args, Clone, Debug)]
 pub struct CopyFiles {
-    /// CONTAINER:SRC_PATH, SRC_PATH or -
+    /// Path to copy from: CONTAINER:SRC_PATH, a local SRC_PATH, or - for a tar archive on STDIN
     pub source: String,
-    /// DEST_PATH, - or CONTAINER:DEST_PATH
+    /// Path to copy to: CONTAINER:DEST_PATH, a local DEST_PATH, or - for a tar archive on STDOUT
     pub destination: String,
     /// Archive mode (copy all uid/gid information)
     #[arg(short, long)]
@@ -322,7 +322,7 @@ pub struct CopyFiles {
 /// `stats`.
 #[derive(Args, Clone, Debug)]
 pub struct Stats {
-    /// CONTAINER; all if none is given
+    /// Container name or ID (default: all containers)
     pub containers: Vec<String>,
     /// Show all containers (default shows just running)
     #[arg(short, long)]

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 /// flag.
 #[derive(Args, Clone, Debug)]
 pub struct ImageAndCommand {
-    /// IMAGE, COMMAND and ARG...
+    /// Image to run, followed by an optional command and its arguments
     #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE [COMMAND] [ARG...]")]
     words: Vec<String>,
 }

@@ -10,21 +10,21 @@ pub enum ContextCommand {
     Create(ContextCreate),
     /// Export a context to a tar archive FILE or a tar stream on STDOUT
     Export {
-        /// CONTEXT
+        /// Context name
         name: String,
-        /// FILE|-
+        /// Tar archive, or - for a standard stream
         file: Option<PathBuf>,
     },
     /// Import a context from a tar file
     Import {
-        /// CONTEXT
+        /// Context name
         name: String,
-        /// FILE|-
+        /// Tar archive, or - for a standard stream
         file: PathBuf,
     },
     /// Display detailed information on one or more contexts
     Inspect {
-        /// CONTEXT; the current one if none is given
+        /// Context name (default: the current context)
         names: Vec<String>,
         /// The format.
         #[command(flatten)]
@@ -44,7 +44,7 @@ pub enum ContextCommand {
     /// Remove one or more contexts
     #[command(visible_alias = "remove")]
     Rm {
-        /// CONTEXT
+        /// Context name
         #[arg(required = true)]
         names: Vec<String>,
         /// Force the removal of a context in use
@@ -57,7 +57,7 @@ pub enum ContextCommand {
     Update(ContextChange),
     /// Set the current docker context
     Use {
-        /// CONTEXT
+        /// Context name
         name: String,
     },
 }
@@ -76,7 +76,7 @@ pub struct ContextCreate {
 /// `context update`.
 #[derive(Args, Clone, Debug)]
 pub struct ContextChange {
-    /// CONTEXT
+    /// Context name
     pub name: String,
     /// Description of the context
     #[arg(long, default_value = "", hide_default_value = true)]

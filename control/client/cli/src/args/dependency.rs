@@ -9,7 +9,7 @@ pub enum DependencyCommand {
     Create(DependencyCreate),
     /// Display detailed information on one or more secrets or configs
     Inspect {
-        /// NAME or ID
+        /// Name or ID of the secret or config
         #[arg(required = true)]
         names: Vec<String>,
         /// The format.
@@ -22,7 +22,7 @@ pub enum DependencyCommand {
     /// Remove one or more secrets or configs
     #[command(visible_alias = "remove")]
     Rm {
-        /// NAME or ID
+        /// Name or ID of the secret or config
         #[arg(required = true)]
         names: Vec<String>,
     },
@@ -31,11 +31,11 @@ pub enum DependencyCommand {
 /// `secret create`, `config create`.
 #[derive(Args, Clone, Debug)]
 pub struct DependencyCreate {
-    /// NAME
+    /// Name of the secret or config
     pub name: String,
-    /// file|-
+    /// File with the content, or - for STDIN
     pub file: String,
-    /// Labels
+    /// Set a label (key=value)
     #[arg(short, long)]
     pub label: Vec<String>,
     /// Template driver

@@ -7,34 +7,34 @@ use std::net::IpAddr;
 /// Commands on alerts.
 #[derive(Subcommand, Clone, Debug)]
 pub enum AlertCommand {
-    /// Send the findings of `shoal status` to a receiver, or replace the one of this name
+    /// Add or replace a receiver, which is notified of the problems that `shoal status` reports
     Add(AlertAdd),
     /// List the receivers, and what is muted
     #[command(visible_alias = "list")]
     Ls(FormatFlag),
-    /// Send no new alerts about something for a while
+    /// Temporarily silence new alerts
     Mute {
         /// The name of a node, service or volume, a fault such as disk-full, or all
         what: String,
-        /// How long
+        /// How long to silence the alerts
         #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = seconds)]
         time: u32,
     },
     /// Remove one or more receivers
     #[command(visible_alias = "remove")]
     Rm {
-        /// NAME
+        /// Receiver name
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Send a receiver a message now
+    /// Send a test notification to a receiver
     Test {
-        /// NAME
+        /// Receiver name
         name: String,
     },
-    /// End a mute
+    /// Resume muted alerts
     Unmute {
-        /// What was muted
+        /// Name or fault that you passed to `shoal alert mute`
         what: String,
     },
 }
@@ -43,24 +43,25 @@ pub enum AlertCommand {
 #[derive(Args, Clone, Debug)]
 #[command(group = ArgGroup::new("kind").required(true))]
 pub struct AlertAdd {
-    /// NAME
+    /// Receiver name
     pub name: String,
-    /// Post JSON as Alertmanager's webhooks do. Each URL may be - for STDIN
+    /// Post JSON in Alertmanager's webhook format. Use - to read any URL from STDIN
     #[arg(long, value_name = "URL", group = "kind")]
     pub webhook: Option<String>,
-    /// Publish to this topic of ntfy
+    /// Publish to this ntfy topic
     #[arg(long, value_name = "URL", group = "kind")]
     pub ntfy: Option<String>,
     /// Pass the alerts to this Alertmanager
     #[arg(long, value_name = "URL", group = "kind")]
     pub alertmanager: Option<String>,
-    /// Request this URL regularly, for a service that reports silence
+    /// Request this URL regularly, for a dead man's switch
     #[arg(long, value_name = "URL", group = "kind", conflicts_with = "severity")]
     pub heartbeat: Option<String>,
-    /// The least severity that is sent
+    /// Minimum severity to send
     #[arg(long, default_value = "warning", value_parser = ["critical", "warning", "notice"])]
     pub severity: String,
-    /// How long a finding has to last; for a heartbeat, the time between two requests
+    /// How long a problem must last before it is sent; with --heartbeat, the interval between
+    /// requests
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = seconds)]
     pub delay: u32,
 }
@@ -73,14 +74,14 @@ fn seconds(text: &str) -> Result<u32, String> {
 /// Commands on floating addresses.
 #[derive(Subcommand, Clone, Debug)]
 pub enum AddressCommand {
-    /// Let one node hold an address, and another one take it over
+    /// Create a floating IP address, which moves to another node if its node fails
     Create {
         /// An unused IPv4 or IPv6 address of the nodes' subnet, without a prefix length
         address: IpAddr,
-        /// Only nodes with this label hold it
+        /// Assign the address only to nodes with this label
         #[arg(long, value_name = "KEY[=VALUE]")]
         node_label: Option<String>,
-        /// Move it by the daemons' address-command, since clouds ignore ARP
+        /// Move the address with the daemon's --address-command, for clouds that ignore ARP
         #[arg(long)]
         cloud: bool,
     },
@@ -90,7 +91,7 @@ pub enum AddressCommand {
     /// Remove one or more addresses
     #[command(visible_alias = "remove")]
     Rm {
-        /// ADDRESS
+        /// Floating IP address
         #[arg(required = true)]
         addresses: Vec<String>,
     },

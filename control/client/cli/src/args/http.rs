@@ -7,26 +7,26 @@ use std::{net::IpAddr, path::PathBuf};
 /// Commands below `http`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum HttpCommand {
-    /// Turn the proxy on, or change the settings that the flags name
+    /// Enable the ingress proxy, or change its settings
     Enable(Box<HttpEnable>),
-    /// Turn the proxy off on all nodes
+    /// Disable the ingress proxy on all nodes
     Disable {
-        /// Also forget the certificates, the accounts and the cluster's own CA
+        /// Also delete the certificates, the ACME accounts and the cluster's own CA
         #[arg(long)]
         certificates: bool,
     },
     /// Display the settings, as `enable --settings` reads them
     Inspect(FormatFlag),
-    /// Manage the CAs that certificates come from
+    /// Manage certificate resolvers (a CA and a challenge type)
     #[command(subcommand)]
     Resolver(ResolverCommand),
-    /// List the routers, and what is wrong with labels
+    /// List the routers and any errors in their labels
     Routes {
         /// Format output using a custom template ('table', 'table TEMPLATE', 'json', or a Go template)
         #[arg(long)]
         format: Option<String>,
     },
-    /// List the certificates, and the orders that fail
+    /// List the certificates and any failing orders
     Certificates {
         /// Print the root of the cluster's own CA in PEM, for clients to trust
         #[arg(long, conflicts_with = "format")]
@@ -44,7 +44,7 @@ pub enum HttpCommand {
 /// `http enable`.
 #[derive(Args, Clone, Debug)]
 pub struct HttpEnable {
-    /// Replace all settings by those of a file in JSON or YAML, or with - of standard input
+    /// Replace all settings from a JSON or YAML file, or - for STDIN
     #[arg(long, value_name = "FILE")]
     pub settings: Option<PathBuf>,
     /// The resolver `default`.
@@ -53,40 +53,41 @@ pub struct HttpEnable {
     /// Run the proxy only on nodes with this label; "" for all nodes
     #[arg(long, value_name = "KEY[=VALUE]")]
     pub node_label: Option<String>,
-    /// Add a port, or change its number [at first: web=80, websecure=443]
+    /// Add an entry point, or change its port [default: web=80, websecure=443]
     #[arg(long, value_name = "NAME=PORT", value_parser = entry_point)]
     pub entry_point: Vec<(String, u16)>,
-    /// Remove a port
+    /// Remove an entry point
     #[arg(long, value_name = "NAME")]
     pub entry_point_rm: Vec<String>,
-    /// All clients whose forwarding headers are believed, such as a CDN; "" for none
+    /// Set the trusted proxies, such as a CDN, whose forwarding headers are accepted; "" for none
     #[arg(long, value_name = "ADDRESS|PREFIX", value_delimiter = ',')]
     pub trusted: Option<Vec<String>>,
-    /// All load balancers that name their clients by the PROXY protocol; "" for none
+    /// Set the load balancers that send the PROXY protocol; "" for none
     #[arg(long, value_name = "ADDRESS|PREFIX", value_delimiter = ',')]
     pub proxy_protocol: Option<Vec<String>>,
-    /// All configs that define what labels call NAME@file; "" for none
+    /// Set the configs that define the NAME@file objects used in labels; "" for none
     #[arg(long = "config", value_name = "NAME", value_delimiter = ',')]
     pub configs: Option<Vec<String>>,
-    /// Secret with the certificate for clients that ask for no name, or an unknown one; "" for none
+    /// Secret with the certificate for clients that send no server name (SNI) or an unknown one; ""
+    /// for none
     #[arg(long, value_name = "SECRET")]
     pub default_certificate: Option<String>,
-    /// Add a name by which containers on a network find the proxy
+    /// Add a DNS alias for the proxy on a network
     #[arg(long, value_name = "NETWORK=NAME", value_parser = alias)]
     pub alias: Vec<(String, String)>,
-    /// Remove such a name from all networks
+    /// Remove a DNS alias from all networks
     #[arg(long, value_name = "NAME")]
     pub alias_rm: Vec<String>,
     /// Log each request as a line of JSON on its node
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub access_log: Option<bool>,
-    /// Read Traefik's labels also of services without traefik.enable=true
+    /// Read Traefik labels even on services without traefik.enable=true
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub exposed_by_default: Option<bool>,
-    /// Keep each host for the first stack that names it, unless that shares it
+    /// Reserve each hostname for the first stack that uses it, unless that stack shares it
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub exclusive_hosts: Option<bool>,
-    /// Do not check the certificates of tasks that speak TLS
+    /// Do not verify the TLS certificates of tasks
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub insecure_skip_verify: Option<bool>,
     /// The wait.
@@ -97,16 +98,16 @@ pub struct HttpEnable {
 /// A CA, and the proof that needs no name server.
 #[derive(Args, Clone, Debug)]
 pub struct AuthorityFlags {
-    /// Contact of the account at the CA
+    /// Contact email for the ACME account
     #[arg(long, value_name = "ADDRESS")]
     pub email: Option<String>,
-    /// ACME directory of the CA, or "own" for the cluster's own CA [at first: Let's Encrypt]
+    /// ACME directory of the CA, or "own" for the cluster's own CA [default: Let's Encrypt]
     #[arg(long, value_name = "URL")]
     pub ca: Option<String>,
-    /// Root certificates in PEM by which that directory is trusted
+    /// Root certificates (PEM) to trust when connecting to the ACME directory
     #[arg(long, value_name = "FILE")]
     pub ca_root: Option<PathBuf>,
-    /// How names are proved to the CA [at first: http]
+    /// ACME challenge type [default: http]
     #[arg(long, value_enum)]
     pub challenge: Option<PortChallenge>,
 }
@@ -114,9 +115,9 @@ pub struct AuthorityFlags {
 /// A proof at a port of the proxy.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PortChallenge {
-    /// By a request at port 80
+    /// HTTP-01 challenge on port 80
     Http,
-    /// By a handshake at port 443
+    /// TLS-ALPN-01 challenge on port 443
     TlsAlpn,
 }
 
@@ -131,12 +132,12 @@ pub struct NodesWait {
 /// Commands below `http resolver`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum ResolverCommand {
-    /// Add a resolver, or change what the flags name. That named "default" serves shoal.http.host
+    /// Add or update a resolver. The resolver named "default" serves shoal.http.host
     Add(Box<ResolverAdd>),
     /// Remove resolvers
     #[command(visible_alias = "remove")]
     Rm {
-        /// NAME
+        /// Resolver name
         #[arg(required = true)]
         names: Vec<String>,
         /// The wait.
@@ -149,7 +150,7 @@ pub enum ResolverCommand {
 #[derive(Args, Clone, Debug)]
 #[command(group(ArgGroup::new("proof").args(["challenge", "rfc2136", "cloudflare", "dns_command"])))]
 pub struct ResolverAdd {
-    /// NAME
+    /// Resolver name
     pub name: String,
     /// Its CA.
     #[command(flatten)]
@@ -157,37 +158,37 @@ pub struct ResolverAdd {
     /// Key id of an external account at the CA, and the secret with its key in base64
     #[arg(long, value_name = "ID=SECRET", value_parser = external_account)]
     pub external_account: Option<(String, String)>,
-    /// Prove names by dynamic updates at this name server
+    /// Solve DNS-01 challenges with dynamic updates to this DNS server
     #[arg(long, value_name = "ADDRESS[:PORT]", requires_all = ["tsig_key", "secret"])]
     pub rfc2136: Option<String>,
-    /// Name of the key that signs those updates
+    /// Name of the TSIG key that signs the updates
     #[arg(long, value_name = "NAME", requires = "rfc2136")]
     pub tsig_key: Option<String>,
-    /// Algorithm of that key [default: hmac-sha256]
+    /// Algorithm of the TSIG key [default: hmac-sha256]
     #[arg(long, value_name = "NAME", requires = "rfc2136")]
     pub tsig_algorithm: Option<String>,
-    /// Prove names by records at Cloudflare
+    /// Solve DNS-01 challenges with Cloudflare
     #[arg(long, requires = "secret")]
     pub cloudflare: bool,
-    /// Cloudflare's API, if it is not at the usual place
+    /// Alternative URL for the Cloudflare API
     #[arg(long, value_name = "URL", requires = "cloudflare")]
     pub cloudflare_api: Option<String>,
-    /// Prove names by records that a program on the managers sets: PROGRAM present|cleanup NAME. VALUE
+    /// Solve DNS-01 challenges with a script on the managers: PROGRAM present|cleanup NAME. VALUE
     #[arg(long, value_name = "PROGRAM")]
     pub dns_command: Option<String>,
-    /// Secret with the TSIG key in base64, Cloudflare's token, or lines NAME=VALUE for the program
+    /// Secret with the TSIG key in base64, the Cloudflare token, or NAME=VALUE lines for the script
     #[arg(long, value_name = "NAME", requires = "proof", conflicts_with = "challenge")]
     pub secret: Option<String>,
-    /// Secret with a second token of Cloudflare, which reads the zones
+    /// Secret with a separate Cloudflare token for reading zones
     #[arg(long, value_name = "NAME", requires = "cloudflare")]
     pub zone_secret: Option<String>,
-    /// Pause after a proof is set, before it is checked (s|m|h)
+    /// Delay between setting up a challenge and checking it (s|m|h)
     #[arg(long, value_name = "DURATION", value_parser = ResolverAdd::seconds)]
     pub delay: Option<u32>,
-    /// Time for a record to reach the name servers; 0 does not ask them (s|m|h) [at first: 5m]
+    /// Time to wait for DNS propagation; 0 skips the check (s|m|h) [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = ResolverAdd::seconds)]
     pub propagation_timeout: Option<u32>,
-    /// All name servers that are asked whether a record has spread; "" for the zone's own
+    /// Set the DNS servers used to check propagation; "" for the zone's authoritative servers
     #[arg(long = "name-server", value_name = "ADDRESS[:PORT]", value_delimiter = ',')]
     pub name_servers: Option<Vec<String>>,
     /// The wait.
@@ -210,13 +211,13 @@ impl ResolverAdd {
 pub struct HttpTrace {
     /// URL of the request; https:// if it has no scheme
     pub url: String,
-    /// Its method
+    /// Request method
     #[arg(short = 'X', long, default_value = "GET")]
     pub method: String,
-    /// A header of it
+    /// Request header
     #[arg(long, value_name = "NAME: VALUE")]
     pub header: Vec<String>,
-    /// Address of its client
+    /// Client IP address
     #[arg(long, value_name = "ADDRESS", default_value = "203.0.113.1")]
     pub client: IpAddr,
     /// Print as text or as JSON
@@ -227,7 +228,7 @@ pub struct HttpTrace {
 /// `http import`.
 #[derive(Args, Clone, Debug)]
 pub struct HttpImport {
-    /// SERVICE
+    /// Service name or ID
     pub service: String,
     /// Read the certificates from this acme.json, and not from a task of the service
     #[arg(long, value_name = "FILE")]
@@ -238,10 +239,10 @@ pub struct HttpImport {
     /// Print what would be done, and change nothing
     #[arg(long, conflicts_with = "yes")]
     pub dry_run: bool,
-    /// Do not ask for a confirmation
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     pub yes: bool,
-    /// Go on although a protection or a route would be lost
+    /// Continue even if a security setting or a route would be lost
     #[arg(long)]
     pub force: bool,
     /// The wait.

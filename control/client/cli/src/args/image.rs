@@ -23,9 +23,9 @@ pub enum ImageAction {
     Save(Save),
     /// Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE
     Tag {
-        /// SOURCE_IMAGE[:TAG]
+        /// Existing image, by name or ID
         source: String,
-        /// TARGET_IMAGE[:TAG]
+        /// New image name, with an optional tag
         target: String,
     },
 }
@@ -38,7 +38,7 @@ pub enum ImageCommand {
     Action(ImageAction),
     /// Display detailed information on one or more images
     Inspect {
-        /// IMAGE
+        /// Image name or ID
         #[arg(required = true)]
         images: Vec<String>,
         /// The format.
@@ -74,7 +74,7 @@ pub struct PruneAll {
 /// `rmi`.
 #[derive(Args, Clone, Debug)]
 pub struct ImageRemove {
-    /// IMAGE
+    /// Image name or ID
     #[arg(required = true)]
     pub images: Vec<String>,
     /// Force removal of the image
@@ -106,7 +106,7 @@ pub struct Load {
 /// `save`.
 #[derive(Args, Clone, Debug)]
 pub struct Save {
-    /// IMAGE
+    /// Image name or ID
     #[arg(required = true)]
     pub images: Vec<String>,
     /// Write to a file, instead of STDOUT
@@ -120,9 +120,9 @@ pub struct Save {
 /// `import`.
 #[derive(Args, Clone, Debug)]
 pub struct Import {
-    /// FILE, URL or -
+    /// Tar archive to import: a file, a URL, or - for STDIN
     pub source: String,
-    /// REPOSITORY[:TAG]
+    /// Image name (REPOSITORY or REPOSITORY:TAG)
     pub reference: Option<String>,
     /// Apply Dockerfile instruction to the created image
     #[arg(short, long)]
@@ -138,7 +138,7 @@ pub struct Import {
 /// `history`.
 #[derive(Args, Clone, Debug)]
 pub struct History {
-    /// IMAGE
+    /// Image name or ID
     pub image: String,
     /// Format output using a custom template ('table', 'table TEMPLATE', 'json', or a Go template)
     #[arg(long)]
@@ -161,7 +161,7 @@ pub struct History {
 /// `images`.
 #[derive(Args, Clone, Debug)]
 pub struct ImageList {
-    /// REPOSITORY[:TAG]
+    /// Image name (REPOSITORY or REPOSITORY:TAG)
     pub repository: Option<String>,
     /// Show all images (default hides intermediate images)
     #[arg(short, long)]

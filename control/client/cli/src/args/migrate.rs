@@ -11,22 +11,23 @@ const DOCKER_SOCKET: &str = "unix:///var/run/docker.sock";
 pub struct Migrate {
     /// Services and stacks to move [default: all]
     pub names: Vec<String>,
-    /// Docker daemon to move from: a manager of its swarm. Further ones, of other nodes, are asked for secrets and images
+    /// Docker manager to migrate from. Repeat the flag to also fetch secrets and images from other
+    /// nodes
     #[arg(long, value_name = "HOST", default_value = DOCKER_SOCKET)]
     pub from: Vec<String>,
     /// Print what would be done, and change nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Content of a secret that no container of the asked daemons has (NAME=FILE)
+    /// Content of a secret that no container on the --from daemons has (NAME=FILE)
     #[arg(long = "secret", value_name = "NAME=FILE", value_parser = secret)]
     pub secrets: Vec<(String, PathBuf)>,
-    /// Let Docker's services run on beside their copies
+    /// Keep the Docker services running alongside the migrated services
     #[arg(long)]
     pub keep_running: bool,
-    /// Go on although a host has rules in the chain DOCKER-USER, which do not apply to Shoal
+    /// Continue even if a host has rules in the DOCKER-USER chain, which do not apply to Shoal
     #[arg(long)]
     pub ignore_docker_user: bool,
-    /// Time for the tasks of one service to start or to end (ns|us|ms|s|m|h)
+    /// Time to wait for each service's tasks to start or stop (ns|us|ms|s|m|h)
     #[arg(long, default_value = "5m", value_parser = crate::durations::parse)]
     pub timeout: i64,
 }

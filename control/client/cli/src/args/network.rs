@@ -12,9 +12,9 @@ pub enum NetworkCommand {
     Create(NetworkCreate),
     /// Disconnect a container from a network
     Disconnect {
-        /// NETWORK
+        /// Network name or ID
         network: String,
-        /// CONTAINER
+        /// Container name or ID
         container: String,
         /// Force the container to disconnect from a network
         #[arg(short, long)]
@@ -22,7 +22,7 @@ pub enum NetworkCommand {
     },
     /// Display detailed information on one or more networks
     Inspect {
-        /// NETWORK
+        /// Network name or ID
         #[arg(required = true)]
         networks: Vec<String>,
         /// Verbose output for diagnostics
@@ -32,13 +32,13 @@ pub enum NetworkCommand {
         #[command(flatten)]
         shown: FormatFlag,
     },
-    /// Print a WireGuard file by which a machine outside the cluster joins a network
+    /// Print a WireGuard configuration that lets a machine outside the cluster join a network
     Invite {
-        /// NETWORK
+        /// Network name or ID
         network: String,
-        /// NAME of the guest; policies know it as guest.NAME
+        /// Guest name; network policies refer to it as guest.NAME
         name: String,
-        /// How long it is admitted; 0 until it is revoked
+        /// Time until the invitation expires; 0 means until you revoke it
         #[arg(long = "for", value_name = "DURATION", default_value = "24h", value_parser = shoal_common::durations::parse)]
         duration: i64,
         /// Where the guest reaches this manager, if not at its advertised address
@@ -47,9 +47,9 @@ pub enum NetworkCommand {
     },
     /// List the guests of all networks
     Guests(FormatFlag),
-    /// End the invitations of guests at once
+    /// Revoke guest invitations immediately
     Revoke {
-        /// NAME
+        /// Guest name
         #[arg(required = true)]
         names: Vec<String>,
     },
@@ -68,7 +68,7 @@ pub enum NetworkCommand {
     /// Remove one or more networks
     #[command(visible_alias = "remove")]
     Rm {
-        /// NETWORK
+        /// Network name or ID
         #[arg(required = true)]
         networks: Vec<String>,
         /// Do not error if the network does not exist
@@ -80,7 +80,7 @@ pub enum NetworkCommand {
 /// `network create`.
 #[derive(Args, Clone, Debug)]
 pub struct NetworkCreate {
-    /// NETWORK
+    /// Network name
     pub name: String,
     /// Driver to manage the Network: bridge, macvlan, ipvlan or a plugin for this node, overlay
     /// for the cluster
@@ -141,9 +141,9 @@ pub struct NetworkCreate {
 /// `network connect`.
 #[derive(Args, Clone, Debug)]
 pub struct NetworkConnect {
-    /// NETWORK
+    /// Network name or ID
     pub network: String,
-    /// CONTAINER
+    /// Container name or ID
     pub container: String,
     /// Add network-scoped alias for the container
     #[arg(long, value_delimiter = ',')]

@@ -11,16 +11,16 @@ pub enum NodeCommand {
     Ls(Listing),
     /// Display detailed information on one or more nodes
     Inspect {
-        /// self|NODE
+        /// Node name or ID, or "self"
         #[arg(required = true)]
         nodes: Vec<String>,
         /// The format.
         #[command(flatten)]
         shown: PrettyFlags,
     },
-    /// Display a live stream of the resource usage of each node's tasks together
+    /// Display a live stream of the total resource usage of each node's tasks
     Stats {
-        /// self|NODE; all if none is given
+        /// Node name or ID, or "self" (default: all nodes)
         nodes: Vec<String>,
         /// How to show them.
         #[command(flatten)]
@@ -28,12 +28,12 @@ pub enum NodeCommand {
     },
     /// Update a node
     Update {
-        /// NODE
+        /// Node name or ID
         node: String,
         /// Availability of the node
         #[arg(long, value_parser = ["active", "pause", "drain"])]
         availability: Option<String>,
-        /// With a drain: first move its volumes, and their tasks with them
+        /// When draining, first move the node's volumes along with their tasks
         #[arg(long, requires = "availability")]
         move_volumes: bool,
         /// Role of the node
@@ -48,20 +48,20 @@ pub enum NodeCommand {
     },
     /// Promote one or more nodes to manager in the swarm
     Promote {
-        /// NODE
+        /// Node name or ID
         #[arg(required = true)]
         nodes: Vec<String>,
     },
     /// Demote one or more nodes from manager in the swarm
     Demote {
-        /// NODE
+        /// Node name or ID
         #[arg(required = true)]
         nodes: Vec<String>,
     },
     /// Remove one or more nodes from the swarm
     #[command(visible_alias = "remove")]
     Rm {
-        /// NODE
+        /// Node name or ID
         #[arg(required = true)]
         nodes: Vec<String>,
         /// Force remove a node from the swarm
@@ -70,7 +70,7 @@ pub enum NodeCommand {
     },
     /// List tasks running on one or more nodes, defaults to current node
     Ps {
-        /// NODE
+        /// Node name or ID
         nodes: Vec<String>,
         /// How to list them.
         #[command(flatten)]

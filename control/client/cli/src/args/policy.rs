@@ -5,12 +5,12 @@ use clap::Subcommand;
 /// `policy`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum PolicyCommand {
-    /// Print the labels that would have allowed just the connections of watched services
+    /// Print policy labels that allow only the connections observed for watched services
     Suggest {
-        /// SERVICE or STACK
+        /// Service or stack name
         #[arg(required = true)]
         names: Vec<String>,
-        /// Take the names as those of stacks, even if a service has one of them
+        /// Treat the names as stacks, even if a service has the same name
         #[arg(long)]
         stack: bool,
         /// Print as a part of a stack file or as JSON

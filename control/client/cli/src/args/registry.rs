@@ -5,7 +5,7 @@ use clap::Args;
 /// `pull`.
 #[derive(Args, Clone, Debug)]
 pub struct Pull {
-    /// NAME[:TAG|@DIGEST]
+    /// Image name, with an optional :TAG or @DIGEST
     pub image: String,
     /// Download all tagged images in the repository
     #[arg(short, long)]
@@ -21,7 +21,7 @@ pub struct Pull {
 /// `push`.
 #[derive(Args, Clone, Debug)]
 pub struct Push {
-    /// NAME[:TAG]
+    /// Image name, with an optional :TAG
     pub image: String,
     /// Push all tags of an image to the repository
     #[arg(short, long)]
@@ -38,7 +38,7 @@ pub struct Push {
 /// `search`.
 #[derive(Args, Clone, Debug)]
 pub struct Search {
-    /// TERM
+    /// Text to search for
     pub term: String,
     /// Filter output based on conditions provided (is-official=true, stars=3)
     #[arg(short, long)]
@@ -57,12 +57,12 @@ pub struct Search {
 /// `login`.
 #[derive(Args, Clone, Debug)]
 pub struct Login {
-    /// SERVER; Docker Hub if none is given
+    /// Registry address (default: Docker Hub)
     pub server: Option<String>,
-    /// Username
+    /// Registry username
     #[arg(short, long)]
     pub username: Option<String>,
-    /// Password
+    /// Registry password or access token
     #[arg(short, long, conflicts_with = "password_stdin")]
     pub password: Option<String>,
     /// Take the password from stdin
@@ -73,6 +73,6 @@ pub struct Login {
 /// `logout`.
 #[derive(Args, Clone, Debug)]
 pub struct Logout {
-    /// SERVER; Docker Hub if none is given
+    /// Registry address (default: Docker Hub)
     pub server: Option<String>,
 }

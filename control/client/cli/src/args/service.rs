@@ -17,7 +17,7 @@ pub enum ServiceCommand {
     Ls(Listing),
     /// List the tasks of one or more services
     Ps {
-        /// SERVICE
+        /// Service name or ID
         #[arg(required = true)]
         services: Vec<String>,
         /// How to list them.
@@ -26,7 +26,7 @@ pub enum ServiceCommand {
     },
     /// Display detailed information on one or more services
     Inspect {
-        /// SERVICE
+        /// Service name or ID
         #[arg(required = true)]
         services: Vec<String>,
         /// The format.
@@ -35,7 +35,7 @@ pub enum ServiceCommand {
     },
     /// Scale one or multiple replicated services
     Scale {
-        /// SERVICE=REPLICAS
+        /// Service and its new replica count (SERVICE=REPLICAS)
         #[arg(required = true)]
         scales: Vec<String>,
         /// Exit immediately instead of waiting for the service to converge
@@ -44,7 +44,7 @@ pub enum ServiceCommand {
     },
     /// Display a live stream of the resource usage of services' tasks, on all nodes
     Stats {
-        /// SERVICE; all if none is given
+        /// Services to show (default: all)
         services: Vec<String>,
         /// How to show them.
         #[command(flatten)]
@@ -62,7 +62,7 @@ pub enum ServiceCommand {
     Explain(ServiceExplain),
     /// Revert changes to a service's configuration
     Rollback {
-        /// SERVICE
+        /// Service name or ID
         service: String,
         /// How to wait.
         #[command(flatten)]
@@ -71,18 +71,18 @@ pub enum ServiceCommand {
     /// Remove one or more services
     #[command(visible_alias = "remove")]
     Rm {
-        /// SERVICE
+        /// Service name or ID
         #[arg(required = true)]
         services: Vec<String>,
     },
     /// Fetch the logs of a service or task
     Logs {
-        /// SERVICE|TASK
+        /// Name or ID of a service or task
         reference: String,
         /// Which lines.
         #[command(flatten)]
         lines: LogLines,
-        /// Show the tasks that have ended, also those of a removed service or stack
+        /// Show logs of stopped tasks, even if their service or stack was removed
         #[arg(long, conflicts_with = "follow")]
         ended: bool,
         /// Do not map IDs to Names in output
@@ -301,7 +301,7 @@ pub struct ServiceCreate {
 /// `service update`.
 #[derive(Args, Clone, Debug)]
 pub struct ServiceUpdate {
-    /// SERVICE
+    /// Service name or ID
     pub service: String,
     /// Service image tag
     #[arg(long)]

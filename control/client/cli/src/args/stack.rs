@@ -14,9 +14,9 @@ pub enum StackCommand {
     Deploy(StackDeploy),
     /// Fetch the logs of the stack's services, in the order of time
     Logs {
-        /// STACK
+        /// Stack name
         stack: String,
-        /// SERVICE; all if none is given
+        /// Services to show (default: all)
         services: Vec<String>,
         /// Which lines.
         #[command(flatten)]
@@ -35,7 +35,7 @@ pub enum StackCommand {
     },
     /// List the tasks in the stack
     Ps {
-        /// STACK
+        /// Stack name
         stack: String,
         /// How to list them.
         #[command(flatten)]
@@ -44,7 +44,7 @@ pub enum StackCommand {
     /// Remove one or more stacks
     #[command(visible_aliases = ["remove", "down"])]
     Rm {
-        /// STACK
+        /// Stack name
         #[arg(required = true)]
         stacks: Vec<String>,
         /// Do not wait for stack removal
@@ -54,7 +54,7 @@ pub enum StackCommand {
     },
     /// List the services in the stack
     Services {
-        /// STACK
+        /// Stack name
         stack: String,
         /// How to list them.
         #[command(flatten)]
@@ -65,13 +65,13 @@ pub enum StackCommand {
 /// The files of a stack.
 #[derive(Args, Clone, Debug)]
 pub struct StackFiles {
-    /// Path to a stack file, or "-" to read from stdin; later files are laid over earlier ones
+    /// Path to a stack file, or "-" to read from stdin; later files override earlier ones
     #[arg(short = 'c', long, value_name = "FILE", required = true)]
     pub compose_file: Vec<PathBuf>,
     /// Read variables for the stack files from this file, such as .env
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
-    /// Also take the services of this profile ("*": all; default: COMPOSE_PROFILES)
+    /// Include the services of this profile ("*": all; default: COMPOSE_PROFILES)
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
 }
@@ -79,7 +79,7 @@ pub struct StackFiles {
 /// `stack deploy`.
 #[derive(Args, Clone, Debug)]
 pub struct StackDeploy {
-    /// STACK
+    /// Stack name
     pub stack: String,
     /// Its files.
     #[command(flatten)]
@@ -97,7 +97,7 @@ pub struct StackDeploy {
     /// Show what would change and which tasks would be replaced, and change nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Give up waiting when no further task has come up for this time (0: never)
+    /// Stop waiting if no new task comes up for this long (0: never)
     #[arg(long, default_value = "5m", value_parser = crate::durations::parse)]
     pub timeout: i64,
     /// Wait only for what depends_on asks, and not for the stack services to converge
@@ -123,8 +123,8 @@ pub struct StackDeploy {
 pub enum ResolveImage {
     /// At each deployment
     Always,
-    /// If the stack file names another image than before
+    /// Only if the image name in the stack file has changed
     Changed,
-    /// Not at all; an image with the same name as before keeps its digest
+    /// Never; an image with an unchanged name keeps its digest
     Never,
 }

@@ -5,13 +5,13 @@ use clap::Args;
 /// `status`.
 #[derive(Args, Clone, Debug)]
 pub struct Status {
-    /// Let the nodes probe their paths to each other first, which takes some seconds
+    /// Test the overlay between all nodes first, which takes a few seconds
     #[arg(long)]
     pub probe: bool,
-    /// Show all findings, also if there are many of a kind
+    /// Show all findings, even if many are of the same kind
     #[arg(short, long)]
     pub all: bool,
-    /// Print JSON for programs
+    /// Print as JSON
     #[arg(long)]
     pub json: bool,
 }
@@ -22,7 +22,7 @@ pub struct FirstInit {
     /// Settings of the cluster.
     #[command(flatten)]
     pub swarm: SwarmInit,
-    /// Go on in spite of critical findings about this host
+    /// Continue even if the host check finds critical problems
     #[arg(long)]
     pub ignore_findings: bool,
 }
@@ -37,7 +37,7 @@ pub struct FirstJoin {
     /// Addresses.
     #[command(flatten)]
     pub addresses: MemberAddresses,
-    /// Go on in spite of critical findings about this host
+    /// Continue even if the host check finds critical problems
     #[arg(long)]
     pub ignore_findings: bool,
 }
@@ -45,9 +45,9 @@ pub struct FirstJoin {
 /// `service explain`.
 #[derive(Args, Clone, Debug)]
 pub struct ServiceExplain {
-    /// SERVICE
+    /// Service name or ID
     pub service: String,
-    /// Print JSON for programs
+    /// Print as JSON
     #[arg(long)]
     pub json: bool,
 }

@@ -14,7 +14,8 @@ pub enum SwarmCommand {
     Ca(SwarmCa),
     /// Display or change the data format of the swarm's state
     Format {
-        /// 6 allows managers of 0.3.0; 7 follows by itself a day after all managers are upgraded
+        /// Format to switch to: 6 supports 0.3.0 managers; 7 is selected automatically a day after
+        /// all managers are upgraded
         #[arg(value_parser = clap::value_parser!(u32).range(6..=7))]
         number: Option<u32>,
     },
@@ -24,7 +25,7 @@ pub enum SwarmCommand {
     Join(SwarmJoin),
     /// Manage join tokens
     JoinToken {
-        /// worker or manager
+        /// Role that the token grants
         #[arg(value_parser = ["worker", "manager"])]
         role: String,
         /// Only display token

@@ -8,9 +8,9 @@ use std::path::PathBuf;
 /// Commands on volumes of the daemon's node, and on the current copies in a swarm.
 #[derive(Subcommand, Clone, Debug)]
 pub enum VolumeCommand {
-    /// Write a volume of any node as a tar archive, as it is at one moment
+    /// Write a point-in-time tar archive of a volume on any node
     Backup {
-        /// VOLUME
+        /// Volume name
         volume: String,
         /// Write to a file, instead of STDOUT
         #[arg(short, long)]
@@ -18,18 +18,18 @@ pub enum VolumeCommand {
         /// Take this node's copy, instead of the current one
         #[arg(long)]
         node: Option<String>,
-        /// Need no disk space, but freeze its containers until the archive is read
+        /// Use no extra disk space, but freeze the volume's containers until the archive is read
         #[arg(long)]
         in_place: bool,
     },
-    /// Give a volume the content of a tar archive; what it had is kept as another volume
+    /// Restore a volume from a tar archive. The previous content is kept in a separate volume
     Restore {
-        /// VOLUME
+        /// Volume name
         volume: String,
         /// Read from a file, instead of STDIN
         #[arg(short, long)]
         input: Option<PathBuf>,
-        /// Restore it on this node, instead of the one with its current copy
+        /// Node to restore on (default: the node with the current copy)
         #[arg(long)]
         node: Option<String>,
         /// Only unpack an archive of this size, and discard the result; for `backup test`
@@ -40,7 +40,7 @@ pub enum VolumeCommand {
     Create(VolumeCreate),
     /// Display detailed information on one or more volumes
     Inspect {
-        /// VOLUME
+        /// Volume name
         #[arg(required = true)]
         volumes: Vec<String>,
         /// The format.
@@ -57,7 +57,7 @@ pub enum VolumeCommand {
         #[arg(long)]
         cluster: bool,
     },
-    /// Move a volume to another node; its task stops only for the last pass
+    /// Move a volume to another node; its task stops only for the final sync
     Move(VolumeMove),
     /// Remove unused local volumes
     Prune {
@@ -74,7 +74,7 @@ pub enum VolumeCommand {
         /// Force the removal of one or more volumes
         #[arg(short, long)]
         force: bool,
-        /// VOLUME
+        /// Volume name
         #[arg(required = true)]
         volumes: Vec<String>,
     },
@@ -82,29 +82,29 @@ pub enum VolumeCommand {
     Where,
     /// Make a node's copy of a volume the current one; its tasks move there
     Use {
-        /// VOLUME
+        /// Volume name
         volume: String,
-        /// NODE
+        /// Node name or ID
         node: String,
     },
     /// List all copies of a volume, and recover it from the newest or a chosen one
     Recover(VolumeRecover),
-    /// End the standby and backups that a volume has kept from a removed service
+    /// Stop the standby and backups that a volume has kept from a removed service
     Unprotect {
-        /// VOLUME
+        /// Volume name
         volume: String,
     },
-    /// Go on with a volume's standby copy, and lose the writes since its last round
+    /// Fail over to a volume's standby, discarding writes since the last sync
     Takeover {
-        /// VOLUME
+        /// Volume name
         volume: String,
         /// Do not prompt for confirmation
         #[arg(short, long)]
         force: bool,
     },
-    /// Give up a volume's data, so that the task that waits for it starts with an empty one
+    /// Abandon a volume's data, so that the waiting task starts with an empty volume
     StartEmpty {
-        /// VOLUME
+        /// Volume name
         #[arg(required = true)]
         volumes: Vec<String>,
     },
@@ -113,7 +113,7 @@ pub enum VolumeCommand {
 /// `volume create`.
 #[derive(Args, Clone, Debug)]
 pub struct VolumeCreate {
-    /// VOLUME
+    /// Volume name
     pub name: Option<String>,
     /// Specify volume driver name
     #[arg(short, long, default_value = "local")]
@@ -129,20 +129,20 @@ pub struct VolumeCreate {
 /// `volume move`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct VolumeMove {
-    /// VOLUME
+    /// Volume name
     pub volume: String,
-    /// NODE; the best one for its tasks if none is given
+    /// Target node (default: the best node for the volume's tasks)
     pub node: Option<String>,
-    /// The node that has it, if several have a current copy
+    /// Source node, if several nodes have a current copy
     #[arg(long, value_name = "NODE")]
     pub from: Option<String>,
-    /// Most bytes a second, such as 20m
+    /// Bandwidth limit in bytes per second, such as 20m
     #[arg(long, value_name = "SIZE", value_parser = forms::parse_size)]
     pub bandwidth: Option<i64>,
     /// Exit immediately instead of waiting for the move
     #[arg(short, long)]
     pub detach: bool,
-    /// End its move, or forget that it has failed
+    /// Cancel the move, or clear a failed move
     #[arg(long, conflicts_with_all = ["node", "from", "bandwidth", "detach"])]
     pub cancel: bool,
 }
@@ -150,7 +150,7 @@ pub struct VolumeMove {
 /// `volume recover`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct VolumeRecover {
-    /// VOLUME
+    /// Volume name
     pub volume: String,
     /// Use this copy from the list, instead of the newest
     #[arg(long, value_name = "COPY")]

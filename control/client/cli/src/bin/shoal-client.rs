@@ -9,7 +9,7 @@ static VERSION: LazyLock<&str> = LazyLock::new(|| {
     lines.find_map(|line| line.strip_prefix("version = ")).unwrap_or_default().trim_matches('"')
 });
 
-/// Containers on a cluster of hosts: the client, which talks to a daemon named by -H or a context.
+/// The Shoal client. It connects to the daemon that you select with -H or a context.
 #[derive(Parser)]
 #[command(name = "shoal", version = *VERSION)]
 struct Cli {
