@@ -12,6 +12,7 @@ use crate::{
 };
 use anyhow::{Context, Result, anyhow, bail};
 use shoal_cli::SwarmRestore;
+use shoal_common::unless_missing;
 use shoal_decisions::{
     backups::{choose_snapshot, restorable},
     utc,
@@ -81,7 +82,7 @@ pub(crate) async fn run(arguments: &SwarmRestore) -> Result<()> {
     let (tokens, former) = (backup.join_tokens()?.clone(), backup.hostname().to_owned());
     let (store, restored) = (state_dir.join("raft"), state_dir.join("raft.restored"));
     // An interrupted attempt may have left it.
-    ignore_missing(fs::remove_dir_all(&restored))
+    unless_missing(fs::remove_dir_all(&restored))
         .with_context(|| format!("remove {}", restored.display()))?;
     backup.write(&restored, record.advertise).await?;
     certificates.save_locked(&certificate, &Vec::from_iter(lock))?;
@@ -215,12 +216,5 @@ fn move_aside(store: &Path) -> Result<Option<PathBuf>> {
         Ok(()) => Ok(Some(aside)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("rename {}", store.display())),
-    }
-}
-
-fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
-    match removed {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the host's Buildah on the store of builds.
 
 use crate::{
-    error::{At, BuildError},
+    error::{BuildError, IoContext},
     places::Places,
     sandbox::Sandbox,
 };

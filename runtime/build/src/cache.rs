@@ -4,7 +4,7 @@
 //! are never written: Buildah deletes what is chosen here.
 
 use crate::{
-    error::{At, BuildError},
+    error::{BuildError, IoContext},
     places::{Places, entries},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};

@@ -6,7 +6,7 @@
 use crate::{
     context::directory_of,
     dockerfile::{MountKind, RunStep, Script},
-    error::{At, BuildError},
+    error::{BuildError, IoContext},
     files,
     places::{private_directory, remove},
 };

@@ -3,10 +3,10 @@
 use crate::{
     builder::Tidying,
     dockerfile::{Base, Dockerfile, Source},
-    error::{At, BuildError, is_full},
+    error::{BuildError, IoContext},
     options::{NamedContext, Options},
 };
-use shoal_common::{clean_path, remove_tree};
+use shoal_common::{clean_path, is_disk_full, remove_tree};
 use shoal_images::{Cancel, ExtractError, Extraction, Rootfs, host_architecture};
 use std::{
     fs::{self, OpenOptions},
@@ -60,7 +60,7 @@ impl Context {
         let root = Rootfs::open(&path).at("open", &path)?;
         let as_root = Extraction { owner: Some((0, 0)), keep_kinds: false };
         root.extract(Path::new("/"), tar, as_root, cancel).map_err(|error| match error {
-            ExtractError::Io { source, .. } if is_full(&source) => BuildError::DiskFull,
+            ExtractError::Io { source, .. } if is_disk_full(&source) => BuildError::DiskFull,
             other => BuildError::Invalid(format!("invalid build context: {other}")),
         })?;
         complete(&path)?;

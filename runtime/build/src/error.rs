@@ -1,10 +1,7 @@
 //! Errors of builds, with messages for users.
 
 use shoal_images::ImageError;
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::{io, path::PathBuf};
 
 /// Why there is no image.
 #[derive(Debug, thiserror::Error)]
@@ -54,20 +51,10 @@ pub enum BuildError {
     },
 }
 
-/// Attaches action and path to an I/O result.
-pub(crate) trait At<T> {
-    fn at(self, action: &'static str, path: &Path) -> Result<T, BuildError>;
-}
-
-impl<T, E: Into<io::Error>> At<T> for Result<T, E> {
-    fn at(self, action: &'static str, path: &Path) -> Result<T, BuildError> {
-        self.map_err(Into::into).map_err(|source: io::Error| match is_full(&source) {
-            true => BuildError::DiskFull,
-            false => BuildError::Io { action, path: path.to_owned(), source },
-        })
+shoal_common::io_context!(BuildError, |action, path, source| {
+    if shoal_common::is_disk_full(&source) {
+        BuildError::DiskFull
+    } else {
+        BuildError::Io { action, path, source }
     }
-}
-
-pub(crate) fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
+});

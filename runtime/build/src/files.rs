@@ -4,7 +4,7 @@
 
 use crate::{
     dockerfile::{Selection, WILDCARDS},
-    error::{At, BuildError},
+    error::{BuildError, IoContext},
     places::remove,
 };
 use rustix::fs::{XattrFlags, lgetxattr, lsetxattr};

@@ -5,7 +5,7 @@
 
 use crate::{
     container::{Adjuster, Leftovers},
-    error::{At, BuildError},
+    error::{BuildError, IoContext},
     places::{private_directory, remove},
 };
 use rustix::fs::{CWD, Mode, mkfifoat};

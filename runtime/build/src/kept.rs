@@ -5,7 +5,7 @@
 //! by its SHA-256 and checked when it is used, so it needs no sync.
 
 use crate::{
-    error::{At, BuildError},
+    error::{BuildError, IoContext},
     places::{Places, entries, private_directory, remove},
 };
 use sha2::{Digest, Sha256};

@@ -1,6 +1,6 @@
 //! The directories of builds, and the settings that keep Buildah in them. All of it blocks.
 
-use crate::error::{At, BuildError};
+use crate::error::{BuildError, IoContext};
 use rustix::{
     fs::{statvfs, syncfs},
     mount::{MountFlags, UnmountFlags, mount, unmount},

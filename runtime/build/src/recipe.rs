@@ -4,7 +4,7 @@ use crate::{
     container::{self, Steps},
     context::directory_of,
     dockerfile::{Action, CopyStep, Files, MountKind, RunStep, Source, Step, quote},
-    error::{At, BuildError},
+    error::{BuildError, IoContext},
     files,
     output::Alias,
     places::entries,

@@ -1,7 +1,7 @@
 //! Starts a program in a build's cgroup and network, with mounts of its own.
 #![expect(unsafe_code, reason = "namespaces are entered between fork and exec")]
 
-use crate::error::{At, BuildError};
+use crate::error::{BuildError, IoContext};
 use rustix::{
     fs::{Mode, OFlags, open},
     io::{Errno, write},

@@ -1,6 +1,6 @@
 //! The secrets of `RUN --mount=type=secret`. They are never shown, and zeroed after the build.
 
-use crate::error::{At, BuildError};
+use crate::error::{BuildError, IoContext};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{
     collections::BTreeMap,

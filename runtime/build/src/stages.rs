@@ -9,7 +9,7 @@ use crate::{
     container::Adjuster,
     context::{Context, FILES},
     dockerfile::{BaseSettings, Inherited, Source, Stage},
-    error::{At, BuildError},
+    error::{BuildError, IoContext},
     follow::{follow, say},
     interposer::Interposer,
     job::Build,

@@ -6,7 +6,7 @@
 use crate::{
     buildah::Buildah,
     cache::{self, Contents},
-    error::{At, BuildError},
+    error::{BuildError, IoContext},
     options::Options,
     places::{Places, private_directory, remove},
 };

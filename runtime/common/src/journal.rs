@@ -2,7 +2,7 @@
 //!
 //! The first line has the length and the CRC-32 of the file, so the journal of another content is
 //! ignored. Each further line is a change.
-use crate::json_file::read_if_present;
+use crate::unless_missing;
 use std::{
     fs::{self, OpenOptions},
     io::{self, Write as _},
@@ -35,7 +35,7 @@ impl Journal {
 
     /// The changes since `file` got this content. One that was cut short is left out.
     pub(crate) fn read(file: &Path, content: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-        let all = read_if_present(&path_of(file))?.unwrap_or_default();
+        let all = unless_missing(fs::read(path_of(file)))?.unwrap_or_default();
         let changes = all.strip_prefix(header(content).as_bytes()).unwrap_or_default();
         let lines = changes.split_inclusive(|byte| *byte == b'\n');
         Ok(lines.filter_map(|line| Some(line.strip_suffix(b"\n")?.to_vec())).collect())

@@ -3,12 +3,9 @@
 //! A missing file is `None`. A damaged file is handled as its [`OnDamage`] says. A file that cannot be
 //! read is an error under every policy: its content may be intact, and the next save would replace it.
 
-use crate::{Journal, chain};
+use crate::{Journal, chain, unless_missing};
 use serde::de::DeserializeOwned;
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-};
+use std::{fs, io, path::PathBuf};
 
 /// What happens to a file whose content does not parse.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,7 +97,7 @@ impl JsonFile {
     /// # Errors
     /// If the file cannot be read.
     pub fn bytes(&self) -> Result<Option<Vec<u8>>, JsonFileError> {
-        read_if_present(&self.path).map_err(|error| self.failure("read", error))
+        unless_missing(fs::read(&self.path)).map_err(|error| self.failure("read", error))
     }
 
     /// The second half of [`Self::read`].
@@ -143,13 +140,6 @@ impl JsonFileError {
     pub fn logged<T>(self, consequence: &str) -> Option<T> {
         tracing::error!("{}; {consequence}", chain(&self));
         None
-    }
-}
-
-pub(crate) fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some),
     }
 }
 

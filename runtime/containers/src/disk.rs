@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shoal_common::{Durability, JsonFile, JsonFileError, OnDamage, replace_file};
+use shoal_common::{Durability, JsonFile, JsonFileError, OnDamage, replace_file, unless_missing};
 
 use crate::error::{IoContext, RuntimeError};
 use crate::info::{ExitStatus, Started};
@@ -186,10 +186,7 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, R
 
 /// Removes a file if it exists.
 pub(crate) fn remove_file(path: &Path) -> Result<(), RuntimeError> {
-    match fs::remove_file(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e).at("delete", path),
-        _ => Ok(()),
-    }
+    unless_missing(fs::remove_file(path)).map(drop).at("delete", path)
 }
 
 /// Removes a directory and its content if it exists.

@@ -1,7 +1,7 @@
 //! Errors of container operations, in Docker's wording where Docker has one.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use shoal_images::{ExtractError, ImageError};
 use shoal_volumes::VolumeError;
@@ -213,13 +213,8 @@ impl RuntimeError {
     }
 }
 
-/// Attaches action and path to an I/O result.
-pub(crate) trait IoContext<T> {
-    fn at(self, action: &'static str, path: &Path) -> Result<T, RuntimeError>;
-}
-
-impl<T, E: Into<io::Error>> IoContext<T> for Result<T, E> {
-    fn at(self, action: &'static str, path: &Path) -> Result<T, RuntimeError> {
-        self.map_err(|e| RuntimeError::Io { action, path: path.to_owned(), source: e.into() })
-    }
-}
+shoal_common::io_context!(RuntimeError, |action, path, source| RuntimeError::Io {
+    action,
+    path,
+    source
+});

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use flate2::read::GzDecoder;
 use flate2::{Compression, GzBuilder};
+use shoal_common::unless_missing;
 
 /// Mode of a log file (Docker's value): container output may contain secrets.
 pub(crate) const MODE: u32 = 0o640;
@@ -37,17 +38,13 @@ pub(crate) fn rotated(path: &Path, number: u32, ending: &str) -> PathBuf {
 /// Renames the files of a log, so that a new current file can be created. Keeps `kept` rotated
 /// files. Missing files are ignored.
 pub(crate) fn rotate(path: &Path, kept: u32) -> io::Result<()> {
-    let absent_is_fine = |result: io::Result<()>| match result {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    };
     for ending in ENDINGS {
-        absent_is_fine(fs::remove_file(rotated(path, kept, ending)))?;
+        unless_missing(fs::remove_file(rotated(path, kept, ending)))?;
     }
     for number in (0..kept).rev() {
         for ending in ENDINGS.iter().take(if number == 0 { 1 } else { ENDINGS.len() }) {
             let (from, to) = (rotated(path, number, ending), rotated(path, number + 1, ending));
-            absent_is_fine(fs::rename(from, to))?;
+            unless_missing(fs::rename(from, to))?;
         }
     }
     Ok(())
@@ -103,18 +100,13 @@ enum Reader {
 
 impl LogFile {
     fn open(path: &Path, number: u32) -> io::Result<Option<LogFile>> {
-        let none_if_absent = |result: io::Result<File>| match result {
-            Ok(file) => Ok(Some(file)),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(e) => Err(e),
-        };
-        if let Some(file) = none_if_absent(File::open(rotated(path, number, "")))? {
+        if let Some(file) = unless_missing(File::open(rotated(path, number, "")))? {
             return Ok(Some(LogFile { reader: Reader::Plain(BufReader::new(file)) }));
         }
         if number == 0 {
             return Ok(None);
         }
-        let Some(file) = none_if_absent(File::open(rotated(path, number, ".gz")))? else {
+        let Some(file) = unless_missing(File::open(rotated(path, number, ".gz")))? else {
             return Ok(None);
         };
         Ok(Some(LogFile { reader: Reader::Packed(Box::new(BufReader::new(GzDecoder::new(file)))) }))

@@ -1,7 +1,7 @@
 //! Errors of the image store, with messages for users.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Why an operation on the image store failed. `Display` names the object, the reason and, where
 /// there is one, the remedy.
@@ -174,21 +174,10 @@ impl ImageError {
     }
 }
 
-/// Attaches action and path to an I/O result.
-pub(crate) trait IoContext<T> {
-    fn at(self, action: &'static str, path: &Path) -> Result<T, ImageError>;
-}
-
-impl<T, E: Into<io::Error>> IoContext<T> for Result<T, E> {
-    fn at(self, action: &'static str, path: &Path) -> Result<T, ImageError> {
-        self.map_err(|e| {
-            let source: io::Error = e.into();
-            match source.kind() {
-                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                    ImageError::DiskFull { what: path.display().to_string() }
-                }
-                _ => ImageError::Io { action, path: path.to_owned(), source },
-            }
-        })
+shoal_common::io_context!(ImageError, |action, path, source| {
+    if shoal_common::is_disk_full(&source) {
+        ImageError::DiskFull { what: path.display().to_string() }
+    } else {
+        ImageError::Io { action, path, source }
     }
-}
+});

@@ -6,7 +6,7 @@
 
 use crate::{Digests, Receiver, Spool, receiver::free_space};
 use rustix::{fs::syncfs, io::Errno};
-use shoal_common::{Durability, replace_file};
+use shoal_common::{Durability, replace_file, unless_missing};
 use std::{
     fs::{self, File},
     io::{self, ErrorKind},
@@ -70,7 +70,7 @@ impl Replica {
         let (journal, note) = (self.journal(), self.directory.join(NOTE));
         unless_missing(fs::rename(journal.join(NOTE), note))?;
         File::open(&self.directory)?.sync_all()?;
-        unless_missing(fs::remove_dir_all(journal))
+        unless_missing(fs::remove_dir_all(journal)).map(drop)
     }
 
     /// Returns whether there was a pass to apply.
@@ -186,8 +186,4 @@ impl Intake<'_> {
         syncfs(journal)?;
         replace_file(&self.replica.journal().join(NOTE), note, Durability::PowerCut)
     }
-}
-
-fn unless_missing(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

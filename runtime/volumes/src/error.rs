@@ -1,7 +1,7 @@
 //! Errors of volumes, in Docker's words where Docker has some.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Why an operation on a volume failed.
 #[derive(Debug, thiserror::Error)]
@@ -99,13 +99,8 @@ pub enum VolumeError {
     },
 }
 
-/// Attaches action and path to an I/O result.
-pub(crate) trait IoContext<T> {
-    fn at(self, action: &'static str, path: &Path) -> Result<T, VolumeError>;
-}
-
-impl<T, E: Into<io::Error>> IoContext<T> for Result<T, E> {
-    fn at(self, action: &'static str, path: &Path) -> Result<T, VolumeError> {
-        self.map_err(|e| VolumeError::Io { action, path: path.to_owned(), source: e.into() })
-    }
-}
+shoal_common::io_context!(VolumeError, |action, path, source| VolumeError::Io {
+    action,
+    path,
+    source
+});

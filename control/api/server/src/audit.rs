@@ -3,7 +3,7 @@
 //! A change has a line before it is carried out, and one with the same id and the status afterwards.
 //! So a crash in between leaves the request in the log.
 use parking_lot::Mutex;
-use shoal_common::spawn_blocking;
+use shoal_common::{spawn_blocking, unless_missing};
 use shoal_model::{Timestamp, access::AuditEntry};
 use std::{
     collections::BTreeSet,
@@ -158,13 +158,6 @@ impl Files {
         found.reverse();
         found.sort_by_key(|entry| entry.time_nano);
         Ok(found)
-    }
-}
-
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{
     supervise::Supervisor,
 };
 use parking_lot::Mutex;
-use shoal_common::{boxed, has_panicked, spawn_blocking};
+use shoal_common::{boxed, has_panicked, spawn_blocking, unless_missing};
 use shoal_identity::{NodeCertificate, RaftListener, server_config};
 use shoal_model::{Role, Timestamp};
 use shoal_rpc::{
@@ -602,13 +602,9 @@ async fn check_free_space(path: PathBuf) -> Result<(), StoreError> {
 /// Removes a store. It is renamed first, because a store with missing files would look damaged.
 fn remove(dir: &Path) -> io::Result<()> {
     let aside = dir.with_extension("removed");
-    let ignore_missing = |removed: io::Result<()>| match removed {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    };
-    ignore_missing(fs::remove_dir_all(&aside))?;
-    ignore_missing(fs::rename(dir, &aside))?;
-    ignore_missing(fs::remove_dir_all(&aside))
+    unless_missing(fs::remove_dir_all(&aside))?;
+    unless_missing(fs::rename(dir, &aside))?;
+    unless_missing(fs::remove_dir_all(&aside)).map(drop)
 }
 
 async fn listen(addr: SocketAddr) -> Result<TcpListener, ManagerError> {

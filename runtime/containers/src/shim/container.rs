@@ -1,6 +1,6 @@
 //! Creates, starts and deletes the container with libcontainer. Callers must be single-threaded.
 
-use shoal_common::chain;
+use shoal_common::{chain, unless_missing};
 use std::error::Error;
 use std::fs::{self, File};
 use std::io;
@@ -151,10 +151,7 @@ pub(super) fn delete(config: &ShimConfig, cgroups: &Hierarchies) {
 
 /// Creates a listening socket and replaces an older one at the same path.
 pub(super) fn listen(path: &Path) -> io::Result<UnixListener> {
-    match fs::remove_file(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-        _ => {}
-    }
+    unless_missing(fs::remove_file(path))?;
     UnixListener::bind(path)
 }
 
@@ -240,10 +237,7 @@ pub(super) fn failure_of(error: &(impl Error + 'static)) -> Failure {
 }
 
 fn remove_state() -> io::Result<()> {
-    match fs::remove_dir_all(STATE) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
-        _ => Ok(()),
-    }
+    unless_missing(fs::remove_dir_all(STATE)).map(drop)
 }
 
 /// Moves this process into another version 2 cgroup, and back on drop.

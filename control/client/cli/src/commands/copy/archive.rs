@@ -1,4 +1,5 @@
 //! Archives of files here: written for the daemon, and extracted from it.
+use shoal_common::unless_missing;
 use std::{
     fs,
     io::{self, BufWriter, Read, Write},
@@ -118,10 +119,7 @@ fn make_directory(root: &Path, path: &Path) -> io::Result<()> {
 }
 
 fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
-        _ => Ok(()),
-    }
+    unless_missing(fs::remove_file(path)).map(drop)
 }
 
 #[cfg(not(target_os = "linux"))]
