@@ -3,6 +3,7 @@
 //! tasks that panic or fail again and again, verifiers for TLS, deleting deep directories,
 //! messages about huge values, the table of mounts, and reading state files.
 
+mod backoff;
 mod booleans;
 mod detach;
 pub mod durations;
@@ -29,6 +30,7 @@ pub mod tls;
 mod trees;
 mod yaml;
 
+pub use backoff::Backoff;
 pub use booleans::parse_bool;
 pub use detach::DetachKeys;
 pub use files::{Durability, replace_file, sync_file};

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
-use shoal_common::Mounts;
+use shoal_common::{Backoff, Mounts};
 
 /// Number of attempts to remove a cgroup that still has dying processes, and the pause between
 /// them: initial and maximum value.
@@ -162,14 +162,13 @@ fn name_of(root: &Path) -> &str {
 }
 
 fn remove_node(node: &Path, remove: fn(&Path) -> io::Result<()>) {
-    let mut pause = MIN_REMOVE_PAUSE;
+    let mut backoff = Backoff::new(MIN_REMOVE_PAUSE, MAX_REMOVE_PAUSE);
     for _ in 0..REMOVE_TRIES {
         match remove(node) {
             // EBUSY: a killed process has not ended yet.
-            Err(e) if e.kind() == io::ErrorKind::ResourceBusy => sleep(pause),
+            Err(e) if e.kind() == io::ErrorKind::ResourceBusy => sleep(backoff.advance()),
             _ => return,
         }
-        pause = (pause * 2).min(MAX_REMOVE_PAUSE);
     }
     tracing::warn!(node = %node.display(), "cannot remove a cgroup: it still has processes");
 }

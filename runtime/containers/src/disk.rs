@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shoal_common::{Durability, JsonFile, JsonFileError, OnDamage, replace_file, unless_missing};
+use shoal_common::{
+    Backoff, Durability, JsonFile, JsonFileError, OnDamage, replace_file, unless_missing,
+};
 
 use crate::error::{IoContext, RuntimeError};
 use crate::info::{ExitStatus, Started};
@@ -116,7 +118,7 @@ impl Dirs {
     /// exec.
     pub(crate) fn lock_with_timeout(&self) -> Result<Option<File>, RuntimeError> {
         let deadline = Instant::now() + FORK_TO_EXEC;
-        let mut pause = MIN_LOCK_PAUSE;
+        let mut backoff = Backoff::new(MIN_LOCK_PAUSE, MAX_LOCK_PAUSE);
         loop {
             let lock = self.try_lock()?;
             // A shim that has written its start record holds the lock until the container ends.
@@ -125,8 +127,7 @@ impl Dirs {
             if lock.is_some() || runs || Instant::now() > deadline {
                 return Ok(lock);
             }
-            sleep(pause);
-            pause = (pause * 2).min(MAX_LOCK_PAUSE);
+            sleep(backoff.advance());
         }
     }
 

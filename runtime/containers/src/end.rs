@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use shoal_common::{boxed, short_id, spawn};
+use shoal_common::{Backoff, boxed, short_id, spawn};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -218,10 +218,9 @@ pub(crate) async fn kill(
 
 /// Repeats the removal until the container is gone, even if another caller removes it.
 async fn remove_in_background(shared: Arc<Shared>, container: Arc<Container>, volumes: bool) {
-    let mut pause = PAUSE;
+    let mut backoff = Backoff::new(PAUSE, LONG_PAUSE);
     loop {
-        sleep(pause).await;
-        pause = (pause * 2).min(LONG_PAUSE);
+        sleep(backoff.advance()).await;
         // The container was killed. It ends when the kernel releases its processes.
         ended(&container).await;
         let _busy = container.busy.lock().await;

@@ -8,7 +8,7 @@ mod end;
 mod kept;
 mod turns;
 
-use shoal_common::spawn;
+use shoal_common::{Backoff, spawn};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -129,7 +129,7 @@ async fn read(
         Ok(reader) => reader,
         Err(e) => return drop(to.send(Err(e)).await),
     };
-    let mut pause = PAUSE;
+    let mut backoff = Backoff::new(PAUSE, LONG_PAUSE);
     loop {
         // Checked before reading, so that everything written before the end is read.
         let ended = end.is_known(&life.borrow_and_update());
@@ -161,7 +161,7 @@ async fn read(
             }
         }
         if !empty {
-            pause = PAUSE;
+            backoff.reset();
             continue;
         }
         if ended || options.until.is_some_and(|until| Utc::now() > until) {
@@ -171,7 +171,9 @@ async fn read(
             () = to.closed() => return,
             // The end is noticed before another run can write something.
             _ = life.changed() => {}
-            () = tokio::time::sleep(pause) => pause = (pause * 2).min(LONG_PAUSE),
+            () = tokio::time::sleep(backoff.delay()) => {
+                backoff.advance();
+            }
         }
     }
 }

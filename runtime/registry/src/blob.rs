@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use reqwest::{Method, Response, StatusCode, header};
 use sha2::{Digest as _, Sha256};
+use shoal_common::Backoff;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -64,7 +65,9 @@ impl Fetch {
         id: &str,
         progress: Progress<'_>,
     ) -> Result<(), RegistryError> {
-        let (mut done, mut failures, mut wait) = (0, 0, FIRST_WAIT);
+        let mut done = 0;
+        let mut failures = 0;
+        let mut backoff = Backoff::new(FIRST_WAIT, MAX_WAIT);
         loop {
             let start = done;
             let failure = match self.fetch(session, &mut done, id, progress).await {
@@ -72,7 +75,8 @@ impl Fetch {
                 Err(failure) => failure,
             };
             if done - start >= MIN_PROGRESS {
-                (failures, wait) = (0, FIRST_WAIT);
+                failures = 0;
+                backoff.reset();
             }
             failures += 1;
             let resumable =
@@ -86,9 +90,9 @@ impl Fetch {
                 %failure,
                 "the download of a layer was interrupted; resuming it"
             );
+            let wait = backoff.advance();
             progress(Step::of(id, format!("Retrying in {} seconds", wait.as_secs().max(1))));
             sleep(wait).await;
-            wait = (wait * 2).min(MAX_WAIT);
         }
     }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use reqwest::{Method, header};
 use serde_json::{Value, json};
-use shoal_common::{boxed, short_id};
+use shoal_common::{Backoff, boxed, short_id};
 use shoal_images::{Blob, ImageError, ImageStore, Reference};
 use tokio::time::sleep;
 
@@ -188,7 +188,8 @@ impl Pusher {
                 Err(_) => {}
             }
         }
-        let (mut failures, mut wait) = (0, FIRST_WAIT);
+        let mut failures = 0;
+        let mut backoff = Backoff::unlimited(FIRST_WAIT);
         loop {
             let begun = match at.take() {
                 Some(url) => Ok(url),
@@ -216,9 +217,9 @@ impl Pusher {
                 return Err(failure);
             }
             tracing::info!(layer = diff_id, %failure, "the upload of a layer failed; repeating it");
+            let wait = backoff.advance();
             progress(Step::of(id, format!("Retrying in {} seconds", wait.as_secs())));
             sleep(wait).await;
-            wait *= 2;
         }
     }
 

@@ -1,6 +1,7 @@
 //! Requests to one address of a registry, for one repository and one user.
 
 use parking_lot::Mutex;
+use shoal_common::Backoff;
 use std::error::Error;
 use std::io;
 use std::iter::once;
@@ -140,7 +141,7 @@ impl Session {
         headers: &header::HeaderMap,
         body: &Bytes,
     ) -> Result<Response, RegistryError> {
-        let mut wait = FIRST_WAIT;
+        let mut backoff = Backoff::unlimited(FIRST_WAIT);
         for attempt in 1.. {
             let request = self.endpoint.http.request(method.clone(), url.clone());
             let mut request = request.headers(headers.clone());
@@ -159,7 +160,7 @@ impl Session {
                 Err(refused) => refused,
             };
             let pause = match &refused {
-                RegistryError::Server { .. } => wait,
+                RegistryError::Server { .. } => backoff.delay(),
                 RegistryError::RateLimited { retry: Some(retry), .. } => *retry,
                 _ => return Err(refused),
             };
@@ -167,7 +168,7 @@ impl Session {
                 return Err(refused);
             }
             sleep(pause).await;
-            wait *= 2;
+            backoff.advance();
         }
         unreachable!("the last attempt returns")
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use shoal_common::Backoff;
 
 /// Pause before each round of kills: initial and maximum value. A process that is blocked in the
 /// kernel, or a paused container, may take any time.
@@ -21,10 +22,9 @@ const MAX_PAUSE: Duration = Duration::from_secs(2);
 pub(super) fn end_with_probe(reaper: Pid, running: &OwnedFd) -> io::Result<()> {
     let ended = pidfd_open(reaper, PidfdFlags::empty())?;
     is_readable(running, None)?;
-    let mut pause = MIN_PAUSE;
-    while !is_readable(&ended, Some(pause))? {
+    let mut backoff = Backoff::new(MIN_PAUSE, MAX_PAUSE);
+    while !is_readable(&ended, Some(backoff.advance()))? {
         kill_below(reaper.as_raw_nonzero().get());
-        pause = (pause * 2).min(MAX_PAUSE);
     }
     Ok(())
 }

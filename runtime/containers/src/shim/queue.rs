@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use shoal_common::Backoff;
 
 use super::log::Entry;
 use super::notes::note;
@@ -89,7 +90,7 @@ fn deliver(shared: &Shared, mut sink: Box<dyn Sink>) {
             shared.changed.wait(&mut state);
         };
         drop(state);
-        let mut pause = PAUSE;
+        let mut backoff = Backoff::new(PAUSE, LONG_PAUSE);
         while let Err(e) = sink.send(&entry) {
             if e.raw_os_error() == Some(libc::EMSGSIZE) {
                 // It never fits into a datagram, and must not stop the entries after it.
@@ -97,8 +98,7 @@ fn deliver(shared: &Shared, mut sink: Box<dyn Sink>) {
                 break;
             }
             note("cannot deliver a log entry; trying again", e);
-            thread::sleep(pause);
-            pause = (pause * 2).min(LONG_PAUSE);
+            thread::sleep(backoff.advance());
         }
         shared.state.lock().busy = false;
         shared.changed.notify_all();

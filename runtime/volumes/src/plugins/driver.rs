@@ -1,6 +1,7 @@
 //! The calls of Docker's volume-plugin protocol.
 
 use parking_lot::Mutex;
+use shoal_common::Backoff;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::thread::sleep;
@@ -274,8 +275,9 @@ impl Plugin {
         time_limit: Duration,
     ) -> Result<Answer, Refusal> {
         let begin = Instant::now();
-        let mut pause = Duration::from_secs(1);
+        let mut backoff = Backoff::unlimited(Duration::from_secs(1));
         loop {
+            let pause = backoff.advance();
             let answer =
                 self.activate(time_limit).and_then(|()| self.call(method, request, time_limit));
             match answer {
@@ -286,7 +288,6 @@ impl Plugin {
                         "cannot reach the volume plugin; trying again in {pause:?}"
                     );
                     sleep(pause);
-                    pause *= 2;
                 }
                 Err(e) => return Err(Refusal::NoAnswer(e.into_reason())),
                 Ok(answer) if answer.err.is_empty() => return Ok(answer),
