@@ -9,6 +9,8 @@ mod detach;
 pub mod durations;
 pub mod effort;
 mod files;
+#[cfg(feature = "http1")]
+pub mod http1;
 mod ids;
 mod io_errors;
 mod journal;

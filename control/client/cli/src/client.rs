@@ -18,6 +18,7 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
+use shoal_common::http1;
 use shoal_model::{access::TOKEN_PREFIX, gojson};
 
 /// API version of all requests, unless `DOCKER_API_VERSION` has another one.
@@ -118,7 +119,7 @@ impl Client {
     async fn send(&self, request: Request<Body>) -> CliResult<Response<Incoming>> {
         let mut sender = match self.pool.take().await {
             Some(sender) => sender,
-            None => pool::open(self.connect().await?).await.map_err(|e| self.unreachable(e))?,
+            None => http1::open(self.connect().await?).await.map_err(|e| self.unreachable(e))?,
         };
         let response = sender.send_request(request).await.map_err(|e| self.unreachable(e))?;
         if self.host().starts_with("ssh://") {

@@ -10,16 +10,17 @@ use crate::{
     transport::chain,
 };
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Method, Request, StatusCode, client::conn::http1, header};
-use hyper_util::rt::TokioIo;
+use hyper::{Method, Request, StatusCode, header};
 use rustls::{
     ClientConfig,
     pki_types::{ServerName, UnixTime},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
-use shoal_common::boxed;
+use shoal_common::{
+    boxed,
+    http1::{self, ExchangeError},
+};
 use shoal_model::{Role, Timestamp};
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
@@ -207,31 +208,19 @@ impl ExternalCa {
     }
 
     async fn post(&self, request: &Value) -> Result<(StatusCode, Bytes), ExternalError> {
-        let lost = |error: hyper::Error| self.unreachable(chain(&error));
-        let stream = TokioIo::new(self.connect().await?);
-        let (mut sender, connection) = http1::handshake(stream).await.map_err(lost)?;
+        let stream = self.connect().await?;
         let request = Request::builder()
             .method(Method::POST)
             .uri(&self.url.path)
             .header(header::HOST, format!("{}:{}", self.url.host, self.url.port))
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::CONNECTION, "close")
-            .body(Full::new(Bytes::from(request.to_string())))
+            .body(Bytes::from(request.to_string()))
             .map_err(|e| self.unreachable(e.to_string()))?;
-        let exchange = async {
-            let (head, body) = sender.send_request(request).await.map_err(lost)?.into_parts();
-            let body = Limited::new(body, MAX_ANSWER).collect().await;
-            let body = body.map_err(|e| self.unreachable(e.to_string()))?;
-            Ok((head.status, body.to_bytes()))
-        };
-        // The connection is polled beside the exchange, which ends with the answer.
-        let mut exchange = std::pin::pin!(exchange);
-        tokio::select! {
-            answer = &mut exchange => answer,
-            ended = connection => {
-                ended.map_err(lost)?;
-                exchange.await
-            }
+        match http1::exchange(stream, request, MAX_ANSWER).await {
+            Ok(response) => Ok((response.status(), response.into_body())),
+            Err(ExchangeError::Connection(error)) => Err(self.unreachable(chain(&error))),
+            Err(ExchangeError::Body(error)) => Err(self.unreachable(error.to_string())),
         }
     }
 

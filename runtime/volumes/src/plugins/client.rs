@@ -1,15 +1,14 @@
 //! One call to a plugin: a POST request with JSON and an answer in JSON, within a time limit.
 
 use shoal_common::chain;
+use shoal_common::http1::{self, ExchangeError};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
 use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
@@ -102,27 +101,16 @@ async fn send(
     method: &str,
     body: Vec<u8>,
 ) -> Result<(StatusCode, Bytes), CallError> {
-    let broken = |e: hyper::Error| CallError::Failed(format!("{method}: {}", chain(&e)));
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
     let request = Request::post(format!("/{method}"))
         .header(HOST, host)
         .header(ACCEPT, JSON)
         .header(CONTENT_TYPE, JSON)
-        .body(Full::new(Bytes::from(body)))
+        .body(Bytes::from(body))
         .map_err(|e| CallError::Failed(e.to_string()))?;
-    let answer = async {
-        let response = sender.send_request(request).await.map_err(broken)?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), MAX_ANSWER).collect().await;
-        let body = body.map_err(|e| CallError::Failed(format!("{method}: {e}")))?;
-        Ok((status, body.to_bytes()))
+    let reason = match http1::exchange(stream, request, MAX_ANSWER).await {
+        Ok(response) => return Ok((response.status(), response.into_body())),
+        Err(ExchangeError::Connection(error)) => chain(&error),
+        Err(ExchangeError::Body(error)) => error.to_string(),
     };
-    tokio::pin!(answer);
-    tokio::select! {
-        answer = &mut answer => answer,
-        // If the plugin closes the connection at once, this branch is first. The answer has then
-        // been received and is still to be read.
-        _ = connection => answer.await,
-    }
+    Err(CallError::Failed(format!("{method}: {reason}")))
 }

@@ -9,9 +9,9 @@ use axum::{
     extract::Request,
     http::{Extensions, HeaderValue, StatusCode, Version, header},
 };
-use hyper::{client::conn::http1, upgrade};
+use hyper::upgrade;
 use hyper_util::rt::TokioIo;
-use shoal_common::spawn;
+use shoal_common::{http1, spawn};
 use shoal_model::Node;
 use std::{fmt::Display, time::Duration};
 use tokio::{io::copy_bidirectional, time::timeout};
@@ -52,10 +52,7 @@ impl Cluster {
         *request.extensions_mut() = Extensions::new();
         *request.version_mut() = Version::HTTP_11;
         request.headers_mut().entry(header::HOST).or_insert(HeaderValue::from_static("node"));
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(connection)).await.map_err(|e| failure(node, e))?;
-        // Ends with the response, or with its client.
-        spawn(connection.with_upgrades());
+        let mut sender = http1::open::<_, Body>(connection).await.map_err(|e| failure(node, e))?;
         let mut response = sender.send_request(request).await.map_err(|e| failure(node, e))?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let server = upgrade::on(&mut response);

@@ -2,11 +2,8 @@
 //! which firewalls such as ufw allow only a few times a minute.
 
 use super::Body;
-use crate::endpoint::Stream;
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::http1::SendRequest;
 use parking_lot::Mutex;
-use shoal_common::spawn;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
@@ -48,14 +45,4 @@ impl Pool {
             all.push((sender, Instant::now()));
         }
     }
-}
-
-/// The task that drives the connection ends with the sender and the last response's body.
-pub(super) async fn open(stream: Box<dyn Stream>) -> hyper::Result<SendRequest<Body>> {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    spawn(async move {
-        // An error of the connection reaches the caller through the response or its body.
-        let _ = connection.with_upgrades().await;
-    });
-    Ok(sender)
 }
