@@ -11,6 +11,7 @@
 mod auth;
 mod blob;
 mod certificates;
+mod client;
 mod config;
 mod credentials;
 mod documents;
@@ -30,6 +31,7 @@ pub mod testregistry;
 mod tls;
 mod upload;
 
+pub use client::{client_builder, is_local};
 pub use config::{InsecureRegistry, Mirror, RegistryConfig};
 pub use credentials::{Credentials, Secret};
 pub use error::RegistryError;

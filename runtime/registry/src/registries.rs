@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use reqwest::redirect::Policy;
-use reqwest::{Client, Method, NoProxy, Proxy, Url, header};
+use reqwest::{Method, NoProxy, Proxy, Url, header};
 use shoal_images::Reference;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::certificates;
+use crate::client::{client_builder, is_local};
 use crate::config::RegistryConfig;
 use crate::credentials::Credentials;
 use crate::error::RegistryError;
@@ -216,18 +216,15 @@ impl Registries {
             reason: e.to_string(),
         };
         let tls = tls::config(certificates::read(directory, registry)?, check);
-        let mut builder = Client::builder()
-            .tls_backend_preconfigured(tls.map_err(|e| unusable(&e))?)
+        let host = base.host_str().unwrap_or_default();
+        // The module `redirect` follows redirects.
+        let mut builder = client_builder(host, tls.map_err(|e| unusable(&e))?)
             .user_agent(&config.user_agent)
-            .redirect(Policy::none()) // the module `redirect` follows them
             .connect_timeout(CONNECT_TIMEOUT);
         if let Some(limit) = read_timeout {
             builder = builder.read_timeout(limit);
         }
-        // As in Go, registries on this host are reached without a proxy.
-        if is_local(base.host_str().unwrap_or_default()) {
-            builder = builder.no_proxy();
-        } else {
+        if !is_local(host) {
             let except = config.no_proxy.as_deref().and_then(NoProxy::from_string);
             let proxies = [(&config.http_proxy, false), (&config.https_proxy, true)];
             for (proxy, tls) in proxies {
@@ -275,11 +272,6 @@ fn registry_of(server: &str) -> String {
         "" | "docker.io" | "index.docker.io" | DOCKER_HUB_HOST => DOCKER_HUB.to_owned(),
         host => host.to_owned(),
     }
-}
-
-fn is_local(host: &str) -> bool {
-    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
 }
 
 /// Addresses of a registry's host. Empty if its name cannot be resolved.

@@ -2,11 +2,10 @@
 use crate::store::now;
 use bytes::Bytes;
 use http::{HeaderMap, header::RETRY_AFTER};
-use reqwest::{Client, NoProxy, Proxy, RequestBuilder, Url, redirect::Policy};
+use reqwest::{Client, NoProxy, Proxy, RequestBuilder, Url};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
-use shoal_registry::RegistryConfig;
+use shoal_registry::{RegistryConfig, client_builder, is_local, tls_trusting};
 use std::{
-    net::IpAddr,
     sync::{Mutex, PoisonError},
     time::Duration,
 };
@@ -34,16 +33,15 @@ pub fn client(url: &str, roots: Option<&str>) -> Result<Client, String> {
     let roots = roots.unwrap_or_default().replace('\u{feff}', "");
     let roots = CertificateDer::pem_slice_iter(roots.as_bytes()).collect::<Result<_, _>>();
     let roots = roots.map_err(|error| format!("the resolver's roots are not PEM: {error}"))?;
-    let mut builder = Client::builder()
-        .tls_backend_preconfigured(shoal_registry::tls_trusting(roots).map_err(|e| e.to_string())?)
+    let tls = tls_trusting(roots).map_err(|e| e.to_string())?;
+    let host = crate::names::clean(parsed.host_str().unwrap_or_default());
+    let mut builder = client_builder(&host, tls)
         .user_agent("shoal")
-        .redirect(Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(TIMEOUT);
-    let host = crate::names::clean(parsed.host_str().unwrap_or_default());
-    if host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback()) {
-        builder = builder.no_proxy();
-    } else if let Some(config) = &*PROXIES.lock().unwrap_or_else(PoisonError::into_inner) {
+    if !is_local(&host)
+        && let Some(config) = &*PROXIES.lock().unwrap_or_else(PoisonError::into_inner)
+    {
         let given =
             if parsed.scheme() == "http" { &config.http_proxy } else { &config.https_proxy };
         if let Some(url) = given.as_deref().filter(|url| !url.is_empty()) {

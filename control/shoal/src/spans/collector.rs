@@ -4,10 +4,9 @@ use percent_encoding::percent_decode_str;
 use reqwest::{
     Client, Url,
     header::{HeaderMap, HeaderName, HeaderValue},
-    redirect::Policy,
 };
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
-use std::{net::IpAddr, time::Duration};
+use std::time::Duration;
 
 /// Where a collector takes traces, below its address.
 const TRACES: &str = "/v1/traces";
@@ -103,17 +102,10 @@ impl Collector {
             all.with_context(|| format!("read the collector's certificates in {file}"))
         });
         let tls = shoal_registry::tls_trusting(roots.transpose()?.unwrap_or_default())?;
-        let mut builder = Client::builder()
-            .tls_backend_preconfigured(tls)
+        let builder = shoal_registry::client_builder(self.url.host_str().unwrap_or_default(), tls)
             .user_agent(format!("shoal/{}", crate::version::VERSION))
             .default_headers(self.headers.clone())
-            // The headers are for this server alone.
-            .redirect(Policy::none())
             .timeout(self.timeout);
-        let host = self.url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        if host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback()) {
-            builder = builder.no_proxy();
-        }
         Ok(builder.build()?)
     }
 }
