@@ -34,7 +34,7 @@ use shoal_wireguard::Identity;
 use std::{
     collections::BTreeMap,
     fs, io,
-    sync::Arc,
+    sync::{Arc, atomic::AtomicBool},
     thread::{self, JoinHandle},
     time::Instant,
 };
@@ -135,6 +135,8 @@ pub struct UserspaceEngine {
     /// Copies of the threads' descriptors, for an engine that replaces this one: queues, sockets,
     /// sending sockets.
     pub(crate) descriptors: Vec<OwnedFd>,
+    /// Whether another engine may have begun handshakes with this engine's keys.
+    pub(crate) has_successor: AtomicBool,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -235,6 +237,7 @@ impl UserspaceEngine {
             lane_drops: Arc::default(),
             drops: Vec::from_iter((0..=keys.len()).map(|_| Arc::default())),
             descriptors,
+            has_successor: AtomicBool::new(false),
             threads: Vec::new(),
         };
         if config.lane {

@@ -25,11 +25,15 @@ use relay::Relay;
 use rustix::fd::OwnedFd;
 use serde::{Deserialize, Serialize};
 use shoal_maps::MAX_WORKERS;
-use shoal_wireguard::Identity;
+use shoal_wireguard::{Identity, TIMESTAMP_STEP};
 use std::{
     io,
     net::SocketAddr,
-    sync::mpsc::{RecvTimeoutError, channel},
+    sync::{
+        atomic::Ordering,
+        mpsc::{RecvTimeoutError, channel},
+    },
+    thread,
     time::Duration,
 };
 
@@ -103,6 +107,7 @@ impl UserspaceEngine {
         let own = self.descriptors.iter().map(OwnedFd::try_clone);
         let descriptors: io::Result<Vec<_>> = std::iter::once(Ok(theirs)).chain(own).collect();
         let descriptors = descriptors.map_err(failed)?;
+        self.has_successor.store(true, Ordering::Relaxed);
         self.tell_lane(LaneMessage::SetPaused(true));
         self.broadcast(
             || WorkerMessage::HandOver(relay.clone()),
@@ -151,6 +156,7 @@ impl UserspaceEngine {
         let device_config = DeviceConfig { udp_offload, ..device_config };
         let relay = descriptors.pop().map(Relay::new);
         let inherited = InheritedState { next_number, peers, relay };
+        wait_for_next_timestamp();
         UserspaceEngine::start_threads(config, device_config, queues, sockets, inherited)
     }
 
@@ -181,6 +187,9 @@ impl UserspaceEngine {
     /// Starts to carry packets. Also undoes [`UserspaceEngine::hand_over`] if the other engine
     /// failed: then peers get new sessions, since they may have changed to the other engine's.
     pub fn resume(&self) -> Result<(), OverlayError> {
+        if self.has_successor.swap(false, Ordering::Relaxed) {
+            wait_for_next_timestamp();
+        }
         self.tell_lane(LaneMessage::SetPaused(false));
         self.broadcast(|| WorkerMessage::Resume, || HandshakeThreadMessage::Resume)
     }
@@ -216,4 +225,10 @@ impl UserspaceEngine {
         let sent = workers_sent && self.handshakes.send(to_handshakes());
         sent.then_some(()).ok_or_else(|| OverlayError::Stopped(self.device().to_owned()))
     }
+}
+
+/// A peer rejects a handshake as a replay if the other engine has just used the same timestamp. The
+/// tunnel would then be down until the handshake is repeated, 5 s later.
+fn wait_for_next_timestamp() {
+    thread::sleep(TIMESTAMP_STEP);
 }

@@ -44,6 +44,8 @@ const EPOCH: u64 = (1 << 62) + 10;
 /// Precision of timestamps, nanoseconds: that of all implementations. A peer should not learn more
 /// of this host's clock.
 const PRECISION: u32 = 1 << 24;
+/// Two processes that begin handshakes within this time may use the same timestamp.
+pub const TIMESTAMP_STEP: Duration = Duration::new(0, PRECISION);
 
 fn rounded(time: Duration) -> Duration {
     Duration::new(time.as_secs(), time.subsec_nanos() / PRECISION * PRECISION)

@@ -1,7 +1,7 @@
 //! Replaces an engine by another one while packets are exchanged.
 
 use crate::support::{DEVICE, Net, Node, WORKERS, config, eventually, pair, spawn_in, transfer};
-use shoal_overlay::{Engine, EngineConfig, HandoverState, UserspaceEngine};
+use shoal_overlay::{Engine, EngineConfig, HandoverState, PrivateKey, UserspaceEngine};
 use std::{
     net::{IpAddr, UdpSocket},
     sync::atomic::{AtomicBool, Ordering},
@@ -141,6 +141,30 @@ fn an_engine_resumes_when_the_new_one_fails() {
     a.engine.resume().unwrap();
     transfer(&a, &b, b.overlay4(), 1 << 20);
     transfer(&b, &a, a.overlay4(), 1 << 20);
+}
+
+#[test]
+fn no_handshake_is_taken_for_a_replay_when_the_new_engine_fails_at_once() {
+    let net = Net::new(2);
+    let nodes = [0, 1].map(|number| {
+        let config = EngineConfig { workers: Some(1), ..config(&PrivateKey::generate()) };
+        Node::start_as(&net, number, config)
+    });
+    Node::connect_all(&nodes);
+    let [a, b] = nodes;
+    transfer(&a, &b, b.overlay4(), 1 << 10);
+    for _ in 0..20 {
+        // Without the fast path there are no programs to load, so the engine ends quickly.
+        let config = EngineConfig { lane: false, ..config(&a.key) };
+        let new = UserspaceEngine::take_over(config, a.engine.hand_over().unwrap()).unwrap();
+        new.set_peers(vec![a.as_known(&b)]).unwrap();
+        eventually("sessions of the new engine", || new.is_ready());
+        drop(new);
+        let handshakes = a.status_of(&b).handshakes;
+        a.engine.resume().unwrap();
+        eventually("a session of the old engine", || a.status_of(&b).handshakes > handshakes);
+        assert_eq!(b.drops("replayed"), 0);
+    }
 }
 
 #[test]
