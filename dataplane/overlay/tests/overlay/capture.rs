@@ -5,12 +5,12 @@ use crate::{
     support::{Net, Node, eventually, spawn_in, try_run},
 };
 use shoal_overlay::{Cipher, Engine, Peer, PrivateKey, encode_public_key};
+use shoal_test_support::PATIENCE;
 use std::{
     fs,
     io::{BufRead as _, BufReader},
     net::{IpAddr, SocketAddr, UdpSocket},
     process::{Command, Stdio},
-    time::Duration,
 };
 
 const PORT: u16 = 51820;
@@ -58,7 +58,7 @@ fn tshark_decrypts_a_capture_with_the_keys() {
     assert!(output.any(|line| line.unwrap().contains("listening")), "tcpdump has ended");
 
     let socket = spawn_in(&other, move || UdpSocket::bind(address).unwrap()).join().unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
     socket.connect((Net::underlay4(0), PORT)).unwrap();
     let ephemeral = [0x42; 32];
     let (initiation, handshake) = initiate(&key, &ephemeral, &node.engine.public_key());

@@ -7,6 +7,7 @@ use crate::{
 };
 use boringtun::noise::{TunnResult, rate_limiter::RateLimiter};
 use shoal_overlay::{Cipher, Engine, OverlayAddresses, Peer, PrivateKey};
+use shoal_test_support::PATIENCE;
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
     sync::{
@@ -57,7 +58,7 @@ fn cookie_replies_reach_workers_at_their_own_ports() {
     let (own, to) = [1, 0].map(|i| SocketAddr::new(Net::underlay4(i), PORT)).into();
     let socket = spawn_in(net.node(1), move || UdpSocket::bind::<SocketAddr>(own).unwrap());
     let socket = socket.join().unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
 
     let (initiation, handshake) = initiate(&key, &[0x42; 32], &node.engine.public_key());
     socket.send_to(&initiation, to).unwrap();

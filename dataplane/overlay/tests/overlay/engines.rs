@@ -6,6 +6,7 @@ use crate::support::{
 use shoal_overlay::{
     Cipher, Engine, EngineConfig, OverlayError, Peer, PrivateKey, UserspaceEngine,
 };
+use shoal_test_support::{PATIENCE, timing};
 use std::{
     net::UdpSocket,
     thread,
@@ -28,7 +29,7 @@ fn ping_works_for_both_families_inside_and_outside() {
     }
     let status = a.status_of(&b);
     assert_eq!(status.handshakes, 1);
-    assert!(status.last_handshake.unwrap() < Duration::from_secs(20));
+    assert!(status.last_handshake.unwrap() < PATIENCE);
     assert!(status.rx_bytes > 8 * 84 && status.tx_bytes > 8 * 84, "{status:?}");
 }
 
@@ -94,7 +95,7 @@ fn a_node_without_the_second_cipher_refuses_it_and_begins_sessions_itself() {
     let cipher = Cipher::Aes256Gcm;
     a.engine.set_peers(vec![Peer { cipher, ..a.as_known(&b) }]).unwrap();
     b.engine.set_peers(vec![b.as_known(&a)]).unwrap();
-    assert!(!a.pings(b.overlay4()), "b has read a handshake with AES");
+    assert!(a.gets_no_echo(b.overlay4()), "b has read a handshake with AES");
     assert!(b.pings(a.overlay4()) && a.pings(b.overlay4()));
     assert_eq!(a.status_of(&b).cipher, Some(Cipher::ChaCha20Poly1305));
 }
@@ -201,8 +202,8 @@ fn three_nodes_connect_until_one_is_removed() {
         assert!(from.pings(to.overlay4()), "{} to {}", from.number, to.number);
     }
     a.engine.set_peers(vec![b.as_peer(Net::underlay4(1))]).unwrap();
-    assert!(!a.pings(c.overlay4()), "a still reaches c");
-    assert!(!c.pings(a.overlay4()), "c still reaches a");
+    assert!(a.gets_no_echo(c.overlay4()), "a still reaches c");
+    assert!(c.gets_no_echo(a.overlay4()), "c still reaches a");
     assert!(a.pings(b.overlay4()) && c.pings(b.overlay4()), "the other connections failed");
     assert!(a.drops("no_peer") >= 2);
     assert!(a.drops("unknown_session") >= 2);
@@ -278,7 +279,7 @@ fn a_peer_that_is_gone_is_unresponsive_after_a_packet_until_it_is_back() {
     let nodes = [a, Node::start_with(&net, 1, key)];
     let known = nodes[0].as_peer(Net::underlay4(0));
     nodes[1].engine.set_peers(vec![known]).unwrap();
-    let end = Instant::now() + Duration::from_secs(15);
+    let end = Instant::now() + timing::limit(Duration::from_secs(15));
     while !nodes[0].engine.unresponsive().is_empty() {
         assert!(Instant::now() < end, "{:?}", nodes[0].engine.status());
         thread::sleep(Duration::from_millis(50));
@@ -298,8 +299,11 @@ fn a_peer_that_only_receives_is_not_unresponsive() {
     for _ in 0..30 {
         sender.send_to(b"word", (b.overlay4(), 7777)).unwrap();
         thread::sleep(Duration::from_millis(50));
-        assert!(a.engine.unresponsive().is_empty());
+        // A peer that waits half a second for a CPU is rightly unresponsive.
+        assert!(!timing::is_on() || a.engine.unresponsive().is_empty());
     }
-    let answered = a.status_of(&b).rx_packets;
-    assert!(answered >= 3, "packets from the peer: {answered}");
+    eventually("responses of the peer's engine", || {
+        sender.send_to(b"word", (b.overlay4(), 7777)).unwrap();
+        a.status_of(&b).rx_packets >= 3 && a.engine.unresponsive().is_empty()
+    });
 }

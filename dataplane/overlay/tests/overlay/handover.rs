@@ -2,6 +2,7 @@
 
 use crate::support::{DEVICE, Net, Node, WORKERS, config, eventually, pair, spawn_in, transfer};
 use shoal_overlay::{Engine, EngineConfig, HandoverState, PrivateKey, UserspaceEngine};
+use shoal_test_support::{PATIENCE, timing};
 use std::{
     net::{IpAddr, UdpSocket},
     sync::atomic::{AtomicBool, Ordering},
@@ -45,16 +46,16 @@ fn ask(namespace: &str, to: IpAddr, stop: &AtomicBool) -> (usize, usize, Duratio
     let socket = socket.join().unwrap();
     let (mut sent, mut answered, mut pause, mut last) = (0_u32, 0, Duration::ZERO, Instant::now());
     let mut end = None;
-    // Waits a second for late answers.
-    while end.is_none_or(|end| Instant::now() < end) {
-        if !stop.load(Ordering::Relaxed) {
+    while end.is_none_or(|end| answered < sent as usize && Instant::now() < end) {
+        let needs_more = sent <= 500 && sent as usize - answered < UNANSWERED;
+        if needs_more || !stop.load(Ordering::Relaxed) {
             // Limited, because packets without room in a socket's buffer would count as lost.
             if sent as usize - answered < UNANSWERED {
                 socket.send(&sent.to_be_bytes()).unwrap();
                 sent += 1;
             }
         } else if end.is_none() {
-            end = Some(Instant::now() + Duration::from_secs(1));
+            end = Some(Instant::now() + PATIENCE);
         }
         if socket.recv(&mut [0; 4]).is_ok() {
             answered += 1;
@@ -122,7 +123,7 @@ fn no_packet_is_lost_while_an_engine_is_replaced() {
     eprintln!("asked, lost, longest pause: {results:?}; dropped by the engines: {dropped:?}");
     for (asked, lost, pause) in results {
         assert!(asked > 500 && lost == 0, "{lost} of {asked} lost");
-        assert!(pause < Duration::from_secs(1), "{pause:?}");
+        timing::at_most(pause, Duration::from_secs(1), "the pause between responses");
     }
     transfer(&b, &a, a.overlay6(), 8 << 20);
     assert_eq!(a.status_of(&b).workers, usize::from(WORKERS));

@@ -83,7 +83,7 @@ fn the_kernel_and_our_engine_understand_each_other() {
     let mut peer = theirs.as_known(&ours);
     peer.allowed_ips.retain(|net| net.is_ipv4());
     theirs.engine.set_peers(vec![peer]).unwrap();
-    assert!(ours.pings(theirs.overlay4()) && !ours.pings(theirs.overlay6()));
+    assert!(ours.pings(theirs.overlay4()) && ours.gets_no_echo(theirs.overlay6()));
     connect(&ours, &theirs);
     assert!(ours.pings(theirs.overlay4()) && ours.pings(theirs.overlay6()));
 
@@ -106,7 +106,7 @@ fn the_kernel_and_our_engine_understand_each_other() {
 
     // Packets of a removed peer are refused at once.
     theirs.engine.set_peers(vec![]).unwrap();
-    assert!(!ours.pings(theirs.overlay4()));
+    assert!(ours.gets_no_echo(theirs.overlay4()));
     let namespace = theirs.namespace.clone();
     theirs.engine.remove_device();
     assert!(!try_run(&format!("ip -n {namespace} link show {DEVICE}")).status.success());

@@ -2,6 +2,7 @@
 
 use crate::support::{Net, Node, config, eventually, pair, run, spawn_in};
 use shoal_overlay::{Engine, EngineConfig, LaneState, Peer, PrivateKey};
+use shoal_test_support::{PATIENCE, timing};
 use std::{
     io::{self, Read, Write},
     net::{IpAddr, TcpListener, TcpStream},
@@ -16,9 +17,9 @@ fn connect(from: &Node, to: &Node, address: IpAddr) -> TcpStream {
     let target = listener.local_addr().unwrap();
     let client = spawn_in(&from.namespace, move || TcpStream::connect(target).unwrap());
     let (client, (server, _)) = (client.join().unwrap(), listener.accept().unwrap());
-    server.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    server.set_read_timeout(Some(PATIENCE)).unwrap();
     thread::spawn(move || io::copy(&mut &server, &mut &server));
-    client.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    client.set_read_timeout(Some(PATIENCE)).unwrap();
     client
 }
 
@@ -87,7 +88,10 @@ fn a_firewall_rule_on_the_port_stops_an_open_lane_and_the_peer_becomes_unrespons
         stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
         let (closed, mut begun) = (Instant::now(), Duration::ZERO);
         while ask(&stream).is_ok() {
-            assert!(begun < Duration::from_millis(1_500), "{hook}: the lane is still open");
+            assert!(
+                begun < timing::limit(Duration::from_millis(1_500)),
+                "{hook}: the lane is still open"
+            );
             begun = closed.elapsed();
         }
         eventually("the peer is unresponsive", || a.status_of(&b).unresponsive);

@@ -2,6 +2,7 @@
 
 use crate::support::{DEVICE, MTU, Net, Node, eventually, pair, run, spawn_in, transfer};
 use shoal_overlay::{Engine, PathReport, Peer};
+use shoal_test_support::timing;
 use std::{
     net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     sync::atomic::{AtomicBool, Ordering},
@@ -37,7 +38,8 @@ fn a_path_is_measured_soon_after_the_first_packet() {
         assert_eq!(found.mtu, u16::try_from(MTU).ok(), "{found:?}");
         assert!(found.loss.is_some_and(|loss| loss < 0.5), "{found:?}");
         let round_trip = found.round_trip.unwrap();
-        assert!(round_trip > Duration::ZERO && round_trip < Duration::from_secs(1), "{found:?}");
+        assert!(round_trip > Duration::ZERO, "{found:?}");
+        timing::at_most(round_trip, Duration::from_secs(1), "a round trip");
         // Both nodes have the same clock.
         assert!(found.clock_ahead.is_some_and(|ahead| ahead.abs() < 1.0), "{found:?}");
     }

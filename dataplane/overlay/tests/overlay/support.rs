@@ -6,6 +6,8 @@ use shoal_overlay::{
     Cipher, Engine, EngineConfig, OverlayAddresses, OverlayError, Peer, PeerStatus, PrivateKey,
     UserspaceEngine,
 };
+use shoal_test_support::PATIENCE;
+pub(crate) use shoal_test_support::eventually;
 use std::{
     fs::File,
     io::{Read, Write},
@@ -154,7 +156,7 @@ impl Node {
         let (namespace, key) = (net.node(number).to_string(), config.private_key.clone());
         // The device may exist for a moment after its engine was dropped: when another test starts
         // a program, the fork holds copies of this process's descriptors until its exec.
-        let end = Instant::now() + Duration::from_secs(5);
+        let end = Instant::now() + PATIENCE;
         let engine = loop {
             let config = config.clone();
             match spawn_in(&namespace, || UserspaceEngine::start(config)).join().unwrap() {
@@ -228,9 +230,19 @@ impl<E: Engine> Node<E> {
         Peer { overlay_addresses, ..other.as_peer(Net::underlay4(other.number)) }
     }
 
+    /// Whether one of two echo requests is answered.
     pub(crate) fn pings(&self, to: IpAddr) -> bool {
-        let line = format!("ip netns exec {} busybox ping -c 2 -W 2 {to}", self.namespace);
-        try_run(&line).status.success()
+        self.gets_echo(to, PATIENCE)
+    }
+
+    /// Whether two echo requests stay unanswered.
+    pub(crate) fn gets_no_echo(&self, to: IpAddr) -> bool {
+        !self.gets_echo(to, Duration::from_secs(2))
+    }
+
+    fn gets_echo(&self, to: IpAddr, wait: Duration) -> bool {
+        let ping = format!("busybox ping -c 2 -W {} {to}", wait.as_secs());
+        try_run(&format!("ip netns exec {} {ping}", self.namespace)).status.success()
     }
 
     pub(crate) fn status_of(&self, peer: &Node<impl Engine>) -> PeerStatus {
@@ -268,7 +280,7 @@ pub(crate) fn transfer(
     let target = listener.local_addr().unwrap();
     let receiver = thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let (mut total, mut buf) = (0, vec![0; 1 << 16]);
         loop {
             let expected = pattern(total, buf.len());
@@ -282,8 +294,8 @@ pub(crate) fn transfer(
         }
     });
     let sender = spawn_in(&from.namespace, move || {
-        let mut stream = TcpStream::connect_timeout(&target, Duration::from_secs(5)).unwrap();
-        stream.set_write_timeout(Some(Duration::from_secs(10))).unwrap();
+        let mut stream = TcpStream::connect_timeout(&target, PATIENCE).unwrap();
+        stream.set_write_timeout(Some(PATIENCE)).unwrap();
         let mut sent = 0;
         while sent < bytes {
             let chunk = pattern(sent, (bytes - sent).min(60_000));
@@ -310,13 +322,4 @@ fn pattern(offset: usize, most: usize) -> &'static [u8] {
     });
     let rest = &BYTES[offset % PERIOD..];
     &rest[..most.min(rest.len())]
-}
-
-/// Waits for `condition`, longer than it takes on a busy machine.
-pub(crate) fn eventually(what: &str, condition: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(20);
-    while !condition() {
-        assert!(Instant::now() < end, "not within 20 s: {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
 }

@@ -2,6 +2,7 @@
 
 use crate::support::{Net, Node, WORKERS, eventually, pair, run, spawn_in, transfer, try_run};
 use shoal_overlay::{Engine, Peer};
+use shoal_test_support::PATIENCE;
 use std::{
     net::UdpSocket,
     thread,
@@ -10,7 +11,7 @@ use std::{
 
 /// Opens connections until this number of workers has a session at both nodes.
 fn connect_until_workers(a: &Node, b: &Node, workers: usize) {
-    let end = Instant::now() + Duration::from_secs(60);
+    let end = Instant::now() + PATIENCE;
     while [a.status_of(b).workers, b.status_of(a).workers] != [workers; 2] {
         assert!(Instant::now() < end, "{:?} {:?}", a.status_of(b), b.status_of(a));
         transfer(a, b, b.overlay4(), 1 << 16);
@@ -95,7 +96,7 @@ fn no_worker_loses_its_first_packets_to_a_peer_that_has_restarted() {
     let server = spawn_in(&b.namespace, move || UdpSocket::bind(to)).join().unwrap().unwrap();
     let send = move |_| UdpSocket::bind("0.0.0.0:0")?.send_to(b"x", to).map(drop);
     spawn_in(&a.namespace, move || (0..FLOWS).try_for_each(send)).join().unwrap().unwrap();
-    server.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    server.set_read_timeout(Some(PATIENCE)).unwrap();
     assert_eq!((0..FLOWS).take_while(|_| server.recv(&mut [0]).is_ok()).count(), FLOWS);
     connect_until_workers(&a, &b, WORKERS.into());
 }
