@@ -71,7 +71,7 @@ impl Capture {
         // The file has all packets queued in the kernel once it stops growing, or has a later one.
         // The wire is never quiet while a lane is open.
         let (mut size, mut same, end) = (0, 0, UNIX_EPOCH.elapsed()?);
-        wait_for("the capture to be written", Duration::from_secs(10), || {
+        wait_for("the capture to be written", crate::patiently(), || {
             let now = fs::metadata(&self.file)?.len();
             same = if now == size { same + 1 } else { 0 };
             size = now;

@@ -6,7 +6,7 @@
 
 #![expect(unsafe_code, reason = "packet sockets have options and addresses of their own")]
 
-use crate::{Host, priority};
+use crate::Host;
 use anyhow::Context as _;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::{
@@ -107,8 +107,6 @@ impl Drop for Delay<'_> {
 
 /// Reads frames until the relay is stopped. Closing the queue then ends the other thread.
 fn take(from: &Socket, queue: &SyncSender<(Instant, Vec<u8>)>, link: Link, stop: &AtomicBool) {
-    // A real link does not get slower when its hosts are busy.
-    priority::raise_thread();
     let mut buffer = vec![0; MAX_FRAME];
     while !stop.load(Ordering::SeqCst) {
         // An error is a timeout, or a link that is temporarily down.
@@ -123,7 +121,6 @@ fn take(from: &Socket, queue: &SyncSender<(Instant, Vec<u8>)>, link: Link, stop:
 
 /// Sends frames when their delay has passed.
 fn give(to: &Socket, frames: &Receiver<(Instant, Vec<u8>)>) {
-    priority::raise_thread();
     for (due, frame) in frames {
         thread::sleep(due.saturating_duration_since(Instant::now()));
         // A frame that cannot be sent is lost, as on a real link.

@@ -29,7 +29,6 @@ mod outcome;
 mod outside;
 mod paths;
 mod postgres;
-mod priority;
 mod program;
 pub mod report;
 mod request_loop;
@@ -61,7 +60,6 @@ pub use outcome::{Outcome, metric_series, metric_sum, patiently, wait_for, watch
 pub use outside::{Outside, Visits};
 pub use paths::Paths;
 pub use postgres::Postgres;
-pub use priority::Priority;
 pub use program::{busybox, earlier_program, is_release_0_3, provided, shoal, skip, start_logging};
 pub use request_loop::{RequestLoop, RequestLoopResult};
 pub use service::{RunningTask, nslookup};

@@ -78,7 +78,7 @@ pub(crate) fn command_line(command: &Command) -> String {
 
 /// A timeout for steps that usually take a second or two. It is long enough for a busy machine.
 pub fn patiently() -> Duration {
-    Duration::from_secs(60)
+    shoal_test_support::PATIENCE
 }
 
 /// Retries until the function succeeds. After the timeout, the error contains `what` and the last

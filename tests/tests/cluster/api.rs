@@ -4,7 +4,7 @@ use crate::fixture::{MEMBERS, Scene, cluster};
 use anyhow::ensure;
 use serde_json::Value;
 use shoal_tests::{WEB_IMAGE, wait_for};
-use std::{process::Stdio, time::Duration};
+use std::process::Stdio;
 
 #[test]
 fn version_and_info_name_the_server() {
@@ -101,7 +101,7 @@ fn shoal_prints_the_same_tables_as_the_docker_client() {
         vec!["ps"],
     ] {
         // "1 second ago" may become "2 seconds ago" between the commands.
-        wait_for("the same words", Duration::from_secs(5), || {
+        wait_for("the same words", patiently(), || {
             let before = cluster.node(0).shoal(&command)?.ok()?;
             let docker = scene.docker(&command);
             let after = cluster.node(0).shoal(&command)?.ok()?;

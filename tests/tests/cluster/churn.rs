@@ -1,7 +1,7 @@
 //! Many short connections on every path. `cargo xtask bench kernel syns` makes a million on each.
 
 use shoal_common::effort::short_or_long;
-use shoal_tests::{Churn, Cluster, Paths, Priority};
+use shoal_tests::{Churn, Cluster, Paths};
 
 #[test]
 fn no_connection_needs_a_second_syn_even_if_its_client_changes_nodes() {
@@ -9,8 +9,6 @@ fn no_connection_needs_a_second_syn_even_if_its_client_changes_nodes() {
     let count = short_or_long(1_200, 6_000);
     let cluster = Cluster::builder().nodes(2).clients(2).swarm().start().unwrap();
     let paths = Paths::on(&cluster).unwrap();
-    // A SYN is also repeated if the tunnel waits a second for a CPU.
-    let _priority = Priority::raise(&cluster);
     for (name, path) in paths.tracked() {
         assert_eq!(path.repeated_syns(count).unwrap(), 0, "{name}");
     }

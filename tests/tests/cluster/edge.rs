@@ -5,6 +5,7 @@ use crate::{
     fixture::{Scene, cluster},
 };
 use anyhow::ensure;
+use shoal_test_support::timing;
 use shoal_tests::{
     Host, Node, Page, RunningTask, Segment, WEB_IMAGE, address, in_network_of, patiently,
     start_logging, wait_for,
@@ -114,7 +115,7 @@ fn a_first_datagram_of_any_length_passes_the_firewall() {
     let mut scene = Scene::on(&cluster);
     let task = on_node_2(&mut scene, "edge-datagrams", &["-p", "8462:80", "-p", "8462:5000/udp"]);
     let server = in_network_of(task.pid, || UdpSocket::bind("[::]:5000")).unwrap().unwrap();
-    server.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    server.set_read_timeout(Some(patiently())).unwrap();
     let (client, node) = (cluster.client(0), cluster.node(1));
     seen_as(client, (node.addr(), 8462).into());
     // Connection tracking reassembles datagrams before the rules see them.
@@ -265,8 +266,11 @@ fn published_ports_answer_at_once_at_floating_addresses_and_local_routes() {
         wait_for("the floating address", patiently(), || Ok(connect(client, to)?)).unwrap();
         start.elapsed()
     });
-    // The best of five, since other tests take the CPUs at times.
-    assert!(delays.iter().min() < Some(&Duration::from_millis(200)), "{delays:?}");
+    timing::at_most(
+        *delays.iter().min().unwrap(),
+        Duration::from_millis(200),
+        "serving a new address",
+    );
     shell(node, "ip route add local 203.0.113.128/25 dev eth0");
     assert_eq!(seen_as(client, ([203, 0, 113, 200], 8465).into()), client.addr());
 }
@@ -389,14 +393,14 @@ fn a_host_with_strict_rp_filter_reaches_its_published_ports_also_with_long_datag
     let mut scene = Scene::on(&cluster);
     let task = on_node_2(&mut scene, "edge-strict", &["-p", "8472:80", "-p", "8472:5000/udp"]);
     let server = in_network_of(task.pid, || UdpSocket::bind("[::]:5000")).unwrap().unwrap();
-    server.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    server.set_read_timeout(Some(patiently())).unwrap();
     for node in [cluster.node(1), cluster.node(2)] {
         let _undo = Undo(node, "echo 0 >/proc/sys/net/ipv4/conf/all/rp_filter");
         shell(node, "echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
         for own in [node.addr(), [127, 0, 0, 1].into(), node.addr6()] {
             seen_as(node, (own, 8472).into());
             let socket = node.in_network(|| UdpSocket::bind((own, 0))).unwrap().unwrap();
-            socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+            socket.set_read_timeout(Some(patiently())).unwrap();
             for length in [10, 1_400, 9_000, 15_000] {
                 socket.send_to(&vec![7; length], (own, 8472)).unwrap();
                 let received = server.recv_from(&mut vec![0; 65_536]);

@@ -3,7 +3,8 @@
 
 use crate::managers::{MANAGERS, WORKER, leader, statuses, whole, write};
 use anyhow::ensure;
-use shoal_tests::{Cluster, Priority, WEB_IMAGE, patiently, wait_for, web_image};
+use shoal_test_support::timing;
+use shoal_tests::{Cluster, WEB_IMAGE, patiently, wait_for, web_image};
 use std::{
     thread,
     time::{Duration, Instant},
@@ -32,14 +33,11 @@ fn far_nodes_join_keep_their_leader_roll_an_update_and_replace_a_lost_leader() {
             .ok()
             .unwrap();
     };
-    // A join returns after 20 s at the latest, and most of these are round trips.
-    let priority = Priority::raise(&cluster);
     join(1, "manager", 0);
     thread::scope(|scope| {
         scope.spawn(|| join(2, "manager", 1));
         join(WORKER, "worker", 1);
     });
-    drop(priority);
     whole(&cluster);
 
     let on_worker = format!("node.hostname=={}", cluster.node(WORKER).name());
@@ -57,7 +55,6 @@ fn far_nodes_join_keep_their_leader_roll_an_update_and_replace_a_lost_leader() {
     assert_eq!(leader(&cluster, 0).unwrap(), 0);
     assert!(!first.logs().contains("no longer the leader"), "{}", first.logs());
 
-    let _priority = Priority::raise(&cluster);
     let (other, lost) = (cluster.node(1), Instant::now());
     cluster.cut(0).unwrap();
     let mut attempts = 0..;
@@ -69,7 +66,7 @@ fn far_nodes_join_keep_their_leader_roll_an_update_and_replace_a_lost_leader() {
     .unwrap();
     let took = lost.elapsed();
     eprintln!("{ROUND_TRIP:?} apart: the next write after {took:?}");
-    assert!(took < ROUND_TRIP * FAILOVER_ROUND_TRIPS, "{took:?}");
+    timing::at_most(took, ROUND_TRIP * FAILOVER_ROUND_TRIPS, "the failover");
     wait_for("the lost node alone to be down", patiently(), || {
         let seen = statuses(other)?;
         let is_right = |(name, state, _): &(String, String, String)| {

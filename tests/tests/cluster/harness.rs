@@ -2,7 +2,8 @@
 
 use anyhow::bail;
 use rustix::process::{Pid, Signal, kill_process};
-use shoal_tests::{Cluster, Priority, Segment, address, patiently, wait_for};
+use shoal_test_support::timing;
+use shoal_tests::{Cluster, Segment, address, patiently, wait_for};
 use std::{
     env, fs,
     io::{BufRead as _, BufReader, Read as _, Write as _},
@@ -82,7 +83,6 @@ fn a_delayed_node_answers_later_and_loses_nothing() {
         server.join().unwrap();
         start.elapsed()
     };
-    let _priority = Priority::raise(&cluster);
     // After this request the hosts have resolved each other's Ethernet addresses.
     fetch();
     {
@@ -90,11 +90,11 @@ fn a_delayed_node_answers_later_and_loses_nothing() {
         // Handshake, then request and response: two round trips.
         let took = fetch();
         assert!(took >= 4 * ONE_WAY_DELAY, "{took:?}");
-        assert!(took < 12 * ONE_WAY_DELAY, "{took:?}: frames were lost and sent again");
+        timing::at_most(took, 12 * ONE_WAY_DELAY, "a request without lost frames");
     }
     // A delay that was left would hold up every request, and a busy machine only some.
     let fastest = (0..5).map(|_| fetch()).min().unwrap();
-    assert!(fastest < ONE_WAY_DELAY, "{fastest:?}");
+    timing::at_most(fastest, ONE_WAY_DELAY, "a request without the delay");
 }
 
 #[test]

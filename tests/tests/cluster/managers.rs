@@ -6,9 +6,8 @@ use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use shoal_common::effort::short_or_long;
-use shoal_tests::{
-    Cluster, Node, Priority, RequestLoop, WEB_IMAGE, patiently, wait_for, web_image,
-};
+use shoal_test_support::timing;
+use shoal_tests::{Cluster, Node, RequestLoop, WEB_IMAGE, patiently, wait_for, web_image};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -344,10 +343,8 @@ fn a_killed_leader_costs_a_moment_and_nothing_that_was_acknowledged() {
             Ok(())
         })?;
         let max_gap = writes.max_gap();
-        let priority = Priority::raise(&cluster);
         cluster.node(leader).kill_daemon()?;
         let gap = writes.next_after(Instant::now())?;
-        drop(priority);
         // The agents of the other nodes reconnect before their nodes are considered down.
         let until = Instant::now() + Duration::from_secs(5);
         let lost = cluster.node(leader).name();
@@ -362,7 +359,7 @@ fn a_killed_leader_costs_a_moment_and_nothing_that_was_acknowledged() {
     cluster.node(leader).start_daemon().unwrap();
     let (gap, max_gap) = gap.unwrap();
     eprintln!("the next write after a killed leader was accepted after {gap:?} of {max_gap:?}");
-    assert!(gap < max_gap, "{gap:?}, not {max_gap:?}");
+    timing::at_most(gap, max_gap, "the gap between writes");
     assert_eq!(down.into_inner(), 0, "a node was declared down because the leader changed");
     whole(&cluster);
     writes.check(&cluster);
@@ -405,7 +402,6 @@ fn tasks_of_a_worker_that_dies_with_the_leader_run_elsewhere_soon() {
     .unwrap();
     // On a busy machine the second time also takes longer.
     let max_gap = MAX_GAP + started.elapsed() * 2;
-    let priority = Priority::raise(&cluster);
     cluster.node(WORKER).kill_daemon().unwrap();
     cluster.node(leader).kill_daemon().unwrap();
     let killed = Instant::now();
@@ -415,7 +411,6 @@ fn tasks_of_a_worker_that_dies_with_the_leader_run_elsewhere_soon() {
         ensure!(left == MANAGERS + 1 && places.len() == left, "{places:?}");
         Ok(killed.elapsed())
     });
-    drop(priority);
     for index in [leader, WORKER] {
         cluster.node(index).start_daemon().unwrap();
     }
@@ -423,7 +418,7 @@ fn tasks_of_a_worker_that_dies_with_the_leader_run_elsewhere_soon() {
     eprintln!(
         "the tasks of a dead leader's and a dead worker's node ran elsewhere after {moved:?} of {max_gap:?}"
     );
-    assert!(moved < max_gap, "{moved:?}, not {max_gap:?}");
+    timing::at_most(moved, max_gap, "moving the tasks");
     whole(&cluster);
     manager.docker(&["service", "rm", "mgr-both"]).unwrap().ok().unwrap();
 }
@@ -468,10 +463,8 @@ fn a_leader_that_is_cut_off_refuses_writes_and_follows_when_it_is_back() {
             Ok(())
         })?;
         let max_gap = writes.max_gap();
-        let priority = Priority::raise(&cluster);
         cluster.cut(leader)?;
         let gap = writes.next_after(Instant::now())?;
-        drop(priority);
         let started = Instant::now();
         let answer = write(cluster.node(leader), "mgr-lost")?;
         answers.send((answer, started.elapsed()))?;
@@ -482,11 +475,11 @@ fn a_leader_that_is_cut_off_refuses_writes_and_follows_when_it_is_back() {
     eprintln!(
         "the next write after a leader was cut off was accepted after {gap:?} of {max_gap:?}"
     );
-    assert!(gap < max_gap, "{gap:?}, not {max_gap:?}");
+    timing::at_most(gap, max_gap, "the gap between writes");
     let ((status, body), took) = answer.recv().unwrap();
     assert_eq!(status, 503, "{body}");
     assert!(body.contains("The swarm does not have a leader."), "{body}");
-    assert!(took < Duration::from_secs(20), "{took:?}");
+    timing::at_most(took, Duration::from_secs(20), "rejecting the write");
     whole(&cluster);
     writes.check(&cluster);
     assert!(!services(cluster.node(leader)).unwrap().contains("mgr-lost"));

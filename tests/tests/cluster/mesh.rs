@@ -2,6 +2,7 @@
 
 use crate::fixture::{Scene, cluster};
 use anyhow::ensure;
+use shoal_test_support::timing;
 use shoal_tests::{Cluster, RunningTask, patiently, provided, wait_for};
 use std::{
     collections::BTreeMap,
@@ -176,7 +177,7 @@ fn kept_connections_of_nginx_reach_new_tasks_and_lose_nothing_in_an_update() {
             Ok(())
         })
         .unwrap();
-        assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
+        timing::at_most(began.elapsed(), Duration::from_secs(60), "the update");
         spread(cluster, &task, "kept-front 80", 3);
         update(&scene, "--label-rm shoal.http.ports kept-api");
         spread(cluster, &task, "kept-api 8000", 1);
@@ -377,7 +378,7 @@ fn a_stop_waits_for_the_requests_of_proxies_and_not_for_a_client_with_a_small_wi
         update(&scene, &format!("--replicas 0 {name}"));
         let answers = answers(slow);
         assert!(answers.keys().all(|answer| answer.starts_with(&name)), "{answers:?}");
-        wait_for("the task's end", Duration::from_secs(15), || {
+        wait_for("the task's end", timing::limit(Duration::from_secs(15)), || {
             ensure!(!Path::new(&format!("/proc/{}", task.pid)).exists());
             Ok(())
         })
@@ -408,5 +409,9 @@ fn a_request_on_a_kept_connection_leaves_a_node_that_is_cut_off() {
     cluster.heal(1).unwrap();
     timed.wait().unwrap();
     println!("the longest request took {waited} ms");
-    assert!(waited < 2400);
+    timing::at_most(
+        Duration::from_millis(waited.into()),
+        Duration::from_millis(2_400),
+        "a request",
+    );
 }

@@ -3,9 +3,10 @@
 use crate::fixture::{MEMBERS, Scene, cluster};
 use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
+use shoal_test_support::timing;
 use shoal_tests::{
-    Cluster, Datagrams, Load, Node, Page, Priority, RequestLoop, in_network_of, patiently,
-    repeated_syns, wait_for,
+    Cluster, Datagrams, Load, Node, Page, RequestLoop, in_network_of, patiently, repeated_syns,
+    wait_for,
 };
 use std::{
     fs,
@@ -311,7 +312,6 @@ pub(crate) fn drops(cluster: &Cluster) -> String {
 #[test]
 fn a_link_that_is_down_for_a_moment_counts_as_an_interruption() {
     let result = nothing_is_lost_while("blink", 8148, |cluster| {
-        let _priority = Priority::raise(cluster);
         cluster.cut(1).unwrap();
         thread::sleep(Duration::from_millis(200));
         cluster.heal(1).unwrap();
@@ -477,13 +477,12 @@ fn a_killed_overlay_process_or_a_deleted_device_is_back_within_seconds_with_name
     })
     .unwrap();
     let node = cluster.node(probe.node);
-    let _priority = Priority::raise(&cluster);
     let killed = node.net_pid().unwrap();
     kill_process(Pid::from_raw(killed.try_into().unwrap()).unwrap(), Signal::KILL).unwrap();
     // Earlier requests are not measured: one whose SYN is lost takes a second in any case.
     thread::sleep(SYN_TIMEOUT);
     // On a busy machine the new process also takes longer.
-    let limit = (3 * SYN_TIMEOUT).max(20 * usual);
+    let limit = timing::limit((3 * SYN_TIMEOUT).max(20 * usual));
     wait_for("an answer", limit, || cluster.exec(&probe, &script)?.ok()).unwrap();
     assert_ne!(node.net_pid().unwrap(), killed);
     node.run(&["ip", "link", "del", "shoal0"]).unwrap().ok().unwrap();

@@ -2,7 +2,7 @@
 
 use crate::fixture::{Scene, cluster};
 use anyhow::ensure;
-use shoal_tests::{Node, patiently, skip, wait_for};
+use shoal_tests::{Node, patiently, wait_for};
 use std::{
     fs,
     os::unix::net::UnixListener,
@@ -73,11 +73,6 @@ fn wait_for_error(scene: &Scene<'_>, service: &str, words: &str) {
 fn a_task_runs_where_its_volume_s_plugin_is_and_reads_its_files() {
     let cluster = cluster();
     let node = cluster.node(1);
-    let installed = node.run(&["rclone", "version"]).unwrap().status.success();
-    if !installed || !Path::new("/dev/fuse").exists() {
-        let reason = "it needs /dev/fuse and rclone: apt-get install rclone fuse3";
-        return skip("a service with a volume of rclone", reason);
-    }
     let directory = cluster.directory().join("rclone");
     for name in ["far", "mounts", "cache"] {
         fs::create_dir_all(directory.join(name)).unwrap();

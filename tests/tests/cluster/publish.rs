@@ -5,9 +5,9 @@ use crate::{
     fixture::{MEMBERS, Scene, cluster},
 };
 use anyhow::ensure;
+use shoal_test_support::timing;
 use shoal_tests::{
-    Cluster, Node, Page, Priority, RunningTask, Segment, address, in_network_of, patiently,
-    wait_for,
+    Cluster, Node, Page, RunningTask, Segment, address, in_network_of, patiently, wait_for,
 };
 use socket2::{Domain, Socket, Type};
 use std::{
@@ -276,9 +276,9 @@ fn one_port_of_a_client_has_connections_by_several_nodes() {
             let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
             socket.set_reuse_address(true)?;
             socket.bind(&SocketAddr::from(([0, 0, 0, 0], 40_123)).into())?;
-            socket.connect_timeout(&to.into(), Duration::from_secs(5))?;
+            socket.connect_timeout(&to.into(), patiently())?;
             let stream = TcpStream::from(socket);
-            stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+            stream.set_read_timeout(Some(patiently()))?;
             Ok(stream)
         })?
     };
@@ -330,11 +330,10 @@ fn a_udp_sender_leaves_its_task_as_soon_as_that_has_ended() {
     let second = scene.tasks("udp-ends", 2).into_iter().find(|task| task.id != first.id).unwrap();
     let server = in_network_of(second.pid, || UdpSocket::bind("[::]:7").unwrap()).unwrap();
     server.set_read_timeout(Some(Duration::from_millis(10))).unwrap();
-    let _priority = Priority::raise(&cluster);
     cluster.node(first.node).docker(&["kill", &first.container]).unwrap().ok().unwrap();
     let (killed, mut moved) = (Instant::now(), BTreeSet::new());
     while moved.len() < senders.0.len() {
-        assert!(killed.elapsed() < MAX_RECOVERY, "only {moved:?} have moved");
+        assert!(killed.elapsed() < timing::limit(MAX_RECOVERY), "only {moved:?} have moved");
         for sender in &senders.0 {
             // An error is about an earlier datagram.
             let _ = sender.send(b"x");
@@ -418,7 +417,11 @@ impl Senders {
         let mut left: Vec<&UdpSocket> = self.0.iter().collect();
         while !left.is_empty() {
             left.retain(|sender| !Self::is_answered(sender));
-            assert!(began.elapsed() < MAX_RECOVERY, "{} senders still get no answer", left.len());
+            assert!(
+                began.elapsed() < timing::limit(MAX_RECOVERY),
+                "{} senders still get no answer",
+                left.len()
+            );
         }
     }
 }

@@ -12,9 +12,9 @@ use crate::{
 };
 use anyhow::{Context as _, ensure};
 use open_connections::OpenConnections;
+use shoal_test_support::timing;
 use shoal_tests::{
-    Cluster, Load, Node, Priority, RequestLoop, WEB_IMAGE, earlier_program, patiently, wait_for,
-    web_image,
+    Cluster, Load, Node, RequestLoop, WEB_IMAGE, earlier_program, patiently, wait_for, web_image,
 };
 use std::{
     collections::BTreeSet,
@@ -146,7 +146,7 @@ fn replace(cluster: &Cluster, index: usize, program: Option<&Path>) -> Duration 
     })
     .unwrap();
     let settled = times_of_takeovers(node, " settled=").unwrap()[takeovers];
-    assert!(settled < SETTLE_TIMEOUT, "a peer refused the handshakes of {}", node.name());
+    timing::at_most(settled, SETTLE_TIMEOUT, &format!("the handshakes of {}", node.name()));
     whole(cluster);
     pause
 }
@@ -195,9 +195,7 @@ fn nothing_is_interrupted_while_a_cluster_is_upgraded_returned_and_upgraded_agai
         let inside = RequestLoop::start(&cluster, &probe, "http://up-web/").unwrap();
         let outside = Load::from_host(cluster.client(0), urls.len(), 0, &urls).unwrap();
         let late = lateness();
-        let priority = Priority::raise(&cluster);
         let pauses = replace_all(&cluster, program, leader_first);
-        drop(priority);
         let (outside, inside) = (outside.stop().unwrap(), inside.stop().unwrap());
         let pause = pauses.into_iter().max().unwrap_or_default();
         eprintln!(
@@ -208,7 +206,7 @@ fn nothing_is_interrupted_while_a_cluster_is_upgraded_returned_and_upgraded_agai
         assert!(outside.lost == 0, "{what}, published port: {outside:?}");
         assert!(inside.lost.is_empty(), "{what}, by name: {inside:?}");
         assert!(inside.answered > 20 && outside.answered > 20, "{what}: {inside:?} {outside:?}");
-        assert!(pause < MAX_PAUSE + late * BUSY, "{what}: the tunnel paused for {pause:?}");
+        timing::at_most(pause, MAX_PAUSE + late * BUSY, &format!("{what}: the tunnel's pause"));
         open.check(what);
         let mut now = cluster.running_tasks("up-web").unwrap();
         now.sort_by(|a, b| a.id.cmp(&b.id));

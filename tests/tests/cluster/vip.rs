@@ -7,9 +7,7 @@ use crate::{
 };
 use anyhow::ensure;
 use serde_json::Value;
-use shoal_tests::{
-    Cluster, Page, Priority, RunningTask, in_network_of, nslookup, patiently, wait_for,
-};
+use shoal_tests::{Cluster, Page, RunningTask, in_network_of, nslookup, patiently, wait_for};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, UdpSocket},
@@ -46,8 +44,6 @@ fn requests_through_the_vip_reach_every_task_evenly() {
     scene.wait_for_paths(&probe, &scene.tasks("vip-even-web", 3), "vip-even");
     let inspect = ["lb", "inspect", "vip-even-web", "-o", "json"];
     let inspect = || cluster.node(probe.node).shoal(&inspect)?.ok();
-    // A node whose tunnel waits half a second for a CPU is unresponsive, and rightly gets less.
-    let _priority = Priority::raise(&cluster);
     wait_for("three backends", patiently(), || {
         let shown: Value = serde_json::from_str(&inspect()?)?;
         let backends = shown[0]["Backends"].as_array().into_iter().flatten();

@@ -6,6 +6,7 @@ use crate::{
 };
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
+use shoal_test_support::timing;
 use shoal_tests::{
     Cluster, Node, Outcome, metric_sum, patiently, provided, shoal, wait_for, web_image,
 };
@@ -84,7 +85,7 @@ fn any_manager_shows_the_slow_task_and_the_failing_pair_and_names_a_node_that_is
     cluster.cut(3).unwrap();
     let began = Instant::now();
     let top = follower.shoal(&["top", "--delay", "0.1"]).unwrap().ok().unwrap();
-    assert!(began.elapsed() < Duration::from_secs(9), "it has waited for the node");
+    timing::at_most(began.elapsed(), Duration::from_secs(9), "`top` with a node that is cut off");
     assert!(top.contains(&format!("No answer from {}", empty.name())), "{top}");
     wait_for("the worker's flows, and a word about the missing ones", patiently(), || {
         let shown = flows(follower, "--service shop-api -n 1 -o json");

@@ -17,9 +17,6 @@ use std::{
     collections::BTreeMap, env, path::PathBuf, sync::atomic::Ordering, thread, time::Instant,
 };
 
-/// Real hosts do not share their CPUs with a compiler. All that the run starts inherits this.
-const NICE: i32 = -9;
-
 /// Ends the clients, also after a panic.
 struct Over<'a>(&'a World);
 
@@ -31,7 +28,6 @@ impl Drop for Over<'_> {
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let (mut plan, plants) = (Plan::new(options)?, plants::named(&options.plant)?);
-    rustix::process::setpriority_process(None, NICE).context("run this as root")?;
     let world = World::start(env::var_os("SHOAL_EARLIER").map(PathBuf::from))?;
     let mut report = Report::begin(&world, options)?;
     workload::form(&world)?;

@@ -2,6 +2,7 @@
 
 use super::Docker;
 use parking_lot::Mutex;
+use shoal_test_support::timing;
 use shoal_tests::{Cluster, Page, in_network_of, patiently, usage::mib, wait_for, web_image};
 use std::{
     collections::BTreeSet,
@@ -117,7 +118,7 @@ fn published_ports_and_names_work_while_their_nodes_join_and_leave_a_swarm() {
         for requests in &requests {
             let (target, gap) = (requests.target, requests.longest_gap());
             eprintln!("{change}: {target} gave no answer for {gap:?}");
-            assert!(gap < MAX_GAP, "{change}: no answer of {target} for {gap:?}");
+            timing::at_most(gap, MAX_GAP, &format!("{change}: the outage of {target}"));
         }
         // Containers of a network find each other, whether they were started before or after.
         for docker in [&manager, &worker] {
