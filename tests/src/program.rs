@@ -98,14 +98,17 @@ pub fn start_logging(command: &mut Command, log: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Records that something could not be tested, and the reason. `cargo xtask test` prints the line
-/// at its end.
+/// Records that the calling test cannot check something, and why. `cargo xtask test` then counts
+/// the test as skipped. If you can know the obstacle in advance, name it in `xtask/needs.txt`.
 pub fn skip(what: &str, reason: &str) {
     eprintln!("not run: {what}: {reason}");
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or(what);
     if let Some(path) = env::var_os("SHOAL_SKIPS")
         && let Ok(mut file) = fs::OpenOptions::new().create(true).append(true).open(path)
     {
         // The line is already on standard error. At worst the disk is full.
-        writeln!(file, "{what}: {reason}").ok();
+        let line = format!("the rest of {test}: {what}: {}\n", reason.replace('\n', " "));
+        file.write_all(line.as_bytes()).ok();
     }
 }

@@ -72,14 +72,5 @@ pub(crate) fn for_tests(program: &Path, environment: &[(&str, String)]) -> anyho
     Ok(command)
 }
 
-/// Prints the sum of the tests that [`runner`] has reported among these lines.
-pub(crate) fn print_skipped(not_run: &[String]) {
-    let count = |line: &String| line.split_once(" skipped in ")?.0.parse::<u64>().ok();
-    let sum: u64 = not_run.iter().filter_map(count).sum();
-    if sum > 0 {
-        println!("{sum} skipped; the output of each program names them");
-    }
-}
-
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,9 @@
 //! Counts and sums up the results of checks and tests.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 /// How many of the slowest parts, and of the slowest tests, are listed.
 const MAX_LISTED: usize = 20;
@@ -50,6 +53,25 @@ impl Tally {
         self.failures.extend(faults);
     }
 
+    /// Takes the lines in which `xtask/runner` and the tests have reported skips, and returns the
+    /// number of skipped tests. Rust's harness has counted a test that returned early as passed.
+    pub(crate) fn count_skips(&mut self, reported: &str) -> u64 {
+        let mut not_started = 0;
+        let mut unfinished = BTreeSet::new();
+        for line in reported.lines() {
+            if let Some(rest) = line.strip_prefix("the rest of ") {
+                unfinished.extend(rest.split(": ").next());
+            } else if let Some((count, _)) = line.split_once(" skipped in ") {
+                not_started += count.parse::<u64>().unwrap_or_default();
+            }
+            self.skipped.push(line.to_owned());
+        }
+        unfinished.retain(|test| !self.failures.iter().any(|line| line.ends_with(test)));
+        let unfinished = unfinished.len() as u64;
+        self.passed = self.passed.saturating_sub(unfinished);
+        not_started + unfinished
+    }
+
     /// Returns the total duration and the slowest parts, in seconds. Parts run concurrently.
     pub(crate) fn longest(&self, all: Duration) -> String {
         format!("seconds: {} in total; slowest: {}", all.as_secs(), slowest(&self.times))
@@ -92,6 +114,15 @@ mod tests {
         tally.tests.extend(times);
         let line = "seconds of the slowest multi-node tests: b 20, a 3, c 1";
         assert_eq!(tally.slowest_tests().as_deref(), Some(line));
+    }
+
+    #[test]
+    fn a_test_that_returned_early_counts_once_as_skipped_and_not_as_passed() {
+        let mut tally = Tally { passed: 5, ..Tally::default() };
+        let reported = "2 skipped in tests (cluster): no root\n\
+            the rest of a::b: one part: no browser\nthe rest of a::b: another: no browser\n";
+        assert_eq!(tally.count_skips(reported), 3);
+        assert_eq!(tally.passed, 4);
     }
 
     #[test]

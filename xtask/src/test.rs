@@ -135,7 +135,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
             test_runs::run(&programs, filter.as_deref(), &environment, &mut tally)?;
         }
     }
-    tally.skipped.extend(fs::read_to_string(&skips).unwrap_or_default().lines().map(str::to_owned));
+    let skipped = tally.count_skips(&fs::read_to_string(&skips).unwrap_or_default());
     // The file belongs to root if tests ran through sudo, and the directory has the sticky bit. So
     // removing it is best effort.
     fs::remove_file(&skips).ok();
@@ -154,7 +154,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     for line in &tally.failures {
         println!("FAILED: {line}");
     }
-    machine::print_skipped(&tally.skipped);
+    println!("{skipped} skipped");
     println!("{} passed, {} failed", tally.passed, tally.failed);
     ensure!(tally.failed == 0, "{} failed", tally.failed);
     ensure!(tally.passed > 0, "no test was selected that can run here");
