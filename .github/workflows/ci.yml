@@ -27,7 +27,7 @@ jobs:
         command: >-
           ${{ fromJSON(github.event_name == 'schedule'
           && '["cargo xtask test --long", "SHOAL_TEST_AS=nobody .ci/run", "SHOAL_TEST_AS=container .ci/run",
-          "cargo xtask fuzz --for 10m", "cargo xtask soak --for 1h --seed $GITHUB_RUN_NUMBER"]'
+          "cargo xtask test --timing", "cargo xtask fuzz --for 10m", "cargo xtask soak --for 1h --seed $GITHUB_RUN_NUMBER"]'
           || '[".ci/run"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 300

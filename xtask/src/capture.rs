@@ -1,7 +1,7 @@
 //! Runs a test program and collects what it prints. A program that hangs is ended, so that the run
 //! of all tests still comes to its result and names the test.
 
-use crate::durations::Stopwatch;
+use crate::durations::{Ended, Stopwatch};
 use anyhow::Context as _;
 use std::{
     fs,
@@ -33,6 +33,7 @@ pub(crate) fn capture(
     command: &mut Command,
     name: &str,
     max_silence: Duration,
+    mut on_result: impl FnMut(Ended<'_>),
 ) -> anyhow::Result<Captured> {
     let (reader, writer) = io::pipe()?;
     command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
@@ -51,7 +52,9 @@ pub(crate) fn capture(
                 printed.extend(chunk);
                 while let Some(length) = printed[taken..].iter().position(|byte| *byte == b'\n') {
                     let line = String::from_utf8_lossy(&printed[taken..taken + length]);
-                    stopwatch.take(line.trim_end(), last_output);
+                    if let Some(ended) = stopwatch.take(line.trim_end(), last_output) {
+                        on_result(ended);
+                    }
                     taken += length + 1;
                 }
                 continue;
@@ -109,7 +112,7 @@ mod tests {
     use super::*;
 
     fn shell(script: &str, max_silence: Duration) -> Captured {
-        capture(Command::new("sh").args(["-c", script]), "sh", max_silence).unwrap()
+        capture(Command::new("sh").args(["-c", script]), "sh", max_silence, |_| ()).unwrap()
     }
 
     #[test]

@@ -13,6 +13,12 @@ pub(crate) struct Stopwatch {
     pub(crate) tests: Vec<(Duration, String)>,
 }
 
+/// A test whose result was just printed.
+pub(crate) struct Ended<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) has_failed: bool,
+}
+
 impl Stopwatch {
     pub(crate) fn start(now: Instant) -> Self {
         Self { since: now, running: None, tests: Vec::new() }
@@ -20,17 +26,19 @@ impl Stopwatch {
 
     /// Takes a line of the output. A program that a test calls may print between a test's name and
     /// its result, so that the result is on a later line.
-    pub(crate) fn take(&mut self, line: &str, now: Instant) {
+    pub(crate) fn take(&mut self, line: &str, now: Instant) -> Option<Ended<'_>> {
         if let Some((name, _)) =
             line.strip_prefix("test ").and_then(|line| line.split_once(" ... "))
         {
             self.running = Some(name.to_owned());
         }
-        let has_ended = line.ends_with("ok") || line.ends_with("FAILED");
-        if has_ended && let Some(name) = self.running.take() {
-            self.tests.push((now.duration_since(self.since), name));
-            self.since = now;
+        let has_failed = line.ends_with("FAILED");
+        if !has_failed && !line.ends_with("ok") {
+            return None;
         }
+        self.tests.push((now.duration_since(self.since), self.running.take()?));
+        self.since = now;
+        self.tests.last().map(|(_, name)| Ended { name, has_failed })
     }
 }
 

@@ -5,6 +5,7 @@ mod architecture;
 mod btf;
 mod capture;
 mod cargo;
+mod checks;
 mod demo;
 mod docker;
 mod durations;
@@ -19,13 +20,16 @@ mod outcome;
 mod package;
 mod packages;
 mod process;
+mod progress;
 mod projects;
+mod real_time;
 mod release;
 mod releases;
 mod schedule;
 mod setup;
 mod simulate;
 mod soak;
+mod suites;
 mod tally;
 mod test;
 mod test_runs;
@@ -93,7 +97,7 @@ enum Task {
         #[arg(long)]
         stop: bool,
     },
-    /// Run every check: format, lints, dependencies, unit tests, multi-node tests
+    /// Check format and lints, and run the unit tests and the short cluster tests
     Test(test::Options),
     /// Run the tests that depend on the kernel, the demo or the package in a virtual machine
     #[command(group = ArgGroup::new("whole").args(["demo", "host"]))]

@@ -48,6 +48,8 @@ enum Step {
     Advisories,
     /// All tests, with further seeds, rounds and sizes
     Long,
+    /// The claims about real time, also during an upgrade
+    Timing,
     /// Installation, upgrade from the earlier release and back, removal
     Packages,
     /// The packages for arm64
@@ -110,6 +112,7 @@ fn arguments(step: Step, options: &Options, program: Option<&Path>) -> Option<Ve
         Step::Version | Step::Assets => return None,
         Step::Advisories => (&["advisories"], None, None),
         Step::Long => (&["test", "--long"], program, None),
+        Step::Timing => (&["test", "--timing", "--earlier", earlier], program, None),
         Step::Packages => {
             let static_program = options.given.static_program.as_deref();
             (&["package", "--check", "--earlier", earlier], program, static_program)
@@ -211,6 +214,7 @@ mod tests {
         let expected = [
             "advisories",
             "test --long --program=FILE",
+            "test --timing --earlier last-release --program=FILE",
             "package --check --earlier last-release --program=FILE --static-program=FILE",
             "package --arch arm64 --tarball",
             "macos",

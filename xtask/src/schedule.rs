@@ -1,46 +1,14 @@
 //! Which test runs begin when, and how many at a time. The sooner the long ones begin, the less is
 //! left for the end, when only one of them keeps the machine.
 
-use std::{cmp::Reverse, collections::BTreeMap, thread};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    sync::{Condvar, Mutex, PoisonError},
+    thread,
+};
 
-/// Multi-node tests that take much longer than others, by the beginning of their names, and about
-/// how many others take as long. `cargo xtask test` lists the slowest tests at its end.
-const LONG_TESTS: [(&str, usize); 32] = [
-    ("night::standby::postgresql", 16),
-    ("night::", 5),
-    ("http::cases::", 14),
-    ("http::", 3),
-    ("databases::", 10),
-    ("status::dead_host::", 8),
-    ("status::outages::", 3),
-    ("status::remedies::", 3),
-    ("moves::", 8),
-    ("ui::", 8),
-    ("roles::", 5),
-    ("guests::", 6),
-    ("routine::", 5),
-    ("silence::", 5),
-    ("upheaval::no_request", 7),
-    ("transcripts::docker_itself", 10),
-    ("far::", 8),
-    ("faults::", 5),
-    ("killed::", 5),
-    ("scale::", 5),
-    ("scaling::", 6),
-    ("single::killed::", 5),
-    ("backup::", 3),
-    ("managers::", 3),
-    ("overlay::nothing_is_interrupted", 3),
-    ("reboot::", 3),
-    ("released::", 3),
-    ("renewal::", 3),
-    ("restored::", 3),
-    ("stacks::", 3),
-    ("stale::", 3),
-    ("upheaval::", 3),
-];
-
-/// Other programs that take long and mostly wait. They begin first.
+/// Programs without a cluster that take long and mostly wait. They begin first.
 const FIRST: [&str; 6] = [
     "runtime/containers: runtime",
     "control/manager/leader: over_grpc",
@@ -78,6 +46,34 @@ pub(crate) fn threads() -> Vec<Kind> {
     threads
 }
 
+/// Limits the runs that are active at a time. Other programs start as the clusters finish, instead of
+/// competing with all of them.
+#[derive(Default)]
+pub(crate) struct Slots {
+    taken: Mutex<usize>,
+    freed: Condvar,
+}
+
+/// Frees its slot when it is dropped.
+pub(crate) struct Slot<'a>(&'a Slots);
+
+impl Slots {
+    /// Waits for a free slot.
+    pub(crate) fn take(&self) -> Slot<'_> {
+        let taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let taken = self.freed.wait_while(taken, |taken| *taken >= clusters());
+        *taken.unwrap_or_else(PoisonError::into_inner) += 1;
+        Slot(self)
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        *self.0.taken.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        self.0.freed.notify_one();
+    }
+}
+
 fn cores() -> usize {
     thread::available_parallelism().map_or(2, usize::from)
 }
@@ -111,7 +107,11 @@ pub(crate) fn rank(program: &str) -> usize {
 
 /// Divides multi-node tests into parts of about equal duration, the longest first. Tests of one
 /// module stay together, as they may share more than the cluster.
-pub(crate) fn divide<'a>(tests: impl Iterator<Item = &'a str>, parts: usize) -> Vec<Vec<&'a str>> {
+pub(crate) fn divide<'a>(
+    tests: impl Iterator<Item = &'a str>,
+    parts: usize,
+    duration: impl Fn(&str) -> usize,
+) -> Vec<Vec<&'a str>> {
     let mut modules: BTreeMap<&str, (usize, Vec<&str>)> = BTreeMap::new();
     for test in tests {
         let (length, of_module) = modules.entry(module(test)).or_default();
@@ -140,11 +140,6 @@ fn module(test: &str) -> &str {
         module if module.starts_with("http::") && module != "http::cases" => "http",
         module => module,
     }
-}
-
-/// How many usual tests take as long as this one.
-fn duration(test: &str) -> usize {
-    LONG_TESTS.iter().find(|(name, _)| test.starts_with(name)).map_or(1, |(_, length)| *length)
 }
 
 #[cfg(test)]

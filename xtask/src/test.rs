@@ -1,13 +1,14 @@
-//! Runs every check and test of the project and prints the totals.
+//! Builds and runs the selected checks and tests, and prints the totals.
 
 use crate::{
     cargo::{self, Incremental},
-    earlier, examples, machine,
+    checks, earlier, examples, machine,
     needs::{self, Selection},
-    object::{self, Comparison},
-    process, setup, simulate, soak,
+    object, process, real_time, setup, simulate, soak,
+    suites::{self, Suite},
     tally::Tally,
-    test_runs, toolchain, workspace,
+    test_runs::{self, Runner},
+    workspace,
 };
 use anyhow::{Context as _, bail, ensure};
 use std::{
@@ -72,7 +73,13 @@ pub(crate) struct Options {
     /// Run randomised tests with a new seed, which the run prints
     #[arg(long)]
     fresh: bool,
-    /// Run tests with further seeds, rounds and sizes
+    /// Run the long cluster tests, a short soak, and the checks of dependencies and eBPF objects
+    #[arg(long, conflicts_with_all = ["filter", "package", "clusters", "long"])]
+    slow: bool,
+    /// Check the claims about real time, one test at a time. Run nothing else meanwhile
+    #[arg(long, conflicts_with_all = ["slow", "package", "clusters"])]
+    timing: bool,
+    /// Run the quick and the slow tests, with further seeds, rounds and sizes
     #[arg(long)]
     long: bool,
     /// Also test upgrades, from the last release or from this commit or program
@@ -90,9 +97,10 @@ fn existing_file(given: &str) -> io::Result<PathBuf> {
     fs::canonicalize(given)
 }
 
-/// Runs the selected tests. Without a selection, runs all tests and all other checks.
+/// Runs the selected tests. Without a selection, runs the quick tests and checks.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let Options { filter, package, lib: _, clusters, program, fresh, long, earlier } = options;
+    let Options { filter, package, lib: _, clusters, program, fresh, slow, timing, long, earlier } =
+        options;
     let is_whole = filter.is_none() && package.is_none() && clusters.is_none();
     let mut tally = Tally::default();
     let began = Instant::now();
@@ -125,14 +133,30 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     environment.extend(seeds(*fresh)?);
     environment.push(("SHOAL_LONG", u8::from(*long).to_string()));
-    if is_whole {
-        run_all(&programs, *long, &environment, &mut tally)?;
-        if env::var_os("CI").is_some() {
-            soak::as_test(&programs, &environment, &mut tally)?;
+    environment.push(("SHOAL_TIMING", u8::from(*timing).to_string()));
+    let is_selected = |test: &str| filter.as_ref().is_none_or(|filter| test.contains(filter));
+    if *timing {
+        let programs = build_all(*long)?.programs;
+        let claims = real_time::Claims::find(&programs)?;
+        let runs = test_runs::plan(&programs, |program, test| {
+            is_selected(test) && claims.has(program, test)
+        })?;
+        Runner::new(&environment).one_at_a_time(runs, &mut tally)?;
+    } else if is_whole {
+        if !*slow {
+            run_quick(&programs, *long, &environment, &mut tally)?;
+        }
+        if *slow || *long {
+            run_slow(&programs, &environment, &mut tally)?;
         }
     } else {
         for _ in 0..clusters.map_or(1, NonZeroU32::get) {
-            test_runs::run(&programs, filter.as_deref(), &environment, &mut tally)?;
+            let runner = Runner::new(&environment);
+            let is_alone = |test: &str| suites::of(test) == Suite::Alone;
+            let runs = test_runs::plan(&programs, |_, test| is_selected(test) && !is_alone(test))?;
+            runner.side_by_side(runs, &mut tally)?;
+            let runs = test_runs::plan(&programs, |_, test| is_selected(test) && is_alone(test))?;
+            runner.one_at_a_time(runs, &mut tally)?;
         }
     }
     let skipped = tally.count_skips(&fs::read_to_string(&skips).unwrap_or_default());
@@ -170,28 +194,32 @@ fn prepare_all() -> anyhow::Result<(Vec<TestProgram>, Environment)> {
     })
 }
 
-/// Runs the multi-node tests, which wait much. The other tests are built, and the sources are checked,
-/// with the CPU time that they leave.
-fn run_all(
+/// Runs the short multi-node tests, which mostly wait. The other tests are built, and the sources are
+/// checked, with the CPU time that is left.
+fn run_quick(
     multi_node: &[TestProgram],
     long: bool,
     environment: &Environment,
     tally: &mut Tally,
 ) -> anyhow::Result<()> {
+    let runner = Runner::new(environment);
+    let short = test_runs::plan(multi_node, |_, test| suites::of(test) == Suite::Quick)?;
+    tally.check(suites::faults(multi_node)?);
     thread::scope(|scope| {
         let start = Instant::now();
         let clusters = scope.spawn(|| {
             let mut tally = Tally::default();
-            test_runs::run(multi_node, None, environment, &mut tally).map(|()| tally)
+            runner.side_by_side(short, &mut tally).map(|()| tally)
         });
         let built = scope.spawn(|| in_background(|| build_all(long)));
         let Built { mut programs, warnings } = built.join().expect(NO_PANIC)?;
         tally.took(start, "building the other tests");
-        let checked = scope.spawn(|| in_background(checks));
+        let checked = scope.spawn(|| check_in_background(checks::quick));
         tally_lints(warnings, tally);
         tally.check(needs::stale_entries(&programs)?);
+        tally.check(real_time::Claims::find(&programs)?.without_test);
         programs.retain(|program| !program.multi_node);
-        test_runs::run(&programs, None, environment, tally)?;
+        runner.side_by_side(test_runs::plan(&programs, |_, _| true)?, tally)?;
         if examples::are_in(&programs)? {
             const WHAT: &str = "examples in the documentation";
             heading(WHAT);
@@ -202,6 +230,30 @@ fn run_all(
         tally.merge(clusters.join().expect(NO_PANIC)?);
         Ok(())
     })
+}
+
+/// Runs the long multi-node tests beside the slow checks, and then what needs the machine to itself.
+fn run_slow(
+    multi_node: &[TestProgram],
+    environment: &Environment,
+    tally: &mut Tally,
+) -> anyhow::Result<()> {
+    let runner = Runner::new(environment);
+    let plan = |suite: Suite| test_runs::plan(multi_node, |_, test| suites::of(test) == suite);
+    let checked = thread::scope(|scope| {
+        let checked = scope.spawn(|| check_in_background(checks::slow));
+        runner.side_by_side(plan(Suite::Slow)?, tally)?;
+        checked.join().expect(NO_PANIC)
+    })?;
+    tally.merge(checked);
+    runner.one_at_a_time(plan(Suite::Alone)?, tally)?;
+    soak::as_test(multi_node, environment, tally)
+}
+
+fn check_in_background(checks: fn(&mut Tally) -> anyhow::Result<()>) -> anyhow::Result<Tally> {
+    let mut tally = Tally::default();
+    in_background(|| checks(&mut tally))?;
+    Ok(tally)
 }
 
 /// Gives the calling thread the lowest priority for good, which the programs that it starts inherit.
@@ -246,116 +298,8 @@ fn seeds(fresh: bool) -> anyhow::Result<Environment> {
     Ok(vec![("PROPTEST_RNG_SEED", seed.clone()), ("SHOAL_SEED", seed)])
 }
 
-/// Runs the checks that need no test program.
-fn checks() -> anyhow::Result<Tally> {
-    let mut tally = Tally::default();
-    ebpf_objects(&mut tally)?;
-    setup::checkers()?;
-    static_checks(&mut tally)?;
-    tally.check(cargo::missing_features()?);
-    Ok(tally)
-}
-
-/// Checks that the eBPF objects in the sources match their source code. Counts as one check.
-fn ebpf_objects(tally: &mut Tally) -> anyhow::Result<()> {
-    const WHAT: &str = "eBPF objects in the sources, built anew";
-    let start = Instant::now();
-    if !process::can_be_root()
-        && let Err(error) = toolchain::prepare()
-    {
-        tally.skipped.push(format!("{WHAT}: {error:#}"));
-        return Ok(());
-    }
-    match object::compare()? {
-        Comparison::Same => {
-            tally.passed += 1;
-            report(WHAT, "", "ok");
-        }
-        Comparison::OtherCompiler { compiler } => tally.skipped.push(format!(
-            "comparison of {} with new ones: they were built by {compiler}",
-            object::BUILT
-        )),
-        Comparison::Different => {
-            tally.failed += 1;
-            let verdict = format!(
-                "FAILED: {} does not match its sources: delete its record and run `cargo xtask build`",
-                object::BUILT
-            );
-            report(WHAT, "", &verdict);
-        }
-    }
-    tally.took(start, "eBPF programs");
-    Ok(())
-}
-
-/// Runs the checks of the sources. Each counts as one.
-fn static_checks(tally: &mut Tally) -> anyhow::Result<()> {
-    check("format", &mut cargo(&["fmt", "--all", "--check"]), tally)?;
-    let mut kernel_side = cargo(&["fmt", "--check"]);
-    kernel_side.current_dir(workspace::root().join("ebpf/programs"));
-    check("format of the eBPF programs", &mut kernel_side, tally)?;
-    let deny = ["deny", "--log-level", "error", "check", "licenses", "bans", "sources"];
-    check("licences and sources of dependencies", &mut cargo(&deny), tally)?;
-    if has_advisory_database() {
-        let deny = ["deny", "--offline", "--log-level", "error", "check", "advisories"];
-        check("security advisories", &mut cargo(&deny), tally)?;
-    } else {
-        tally.skipped.push(
-            "security advisories: the database is missing; `cargo xtask advisories` downloads it"
-                .to_owned(),
-        );
-    }
-    // Called directly. As a subcommand it misreads its arguments if cargo also started this
-    // process.
-    let mut machete = Command::new(workspace::tools()?.join("bin/cargo-machete"));
-    machete.arg("--skip-target-dir").current_dir(workspace::root());
-    machete.env_remove("CARGO").env_remove("CARGO_PKG_NAME");
-    check("unused dependencies", &mut machete, tally)
-}
-
-/// Whether cargo-deny's advisory database is present. Tests do not download it.
-fn has_advisory_database() -> bool {
-    let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| {
-        let home = env::var_os("HOME")?;
-        Some(Path::new(&home).join(".cargo"))
-    });
-    let Some(databases) = home.and_then(|home| fs::read_dir(home.join("advisory-dbs")).ok()) else {
-        return false;
-    };
-    databases.flatten().any(|database| database.path().join(".git").exists())
-}
-
-fn cargo(args: &[&str]) -> Command {
-    let mut cargo = cargo::command(args);
-    // cargo finds the subcommands `deny` and `machete` in this `PATH`.
-    cargo.env("PATH", workspace::path_with_tools().unwrap_or_default());
-    cargo
-}
-
 pub(crate) fn heading(what: &str) {
     println!("\n── {what}");
-}
-
-/// Prints a check's heading, output and result at once, since the build prints meanwhile.
-fn report(what: &str, output: &str, verdict: &str) {
-    println!("\n── {what}\n{output}{verdict}");
-}
-
-fn check(what: &str, command: &mut Command, tally: &mut Tally) -> anyhow::Result<()> {
-    let start = Instant::now();
-    let ended = command.output().with_context(|| format!("cannot start the check: {what}"))?;
-    let seconds = start.elapsed().as_secs_f32();
-    tally.took(start, what);
-    let output = [ended.stdout, ended.stderr].concat();
-    let output = String::from_utf8_lossy(&output);
-    if ended.status.success() {
-        tally.passed += 1;
-        report(what, &output, &format!("ok ({seconds:.1} s)"));
-    } else {
-        tally.failed += 1;
-        report(what, &output, &format!("FAILED: {what} ({seconds:.1} s)"));
-    }
-    Ok(())
 }
 
 /// Result of a build.

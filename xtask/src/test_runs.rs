@@ -6,50 +6,56 @@ use crate::{
     machine,
     outcome::Outcome,
     process,
-    schedule::{self, Kind},
+    progress::Progress,
+    schedule::{self, Kind, Slots},
+    suites,
     tally::Tally,
     test::{TestProgram, heading},
 };
 use std::{
     cmp::Reverse,
+    collections::BTreeSet,
     path::Path,
     process::{Command, ExitStatus},
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     thread,
     time::Instant,
 };
 
 /// One run of a test program.
-struct TestRun<'a> {
+pub(crate) struct TestRun<'a> {
     name: String,
     kind: Kind,
     program: &'a TestProgram,
-    arguments: Vec<String>,
+    tests: Vec<String>,
+    /// Whether these are all tests of the program.
+    is_whole: bool,
 }
 
-/// Runs all tests whose names contain `filter`.
-pub(crate) fn run(
+/// Divides the selected tests into runs, in the order in which they should start.
+pub(crate) fn plan(
     programs: &[TestProgram],
-    filter: Option<&str>,
-    environment: &[(&str, String)],
-    tally: &mut Tally,
-) -> anyhow::Result<()> {
+    is_selected: impl Fn(&TestProgram, &str) -> bool,
+) -> anyhow::Result<Vec<TestRun<'_>>> {
     let mut with_clusters = Vec::new();
-    for program in programs.iter().filter(|program| program.multi_node) {
-        with_clusters.push(runs_with_clusters(program, filter)?);
+    let mut others = Vec::new();
+    for program in programs {
+        let mut tests = list(program, None)?;
+        let listed = tests.len();
+        tests.retain(|test| is_selected(program, test));
+        if program.multi_node {
+            with_clusters.push(runs_with_clusters(program, &tests));
+        } else if !tests.is_empty() {
+            let name = program.name.clone();
+            let kind = schedule::kind(&name);
+            let is_whole = tests.len() == listed;
+            others.push(TestRun { name, kind, program, tests, is_whole });
+        }
     }
     // A program with few tests is one short run, which is best for the end.
     with_clusters.sort_by_key(|runs| Reverse(runs.len()));
-    let mut runs: Vec<_> = with_clusters.into_iter().flatten().collect();
-    let mut others: Vec<_> = programs.iter().filter(|program| !program.multi_node).collect();
-    others.sort_by_key(|program| schedule::rank(&program.name));
-    runs.extend(others.into_iter().map(|program| TestRun {
-        name: program.name.clone(),
-        kind: schedule::kind(&program.name),
-        program,
-        arguments: filter.into_iter().map(str::to_owned).collect(),
-    }));
-    run_side_by_side(runs, environment, tally)
+    others.sort_by_key(|run| schedule::rank(&run.name));
+    Ok(with_clusters.into_iter().flatten().chain(others).collect())
 }
 
 /// Returns the tests of a program whose names contain `filter`.
@@ -59,73 +65,129 @@ pub(crate) fn list(program: &TestProgram, filter: Option<&str>) -> anyhow::Resul
     Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
 }
 
-/// Each thread takes the first run that is left of its kind.
-fn run_side_by_side(
-    runs: Vec<TestRun<'_>>,
-    environment: &[(&str, String)],
-    tally: &mut Tally,
-) -> anyhow::Result<()> {
-    let waiting = Mutex::new(runs);
-    let tally = Mutex::new(tally);
-    let work = &|kind: Kind| -> anyhow::Result<()> {
-        loop {
-            let next = {
-                let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
-                let next = waiting.iter().position(|run| run.kind == kind);
-                next.map(|next| waiting.remove(next))
-            };
-            let Some(run) = next else { return Ok(()) };
-            println!("started: {}", run.name);
-            let start = Instant::now();
-            let mut command = command(run.program, &run.arguments, environment)?;
-            // The simulations get only the CPU time that the other tests leave.
-            let silence = MAX_SILENCE * if kind == Kind::Simulation { 3 } else { 1 };
-            let Captured { end, output, tests } = capture(&mut command, &run.name, silence)?;
-            let mut tally = tally.lock().unwrap_or_else(PoisonError::into_inner);
-            // One call keeps the output together.
-            heading(&format!("{}\n{}", run.name, output.trim_end()));
-            tally.took(start, &run.name);
-            if run.program.multi_node {
-                tally.tests.extend(tests);
-            }
-            let failed = count(&output, end, &run.name, &mut tally);
-            tally
-                .failures
-                .extend(failed.iter().map(|test| format!("{}: {test}", run.program.name)));
-        }
-    };
-    thread::scope(|scope| {
-        let workers = schedule::threads().into_iter();
-        let workers: Vec<_> = workers.map(|kind| scope.spawn(move || work(kind))).collect();
-        let ended = workers.into_iter().map(|worker| worker.join().expect("it does not panic"));
-        ended.collect::<anyhow::Result<()>>()
-    })
-}
-
 /// Divides the tests of a program whose tests share a cluster.
-fn runs_with_clusters<'a>(
-    program: &'a TestProgram,
-    filter: Option<&str>,
-) -> anyhow::Result<Vec<TestRun<'a>>> {
-    let tests = list(program, filter)?;
-    let parts = schedule::divide(tests.iter().map(String::as_str), schedule::parts()).into_iter();
-    Ok(parts
+fn runs_with_clusters<'a>(program: &'a TestProgram, tests: &[String]) -> Vec<TestRun<'a>> {
+    let tests = tests.iter().map(String::as_str);
+    let parts = schedule::divide(tests, schedule::parts(), suites::seconds).into_iter();
+    parts
         .filter(|tests| !tests.is_empty())
         .enumerate()
         .map(|(index, tests)| TestRun {
             name: format!("{}, part {}", program.name, index + 1),
             kind: Kind::WithCluster,
             program,
-            arguments: std::iter::once("--exact").chain(tests).map(str::to_owned).collect(),
+            tests: tests.into_iter().map(str::to_owned).collect(),
+            is_whole: false,
         })
-        .collect())
+        .collect()
 }
 
-fn command(
-    program: &TestProgram,
-    arguments: &[String],
-    environment: &[(&str, String)],
-) -> anyhow::Result<Command> {
+/// Starts runs and counts their results. Calls from several threads share one limit on the load.
+pub(crate) struct Runner<'a> {
+    environment: &'a [(&'a str, String)],
+    progress: Mutex<Progress>,
+    slots: Slots,
+}
+
+impl<'a> Runner<'a> {
+    pub(crate) fn new(environment: &'a [(&'a str, String)]) -> Self {
+        Self { environment, progress: Mutex::default(), slots: Slots::default() }
+    }
+
+    /// Each thread takes the first run that is left of its kind.
+    pub(crate) fn side_by_side(
+        &self,
+        runs: Vec<TestRun<'_>>,
+        tally: &mut Tally,
+    ) -> anyhow::Result<()> {
+        self.announce(&runs);
+        let mut workers = schedule::threads();
+        workers.retain(|kind| runs.iter().any(|run| run.kind == *kind));
+        let waiting = Mutex::new(runs);
+        let next = |kind: Kind| {
+            let mut waiting = lock(&waiting);
+            let next = waiting.iter().position(|run| run.kind == kind)?;
+            Some(waiting.remove(next))
+        };
+        let work = &|kind: Kind| -> anyhow::Result<Tally> {
+            let _slot = (kind != Kind::Simulation).then(|| self.slots.take());
+            let mut tally = Tally::default();
+            while let Some(run) = next(kind) {
+                self.run(&run, schedule::test_threads(&run.name), &mut tally)?;
+            }
+            Ok(tally)
+        };
+        thread::scope(|scope| {
+            let workers = workers.into_iter().map(|kind| scope.spawn(move || work(kind)));
+            for worker in workers.collect::<Vec<_>>() {
+                tally.merge(worker.join().expect("it does not panic")?);
+            }
+            Ok(())
+        })
+    }
+
+    /// Gives each test the whole machine.
+    pub(crate) fn one_at_a_time(
+        &self,
+        runs: Vec<TestRun<'_>>,
+        tally: &mut Tally,
+    ) -> anyhow::Result<()> {
+        self.announce(&runs);
+        runs.iter().try_for_each(|run| self.run(run, Some(1), tally))
+    }
+
+    fn announce(&self, runs: &[TestRun<'_>]) {
+        lock(&self.progress).planned += runs.iter().map(|run| run.tests.len()).sum::<usize>();
+    }
+
+    fn run(
+        &self,
+        run: &TestRun<'_>,
+        threads: Option<usize>,
+        tally: &mut Tally,
+    ) -> anyhow::Result<()> {
+        println!("started: {}", run.name);
+        let start = Instant::now();
+        let mut environment = self.environment.to_vec();
+        environment.extend(threads.map(|count| ("RUST_TEST_THREADS", count.to_string())));
+        let mut command = command(run.program, &environment)?;
+        if !run.is_whole {
+            command.arg("--exact").args(&run.tests);
+        }
+        // The simulations get only the CPU time that the other tests leave.
+        let silence = MAX_SILENCE * if run.kind == Kind::Simulation { 3 } else { 1 };
+        let mut left: BTreeSet<&str> = run.tests.iter().map(String::as_str).collect();
+        let mut known_failures = tally.failed;
+        let Captured { end, output, tests } = capture(&mut command, &run.name, silence, |test| {
+            if !left.remove(test.name) {
+                return;
+            }
+            known_failures += u64::from(test.has_failed);
+            if let Some(line) = lock(&self.progress).count(&test, Instant::now()) {
+                println!("{line}");
+            }
+        })?;
+        tally.took(start, &run.name);
+        if run.program.multi_node {
+            tally.tests.extend(tests);
+        }
+        let failed = count(&output, end, &run.name, tally);
+        tally.failures.extend(failed.iter().map(|test| format!("{}: {test}", run.program.name)));
+        // Skipped tests print no result, and neither does a program that crashes.
+        let mut progress = lock(&self.progress);
+        progress.done += left.len();
+        progress.failed += tally.failed.saturating_sub(known_failures);
+        // One call keeps the output together.
+        heading(&format!("{}\n{}\n{}", run.name, output.trim_end(), progress.line(Instant::now())));
+        Ok(())
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn command(program: &TestProgram, environment: &[(&str, String)]) -> anyhow::Result<Command> {
     let mut command = match schedule::kind(&program.name) {
         Kind::Simulation => {
             let mut nice = machine::for_tests(Path::new("nice"), environment)?;
@@ -134,16 +196,14 @@ fn command(
         }
         Kind::WithCluster | Kind::Other => machine::for_tests(&machine::runner(), environment)?,
     };
-    command.current_dir(&program.directory).arg(&program.executable).args(arguments);
-    command
-        .args(schedule::test_threads(&program.name).map(|count| format!("--test-threads={count}")));
+    command.current_dir(&program.directory).arg(&program.executable);
     Ok(command)
 }
 
 /// Runs tests, shows what they print and counts them.
 pub(crate) fn stream(command: &mut Command, name: &str, tally: &mut Tally) -> anyhow::Result<()> {
     let start = Instant::now();
-    let Captured { end, output, .. } = capture(command, name, MAX_SILENCE)?;
+    let Captured { end, output, .. } = capture(command, name, MAX_SILENCE, |_| ())?;
     print!("{output}");
     tally.took(start, name);
     count(&output, end, name, tally);

@@ -1,17 +1,21 @@
 use super::*;
 
+fn seconds(test: &str) -> usize {
+    if ["faults::1", "single::killed::1"].contains(&test) { 5 } else { 1 }
+}
+
 #[test]
 fn tests_of_one_module_stay_together() {
     let tests = ["a::1", "b::1", "b::2", "b::3", "c::1", "c::2", "alone"];
-    let divided = divide(tests.into_iter(), 2);
+    let divided = divide(tests.into_iter(), 2, seconds);
     assert_eq!(divided, [vec!["b::1", "b::2", "b::3", "a::1"], vec!["c::1", "c::2", "alone"]]);
-    assert_eq!(divide([].into_iter(), 2), [[""; 0]; 2]);
+    assert_eq!(divide([].into_iter(), 2, seconds), [[""; 0]; 2]);
 }
 
 #[test]
 fn modules_that_share_a_cluster_stay_together_and_a_long_test_counts_as_several() {
     let tests = ["faults::1", "managers::1", "single::run::1", "single::killed::1", "vip::1"];
-    let divided = divide(tests.into_iter(), 2);
+    let divided = divide(tests.into_iter(), 2, seconds);
     assert_eq!(
         divided,
         [

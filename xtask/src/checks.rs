@@ -1,0 +1,127 @@
+//! Checks of the sources that need no test program.
+
+use crate::{
+    cargo,
+    object::{self, Comparison},
+    process, real_time, setup,
+    tally::Tally,
+    toolchain, workspace,
+};
+use anyhow::Context as _;
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Instant,
+};
+
+/// Runs the checks that need only Rust's own tools.
+pub(crate) fn quick(tally: &mut Tally) -> anyhow::Result<()> {
+    check("format", &mut cargo(&["fmt", "--all", "--check"]), tally)?;
+    let mut kernel_side = cargo(&["fmt", "--check"]);
+    kernel_side.current_dir(workspace::root().join("ebpf/programs"));
+    check("format of the eBPF programs", &mut kernel_side, tally)?;
+    tally.check(cargo::missing_features()?);
+    tally.check(real_time::unmarked_limits()?);
+    Ok(())
+}
+
+/// Runs the checks whose tools must be compiled first.
+pub(crate) fn slow(tally: &mut Tally) -> anyhow::Result<()> {
+    ebpf_objects(tally)?;
+    setup::checkers()?;
+    dependencies(tally)
+}
+
+/// Checks that the eBPF objects in the sources match their source code. Counts as one check.
+fn ebpf_objects(tally: &mut Tally) -> anyhow::Result<()> {
+    const WHAT: &str = "eBPF objects in the sources, built anew";
+    let start = Instant::now();
+    if !process::can_be_root()
+        && let Err(error) = toolchain::prepare()
+    {
+        tally.skipped.push(format!("{WHAT}: {error:#}"));
+        return Ok(());
+    }
+    match object::compare()? {
+        Comparison::Same => {
+            tally.passed += 1;
+            report(WHAT, "", "ok");
+        }
+        Comparison::OtherCompiler { compiler } => tally.skipped.push(format!(
+            "comparison of {} with new ones: they were built by {compiler}",
+            object::BUILT
+        )),
+        Comparison::Different => {
+            tally.failed += 1;
+            let verdict = format!(
+                "FAILED: {} does not match its sources: delete its record and run `cargo xtask build`",
+                object::BUILT
+            );
+            report(WHAT, "", &verdict);
+        }
+    }
+    tally.took(start, "eBPF programs");
+    Ok(())
+}
+
+fn dependencies(tally: &mut Tally) -> anyhow::Result<()> {
+    let deny = ["deny", "--log-level", "error", "check", "licenses", "bans", "sources"];
+    check("licences and sources of dependencies", &mut cargo(&deny), tally)?;
+    if has_advisory_database() {
+        let deny = ["deny", "--offline", "--log-level", "error", "check", "advisories"];
+        check("security advisories", &mut cargo(&deny), tally)?;
+    } else {
+        tally.skipped.push(
+            "security advisories: the database is missing; `cargo xtask advisories` downloads it"
+                .to_owned(),
+        );
+    }
+    // Called directly. As a subcommand it misreads its arguments if cargo also started this
+    // process.
+    let mut machete = Command::new(workspace::tools()?.join("bin/cargo-machete"));
+    machete.arg("--skip-target-dir").current_dir(workspace::root());
+    machete.env_remove("CARGO").env_remove("CARGO_PKG_NAME");
+    check("unused dependencies", &mut machete, tally)
+}
+
+/// Whether cargo-deny's advisory database is present. Tests do not download it.
+fn has_advisory_database() -> bool {
+    let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| {
+        let home = env::var_os("HOME")?;
+        Some(Path::new(&home).join(".cargo"))
+    });
+    let Some(databases) = home.and_then(|home| fs::read_dir(home.join("advisory-dbs")).ok()) else {
+        return false;
+    };
+    databases.flatten().any(|database| database.path().join(".git").exists())
+}
+
+fn cargo(args: &[&str]) -> Command {
+    let mut cargo = cargo::command(args);
+    // cargo finds the subcommands `deny` and `machete` in this `PATH`.
+    cargo.env("PATH", workspace::path_with_tools().unwrap_or_default());
+    cargo
+}
+
+/// Prints a check's heading, output and result at once, since the build prints meanwhile.
+fn report(what: &str, output: &str, verdict: &str) {
+    println!("\n── {what}\n{output}{verdict}");
+}
+
+fn check(what: &str, command: &mut Command, tally: &mut Tally) -> anyhow::Result<()> {
+    let start = Instant::now();
+    let ended = command.output().with_context(|| format!("cannot start the check: {what}"))?;
+    let seconds = start.elapsed().as_secs_f32();
+    tally.took(start, what);
+    let output = [ended.stdout, ended.stderr].concat();
+    let output = String::from_utf8_lossy(&output);
+    if ended.status.success() {
+        tally.passed += 1;
+        report(what, &output, &format!("ok ({seconds:.1} s)"));
+    } else {
+        tally.failed += 1;
+        report(what, &output, &format!("FAILED: {what} ({seconds:.1} s)"));
+    }
+    Ok(())
+}
