@@ -281,11 +281,18 @@ fn allocate_task(
     let mut task = task.clone();
     if err.is_empty() {
         task.networks = networks;
+        tracing::debug!(
+            task = task.id,
+            addresses = ?Vec::from_iter(task.networks.iter().map(|network| network.v4)),
+            "allocated a task's addresses"
+        );
         task.status.state = TaskState::Pending;
         task.status.since = now;
         task.status.message = "pending task scheduling".to_owned();
     } else if task.status.err == err {
         return None;
+    } else {
+        tracing::debug!(task = task.id, reason = err, "cannot allocate a task's addresses");
     }
     task.status.err = err;
     Some(Change::Put(Object::Task(task.into())))

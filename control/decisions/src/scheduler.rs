@@ -204,6 +204,13 @@ impl<'a> Call<'a> {
         if self.entries.refusal(node_index, service, &filters).is_some() {
             return false;
         }
+        tracing::debug!(
+            task = task.id,
+            node = task.node_id.as_deref(),
+            hostname = self.entries.get(node_index).0.hostname(),
+            reason = "the task was created for this node",
+            "assigning a task to a node"
+        );
         self.assign(
             task,
             node_index,
@@ -240,7 +247,8 @@ impl<'a> Call<'a> {
                 Placement::Waits(_) => None,
             };
             match (node_index, placement) {
-                (Some(node_index), _) => {
+                (Some(node_index), placement) => {
+                    self.log_choice(task, node_index, &group, &placement);
                     let message = "scheduler assigned task to node";
                     self.assign(task, node_index, group.service_index, &group.filters, message);
                     self.volumes.place(task, self.entries.get(node_index).0);
@@ -261,6 +269,38 @@ impl<'a> Call<'a> {
             turns.push_back(group);
         }
         unplaced
+    }
+
+    /// The counts are the node's before it gets the task.
+    fn log_choice(
+        &self,
+        task: &Task,
+        node_index: u32,
+        group: &Group<'a>,
+        placement: &Placement<'_>,
+    ) {
+        if !tracing::enabled!(tracing::Level::DEBUG) {
+            return;
+        }
+        let node = self.entries.get(node_index).0;
+        let rank = group.rank(node_index, &self.entries);
+        let reason = match placement {
+            Placement::On(..) => "the node has the task's volumes",
+            Placement::Preferably(nodes) if nodes.iter().any(|other| other.id == node.id) => {
+                "the node also suits the services that share the task's volumes"
+            }
+            _ => "best eligible node by spread preferences, recent failures and task counts",
+        };
+        tracing::debug!(
+            task = task.id,
+            node = node.id,
+            hostname = node.hostname(),
+            service_tasks = rank.of_service,
+            all_tasks = rank.tasks,
+            recent_failures = rank.failing,
+            reason,
+            "assigning a task to a node"
+        );
     }
 
     /// The best of all nodes. Among equal ones it is that with most of the task's volumes.
@@ -366,6 +406,7 @@ impl<'a> Call<'a> {
             return true;
         }
         if !self.is_full() {
+            tracing::debug!(task = task.id, reason = err, "cannot place a task");
             let mut task = task.clone();
             err.clone_into(&mut task.status.err);
             self.changes.push(Change::Put(Object::Task(task.into())));

@@ -53,6 +53,16 @@ pub(super) fn enforce(plan: &mut Plan<'_>, node: &str) {
     for task in tasks {
         let may_keep = may_keep(plan, task, node) || bugs::active(Bug::KeepUnsuitable);
         if !may_keep || !free.take(task) {
+            tracing::debug!(
+                task = task.id,
+                node = node.id,
+                reason = if may_keep {
+                    "its reservations no longer fit on the node"
+                } else {
+                    "the node no longer meets its constraints"
+                },
+                "rejecting a task"
+            );
             reject(plan, task);
         }
     }

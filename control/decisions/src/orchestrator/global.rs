@@ -25,7 +25,9 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service) {
         let tasks = slots.get(&slot_id).map(Vec::as_slice).unwrap_or_default();
         if is_invalid(Some(service), node) || !may_run(plan, service, node) {
             if !bugs::active(Bug::KeepOnDrained) {
-                slots::live(tasks).for_each(|task| plan.retire(task));
+                slots::live(tasks).for_each(|task| {
+                    plan.retire(task, "its node is down, drained or no longer eligible")
+                });
             }
         } else if is_on_hold(node) {
             reconcile_paused(plan, tasks);
@@ -62,7 +64,7 @@ pub(super) fn is_on_hold(node: &Node) -> bool {
 pub(super) fn reconcile_paused(plan: &mut Plan<'_>, slot: &[&Task]) {
     for task in slots::live(slot) {
         if task.status.state.is_terminal() {
-            plan.retire(task);
+            plan.retire(task, "it has ended");
         } else if task.desired == TaskState::Ready {
             plan.start_when_due(task, slot);
         }

@@ -78,7 +78,9 @@ pub(super) fn global<'a>(plan: &mut Plan<'a>, service: &'a Service) -> Run {
         let tasks =
             &of_iteration(service, slots.get(&slot_id).map(Vec::as_slice).unwrap_or_default());
         if is_invalid(Some(service), node) || !may_run(plan, service, node) {
-            live(tasks).filter(|t| !is_done(t)).for_each(|task| plan.retire(task));
+            live(tasks).filter(|t| !is_done(t)).for_each(|task| {
+                plan.retire(task, "its node is down, drained or no longer eligible")
+            });
         } else if is_on_hold(node) {
             run.goes_on |= live(tasks).any(|t| t.is_assigned() && !t.status.state.is_terminal());
             reconcile_paused_unless_done(plan, tasks);
@@ -107,9 +109,9 @@ fn of_iteration<'a>(service: &Service, slot: &[&'a Task]) -> Vec<&'a Task> {
 fn end_earlier_iterations(plan: &mut Plan<'_>, service: &Service, slot: &[&Task]) {
     for task in slot.iter().filter(|t| t.job_iteration != service.iteration()) {
         if !task.status.state.is_terminal() {
-            plan.remove(task);
+            plan.remove(task, "the job has a newer run");
         } else if may_still_run(task) {
-            plan.retire(task);
+            plan.retire(task, "the job has a newer run");
         }
     }
 }
@@ -130,7 +132,7 @@ fn remove_earlier_iterations(plan: &mut Plan<'_>, service: &Service, slots: &mut
             let kept =
                 here && (task.job_iteration == service.iteration() || service.schedule().is_some());
             if !kept {
-                plan.remove(task);
+                plan.remove(task, "its node was removed or the job has a newer run");
             }
             kept
         });
@@ -147,7 +149,9 @@ fn reconcile_job_slot<'a>(
 ) -> Option<Progress> {
     if slot.iter().any(|t| is_done(t)) && !bugs::active(Bug::RunAgain) {
         // A successor of a lost task that has completed after all is not needed.
-        slot.iter().filter(|t| may_still_run(t)).for_each(|task| plan.retire(task));
+        slot.iter()
+            .filter(|t| may_still_run(t))
+            .for_each(|task| plan.retire(task, "its slot has completed"));
         return Some(Progress::Done);
     }
     let Some(task) = live(slot).next() else {
@@ -170,7 +174,7 @@ fn reconcile_job_slot<'a>(
     if restart::ended_by_itself(task) && plan.is_delayed(task, slot) {
         return Some(Progress::UnderWay);
     }
-    plan.retire(task);
+    plan.retire(task, "it has ended or lost its node");
     if !restart::should_restart(plan, service, task, slot) {
         return Some(Progress::GivenUp);
     }

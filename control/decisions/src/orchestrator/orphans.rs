@@ -22,6 +22,7 @@ pub(super) fn mark_orphans(plan: &mut Plan<'_>, node: &str) {
     let now = plan.now;
     let alive = |t: &&Task| t.is_assigned() && !t.status.state.is_terminal();
     for task in state.tasks_of_node(node).filter(alive) {
+        tracing::debug!(task = task.id, node, reason = why, "marking a task as orphaned");
         plan.change_outside_service(task, |t| {
             t.desired = t.desired.max(TaskState::Shutdown);
             t.status.state = TaskState::Orphaned;

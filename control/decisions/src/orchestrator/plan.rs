@@ -191,6 +191,19 @@ impl<'a> Plan<'a> {
             job_iteration: service.iteration(),
             times: TaskTimes { failing_since: new.failing_since, ..TaskTimes::default() },
         };
+        tracing::debug!(
+            task = task.id,
+            service = service.name(),
+            slot,
+            delay = ?task.not_before.since(self.now),
+            reason = match task.made_by {
+                MadeBy::Scale => "its slot has no task",
+                MadeBy::Restart => "the previous task ended or lost its node",
+                MadeBy::Update => "the previous task has an older specification",
+                MadeBy::Rebalance => "the service is being rebalanced",
+            },
+            "creating a task"
+        );
         self.changes.push(Change::Put(Object::Task(task.into())));
     }
 
@@ -225,7 +238,10 @@ impl<'a> Plan<'a> {
     }
 
     /// Stops the task. It stays in the history if its node may know it.
-    pub(super) fn retire(&mut self, task: &Task) {
+    pub(super) fn retire(&mut self, task: &Task, reason: &'static str) {
+        if logs_decisions() && task.desired < TaskState::Shutdown && !self.is_touched(task) {
+            tracing::debug!(task = task.id, state = ?task.status.state, reason, "stopping a task");
+        }
         if !task.is_assigned() {
             self.delete(task);
         } else if task.desired < TaskState::Shutdown {
@@ -239,7 +255,10 @@ impl<'a> Plan<'a> {
 
     /// Removes the task: at once if it cannot be running, else after its end. A node that is down
     /// may still run it, so it keeps its addresses until the node reports or the task is orphaned.
-    pub(super) fn remove(&mut self, task: &Task) {
+    pub(super) fn remove(&mut self, task: &Task, reason: &'static str) {
+        if logs_decisions() && task.desired != TaskState::Remove && !self.is_touched(task) {
+            tracing::debug!(task = task.id, state = ?task.status.state, reason, "removing a task");
+        }
         if !task.is_assigned() || self.node_of(task).is_none() || task.status.state.is_terminal() {
             self.delete(task);
         } else if task.desired != TaskState::Remove {
@@ -255,7 +274,7 @@ impl<'a> Plan<'a> {
         if ended && task.desired != TaskState::Remove {
             self.change(task, |t| t.desired = TaskState::Remove);
         } else if !ended || self.is_due(task.meta.updated.after(SHOWN_AFTER_END)) {
-            self.remove(task);
+            self.remove(task, "its service was removed");
         }
     }
 
@@ -331,6 +350,10 @@ impl<'a> Plan<'a> {
             || service.placement_versions.contains(&task.spec_version)
                 && self.node_of(task).is_some_and(|node| self.admits(service, node))
     }
+}
+
+fn logs_decisions() -> bool {
+    tracing::enabled!(tracing::Level::DEBUG)
 }
 
 /// Whether the service's tasks on the node must be replaced on other nodes.

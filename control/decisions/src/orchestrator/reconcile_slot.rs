@@ -60,11 +60,11 @@ pub(super) fn reconcile_slot<'a>(
         // service with a missing image would retry as fast as nodes answer.
         let waits = is_current && restart::ended_by_itself(task) && plan.is_delayed(task, slot);
         if !waits {
-            plan.retire(task);
+            plan.retire(task, "it has ended");
             restart(plan, service, slot_id, task, slot);
         }
     } else if plan.is_lost(task) {
-        plan.retire(task);
+        plan.retire(task, "its node is down, drained or removed");
         restart(plan, service, slot_id, task, slot);
     } else if !is_current {
         let running = live.iter().any(|t| t.status.state == TaskState::Running);
@@ -155,6 +155,8 @@ fn restart<'a>(
             .any(|other| other.id != task.id && other.status.state == TaskState::Running);
         let new = restart::successor(service, task, slot_id, not_before);
         plan.create(service, new.succeeding(slots::live(slot), displaces));
+    } else {
+        tracing::debug!(task = task.id, "the restart policy does not replace a task");
     }
 }
 
@@ -201,7 +203,7 @@ fn retire_others(
             && (is_unproven
                 || is_updating && is_replaced && plan.holds_update(service, other).is_some());
         if !kept || plan.is_lost(other) {
-            plan.retire(other);
+            plan.retire(other, "another task has taken its slot");
         } else {
             overlaps |= is_replaced;
         }
@@ -279,7 +281,7 @@ impl Plan<'_> {
     /// once.
     fn cancel_move(&mut self, task: &Task) {
         if task.is_assigned() {
-            return self.retire(task);
+            return self.retire(task, "rebalancing to its node failed");
         }
         let now = self.now;
         self.change(task, |t| {

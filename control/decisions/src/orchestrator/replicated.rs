@@ -19,7 +19,7 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas:
     let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
     for slot_id in surplus(plan.state, service, &slots, replicas) {
         for task in slots.remove(&slot_id).into_iter().flatten() {
-            plan.remove(task);
+            plan.remove(task, "its service was scaled down");
         }
     }
     let mut outdated = Vec::new();

@@ -49,10 +49,10 @@ pub(super) fn make<'a>(
             Room::Coming => {}
             Room::OfOldTask(refusal) => {
                 cause = Some(refusal);
-                plan.retire(old);
+                plan.retire(old, "its replacement fits on no node while it runs");
                 if new.desired == TaskState::Running {
                     // It would start while the old task still drains.
-                    plan.retire(new);
+                    plan.retire(new, "the old task must stop first");
                     let waiting = waiting_task(slot_id, plan.now, new.made_by);
                     let expectation = new.expectation.clone();
                     let failing_since = new.times.failing_since;

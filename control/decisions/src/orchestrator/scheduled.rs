@@ -87,7 +87,7 @@ fn earlier_runs(plan: &mut Plan<'_>, service: &Service, overlap: Overlap) -> usi
         if jobs::may_still_run(task)
             && (is_replaced || !goes_on || task.desired == TaskState::Ready)
         {
-            plan.retire(task);
+            plan.retire(task, "it belongs to an earlier scheduled run");
         }
         running.extend(goes_on.then_some(task.job_iteration));
     }
@@ -99,7 +99,9 @@ fn end_schedule(plan: &mut Plan<'_>, service: &Service) {
     let (state, last_execution) = (plan.state, plan.wall);
     let job = service.job_status.filter(|_| Mode::of(&service.spec).is_job());
     if job.is_none() {
-        state.tasks_of_service(&service.id).for_each(|task| plan.remove(task));
+        state
+            .tasks_of_service(&service.id)
+            .for_each(|task| plan.remove(task, "its service's schedule was removed"));
     }
     let job_status =
         job.map(|job| JobStatus { iteration: job.iteration + 1, last_execution, schedule: None });

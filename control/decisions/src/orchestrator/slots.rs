@@ -12,7 +12,7 @@ pub(super) fn of<'a>(plan: &mut Plan<'a>, service: &Service) -> Slots<'a> {
     let state = plan.state;
     for task in state.tasks_of_service(&service.id) {
         match task.desired {
-            TaskState::Remove => plan.remove(task),
+            TaskState::Remove => plan.remove(task, "it is marked for removal"),
             _ => slots.entry(SlotId::of(service, task)).or_default().push(task),
         }
     }

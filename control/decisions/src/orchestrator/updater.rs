@@ -301,6 +301,14 @@ fn count(outdated: &[Outdated<'_>]) -> u64 {
 }
 
 fn set_status(plan: &mut Plan<'_>, service: &Service, status: UpdateStatus) {
+    tracing::debug!(
+        service = service.name(),
+        state = ?status.state,
+        slots = status.slots,
+        monitoring = status.monitored_until.is_some(),
+        reason = status.message,
+        "changing an update's status"
+    );
     plan.put_service(Service { update_status: Some(status), ..service.clone() });
     // The next call continues with the new status.
 }
@@ -319,12 +327,26 @@ fn replace<'a>(
     let is_spared =
         settings.action != Action::Rollback && service.is_single() && live(slot).any(has_data);
     let new = new.succeeding(live(slot), !is_spared);
+    tracing::debug!(
+        task = live(slot).next().map(|task| task.id.as_str()),
+        service = service.name(),
+        order = if !settings.start_first {
+            "stop-first"
+        } else if live(slot).any(has_data) {
+            "stop-first, because both tasks would write to one volume"
+        } else {
+            "start-first"
+        },
+        "replacing an outdated task"
+    );
     if settings.start_first && !live(slot).any(has_data) {
         // Tasks that do not run yet can stop at once.
-        live(slot).filter(|t| t.status.state < TaskState::Running).for_each(|t| plan.retire(t));
+        live(slot)
+            .filter(|t| t.status.state < TaskState::Running)
+            .for_each(|t| plan.retire(t, "it is outdated"));
         plan.create(service, NewTask { desired: TaskState::Running, ..new });
     } else {
-        live(slot).for_each(|task| plan.retire(task));
+        live(slot).for_each(|task| plan.retire(task, "it is outdated"));
         plan.create(service, new);
     }
 }
@@ -370,6 +392,12 @@ fn fail(
     because: &str,
     failure: UpdateFailure,
 ) {
+    tracing::debug!(
+        service = service.name(),
+        action = ?settings.action,
+        reason = because,
+        "an update failed"
+    );
     let pause = |state, message| UpdateStatus {
         state,
         message,
