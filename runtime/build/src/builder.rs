@@ -28,6 +28,7 @@ use tokio::{
     sync::{RwLock, Semaphore, mpsc, watch},
     time::{sleep, timeout},
 };
+use tracing::Instrument as _;
 
 /// Builds that run at the same time. Others wait.
 const MAX_RUNNING: usize = 8;
@@ -209,14 +210,18 @@ impl Builder {
         let (places, images) = (&self.places, &self.images);
         let mut job = Job { places, images, build: &mut build, used: Vec::new() };
         let run = async {
+            tracing::debug!("starting a build");
             self.open_store().await?;
             job.run().await
         };
+        let span = tracing::debug_span!("build", build = id);
         let built = tokio::select! {
-            built = run => built,
+            built = run.instrument(span) => built,
             () = client.closed() => Err(ImageError::Cancelled.into()),
             () = self.disk_is_full() => Err(BuildError::DiskFull),
         };
+        // An error can quote a step with its build arguments, so only the client gets it.
+        tracing::debug!(build = id, succeeded = built.is_ok(), "a build ended");
         let used = job.used.into_iter().collect();
         let noted = self.blocking(move |builder| {
             drop(processes);

@@ -15,6 +15,7 @@ use std::{
     sync::Arc,
 };
 use tokio::{sync::watch, task::JoinSet};
+use tracing::Instrument as _;
 
 /// The order for each task: for the assigned tasks, and for tasks that have left a container or a
 /// veth pair on this node.
@@ -76,7 +77,9 @@ pub(crate) async fn dispatch(
                     }
                     None => {
                         let (tx, rx) = watch::channel(order);
-                        running.spawn(boxed(run(Arc::clone(&context), task.clone(), rx)));
+                        let span = tracing::debug_span!("task", task);
+                        let runner = run(Arc::clone(&context), task.clone(), rx);
+                        running.spawn(boxed(runner.instrument(span)));
                         runners.insert(task, tx);
                     }
                 }

@@ -209,6 +209,7 @@ impl RunnerContext {
     ) -> Result<(), Stop> {
         let Order::Assigned(assigned) = orders.borrow().clone() else { return Ok(()) };
         let before = self.reports.get(task).map_or(assigned.task.status.state, |s| s.state);
+        tracing::debug!(task, service = assigned.service_name, state = ?before, "received a task");
         if before.is_terminal() {
             // The manager may have been restored from a backup of a time at which the task ran.
             self.reports.resume(task, &assigned.task.status);
@@ -366,6 +367,7 @@ impl RunnerContext {
         self.report(&task.id, TaskState::Preparing, "preparing", None, None);
         let rejected = |reason: String| Stop::Rejected(reason.into());
         let image = self.image_for(assigned, orders).await?;
+        tracing::debug!(task = task.id, image, "the task's image is ready");
         self.fetch_project_files(assigned, orders).await?;
         let payloads = self.payloads_for(assigned, orders).await?;
         let mtu = self.plane.mtu().await;
@@ -405,6 +407,13 @@ impl RunnerContext {
         self.keep_anonymous_volumes(assigned, &mut spec).await.map_err(Stop::Rejected)?;
         self.runtime.create(spec).await.map_err(|e| rejected(e.to_string()))?;
         *container = Some(id.clone());
+        tracing::debug!(
+            task = task.id,
+            container = id,
+            addresses = ?Vec::from_iter(addresses.iter().map(|network| network.v4)),
+            mtu,
+            "created the task's container"
+        );
         // The managers must know of a new volume before they hear of its container.
         self.reported.send_if_modified(|node| describe_volumes(self.runtime.volumes(), node));
         Ok(id)
@@ -488,7 +497,9 @@ impl RunnerContext {
             Stop::AlreadyEnded => return self.plane.detach(task).await,
             Stop::Requested => {
                 if let Some(id) = container.filter(|id| self.runs(id)) {
+                    tracing::debug!(task, "draining a task");
                     self.drain(task, orders, id).await;
+                    tracing::debug!(task, "drained a task");
                 }
                 self.stop(container).await;
                 (TaskState::Shutdown, "shutdown", None)

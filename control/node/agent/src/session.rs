@@ -38,6 +38,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
+use tracing::Instrument as _;
 
 /// Timeout for a manager to accept the session, and again for its first message.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,7 +105,8 @@ impl<B: SessionHandler> Session<B> {
         let mut errors = RepeatedErrors::default();
         loop {
             let Some(manager) = self.config.selector().target() else { return };
-            let ended = self.run_once(manager, &mut assembler, &timing).await;
+            let span = tracing::debug_span!("session", %manager);
+            let ended = self.run_once(manager, &mut assembler, &timing).instrument(span).await;
             let mut attempt = match self.state.borrow().connected {
                 true => Attempt::Connected,
                 false => Attempt::Failed,
@@ -183,6 +185,7 @@ impl<B: SessionHandler> Session<B> {
             .context("the manager accepted the session but sent nothing in time")??;
         let first = first.context("the manager closed the session")?;
         self.state.send_replace(SessionState { connected: true, ..SessionState::default() });
+        tracing::debug!(%manager, "session started");
         self.handler.reports().resend();
         let last_received = watch::Sender::new(Instant::now());
         let (ask, asked) = watch::channel(Vec::new());

@@ -64,10 +64,11 @@ impl Manager {
     ) -> Result<String, ControlError> {
         let spec = admitted(spec)?;
         let service = self.store().read(|state| self.created(state, &self.0.budget, spec, auth))?;
-        let id = service.id.clone();
-        let change = Change::Put(Object::Service(Arc::new(service)));
+        let service = Arc::new(service);
+        let change = Change::Put(Object::Service(Arc::clone(&service)));
         self.store().propose(vec![change]).await.map_err(from_store)?;
-        Ok(id)
+        tracing::debug!(service = service.name(), id = service.id, "created a service");
+        Ok(service.id.clone())
     }
 
     /// The new service for a specification that was [`admitted`].

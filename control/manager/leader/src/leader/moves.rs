@@ -27,6 +27,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::{Status, transport::Channel};
+use tracing::Instrument as _;
 
 /// Time between two looks at the nodes, if no call comes.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -66,7 +67,10 @@ impl Moves {
             self.progress.lock().retain(|key, _| wanted.contains(key));
             for key in wanted {
                 let mover = Mover::new(Arc::clone(&self), key.clone());
-                movers.entry(key).or_insert_with(|| AbortOnDropHandle::new(spawn(mover.run())));
+                movers.entry(key).or_insert_with_key(|key| {
+                    let span = tracing::debug_span!("volume_move", from = key.from);
+                    AbortOnDropHandle::new(spawn(mover.run().instrument(span)))
+                });
             }
             tokio::select! {
                 () = stop.cancelled() => return,

@@ -55,6 +55,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
+use tracing::Instrument as _;
 
 /// Time from the start of a session to the agent's `Hello`.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,7 +93,8 @@ impl Dispatcher for DispatcherService {
             generations: Generations::default(),
             sent_settings: None,
         };
-        term.tasks.spawn(boxed(task.run(request.into_inner())));
+        let span = tracing::debug_span!("session", node = task.node, address = %task.remote_ip);
+        term.tasks.spawn(boxed(task.run(request.into_inner()).instrument(span)));
         let (queued, next) = (ReceiverStream::new(queued), ReceiverStream::new(next));
         let outgoing = futures_util::stream::select(queued, next);
         Ok(Response::new(outgoing.boxed()))
@@ -269,6 +271,7 @@ impl SessionTask {
     async fn run(mut self, mut incoming: Streaming<AgentMessage>) {
         let ended = match self.handshake(&mut incoming).await {
             Ok(()) => {
+                tracing::debug!(node = self.node, daemon = self.is_of_daemon(), "session started");
                 self.context.sessions.insert(&self.node, self.session.clone());
                 self.context.publisher.session_started(&self.node);
                 let ended = self.serve(&mut incoming).await;
@@ -549,6 +552,13 @@ impl SessionTask {
                 let task = &reported.task_id;
                 Status::invalid_argument(format!("cannot read the status of task {task}: {e}"))
             })?;
+            tracing::debug!(
+                task = reported.task_id,
+                node = self.node,
+                state = ?status.state,
+                cause = ?status.cause,
+                "a node reported a task's state"
+            );
             let report = Report { node: self.node.clone(), task: reported.task_id, status };
             self.keep_alive(self.context.statuses.send(report)).await.map_err(|_| stopping())?;
         }
@@ -622,6 +632,12 @@ impl SessionTask {
         }
         delta.generation = self.generations.generation_of(delta.generation);
         delta.base = delta.base.map(|base| self.generations.generation_of(base));
+        tracing::debug!(
+            node = self.node,
+            generation = delta.generation,
+            base = delta.base,
+            "sending an assignment"
+        );
         self.unsent = messages(&delta).map_err(|e| {
             tracing::error!(self.node, error = %chain(&e), "cannot write the assignment");
             Status::internal("the assignment cannot be written")

@@ -86,6 +86,7 @@ impl Mover {
 
     async fn open(&self, one: &VolumeMove) -> Result<Vec<Transfer>, Status> {
         let (store, from) = (&self.moves.store, &self.key.from);
+        tracing::debug!(volumes = ?one.volumes, from, to = one.to, "starting to move volumes");
         self.moves.mark(&one.volumes).await;
         let (mut source, addr) = self.moves.connect(from).await?;
         let (mut target, _) = self.moves.connect(&one.to).await?;
@@ -134,6 +135,7 @@ impl Mover {
             }
             earlier = earlier.saturating_add(*size);
         }
+        tracing::debug!(from = self.key.from, size = earlier, last, "finished a copy pass");
         Ok(())
     }
 
@@ -144,6 +146,7 @@ impl Mover {
 
 fn outcome_of(result: Result<(), Status>) -> Outcome {
     let Err(status) = result else { return Outcome::Done };
+    tracing::debug!(code = ?status.code(), reason = status.message(), "a step of a move failed");
     match status.code() {
         Code::FailedPrecondition => Outcome::Refused(status.message().to_owned()),
         Code::Unknown | Code::Internal | Code::Cancelled => {
