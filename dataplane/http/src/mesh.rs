@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 use tokio::task::JoinSet;
+use tracing::Instrument as _;
 
 /// Steps of this size visit all numbers below 100, and those of any range about evenly.
 const STRIDE: u8 = 61;
@@ -63,12 +64,9 @@ impl Visitors {
             Rc::new(Link { caller: caller.clone(), plan: plan.into(), ways, lot, has_left })
         });
         while connections.try_join_next().is_some() {}
-        connections.spawn_local(serving::serve_caller(
-            worker,
-            stream,
-            link.clone(),
-            (permit, seat),
-        ));
+        let span = tracing::debug_span!("connection", caller = caller.about.id);
+        let connection = serving::serve_caller(worker, stream, link.clone(), (permit, seat));
+        connections.spawn_local(connection.instrument(span));
     }
 
     pub(crate) fn forget(&self, serial: u32) {

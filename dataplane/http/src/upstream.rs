@@ -271,7 +271,6 @@ fn after_failure(
         lease.attempt.forget();
         return Some(status);
     }
-    tracing::debug!(server = %lease.peer.target, ?failure, "a request has failed");
     let is_refused = matches!(failure, Failure::Refused(_) | Failure::Superseded);
     if is_refused {
         lease.abandon_connection();
@@ -295,6 +294,12 @@ fn after_failure(
         } else {
             search.handle_ending(&lease, &head.method, ending)
         };
+    tracing::debug!(
+        address = lease.peer.target.to_string(),
+        reason = ?failure,
+        retrying = is_sent_again,
+        "a request has failed"
+    );
     (!is_sent_again).then(|| search.refuse(refusal, status))
 }
 

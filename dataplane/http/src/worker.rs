@@ -36,6 +36,7 @@ use tokio::{
     task::{spawn_local, yield_now},
 };
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 /// Time between two searches for connections to tasks that have been idle too long.
 const SWEEP: Duration = Duration::from_secs(10);
@@ -210,7 +211,8 @@ impl Worker {
         while let Some(order) = orders.recv().await {
             match order {
                 Order::Serve(stream, client, seat) => {
-                    spawn_local(serving::serve(self, stream, client, seat));
+                    let span = tracing::debug_span!("connection", %client, port = seat.1.port);
+                    spawn_local(serving::serve(self, stream, client, seat).instrument(span));
                 }
                 Order::ServeCaller(stream, number, permit, seat) => {
                     self.visitors.serve(self, stream, number, permit, seat);
@@ -325,6 +327,7 @@ impl Worker {
     }
 
     pub(crate) fn refuse(&self, refusal: Refusal) {
+        tracing::debug!(reason = ?refusal, "rejected a request or connection");
         self.refused.borrow_mut().count(refusal);
     }
 

@@ -206,9 +206,12 @@ fn route(
     }
     visit.is_secure |= secure.is_some();
     let entry_point = secure.unwrap_or(entry_point);
-    let index =
-        routes.matcher.http(&entry_point.name, visit.is_secure, &request).ok_or_else(not_found)?;
+    let Some(index) = routes.matcher.http(&entry_point.name, visit.is_secure, &request) else {
+        tracing::debug!(entry_point = entry_point.name, tls = visit.is_secure, "no route matches");
+        return Err(not_found());
+    };
     let router = &routes.routers[index];
+    tracing::debug!(router = router.names.0, closed = router.is_closed, "matched a route");
     if let Some((meter, _)) = &mut record.meter {
         *meter = worker.meter(index);
     }

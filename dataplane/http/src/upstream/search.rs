@@ -224,6 +224,14 @@ impl<'a> Search<'a> {
         self.attempts += 1;
         self.owed_attempt = None;
         let peer = &self.pool.peers[index];
+        tracing::debug!(
+            task = peer.target.is_task().then(|| peer.target.name()),
+            service = self.pool.plan.name,
+            address = peer.target.to_string(),
+            backends = self.pool.peers.len(),
+            attempt = self.attempts,
+            "chose a backend"
+        );
         if let Some(call) = &mut self.call {
             call.handle_attempt(peer.target.name());
         }
@@ -302,7 +310,10 @@ impl<'a> Search<'a> {
     pub(super) fn refuse(&self, refusal: Refusal, status: StatusCode) -> StatusCode {
         match self.source {
             Source::Outside(_) => self.worker.refuse(refusal),
-            Source::Caller(link, _) => link.caller.refused.count(refusal),
+            Source::Caller(link, _) => {
+                tracing::debug!(reason = ?refusal, "rejected a request or connection");
+                link.caller.refused.count(refusal);
+            }
         }
         status
     }
@@ -318,6 +329,11 @@ impl<'a> Search<'a> {
     pub(crate) fn handle_unreachable(&mut self, mut lease: Lease, error: &io::Error) {
         let now = self.worker.now();
         lease.attempt.handle_unreachable(now);
+        tracing::debug!(
+            address = lease.peer.target.to_string(),
+            reason = ?error.kind(),
+            "a backend is unreachable"
+        );
         // The statuses are Traefik's.
         self.failure = Some(match error.kind() {
             io::ErrorKind::TimedOut => StatusCode::GATEWAY_TIMEOUT,
@@ -357,6 +373,12 @@ impl<'a> Search<'a> {
             return false;
         }
         self.retried += 1;
+        tracing::debug!(
+            address = lease.peer.target.to_string(),
+            reason = ?ending,
+            retry = self.retried,
+            "retrying a request as the service's labels allow"
+        );
         self.owed_attempt = Some(SAME_TASK_PAUSE.mul_f32(0.5 + rand::random::<f32>()));
         self.tried.push(lease.peer.clone());
         true
