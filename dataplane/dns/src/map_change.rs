@@ -5,8 +5,8 @@ use std::{collections::HashMap, hash::Hash};
 /// New and changed entries, and the keys of removed ones.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct MapChange<K, V> {
-    set: Vec<(K, V)>,
-    removed: Vec<K>,
+    pub(crate) set: Vec<(K, V)>,
+    pub(crate) removed: Vec<K>,
 }
 
 impl<K: Eq + Hash + Clone, V: PartialEq + Clone> MapChange<K, V> {

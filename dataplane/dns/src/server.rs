@@ -142,6 +142,10 @@ impl NameServerState {
     pub fn set(&self, table: NameTable) {
         // Otherwise the answers in the kernel stay valid.
         if self.table.read().names != table {
+            if NameChange::is_logged() {
+                let change = self.table.read().names.change_to(&table);
+                change.log();
+            }
             // The old one is freed after the lock.
             let _old = std::mem::replace(&mut self.next_table().names, table);
         }
@@ -150,6 +154,7 @@ impl NameServerState {
     /// Changes some names, for containers and for clients outside.
     pub fn change(&self, names: NameChange, zone: ZoneChange) {
         if names != NameChange::default() {
+            names.log();
             self.next_table().names.apply(names);
         }
         self.zone.write().apply(zone);

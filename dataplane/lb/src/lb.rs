@@ -515,6 +515,12 @@ impl Lb {
         }
     }
 
+    /// The number of connections that this node has sent to a task, or `None` if it has no counter.
+    pub fn connections_to(&self, task: &str) -> Option<u64> {
+        let index = self.current.as_ref()?.stats.index(crate::id(task))?;
+        Some(self.maps.stats.read(index).connections)
+    }
+
     /// Reduces the last known load of other nodes' tasks. Call it every ten seconds. Then most of a
     /// load that no new connection confirms is gone after a minute.
     pub fn age_loads(&self) {

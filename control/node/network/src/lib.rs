@@ -15,6 +15,7 @@
 
 mod attachable;
 mod bans;
+mod change_log;
 mod direct;
 mod error;
 mod guests;

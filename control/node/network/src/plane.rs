@@ -43,6 +43,7 @@ pub(crate) use proxy::launch;
 
 use crate::{Bans, Configuration};
 use crate::{
+    change_log::ChangeLog,
     incremental::Index,
     input::Input,
     inspect::Flows,
@@ -121,6 +122,8 @@ pub struct Plane {
     /// The input of the load balancer's present table. `None` at first.
     applied_input: Mutex<Option<Input>>,
     index: Mutex<Index>,
+    /// Locked before `lb`.
+    change_log: Mutex<ChangeLog>,
     /// Ended tasks in the load balancer's present table.
     ended: watch::Sender<BTreeSet<String>>,
     /// Number of the last requested update, and of the last applied one.
@@ -272,6 +275,7 @@ impl Plane {
             }),
             applied_input: Mutex::default(),
             index: Mutex::default(),
+            change_log: Mutex::default(),
             ended: watch::Sender::default(),
             paths,
             edge,
@@ -518,6 +522,7 @@ impl Plane {
                         }
                     }
                     self.bans.remove_ended();
+                    self.log_first_connections();
                     self.confirm_next_hops().await;
                     if !self.desired.lock().unresponsive.is_empty() {
                         // By now a node may have been unresponsive for long enough to count as

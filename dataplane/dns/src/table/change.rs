@@ -5,6 +5,9 @@ use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
 
+/// A log line shows at most this many addresses of a record.
+const MAX_LOGGED_ADDRESSES: usize = 16;
+
 /// The difference between two name tables.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct NameChange {
@@ -22,6 +25,40 @@ struct NetworkChange {
     #[serde(default)]
     scoped: Option<MapChange<String, Entry>>,
     reverse: MapChange<IpAddr, String>,
+}
+
+impl NameChange {
+    /// Whether [`NameChange::log`] writes anything.
+    pub(crate) fn is_logged() -> bool {
+        tracing::enabled!(tracing::Level::DEBUG)
+    }
+
+    /// Logs each changed record at debug level.
+    pub(crate) fn log(&self) {
+        if !NameChange::is_logged() {
+            return;
+        }
+        for network in self.networks.values() {
+            for records in std::iter::once(&network.names).chain(&network.scoped) {
+                for (record, entry) in &records.set {
+                    let count = entry.addresses.len();
+                    tracing::debug!(
+                        record,
+                        network = network.name,
+                        addresses = ?&entry.addresses[..count.min(MAX_LOGGED_ADDRESSES)],
+                        count,
+                        "set a DNS record"
+                    );
+                }
+                for record in &records.removed {
+                    tracing::debug!(record, network = network.name, "removed a DNS record");
+                }
+            }
+        }
+        for id in &self.removed {
+            tracing::debug!(id, "removed a network's DNS records");
+        }
+    }
 }
 
 impl NameTable {

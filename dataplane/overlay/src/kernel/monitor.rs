@@ -241,6 +241,7 @@ impl Monitor {
             let used = std::mem::take(&mut peer.used_since_tick);
             let (requests, started) = peer.path.tick(used, now);
             if let Some(started) = started {
+                peer.path.report().log(addresses.peer);
                 peer.report = Some((peer.path.report(), started));
             }
             for request in requests {

@@ -7,7 +7,10 @@
 //! the path still carries it.
 
 use crate::peers::probe::MIN_LENGTH;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{
+    net::Ipv4Addr,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
 
 /// Short probes sent at each of the first ticks, and the number of these ticks.
 const PROBES_PER_TICK: u16 = 10;
@@ -46,6 +49,19 @@ pub struct PathReport {
     pub mtu: Option<u16>,
     /// By how much the peer's clock is ahead, seconds.
     pub clock_ahead: Option<f64>,
+}
+
+impl PathReport {
+    /// Logs the result for the peer with this overlay address.
+    pub(crate) fn log(&self, address: Ipv4Addr) {
+        tracing::debug!(
+            %address,
+            mtu = self.mtu,
+            loss = self.loss,
+            round_trip = ?self.round_trip,
+            "measured the path to a peer"
+        );
+    }
 }
 
 /// Probes one path.

@@ -164,7 +164,12 @@ impl PeerRecord {
     }
 
     pub(crate) fn set_endpoint(&self, endpoint: SocketAddr) {
-        self.latest.lock().endpoint = Some(endpoint);
+        let previous = self.latest.lock().endpoint.replace(endpoint);
+        if let Some(previous) = previous
+            && previous != endpoint
+        {
+            tracing::debug!(%endpoint, %previous, "a peer's endpoint changed");
+        }
     }
 
     pub(crate) fn endpoint(&self) -> Option<SocketAddr> {
@@ -181,7 +186,14 @@ impl PeerRecord {
     }
 
     pub(crate) fn set_lane(&self, state: LaneState) {
-        self.lane.lock().state = Some(state);
+        let previous = self.lane.lock().state.replace(state);
+        if previous != Some(state) {
+            tracing::debug!(
+                endpoint = ?self.endpoint(),
+                state = state.name(),
+                "the fast path to a peer changed"
+            );
+        }
     }
 
     pub(crate) fn lane_sent(&self, packets: u64, bytes: u64) {

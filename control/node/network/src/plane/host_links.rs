@@ -176,6 +176,14 @@ impl Plane {
                 "this host has lost the address by which the other nodes know it"
             );
         }
+        if desired.uplink_mtu != uplink.mtu {
+            tracing::debug!(
+                mtu = overlay_mtu(uplink.mtu),
+                uplink = uplink.ifname,
+                uplink_mtu = uplink.mtu,
+                "derived the overlay's MTU from the uplink"
+            );
+        }
         desired.node.masquerade = Some(masquerade);
         desired.node.gateways = gateways;
         desired.uplink = Some(uplink.ifname.clone());

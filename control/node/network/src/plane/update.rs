@@ -1,6 +1,6 @@
 //! One update of the data plane. It builds only the part of the tables that has changed, if it can.
 use super::{DesiredState, Plane};
-use crate::{incremental::Part, input::Input};
+use crate::{change_log::ChangeLog, incremental::Part, input::Input};
 use anyhow::{Context as _, Result};
 use shoal_dns::ServicePolicy;
 use std::sync::Arc;
@@ -78,16 +78,30 @@ impl Plane {
         Ok(self.net.apply(block_in_place(|| next.net_table())).await?)
     }
 
+    pub(super) fn log_first_connections(&self) {
+        self.change_log.lock().handle_tick(|task| self.lb.lock().as_ref()?.connections_to(task));
+    }
+
     /// Writes the load balancer's maps.
     fn balance(&self, next: Input, part: Option<&Part>) -> Result<()> {
-        self.with_lb(|lb| {
+        let whole = self.with_lb(|lb| {
             if let Some(Part { lb: [before, after], .. }) = part
                 && lb.apply_incremental(before, after)?.is_some()
             {
-                return Ok(());
+                return Ok(None);
             }
-            lb.apply(&next.lb_table()).map(drop)
+            let whole = next.lb_table();
+            lb.apply(&whole)?;
+            Ok(Some(whole))
         })?;
+        if ChangeLog::is_enabled() {
+            if let Some(Part { before, after, lb: [old, new], .. }) = part {
+                self.change_log.lock().handle_update(before, old, after, new);
+            } else if let Some(new) = &whole {
+                let before = self.applied_input.lock().clone().unwrap_or_default();
+                self.change_log.lock().handle_update(&before, &before.lb_table(), &next, new);
+            }
+        }
         // Only now the ended tasks cannot be chosen again.
         self.ended.send_modify(|ended| {
             match part {

@@ -7,7 +7,7 @@ fn at(network: &str, v4: [u8; 4]) -> NetAddresses {
     NetAddresses { network_id: network.into(), v4: v4.into(), v6: None, aliases: vec![] }
 }
 
-pub(super) fn task(id: &str, node: &str, serving: bool, host: u8) -> TableTask {
+pub(crate) fn task(id: &str, node: &str, serving: bool, host: u8) -> TableTask {
     TableTask {
         id: id.into(),
         name: format!("web.1.{id}"),
@@ -79,7 +79,7 @@ pub(crate) fn attached_endpoint() -> LocalEndpoint {
     }
 }
 
-pub(super) fn node() -> NodeLinks {
+pub(crate) fn node() -> NodeLinks {
     NodeLinks { node_id: "n1".into(), ..NodeLinks::default() }
 }
 

@@ -110,6 +110,7 @@ impl PeerSession {
         let Some(path) = &mut self.path else { return };
         let (requests, started) = path.tick(used, now);
         if let Some(started) = started {
+            path.report().log(addresses.peer);
             self.record.path_measured(path.report(), started);
         }
         for request in requests {
