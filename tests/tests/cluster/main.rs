@@ -14,6 +14,7 @@ mod compose;
 mod confined;
 mod control;
 mod databases;
+mod debug_logs;
 mod devices;
 mod direct;
 mod disk;
