@@ -32,20 +32,23 @@ const AFTERWARDS: Duration = Duration::from_secs(2);
 
 /// Requests to one address until the value is dropped.
 struct Requests {
+    pid: u32,
     target: SocketAddr,
     longest_gap: Arc<Mutex<Duration>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
+fn wait_for_answer(pid: u32, target: SocketAddr) {
+    let what = format!("an answer of {target}");
+    wait_for(&what, patiently(), || in_network_of(pid, || request(target))?).unwrap();
+}
+
 impl Requests {
     /// Sends the requests from the network namespace of a process. Returns after the first answer.
     fn start(pid: u32, ip: IpAddr) -> Requests {
         let target = SocketAddr::new(ip, PORT);
-        wait_for(&format!("an answer of {target}"), patiently(), || {
-            in_network_of(pid, || request(target))?
-        })
-        .unwrap();
+        wait_for_answer(pid, target);
         let longest_gap = Arc::new(Mutex::new(Duration::ZERO));
         let stop = Arc::new(AtomicBool::new(false));
         let (longest, ended) = (Arc::clone(&longest_gap), Arc::clone(&stop));
@@ -64,7 +67,7 @@ impl Requests {
             }
         };
         let thread = thread::spawn(move || in_network_of(pid, requests).unwrap());
-        Requests { target, longest_gap, stop, thread: Some(thread) }
+        Requests { pid, target, longest_gap, stop, thread: Some(thread) }
     }
 
     /// Returns the longest time for which requests have failed since the last call.
@@ -116,6 +119,7 @@ fn published_ports_and_names_work_while_their_nodes_join_and_leave_a_swarm() {
         act().unwrap();
         thread::sleep(AFTERWARDS);
         for requests in &requests {
+            wait_for_answer(requests.pid, requests.target);
             let (target, gap) = (requests.target, requests.longest_gap());
             eprintln!("{change}: {target} gave no answer for {gap:?}");
             timing::at_most(gap, MAX_GAP, &format!("{change}: the outage of {target}"));
