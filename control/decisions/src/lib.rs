@@ -1,4 +1,6 @@
-//! Decisions of the manager, as pure functions of the cluster's state.
+//! Makes the cluster's decisions, such as which tasks exist and where they run, as pure functions.
+//! The leader is its main caller, and nodes, the API server and the simulator use the same rules.
+//! It must not do I/O, read a clock or start a thread.
 //!
 //! Each core reads a [`shoal_model::State`] and returns changes. The manager proposes them to the
 //! store, and calls the core again with the new state until it returns none. No core has a clock, a

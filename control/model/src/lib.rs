@@ -1,6 +1,8 @@
-//! Cluster objects, the in-memory state that they form, its changes, and the assignments of nodes.
+//! Defines the cluster's objects, the state that they form, its changes and the nodes' assignments.
+//! Nearly every crate in `control/` uses these types. It must not do I/O, read a clock or start a
+//! thread.
 //!
-//! Pure data: no clock, no I/O, no threads. Specifications from users are kept in the types of
+//! Specifications from users are kept in the types of
 //! Docker's Engine API ([`docker`]), so that `inspect` returns what was requested. Everything that
 //! the cluster derives has its own types here.
 

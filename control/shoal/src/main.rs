@@ -1,4 +1,6 @@
-//! The `shoal` binary: the daemon, the processes it starts, and the command line.
+//! Builds the `shoal` binary, which is the daemon, its helper processes and the command line. Users
+//! and systemd run it, and the daemon runs it again for each helper. It must not start a thread
+//! before it knows its mode, because a shim has to fork with only one.
 //!
 //! Tokio tasks of the daemon, besides those of the crates that it composes:
 //!

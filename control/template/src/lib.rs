@@ -1,4 +1,6 @@
-//! Go's `text/template`, as Docker has it for services, secrets, configs, logs and `--format`.
+//! Interprets Go's `text/template`, as Docker uses it for services, secrets, configs, log tags and
+//! `--format`. Managers, nodes and the command line all call it. It must not do I/O, do unlimited
+//! work, or quote a secret in an error.
 //!
 //! A service's environment variables, host name and mounts are templates with the [`Context`] of a
 //! task ([`expand`]). Secrets and configs with a templating driver also have [`Sources`]

@@ -1,4 +1,6 @@
-//! Tokens, and what their roles allow. Pure.
+//! Defines API tokens and decides what each role may do. The API server calls it to check requests,
+//! and the leader calls it to manage tokens. It must not do I/O, or allow anything that its lists
+//! do not name.
 //!
 //! The checks are lists of what is allowed: [`FIELDS`] for the fields of specifications, and
 //! [`label_class`] for labels. Whatever they do not name is refused. The API has such a list of routes.

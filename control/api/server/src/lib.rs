@@ -1,5 +1,6 @@
-//! The Docker Engine API (1.24 to 1.51) of one node, over HTTP/1.1 and HTTP/2 on unix and TCP
-//! sockets.
+//! Serves the Docker Engine API (1.24 to 1.51), Shoal's own routes and the web UI over HTTP. The
+//! daemon starts it on every node. It must not write the cluster's state directly: every change is
+//! a call to a manager.
 //!
 //! Three layers: [`serve()`] accepts connections and owns one task per connection; `routes` has one
 //! file per kind of object, each handler turning a request into a call on [`Swarm`], the image

@@ -1,5 +1,6 @@
-//! Decides what each bind mount of a stack becomes in a cluster. Pure, apart from the [`Project`]
-//! that the caller provides.
+//! Decides what each bind mount of a stack becomes in a cluster. `shoal stack deploy` calls it, and
+//! the API server shares its request types. It must not do I/O, except through the [`Project`] that
+//! the caller provides.
 //!
 //! The client sends a [`SurveyRequest`], and gives the manager's [`Survey`] to [`plan`]. A dry run
 //! prints the [`Plan`], and a deployment carries it out.

@@ -1,4 +1,6 @@
-//! Docker's commands over the Engine API, with the same words, flags and tables as `docker`.
+//! Implements the command line: Docker's commands with the same flags and output, and Shoal's own.
+//! The `shoal` binary calls it for every client command. It must not depend on the daemon's code,
+//! because it also runs on laptops.
 //!
 //! The client is our own, over hyper, instead of bollard: `inspect` prints the daemon's answer
 //! unchanged, and every parameter of the API can be set.

@@ -1,4 +1,5 @@
-//! Stack files, as Swarm and Compose take them. Pure, apart from the files that the caller reads.
+//! Converts Swarm and Compose files into API requests. The command line calls it to deploy and
+//! print stacks. It must not contact a daemon or open files, which the caller reads for it.
 //!
 //! [`load`] merges the files, [`select`] applies profiles, and [`convert`] gives the [`Stack`].
 //!

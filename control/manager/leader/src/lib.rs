@@ -1,5 +1,6 @@
-//! The manager of a cluster. It runs the pure functions of `shoal-decisions` on the replicated state,
-//! and does all I/O for them.
+//! Runs a manager, which applies `shoal-decisions` to the replicated state and sends nodes their
+//! assignments. The daemon starts it on every node with the manager role. It must not run
+//! containers, or make decisions unless it is the Raft leader.
 //!
 //! [`Manager`] holds the replicated store and serves gRPC to the nodes and the other managers. It
 //! runs three tokio tasks: the server, one that watches the leadership, and one for alerts.

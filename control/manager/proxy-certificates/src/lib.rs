@@ -1,5 +1,6 @@
-//! Certificates of the HTTP proxy: ordered by ACME, signed by a CA of the cluster's, or taken from
-//! secrets. `docs/design/certificates.md` has the rules.
+//! Gets the HTTP proxy's certificates from an ACME server, the cluster's own CA or secrets
+//! (`docs/design/proxy.md`). The leader runs it. It must not act on a step of an order before that
+//! step is stored, so that the next leader can continue.
 //!
 //! All state is in [`Records`], which the cluster stores. The leader calls [`run`], which keeps a
 //! tokio task for each open order and one for look-ups; they end when it is dropped. Pure are the

@@ -1,5 +1,6 @@
-//! The cluster's replicated store: a Raft log (openraft) on disk (redb), and the state in memory
-//! that the log's entries form ([`shoal_model::State`]).
+//! Replicates the cluster's state ([`shoal_model::State`]) in a Raft log (openraft) on disk (redb).
+//! Each manager opens one store and proposes changes to it. It must not acknowledge a change before
+//! a majority of the managers have it on disk.
 //!
 //! A proposal is a list of changes that is applied whole or not at all. It is acknowledged once it
 //! is on the disks of a majority and applied on this manager. Proposals that wait at the same time

@@ -1,7 +1,6 @@
-//! The node's agent. It keeps a session with the leading manager, from which it receives the node's
-//! assignment. It runs the assigned tasks, attaches their containers to networks, and reports the
-//! tasks' states. It passes the assignment's table to the node's data plane, which is in
-//! `shoal_network`.
+//! Keeps the node's session with the leader, runs the assigned tasks and passes the network table
+//! to `shoal_network`. The daemon starts it on every cluster member, including managers. It must
+//! not decide which tasks run, or stop them because the leader is unreachable.
 //!
 //! **Tasks.** [`Agent`] owns the session, the dispatcher of assignments with one runner for each
 //! task, the monitor of the node's health, its inventory, and the loops of the cluster's data plane.

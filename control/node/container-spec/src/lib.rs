@@ -1,9 +1,11 @@
-//! Checks Docker's types, and converts them to the parts of a container's specification.
+//! Validates Docker's types and converts them into parts of a container's specification. The leader
+//! calls the checks, and the agent and `shoal-standalone` call the conversions. It must not apply
+//! new checks while converting, or a stored service could fail after an upgrade.
 //!
 //! A task and a single container have different life cycles and different requests, but the same
 //! mounts, health checks, limits, logs and files in `/etc`. Each of these is read here, once, for
 //! the manager, the agent and single containers. The interpreter of templates is the crate
-//! `shoal-template`, in `template/`.
+//! `shoal-template`.
 //!
 //! All is pure but [`expand_log_tag`], which asks the runtime for the container's image. The crate
 //! runs no tokio task.

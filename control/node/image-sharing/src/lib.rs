@@ -1,10 +1,12 @@
-//! Images between nodes: an image on one node of the cluster is available to every other node.
+//! Copies images between nodes, so that a cluster needs no registry. The agent and the API server
+//! call it when their node lacks an image. It must not use content from another node before it has
+//! verified the digests.
 //!
 //! [`Exchange`] is a node's part. It reports the node's images to the leader ([`Exchange::share`]),
 //! serves their layers to other nodes ([`Exchange::service`], over separate connections at the
 //! control port), and fetches images that a task needs ([`Exchange::provide`]): from a node that
 //! the leader names, else from the registry. The leader decides which node gets an image from which
-//! (`cores/src/images.rs`); it does not transfer images itself.
+//! (`control/decisions/src/images.rs`); it does not transfer images itself.
 //!
 //! Received content is checked before it is used: the configuration against the image's id, each
 //! layer against its diff id, and a name with a digest against the manifests that lead from the

@@ -1,4 +1,6 @@
-//! A node's networks, endpoints, tables and ports, for tasks and single containers alike.
+//! Sets up a node's networks, container interfaces, load balancer tables and published ports. The
+//! agent calls it for tasks, and `shoal-standalone` for standalone containers. It must not depend
+//! on either of them, or remove anything when the daemon exits.
 //!
 //! [`NodePlane`] has the node's present data plane, with or without a cluster. Each [`Plane`]
 //! creates the containers' namespaces and veth pairs, and applies the leader's table and its own

@@ -1,4 +1,5 @@
-//! Single containers: those that clients create, and not the cluster's tasks.
+//! Manages standalone containers, which clients create with `docker run` or Docker Compose. The API
+//! server calls it. It must not depend on the agent, because it also works without a cluster.
 //!
 //! [`Standalone`] does what Docker does with them, between the container runtime and the API: names,
 //! restart policies, links, published ports. The runtime executes containers, and `shoal_network`

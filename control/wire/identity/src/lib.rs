@@ -1,4 +1,6 @@
-//! Node identity: the cluster's root CA, node certificates, join tokens, and TLS between nodes.
+//! Provides the cluster's root CA, node certificates, join tokens and mutual TLS. Every gRPC client
+//! and server between nodes uses it. It must not allow a method that its table of callers does not
+//! list.
 //!
 //! A cluster has one root certificate, or two during a rotation. A join token carries the root's
 //! digest, so that a new node trusts only this root from its first connection on. A node's

@@ -1,4 +1,6 @@
-//! A node's server for other nodes, at its control port.
+//! Serves the gRPC services that every node offers at its control port. The agent runs the server,
+//! and managers and other nodes use its client functions. It must not depend on the crates whose
+//! services it hosts.
 //!
 //! [`PeerServer`] has the list of gRPC services that every node serves, whatever its role is. The
 //! daemon composes the list. A new service needs an entry there, and its callers in

@@ -1,4 +1,6 @@
-//! Packs the rows of a session: what the node has got before is sent as a number. Pure.
+//! Compresses a session's rows by replacing what the node has already received with a number. The
+//! leader packs, and the agent unpacks. It must not do I/O, or cache secrets, configs or
+//! credentials.
 //!
 //! A node gets a peer again on each network that they share, and a task again with each change. A
 //! general compressor would need a window of a megabyte for each session to find those. Here the node

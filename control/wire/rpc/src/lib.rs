@@ -1,4 +1,6 @@
-//! gRPC messages and services between nodes; `proto/shoal.proto` documents them.
+//! Contains the gRPC messages and services between nodes, generated from `proto/shoal.proto`.
+//! Managers and nodes use it on both ends of each call. It must not change in a way that nodes of
+//! the previous release cannot read.
 #![allow(missing_docs, reason = "generated types, documented in shoal.proto")]
 #![allow(
     clippy::all,
