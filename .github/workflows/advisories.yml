@@ -1,4 +1,4 @@
-# An advisory can appear without any change here, so this also runs each day: docs/releases.md.
+# An advisory can appear without any change here, so this also runs each day: docs/contributing/releases.md.
 name: Advisories
 
 on:

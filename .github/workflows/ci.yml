@@ -1,4 +1,4 @@
-# Calls the commands that developers call: docs/contributing.md.
+# Calls the commands that developers call: docs/contributing/README.md.
 name: CI
 
 on:

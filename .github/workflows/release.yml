@@ -1,4 +1,4 @@
-# A tag is checked and published. A run by hand is a trial that only keeps the files: docs/releases.md.
+# A tag is checked and published. A run by hand is a trial that only keeps the files: docs/contributing/releases.md.
 name: Release
 
 on:

@@ -25,7 +25,7 @@ fn check(deny: impl Fn(&[&str]) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let failed: Vec<&str> = MANIFESTS.into_iter().filter(fails).collect();
     ensure!(
         failed.is_empty(),
-        "the check of {} failed; docs/releases.md says what to do about an advisory",
+        "the check of {} failed; docs/contributing/releases.md says what to do about an advisory",
         failed.join(" and ")
     );
     Ok(())

@@ -1,4 +1,4 @@
-//! Builds the fuzz targets with counters for their coverage, and runs them: `docs/design/fuzzing.md`.
+//! Builds the fuzz targets with counters for their coverage, and runs them: `docs/contributing/fault-testing.md`.
 
 use crate::{
     cargo::{self, Incremental},

@@ -5,7 +5,7 @@
 //! fits on no node delays the others. Each task gets the best node that its [`Filters`] accept: by
 //! the spread preferences, then by [`Rank`]. But the current copy of a volume decides before all
 //! that ([`Volumes`]). The scheduler does not check all nodes for each task; see
-//! `docs/design/scheduler.md`.
+//! `docs/design/orchestration.md`.
 //!
 //! Within one call tasks are only added to nodes. So a refusal stays a refusal, and ranks only get
 //! worse. All orders here depend on that: an entry is a lower bound, and is corrected when it comes

@@ -1,4 +1,4 @@
-//! Standby copies of volumes, and takeovers. `docs/design/standby.md` says why two writers never run.
+//! Standby copies of volumes, and takeovers. `docs/design/volumes.md` says why two writers never run.
 //!
 //! ```text
 //!             the writer is silent           all leases have ended        the copy is a volume

@@ -1,4 +1,4 @@
-//! Judges the steps of updates by the attempts that the proxies report (`docs/design/verdict.md`).
+//! Judges the steps of updates by the attempts that the proxies report (`docs/design/orchestration.md`).
 //!
 //! ```text
 //! update begins ─▶ opened ─▶ the updater replaces slots ─▶ step ─┬─ no worse ────────────────┬─▶ next step

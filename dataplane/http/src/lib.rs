@@ -3,7 +3,7 @@
 //! The main thread of the process accepts connections, obeys the daemon and checks servers' health.
 //! It gives each connection to one of the workers. These are threads with a runtime, connections to
 //! tasks and counters of their own. One more thread writes the access log. See
-//! `docs/design/proxy.md`, and `docs/design/requests.md` for the process that serves the requests between
+//! `docs/design/proxy.md`, which also covers the process that serves the requests between
 //! services.
 #[cfg(test)]
 mod assumptions;

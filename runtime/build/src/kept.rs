@@ -1,7 +1,7 @@
 //! The files of earlier contexts, which a client need not send again. All of it blocks.
 //!
 //! The client sends an empty file in the place of each one that the node has. The archive also has a list
-//! of the files that are to be filled or kept, as docs/design/builder.md describes it. A kept file is named
+//! of the files that are to be filled or kept, as docs/design/runtime.md describes it. A kept file is named
 //! by its SHA-256 and checked when it is used, so it needs no sync.
 
 use crate::{

@@ -1,4 +1,4 @@
-//! Fuzz targets for Shoal's own parsers: `docs/design/fuzzing.md`.
+//! Fuzz targets for Shoal's own parsers: `docs/contributing/fault-testing.md`.
 //!
 //! Every build replays inputs. That of `cargo xtask fuzz` also searches for new ones, with libFuzzer.
 #![expect(clippy::unwrap_used, reason = "a target reports a failure by panicking")]

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 /// Lines of the story that a report ends with.
 const STORY: usize = 80;
 
-/// What must hold. The rules are those of `docs/design/store.md`.
+/// What must hold. The rules are those of `docs/contributing/fault-testing.md`.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
 pub enum Rule {
     /// All managers apply the same entries in the same order.

@@ -3,7 +3,7 @@
 //! happen and when. Clients on other hosts write and read meanwhile.
 //!
 //! The store's source is compiled a second time for this (`store/`). There the simulation provides
-//! random numbers, time of day and disks, and bugs can be switched on. See `docs/design/store.md`.
+//! random numbers, time of day and disks, and bugs can be switched on. See `docs/contributing/fault-testing.md`.
 //!
 //! The crate spawns no tasks outside a simulation; each simulation is one thread of one process.
 

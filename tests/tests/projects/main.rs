@@ -1,5 +1,5 @@
 //! A differential test of Compose projects: Docker Compose on one node against `shoal stack deploy`
-//! on three. `cargo xtask projects` runs it on any folder; see `docs/design/testing.md`.
+//! on three. `cargo xtask projects` runs it on any folder; see `docs/contributing/testing.md`.
 
 mod deployment;
 mod hosts;

@@ -1,5 +1,5 @@
 //! Real daemons under a seeded mix of an operator's actions and of faults, while clients record a
-//! history that pure checks judge. `cargo xtask soak` runs it; see `docs/design/soak.md`.
+//! history that pure checks judge. `cargo xtask soak` runs it; see `docs/contributing/fault-testing.md`.
 
 mod actions;
 mod checks;

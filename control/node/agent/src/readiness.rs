@@ -1,4 +1,4 @@
-//! Whether a task can serve, and how long that is waited for (`docs/design/tasks.md`). Pure.
+//! Whether a task can serve, and how long that is waited for (`docs/design/orchestration.md`). Pure.
 use shoal_model::Expectation;
 use shoal_routes::TaskPort;
 use std::{

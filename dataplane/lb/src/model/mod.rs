@@ -3,7 +3,7 @@
 //!
 //! Tests give the same packets and tables to the programs and to the model, and compare the
 //! results. So a mistake in either is found, and the model's explanations are true (see
-//! `docs/design/packet-model.md`).
+//! `docs/design/loadbalancer.md`).
 //!
 //! | in | out |
 //! |---|---|

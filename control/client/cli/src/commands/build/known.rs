@@ -1,5 +1,5 @@
 //! Leaves out of a context the files that the daemon has kept from the last build of that directory.
-//! docs/design/builder.md has the protocol.
+//! docs/design/runtime.md has the protocol.
 use crate::{
     client::Client,
     commands::upload,
