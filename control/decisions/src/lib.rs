@@ -16,6 +16,7 @@ mod allocator;
 mod assignment;
 pub mod backups;
 mod budget;
+pub mod calls;
 mod constraints;
 pub mod copies;
 mod dependencies;

@@ -9,7 +9,6 @@ mod networks;
 mod nodes;
 mod paths;
 mod rehearsal;
-mod revision;
 pub(crate) mod root;
 mod services;
 mod status;

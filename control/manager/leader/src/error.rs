@@ -1,8 +1,10 @@
 //! Errors at the start of a manager, and errors of the control API.
 pub(crate) use shoal_common::chain;
+pub(crate) use shoal_decisions::calls::{invalid, not_found, out_of_sequence, refuse};
 
+use shoal_decisions::calls::apply_error;
 use shoal_identity::IdentityError;
-use shoal_model::{ApplyError, ControlError, ErrorKind, ObjectKind};
+use shoal_model::{ControlError, ErrorKind};
 use shoal_store::{BackupError, KeyError, StoreError};
 use std::{io::ErrorKind as ErrorKindOfIo, net::SocketAddr};
 use tonic::{Code, Status};
@@ -109,56 +111,10 @@ impl From<ManagerError> for ControlError {
     }
 }
 
-/// An error in the form that SwarmKit's errors have in Docker: `rpc error: code = … desc = …`.
-pub(crate) fn refuse(kind: ErrorKind, text: impl std::fmt::Display) -> ControlError {
-    let code = match kind {
-        ErrorKind::InvalidArgument => "InvalidArgument",
-        ErrorKind::FailedPrecondition => "FailedPrecondition",
-        ErrorKind::NotFound => "NotFound",
-        ErrorKind::AlreadyExists => "AlreadyExists",
-        ErrorKind::Unavailable => "Unavailable",
-        ErrorKind::Unconfirmed => "Aborted",
-        ErrorKind::PermissionDenied => "PermissionDenied",
-        ErrorKind::Unauthenticated => "Unauthenticated",
-        ErrorKind::Unimplemented => "Unimplemented",
-        ErrorKind::Unknown => "Unknown",
-    };
-    ControlError::new(kind, format!("rpc error: code = {code} desc = {text}"))
-}
-
-/// The request is invalid.
-pub(crate) fn invalid(text: impl std::fmt::Display) -> ControlError {
-    refuse(ErrorKind::InvalidArgument, text)
-}
-
-/// The object does not exist. Docker's daemon looks up objects itself, so its text has no gRPC
-/// code.
-pub(crate) fn not_found(kind: ObjectKind, id: &str) -> ControlError {
-    ControlError::new(ErrorKind::NotFound, format!("{} {id} not found", kind.as_str()))
-}
-
-/// The object has changed since the user read it.
-pub(crate) fn out_of_sequence() -> ControlError {
-    refuse(ErrorKind::Unknown, shoal_model::OUT_OF_SEQUENCE)
-}
-
 /// Converts an error of the store for the user.
 pub(crate) fn from_store(error: StoreError) -> ControlError {
     match error {
-        StoreError::Refused(ApplyError::OutOfSequence { .. }) => out_of_sequence(),
-        StoreError::Refused(taken @ ApplyError::NameTaken { .. }) => {
-            let text = format!("name conflicts with an existing object: {taken}");
-            refuse(ErrorKind::AlreadyExists, text)
-        }
-        StoreError::Refused(present @ ApplyError::IngressPresent { .. }) => {
-            refuse(ErrorKind::AlreadyExists, present)
-        }
-        StoreError::Refused(taken @ ApplyError::SubnetTaken { .. }) => {
-            refuse(ErrorKind::FailedPrecondition, taken)
-        }
-        StoreError::Refused(used @ (ApplyError::InUse { .. } | ApplyError::Missing { .. })) => {
-            invalid(used)
-        }
+        StoreError::Refused(rejected) => apply_error(rejected),
         StoreError::Format(_) => {
             ControlError::new(ErrorKind::FailedPrecondition, error.to_string())
         }

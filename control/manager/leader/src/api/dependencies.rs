@@ -1,16 +1,13 @@
 //! Creates, changes and removes secrets and configs.
 use crate::{
     Manager, clock,
-    error::{from_store, invalid, not_found, out_of_sequence, refuse},
+    error::{from_store, invalid},
 };
 use shoal_common::boxed;
-use shoal_decisions::{
-    DependencyError, check_dependency_unneeded, dependency_object, new_dependency, relabel,
-};
+use shoal_decisions::{DependencyError, calls, check_dependency_unneeded};
 use shoal_identity::id;
 use shoal_model::{ApplyError, Change, ControlError, DependencyKind, DependencySpec, ObjectKind};
 use shoal_store::StoreError;
-use std::sync::Arc;
 
 impl Manager {
     /// Creates a secret or a config, and returns its id.
@@ -21,15 +18,14 @@ impl Manager {
         spec: DependencySpec,
     ) -> Result<String, ControlError> {
         let name = spec.name.clone();
-        let new = self.store().read(|state| new_dependency(state, kind, id::new(), spec));
-        let new = new.map_err(|refusal| refused(&refusal))?;
-        let id = new.id.clone();
-        let change = Change::Put(dependency_object(kind, Arc::new(new)));
-        match self.store().propose(vec![change]).await {
+        let id = id::new();
+        let changes =
+            self.store().read(|state| calls::create_dependency(state, kind, id.clone(), spec))?;
+        match self.store().propose(changes).await {
             Ok(_) => Ok(id),
             // Another one with this name was made at the same moment.
             Err(StoreError::Refused(ApplyError::NameTaken { .. })) => {
-                Err(refused(&DependencyError::Taken { kind, name }))
+                Err(calls::dependency_error(DependencyError::Taken { kind, name }))
             }
             Err(error) => Err(from_store(error)),
         }
@@ -44,16 +40,9 @@ impl Manager {
         version: u64,
         spec: DependencySpec,
     ) -> Result<(), ControlError> {
-        let new = self.store().read(|state| {
-            let present = state.dependencies(kind).get(id);
-            let present = present.ok_or_else(|| not_found(ObjectKind::from(kind), id))?;
-            if present.meta.version != version {
-                return Err(out_of_sequence());
-            }
-            relabel(present, spec).map_err(|refusal| refused(&refusal))
-        })?;
-        let change = Change::Put(dependency_object(kind, Arc::new(new)));
-        self.store().propose(vec![change]).await.map_err(from_store).map(drop)
+        let changes =
+            self.store().read(|state| calls::update_dependency(state, kind, id, version, spec))?;
+        self.store().propose(changes).await.map_err(from_store).map(drop)
     }
 
     /// Removes a secret or a config, unless a service refers to it or needs it for a rollback.
@@ -65,7 +54,7 @@ impl Manager {
     ) -> Result<(), ControlError> {
         let kind_of = ObjectKind::from(kind);
         self.store().read(|state| {
-            let present = state.dependencies(kind).get(id).ok_or_else(|| not_found(kind_of, id))?;
+            let present = calls::find_dependency(state, kind, id)?;
             crate::http::check_unused(state, present, kind)?;
             // The store checks this again. But an update that comes in between would make a
             // reference one of the previous specification, which the store does not know.
@@ -75,9 +64,4 @@ impl Manager {
         let change = Change::Delete(kind_of, id.to_owned());
         self.store().propose(vec![change]).await.map_err(from_store).map(drop)
     }
-}
-
-/// Converts a core's refusal into an error for the user.
-pub(crate) fn refused(refusal: &DependencyError) -> ControlError {
-    refuse(refusal.kind(), refusal)
 }

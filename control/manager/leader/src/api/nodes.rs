@@ -1,16 +1,13 @@
 //! Changes and removes nodes.
 use crate::{
-    Manager, clock,
-    cluster::node_validity,
-    edit,
-    error::{from_store, not_found, out_of_sequence, refuse},
+    Manager, clock, cluster::node_validity, edit, error::from_store,
     leader::format::check_promotion,
 };
 use shoal_common::boxed;
+use shoal_decisions::calls;
 use shoal_model::{
-    Availability, Change, ControlError, ErrorKind, NodeState, Object, ObjectKind, Role, State,
-    Timestamp,
-    docker::{self, NodeSpecAvailabilityEnum as AskedAvailability, NodeSpecRoleEnum as AskedRole},
+    Change, ControlError, Object, ObjectKind, Role, State, Timestamp,
+    docker::{self, NodeSpecRoleEnum as AskedRole},
 };
 use std::time::Duration;
 
@@ -41,43 +38,19 @@ impl Manager {
             true => Some(self.0.demoting.lock().await),
             false => None,
         };
-        let node = self.store().read(|state| {
-            let present = state.nodes.get(id).ok_or_else(|| not_found(ObjectKind::Node, id))?;
-            if present.meta.version != version {
-                return Err(out_of_sequence());
+        let changes = self.store().read(|state| {
+            let changes = calls::update_node(state, id, version, &spec)?;
+            if spec.role == Some(AskedRole::MANAGER)
+                && let Some(present) = state.nodes.get(id)
+            {
+                check_promotion(state, present)?;
             }
-            let mut node = present.clone();
-            node.role = match (spec.role, present.role) {
-                // Without any manager, none of the demotions can be completed.
-                (Some(AskedRole::MANAGER), Role::Worker)
-                    if present.manager_addr.is_some()
-                        && state.managers().any(|node| node.role == Role::Manager) =>
-                {
-                    let text = format!("node {id} is being demoted; try again when it is a worker");
-                    return Err(refuse(ErrorKind::FailedPrecondition, text));
-                }
-                (Some(AskedRole::MANAGER), _) => {
-                    check_promotion(state, present)?;
-                    Role::Manager
-                }
-                (Some(AskedRole::WORKER), _) => Role::Worker,
-                (None | Some(AskedRole::EMPTY), role) => role,
-            };
-            node.availability = match spec.availability {
-                None | Some(AskedAvailability::EMPTY) => present.availability,
-                Some(AskedAvailability::ACTIVE) => Availability::Active,
-                Some(AskedAvailability::PAUSE) => Availability::Pause,
-                Some(AskedAvailability::DRAIN) => Availability::Drain,
-            };
-            node.name = spec.name.clone().unwrap_or_default();
-            node.labels = spec.labels.clone().unwrap_or_default().into_iter().collect();
-            Ok(node)
+            Ok::<_, ControlError>(changes)
         })?;
         if demoted {
             self.check_quorum_without(id)?;
         }
-        let change = Change::Put(Object::Node(Box::new(node)));
-        self.store().propose(vec![change]).await.map_err(from_store).map(drop)
+        self.store().propose(changes).await.map_err(from_store).map(drop)
     }
 
     /// Removes a node from the cluster. A ready node is removed only with `force`. All managers
@@ -92,22 +65,7 @@ impl Manager {
         let demotion =
             async { while self.store().read(is_demoted) && changes.changed().await.is_ok() {} };
         let _ = tokio::time::timeout(DEMOTION_TIME, demotion).await;
-        self.store().read(|state| {
-            let node = state.nodes.get(id).ok_or_else(|| not_found(ObjectKind::Node, id))?;
-            if node.role == Role::Manager || node.manager_addr.is_some() {
-                let text = format!(
-                    "node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"
-                );
-                return Err(refuse(ErrorKind::FailedPrecondition, text));
-            }
-            // A node in any other state may be removed, for example `unknown` after a change of the
-            // leader. This is SwarmKit's rule, with its text.
-            if node.status.state == NodeState::Ready && !force {
-                let text = format!("node {id} is not down and can't be removed");
-                return Err(refuse(ErrorKind::FailedPrecondition, text));
-            }
-            Ok(())
-        })?;
+        self.store().read(|state| calls::check_node_removal(state, id, force))?;
         // The node's session notices the removal and ends with that reason.
         let removed = edit::change(self.store(), |state| {
             let node = state.nodes.get(id)?;

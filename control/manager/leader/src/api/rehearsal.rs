@@ -1,14 +1,9 @@
 //! Tries users' changes on a copy of the state, with the leader's checks. Any manager can do that.
-use super::{dependencies::refused, networks::new_network, validate};
-use crate::{
-    Manager, clock,
-    error::{from_store, invalid},
-    leader::format::migrates_for,
-};
-use shoal_decisions::{allocate, dependency_object, new_dependency};
+use super::{networks::new_network, validate};
+use crate::{Manager, clock, error::invalid, leader::format::migrates_for};
+use shoal_decisions::{allocate, calls};
 use shoal_identity::id;
 use shoal_model::{Change, ControlCall, ControlError, DataFormat, Object, ObjectKind, State};
-use shoal_store::StoreError;
 use std::sync::Arc;
 
 impl Manager {
@@ -20,10 +15,11 @@ impl Manager {
         }
         // The manager's own budget follows the versions of the real state.
         let budget = &Default::default();
-        let object = match call {
+        let changes = match call {
             ControlCall::CreateService { spec, auth } => {
                 let spec = super::services::admitted(*spec)?;
-                Object::Service(Arc::new(self.created(copy, budget, spec, auth)?))
+                let service = self.created(copy, budget, spec, auth)?;
+                vec![Change::Put(Object::Service(Arc::new(service)))]
             }
             ControlCall::UpdateService { id, version, spec, rollback: false, auth } => {
                 validate::service(&spec)?;
@@ -31,27 +27,25 @@ impl Manager {
                 // A client may wait for this update before the next call. Its old ports are then free.
                 service.previous_spec = None;
                 apply(copy, vec![Change::Put(Object::Service(Arc::new(service)))])?;
-                let allocated = allocate(copy, clock::now());
-                return apply(copy, allocated);
+                allocate(copy, clock::now())
             }
             ControlCall::RemoveService { id } => {
-                return apply(copy, vec![Change::Delete(ObjectKind::Service, id)]);
+                vec![Change::Delete(ObjectKind::Service, id)]
             }
             ControlCall::CreateNetwork { request } => {
                 validate::network(&request)?;
-                Object::Network(Box::new(new_network(copy, &request)?))
+                new_network(copy, id::new(), &request)?
             }
             ControlCall::CreateDependency { kind, spec } => {
-                let new = new_dependency(copy, kind, id::new(), *spec).map_err(|e| refused(&e))?;
-                dependency_object(kind, Arc::new(new))
+                calls::create_dependency(copy, kind, id::new(), *spec)?
             }
             _ => return Err(invalid("this change cannot be checked in advance")),
         };
-        apply(copy, vec![Change::Put(object)])
+        apply(copy, changes)
     }
 }
 
 fn apply(copy: &mut State, changes: Vec<Change>) -> Result<(), ControlError> {
     let applied = copy.apply(copy.version + 1, clock::now(), changes);
-    applied.map_err(|error| from_store(StoreError::Refused(error)))
+    applied.map_err(calls::apply_error)
 }

@@ -3,26 +3,22 @@ use crate::{
     Manager,
     api::{
         canary::check_canary,
-        dependencies::refused,
-        names, revision,
+        names,
         validate::{self, resolved},
     },
     clock, edit,
-    error::{from_store, invalid, not_found, out_of_sequence, refuse},
+    error::{from_store, invalid, not_found, refuse},
     sessions::{broker::LogStream, images::image_name},
 };
 use parking_lot::Mutex;
 use shoal_common::boxed;
-use shoal_decisions::{
-    Revision, TableBudget, check_existence, check_ports, check_ports_unneeded,
-    endpoint_without_allocation, protection, revise, roll_back, take_rebalance_once,
-};
+use shoal_decisions::{TableBudget, calls, check_existence, check_ports, check_ports_unneeded};
 use shoal_identity::id;
 use shoal_model::{
-    Change, ControlError, ErrorKind, LogOptions, LogSelector, Mode, Object, ObjectKind,
-    RegistryAuth, Service, State, docker, requested_ports, with_scaled_replicas,
+    Change, ControlError, ErrorKind, LogOptions, LogSelector, Object, ObjectKind, RegistryAuth,
+    Service, State, docker, requested_ports, with_scaled_replicas,
 };
-use std::{mem::discriminant, sync::Arc};
+use std::sync::Arc;
 
 /// Maximum number of names tried for a service that was created without a name.
 const MAX_NAME_ATTEMPTS: usize = 8;
@@ -79,7 +75,7 @@ impl Manager {
         spec: docker::ServiceSpec,
         auth: RegistryAuth,
     ) -> Result<Service, ControlError> {
-        let mut spec = resolved(state, spec)?;
+        let spec = resolved(state, spec)?;
         let name = spec.name.as_deref().unwrap_or_default();
         if let Some(other) = state.service_with_dns_name(name) {
             let name = other.name();
@@ -90,14 +86,7 @@ impl Manager {
         }
         check_against_others(state, None, &spec)?;
         budget.lock().check(state, None, &spec).map_err(invalid)?;
-        let rebalance = take_rebalance_once(&mut spec);
-        // A service that needs neither a VIP nor a port is complete with this transaction.
-        // Otherwise the allocator fills in its endpoint.
-        let endpoint = endpoint_without_allocation(&spec);
-        let new = Service::new(id::new(), spec, clock::now());
-        let replaced_version = Some(state.version);
-        let mut service = Service { rebalance, endpoint, replaced_version, ..new.clone() };
-        auth.apply_to(&new, &mut service);
+        let mut service = calls::new_service(state, id::new(), spec, auth, clock::now());
         service.image_id = self.loaded_image(&service.spec);
         validate::size(state, &service)?;
         Ok(service)
@@ -135,12 +124,7 @@ impl Manager {
         let changed = edit::change(self.store(), |state| {
             let spec = (!rollback).then(|| spec.clone());
             match self.updated(state, &self.0.budget, id, version, spec, auth.clone()) {
-                Ok(service) => {
-                    let mut changes =
-                        protection::after_update(state, &state.services[id], &service);
-                    changes.push(Change::Put(Object::Service(Arc::new(service))));
-                    Some(changes)
-                }
+                Ok(service) => Some(calls::replace_service(state, &state.services[id], service)),
                 Err(error) => {
                     refusal = Some(error);
                     None
@@ -161,45 +145,20 @@ impl Manager {
         spec: Option<docker::ServiceSpec>,
         auth: RegistryAuth,
     ) -> Result<Service, ControlError> {
-        let present = state.services.get(id).ok_or_else(|| not_found(ObjectKind::Service, id))?;
-        // Docker also refuses the request if only the status of an update has changed. Deployments
-        // in a row then fail by chance.
-        if !present.has_specification_of(version) {
-            return Err(out_of_sequence());
-        }
-        let now = clock::now();
+        let present = calls::service_at(state, id, version)?;
         let rollback = spec.is_none();
-        let mut service = if let Some(spec) = spec {
+        let admit = |spec: docker::ServiceSpec| {
             shoal_model::admit_labels(&spec, Some(&present.spec)).map_err(invalid)?;
-            let mut spec = resolved(state, validate::filled(spec))?;
-            let rebalance = take_rebalance_once(&mut spec) || present.rebalance;
-            let revision = revision::revision(&present.spec, &spec);
-            let mut service = Service { rebalance, ..revise(present, spec, revision, now) };
-            if revision == Revision::Tasks {
-                // A new leader may not have received the nodes' lists of images yet.
-                let same = image_name(&service.spec) == image_name(&present.spec);
-                let known = present.image_id.clone().filter(|_| same);
-                service.image_id = self.loaded_image(&service.spec).or(known);
-            }
-            if revision != Revision::None {
-                revision::restore_version(state, present, &mut service);
-            }
-            service
-        } else {
-            roll_back(present, now).ok_or_else(|| {
-                let text = format!("service {id} does not have a previous spec");
-                refuse(ErrorKind::FailedPrecondition, text)
-            })?
+            resolved(state, validate::filled(spec))
         };
-        auth.apply_to(present, &mut service);
-        if service.spec.name != present.spec.name {
-            let text = "renaming services is not supported";
-            return Err(refuse(ErrorKind::Unimplemented, text));
-        }
-        if discriminant(&Mode::of(&service.spec)) != discriminant(&Mode::of(&present.spec)) {
-            let text = "service mode change is not allowed";
-            return Err(refuse(ErrorKind::Unimplemented, text));
-        }
+        let spec = spec.map(admit).transpose()?;
+        let image_id = |spec: &docker::ServiceSpec| {
+            // A new leader may not have received the nodes' lists of images yet.
+            let same = image_name(spec) == image_name(&present.spec);
+            let known = if same { present.image_id.clone() } else { None };
+            self.loaded_image(spec).or(known)
+        };
+        let service = calls::updated_service(state, present, spec, auth, clock::now(), image_id)?;
         if rollback {
             check_rollback(state, &service)?;
         } else {
@@ -216,11 +175,7 @@ impl Manager {
         if !self.store().read(|state| state.services.contains_key(id)) {
             return Err(not_found(ObjectKind::Service, id));
         }
-        let removed = edit::change(self.store(), |state| {
-            let mut changes = protection::before_removal(state, state.services.get(id)?);
-            changes.push(Change::Delete(ObjectKind::Service, id.to_owned()));
-            Some(changes)
-        });
+        let removed = edit::change(self.store(), |state| calls::remove_service(state, id).ok());
         removed.await.map_err(from_store)
     }
 
@@ -291,5 +246,5 @@ fn check_ingress(state: &State, spec: &docker::ServiceSpec) -> Result<(), Contro
 /// Refuses secrets and configs that do not exist.
 fn check_dependencies(state: &State, spec: &docker::ServiceSpec) -> Result<(), ControlError> {
     let mut template = spec.task_template.iter();
-    template.try_for_each(|t| check_existence(state, t)).map_err(|e| refused(&e))
+    template.try_for_each(|t| check_existence(state, t)).map_err(calls::dependency_error)
 }

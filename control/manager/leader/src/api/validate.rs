@@ -2,10 +2,7 @@
 //! version does not support is refused by its name: no field is accepted and then ignored.
 pub(crate) use requests::policy_for_managers;
 
-use crate::{
-    api::dependencies::refused,
-    error::{invalid, not_found},
-};
+use crate::error::{invalid, not_found};
 use shoal_container_spec::check_service;
 use shoal_decisions::{Constraint, check_references, network_of, requested_ports, uses_vip};
 use shoal_model::{
@@ -126,7 +123,7 @@ fn task(template: &docker::TaskSpec, expanded: &docker::TaskSpecContainerSpec) -
     // reason.
     let mut configs = expanded.configs.iter().flatten();
     unsupported(configs.any(|c| c.runtime.is_some()), "ContainerSpec.Configs.Runtime")?;
-    check_references(template).map_err(|refusal| refused(&refusal))?;
+    check_references(template).map_err(shoal_decisions::calls::dependency_error)?;
     check(template.container_spec.is_some(), "ContainerSpec: missing in service spec")?;
     container::container(expanded)?;
     if let Some(resources) = &template.resources {

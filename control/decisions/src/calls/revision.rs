@@ -1,6 +1,6 @@
 //! Compares two specifications of a service, to decide whether its tasks have to be replaced.
+use crate::{Revision, uses_routing_mesh};
 use serde_json::Value;
-use shoal_decisions::{Revision, uses_routing_mesh};
 use shoal_model::{PortAddresses, Service, State, TaskState, comparable, docker};
 use std::{
     collections::BTreeSet,

@@ -1,0 +1,60 @@
+//! Calls on nodes.
+use super::{not_found, out_of_sequence, refuse};
+use shoal_model::{
+    Availability, Change, ControlError, ErrorKind, NodeState, Object, ObjectKind, Role, State,
+    docker::{self, NodeSpecAvailabilityEnum as AskedAvailability, NodeSpecRoleEnum as AskedRole},
+};
+
+/// Changes a node's name, labels, availability and role. `version` is the version that the user read.
+pub fn update_node(
+    state: &State,
+    id: &str,
+    version: u64,
+    spec: &docker::NodeSpec,
+) -> Result<Vec<Change>, ControlError> {
+    let present = state.nodes.get(id).ok_or_else(|| not_found(ObjectKind::Node, id))?;
+    if present.meta.version != version {
+        return Err(out_of_sequence());
+    }
+    let mut node = present.clone();
+    node.role = match (spec.role, present.role) {
+        // Without any manager, none of the demotions can be completed.
+        (Some(AskedRole::MANAGER), Role::Worker)
+            if present.manager_addr.is_some()
+                && state.managers().any(|node| node.role == Role::Manager) =>
+        {
+            let text = format!("node {id} is being demoted; try again when it is a worker");
+            return Err(refuse(ErrorKind::FailedPrecondition, text));
+        }
+        (Some(AskedRole::MANAGER), _) => Role::Manager,
+        (Some(AskedRole::WORKER), _) => Role::Worker,
+        (None | Some(AskedRole::EMPTY), role) => role,
+    };
+    node.availability = match spec.availability {
+        None | Some(AskedAvailability::EMPTY) => present.availability,
+        Some(AskedAvailability::ACTIVE) => Availability::Active,
+        Some(AskedAvailability::PAUSE) => Availability::Pause,
+        Some(AskedAvailability::DRAIN) => Availability::Drain,
+    };
+    node.name = spec.name.clone().unwrap_or_default();
+    node.labels = spec.labels.clone().unwrap_or_default().into_iter().collect();
+    Ok(vec![Change::Put(Object::Node(Box::new(node)))])
+}
+
+/// Rejects the removal of a manager, and without `force` the removal of a ready node.
+pub fn check_node_removal(state: &State, id: &str, force: bool) -> Result<(), ControlError> {
+    let node = state.nodes.get(id).ok_or_else(|| not_found(ObjectKind::Node, id))?;
+    if node.role == Role::Manager || node.manager_addr.is_some() {
+        let text = format!(
+            "node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"
+        );
+        return Err(refuse(ErrorKind::FailedPrecondition, text));
+    }
+    // A node in any other state may be removed, for example `unknown` after a change of the
+    // leader. This is SwarmKit's rule, with its text.
+    if node.status.state == NodeState::Ready && !force {
+        let text = format!("node {id} is not down and can't be removed");
+        return Err(refuse(ErrorKind::FailedPrecondition, text));
+    }
+    Ok(())
+}
