@@ -17,10 +17,7 @@ use crate::{
 };
 use objects::node;
 use parking_lot::{Mutex, MutexGuard};
-use shoal_model::{
-    ApplyError, Availability, Change, ControlError, ErrorKind, NodeNetwork, Object, Role, State,
-    docker,
-};
+use shoal_model::{Availability, Change, ControlError, ErrorKind, Object, Role, State, docker};
 use tokio::sync::watch;
 
 /// Docker's error on a node that is in no cluster.
@@ -90,34 +87,8 @@ impl Inner {
             return Ok(());
         }
         let index = self.state.version + 1;
-        self.state.apply(index, now(), changes).map_err(|e| match e {
-            ApplyError::OutOfSequence { .. } | ApplyError::SubnetTaken { .. } | ApplyError::IngressPresent { .. } => ControlError::new(
-                ErrorKind::Unknown,
-                format!("rpc error: code = Unknown desc = {e}"),
-            ),
-            ApplyError::InUse { .. } | ApplyError::Missing { .. } => ControlError::new(
-                ErrorKind::InvalidArgument,
-                format!("rpc error: code = InvalidArgument desc = {e}"),
-            ),
-            ApplyError::NameTaken { .. } => ControlError::new(
-                ErrorKind::AlreadyExists,
-                format!("rpc error: code = AlreadyExists desc = name conflicts with an existing object: {e}"),
-            ),
-        })?;
+        self.state.apply(index, now(), changes).map_err(shoal_decisions::calls::apply_error)?;
         self.versions.send_replace(index);
-        Ok(())
-    }
-
-    fn check_networks(&self, spec: &docker::ServiceSpec) -> Result<(), ControlError> {
-        for attachment in shoal_decisions::attachments(spec) {
-            if shoal_decisions::network_of(&self.state, attachment).is_none()
-                && NodeNetwork::of(attachment).is_none()
-            {
-                let target = attachment.target.as_deref().unwrap_or_default();
-                let text = format!("network {target} not found");
-                return Err(ControlError::new(ErrorKind::NotFound, text));
-            }
-        }
         Ok(())
     }
 }

@@ -46,7 +46,7 @@ impl Inner {
             root_certificate: ROOT.to_owned(),
             root_key: String::new(),
             join_tokens: JoinTokens { worker: secret("worker"), manager: secret("manager") },
-            address_pools: vec![ipv4(0, 0, 8)],
+            address_pools: vec![private_network(8)],
             subnet_size: 24,
             ipv6_pool: Ipv6Network::new(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0), 48)
                 .expect("48 is a length"),
@@ -59,7 +59,14 @@ impl Inner {
         let mut manager = node(&id, "alpha", Role::Manager, availability);
         manager.manager_addr = Some("127.0.0.1:2377".to_owned());
         let spec = docker::NetworkCreateRequest { name: "ingress".into(), ..Default::default() };
-        let ingress = self.network(spec, true);
+        let ingress = Network {
+            id: self.id("network"),
+            meta: Meta::default(),
+            spec,
+            ingress: true,
+            subnet: private_network(24),
+            subnet6: None,
+        };
         self.apply(vec![
             Change::Put(Object::Cluster(Box::new(cluster))),
             Change::Put(Object::Node(Box::new(manager))),
@@ -76,23 +83,6 @@ impl Inner {
         };
         Ok(id)
     }
-
-    pub(super) fn network(&mut self, spec: docker::NetworkCreateRequest, ingress: bool) -> Network {
-        let third = u8::try_from(self.state.networks.len()).expect("tests have few networks");
-        let mut configs = spec.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten());
-        let asked = configs.find_map(|config| config.subnet.as_deref()?.parse().ok());
-        Network {
-            id: self.id("network"),
-            meta: Meta::default(),
-            subnet6: (spec.enable_ipv6 == Some(true)).then(|| {
-                Ipv6Network::new(Ipv6Addr::new(0xfd00, 0, 0, third.into(), 0, 0, 0, 0), 64)
-                    .expect("64 is a length")
-            }),
-            spec,
-            ingress,
-            subnet: asked.unwrap_or_else(|| ipv4(0, third, 24)),
-        }
-    }
 }
 
 /// 25 characters, as in real ids: `service0…01`.
@@ -100,8 +90,8 @@ pub(super) fn numbered(kind: &str, number: u64) -> String {
     format!("{kind}{number:0width$}", width = 25 - kind.len())
 }
 
-fn ipv4(second: u8, third: u8, length: u8) -> Ipv4Network {
-    Ipv4Network::new(Ipv4Addr::new(10, second, third, 0), length).expect("at most 32")
+fn private_network(length: u8) -> Ipv4Network {
+    Ipv4Network::new(Ipv4Addr::new(10, 0, 0, 0), length).expect("at most 32")
 }
 
 /// Digest of [`ROOT`], in the form that join tokens contain.

@@ -4,14 +4,10 @@ use super::{Inner, MemorySwarm, now};
 use crate::backend::{LocalState, LogStream, Swarm, SwarmInfo};
 use futures_util::StreamExt;
 use shoal_common::boxed;
-use shoal_decisions::{
-    DependencyError, Revision, dependency_object, new_dependency, relabel, revise, roll_back,
-    take_rebalance_once,
-};
+use shoal_decisions::calls;
 use shoal_model::{
-    Availability, Change, ControlCall, ControlError, DependencyKind, DependencySpec, ErrorKind,
-    LogLine, LogOptions, LogSelector, NodeState, Object, ObjectKind, RegistryAuth, Rotations,
-    Service, State, Task, docker,
+    Availability, Change, ControlCall, ControlError, ErrorKind, LogLine, LogOptions, LogSelector,
+    NodeNetwork, Object, ObjectKind, Rotations, State, Task, docker,
 };
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::watch;
@@ -96,9 +92,12 @@ impl Swarm for MemorySwarm {
                 self.update_swarm(version, *spec, rotate).map(done)
             }
             ControlCall::UpdateNode { id, version, spec } => {
-                self.update_node(&id, version, spec).map(done)
+                self.change(|state| calls::update_node(state, &id, version, &spec))
             }
-            ControlCall::RemoveNode { id, force } => self.remove_node(&id, force).map(done),
+            ControlCall::RemoveNode { id, force } => self.change(|state| {
+                calls::check_node_removal(state, &id, force)?;
+                Ok(vec![Change::Delete(ObjectKind::Node, id)])
+            }),
             ControlCall::Volume(_) => Err(ControlError::new(
                 ErrorKind::FailedPrecondition,
                 "the nodes of a cluster in memory have no volumes",
@@ -130,20 +129,42 @@ impl Swarm for MemorySwarm {
                 ErrorKind::FailedPrecondition,
                 "no node of a cluster in memory has an HTTP proxy",
             )),
-            ControlCall::CreateService { spec, auth } => self.create_service(*spec, auth),
+            ControlCall::CreateService { mut spec, auth } => self.create("service", |state, id| {
+                spec.name.get_or_insert_with(|| id.clone());
+                check_networks(state, &spec)?;
+                let service = calls::new_service(state, id, *spec, auth, now());
+                Ok(vec![Change::Put(Object::Service(Arc::new(service)))])
+            }),
             ControlCall::UpdateService { id, version, spec, rollback, auth } => {
-                self.update_service(&id, version, *spec, rollback, auth).map(done)
+                let spec = if rollback { None } else { Some(*spec) };
+                self.change(|state| {
+                    let present = calls::service_at(state, &id, version)?;
+                    let service =
+                        calls::updated_service(state, present, spec, auth, now(), |_| None)?;
+                    check_networks(state, &service.spec)?;
+                    Ok(calls::replace_service(state, present, service))
+                })
             }
-            ControlCall::RemoveService { id } => self.remove_service(&id).map(done),
-            ControlCall::CreateNetwork { request } => self.create_network(*request),
-            ControlCall::RemoveNetwork { id } => self.remove_network(&id).map(done),
-            ControlCall::CreateDependency { kind, spec } => self.create_dependency(kind, *spec),
+            ControlCall::RemoveService { id } => {
+                self.change(|state| calls::remove_service(state, &id))
+            }
+            ControlCall::CreateNetwork { request } => {
+                self.create("network", |state, id| calls::create_network(state, id, &request))
+            }
+            ControlCall::RemoveNetwork { id } => {
+                self.change(|state| calls::remove_network(state, &id, now()))
+            }
+            ControlCall::CreateDependency { kind, spec } => self
+                .create(kind.as_str(), |state, id| {
+                    calls::create_dependency(state, kind, id, *spec)
+                }),
             ControlCall::UpdateDependency { kind, id, version, spec } => {
-                self.update_dependency(kind, &id, version, *spec).map(done)
+                self.change(|state| calls::update_dependency(state, kind, &id, version, *spec))
             }
-            ControlCall::RemoveDependency { kind, id } => {
-                self.remove_dependency(kind, &id).map(done)
-            }
+            ControlCall::RemoveDependency { kind, id } => self.change(|state| {
+                calls::find_dependency(state, kind, &id)?;
+                Ok(vec![Change::Delete(kind.into(), id)])
+            }),
         }
     }
 
@@ -197,7 +218,7 @@ impl MemorySwarm {
     ) -> Result<(), ControlError> {
         let mut inner = self.manager()?;
         let Some(mut cluster) = inner.state.cluster.clone() else {
-            return Err(not_found("swarm", "default"));
+            return Err(ControlError::new(ErrorKind::NotFound, "swarm default not found"));
         };
         cluster.meta.version = version;
         cluster.spec = spec;
@@ -221,160 +242,38 @@ impl MemorySwarm {
         inner.apply(vec![Change::Put(Object::Cluster(Box::new(cluster)))])
     }
 
-    fn update_node(
+    /// Applies the changes of a call, and returns its empty result.
+    fn change(
         &self,
-        id: &str,
-        version: u64,
-        spec: docker::NodeSpec,
-    ) -> Result<(), ControlError> {
-        let mut inner = self.manager()?;
-        let node = inner.state.nodes.get(id).cloned();
-        let mut node = node.ok_or_else(|| not_found("node", id))?;
-        node.meta.version = version;
-        node.labels = spec.labels.unwrap_or_default().into_iter().collect();
-        node.availability = match spec.availability {
-            Some(docker::NodeSpecAvailabilityEnum::PAUSE) => Availability::Pause,
-            Some(docker::NodeSpecAvailabilityEnum::DRAIN) => Availability::Drain,
-            _ => Availability::Active,
-        };
-        inner.apply(vec![Change::Put(Object::Node(Box::new(node)))])
-    }
-
-    fn remove_node(&self, id: &str, force: bool) -> Result<(), ControlError> {
-        let mut inner = self.manager()?;
-        let node = inner.state.nodes.get(id).ok_or_else(|| not_found("node", id))?;
-        if node.status.state == NodeState::Ready && !force {
-            return Err(ControlError::new(
-                ErrorKind::FailedPrecondition,
-                format!(
-                    "rpc error: code = FailedPrecondition desc = node {id} is not down and can't be removed"
-                ),
-            ));
-        }
-        inner.apply(vec![Change::Delete(ObjectKind::Node, id.to_owned())])
-    }
-
-    fn create_service(
-        &self,
-        spec: docker::ServiceSpec,
-        auth: RegistryAuth,
+        decide: impl FnOnce(&State) -> Result<Vec<Change>, ControlError>,
     ) -> Result<String, ControlError> {
         let mut inner = self.manager()?;
-        let mut spec = spec;
-        let id = inner.id("service");
-        spec.name.get_or_insert_with(|| id.clone());
-        inner.check_networks(&spec)?;
-        let rebalance = take_rebalance_once(&mut spec);
-        let mut service = Service { rebalance, ..Service::new(id.clone(), spec, now()) };
-        auth.apply_to(&service.clone(), &mut service);
-        inner.apply(vec![Change::Put(Object::Service(Arc::new(service)))])?;
+        let changes = decide(&inner.state)?;
+        inner.apply(changes)?;
         inner.settle()?;
-        Ok(id)
+        Ok(String::new())
     }
 
-    fn update_service(
+    /// Creates an object with the next id of its kind, and returns that id.
+    fn create(
         &self,
-        id: &str,
-        version: u64,
-        spec: docker::ServiceSpec,
-        rollback: bool,
-        auth: RegistryAuth,
-    ) -> Result<(), ControlError> {
-        let mut inner = self.manager()?;
-        let present = inner.state.services.get(id).ok_or_else(|| not_found("service", id))?;
-        let mut service = if rollback {
-            roll_back(present, now()).ok_or_else(|| {
-                let text = "service does not have a previous spec";
-                ControlError::new(ErrorKind::FailedPrecondition, text)
-            })?
-        } else {
-            let mut spec = spec;
-            let rebalance = take_rebalance_once(&mut spec) || present.rebalance;
-            let same = spec.task_template == present.spec.task_template;
-            let revision = if same { Revision::None } else { Revision::Tasks };
-            Service { rebalance, ..revise(present, spec, revision, now()) }
-        };
-        auth.apply_to(present, &mut service);
-        service.meta.version = version;
-        inner.check_networks(&service.spec)?;
-        inner.apply(vec![Change::Put(Object::Service(Arc::new(service)))])?;
-        inner.settle()
-    }
-
-    fn remove_service(&self, id: &str) -> Result<(), ControlError> {
-        let mut inner = self.manager()?;
-        inner.apply(vec![Change::Delete(ObjectKind::Service, id.to_owned())])?;
-        inner.settle()
-    }
-
-    fn create_network(
-        &self,
-        request: docker::NetworkCreateRequest,
+        kind: &str,
+        decide: impl FnOnce(&State, String) -> Result<Vec<Change>, ControlError>,
     ) -> Result<String, ControlError> {
-        let mut inner = self.manager()?;
-        let network = inner.network(request, false);
-        let id = network.id.clone();
-        inner.apply(vec![Change::Put(Object::Network(Box::new(network)))])?;
+        let id = self.manager()?.id(kind);
+        self.change(|state| decide(state, id.clone()))?;
         Ok(id)
-    }
-
-    fn remove_network(&self, id: &str) -> Result<(), ControlError> {
-        let mut inner = self.manager()?;
-        let uses =
-            |s: &&Service| s.endpoint.iter().flat_map(|e| &e.vips).any(|v| v.network_id == id);
-        let user = inner.state.services.values().find(uses).map(|user| user.id.clone());
-        if let Some(user) = user {
-            return Err(ControlError::new(
-                ErrorKind::FailedPrecondition,
-                format!(
-                    "rpc error: code = FailedPrecondition desc = network {id} is in use by service {user}"
-                ),
-            ));
-        }
-        inner.apply(vec![Change::Delete(ObjectKind::Network, id.to_owned())])
-    }
-
-    fn create_dependency(
-        &self,
-        kind: DependencyKind,
-        spec: DependencySpec,
-    ) -> Result<String, ControlError> {
-        let mut inner = self.manager()?;
-        let id = inner.id(kind.as_str());
-        let new = new_dependency(&inner.state, kind, id.clone(), spec).map_err(refused)?;
-        inner.apply(vec![Change::Put(dependency_object(kind, new.into()))])?;
-        Ok(id)
-    }
-
-    fn update_dependency(
-        &self,
-        kind: DependencyKind,
-        id: &str,
-        version: u64,
-        spec: DependencySpec,
-    ) -> Result<(), ControlError> {
-        let mut inner = self.manager()?;
-        let present = inner.state.dependencies(kind).get(id);
-        let present = present.ok_or_else(|| not_found(kind.as_str(), id))?;
-        let mut new = relabel(present, spec).map_err(refused)?;
-        new.meta.version = version;
-        inner.apply(vec![Change::Put(dependency_object(kind, new.into()))])
-    }
-
-    fn remove_dependency(&self, kind: DependencyKind, id: &str) -> Result<(), ControlError> {
-        let mut inner = self.manager()?;
-        if !inner.state.dependencies(kind).contains_key(id) {
-            return Err(not_found(kind.as_str(), id));
-        }
-        inner.apply(vec![Change::Delete(kind.into(), id.to_owned())])
     }
 }
 
-fn not_found(kind: &str, id: &str) -> ControlError {
-    ControlError::new(ErrorKind::NotFound, format!("{kind} {id} not found"))
-}
-
-fn refused(refusal: DependencyError) -> ControlError {
-    let kind = refusal.kind();
-    ControlError::new(kind, format!("rpc error: code = {kind:?} desc = {refusal}"))
+fn check_networks(state: &State, spec: &docker::ServiceSpec) -> Result<(), ControlError> {
+    for attachment in shoal_decisions::attachments(spec) {
+        if shoal_decisions::network_of(state, attachment).is_none()
+            && NodeNetwork::of(attachment).is_none()
+        {
+            let target = attachment.target.as_deref().unwrap_or_default();
+            return Err(calls::not_found(ObjectKind::Network, target));
+        }
+    }
+    Ok(())
 }
