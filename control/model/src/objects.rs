@@ -218,6 +218,10 @@ pub struct NodeDescription {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_drains: bool,
     /// Whether it enforces bans, and as a manager keeps them.
+    ///
+    /// Every release since 0.3.0 sets this, `knows_http` and `knows_moves`. The leader still checks
+    /// them, because it rejects no node for its version: a node that has missed several upgrades
+    /// would silently ignore bans, request policies and volume moves.
     #[serde(default)]
     pub knows_bans: bool,
     /// Whether it knows placement groups, shared networks and tasks that may finish.
