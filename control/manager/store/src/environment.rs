@@ -80,6 +80,9 @@ pub(crate) async fn blocking<R: Send + 'static>(
 pub(crate) async fn background<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, DiskError> {
+    if clock_may_be_paused() {
+        return blocking(work).await;
+    }
     let (done, result) = oneshot::channel();
     let thread = thread::Builder::new().name("background".to_owned()).spawn(move || {
         // On Linux the priority belongs to the thread. Without the permission the work runs all the
@@ -122,6 +125,10 @@ impl DiskThread {
             Ok(Err(error)) => failed(error),
             Err(panic) => failed(panicked(&*panic)),
         };
+        if clock_may_be_paused() {
+            drop(spawn_blocking(work));
+            return;
+        }
         // The thread lives as long as this value: panics in work are caught.
         let _ = self.0.send(Box::new(work));
     }
@@ -134,6 +141,14 @@ pub(crate) fn wait_in_place<R>(wait: impl FnOnce() -> R) -> R {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(wait),
         _ => wait(),
     }
+}
+
+/// True in this crate's single-threaded tests. A paused clock waits only for tokio's own blocking
+/// threads, so it would run ahead of work on any other thread.
+fn clock_may_be_paused() -> bool {
+    cfg!(test)
+        && Handle::try_current()
+            .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::CurrentThread)
 }
 
 /// redb panics on damaged pages. The store must then stop with a reason.

@@ -8,6 +8,7 @@ use redb::{StorageBackend, backends::FileBackend};
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 use shoal_common::chain;
 use shoal_common::effort::short_or_long;
+use shoal_test_support::PATIENCE;
 use std::{
     collections::BTreeSet,
     fs, io,
@@ -20,7 +21,6 @@ use std::{
     time::Duration,
 };
 
-const LONG: Duration = Duration::from_secs(60);
 const ALL: (Bound<u64>, Bound<u64>) = (Bound::Unbounded, Bound::Unbounded);
 
 fn config(dir: &Path) -> StoreConfig {
@@ -151,7 +151,7 @@ impl StorageBackend for Faulty {
     fn sync_data(&self) -> io::Result<()> {
         std::thread::sleep(Duration::from_millis(self.plan.flush_ms.load(Ordering::SeqCst)));
         let start = std::time::Instant::now();
-        while self.plan.hold.load(Ordering::SeqCst) && start.elapsed() < LONG {
+        while self.plan.hold.load(Ordering::SeqCst) && start.elapsed() < PATIENCE {
             std::thread::sleep(Duration::from_millis(1));
         }
         if self.plan.no_sync.load(Ordering::SeqCst) {
@@ -214,7 +214,7 @@ async fn a_disk_that_cannot_be_flushed_or_written_stops_the_store_and_loses_noth
         let fault = if flush { &plan.no_sync } else { &plan.no_write };
         fault.store(true, Ordering::SeqCst);
         store.propose(vec![put("never", 0, "")]).await.unwrap_err();
-        let reason = tokio::time::timeout(LONG, failed.wait_for(Option::is_some)).await;
+        let reason = tokio::time::timeout(PATIENCE, failed.wait_for(Option::is_some)).await;
         let reason = reason.expect("the failure is reported").unwrap().clone().unwrap();
         assert!(reason.contains(text), "{reason}");
         // The disk works again, but its content is unknown until the store is opened again.
@@ -318,7 +318,7 @@ async fn a_full_disk_stops_the_store_and_loses_nothing() {
         };
     }
     assert!((10..1000).contains(&acknowledged.len()), "{}", acknowledged.len());
-    let reason = tokio::time::timeout(LONG, failed.wait_for(Option::is_some)).await;
+    let reason = tokio::time::timeout(PATIENCE, failed.wait_for(Option::is_some)).await;
     let reason = reason.expect("the failure is reported").unwrap().clone().unwrap();
     assert!(reason.contains("No space left on device"), "{reason}");
     store.shutdown().await;
@@ -351,7 +351,7 @@ async fn with_snapshot(dir: &Path) -> StoreConfig {
     for i in 0..30 {
         store.propose(vec![put(&format!("n{i}"), 0, &"content".repeat(20))]).await.unwrap();
     }
-    let purged = store.raft().wait(Some(LONG)).metrics(|m| m.purged.is_some(), "purged").await;
+    let purged = store.raft().wait(Some(PATIENCE)).metrics(|m| m.purged.is_some(), "purged").await;
     purged.unwrap();
     store.shutdown().await;
     config

@@ -8,6 +8,7 @@ use shoal_model::{
     ApplyError, Availability, Change, Meta, Node, NodeOverlay, NodeState, NodeStatus, Object,
     ObjectKind, Role, Timestamp,
 };
+use shoal_test_support::PATIENCE;
 use std::{
     collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc, time::Duration,
 };
@@ -306,7 +307,7 @@ async fn dropping_the_last_handle_frees_the_directory_too() {
     let (dir, store) = new_store().await;
     let mut closed = store.0.disk_closed.clone();
     drop(store);
-    let closing = tokio::time::timeout(Duration::from_secs(10), closed.changed());
+    let closing = tokio::time::timeout(PATIENCE, closed.changed());
     assert!(closing.await.expect("closes").is_err());
     open(config(dir.path())).await.unwrap();
 }

@@ -1,18 +1,19 @@
 //! Elections: loss of the leader, loss of the majority, slow and cut networks.
 
-use super::{Cluster, LONG};
+use super::Cluster;
 use crate::{Leadership, RaftCall, Store, StoreError, tests::put};
+use shoal_test_support::PATIENCE;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 async fn lost_leader(store: &Store) -> Leadership {
     let mut leadership = store.leadership();
     let lost = leadership.wait_for(|now| now.leader.is_none());
-    timeout(LONG, lost).await.expect("it is noticed").unwrap().clone()
+    timeout(PATIENCE, lost).await.expect("it is noticed").unwrap().clone()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_leader_is_followed_within_a_second_and_nothing_acknowledged_is_lost() {
+#[tokio::test(start_paused = true)]
+async fn a_lost_leader_is_usually_followed_within_a_second_and_nothing_acknowledged_is_lost() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     let mut taken = Vec::new();
     let mut written = 0;
@@ -31,19 +32,18 @@ async fn a_lost_leader_is_followed_within_a_second_and_nothing_acknowledged_is_l
         cluster.settled(written).await;
     }
     taken.sort();
-    println!("leader lost to next write acknowledged: {taken:?}");
-    // The median is below 1 s on an idle machine; this one may be shared.
-    assert!(taken[taken.len() / 2] < Duration::from_secs(3), "{taken:?}");
+    assert!(taken[taken.len() / 2] < Duration::from_secs(1), "{taken:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_knows_it_and_loses_only_what_it_never_acknowledged() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     cluster.write("before").await;
     let old = cluster.store("a");
     cluster.net.cut_off("a", &["b", "c"]);
     let at = Instant::now();
-    let error = timeout(LONG, old.propose(vec![put("lost", 0, "")])).await.unwrap().unwrap_err();
+    let error =
+        timeout(PATIENCE, old.propose(vec![put("lost", 0, "")])).await.unwrap().unwrap_err();
     assert!(matches!(&error, StoreError::Interrupted), "it is in the leader's log: {error}");
     let error = old.propose(vec![put("lost", 0, "")]).await.unwrap_err();
     assert!(
@@ -67,11 +67,11 @@ async fn a_leader_that_is_cut_off_knows_it_and_loses_only_what_it_never_acknowle
     assert!(!state.nodes.contains_key("lost"));
     // The old leader follows and has caused no further election.
     let mut seen = old.leadership();
-    timeout(LONG, seen.wait_for(|now| now.leader.is_some())).await.unwrap().unwrap();
+    timeout(PATIENCE, seen.wait_for(|now| now.leader.is_some())).await.unwrap().unwrap();
     assert_eq!(cluster.leader().await.leadership().borrow().term, term);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_follower_that_was_cut_off_returns_without_an_election() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     let term = cluster.leader().await.leadership().borrow().term;
@@ -87,7 +87,7 @@ async fn a_follower_that_was_cut_off_returns_without_an_election() {
     assert_eq!((now.term, now.leader.as_deref()), (term, Some("a")));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn without_a_majority_calls_fail_promptly_and_its_return_is_enough() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     cluster.write("before").await;
@@ -109,7 +109,7 @@ async fn without_a_majority_calls_fail_promptly_and_its_return_is_enough() {
     cluster.settled(2).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_slow_network_causes_no_election() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     let term = cluster.leader().await.leadership().borrow().term;
@@ -121,7 +121,7 @@ async fn a_slow_network_causes_no_election() {
     assert_eq!(cluster.leader().await.leadership().borrow().term, term);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn managers_whose_answers_take_longer_than_openrafts_lease_elect_write_and_read() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     *cluster.net.delay.lock().unwrap() = Duration::from_millis(230);
@@ -132,7 +132,7 @@ async fn managers_whose_answers_take_longer_than_openrafts_lease_elect_write_and
     assert!(leader.round_trip() >= Duration::from_millis(460), "{:?}", leader.round_trip());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_write_that_is_made_after_the_majority_returns_was_not_called_refused() {
     let cluster = Cluster::of(&["a", "b"]).await;
     cluster.write("before").await;

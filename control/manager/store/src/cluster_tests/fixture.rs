@@ -4,6 +4,7 @@ use crate::{
     Member, RaftCall, Store, StoreConfig, StoreError, Transport, TransportError, tests::put,
 };
 use shoal_common::boxed;
+use shoal_test_support::{PATIENCE, until_some};
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
@@ -14,15 +15,15 @@ use std::{
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-/// Far longer than any step takes on an idle machine.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
+/// The shortest delay of a message. Without one, a retry loop would keep a paused clock from moving.
+const MIN_DELAY: Duration = Duration::from_millis(1);
 
 /// The network: stores by address, and the faults between them.
 #[derive(Default)]
 pub(crate) struct Net {
     pub(crate) stores: Mutex<BTreeMap<String, Store>>,
     /// Directed links (from, to) that lose all messages.
-    pub(super) cut: Mutex<BTreeSet<(String, String)>>,
+    cut: Mutex<BTreeSet<(String, String)>>,
     pub(super) delay: Mutex<Duration>,
     /// Managers that know no question for their format, like those of 0.3.0.
     pub(super) earlier: Mutex<BTreeSet<String>>,
@@ -71,7 +72,7 @@ impl Transport for End {
         if lost(&self.own, node_id) {
             return pending().await; // as a network does that drops packets
         }
-        let delay = *net.delay.lock().unwrap();
+        let delay = MIN_DELAY.max(*net.delay.lock().unwrap());
         sleep(delay).await;
         let store = net.stores.lock().unwrap().get(addr).cloned();
         let store = store.ok_or_else(|| unreachable("connection refused"))?;
@@ -112,6 +113,8 @@ impl Cluster {
             cluster.join(name).await;
             cluster.leader().await.add_member(name, &addr(name)).await.unwrap();
         }
+        // A majority confirms each addition. The other managers need a few more messages.
+        sleep(50 * MIN_DELAY).await;
         cluster
     }
 
@@ -154,15 +157,7 @@ impl Cluster {
 
     /// The manager that leads, once one does.
     pub(crate) async fn leader(&self) -> Store {
-        let leader = async {
-            loop {
-                if let Some(leader) = self.running().into_iter().find(Store::is_leader) {
-                    return leader;
-                }
-                sleep(Duration::from_millis(5)).await;
-            }
-        };
-        timeout(LONG, leader).await.expect("a leader is elected")
+        until_some("a leader", || self.running().into_iter().find(Store::is_leader)).await
     }
 
     /// Proposes on the leader until the write is acknowledged, like a client that retries.
@@ -177,21 +172,18 @@ impl Cluster {
                 }
             }
         };
-        timeout(LONG, write).await.expect("it is written");
+        timeout(PATIENCE, write).await.expect("it is written");
     }
 
     /// Waits until all running managers have the same state with `nodes` nodes, and returns it.
     pub(crate) async fn settled(&self, nodes: usize) -> shoal_model::State {
-        let settled = async {
-            loop {
-                let states: Vec<_> = self.running().iter().map(|s| s.read(Clone::clone)).collect();
-                if states.iter().all(|s| *s == states[0]) && states[0].nodes.len() == nodes {
-                    return states[0].clone();
-                }
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(LONG, settled).await.expect("all managers have the same state")
+        until_some("the same state on all managers", || {
+            let states: Vec<_> = self.running().iter().map(|s| s.read(Clone::clone)).collect();
+            let is_settled =
+                states.iter().all(|s| *s == states[0]) && states[0].nodes.len() == nodes;
+            is_settled.then(|| states[0].clone())
+        })
+        .await
     }
 }
 

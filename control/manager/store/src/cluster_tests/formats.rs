@@ -31,7 +31,7 @@ fn opens_as_format_6(store: &Store) -> [bool; 2] {
     [serde_json::from_slice::<State>(&json).is_ok(), changes.all(|change| change.format() == V6)]
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_a_migration_the_files_of_all_managers_have_that_format_alone() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     write(&cluster, CERTIFICATES, "before").await;
@@ -44,7 +44,7 @@ async fn after_a_migration_the_files_of_all_managers_have_that_format_alone() {
     assert_eq!(cluster.settled(0).await.secrets.len(), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_earlier_or_silent_manager_prevents_a_migration_and_cannot_join_after_it() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     let migrate = async |to| cluster.leader().await.set_format(to).await;
@@ -63,7 +63,7 @@ async fn an_earlier_or_silent_manager_prevents_a_migration_and_cannot_join_after
     assert_eq!(cluster.leader().await.members().len(), 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unknown_kind_outlasts_a_restart_a_backup_and_an_attempt_to_return() {
     let cluster = Cluster::of(&["a"]).await;
     cluster.leader().await.set_format(V7).await.unwrap();

@@ -1,9 +1,9 @@
 //! Managers that return with a shorter log, or with none.
 
-use super::{Cluster, LONG, addr};
+use super::{Cluster, addr};
 use crate::{Store, StoreError, tasks, tests::put};
-use std::{fs, path::Path, time::Duration};
-use tokio::time::{sleep, timeout};
+use shoal_test_support::until;
+use std::{fs, path::Path};
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
@@ -13,7 +13,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_manager_with_a_shorter_log_is_brought_up_to_date_and_stops_no_other() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     for i in 0..3 {
@@ -47,7 +47,7 @@ async fn a_manager_with_a_shorter_log_is_brought_up_to_date_and_stops_no_other()
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_manager_whose_store_has_ended_is_not_reachable_and_counts_for_no_majority() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     let leader = cluster.store("a");
@@ -56,12 +56,8 @@ async fn a_manager_whose_store_has_ended_is_not_reachable_and_counts_for_no_majo
     // It still answers at its address.
     let ended = cluster.store("c");
     tasks::spawn(&ended.0.failed, "a test", async { panic!("on purpose") });
-    let noticed = async {
-        while leader.members().iter().any(|m| m.node_id == "c" && m.reachable) {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(LONG, noticed).await.expect("it does not count as there");
+    let is_reachable = || leader.members().iter().any(|m| m.node_id == "c" && m.reachable);
+    until("c is unreachable", || !is_reachable()).await;
     let refused = leader.remove_member("b").await.unwrap_err();
     assert!(matches!(refused, StoreError::QuorumLoss { .. }), "{refused}");
     let reason = ended.failed().borrow().clone().unwrap();
@@ -75,7 +71,7 @@ async fn a_manager_whose_store_has_ended_is_not_reachable_and_counts_for_no_majo
     cluster.settled(2).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_state_with_uncommitted_entries_is_available_without_a_leader() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     for i in 0..5 {

@@ -1,11 +1,12 @@
 //! Managers that are added, removed, transfer their leadership, or continue alone.
 
-use super::{Cluster, LONG, addr, fixture::names};
+use super::{Cluster, addr, fixture::names};
 use crate::{RaftCall, Store, StoreConfig, StoreError, tests::put};
+use shoal_test_support::{PATIENCE, until};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn managers_are_added_moved_and_removed() {
     let cluster = Cluster::of(&["a"]).await;
     cluster.write("first").await;
@@ -45,7 +46,7 @@ async fn managers_are_added_moved_and_removed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_manager_that_ended_before_it_received_a_membership_can_still_join() {
     use crate::{types::Types, wire};
     use openraft::raft::AppendEntriesRequest;
@@ -102,7 +103,7 @@ async fn assert_no_election(cluster: &Cluster) {
     assert_eq!(vote("b"), before);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_founder_that_joins_again_does_not_lead_by_the_beginning_of_the_log() {
     let cluster = joining_by_an_old_membership(&["b"]).await;
     assert_no_election(&cluster).await;
@@ -113,7 +114,7 @@ async fn a_founder_that_joins_again_does_not_lead_by_the_beginning_of_the_log() 
     assert!(forced.unwrap().is_leader(), "unless the operator gives up the other managers");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn two_former_managers_that_join_again_do_not_elect_one_of_them() {
     let cluster = joining_by_an_old_membership(&["a", "b", "c"]).await;
     cluster.join("c").await;
@@ -144,12 +145,12 @@ async fn until_members<F: Future<Output = Result<(), StoreError>> + Send + 'stat
             sleep(Duration::from_millis(1)).await;
         }
     };
-    let waits = timeout(LONG, there).await.expect("the leader goes by it, or says why not");
+    let waits = timeout(PATIENCE, there).await.expect("the leader goes by it, or says why not");
     asking.abort();
     waits
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_removal_is_reported_only_when_it_is_committed() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     // A learner is removed in one step.
@@ -188,7 +189,7 @@ async fn a_removal_is_reported_only_when_it_is_committed() {
     assert_eq!(cluster.leader().await.members().len(), 4, "it has not happened");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn no_manager_is_removed_that_the_majority_needs() {
     let cluster = Cluster::of(&["a"]).await;
     let only = cluster.store("a");
@@ -198,12 +199,7 @@ async fn no_manager_is_removed_that_the_majority_needs() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     let leader = cluster.store("a");
     cluster.stop("c").await;
-    let unreachable = async {
-        while leader.members().iter().all(|member| member.reachable) {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(LONG, unreachable).await.expect("it is noticed");
+    until("c is unreachable", || leader.members().iter().any(|member| !member.reachable)).await;
     for check in [leader.check_removal("b", &[]), leader.remove_member("b").await] {
         let text = check.unwrap_err().to_string();
         assert!(text.contains("would result in a loss of quorum"), "{text}");
@@ -223,15 +219,13 @@ async fn no_manager_is_removed_that_the_majority_needs() {
     cluster.write("y").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_leaves_transfers_its_leadership_first() {
     for names in [["a", "b", "c"].as_slice(), &["a", "b"]] {
         let cluster = Cluster::of(names).await;
         cluster.write("x").await;
         let old = cluster.store("a");
-        let at = Instant::now();
         let new = old.transfer_leadership().await.unwrap();
-        println!("handed over to {new} of {names:?} in {:?}", at.elapsed());
         assert!(!old.is_leader());
         let leader = cluster.leader().await;
         assert_eq!(leader.node_id(), new);
@@ -246,7 +240,7 @@ async fn a_leader_that_leaves_transfers_its_leadership_first() {
     alone.write("it leads on").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_manager_creates_a_new_cluster_from_its_state() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     for i in 0..5 {

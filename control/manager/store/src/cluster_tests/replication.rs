@@ -1,11 +1,12 @@
 //! Replication between managers: entries, snapshots, and refused calls.
 
-use super::{Cluster, LONG, fixture::names};
+use super::{Cluster, fixture::names};
 use crate::{RaftCall, StoreConfig, StoreError, tests::put};
+use shoal_test_support::{PATIENCE, until};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn three_managers_have_the_same_and_only_the_leader_takes_proposals() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     for i in 0..20 {
@@ -17,7 +18,7 @@ async fn three_managers_have_the_same_and_only_the_leader_takes_proposals() {
     leader.barrier().await.unwrap();
     for follower in [cluster.store("b"), cluster.store("c")] {
         let mut seen = follower.leadership();
-        timeout(LONG, seen.wait_for(|now| now.leader.is_some())).await.unwrap().unwrap();
+        timeout(PATIENCE, seen.wait_for(|now| now.leader.is_some())).await.unwrap().unwrap();
         let error = follower.propose(vec![put("x", 0, "")]).await.unwrap_err();
         assert!(matches!(&error, StoreError::NotLeader { leader } if leader == "a"), "{error}");
         let error = follower.barrier().await.unwrap_err();
@@ -30,7 +31,7 @@ async fn three_managers_have_the_same_and_only_the_leader_takes_proposals() {
     assert_eq!(members.iter().filter(|member| member.leader).count(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn all_managers_restart_and_have_everything() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     for i in 0..10 {
@@ -47,7 +48,7 @@ async fn all_managers_restart_and_have_everything() {
     cluster.settled(11).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_manager_that_was_away_too_long_gets_a_snapshot_while_the_others_serve() {
     let few = |config| StoreConfig { snapshot_interval: 20, snapshot_keep: 5, ..config };
     let cluster = Cluster::with(&["a", "b", "c"], few).await;
@@ -56,20 +57,16 @@ async fn a_manager_that_was_away_too_long_gets_a_snapshot_while_the_others_serve
         cluster.write(&format!("n{i}")).await;
     }
     assert_eq!(cluster.net.carried(RaftCall::Snapshot), 0);
+    // Compaction runs on a timer.
+    sleep(Duration::from_secs(1)).await;
     cluster.start("c").await;
     let meanwhile = async {
         for i in 120..140 {
             cluster.write(&format!("n{i}")).await;
         }
     };
-    tokio::join!(meanwhile, async {
-        let caught_up = async {
-            while cluster.store("c").read(|s| s.nodes.len()) < 120 {
-                sleep(Duration::from_millis(5)).await;
-            }
-        };
-        timeout(LONG, caught_up).await.expect("it catches up");
-    });
+    let caught_up = until("c catches up", || cluster.store("c").read(|s| s.nodes.len()) >= 120);
+    tokio::join!(meanwhile, caught_up);
     let state = cluster.settled(140).await;
     assert!(cluster.net.carried(RaftCall::Snapshot) > 0, "by a snapshot");
     // The installed snapshot is on its disk.
@@ -78,7 +75,7 @@ async fn a_manager_that_was_away_too_long_gets_a_snapshot_while_the_others_serve
     assert_eq!(cluster.settled(140).await, state);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn entries_that_were_lost_are_soon_sent_again() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     cluster.write("before").await;
@@ -90,11 +87,12 @@ async fn entries_that_were_lost_are_soon_sent_again() {
     sleep(Duration::from_millis(150)).await;
     cluster.net.heal();
     // The lost call is never answered.
-    drop(timeout(LONG / 8, write).await.expect("the leader sends it again"));
-    timeout(LONG / 8, cluster.write("after")).await.expect("and others");
+    let soon = Duration::from_millis(7_500);
+    drop(timeout(soon, write).await.expect("the leader sends it again"));
+    timeout(soon, cluster.write("after")).await.expect("and others");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_call_in_another_manager_s_name_or_that_cannot_be_decoded_is_refused() {
     use crate::{elector::PreVoteRequest, wire};
     let cluster = Cluster::of(&["a", "b", "c"]).await;
