@@ -125,6 +125,7 @@ fn missing_controllers(enabled: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_test_support::eventually;
 
     #[test]
     fn a_port_is_busy_while_another_program_has_it() {
@@ -136,10 +137,7 @@ mod tests {
         assert_eq!(busy_ports(listen, port), expected);
         drop((control, data_path));
         // A child process of another test has copies of the sockets until it runs its program.
-        assert!((0..1_000).any(|_| {
-            std::thread::sleep(std::time::Duration::from_millis(10));
-            busy_ports(listen, port).is_empty()
-        }));
+        eventually("the ports are free", || busy_ports(listen, port).is_empty());
     }
 
     #[test]

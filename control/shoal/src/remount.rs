@@ -117,6 +117,7 @@ fn replace(pid: i32, file: &Path, target: &Path, read_only: bool) -> io::Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_test_support::eventually;
     use shoal_volumes::{testserver::Gone, within};
     use std::{
         fs,
@@ -143,11 +144,8 @@ mod tests {
             || vec![Bind { container: "c".into(), pid, target: target.clone(), read_only: false }];
         let sources = [(server.path().join("data"), bind()), (socket.clone(), bind())].into();
         let returned = within(&socket, TOO_LATE, |socket| at_sources(sources, socket));
-        let is_replaced = (0..600).any(|_| {
-            thread::sleep(Duration::from_millis(50));
-            fs::read_to_string(&seen).unwrap() == "new"
-        });
+        assert!(returned.is_some());
+        eventually("the socket is replaced", || fs::read_to_string(&seen).unwrap() == "new");
         process.wait().unwrap();
-        assert!(returned.is_some() && is_replaced, "{returned:?}, {is_replaced}");
     }
 }

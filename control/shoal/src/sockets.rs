@@ -267,9 +267,12 @@ mod tests {
             ("tcp://0.0.0.0:PORT", TcpAccess::Loopback, false),
             ("tcp://0.0.0.0:PORT", TcpAccess::Plain, true),
         ] {
-            // A port that was free a moment ago: 0 is refused, as by dockerd.
-            let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-            let host = host.replace("PORT", &free.port().to_string());
+            // Port 0 is rejected, as by dockerd. A bound socket that does not listen keeps other
+            // processes from being given the port.
+            let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+            reserved.set_reuseaddr(true).unwrap();
+            reserved.bind(([0, 0, 0, 0], 0).into()).unwrap();
+            let host = host.replace("PORT", &reserved.local_addr().unwrap().port().to_string());
             let listening = listen(&host, None, &access).await;
             assert_eq!(listening.is_ok(), served, "{host} {access:?}");
             if let Err(error) = listening {

@@ -94,6 +94,7 @@ fn write_all(posted: &mut Vec<(Stream, Waker)>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_test_support::PATIENCE;
     use std::future::poll_fn;
     use tokio::{
         io::{AsyncReadExt, duplex},
@@ -112,7 +113,7 @@ mod tests {
         let (tasks, mut text) = (LocalSet::new(), String::new());
         tasks.spawn_local(write);
         let read = tasks.run_until(theirs.read_to_string(&mut text));
-        tokio::time::timeout(std::time::Duration::from_secs(30), read).await.unwrap().unwrap();
+        tokio::time::timeout(PATIENCE, read).await.unwrap().unwrap();
         text
     }
 

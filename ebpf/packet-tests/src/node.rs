@@ -12,11 +12,10 @@ use aya::programs::{
     tc::{SchedClassifierLink, qdisc_add_clsact},
 };
 use shoal_maps::{DropReason, HOST_VETH_MACS};
+use shoal_test_support::PATIENCE;
 
 use crate::{Family, Frame, Namespace, Tables, host_mac, ip, local_mac, system};
 
-/// How long a packet may take.
-const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to watch for packets that must not come.
 const QUIET: Duration = Duration::from_millis(100);
 
@@ -204,20 +203,15 @@ impl Node {
         Wire { ifindex, socket, _namespace: namespace }
     }
 
-    /// Adds a VLAN of the uplink with such addresses. Returns false where the kernel has no VLANs.
+    /// Adds a VLAN of the uplink with such addresses.
     ///
     /// # Panics
     ///
-    /// When another part cannot be made.
-    pub fn vlan(&mut self, number: u16, own: IpAddr, host: IpAddr) -> bool {
-        let line = format!("link add link uplink name uplink.{number} type vlan id {number}");
-        let made = Command::new("ip").args(line.split(' ')).output().expect("`ip` is installed");
-        if !made.status.success() {
-            return false;
-        }
+    /// When a part cannot be made.
+    pub fn vlan(&mut self, number: u16, own: IpAddr, host: IpAddr) {
+        ip(&format!("link add link uplink name uplink.{number} type vlan id {number}"));
         ip(&format!("link set uplink.{number} up"));
         self.serve_on(&format!("uplink.{number}"), self.uplink, own, host);
-        true
     }
 
     /// Gives the node an address on an interface, and attaches the program for published ports.
@@ -239,7 +233,7 @@ impl Node {
     /// When it does not.
     pub fn forward(&mut self, from: Port, frame: &Frame) -> (Port, Frame) {
         self.send(from, frame);
-        let mut seen = self.watch(TIMEOUT, 1);
+        let mut seen = self.watch(PATIENCE, 1);
         seen.extend(self.watch(QUIET, usize::MAX));
         assert_eq!(seen.len(), 1, "sent {frame:?} at {from:?}, seen {seen:?}");
         seen.remove(0)
@@ -251,7 +245,7 @@ impl Node {
     ///
     /// When none does.
     pub fn watch_one(&self) -> (Port, Frame) {
-        self.watch(TIMEOUT, 1).pop().expect("a packet comes out")
+        self.watch(PATIENCE, 1).pop().expect("a packet comes out")
     }
 
     /// Sends a packet that must be dropped and counted.
@@ -394,7 +388,10 @@ impl Node {
         let end = Instant::now() + time;
         let fds: Vec<_> = self.sockets.iter().map(AsRawFd::as_raw_fd).collect();
         let mut seen = vec![];
-        while seen.len() < enough && Instant::now() < end {
+        // The last pass begins after the end, so a stall of this thread hides no packet.
+        let mut is_over = false;
+        while seen.len() < enough && !is_over {
+            is_over = Instant::now() >= end;
             for at in system::readable(&fds, end.saturating_duration_since(Instant::now())) {
                 let Some(bytes) = system::read(&self.sockets[at]) else { continue };
                 let frame = match PORTS[at] {
@@ -431,7 +428,7 @@ impl Wire {
     ///
     /// When none comes.
     pub fn receive(&self) -> Frame {
-        let end = Instant::now() + TIMEOUT;
+        let end = Instant::now() + PATIENCE;
         loop {
             let left = end.saturating_duration_since(Instant::now());
             assert!(!left.is_zero(), "nothing came out of the other uplink");

@@ -1,5 +1,6 @@
 //! System calls without a safe function among the dependencies.
 #![expect(unsafe_code, reason = "raw system calls: namespaces, packet sockets, TUN")]
+use shoal_test_support::eventually;
 use std::{
     ffi::CString,
     fs::{File, OpenOptions},
@@ -8,7 +9,7 @@ use std::{
     net::{IpAddr, TcpListener, UdpSocket},
     os::fd::{AsFd as _, AsRawFd, FromRawFd, OwnedFd, RawFd},
     ptr::null_mut,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use aya::maps::MapFd;
@@ -96,17 +97,13 @@ pub(crate) fn now() -> u64 {
 ///
 /// When it never does.
 pub fn wait_for_address(address: IpAddr) {
-    let end = Instant::now() + Duration::from_secs(5);
     let reached = || -> Result<()> {
         let socket = UdpSocket::bind((address, 0))?;
         socket.set_read_timeout(Some(Duration::from_millis(20)))?;
         socket.send_to(b"?", socket.local_addr()?)?;
         socket.recv(&mut [0]).map(|_| ())
     };
-    while let Err(error) = reached() {
-        assert!(Instant::now() < end, "{address} takes no packets: {error}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    eventually(&format!("{address} receives packets"), || reached().is_ok());
 }
 
 /// A socket for whole frames of one interface of the calling thread's namespace.

@@ -11,6 +11,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 use shoal_build::{Build, BuildError, Builder, BuilderConfig, Network, Options, Prune, Secrets};
 use shoal_images::{Cancel, ImageStore, Reference, testimage};
+use shoal_test_support::until;
 use std::{
     collections::BTreeSet,
     fs,
@@ -18,14 +19,13 @@ use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 use tar::{EntryType, Header};
 use tempfile::TempDir;
 use tokio::{
     sync::{mpsc, watch},
     task::block_in_place,
-    time::sleep,
 };
 
 const KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
@@ -114,13 +114,12 @@ impl Node {
     /// Waits until builds have left no mount, cgroup and context.
     async fn settle(&self) {
         let cgroup = shoal_containers::cgroup_v2_root().unwrap().join(&self.cgroup).join("builds");
-        let deadline = Instant::now() + Duration::from_secs(120);
         let has_files =
             |name| fs::read_dir(self.path(name)).is_ok_and(|mut it| it.next().is_some());
-        while cgroup.exists() || has_files("run") || has_files("build/jobs") {
-            assert!(Instant::now() < deadline, "a build has left something");
-            sleep(Duration::from_millis(20)).await;
-        }
+        until("builds have left nothing", || {
+            !(cgroup.exists() || has_files("run") || has_files("build/jobs"))
+        })
+        .await;
     }
 }
 
@@ -378,11 +377,7 @@ async fn contexts_of_builds_that_never_run_keep_the_bound_of_the_cache() {
         drop(block_in_place(|| node.builder.receive(tar, options, &Cancel::default())));
     }
     let size = || node.builder.cache().iter().map(|record| record.size).sum::<u64>();
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while size() > BOUND {
-        assert!(Instant::now() < deadline, "{:?}", node.builder.cache());
-        sleep(Duration::from_millis(20)).await;
-    }
+    until("the cache is within its limit", || size() <= BOUND).await;
     node.settle().await;
 }
 

@@ -9,7 +9,7 @@ use rustix::{
 };
 use std::{
     fs::{self, File},
-    io::{ErrorKind, Write as _},
+    io::ErrorKind,
     os::{fd::AsFd, unix::fs::MetadataExt},
     process::Command,
     thread,
@@ -90,11 +90,8 @@ fn landlock_leaves_only_the_named_files() {
             files.each_ref().map(|file| [fs::read(file).err(), fs::write(file, "").err()]);
         Some(results.map(|both| both.map(|error| error.map(|error| error.kind()))))
     };
-    let Some(errors) = thread::scope(|scope| scope.spawn(work).join().unwrap()) else {
-        let Some(skips) = std::env::var_os("SHOAL_SKIPS") else { return };
-        let mut skips = File::options().create(true).append(true).open(skips).unwrap();
-        return writeln!(skips, "the test of Landlock: this kernel has none").unwrap();
-    };
+    let errors = thread::scope(|scope| scope.spawn(work).join().unwrap());
+    let errors = errors.expect("the kernel has Landlock");
     assert!(has_landlock());
     let denied = Some(ErrorKind::PermissionDenied);
     assert_eq!(errors, [[None, None], [None, denied], [denied, denied]]);

@@ -207,6 +207,7 @@ pub(crate) fn remove_tree(path: &Path) -> Result<(), RuntimeError> {
 mod tests {
     use super::*;
     use crate::lifecycle::Lifecycle;
+    use shoal_test_support::timing;
 
     #[test]
     fn an_exit_status_that_does_not_fit_in_one_place_is_in_the_other() {
@@ -251,7 +252,7 @@ mod tests {
         fs::write(dirs.started(), "{}").unwrap();
         let begin = Instant::now();
         assert!(dirs.lock_with_timeout().unwrap().is_none());
-        assert!(begin.elapsed() < FORK_TO_EXEC);
+        timing::at_most(begin.elapsed(), FORK_TO_EXEC, "finding a shim's lock");
         drop(lock);
     }
 }

@@ -46,7 +46,7 @@ mod tests {
     use std::time::Duration;
     use tokio::time::timeout;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn only_callers_that_still_wait_are_counted() {
         let lock = StateLock::default();
         let held = lock.lock().await;

@@ -212,12 +212,16 @@ mod tests {
 
     #[test]
     fn a_process_is_as_old_as_it_is() {
-        let mut child = std::process::Command::new("sleep").arg("9").spawn().unwrap();
+        let before = std::time::SystemTime::now();
+        let mut child = std::process::Command::new("sleep").arg("600").spawn().unwrap();
         std::thread::sleep(Duration::from_millis(300));
         let age = age_of(i32::try_from(child.id()).unwrap()).unwrap();
         child.kill().unwrap();
         child.wait().unwrap();
-        assert!(age >= Duration::from_millis(280) && age < Duration::from_secs(9), "{age:?}");
+        // The kernel counts in ticks.
+        let possible =
+            Duration::from_millis(280)..before.elapsed().unwrap() + Duration::from_secs(1);
+        assert!(possible.contains(&age), "{age:?}");
         assert_eq!(age_of(i32::MAX), None);
     }
 }

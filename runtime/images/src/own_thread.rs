@@ -49,8 +49,8 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_test_support::PATIENCE;
     use std::sync::mpsc;
-    use std::time::Duration;
     use tokio::runtime::Builder;
     use tokio::task::spawn_blocking;
     use tokio::time::timeout;
@@ -62,7 +62,7 @@ mod tests {
         runtime.unwrap().block_on(async {
             let (release, held) = mpsc::channel::<()>();
             let paused = in_own_thread(move || Ok::<_, ImageError>(held.recv().is_err()));
-            let other = timeout(Duration::from_secs(10), spawn_blocking(|| 7)).await;
+            let other = timeout(PATIENCE, spawn_blocking(|| 7)).await;
             assert_eq!(other.unwrap().unwrap(), 7);
             drop(release);
             assert!(paused.await.unwrap());

@@ -104,6 +104,7 @@ mod tests {
     use crate::testserver::Gone;
     use rustix::fs::{Mode, OFlags, open};
     use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+    use shoal_test_support::wait_for;
 
     const SHORT: Duration = Duration::from_millis(50);
     const LONG: Duration = Duration::from_secs(60);
@@ -134,11 +135,7 @@ mod tests {
         assert_eq!(within(home.path(), SHORT, move |_| held.recv().is_ok()), None);
         assert_eq!(within(home.path(), LONG, Path::exists), None);
         drop(release);
-        let tried = || {
-            thread::sleep(SHORT);
-            within(home.path(), LONG, Path::exists)
-        };
-        assert_eq!((0..1_000).find_map(|_| tried()), Some(true));
+        assert!(wait_for("the path is tried again", || within(home.path(), LONG, Path::exists)));
     }
 
     #[test]

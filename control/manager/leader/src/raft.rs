@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use std::{cell::Cell, future::pending};
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_transfer_may_take_long_but_not_stand_still() {
         const PERIOD: Duration = Duration::from_millis(2);
         let bytes = Cell::new(0);

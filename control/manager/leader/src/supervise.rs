@@ -47,7 +47,7 @@ mod tests {
         atomic::{AtomicUsize, Ordering},
     };
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_task_that_panics_is_restarted_until_it_returns_or_is_stopped() {
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let supervisor = Supervisor { tasks: &tasks, stop: &stop };

@@ -116,7 +116,7 @@ mod tests {
         assert!(any_in_use("TCP6: inuse 1\nUDP6: inuse 0\n"));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_pending_connection_is_waited_for_longer_where_nodes_are_far() {
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let _client = std::net::TcpStream::connect(server.local_addr().unwrap()).unwrap();
@@ -125,16 +125,11 @@ mod tests {
         assert!(began.elapsed() >= MAX_WAIT + round_trip * 2, "{:?}", began.elapsed());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn with_a_server_it_takes_three_polls_and_without_one_none() {
-        // One quick call is enough: a busy machine delays others, and a poll would delay them all.
-        let mut quickest = Duration::MAX;
-        for _ in 0..10 {
-            let began = Instant::now();
-            wait_until_complete(i32::MAX, Duration::ZERO).await;
-            quickest = quickest.min(began.elapsed());
-        }
-        assert!(quickest < POLL_INTERVAL, "{quickest:?}");
+        let began = Instant::now();
+        wait_until_complete(i32::MAX, Duration::ZERO).await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
         let _server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let own = std::process::id().try_into().unwrap();
         assert!(received_segments(own).is_some());

@@ -29,7 +29,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn only_a_manager_that_sends_nothing_times_out() {
         let last_received = watch::Sender::new(Instant::now());
         let began = Instant::now();
@@ -47,7 +47,7 @@ mod tests {
         assert!(began.elapsed() >= 500 * MS, "{:?}", began.elapsed());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_timeout_that_grows_meanwhile_applies() {
         let last_received = watch::Sender::new(Instant::now());
         let timeout_ms = AtomicU64::new(50);

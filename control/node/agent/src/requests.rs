@@ -59,6 +59,7 @@ fn is_from(line: &str, proxies: &[String]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_test_support::{PATIENCE, patiently};
     use std::net::{SocketAddr, TcpListener};
     use tokio::net::TcpSocket;
 
@@ -73,8 +74,8 @@ mod tests {
         wait_until_answered(pid, || vec![proxy], POLL_INTERVAL * 4).await;
         assert!(began.elapsed() >= POLL_INTERVAL * 4);
         drop(client);
-        wait_until_answered(pid, || vec![proxy], DEFAULT_LIMIT).await;
-        assert!(began.elapsed() < DEFAULT_LIMIT);
+        let answered = wait_until_answered(pid, || vec![proxy], 2 * PATIENCE);
+        patiently("the closed connection is noticed", answered).await;
     }
 
     #[test]

@@ -5,12 +5,9 @@ mod support;
 
 use serde_json::json;
 use shoal_images::Reference;
-use std::{
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Duration,
-};
+use shoal_test_support::eventually_async;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use support::{Cluster, FakeNode, digest, image_of, wanted};
-use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,12 +114,10 @@ async fn a_source_that_breaks_off_or_sends_wrong_bytes_is_skipped() {
     }
     cluster.serve_on_manager();
     // The leader receives the new address a moment later.
-    let given = async {
-        while asks.provide("app:1", async { Err("the registry was asked") }).await.is_err() {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(Duration::from_secs(20), given).await.expect("the manager serves it now");
+    eventually_async("the manager serves the image", async || {
+        asks.provide("app:1", async { Err("the registry was asked") }).await.is_ok()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

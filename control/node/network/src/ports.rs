@@ -310,7 +310,7 @@ impl fmt::Display for InUse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::{thread, time::Duration};
+    use shoal_test_support::wait_for;
 
     fn port(protocol: u8, published: u16) -> PortBinding {
         PortBinding { protocol, published, target: 80, host_ip: None }
@@ -332,11 +332,10 @@ mod tests {
         ports.release("a");
         // A child process of another test has a copy of the socket until it runs its program. The
         // pauses block the runtime, so `ports` itself cannot free the port meanwhile.
-        let again = (0..1_000).find_map(|_| {
-            let taken = ports.take("b", std::slice::from_ref(&same), |_| false);
-            taken.inspect_err(|_| thread::sleep(Duration::from_millis(10))).ok()
+        let again = wait_for("the port is free", || {
+            ports.take("b", std::slice::from_ref(&same), |_| false).ok()
         });
-        assert_eq!(again, Some(vec![same]));
+        assert_eq!(again, [same]);
     }
 
     #[tokio::test]

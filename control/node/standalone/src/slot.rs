@@ -131,7 +131,7 @@ impl Slot {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_stop_or_a_new_run_ends_the_delay_before_a_restart() {
         const LONG: Duration = Duration::from_secs(60);
         let slot = Slot::default();
@@ -144,13 +144,16 @@ mod tests {
         assert!(!paused && !slot.is_stopped());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_end_of_a_run_is_waited_for_and_an_earlier_one_does_not_count() {
         let slot = Slot::default();
         let (first, second) = (slot.begin(), slot.begin());
         slot.settle(first);
-        slot.settled(first).await;
-        tokio::join!(slot.settled(second), async { slot.settle(second) });
+        let is_settled = async |run| timeout(SETTLE / 2, slot.settled(run)).await.is_ok();
+        assert!(is_settled(first).await);
+        assert!(!is_settled(second).await);
+        let (is_woken, ()) = tokio::join!(is_settled(second), async { slot.settle(second) });
+        assert!(is_woken);
     }
 
     #[test]

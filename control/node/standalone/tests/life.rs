@@ -13,6 +13,7 @@ use shoal_images::{ImageStore, testimage::busybox_archive};
 use shoal_network::AddressSettings;
 use shoal_network::testing::MemoryNetworks;
 use shoal_standalone::{Standalone, StandaloneConfig, StandaloneError};
+use shoal_test_support::{PATIENCE, timing, until};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
@@ -144,16 +145,6 @@ impl Node {
         let request = self.runtime.inspect(id).unwrap().spec.request.unwrap();
         request["RestartCount"].as_u64().unwrap()
     }
-
-    /// Waits until a condition holds.
-    async fn until(&self, what: &str, condition: impl Fn() -> bool) {
-        let holds = async {
-            while !condition() {
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(Duration::from_secs(20), holds).await.unwrap_or_else(|_| panic!("not yet: {what}"));
-    }
 }
 
 fn policy(name: &str, retries: u32) -> Value {
@@ -162,13 +153,13 @@ fn policy(name: &str, retries: u32) -> Value {
 
 async fn failures_are_limited(node: &Node) {
     let id = node.run("fails", "exit 3", policy("on-failure", 2)).await;
-    node.until("two restarts", || {
+    until("two restarts", || {
         let info = node.runtime.inspect(&id).unwrap();
         let ended = matches!(info.state, ContainerState::Exited(_)) && !info.restarting;
         ended && node.standalone.restart_count(&id) == 2
     })
     .await;
-    node.until("its networks are released", || node.networks.attached().is_empty()).await;
+    until("its networks are released", || node.networks.attached().is_empty()).await;
     node.standalone.remove(&id, false, true).await.unwrap();
 }
 
@@ -190,13 +181,13 @@ async fn a_stop_ends_restarts(node: &Node) {
     // The kernel's or another process's signal is no stop.
     let pid = node.runtime.inspect(&id).unwrap().pid;
     node.runtime.signal(&id, libc::SIGKILL).await.unwrap();
-    node.until("another process", || {
+    until("another process", || {
         let info = node.runtime.inspect(&id).unwrap();
         info.pid.is_some() && info.pid != pid
     })
     .await;
     node.runtime.signal(&id, libc::SIGKILL).await.unwrap();
-    node.until("a restart that has begun", || node.begun_restarts(&id) == 2).await;
+    until("a restart that has begun", || node.begun_restarts(&id) == 2).await;
     node.standalone.kill(&id, libc::SIGKILL).await.unwrap();
     sleep(Duration::from_millis(300)).await;
     assert!(!node.is_running(&id), "the restart does not outlive the kill");
@@ -206,7 +197,7 @@ async fn a_stop_ends_restarts(node: &Node) {
 
 async fn a_stop_between_two_runs_is_an_event(node: &Node) {
     let id = node.run("loops", "exit 3", policy("always", 0)).await;
-    node.until("a delay of at least 400 ms, which counts as a restart", || {
+    until("a delay of at least 400 ms, which counts as a restart", || {
         let begun = node.begun_restarts(&id);
         let restarting = node.runtime.inspect(&id).unwrap().restarting;
         restarting && begun >= 2 && node.standalone.restart_count(&id) == begun + 1
@@ -215,14 +206,14 @@ async fn a_stop_between_two_runs_is_an_event(node: &Node) {
     let mut events = node.runtime.events();
     node.standalone.stop(&id, None, None).await.unwrap();
     let stopped = async { while events.recv().await.unwrap().action != "stop" {} };
-    timeout(Duration::from_secs(20), stopped).await.unwrap();
+    timeout(PATIENCE, stopped).await.unwrap();
     node.standalone.remove(&id, false, true).await.unwrap();
 }
 
 async fn a_container_removes_itself(node: &Node) {
     let host = json!({ "AutoRemove": true });
     let id = node.run("once", "true", host).await;
-    node.until("it is removed", || node.runtime.inspect(&id).is_err()).await;
+    until("it is removed", || node.runtime.inspect(&id).is_err()).await;
     assert!(node.networks.attached().is_empty());
     // Scripts stop one and start the next of the same name.
     for _ in 0..3 {
@@ -398,7 +389,7 @@ async fn a_linked_container_is_found_after_its_restart(node: &Node) {
     assert_eq!(found(), before);
     node.standalone.restart(&id, None, None).await.unwrap();
     assert_ne!(expected(), before, "these networks give no address twice");
-    node.until("its new address", || found() == expected()).await;
+    until("its new address", || found() == expected()).await;
     node.standalone.rename(&id, "store").await.unwrap();
     node.standalone.restart(&app, None, None).await.unwrap();
     let request = node.runtime.inspect(&app).unwrap().spec.request.unwrap();
@@ -466,7 +457,7 @@ async fn a_slow_stop_delays_no_changes_of_networks(node: &Node) {
     };
     let (restarted, changed) = tokio::join!(
         node.standalone.restart(&app, Some(GRACE), None),
-        timeout(GRACE - Duration::from_secs(1), changes),
+        timeout(timing::limit(GRACE - Duration::from_secs(1)), changes),
     );
     restarted.unwrap();
     changed.expect("both wait for the end of the stop");
@@ -555,7 +546,7 @@ fn containers_survive_the_engine(home: &Home) {
         assert!(node.runtime.inspect("once").is_err(), "it is removed");
         // The new daemon follows what the earlier one has started.
         node.runtime.signal("up", libc::SIGKILL).await.unwrap();
-        node.until("another process", || {
+        until("another process", || {
             node.runtime.inspect("up").is_ok_and(|info| info.pid.is_some() && info.pid != pid)
         })
         .await;

@@ -1,7 +1,8 @@
 //! A cluster test decodes the messages with OpenTelemetry's own definitions.
 use super::*;
 use axum::{Router, routing::post};
-use tokio::{net::TcpListener, time::timeout};
+use shoal_test_support::until;
+use tokio::net::TcpListener;
 
 fn named(flag: Option<&str>, variables: &[(&str, &str)]) -> Result<Option<Collector>> {
     Collector::named(flag.map(|flag| endpoint(flag).unwrap()), |name| {
@@ -69,12 +70,7 @@ async fn a_collector_that_refuses_or_hangs_costs_only_counted_spans() {
         let queue = queue_for(routes.clone(), path).await;
         queue.offer(&vec![Span::default(); OFFERED as usize]);
         let counts = || queue.counts.by_outcome().map(|(_, count)| count);
-        let settled = async {
-            while counts().iter().sum::<u64>() < OFFERED {
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(Duration::from_secs(60), settled).await.unwrap();
+        until("all spans are counted", || counts().iter().sum::<u64>() >= OFFERED).await;
         assert_eq!(counts(), [kept - failed, failed, 100], "{path}");
     }
 }

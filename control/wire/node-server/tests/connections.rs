@@ -9,6 +9,7 @@ use shoal_model::{Overlay, Role, Timestamp};
 use shoal_node_server::{
     Connection, KnownManagers, NodeApi, NodePaths, api_server, connect, paths_server, probe_paths,
 };
+use shoal_test_support::PATIENCE;
 use std::{
     net::SocketAddr,
     sync::Arc,
@@ -21,9 +22,6 @@ use tokio::{
     time::timeout,
 };
 use tonic::service::Routes;
-
-/// Longer than anything here may take.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Cluster {
     ca: RootCa,
@@ -56,7 +54,7 @@ impl Members for Unknown {
     }
 
     fn connect_timeout(&self) -> Duration {
-        TIMEOUT
+        PATIENCE
     }
 }
 
@@ -126,7 +124,7 @@ async fn bytes_go_both_ways_and_answers_go_on_after_the_end_of_input() {
         to.shutdown().await.unwrap();
     });
     let mut received = Vec::new();
-    timeout(TIMEOUT, from.read_to_end(&mut received)).await.unwrap().unwrap();
+    timeout(PATIENCE, from.read_to_end(&mut received)).await.unwrap().unwrap();
     assert!(received == expected, "{} bytes", received.len());
 }
 

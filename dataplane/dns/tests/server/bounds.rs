@@ -5,6 +5,7 @@ use hickory_proto::{
     rr::{RData, Record, RecordType, rdata::TXT},
 };
 use shoal_dns::{Forwarder, NameServer, NameServerState};
+use shoal_test_support::PATIENCE;
 use std::{net::UdpSocket, sync::Arc, thread, time::Duration};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
@@ -20,14 +21,14 @@ async fn next(stream: &mut TcpStream) -> Message {
 async fn the_129th_connection_waits_until_idle_ones_are_closed() {
     let served = Served::new(web(1), &[]);
     let mut idle = Vec::new();
+    let start = std::time::Instant::now();
     for _ in 0..128 {
         idle.push(TcpStream::connect(served.address).await.unwrap());
     }
-    let start = std::time::Instant::now();
     assert_eq!(addresses(&served.ask("web.", RecordType::A).await).len(), 1, "UDP goes on");
     assert_eq!(addresses(&served.tcp(&query("web.", RecordType::A)).await).len(), 1);
     assert!(start.elapsed() > Duration::from_secs(1), "it has not waited");
-    assert!(timeout(Duration::from_secs(30), read(&mut idle[0])).await.unwrap().is_err());
+    assert!(timeout(PATIENCE, read(&mut idle[0])).await.unwrap().is_err());
 }
 
 #[tokio::test]
@@ -82,7 +83,7 @@ fn no_query_is_lost_in_handovers() {
     };
     let client = UdpSocket::bind("127.0.0.1:0").unwrap();
     client.connect(udp.local_addr().unwrap()).unwrap();
-    client.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    client.set_read_timeout(Some(PATIENCE)).unwrap();
     let (question, mut old) = (bytes("web."), serve());
     for round in 0..200 {
         let new = serve();

@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 use shoal_dns::{
     Forwarder, NameServer, NameServerHandle, NameServerState, NameTable, NamedPort, ServiceNames,
 };
+use shoal_test_support::PATIENCE;
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
-    time::Duration,
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -19,9 +19,6 @@ use tokio::{
     task::JoinSet,
     time::timeout,
 };
-
-/// Longer than any timeout of the server.
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Id of the network of all tests. Its name is `app`.
 pub(crate) const NETWORK: &str = "n";
@@ -100,7 +97,7 @@ impl Served {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         socket.send_to(message, self.address).await.unwrap();
         let mut response = vec![0; 65_535];
-        let received = timeout(TIMEOUT, socket.recv(&mut response)).await;
+        let received = timeout(PATIENCE, socket.recv(&mut response)).await;
         response.truncate(received.expect("a response in time").unwrap());
         response
     }
@@ -108,7 +105,7 @@ impl Served {
     pub(crate) async fn tcp(&self, query: &Message) -> Message {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         write(&mut stream, &query.to_vec().unwrap()).await.unwrap();
-        let response = timeout(TIMEOUT, read(&mut stream)).await.expect("a response in time");
+        let response = timeout(PATIENCE, read(&mut stream)).await.expect("a response in time");
         Message::from_vec(&response.unwrap()).unwrap()
     }
 

@@ -10,6 +10,7 @@ use hickory_proto::{
     },
 };
 use shoal_dns::{DomainResolver, Forwarder, MAX_CONTAINER_QUERIES, NameServerState};
+use shoal_test_support::timing;
 use std::{
     net::IpAddr,
     sync::Arc,
@@ -181,7 +182,7 @@ async fn one_container_does_not_use_up_the_resolvers_of_all() {
     let start = Instant::now();
     let response = other.ask("alive.example.", RecordType::A).await;
     assert_eq!(addresses(&response).len(), 1);
-    assert!(start.elapsed() < Duration::from_secs(2), "{:?}", start.elapsed());
+    timing::at_most(start.elapsed(), Duration::from_secs(2), "the other container's query");
 }
 
 #[tokio::test]

@@ -135,7 +135,8 @@ async fn slow_heads_bodies_and_handshakes_are_cut_off_while_others_are_served() 
     let task = Task::new().await;
     let f = Fixture::new(&[&task]).await;
     let slow = async |start: &str, drip: &str| {
-        let (mut stream, started) = (tcp(f.at).await, Instant::now());
+        let started = Instant::now();
+        let mut stream = tcp(f.at).await;
         stream.write_all(start.as_bytes()).await.unwrap();
         let (mut from, mut to) = stream.split();
         let drip = async {

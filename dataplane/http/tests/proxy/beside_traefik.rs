@@ -4,7 +4,7 @@ use crate::{echo::*, fixture::*};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::json;
 use shoal_routes::{EntryPoint, Middleware};
-use std::{collections::BTreeSet, env, ffi::OsStr, fs, io::Write, net::SocketAddr, path::Path};
+use std::{collections::BTreeSet, env, ffi::OsStr, fs, net::SocketAddr, path::Path};
 use tokio::{
     net::TcpStream,
     process::{Child, Command},
@@ -220,19 +220,9 @@ async fn traefik(program: &OsStr, directory: &Path, task: &Task) -> (Child, Sock
     (process, (address, PORT).into())
 }
 
-fn skip() {
-    let line = "the comparison with Traefik: SHOAL_TRAEFIK is not set";
-    assert!(env::var_os("SHOAL_REQUIRE_ALL").is_none(), "{line}");
-    eprintln!("not run: {line}");
-    if let Some(path) = env::var_os("SHOAL_SKIPS") {
-        let mut file = fs::OpenOptions::new().create(true).append(true).open(path).unwrap();
-        writeln!(file, "{line}").unwrap();
-    }
-}
-
 #[tokio::test]
 async fn a_task_gets_what_it_gets_from_traefik_but_for_the_differences_in_the_manual() {
-    let Some(program) = env::var_os("SHOAL_TRAEFIK") else { return skip() };
+    let program = env::var_os("SHOAL_TRAEFIK").expect("SHOAL_TRAEFIK names Traefik's program");
     let task = echoing().await;
     let f = shoal(&task).await;
     let (_process, at) = traefik(&program, f.directory.path(), &task).await;

@@ -14,6 +14,7 @@ use hyper_util::{
 use rustix::process::{Pid, Signal, kill_process};
 use shoal_http::{Launch, Proxy};
 use shoal_routes::*;
+pub(crate) use shoal_test_support::{PATIENCE, eventually_async as until};
 use std::{
     net::{IpAddr, SocketAddr},
     path::Path,
@@ -33,7 +34,6 @@ use tokio::{
 
 pub(crate) const PORT: u16 = 18080;
 pub(crate) const TASK_PORT: u16 = 18081;
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 pub(crate) const MS: Duration = Duration::from_millis(1);
 
 pub(crate) type AnyBody = UnsyncBoxBody<Bytes, hyper::Error>;
@@ -46,15 +46,6 @@ pub(crate) fn address() -> IpAddr {
     static NEXT: AtomicU32 = AtomicU32::new(1);
     let number = (1 + std::process::id() % 60_000) * 256 + NEXT.fetch_add(1, SeqCst);
     ((127 << 24) + (1 << 16) + number).to_be_bytes().into()
-}
-
-pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let wait = async {
-        while !holds().await {
-            sleep(10 * MS).await;
-        }
-    };
-    timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("waited for {what}"));
 }
 
 pub(crate) fn launch(directory: &Path, address: IpAddr) -> Launch {

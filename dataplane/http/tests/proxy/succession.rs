@@ -2,6 +2,7 @@
 use crate::{clients::*, fixture::*};
 use hyper::body::Frame;
 use shoal_routes::*;
+use shoal_test_support::timing;
 use std::{net::SocketAddr, sync::atomic::Ordering::SeqCst, time::Instant};
 use tokio::{
     io::AsyncWriteExt,
@@ -114,5 +115,5 @@ async fn a_request_waits_longer_for_a_successor_but_not_for_one_that_never_comes
     let again = Instant::now();
     begin_gap(&mut f, true).await;
     assert_eq!(client.ask("GET app/", &[]).await.status, 503);
-    assert!(again.elapsed() < 6_000 * MS);
+    timing::at_most(again.elapsed(), 5_900 * MS, "the second request");
 }

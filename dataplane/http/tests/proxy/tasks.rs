@@ -2,6 +2,7 @@
 use crate::{clients::*, fixture::*};
 use hyper::body::Frame;
 use shoal_routes::*;
+use shoal_test_support::timing;
 use std::sync::atomic::Ordering::SeqCst;
 use tokio::{io::AsyncWriteExt, time::sleep};
 
@@ -302,7 +303,7 @@ async fn any_request_soon_leaves_a_task_that_answers_no_syn() {
     until("an attempt at the silent task", async || {
         let started = std::time::Instant::now();
         assert_eq!(client.post("app/echo", whole("body")).await.text(), "body");
-        assert!(started.elapsed() < 2400 * MS, "{:?}", started.elapsed());
+        timing::at_most(started.elapsed(), 2400 * MS, "a request beside a silent task");
         f.metric(r#"retries_total{service="app"}"#).await > 0.0
     })
     .await;

@@ -2,6 +2,7 @@
 use crate::bench::{Bench, bench_each};
 use shoal_lb::{BackendEntry, Caller, EndpointEntry, Hook, Lb, LbTable, LocalVeth, VipEntry, id};
 use shoal_links::{Attachment, Links, NetNs, VethSpec, host_ifname};
+use shoal_test_support::PATIENCE;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     io::{Read, Write},
@@ -57,12 +58,17 @@ impl Container {
         Container { netns, address, net, task, local }
     }
 
-    /// Whether an echo request is answered within a second.
+    /// Whether an echo request is answered.
     fn pings(&self, address: Ipv4Addr) -> bool {
-        self.pings_within(address, Duration::from_secs(1))
+        self.pings_within(address, PATIENCE)
     }
 
-    /// The same within a given time. Uses the ICMP socket that any process may open.
+    /// Whether an echo request stays unanswered for a second.
+    fn cannot_ping(&self, address: Ipv4Addr) -> bool {
+        !self.pings_within(address, Duration::from_secs(1))
+    }
+
+    /// Whether an echo request is answered in time. Uses the ICMP socket that any process may open.
     fn pings_within(&self, address: Ipv4Addr, time: Duration) -> bool {
         let ping = || {
             let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::ICMPV4)).unwrap();
@@ -99,7 +105,7 @@ impl Container {
         let ask = || {
             let timeout = Duration::from_secs(2);
             let mut stream = TcpStream::connect_timeout(&(address, 80).into(), timeout).ok()?;
-            stream.set_read_timeout(Some(timeout)).ok()?;
+            stream.set_read_timeout(Some(PATIENCE)).ok()?;
             let mut message = String::new();
             stream.read_to_string(&mut message).ok()?;
             Some(message)
@@ -149,10 +155,10 @@ fn containers_of_one_network_reach_each_other_and_those_of_another_do_not() {
         let a = Container::start(bench, &mut lb, "task-a", 1, 11);
         let b = Container::start(bench, &mut lb, "task-b", 1, 12);
         let stranger = Container::start(bench, &mut lb, "task-c", 3, 13);
-        assert!(!a.pings(b.address), "nothing passes before the table says so");
+        assert!(a.cannot_ping(b.address), "nothing passes before the table says so");
         lb.apply(&table(&[&a, &b, &stranger], &[&a, &b])).unwrap();
         assert!(a.pings(b.address) && b.pings(a.address));
-        assert!(!a.pings(stranger.address) && !stranger.pings(a.address));
+        assert!(a.cannot_ping(stranger.address) && stranger.cannot_ping(a.address));
 
         b.serve();
         assert_eq!(a.ask(b.address).as_deref(), Some("task-b"));
@@ -182,7 +188,7 @@ fn a_vip_serves_processes_outside_the_control_group() {
         assert_eq!(client.ask(vip).as_deref(), Some("server"));
         assert_eq!(server.ask(vip).as_deref(), Some("server"), "through its own VIP");
         assert_eq!(stranger.ask(vip), None);
-        assert!(!stranger.pings(vip));
+        assert!(stranger.cannot_ping(vip));
         assert_eq!(lb.counters().unwrap().backends[&id("server")].connections, 2);
 
         lb.apply(&table(&all, &[])).unwrap();
@@ -205,7 +211,7 @@ fn no_packet_is_lost_while_one_daemon_replaces_another() {
             let pings = scope.spawn(|| {
                 while !over.load(Ordering::Relaxed) {
                     // Even on a busy machine only a lost packet stays unanswered for this long.
-                    let answer = a.pings_within(b.address, Duration::from_secs(20));
+                    let answer = a.pings(b.address);
                     assert!(answer, "after {answered:?} answers");
                     answered.fetch_add(1, Ordering::Relaxed);
                 }
@@ -237,6 +243,6 @@ fn a_daemon_with_another_hook_detaches_the_programs_from_the_old_one() {
         lb.attach_container(&host_ifname("task-a")).unwrap();
         assert!(a.pings(b.address));
         lb.detach_container(&host_ifname("task-a")).unwrap();
-        assert!(!a.pings(b.address), "nothing forwards any more");
+        assert!(a.cannot_ping(b.address), "nothing forwards any more");
     });
 }

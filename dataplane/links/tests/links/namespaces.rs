@@ -4,6 +4,7 @@ use shoal_links::{
     Attachment, ChildKind, ChildSpec, Links, LinksError, MacVlanMode, NetNs, NextHop, Reach,
     VETH_PREFIX, VethSpec, child_mac, host_ifname, namespaces,
 };
+use shoal_test_support::{patiently, until};
 use std::{
     collections::BTreeSet,
     future::Future,
@@ -139,15 +140,9 @@ fn an_attached_container_has_its_addresses_routes_and_neighbours() {
         let own = veth.container_mac.map(|b| format!("{b:02x}")).join(":");
 
         // Older kernels note a link's new state only once a second.
-        let mut link = ip(&container, "link show dev eth0");
-        for _ in 0..50 {
-            if link.contains("state UP") {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            link = ip(&container, "link show dev eth0");
-        }
-        assert!(link.contains("mtu 1370") && link.contains("state UP") && link.contains(&own));
+        until("eth0 is up", || ip(&container, "link show dev eth0").contains("state UP")).await;
+        let link = ip(&container, "link show dev eth0");
+        assert!(link.contains("mtu 1370") && link.contains(&own));
         assert!(ip(&container, "link show dev lo").contains("LOOPBACK,UP"));
         assert!(ip(&host.netns, &format!("link show dev {name}")).contains(&mac));
 
@@ -322,13 +317,12 @@ fn a_veth_ends_with_its_namespace() {
         drop(container);
         NetNs::remove(&host.path("c1")).unwrap();
         // The kernel removes a namespace in the background.
-        for _ in 0..200 {
-            if links.names_with_prefix(VETH_PREFIX).await.unwrap().is_empty() {
-                return;
+        let removed = async {
+            while !links.names_with_prefix(VETH_PREFIX).await.unwrap().is_empty() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        panic!("{name} is still there");
+        };
+        patiently("the veth is removed", removed).await;
     });
 }
 

@@ -1,5 +1,6 @@
 //! Destroys sockets in a namespace of the test.
 use shoal_links::{Connected, NetNs, Transport, destroy_sockets};
+use shoal_test_support::PATIENCE;
 use std::{
     io::{ErrorKind, Read, Write},
     net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket},
@@ -40,7 +41,7 @@ fn connection(address: IpAddr, through_ipv6: bool) -> (TcpStream, TcpStream) {
         to = SocketAddr::new(v4.to_ipv6_mapped().into(), to.port());
     }
     let client = TcpStream::connect(to).unwrap();
-    client.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    client.set_read_timeout(Some(PATIENCE)).unwrap();
     (client, listener.accept().unwrap().0)
 }
 
@@ -84,7 +85,7 @@ fn a_connected_udp_socket_gets_an_error_and_an_unconnected_one_does_not() {
         let (connected, free) =
             (UdpSocket::bind("0.0.0.0:0").unwrap(), UdpSocket::bind("0.0.0.0:0").unwrap());
         connected.connect((GONE, 53)).unwrap();
-        connected.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        connected.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut seen = vec![];
         let destroyed = destroy_sockets(|socket| {
             seen.push((socket.transport, socket.peer));

@@ -14,6 +14,7 @@ use crate::{
     peers::peer::PeerRecord,
 };
 use shoal_maps::session_index;
+use shoal_test_support::timing;
 use shoal_wireguard::{Identity, Tunnel};
 use std::{cell::Cell, time::Duration};
 
@@ -377,7 +378,7 @@ fn a_flood_of_handshakes_gets_cookies_and_known_peers_connect() {
     exchange(&mut a, &mut b); // b answers with a cookie
     assert_eq!(a.handshakes(), 0);
     // The handshake is retried after five seconds.
-    let end = Instant::now() + Duration::from_secs(8);
+    let end = Instant::now() + timing::limit(Duration::from_secs(8));
     while a.handshakes() == 0 && Instant::now() < end {
         std::thread::sleep(Duration::from_millis(250));
         // Runs only a's timers: b's would reset its limit.

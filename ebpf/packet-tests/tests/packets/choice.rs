@@ -102,10 +102,13 @@ fn a_client_with_affinity_keeps_its_backend_until_its_time_is_over() {
         let all = |cgroup: &mut Cgroup| -> Vec<u64> {
             (1..=50).filter(|task| connections(cgroup, *task) > 0).collect()
         };
+        let start = std::time::Instant::now();
         for _ in 0..20 {
             connect(vip);
         }
-        assert_eq!(all(cgroup).len(), 1);
+        // Each stall of a second lets the affinity expire.
+        let choices = 1 + start.elapsed().as_secs() as usize;
+        assert!((1..=choices).contains(&all(cgroup).len()));
         // With 50 backends, five equal random choices in a row occur once in 300 million runs.
         for _ in 0..5 {
             thread::sleep(Duration::from_millis(1_100));

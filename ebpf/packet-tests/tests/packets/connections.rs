@@ -1,11 +1,11 @@
 //! The connection table: how connections open, end, expire, and what a flood does to them.
 use shoal_common::effort::short_or_long;
+use shoal_test_support::eventually;
 use std::{
     hint::spin_loop,
     net::SocketAddr,
     sync::atomic::{AtomicUsize, Ordering},
     thread,
-    time::Duration,
 };
 
 use shoal_maps::{ConnectionState as State, DropReason, state_flags};
@@ -168,10 +168,8 @@ fn two_cpus_that_complete_one_handshake_leave_an_open_connection() {
                 let acknowledgements: Vec<_> = acknowledgements.collect();
                 send_twice(&node, from, &acknowledgements);
                 // A busy kernel leaves packets to a thread of its own.
-                if node.tables.entries("HALF_OPEN") > 0 {
-                    thread::sleep(Duration::from_secs(1));
-                }
-                assert_eq!(node.tables.entries("HALF_OPEN"), 0, "from {from:?}, round {round}");
+                let what = format!("no half-open connection from {from:?} in round {round}");
+                eventually(&what, || node.tables.entries("HALF_OPEN") == 0);
                 for Frame { source, destination, .. } in acknowledgements {
                     assert_eq!(node.tables.state(source, destination), Some(State::Established));
                     node.send(from, &tcp(source, destination, RST, [round + 1, 0]));

@@ -3,7 +3,6 @@ use std::{
     io::{Read, Write},
     net::{IpAddr, TcpListener, TcpStream},
     thread,
-    time::Duration,
 };
 
 use aya::{
@@ -14,6 +13,7 @@ use shoal_maps::{Address, DropReason, XdpConfig, XdpTask, xdp_port_bit};
 use shoal_packet_tests::{
     ACK, Family, Frame, Kind, Namespace, Node, Port, SYN, Tables, in_both_families, ip, load_xdp,
 };
+use shoal_test_support::PATIENCE;
 
 const INGRESS: u64 = 3;
 const WEB: u64 = 100;
@@ -132,8 +132,8 @@ in_both_families! {
         });
         client.run(move || {
             let to = (f.outside(2), 8_080).into();
-            let mut stream = TcpStream::connect_timeout(&to, Duration::from_secs(5)).expect("connected");
-            stream.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
+            let mut stream = TcpStream::connect_timeout(&to, PATIENCE).expect("connected");
+            stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
             let question: Vec<u8> = (0..BYTES).map(|i| (i % 251) as u8).collect();
             stream.write_all(&question).expect("sent");
             let mut answer = vec![0; BYTES];

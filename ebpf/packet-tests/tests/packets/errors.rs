@@ -3,11 +3,11 @@
 use std::{
     io::ErrorKind,
     net::{SocketAddr, UdpSocket},
-    time::Duration,
 };
 
 use shoal_maps::DropReason;
 use shoal_packet_tests::{Bench, Family, Frame, Node, Port, in_both_families};
+use shoal_test_support::PATIENCE;
 
 const APP: u64 = 1;
 const INGRESS: u64 = 3;
@@ -144,7 +144,7 @@ in_both_families! {
         let (any, published): (_, SocketAddr) = (f.any(), (f.outside(1), 8_053).into());
         let error = node.run(Port::Outside, move || {
             let socket = UdpSocket::bind(any).expect("a socket");
-            socket.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
+            socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
             socket.connect(published).expect("connected");
             socket.send(b"?").expect("sent");
             socket.recv(&mut [0]).expect_err("no answer").kind()

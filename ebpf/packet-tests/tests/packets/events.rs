@@ -2,14 +2,14 @@
 use std::{
     io::{ErrorKind, Read},
     net::{SocketAddr, TcpListener, TcpStream},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use shoal_maps::{Address, DropReason, EventHook, EventVerdict, TcpSide};
 use shoal_packet_tests::{
     Cgroup, Family, Frame, Node, Port, Tables, in_both_families, ip, wait_for_address,
 };
+use shoal_test_support::eventually;
 
 const APP: u64 = 1;
 const DB: u64 = 2;
@@ -82,11 +82,7 @@ fn service(tables: &mut Tables, f: Family, cookie: u64, backend: u8) -> SocketAd
 
 /// The kernel reports the end of a connection to the programs with a delay.
 fn becomes(tables: &mut Tables, task: u64, side: TcpSide, wanted: [u64; 3]) {
-    let end = Instant::now() + Duration::from_secs(5);
-    while tables.measured(task, side) != wanted {
-        assert!(Instant::now() < end, "{side:?}: {:?}", tables.measured(task, side));
-        thread::sleep(Duration::from_millis(5));
-    }
+    eventually(&format!("{wanted:?} at {side:?}"), || tables.measured(task, side) == wanted);
 }
 
 fn reported_and_measured(f: Family, cgroup: &mut Cgroup) {
@@ -120,11 +116,7 @@ fn counted_at_the_task(f: Family, cgroup: &mut Cgroup) {
     };
     assert_eq!(open(&mut cgroup.tables), (1, 3, 2));
     drop((streams, accepted));
-    let end = Instant::now() + Duration::from_secs(5);
-    while open(&mut cgroup.tables) != (0, 0, 0) {
-        assert!(Instant::now() < end, "{:?}", open(&mut cgroup.tables));
-        thread::sleep(Duration::from_millis(5));
-    }
+    eventually("no open connection", || open(&mut cgroup.tables) == (0, 0, 0));
 }
 
 fn unanswered(f: Family, cgroup: &mut Cgroup) {

@@ -1,6 +1,7 @@
 //! Packets with fragments, IP options, extension headers, VLAN tags or without checksums.
 use shoal_maps::DropReason;
 use shoal_packet_tests::{Bench, Family, Frame, Kind, Node, Port, in_both_families, isolated};
+use shoal_test_support::PATIENCE;
 
 const APP: u64 = 1;
 const INGRESS: u64 = 3;
@@ -117,7 +118,7 @@ in_both_families! {
         let address = std::net::SocketAddr::new(f.ingress(2), 53);
         let socket = node.run(Port::ContainerA, move || {
             let socket = std::net::UdpSocket::bind(address).expect("a socket");
-            socket.set_read_timeout(Some(std::time::Duration::from_secs(5))).expect("a timeout");
+            socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
             socket
         });
         let request = Frame { destination: (f.outside(2), 8_053).into(), ..question(f) };

@@ -4,10 +4,10 @@ use std::{
     io::{ErrorKind, Read, Write},
     net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     thread::{self, JoinHandle},
-    time::Duration,
 };
 
 use shoal_packet_tests::{Family, Node, Port, in_both_families};
+use shoal_test_support::PATIENCE;
 
 const INGRESS: u64 = 3;
 const WEB: u64 = 100;
@@ -15,7 +15,6 @@ const TCP: u8 = 6;
 const UDP: u8 = 17;
 /// More than fits in a connection's first packets.
 const BYTES: usize = 300_000;
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Container A is a task of a service that publishes 8080/tcp and 8053/udp; 8081/tcp has no task.
 fn node(family: Family) -> Node {
@@ -63,8 +62,8 @@ in_both_families! {
         for name in names(f) {
             let task = echo(&listener);
             let to = SocketAddr::from((name, 8_080));
-            let mut stream = TcpStream::connect_timeout(&to, TIMEOUT).unwrap();
-            stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+            let mut stream = TcpStream::connect_timeout(&to, PATIENCE).unwrap();
+            stream.set_read_timeout(Some(PATIENCE)).unwrap();
             assert_eq!(stream.peer_addr().unwrap(), to);
             let sent: Vec<u8> = (0..BYTES).map(|i| (i % 251) as u8).collect();
             stream.write_all(&sent).unwrap();
@@ -79,24 +78,24 @@ in_both_families! {
         node.tables.host_port_on(f.loopback(), 9_000, TCP, 80, (f.ingress(2), 2));
         let task = echo(&listen(&node, f));
         let to = SocketAddr::from((f.loopback(), 9_000));
-        let mut stream = TcpStream::connect_timeout(&to, TIMEOUT).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let mut stream = TcpStream::connect_timeout(&to, PATIENCE).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let sent = vec![7; BYTES];
         stream.write_all(&sent).unwrap();
         let mut got = vec![0; BYTES];
         stream.read_exact(&mut got).unwrap();
         assert!(got == sent);
         task.join().unwrap();
-        let refused = TcpStream::connect_timeout(&(f.outside(1), 9_000).into(), TIMEOUT);
+        let refused = TcpStream::connect_timeout(&(f.outside(1), 9_000).into(), PATIENCE);
         assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionRefused);
     }
     fn a_published_port_answers_datagrams_too(f) {
         let node = node(f);
         let task = node.run(Port::ContainerA, move || UdpSocket::bind((f.ingress(2), 53)).unwrap());
-        task.set_read_timeout(Some(TIMEOUT)).unwrap();
+        task.set_read_timeout(Some(PATIENCE)).unwrap();
         for name in names(f) {
             let socket = UdpSocket::bind(f.any()).unwrap();
-            socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+            socket.set_read_timeout(Some(PATIENCE)).unwrap();
             for round in 0..3_u8 {
                 socket.send_to(&[round], (name, 8_053)).unwrap();
                 let mut got = [9];
@@ -110,7 +109,7 @@ in_both_families! {
     fn a_port_without_a_task_refuses_at_once(f) {
         let _node = node(f);
         for name in names(f) {
-            let refused = TcpStream::connect_timeout(&(name, 8_081).into(), TIMEOUT).unwrap_err();
+            let refused = TcpStream::connect_timeout(&(name, 8_081).into(), PATIENCE).unwrap_err();
             assert_eq!(refused.kind(), ErrorKind::ConnectionRefused, "{name}");
         }
     }
@@ -118,8 +117,8 @@ in_both_families! {
         let mut node = node(f);
         node.configure(Port::Outside, f.outside(8), f.outside(1));
         let listener = node.run(Port::Outside, move || TcpListener::bind((f.outside(8), 2_377)).unwrap());
-        let mut stream = TcpStream::connect_timeout(&listener.local_addr().unwrap(), TIMEOUT).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let mut stream = TcpStream::connect_timeout(&listener.local_addr().unwrap(), PATIENCE).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         node.tables.port(stream.local_addr().unwrap().port(), TCP, 80, WEB, &[2]);
         crate::clients::ban(&mut node.tables, f.outside(8), 0, u64::MAX);
         listener.accept().unwrap().0.write_all(b"x").unwrap();
@@ -132,8 +131,8 @@ in_both_families! {
             let address = (f.outside(8), 2_377);
             (TcpListener::bind(address).unwrap(), UdpSocket::bind(address).unwrap())
         });
-        let mut stream = TcpStream::connect_timeout(&listener.local_addr().unwrap(), TIMEOUT).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let mut stream = TcpStream::connect_timeout(&listener.local_addr().unwrap(), PATIENCE).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         node.tables.port(stream.local_addr().unwrap().port(), TCP, 80, WEB, &[2]);
         let (mut served, _) = listener.accept().unwrap();
         served.write_all(b"x").unwrap();
@@ -145,7 +144,7 @@ in_both_families! {
         client.connect(server.local_addr().unwrap()).unwrap();
         // A server of the host does not take its port from the service.
         for (port, receiver) in [(8_053, &client), (8_054, &task)] {
-            receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
+            receiver.set_read_timeout(Some(PATIENCE)).unwrap();
             server.send_to(b"y", (f.outside(1), port)).unwrap();
             assert_eq!(receiver.recv(&mut [0; 1]).unwrap(), 1, "{port}");
         }
@@ -154,13 +153,13 @@ in_both_families! {
         let _node = node(f);
         for name in names(f) {
             let listener = TcpListener::bind((name, 0)).unwrap();
-            let stream = TcpStream::connect_timeout(&listener.local_addr().unwrap(), TIMEOUT);
+            let stream = TcpStream::connect_timeout(&listener.local_addr().unwrap(), PATIENCE);
             let (mut served, _) = listener.accept().unwrap();
             served.write_all(b"x").unwrap();
             assert_eq!(stream.unwrap().read(&mut [0; 1]).unwrap(), 1);
             // The client's own port is the published one, and the server replies to it.
             let client = UdpSocket::bind((name, 8_053)).unwrap();
-            client.set_read_timeout(Some(TIMEOUT)).unwrap();
+            client.set_read_timeout(Some(PATIENCE)).unwrap();
             let server = UdpSocket::bind((name, 0)).unwrap();
             client.send_to(b"x", server.local_addr().unwrap()).unwrap();
             let (_, from) = server.recv_from(&mut [0; 1]).unwrap();

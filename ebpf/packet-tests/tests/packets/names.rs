@@ -12,11 +12,11 @@ use shoal_dns::{
     NameTable, NamedPort, ServiceNames,
 };
 use shoal_packet_tests::isolated;
+use shoal_test_support::{PATIENCE, eventually};
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket},
     sync::Arc,
-    thread::sleep,
     time::Duration,
 };
 
@@ -123,7 +123,7 @@ fn serve(state: &Arc<NameServerState>, address: SocketAddr) -> NameServerHandle 
 fn client(server: SocketAddr) -> UdpSocket {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     socket.connect(server).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
     socket
 }
 
@@ -175,10 +175,8 @@ fn the_kernel_answers_as_the_name_server_does_and_only_while_there_is_one() {
             let refused = ask(&asking, known).map_err(|error| error.kind());
             refused == Err(io::ErrorKind::ConnectionRefused)
         };
-        let ended = (0..100).any(|_| {
-            sleep(Duration::from_millis(10));
-            is_refused()
-        });
-        assert!(ended, "there is an answer without a name server");
+        // A query that arrives while the server closes its socket gets no response at all.
+        asking.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+        eventually("queries are refused without a name server", is_refused);
     });
 }

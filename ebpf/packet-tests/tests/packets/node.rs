@@ -239,9 +239,7 @@ in_both_families! {
     fn a_published_port_answers_on_a_vlan(f) {
         let mut node = node(f);
         let [own, host] = elsewhere(f);
-        if !node.vlan(7, own, host) {
-            return;
-        }
+        node.vlan(7, own, host);
         let (client, published) = ((host, 40_000), (own, 8_080));
         let seen = node.send_tagged(&Frame::syn(client, published, 1_300), 7);
         assert_eq!(seen.map(|(port, _)| port), Some(Port::ContainerA));

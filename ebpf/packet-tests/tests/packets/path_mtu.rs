@@ -1,13 +1,11 @@
 //! Packets that do not fit the tunnel are answered with its MTU.
-use std::{
-    net::{SocketAddr, UdpSocket},
-    time::{Duration, Instant},
-};
+use std::net::{SocketAddr, UdpSocket};
 
 use shoal_maps::DropReason;
 use shoal_packet_tests::{
     Bench, Family, Frame, Kind, Node, Port, SHOT, in_both_families, isolated,
 };
+use shoal_test_support::eventually;
 
 const APP: u64 = 1;
 const INGRESS: u64 = 3;
@@ -122,12 +120,8 @@ in_both_families! {
         node.run(Port::Outside, move || {
             let socket = UdpSocket::bind(any).expect("a socket");
             socket.connect(published).expect("connected");
-            let end = Instant::now() + Duration::from_secs(5);
             // Linux sets "don't fragment" on UDP while it fits the known path MTU.
-            while socket.send(&vec![0; size]).is_ok() {
-                assert!(Instant::now() < end, "the sender got no error");
-                std::thread::sleep(Duration::from_millis(10));
-            }
+            eventually("the sender gets an error", || socket.send(&vec![0; size]).is_err());
         });
     }
 }

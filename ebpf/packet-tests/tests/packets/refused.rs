@@ -10,10 +10,10 @@ use std::{
 
 use shoal_maps::DropReason;
 use shoal_packet_tests::{Cgroup, Family, Node, Port, shut_down};
+use shoal_test_support::{PATIENCE, timing};
 
 const APP: u64 = 1;
 const WEB: u64 = 100;
-const TIMEOUT: Option<Duration> = Some(Duration::from_secs(5));
 /// Enough for aggregated packets in both directions.
 const BYTES: usize = 500_000;
 /// Connecting takes less when the client retransmits its SYN at once: the initial timeout alone is
@@ -95,7 +95,7 @@ fn call(address: SocketAddr, bytes: usize) -> Duration {
     let mut stream = TcpStream::connect(address).expect("connected");
     let took = start.elapsed();
     assert_eq!(stream.peer_addr().expect("its peer"), address);
-    stream.set_read_timeout(TIMEOUT).expect("a timeout");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let question: Vec<u8> = (0..bytes).map(|i| (i % 251) as u8).collect();
     let mut writer = stream.try_clone().expect("a second handle");
     let sent = question.clone();
@@ -115,7 +115,7 @@ in_a_cgroup! {
         let took = node.run(Port::ContainerA, move || [(); 20].map(|()| call(vip, BYTES)));
         // On a busy machine the calls take longer than one ejection.
         let ended = start.elapsed().as_secs() / EJECTION.as_secs();
-        assert!(took.iter().all(|took| *took < SOON), "{took:?}");
+        timing::at_most(took.into_iter().max().unwrap(), SOON, "connecting");
         let retried = node.tables.dropped(DropReason::Retried);
         assert!((1..=1 + ended).contains(&retried), "not spared: {retried}, {ended} ejections over");
         for _ in 0..5 {
@@ -155,7 +155,7 @@ in_a_cgroup! {
             (took, resets, stopping)
         });
         stopping.join().expect("stopped");
-        assert!(took.iter().all(|took| *took < SOON), "{:?}", took.iter().max());
+        timing::at_most(*took.iter().max().unwrap(), SOON, "connecting");
         assert!(resets <= 1, "{resets} resets, of one client that was with the one that stops once");
         assert!(node.tables.dropped(DropReason::Retried) >= 1, "{} connections", took.len());
     }
@@ -167,7 +167,7 @@ in_a_cgroup! {
                 (TcpStream::connect(address).unwrap_err(), start.elapsed())
             });
             assert_eq!(error.kind(), ErrorKind::ConnectionRefused, "{address}");
-            assert!(took < SOON, "{address}: {took:?}");
+            timing::at_most(took, SOON, "the refusal");
         }
         assert_eq!(node.tables.dropped(DropReason::Retried), 1, "only through the VIP");
     }

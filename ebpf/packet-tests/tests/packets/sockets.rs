@@ -3,11 +3,12 @@ use std::{
     io::{ErrorKind, Read, Write},
     net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use shoal_maps::{BackendStats, CachedCaller, Caller, CallerKey, MAX_CACHED_SOCKETS};
 use shoal_packet_tests::{Cgroup, Family};
+use shoal_test_support::{PATIENCE, eventually};
 
 const APP: u64 = 1;
 const WEB: u64 = 100;
@@ -79,7 +80,7 @@ fn counters(connections: u64, active: i64) -> BackendStats {
 }
 
 fn number(stream: &mut TcpStream) -> u64 {
-    stream.set_read_timeout(Some(Duration::from_secs(2))).expect("a timeout");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let mut byte = [0];
     stream.read_exact(&mut byte).expect("an answer");
     byte[0].into()
@@ -87,16 +88,12 @@ fn number(stream: &mut TcpStream) -> u64 {
 
 /// The kernel reports the end of a socket to the program with a delay.
 fn settles(cgroup: &mut Cgroup, task: u64, active: i64) {
-    let end = Instant::now() + Duration::from_secs(2);
-    while stats(cgroup, task).active != active {
-        assert!(Instant::now() < end, "{:?}, expected {active} active", stats(cgroup, task));
-        thread::sleep(Duration::from_millis(5));
-    }
+    eventually(&format!("{active} active connections"), || stats(cgroup, task).active == active);
 }
 
 fn udp(family: Family) -> UdpSocket {
     let socket = UdpSocket::bind(family.any()).expect("a socket");
-    socket.set_read_timeout(Some(Duration::from_secs(2))).expect("a timeout");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     socket
 }
 

@@ -4,10 +4,10 @@ use std::{
     io::{Read, Write},
     net::{IpAddr, SocketAddr, TcpListener, TcpStream},
     thread,
-    time::Duration,
 };
 
 use shoal_packet_tests::{Family, Node, Port, in_both_families};
+use shoal_test_support::PATIENCE;
 
 const APP: u64 = 1;
 const INGRESS: u64 = 3;
@@ -15,7 +15,6 @@ const WEB: u64 = 100;
 const TCP: u8 = 6;
 /// Enough for packets of 64 kB in both directions.
 const BYTES: usize = 2_000_000;
-const TIMEOUT: Option<Duration> = Some(Duration::from_secs(5));
 
 /// Echoes one connection at a port of a container and returns the caller's address.
 fn echo(node: &Node, at: Port, address: SocketAddr) -> thread::JoinHandle<SocketAddr> {
@@ -27,7 +26,7 @@ fn echo_here(address: SocketAddr) -> thread::JoinHandle<SocketAddr> {
     let listener = TcpListener::bind(address).expect("a listener");
     thread::spawn(move || {
         let (mut stream, caller) = listener.accept().expect("a caller");
-        stream.set_read_timeout(TIMEOUT).expect("a timeout");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         let mut bytes = vec![0; BYTES];
         stream.read_exact(&mut bytes).expect("the question");
         stream.write_all(&bytes).expect("the answer");
@@ -42,9 +41,8 @@ fn call(node: &Node, from: Port, address: SocketAddr) -> SocketAddr {
 
 /// The same in the calling thread's namespace.
 fn call_from_here(address: SocketAddr) -> SocketAddr {
-    let mut stream =
-        TcpStream::connect_timeout(&address, Duration::from_secs(5)).expect("connected");
-    stream.set_read_timeout(TIMEOUT).expect("a timeout");
+    let mut stream = TcpStream::connect_timeout(&address, PATIENCE).expect("connected");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let question: Vec<u8> = (0..BYTES).map(|i| (i % 251) as u8).collect();
     let mut writer = stream.try_clone().expect("a second handle");
     let sent = question.clone();

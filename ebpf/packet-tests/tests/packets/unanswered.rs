@@ -14,6 +14,7 @@ use shoal_maps::{DropReason, FROM_TASK};
 use shoal_packet_tests::{
     ACK, Bench, Cgroup, Family, Frame, Kind, Node, Port, SYN, in_both_families,
 };
+use shoal_test_support::timing;
 
 const APP: u64 = 1;
 const INGRESS: u64 = 3;
@@ -278,8 +279,11 @@ fn real_sockets_move_on(cgroup: &mut Cgroup, f: Family) {
     let held = node.run(Port::ContainerA, move || [(); 6].map(|()| connect()));
     let slow: Vec<_> =
         held.iter().map(|(took, _)| *took).filter(|took| *took > FIRST_PAUSE / 2).collect();
-    assert_eq!(slow.len(), 1, "one client noticed: {slow:?}");
-    assert!(slow[0] < 2 * FIRST_PAUSE, "{slow:?}");
+    assert!(!slow.is_empty(), "no client tried the silent backend");
+    if timing::is_on() {
+        assert_eq!(slow.len(), 1, "one client noticed: {slow:?}");
+    }
+    timing::at_most(slow[0], 2 * FIRST_PAUSE, "moving to another backend");
     assert_eq!(node.tables.ejection(13, 80).unwrap().total, 1);
     // The connections are counted for the task that they have reached.
     assert_eq!(node.tables.stats(3).unwrap().active, 6);
@@ -288,7 +292,9 @@ fn real_sockets_move_on(cgroup: &mut Cgroup, f: Family) {
     node.address(Port::ContainerB, f.app(13));
     node.tables.age_ejection(13, 80, 3 * SECOND);
     let more = node.run(Port::ContainerA, move || [(); 4].map(|()| connect()));
-    assert!(more.iter().all(|(took, _)| *took < FIRST_PAUSE / 2));
+    for (took, _) in &more {
+        timing::at_most(*took, FIRST_PAUSE / 2, "connecting");
+    }
     assert!(node.tables.ejected(13, 80).is_none());
     assert_eq!(node.tables.stats(13).unwrap().active, 4);
 }

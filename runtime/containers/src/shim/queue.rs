@@ -110,6 +110,7 @@ mod tests {
     use super::*;
     use crate::info::Stream;
     use chrono::DateTime;
+    use shoal_test_support::PATIENCE;
 
     struct Gate {
         open: Arc<Mutex<bool>>,
@@ -140,13 +141,12 @@ mod tests {
         while !queue.shared.state.lock().busy {
             thread::yield_now();
         }
-        let begin = Instant::now();
+        // The gate stays closed, so a push that waited for the server would never return.
         ["bb", "cc", "dd"].iter().for_each(|text| queue.push(entry(text)));
-        assert!(begin.elapsed() < Duration::from_secs(1));
         queue.finish(Instant::now() + Duration::from_millis(5));
         assert!(got.lock().is_empty());
         *open.lock() = true;
-        queue.finish(Instant::now() + Duration::from_secs(10));
+        queue.finish(Instant::now() + PATIENCE);
         assert_eq!(*got.lock(), b"abbcc");
     }
 
@@ -167,7 +167,7 @@ mod tests {
         let got: Arc<Mutex<Vec<u8>>> = Arc::default();
         let queue = Queue::start(100, Box::new(Datagrams(Arc::clone(&got)))).unwrap();
         ["too long", "b"].iter().for_each(|text| queue.push(entry(text)));
-        queue.finish(Instant::now() + Duration::from_secs(10));
+        queue.finish(Instant::now() + PATIENCE);
         assert_eq!(got.lock().as_slice(), b"b");
     }
 }

@@ -6,13 +6,11 @@ use crate::common::{Home, logs, run, script};
 use shoal_containers::{
     AttachOptions, Attachment, ContainerSpec, ContainerState, Runtime, Stream, WaitCondition,
 };
+use shoal_test_support::{PATIENCE, timing};
 use tokio::time::timeout;
 
 const ALL: AttachOptions = AttachOptions { stdin: true, stdout: true, stderr: true };
 const OUTPUT: AttachOptions = AttachOptions { stdin: false, stdout: true, stderr: true };
-
-/// Time limit for whatever should happen at once.
-const SOON: Duration = Duration::from_secs(20);
 
 /// Reads all output: stdout and stderr.
 async fn read(attachment: &mut Attachment) -> (String, String) {
@@ -25,14 +23,14 @@ async fn read(attachment: &mut Attachment) -> (String, String) {
             }
         }
     };
-    timeout(SOON, all).await.expect("the output does not end");
+    timeout(PATIENCE, all).await.expect("the output does not end");
     let text = |bytes| String::from_utf8(bytes).expect("only text was written");
     (text(out), text(err))
 }
 
 #[expect(clippy::unwrap_used, reason = "a container that does not run fails its test")]
 async fn exit_code(runtime: &Runtime, id: &str) -> i32 {
-    timeout(SOON, runtime.wait(id)).await.unwrap().unwrap().code
+    timeout(PATIENCE, runtime.wait(id)).await.unwrap().unwrap().code
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -95,7 +93,7 @@ async fn a_client_leaves_a_container_whose_input_stays_open() {
     for line in ["one", "two"] {
         let mut client = runtime.attach(&id, ALL).await.unwrap();
         client.input.write(format!("{line}\n").as_bytes()).await.unwrap();
-        let (_, answer) = timeout(SOON, client.output.recv()).await.unwrap().unwrap();
+        let (_, answer) = timeout(PATIENCE, client.output.recv()).await.unwrap().unwrap();
         assert_eq!(answer, format!("got {line}\n"));
         client.input.close().await.unwrap();
         assert_eq!(read(&mut client).await, (String::new(), String::new()), "it is detached");
@@ -114,8 +112,9 @@ async fn a_client_that_does_not_read_delays_neither_signals_nor_the_end() {
     // By then the client's buffers are full, and the container is blocked.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let ended = runtime.wait_for(&id, WaitCondition::NextExit).unwrap();
-    timeout(Duration::from_secs(4), runtime.signal(&id, 9)).await.unwrap().unwrap();
-    let status = timeout(Duration::from_secs(4), ended).await.unwrap().unwrap();
+    let limit = timing::limit(Duration::from_secs(4));
+    timeout(limit, runtime.signal(&id, 9)).await.unwrap().unwrap();
+    let status = timeout(limit, ended).await.unwrap().unwrap();
     assert_eq!(status.code, 137);
     let received = read(&mut client).await.0;
     assert!(received == logs(&runtime, &id, Stream::Stdout).await, "the rest was kept for it");

@@ -9,6 +9,7 @@ use shoal_containers::{
     ContainerSpec, ContainerState, ExecSpec, Health, HealthSpec, HealthStatus, LogConfig,
     LogOptions, Mount, Runtime, RuntimeError, Stream, TerminalSize,
 };
+use shoal_test_support::{PATIENCE, patiently, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_runs_logs_and_ends_with_its_exit_code() {
@@ -165,9 +166,8 @@ async fn an_exec_has_a_standard_input_or_a_terminal() {
     );
 
     // A grandchild that keeps the output open does not delay the end of the exec.
-    let begin = Instant::now();
-    assert_eq!(exec(&runtime, &id, shell("sleep 50 & echo done")).await.1, "done\n");
-    assert!(begin.elapsed() < Duration::from_secs(10));
+    assert_eq!(exec(&runtime, &id, shell("sleep 1000 & echo done")).await.1, "done\n");
+    assert_eq!(exec(&runtime, &id, shell("true")).await.0, 0, "the container still runs");
     runtime.remove(&id, true).await.unwrap();
 }
 
@@ -452,7 +452,7 @@ async fn logs_can_be_cut_followed_and_rotated() {
     let id = run(&runtime, script("slow", "for i in 1 2 3 4 5; do echo $i; sleep 0.1; done")).await;
     let options = LogOptions { follow: true, ..LogOptions::default() };
     let followed = runtime.logs(&id, options).unwrap().map(|e| e.unwrap().line).collect::<Vec<_>>();
-    let followed = tokio::time::timeout(Duration::from_secs(20), followed).await.unwrap();
+    let followed = tokio::time::timeout(PATIENCE, followed).await.unwrap();
     assert_eq!(followed.concat(), b"1\n2\n3\n4\n5\n", "ends by itself, with everything");
     let options = LogOptions { tail: Some(2), ..LogOptions::default() };
     let all: Vec<_> = runtime.logs(&id, options).unwrap().map(|e| e.unwrap()).collect().await;
@@ -493,7 +493,7 @@ async fn the_log_of_a_container_that_never_pauses_ends_and_a_follower_gets_one_r
     logged(&runtime, &id, "y").await;
     let options = LogOptions { tail: Some(1), ..LogOptions::default() };
     let entries = runtime.logs(&id, options).unwrap().count();
-    tokio::time::timeout(Duration::from_secs(20), entries).await.unwrap();
+    tokio::time::timeout(PATIENCE, entries).await.unwrap();
     runtime.remove(&id, true).await.unwrap();
 
     let id = run(&runtime, script("again", "echo run; exec sleep 1000")).await;
@@ -502,7 +502,7 @@ async fn the_log_of_a_container_that_never_pauses_ends_and_a_follower_gets_one_r
     let follower = tokio::spawn(runtime.logs(&id, options).unwrap().count());
     runtime.stop(&id, Some(Duration::ZERO)).await.unwrap();
     runtime.start(&id).await.unwrap();
-    let entries = tokio::time::timeout(Duration::from_secs(20), follower).await.unwrap();
+    let entries = tokio::time::timeout(PATIENCE, follower).await.unwrap();
     assert_eq!(entries.unwrap(), 1);
     runtime.remove(&id, true).await.unwrap();
 }
@@ -511,11 +511,12 @@ async fn the_log_of_a_container_that_never_pauses_ends_and_a_follower_gets_one_r
 async fn a_container_with_a_terminal_logs_it_as_one_stream() {
     let home = Home::new();
     let runtime = home.runtime().await;
-    let mut spec = script("tty", "tty; echo err >&2; sleep 0.5; stty size");
+    let text = "tty; echo err >&2; until stty size 2>&1 | grep '40 90'; do sleep 0.05; done";
+    let mut spec = script("tty", text);
     spec.tty = true;
     let id = run(&runtime, spec).await;
     runtime.resize(&id, 40, 90).await.unwrap();
-    runtime.wait(&id).await.unwrap();
+    patiently("the new size arrives", runtime.wait(&id)).await.unwrap();
     let out = logs(&runtime, &id, Stream::Stdout).await;
     assert!(out.contains("err\r\n") && out.contains("40 90"), "{out}");
     assert_eq!(logs(&runtime, &id, Stream::Stderr).await, "");
@@ -596,7 +597,7 @@ fn often() -> HealthSpec {
 async fn becomes(runtime: &Runtime, id: &str, status: HealthStatus) -> Health {
     let mut health = runtime.health(id).unwrap();
     let becomes = health.wait_for(|h| h.as_ref().is_some_and(|h| h.status == status));
-    let becomes = tokio::time::timeout(Duration::from_secs(20), becomes).await;
+    let becomes = tokio::time::timeout(PATIENCE, becomes).await;
     becomes.expect("it takes too long").unwrap().clone().unwrap()
 }
 
@@ -633,9 +634,15 @@ async fn a_probe_that_takes_too_long_is_killed_and_counts_as_failed() {
     let health =
         HealthSpec { timeout: Some(Duration::from_millis(300)), retries: Some(1), ..often() };
     let id = run(&runtime, checked("slow", "echo begun; exec sleep 1234", health)).await;
-    let health = becomes(&runtime, &id, HealthStatus::Unhealthy).await;
+    becomes(&runtime, &id, HealthStatus::Unhealthy).await;
+    // On a busy machine a probe can be killed before it prints anything.
     let text = "Health check exceeded timeout (300ms): begun\n";
-    assert_eq!((health.log[0].exit_code, health.log[0].output.as_str()), (-1, text));
+    let health = runtime.health(&id).unwrap();
+    until("a killed probe with its output", || {
+        let log = health.borrow().as_ref().unwrap().log.clone();
+        log.iter().any(|result| result.exit_code == -1 && result.output == text)
+    })
+    .await;
     let (_, left, _) = exec(&runtime, &id, shell("ps | grep -c 'sleep 123[4]'")).await;
     assert!(left.trim().parse::<u32>().unwrap() <= 1, "probes pile up: {left}");
     runtime.remove(&id, true).await.unwrap();

@@ -8,6 +8,7 @@ use shoal_containers::{
     ContainerDefaults, ContainerSpec, ExecSpec, LogConfig, Mount, RuntimeConfig, RuntimeError,
     Seccomp, Stream, Ulimit,
 };
+use shoal_test_support::{PATIENCE, timing};
 
 fn log(driver: &str, options: &[(&str, &str)]) -> LogConfig {
     let options = options.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
@@ -212,20 +213,24 @@ async fn syslog_gets_every_line_and_the_node_keeps_them_too() {
     let runtime = home.runtime().await;
     let socket = home.dir.path().join("log");
     let server = UnixDatagram::bind(&socket).unwrap();
-    server.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    server.set_read_timeout(Some(PATIENCE)).unwrap();
     let address = format!("unixgram://{}", socket.display());
     let options =
         [("syslog-address", address.as_str()), ("syslog-facility", "user"), ("tag", "web")];
     let spec = ContainerSpec {
         log: log("syslog", &options),
-        ..script("remote", "echo one; sleep 0.1; echo two >&2")
+        ..script("remote", "echo one; echo two >&2")
     };
     assert_eq!(run_to_end(&runtime, spec).await.1, "one\n");
-    for (priority, text) in [(14, "one"), (11, "two")] {
+    // The two streams are separate pipes, so their order is not fixed.
+    let messages = [(); 2].map(|()| {
         let mut message = [0; 1024];
         let length = server.recv(&mut message).unwrap();
-        let message = String::from_utf8_lossy(&message[..length]).into_owned();
-        assert!(message.starts_with(&format!("<{priority}>")), "{message}");
+        String::from_utf8_lossy(&message[..length]).into_owned()
+    });
+    for (priority, text) in [(14, "one"), (11, "two")] {
+        let message = messages.iter().find(|message| message.starts_with(&format!("<{priority}>")));
+        let message = message.unwrap_or_else(|| panic!("{messages:?}"));
         assert!(
             message.contains(" web[") && message.ends_with(&format!("]: {text}\n")),
             "{message}"
@@ -238,7 +243,7 @@ async fn a_gelf_server_gets_the_output_with_the_containers_name_and_command() {
     let home = Home::new();
     let runtime = home.runtime().await;
     let server = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    server.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    server.set_read_timeout(Some(PATIENCE)).unwrap();
     let address = format!("udp://{}", server.local_addr().unwrap());
     let options = [("gelf-address", address.as_str()), ("gelf-compression-type", "none")];
     let spec = ContainerSpec { log: log("gelf", &options), ..script("graylog", "echo one") };
@@ -267,7 +272,7 @@ async fn an_unreachable_syslog_server_delays_no_container() {
     let begin = Instant::now();
     let (code, out, err) = run_to_end(&runtime, spec).await;
     let all = begin.elapsed();
-    assert!(all < Duration::from_secs(25), "{all:?}");
+    timing::at_most(all, Duration::from_secs(25), "the container's run");
     assert_eq!((code, out.len(), err.as_str()), (0, 5_000_000, "end\n"));
     // The shim tries to deliver the rest for 5 s, which is no time of the container.
     let info = runtime.inspect("alone").unwrap();
@@ -311,7 +316,7 @@ async fn a_journal_gets_lines_with_their_container_and_errors_name_a_missing_one
     let missing = !std::path::Path::new("/run/systemd/journal").exists();
     std::fs::create_dir_all("/run/systemd/journal").unwrap();
     let journal = Journal(UnixDatagram::bind(JOURNAL).unwrap(), missing);
-    journal.0.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    journal.0.set_read_timeout(Some(PATIENCE)).unwrap();
     assert_eq!(run_to_end(&runtime, with("journal", "echo one >&2")).await.2, "one\n");
     let mut fields = [0; 4096];
     let length = journal.0.recv(&mut fields).unwrap();

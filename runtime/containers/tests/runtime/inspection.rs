@@ -3,13 +3,14 @@
 
 use std::fs;
 use std::io::Cursor;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::common::{Home, exec, logged, run, script, shell};
 use futures_util::StreamExt;
 use shoal_containers::{
     ByteStream, ContainerSpec, ExtractOptions, Mount, Runtime, RuntimeError, VolumeMount,
 };
+use shoal_test_support::{PATIENCE, timing, wait_for_async};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
@@ -141,13 +142,12 @@ async fn a_receiver_that_leaves_ends_its_copy() {
     tar.next().await.unwrap().unwrap();
     drop(tar);
     // A copy in progress would keep a stopped container from being removed.
-    let removed = timeout(Duration::from_secs(10), runtime.remove(&id, false)).await;
+    let removed = timeout(timing::limit(Duration::from_secs(10)), runtime.remove(&id, false)).await;
     removed.unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_pauses_during_a_copy_does_not_hold_up_the_container() {
-    const LIMIT: Duration = Duration::from_secs(30);
     let home = Home::new();
     let runtime = home.runtime().await;
     let make = format!("head -c {BIG} /dev/zero >/home/big");
@@ -155,7 +155,7 @@ async fn a_client_that_pauses_during_a_copy_does_not_hold_up_the_container() {
     runtime.stop(&id, Some(Duration::ZERO)).await.unwrap();
     let (_, mut tar) = runtime.archive(&id, "/home/big").await.unwrap();
     tar.next().await.unwrap().unwrap();
-    timeout(LIMIT, runtime.start(&id)).await.unwrap().unwrap();
+    timeout(PATIENCE, runtime.start(&id)).await.unwrap().unwrap();
     // The rest of the tar is lost, and the client learns that.
     let chunks: Vec<_> = tar.collect().await;
     assert!(chunks.last().unwrap().is_err());
@@ -168,7 +168,7 @@ async fn a_client_that_pauses_during_a_copy_does_not_hold_up_the_container() {
         );
     // Returns when the copy has begun to read.
     client.write_all(&[0; 64]).await.unwrap();
-    timeout(LIMIT, runtime.remove(&id, false)).await.unwrap().unwrap();
+    timeout(PATIENCE, runtime.remove(&id, false)).await.unwrap().unwrap();
     copy.await.unwrap().unwrap_err();
 }
 
@@ -233,16 +233,13 @@ async fn top_lists_the_processes_of_the_container_only() {
     let runtime = home.runtime().await;
     let id = started(&runtime, waiting("procs", "sleep 1234 & true")).await;
     // The shell's child may not have executed its program yet.
-    let end = Instant::now() + Duration::from_secs(10);
-    let top = loop {
+    let top = wait_for_async("both processes", async || {
         let top = runtime.top(&id, "").await.unwrap();
         let commands: Vec<&str> = top.processes.iter().map(|row| row[7].as_str()).collect();
-        if commands.contains(&"sleep 1234") && commands.contains(&"sleep 1000") {
-            break top;
-        }
-        assert!(Instant::now() < end, "{top:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    };
+        let has_both = commands.contains(&"sleep 1234") && commands.contains(&"sleep 1000");
+        has_both.then_some(top)
+    })
+    .await;
     assert_eq!(top.titles, ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"]);
     assert_eq!(top.processes.len(), 2, "{top:?}");
     let pid = runtime.inspect(&id).unwrap().pid.unwrap().to_string();

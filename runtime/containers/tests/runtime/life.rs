@@ -2,18 +2,16 @@
 
 use std::fs;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::common::{Home, exec, logged, run, script, shell};
 use shoal_containers::{
     ContainerEvent, ContainerSpec, ContainerState, HealthSpec, Mount, Runtime, RuntimeError,
     WaitCondition,
 };
+use shoal_test_support::{PATIENCE, eventually};
 use tokio::sync::broadcast;
 use tokio::time::{sleep, timeout};
-
-/// Time limit for whatever should happen at once.
-const SOON: Duration = Duration::from_secs(20);
 
 /// Ends at its stop signal with code 5.
 const POLITE: &str = "trap 'exit 5' TERM; echo ready; while :; do sleep 0.05; done";
@@ -60,17 +58,11 @@ async fn a_paused_container_stands_still_until_it_continues() {
     let mounts = vec![Mount::bind(&shared, "/shared", false)];
     let id = run(&runtime, ContainerSpec { mounts, ..script("counter", count) }).await;
     let number = || fs::metadata(shared.join("n")).map_or(0, |file| file.len());
-    let counts = async || {
-        let before = number();
-        let begin = Instant::now();
-        while number() == before && begin.elapsed() < Duration::from_secs(1) {
-            sleep(Duration::from_millis(10)).await;
-        }
-        number() != before
-    };
-    assert!(counts().await);
+    eventually("the container counts", || number() > 0);
     runtime.pause(&id).await.unwrap();
-    assert!(!counts().await && runtime.inspect(&id).unwrap().paused);
+    let paused_at = number();
+    sleep(Duration::from_secs(1)).await;
+    assert!(number() == paused_at && runtime.inspect(&id).unwrap().paused);
     let refusals = [
         (runtime.pause(&id).await.unwrap_err(), format!("Container {id} is already paused")),
         (
@@ -87,13 +79,14 @@ async fn a_paused_container_stands_still_until_it_continues() {
         assert_eq!(error.to_string(), text);
     }
     runtime.unpause(&id).await.unwrap();
-    assert!(counts().await && !runtime.inspect(&id).unwrap().paused);
+    eventually("the container counts again", || number() > paused_at);
+    assert!(!runtime.inspect(&id).unwrap().paused);
     let error = runtime.unpause(&id).await.unwrap_err().to_string();
     assert_eq!(error, format!("Container {id} is not paused"));
 
     // The stop signal reaches a paused container.
     runtime.pause(&id).await.unwrap();
-    timeout(Duration::from_secs(5), runtime.stop(&id, None)).await.unwrap().unwrap();
+    timeout(PATIENCE, runtime.stop(&id, None)).await.unwrap().unwrap();
     assert_eq!(runtime.wait(&id).await.unwrap().code, 5);
     let error = runtime.pause(&id).await.unwrap_err();
     assert!(matches!(error, RuntimeError::NotRunning { .. }), "{error}");
@@ -103,8 +96,9 @@ async fn a_paused_container_stands_still_until_it_continues() {
     drop(runtime);
     let runtime = home.runtime().await;
     assert!(runtime.inspect(&id).unwrap().paused, "a new daemon finds it paused");
+    let paused_at = number();
     runtime.unpause(&id).await.unwrap();
-    assert!(counts().await);
+    eventually("the container counts after the restart", || number() > paused_at);
     runtime.pause(&id).await.unwrap();
     runtime.remove(&id, true).await.unwrap();
 }
@@ -121,7 +115,7 @@ async fn before_a_shutdown_all_containers_are_stopped_and_nothing_stays_mounted(
     for id in &ids {
         logged(&runtime, id, "ready").await;
     }
-    timeout(SOON, runtime.stop_all()).await.unwrap().unwrap();
+    timeout(PATIENCE, runtime.stop_all()).await.unwrap().unwrap();
     for id in &ids {
         assert_eq!(runtime.wait(id).await.unwrap().code, 5);
         assert!(!home.v2_node(id).exists());
@@ -185,13 +179,13 @@ async fn each_wait_ends_with_its_condition() {
     let (next, removed) = (wait(WaitCondition::NextExit), wait(WaitCondition::Removed));
     runtime.start(&id).await.unwrap();
     let running = wait(WaitCondition::NotRunning);
-    assert_eq!(timeout(SOON, running).await.unwrap().unwrap().code, 3);
+    assert_eq!(timeout(PATIENCE, running).await.unwrap().unwrap().code, 3);
     // The future was not polled when the container ended.
-    assert_eq!(timeout(SOON, next).await.unwrap().unwrap().code, 3);
+    assert_eq!(timeout(PATIENCE, next).await.unwrap().unwrap().code, 3);
     let next = wait(WaitCondition::NextExit);
     assert!(timeout(Duration::from_millis(100), next).await.is_err());
     runtime.remove(&id, false).await.unwrap();
-    assert_eq!(timeout(SOON, removed).await.unwrap().unwrap().code, 3);
+    assert_eq!(timeout(PATIENCE, removed).await.unwrap().unwrap().code, 3);
 
     let missing =
         ContainerSpec { command: Some(vec!["nothing".to_owned()]), ..script("fails", "") };
@@ -199,7 +193,7 @@ async fn each_wait_ends_with_its_condition() {
     let removed = runtime.wait_for(&id, WaitCondition::Removed).unwrap();
     runtime.start(&id).await.unwrap_err();
     runtime.remove(&id, false).await.unwrap();
-    assert_eq!(timeout(SOON, removed).await.unwrap().unwrap().code, 127);
+    assert_eq!(timeout(PATIENCE, removed).await.unwrap().unwrap().code, 127);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -208,13 +202,13 @@ async fn a_container_between_two_runs_is_restarting() {
     let runtime = home.runtime().await;
     runtime.decide_restarts(|_, status| status.code == 3);
     let id = run(&runtime, script("again", "exit 3")).await;
-    assert_eq!(timeout(SOON, runtime.wait(&id)).await.unwrap().unwrap().code, 3);
+    assert_eq!(timeout(PATIENCE, runtime.wait(&id)).await.unwrap().unwrap().code, 3);
     assert!(runtime.inspect(&id).unwrap().restarting);
     let error = runtime.remove(&id, false).await.unwrap_err().to_string();
     assert!(error.contains("container is restarting: stop the container"), "{error}");
     let stopped = runtime.wait_for(&id, WaitCondition::NotRunning).unwrap();
     runtime.set_restarting(&id, false).unwrap();
-    assert_eq!(timeout(SOON, stopped).await.unwrap().unwrap().code, 3);
+    assert_eq!(timeout(PATIENCE, stopped).await.unwrap().unwrap().code, 3);
     runtime.remove(&id, false).await.unwrap();
 }
 
@@ -226,7 +220,7 @@ async fn until(
 ) -> Vec<Arc<ContainerEvent>> {
     let mut all = Vec::new();
     loop {
-        let event = timeout(SOON, events.recv()).await;
+        let event = timeout(PATIENCE, events.recv()).await;
         let event = event.unwrap_or_else(|_| panic!("no {last} after {all:?}")).unwrap();
         all.push(event);
         if all.last().is_some_and(|event| event.action == last) {
@@ -278,7 +272,7 @@ async fn events_come_in_the_order_in_which_things_happen() {
     assert_eq!(actions(&until(&mut events, "destroy").await), ["start", "kill", "die", "destroy"]);
 
     let id = run(&runtime, script("short", "true")).await;
-    timeout(SOON, runtime.wait(&id)).await.unwrap().unwrap();
+    timeout(PATIENCE, runtime.wait(&id)).await.unwrap().unwrap();
     runtime.publish(&id, "restart", Default::default());
     assert_eq!(
         actions(&until(&mut events, "restart").await),

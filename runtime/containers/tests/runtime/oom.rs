@@ -2,8 +2,9 @@
 
 use std::iter::from_fn;
 
-use crate::common::{Home, daemon, eventually, exec, run, script, shell};
+use crate::common::{Home, daemon, exec, run, script, shell};
 use shoal_containers::ContainerSpec;
+use shoal_test_support::eventually;
 
 const LIMIT: i64 = 16 << 20;
 /// Needs more memory than the limit.

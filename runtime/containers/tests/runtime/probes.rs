@@ -5,8 +5,9 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::common::{Home, daemon, eventually, exec, run, script, shell};
+use crate::common::{Home, daemon, exec, run, script, shell};
 use shoal_containers::{ContainerSpec, HealthSpec, Namespace, ProbeResult, Runtime};
+use shoal_test_support::{PATIENCE, eventually};
 
 /// Starts a child, a grandchild, an orphan, a process in a session of its own, and an orphan that
 /// ends at once. Only the first probe does so.
@@ -28,7 +29,7 @@ fn checked(probe: &str, timeout: Duration) -> ContainerSpec {
 async fn first_result(runtime: &Runtime, id: &str) -> ProbeResult {
     let mut health = runtime.health(id).unwrap();
     let probed = health.wait_for(|health| health.as_ref().is_some_and(|h| !h.log.is_empty()));
-    let health = tokio::time::timeout(Duration::from_secs(60), probed).await.unwrap().unwrap();
+    let health = tokio::time::timeout(PATIENCE, probed).await.unwrap().unwrap();
     health.as_ref().unwrap().log[0].clone()
 }
 

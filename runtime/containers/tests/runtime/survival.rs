@@ -11,6 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use shoal_containers::{
     ContainerSpec, ContainerState, ExecSpec, LogConfig, Runtime, RuntimeConfig, Stream,
 };
+use shoal_test_support::{PATIENCE, timing, until};
 
 #[test]
 fn a_new_daemon_finds_what_runs_and_what_ended_meanwhile() {
@@ -93,12 +94,7 @@ fn a_daemon_that_dies_in_the_middle_of_a_start_leaves_a_container_that_the_next_
             found.push(state);
             // The container runs and accepts requests at once, although another daemon started it.
             assert_eq!(exec(&runtime, &id, shell("echo hi")).await.1, "hi\n");
-            let pid = async {
-                while runtime.inspect(&id).unwrap().pid.is_none() {
-                    tokio::time::sleep(Duration::from_millis(10)).await;
-                }
-            };
-            tokio::time::timeout(Duration::from_secs(10), pid).await.unwrap();
+            until("the container's pid", || runtime.inspect(&id).unwrap().pid.is_some()).await;
             runtime.remove(&id, true).await.unwrap();
             assert!(!home.v2_node(&id).exists());
         });
@@ -116,7 +112,7 @@ async fn a_killed_shim_ends_its_container_and_is_recorded_as_lost() {
     let id = run(&runtime, script("victim", "echo ready; while :; do sleep 0.1; done")).await;
     logged(&runtime, &id, "ready").await;
     kill_process(shim_of(&runtime, &id), Signal::KILL).unwrap();
-    let wait = tokio::time::timeout(Duration::from_secs(20), runtime.wait(&id)).await;
+    let wait = tokio::time::timeout(PATIENCE, runtime.wait(&id)).await;
     let status = wait.unwrap().unwrap();
     assert_eq!((status.code, status.signal), (137, Some(9)));
     assert!(status.error.unwrap().contains("shim lost"));
@@ -138,12 +134,7 @@ async fn a_shim_that_is_killed_while_it_delivers_the_last_output_leaves_the_exit
     logged(&runtime, &id, "ready").await;
     let (shim, init) = (shim_of(&runtime, &id), runtime.inspect(&id).unwrap().pid.unwrap());
     kill_process(Pid::from_raw(init).unwrap(), Signal::TERM).unwrap();
-    let ended = async {
-        while !home.bundle(&id).join("early-exit.json").exists() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(20), ended).await.unwrap();
+    until("the container ends", || home.bundle(&id).join("early-exit.json").exists()).await;
     assert_eq!(runtime.inspect(&id).unwrap().state, ContainerState::Running, "not reported yet");
     kill_process(shim, Signal::KILL).unwrap();
     let status = runtime.wait(&id).await.unwrap();
@@ -237,7 +228,8 @@ async fn the_exit_status_is_recorded_even_if_the_disk_is_full() {
     runtime.stop(&ended, None).await.unwrap();
     kill_process(shim_of(&runtime, &lost), Signal::KILL).unwrap();
     let code = async |runtime: &Runtime, id: &str| {
-        let wait = tokio::time::timeout(Duration::from_secs(9), runtime.wait(id)).await;
+        let wait =
+            tokio::time::timeout(timing::limit(Duration::from_secs(9)), runtime.wait(id)).await;
         wait.expect("it takes too long").unwrap().code
     };
     assert_eq!((code(&runtime, &ended).await, code(&runtime, &lost).await), (7, 137));
@@ -292,11 +284,7 @@ async fn a_damaged_container_does_not_prevent_others_from_being_loaded() {
 }
 
 async fn is_gone_soon(runtime: &Runtime, id: &str) {
-    let end = Instant::now() + Duration::from_secs(20);
-    while runtime.inspect(id).is_ok() {
-        assert!(Instant::now() < end, "it still exists");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("the container is removed", || runtime.inspect(id).is_err()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -342,13 +330,10 @@ async fn a_hanging_container_results_in_an_error_and_is_removed_when_it_ends() {
     let begin = Instant::now();
     let error = runtime.remove(&id, true).await.unwrap_err().to_string();
     assert!(error.contains("has not ended within"), "{error}");
-    assert!(begin.elapsed() < Duration::from_secs(5));
+    timing::at_most(begin.elapsed(), Duration::from_secs(5), "giving up on the removal");
     // The container's other processes were killed without the shim.
     let left = || fs::read_to_string(home.v2_node(&id).join("cgroup.procs")).unwrap();
-    while !left().is_empty() {
-        assert!(begin.elapsed() < Duration::from_secs(10), "still there: {}", left());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until("no process is left", || left().is_empty()).await;
     drop(stopped);
     is_gone_soon(&runtime, &id).await;
 }

@@ -12,6 +12,7 @@ use proptest::prelude::*;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use shoal_images::{Cancel, ImageError, ImageStore, Intake, NewImage, Reference, testimage};
+use shoal_test_support::timing;
 use tempfile::TempDir;
 
 fn digest(bytes: &[u8]) -> String {
@@ -82,7 +83,6 @@ fn a_slow_layer_does_not_block_other_operations() {
         let slow = Slow { bytes: &coming, resume: waits };
         let adding = scope.spawn(|| intake.add_layer(&id, slow, "layer"));
         thread::sleep(Duration::from_millis(50));
-        let start = Instant::now();
         let base = store.resolve("base:1").unwrap();
         store.prepare(&base, "c").unwrap();
         store.prepare(&base, "c").unwrap();
@@ -91,7 +91,7 @@ fn a_slow_layer_does_not_block_other_operations() {
         store.tag("base:1", "other:1").unwrap();
         store.remove("other:1", false).unwrap();
         store.remove("base:1", false).unwrap();
-        assert!(start.elapsed() < Duration::from_secs(5) && !adding.is_finished());
+        assert!(!adding.is_finished());
         drop(resume);
         assert_eq!(adding.join().unwrap().unwrap(), 5001);
     });
@@ -201,7 +201,7 @@ fn holes_take_no_space_and_their_size_is_bounded() {
     let huge = sparse(1 << 50);
     let text = intake.add_layer(&digest(&huge), huge.as_slice(), "layer").unwrap_err().to_string();
     assert!(text.contains("more than 68719476736 bytes"), "{text}");
-    assert!(start.elapsed() < Duration::from_secs(5));
+    timing::at_most(start.elapsed(), Duration::from_secs(5), "rejecting a huge hole");
 }
 
 /// A tmpfs of the given size, unmounted on drop.

@@ -13,6 +13,7 @@ use futures_util::stream;
 use serde_json::json;
 use shoal_images::{Cancel, Intake, NewImage, host_architecture};
 use shoal_registry::{Credentials, PullRequest, RegistryConfig, RegistryError};
+use shoal_test_support::{timing, until};
 
 /// Limit for a registry's answer whether a tag has moved.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -332,18 +333,13 @@ async fn a_cancelled_pull_leaves_nothing() {
     mock.image("web:1", "amd64", &[layer("a", 10), layer("b", 200_000)]);
     let name = format!("{}/web:1", mock.address);
     let pull = node.pull(&name, Credentials::default());
-    assert!(tokio::time::timeout(Duration::from_secs(1), pull).await.is_err());
-    for _ in 0..100 {
-        if (node.count("layers"), node.count("tmp")) == (1, 0) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+    let is_stuck = || node.count("layers") == 1 && node.count("tmp") > 0;
+    tokio::select! {
+            _ = pull => panic!("the second layer never arrives"),
+            () = until("the pull waits for the second layer", is_stuck) => {}
     }
-    panic!(
-        "{} layers and {} temporary directories are left",
-        node.count("layers"),
-        node.count("tmp")
-    );
+    until("only the first layer is left", || node.count("layers") == 1 && node.count("tmp") == 0)
+        .await;
 }
 
 #[tokio::test]
@@ -382,7 +378,11 @@ async fn a_registry_that_accepts_connections_and_never_answers_delays_no_update_
     Intake::new(&*node.images, Cancel::default()).finish(vec![pulled]).unwrap();
     let request = request(&name);
     let update = node.puller.update(&request, ANSWER);
-    let error = tokio::time::timeout(5 * ANSWER, update).await.unwrap().unwrap_err().to_string();
+    let error = tokio::time::timeout(timing::limit(5 * ANSWER), update)
+        .await
+        .unwrap()
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("did not answer within 1 s"), "{error}");
 }
 

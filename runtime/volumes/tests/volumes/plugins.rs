@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use shoal_test_support::timing;
 use shoal_volumes::{NewVolume, PluginDirectories, Volumes, VolumesConfig};
 use tempfile::TempDir;
 
@@ -181,14 +182,14 @@ fn a_plugin_that_hangs_holds_up_nothing_but_its_own_volume() {
     volumes.claim(new("near", "local"), "c2").unwrap();
     volumes.mount("near", "c2", None).unwrap();
     assert_eq!(volumes.inspect("near").unwrap().name, "near");
-    assert!(begin.elapsed() < Duration::from_secs(1), "{:?}", begin.elapsed());
+    timing::at_most(begin.elapsed(), Duration::from_secs(1), "using another volume");
     let listing = volumes.list();
     assert_eq!(listing.volumes.len(), 2);
     assert_eq!(listing.warnings.len(), 2, "{:?}", listing.warnings);
-    assert!(begin.elapsed() < Duration::from_secs(10), "{:?}", begin.elapsed());
+    timing::at_most(begin.elapsed(), Duration::from_secs(10), "the first listing");
     let begin = Instant::now();
     assert_eq!(volumes.list().warnings.len(), 2, "they are skipped for a while");
-    assert!(begin.elapsed() < Duration::from_secs(1), "{:?}", begin.elapsed());
+    timing::at_most(begin.elapsed(), Duration::from_secs(1), "the second listing");
 }
 
 #[test]

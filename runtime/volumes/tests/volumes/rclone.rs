@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::env;
-use std::fs::{self, File};
-use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
+use shoal_test_support::eventually;
 use shoal_volumes::{NewVolume, PluginDirectories, Volumes, VolumesConfig};
 
 /// The program that `SHOAL_RCLONE` names, else the one in `PATH`.
@@ -16,17 +14,6 @@ fn rclone() -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let named = env::var_os("SHOAL_RCLONE").map(PathBuf::from);
     named.or_else(|| env::split_paths(&path).map(|p| p.join("rclone")).find(|p| p.is_file()))
-}
-
-/// `cargo xtask test` prints the skipped tests at its end.
-fn skip(what: &str, reason: &str) {
-    eprintln!("not run: {what}: {reason}");
-    if let Some(path) = env::var_os("SHOAL_SKIPS")
-        && let Ok(mut file) = File::options().create(true).append(true).open(path)
-    {
-        // The line is already on standard error. At worst the disk is full.
-        writeln!(file, "{what}: {reason}").ok();
-    }
 }
 
 struct Ended(Child);
@@ -40,11 +27,7 @@ impl Drop for Ended {
 
 #[test]
 fn rclone_mounts_a_directory_as_a_volume() {
-    let fuse = Path::new("/dev/fuse").exists();
-    let Some(rclone) = rclone().filter(|_| fuse) else {
-        let reason = "it needs /dev/fuse and rclone: apt-get install rclone fuse3";
-        return skip("a volume of rclone", reason);
-    };
+    let rclone = rclone().expect("rclone is installed: apt-get install rclone fuse3");
     let home = tempfile::tempdir().unwrap();
     let at = |path: &str| home.path().join(path);
     for directory in ["plugins", "mounts", "far", "cache"] {
@@ -75,11 +58,7 @@ fn rclone_mounts_a_directory_as_a_volume() {
     let path = volumes.mount("notes", "c1", None).unwrap();
     assert_eq!(fs::read_to_string(path.join("note")).unwrap(), "from afar");
     fs::write(path.join("answer"), "from here").unwrap();
-    let end = Instant::now() + Duration::from_secs(20);
-    while !at("far/answer").exists() {
-        assert!(Instant::now() < end, "what is written does not arrive");
-        sleep(Duration::from_millis(50));
-    }
+    eventually("the written file arrives", || at("far/answer").exists());
     volumes.mount("notes", "c2", None).unwrap();
     volumes.unmount("notes", "c1").unwrap();
     assert!(path.join("note").exists(), "another container still uses it");

@@ -255,6 +255,7 @@ fn job_status(status: &JobStatus) -> docker::ServiceJobStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_test_support::timing;
     use std::time::Instant;
 
     #[test]
@@ -282,6 +283,6 @@ mod tests {
             (0..3).map(once).min().unwrap()
         };
         let (few, many) = (took(100), took(20_000));
-        assert!(many < few * 4_000, "100 ports: {few:?}; 20,000 ports: {many:?}");
+        timing::at_most(many, few * 4_000, "naming 200 times as many ports");
     }
 }

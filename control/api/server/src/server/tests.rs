@@ -8,6 +8,7 @@ use axum::{
     routing::get,
 };
 use futures_util::{StreamExt, stream};
+use shoal_test_support::{timing, until};
 use std::{
     convert::Infallible,
     path::PathBuf,
@@ -19,8 +20,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Longer than anything here may take.
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// The server closes connections to make room, and does not wait for them to time out.
+const ROOM_LIMIT: Duration = Duration::from_secs(20);
 /// How long `/slow` works. `/late` has something to send after half of it.
 const SLOW: Duration = Duration::from_secs(4);
 
@@ -95,12 +96,7 @@ impl Server {
     }
 
     async fn has_streams(&self, count: usize) {
-        let change = async {
-            while self.streams.load(Ordering::SeqCst) != count {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(TIMEOUT, change).await.unwrap();
+        until("the number of streams", || self.streams.load(Ordering::SeqCst) == count).await;
     }
 }
 
@@ -108,7 +104,7 @@ impl Server {
 async fn rest(mut client: UnixStream) -> String {
     let mut text = Vec::new();
     // A connection that is closed with unread bytes ends with an error instead.
-    let _ = timeout(TIMEOUT, client.read_to_end(&mut text)).await.unwrap();
+    let _ = timeout(timing::limit(ROOM_LIMIT), client.read_to_end(&mut text)).await.unwrap();
     String::from_utf8(text).unwrap()
 }
 
@@ -179,7 +175,7 @@ async fn idle_connections_to_the_metrics_are_closed_for_new_ones() {
     }
     let (mut client, mut answer) = (TcpStream::connect(address).await.unwrap(), String::new());
     client.write_all(ask("/metrics").as_bytes()).await.unwrap();
-    timeout(TIMEOUT, client.read_to_string(&mut answer)).await.unwrap().unwrap();
+    timeout(timing::limit(ROOM_LIMIT), client.read_to_string(&mut answer)).await.unwrap().unwrap();
     assert!(answer.ends_with("up 1"), "{answer}");
     let mut closed = 0;
     for connection in &mut idle {

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use shoal_api::{memory::MemorySwarm, router, testserver::TestServer};
 use shoal_containers::{ContainerSpec, LogConfig, new_id};
 use shoal_images::testimage::busybox_archive;
+use shoal_test_support::PATIENCE;
 use std::{
     collections::BTreeMap,
     io::{Read, Write},
@@ -405,16 +406,25 @@ fn waits(api: &Fixture) {
     };
     assert_eq!(wait("not-running").json()["StatusCode"], 0, "it was never started");
     assert_eq!(wait("sleeping").status, 400);
-    thread::scope(|scope| {
-        let [exit, removal] =
-            ["next-exit", "removed"].map(|condition| scope.spawn(move || wait(condition).json()));
-        thread::sleep(Duration::from_millis(300));
-        done(&api.post("/containers/ww/start", Value::Null));
-        assert_eq!(exit.join().unwrap()["StatusCode"], 7);
-        assert_eq!(wait("").json()["StatusCode"], 7);
-        done(&api.delete("/containers/ww"));
-        assert_eq!(removal.join().unwrap()["StatusCode"], 7);
+    // The head of the response confirms that the wait has begun.
+    let [exit, removal] = ["next-exit", "removed"].map(|condition| {
+        let host = api.server.host();
+        let mut stream = UnixStream::connect(host.strip_prefix("unix://").unwrap()).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        let path = format!("/v1.50/containers/ww/wait?condition={condition}");
+        write!(stream, "POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
+        stream.read_exact(&mut [0]).unwrap();
+        stream
     });
+    let assert_exit_code = |stream: UnixStream| {
+        let response = std::io::read_to_string(stream).unwrap();
+        assert!(response.contains("\"StatusCode\":7"), "{response}");
+    };
+    done(&api.post("/containers/ww/start", Value::Null));
+    assert_exit_code(exit);
+    assert_eq!(wait("").json()["StatusCode"], 7);
+    done(&api.delete("/containers/ww"));
+    assert_exit_code(removal);
 }
 
 /// Attaching over a connection that is upgraded, and over one that is not.

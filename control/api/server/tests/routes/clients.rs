@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use shoal_api::memory::MemorySwarm;
 use shoal_images::testimage::docker_archive;
 use shoal_model::{Change, GenericResource, Node, Object, State};
+use shoal_test_support::{eventually, timing};
 use std::{
     fs,
     io::{Read, Write},
     os::unix::net::UnixStream,
-    thread,
     time::{Duration, Instant},
 };
 
@@ -67,16 +67,11 @@ fn an_image_is_not_loaded_any_more_when_its_client_has_left() {
     write!(stream, "{head} {}\r\n\r\n", body.len()).unwrap();
     stream.write_all(&body).unwrap();
     let unfinished = || fs::read_dir(f.server.images().join("tmp")).unwrap().count();
-    let wait_until = |wanted: &dyn Fn() -> bool| {
-        let end = Instant::now() + Duration::from_secs(5);
-        while !wanted() {
-            assert!(Instant::now() < end, "{} unfinished", unfinished());
-            thread::sleep(Duration::from_millis(20));
-        }
-    };
-    wait_until(&|| unfinished() > 0);
+    eventually("the load begins", || unfinished() > 0);
     drop(stream);
-    wait_until(&|| unfinished() == 0);
+    let left = Instant::now();
+    eventually("the load is cancelled", || unfinished() == 0);
+    timing::at_most(left.elapsed(), Duration::from_secs(5), "cancelling the load");
 }
 
 /// Health checks are stored and returned under Go's name, and are kept when docker's client scales

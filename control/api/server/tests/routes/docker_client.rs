@@ -1,5 +1,6 @@
 //! The real `docker` against the server: each supported command, by exit code and output.
 use shoal_api::{memory::MemorySwarm, testserver::TestServer};
+use shoal_test_support::wait_for;
 
 fn server() -> TestServer {
     TestServer::start(MemorySwarm::three_nodes()).unwrap()
@@ -281,12 +282,22 @@ fn events_of_secrets_are_shown_while_they_happen_and_afterwards() {
     assert!(shown.unwrap().contains(" secret create "));
     // Events of the next few seconds.
     let listening = ["events", "--until=-4s", "--filter", "event=remove", "--filter", "label=a=b"];
-    let shown = std::thread::scope(|scope| {
-        let listener = scope.spawn(|| ok(&s, &listening));
-        std::thread::sleep(std::time::Duration::from_millis(1_000));
-        ok(&s, &["secret", "rm", "key-0"]);
-        listener.join().unwrap()
+    // A slow client can start too late for an event, so each attempt has a secret of its own.
+    let mut round = 0;
+    let shown = wait_for("a live event", || {
+        round += 1;
+        let name = format!("live-{round}");
+        let created =
+            s.docker_with(&["secret", "create", "--label", "a=b", &name, "-"], b"x").unwrap();
+        assert!(created.status.success(), "{created:?}");
+        let shown = std::thread::scope(|scope| {
+            let listener = scope.spawn(|| ok(&s, &listening));
+            std::thread::sleep(std::time::Duration::from_millis(1_000));
+            ok(&s, &["secret", "rm", &name]);
+            listener.join().unwrap()
+        });
+        shown.ends_with(&format!("(name={name})\n")).then_some(shown)
     });
-    assert!(shown.contains(" secret remove ") && shown.ends_with("(name=key-0)\n"), "{shown}");
+    assert!(shown.contains(" secret remove "), "{shown}");
     assert_eq!(ok(&s, &["events", "--until=-1s", "--filter", "container=x"]), "");
 }

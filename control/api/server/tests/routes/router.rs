@@ -7,6 +7,7 @@ use axum::{
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use shoal_api::memory::MemorySwarm;
+use shoal_test_support::wait_for;
 use std::{thread, time::Duration};
 use tower::ServiceExt;
 
@@ -441,13 +442,14 @@ fn events_are_refused_for_invalid_parameters_only() {
     f.server.docker(&["version"]).unwrap();
     assert_eq!(f.post("/volumes/create", json!({ "Name": "data" })).status, 201);
     assert_eq!(f.delete("/volumes/data").status, 204);
-    thread::sleep(Duration::from_millis(200));
-    let now = chrono::Utc::now().timestamp();
-    // The range ends before the next second: without an end the answer would have none.
-    thread::sleep(Duration::from_millis(1_100));
     let filters = filter(json!({ "volume": ["data"], "scope": ["local"] }));
-    let answer = f.get(&format!("/events?since=1&until={}&filters={filters}", now + 1));
-    assert_eq!(answer.status, 200, "{}", answer.text);
+    let answer = wait_for("both events", || {
+        // Without `until`, the response would never end.
+        let now = chrono::Utc::now().timestamp();
+        let answer = f.get(&format!("/events?since=1&until={now}&filters={filters}"));
+        assert_eq!(answer.status, 200, "{}", answer.text);
+        (answer.text.lines().count() >= 2).then_some(answer)
+    });
     let events: Vec<Value> =
         answer.text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let actions: Vec<&Value> = events.iter().map(|event| &event["Action"]).collect();

@@ -69,7 +69,10 @@ fn a_daemon_is_reached_over_ssh() {
     let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let ssh = dir.path().join("ssh");
-    fs::write(&ssh, "#!/bin/sh\nfor last; do :; done\nexec sh -c \"$last\"\n").unwrap();
+    // A child of another test could inherit a file that this process writes, and keep it busy.
+    let text = dir.path().join("ssh.txt");
+    fs::write(&text, "#!/bin/sh\nfor last; do :; done\nexec sh -c \"$last\"\n").unwrap();
+    assert!(Command::new("cp").arg(&text).arg(&ssh).status().unwrap().success());
     fs::set_permissions(&ssh, fs::Permissions::from_mode(0o755)).unwrap();
     symlink(SHOAL, dir.path().join("shoal")).unwrap();
     let path = format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap());

@@ -4,12 +4,8 @@ use shoal_api::{
     memory::MemorySwarm,
     testserver::{TestServer, run},
 };
-use std::{
-    collections::BTreeSet,
-    process::Command,
-    thread,
-    time::{Duration, Instant},
-};
+use shoal_test_support::eventually;
+use std::{collections::BTreeSet, process::Command};
 
 /// Removes what differs between two runs: time spans, and the column widths that depend on them.
 fn steady(text: &str) -> String {
@@ -332,13 +328,8 @@ fn services_of_all_modes_are_made_and_listed_alike() {
         assert_eq!(spec("s"), spec("d"), "{name}");
         same(&s, &["service", "inspect", "--pretty", &format!("{name}-d")]);
     }
-    // Both jobs run two tasks at a time, which may take a while on a busy machine.
-    let deadline = Instant::now() + Duration::from_secs(60);
     let done = "0/2 (3/3 completed)";
-    while ok(&s, &["service", "ls"]).matches(done).count() < 2 {
-        assert!(Instant::now() < deadline, "{}", ok(&s, &["service", "ls"]));
-        thread::sleep(Duration::from_millis(100));
-    }
+    eventually("both jobs complete", || ok(&s, &["service", "ls"]).matches(done).count() >= 2);
     for args in [&["service", "ls"][..], &["service", "ps", "agent-d"], &["service", "ps", "job-d"]]
     {
         same(&s, args);

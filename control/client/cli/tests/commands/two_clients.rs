@@ -4,6 +4,7 @@ use serde_json::json;
 use shoal_api::{memory::MemorySwarm, testserver::TestServer};
 use shoal_images::testimage::parts;
 use shoal_registry::testregistry::{Options, TestRegistry};
+use shoal_test_support::eventually;
 use std::fs;
 
 const GZIP: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
@@ -54,7 +55,7 @@ fn a_stack_keeps_its_tasks_between_the_clients_until_a_tag_moves() {
 
     ok(&server, &deploy("always"));
     // A service with a volume gets its task when the stack has been complete for two seconds.
-    std::thread::sleep(std::time::Duration::from_millis(2_100));
+    eventually("the task of the database", || !tasks("s_db").is_empty());
     let first = both();
     assert!(!first.0.is_empty() && !first.1.is_empty(), "{first:?}");
     docker(&server, &deploy("always"));

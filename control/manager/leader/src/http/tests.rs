@@ -6,6 +6,7 @@ use shoal_model::{
     Change, Dependency, DependencyKind, HttpCall, Meta, Network, NodeDescription, Object,
     ObjectKind, Service, Timestamp, docker,
 };
+use shoal_test_support::PATIENCE;
 use tempfile::TempDir;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -77,7 +78,7 @@ impl Leader {
                 versions.changed().await.unwrap();
             }
         };
-        timeout(Duration::from_secs(30), reached).await.unwrap();
+        timeout(PATIENCE, reached).await.unwrap();
     }
 }
 

@@ -120,6 +120,7 @@ mod tests {
     use super::*;
     use crate::{edit, testing};
     use shoal_model::{Change, NodeDescription, Object};
+    use shoal_test_support::PATIENCE;
     use tokio::time::timeout;
 
     #[tokio::test]
@@ -183,7 +184,7 @@ mod tests {
         tokio::select! {
             biased;
             () = migrate_after(&store, delay) => unreachable!(),
-            ended = timeout(Duration::from_secs(60), course) => ended.unwrap(),
+            ended = timeout(PATIENCE, course) => ended.unwrap(),
         }
     }
 }

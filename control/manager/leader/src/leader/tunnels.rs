@@ -109,6 +109,7 @@ async fn listens(control: SocketAddr, tunnel: SocketAddr) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_test_support::eventually_async;
 
     #[tokio::test]
     async fn a_host_without_a_daemon_listens_as_long_as_its_tunnel_has_the_port() {
@@ -117,6 +118,8 @@ mod tests {
         let tunnel = socket.local_addr().unwrap();
         assert!(listens(closed, tunnel).await.unwrap());
         drop(socket);
-        assert!(!listens(closed, tunnel).await.unwrap());
+        // A child process of another test has a copy of the socket until it runs its program.
+        eventually_async("the port is closed", async || !listens(closed, tunnel).await.unwrap())
+            .await;
     }
 }

@@ -7,6 +7,7 @@ use shoal_model::{
     UpdateState, docker,
 };
 use shoal_rpc::{AttachRequest, FindNetworkRequest, LeaveRequest};
+use shoal_test_support::{PATIENCE, until};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{sleep, timeout};
 
@@ -42,7 +43,7 @@ async fn a_service_is_deployed_scaled_healed_and_removed() {
         let complete = assignment.wait_for(|a| {
             a.table.services.iter().any(|s| s.tasks.iter().filter(|t| t.serving).count() == 3)
         });
-        let table = timeout(Duration::from_secs(10), complete).await.unwrap().unwrap().clone();
+        let table = timeout(PATIENCE, complete).await.unwrap().unwrap().clone();
         assert_eq!(table.tasks.len(), 1);
         assert_eq!(table.tasks[0].service_name, "web");
         assert_eq!(table.tasks[0].networks[0].id, network);
@@ -72,12 +73,12 @@ async fn a_service_is_deployed_scaled_healed_and_removed() {
     // A task fails; another one takes its slot after the restart delay.
     let dead = tasks[0].clone();
     let agent = agents.iter().find(|a| Some(a.id()) == dead.node_id).unwrap();
+    let begun = std::time::Instant::now();
     agent.to_manager.send(report(&dead.id, TaskState::Failed, "killed")).await.unwrap();
     wait_until(&manager, "the failure is recorded", |s| {
         s.tasks[&dead.id].status.state == TaskState::Failed
     })
     .await;
-    let begun = std::time::Instant::now();
     wait_until(&manager, "a replacement runs", |s| {
         running(s, &web).iter().any(|t| t.slot == dead.slot && t.id != dead.id)
     })
@@ -211,7 +212,7 @@ async fn tasks_of_an_unresponsive_node_move_and_a_removed_node_is_refused() {
     assert!(refused.message.ends_with("is not down and can't be removed"), "{refused}");
     manager.remove_node(&other.id(), true).await.unwrap();
     let mut ended = other.ended.clone();
-    let status = timeout(Duration::from_secs(5), ended.wait_for(Option::is_some)).await;
+    let status = timeout(PATIENCE, ended.wait_for(Option::is_some)).await;
     assert_eq!(status.unwrap().unwrap().as_ref().unwrap().code(), tonic::Code::NotFound);
     manager.shutdown().await;
 }
@@ -294,7 +295,7 @@ async fn a_restarted_manager_keeps_everything_and_the_agents_come_back() {
     manager.shutdown().await;
     for agent in &agents {
         let mut ended = agent.ended.clone();
-        timeout(Duration::from_secs(5), ended.wait_for(Option::is_some)).await.unwrap().unwrap();
+        timeout(PATIENCE, ended.wait_for(Option::is_some)).await.unwrap().unwrap();
     }
 
     let manager = Manager::restart(config(dir.path(), addr), own).await.unwrap();
@@ -333,21 +334,18 @@ async fn the_newest_session_of_a_node_wins_and_reports_what_it_has_applied() {
     wait_until(&manager, "ready", |s| s.nodes.values().all(|n| n.status.state == NodeState::Ready))
         .await;
     let mut acks = first.heartbeat_acks.clone();
-    let answered = timeout(Duration::from_secs(5), acks.wait_for(|count| *count >= 3)).await;
+    let answered = timeout(PATIENCE, acks.wait_for(|count| *count >= 3)).await;
     answered.expect("heartbeats are answered").unwrap();
     let second = Agent::start(manager.listening(), own).await;
     let mut ended = first.ended.clone();
-    let status = timeout(Duration::from_secs(5), ended.wait_for(Option::is_some)).await;
+    let status = timeout(PATIENCE, ended.wait_for(Option::is_some)).await;
     assert_eq!(status.unwrap().unwrap().as_ref().unwrap().code(), tonic::Code::Aborted);
     let web = manager.create_service(service("web", 1, &[])).await.unwrap();
     wait_until(&manager, "running", |s| running(s, &web).len() == 1).await;
     let newest = |a: &Agent| a.assignment.borrow().generation;
-    let wait = async {
-        while newest(&second) == 0 || manager.applied().get(&second.id()) != Some(&newest(&second))
-        {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(Duration::from_secs(10), wait).await.unwrap();
+    until("the newest assignment is applied", || {
+        newest(&second) != 0 && manager.applied().get(&second.id()) == Some(&newest(&second))
+    })
+    .await;
     manager.shutdown().await;
 }

@@ -7,6 +7,7 @@ use shoal_model::{
     TaskState, docker,
 };
 use shoal_rpc::{LogBatch, LogLine};
+use shoal_test_support::PATIENCE;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
 
@@ -457,7 +458,7 @@ async fn logs_come_from_the_nodes_of_the_tasks_and_end_with_them() {
     let options =
         LogOptions { stdout: true, stderr: true, follow: false, tail: Some(2), since: None };
     let lines = manager.service_logs(LogSelector::Service(web.clone()), options).unwrap();
-    let asked = timeout(Duration::from_secs(5), own.subscriptions.recv()).await.unwrap().unwrap();
+    let asked = timeout(PATIENCE, own.subscriptions.recv()).await.unwrap().unwrap();
     assert_eq!((&asked.tasks, asked.tail, asked.follow), (&vec![here.clone()], 2, false));
     let tier = BTreeMap::from([("tier".to_owned(), "front".to_owned())]);
     let line = |text: &str, time| LogLine {
@@ -471,7 +472,7 @@ async fn logs_come_from_the_nodes_of_the_tasks_and_end_with_them() {
     let batches = vec![batch(vec![line("one\n", 1)]), batch(vec![line("two\n", 2)])];
     let mut client = dispatcher(addr, &own.node).await;
     client.publish_logs(tokio_stream::iter(batches)).await.unwrap();
-    let mut lines: Vec<_> = timeout(Duration::from_secs(5), lines.collect()).await.unwrap();
+    let mut lines: Vec<_> = timeout(PATIENCE, lines.collect()).await.unwrap();
     let missing = lines.pop().unwrap().unwrap_err().message;
     assert_eq!(
         missing,
@@ -490,7 +491,7 @@ async fn logs_come_from_the_nodes_of_the_tasks_and_end_with_them() {
     assert_eq!(late.code(), tonic::Code::NotFound);
     // Lines of a task that was not requested are refused.
     let again = manager.service_logs(LogSelector::Tasks(vec![here.clone()]), options).unwrap();
-    let asked = timeout(Duration::from_secs(5), own.subscriptions.recv()).await.unwrap().unwrap();
+    let asked = timeout(PATIENCE, own.subscriptions.recv()).await.unwrap().unwrap();
     let stranger = LogLine { task_id: there, ..line("lie\n", 3) };
     let batch = LogBatch { subscription: asked.id, lines: vec![stranger] };
     let refused = client.publish_logs(tokio_stream::iter([batch])).await.unwrap_err();
@@ -521,7 +522,7 @@ async fn a_reader_that_follows_a_service_gets_the_logs_of_later_tasks() {
     let mut seen = Vec::new();
     for replicas in [1, 2] {
         scale(replicas).await;
-        let asked = timeout(Duration::from_secs(5), node.subscriptions.recv()).await;
+        let asked = timeout(PATIENCE, node.subscriptions.recv()).await;
         let asked = asked.unwrap().unwrap();
         // The whole log: `tail` is only for tasks that had started before.
         assert_eq!((asked.tasks.len(), asked.tail, asked.follow), (1, -1, true));
@@ -535,11 +536,11 @@ async fn a_reader_that_follows_a_service_gets_the_logs_of_later_tasks() {
         };
         let batch = LogBatch { subscription: asked.id, lines: vec![line] };
         client.publish_logs(tokio_stream::iter([batch])).await.unwrap();
-        let batch = timeout(Duration::from_secs(5), lines.next()).await.unwrap().unwrap().unwrap();
+        let batch = timeout(PATIENCE, lines.next()).await.unwrap().unwrap().unwrap();
         assert_eq!(batch[0].task_id, seen[seen.len() - 1]);
     }
     assert!(timeout(Duration::from_millis(500), lines.next()).await.is_err(), "it goes on");
     manager.shutdown().await;
-    let end = timeout(Duration::from_secs(5), lines.next()).await.unwrap();
+    let end = timeout(PATIENCE, lines.next()).await.unwrap();
     assert!(matches!(end, Some(Err(_))), "the reader gets an error, as lines are missing");
 }

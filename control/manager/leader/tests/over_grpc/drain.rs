@@ -5,13 +5,12 @@ use crate::support::*;
 use shoal_manager::Manager;
 use shoal_model::{NodeState, TaskState};
 use shoal_rpc::{Resync, agent_message::Kind as ToManager};
+use shoal_test_support::{PATIENCE, timing, until};
 use std::time::Duration;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The manager's own node and one more, which applies nothing while `applies` is false. Neither
 /// stops a task before it is released.
@@ -51,12 +50,9 @@ async fn stop_one(manager: &Manager, id: &str) -> String {
 }
 
 async fn released(agents: [&Agent; 2], task: &str) {
-    let wait = async {
-        while !agents.iter().any(|a| a.released.borrow().contains(task)) {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(TIMEOUT, wait).await.expect("the task is never released");
+    let begun = std::time::Instant::now();
+    until("the task's release", || agents.iter().any(|a| a.released.borrow().contains(task))).await;
+    timing::at_most(begun.elapsed(), Duration::from_secs(10), "the task's release");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -108,7 +104,7 @@ async fn a_node_that_goes_down_does_not_block_a_release() {
         .await;
     let mut released = first.released.clone();
     let contained = released.wait_for(|all| all.len() > before && all.contains(&task));
-    timeout(TIMEOUT, contained).await.expect("never released").unwrap();
+    timeout(PATIENCE, contained).await.expect("never released").unwrap();
     manager.shutdown().await;
 }
 
@@ -124,14 +120,14 @@ async fn changes_come_as_differences_and_the_whole_on_request() {
     let all = assignment.wait_for(|a| {
         a.table.services.iter().any(|s| s.tasks.iter().filter(|t| t.serving).count() == 4)
     });
-    let before = timeout(TIMEOUT, all).await.unwrap().unwrap().clone();
+    let before = timeout(PATIENCE, all).await.unwrap().unwrap().clone();
     let (whole, parts) = *first.received.borrow();
     assert_eq!(whole, 1, "the first");
     assert!(parts >= 2, "{parts} differences");
     let resync = message(ToManager::Resync(Resync {}));
     first.to_manager.send(resync).await.unwrap();
     let mut received = first.received.clone();
-    timeout(TIMEOUT, received.wait_for(|(whole, _)| *whole == 2)).await.unwrap().unwrap();
+    timeout(PATIENCE, received.wait_for(|(whole, _)| *whole == 2)).await.unwrap().unwrap();
     assert_eq!(first.assignment.borrow().table, before.table);
     manager.shutdown().await;
 }

@@ -10,6 +10,7 @@ use shoal_rpc::{
     ManagersInfo, ManagersListRequest, RaftAppend, RaftRequest, managers_client::ManagersClient,
     raft_append_reply::Answer, raft_client::RaftClient,
 };
+use shoal_test_support::{PATIENCE, timing, until, until_some};
 use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::Path,
@@ -73,7 +74,7 @@ impl Managers {
 
     /// Removes the leader from the list and returns it.
     pub(crate) async fn take_leader(&mut self) -> Manager {
-        let index = wait(Duration::from_secs(10), || {
+        let index = until_some("a leader", || {
             let leader = self.all[0].leader()?;
             self.all.iter().position(|m| m.node_id() == leader)
         });
@@ -87,18 +88,6 @@ impl Managers {
             manager.shutdown().await;
         }
     }
-}
-
-pub(crate) async fn wait<R>(bound: Duration, mut found: impl FnMut() -> Option<R>) -> R {
-    let wait = async {
-        loop {
-            if let Some(found) = found() {
-                return found;
-            }
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(bound, wait).await.expect("the condition never held")
 }
 
 pub(crate) fn role(role: docker::NodeSpecRoleEnum) -> docker::NodeSpec {
@@ -165,11 +154,12 @@ async fn another_manager_leads_soon_after_the_leader_stops_and_no_node_is_down()
     let old = leader.node_id().to_owned();
     let begun = Instant::now();
     leader.shutdown().await;
-    let ended = begun.elapsed();
     let next = managers.all[0].control().create_service(service("next", 0, &[])).await.unwrap();
-    let accepted = begun.elapsed();
-    eprintln!("the leader took {ended:?} to end; the next write was accepted after {accepted:?}");
-    assert!(accepted < Duration::from_secs(8), "{accepted:?}");
+    timing::at_most(
+        begun.elapsed(),
+        Duration::from_secs(8),
+        "the first write after the leader stops",
+    );
     let leader = managers.take_leader().await;
     assert_ne!(leader.node_id(), old);
     assert!(
@@ -217,7 +207,7 @@ async fn demotion_takes_the_vote_first_and_never_the_last_or_the_deciding_one() 
     let demote = role(docker::NodeSpecRoleEnum::WORKER);
     second.control().update_node(&id, version(first, &id), demote.clone()).await.unwrap();
     let members = || first.store().members().iter().map(|m| m.node_id.clone()).collect::<Vec<_>>();
-    wait(Duration::from_secs(10), || (!members().contains(&id)).then_some(())).await;
+    until("the demotion", || !members().contains(&id)).await;
     wait_until(first, "its address is gone", |s| s.nodes[&id].manager_addr.is_none()).await;
 
     // Its certificate still has the role manager, but the managers refuse it.
@@ -239,7 +229,7 @@ async fn demotion_takes_the_vote_first_and_never_the_last_or_the_deciding_one() 
     assert_eq!(members().len(), 3);
     again.shutdown().await;
     let missed = || first.store().members().into_iter().find(|m| m.node_id == id && !m.reachable);
-    wait(Duration::from_secs(10), missed).await;
+    until_some("an unreachable manager", missed).await;
     let second_id = second.node_id();
     let refused =
         first.control().update_node(second_id, version(first, second_id), demote.clone()).await;
@@ -252,13 +242,13 @@ async fn demotion_takes_the_vote_first_and_never_the_last_or_the_deciding_one() 
         "{refused}"
     );
     first.control().update_node(&id, version(first, &id), demote.clone()).await.unwrap();
-    wait(Duration::from_secs(10), || (members().len() == 2).then_some(())).await;
+    until("two managers", || members().len() == 2).await;
     // The list has two members before that change is committed, and Raft makes one change at a time.
     wait_until(first, "the demotion is whole", |s| s.nodes[&id].manager_addr.is_none()).await;
     // A manager that leaves gives its vote back, also as the leader.
     eprintln!("retired: {:?}", first.control().retire().await);
-    wait(Duration::from_secs(15), || (second.store().members().len() == 1).then_some(())).await;
-    wait(Duration::from_secs(15), || (second.leader()? == second_id).then_some(())).await;
+    until("one manager", || second.store().members().len() == 1).await;
+    until("it leads", || second.leader().is_some_and(|leader| leader == second_id)).await;
     let last = second.control().update_node(second_id, version(second, second_id), demote).await;
     let last = last.unwrap_err();
     assert!(last.message.ends_with("attempting to demote the last manager of the swarm"), "{last}");
@@ -319,7 +309,7 @@ async fn without_a_quorum_nothing_is_read_or_written_until_it_is_back_or_forced(
         assert_eq!(refused.kind, ErrorKind::Unavailable);
         assert!(refused.message.contains("The swarm does not have a leader."), "{refused}");
     }
-    assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
+    timing::at_most(begun.elapsed(), Duration::from_secs(15), "rejecting calls without a quorum");
 
     // One comes back: two of three are enough.
     let (addr, certificate) = away.pop().unwrap();
@@ -360,7 +350,7 @@ async fn wait_for_write(manager: &Manager, name: &str) -> String {
             }
         }
     };
-    timeout(Duration::from_secs(20), write).await.expect("no write was accepted")
+    timeout(PATIENCE, write).await.expect("no write was accepted")
 }
 
 /// Changes the cluster's specification, and its unlock key if `unlock_key`. Returns the present
@@ -398,13 +388,13 @@ async fn a_starting_manager_uses_no_earlier_unlock_key() {
     })
     .await;
     let mut seen = (0, Instant::now());
-    wait(Duration::from_secs(60), || {
+    until("a snapshot on each manager", || {
         let version = first.store().read(|s| s.version);
         if version != seen.0 {
             seen = (version, Instant::now());
         }
         let quiet = seen.1.elapsed() > Duration::from_millis(500);
-        (quiet && managers.dirs.iter().all(has_snapshot)).then_some(())
+        quiet && managers.dirs.iter().all(has_snapshot)
     })
     .await;
     let new = respecify(first, true, |spec| {

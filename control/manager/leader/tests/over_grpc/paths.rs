@@ -5,7 +5,8 @@ use shoal_common::boxed;
 use shoal_model::{NodeDescription, NodeState, Overlay};
 use shoal_node_server::{KnownManagers, NodePaths, PeerServer, paths_server};
 use shoal_rpc::{Description, PathReport, agent_message, manager_message::Kind};
-use std::{net::TcpListener, sync::Arc, time::Duration};
+use shoal_test_support::PATIENCE;
+use std::{net::TcpListener, sync::Arc};
 use tokio::{
     sync::{mpsc, watch},
     time::timeout,
@@ -26,7 +27,7 @@ async fn a_node_with_a_session_is_asked_in_it() {
     to_manager.send(hello(node.identity())).await.unwrap();
     let mut session = client.session(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
     let mut next = async || {
-        let message = timeout(Duration::from_secs(20), session.message()).await.unwrap();
+        let message = timeout(PATIENCE, session.message()).await.unwrap();
         message.unwrap().unwrap().kind.unwrap()
     };
     while !matches!(next().await, Kind::Assignment(_)) {}
@@ -91,7 +92,7 @@ async fn a_node_without_a_session_is_asked_at_its_server() {
     let server = PeerServer::new(Routes::new(paths_server(Arc::new(prober))), served);
     let certificate = watch::Sender::new(Arc::new(node));
     let serving = tokio::spawn(server.serve(addr, addr, certificate.subscribe()));
-    timeout(Duration::from_secs(20), served_at.wait_for(Option::is_some)).await.unwrap().unwrap();
+    timeout(PATIENCE, served_at.wait_for(Option::is_some)).await.unwrap().unwrap();
     assert_eq!(report().await, Overlay { mtu: 1_380, ..Overlay::default() });
     serving.abort();
     manager.shutdown().await;

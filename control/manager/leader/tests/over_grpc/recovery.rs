@@ -3,13 +3,14 @@
 #![expect(clippy::unwrap_used, reason = "where a test cannot be set up it fails")]
 
 use crate::{
-    managers::{Managers, at, manager_token, reachable, role, version, wait},
+    managers::{Managers, at, manager_token, reachable, role, version},
     support::*,
 };
 use shoal_identity::{NodeCertificate, NodeKey, RootCa, Trust, client_config, connect};
 use shoal_manager::{InitRequest, Manager, ManagerConfig};
 use shoal_model::{Availability, ErrorKind, NodeState, State, Timestamp, docker};
 use shoal_rpc::{IssueRequest, LeaveRequest, certificates_client::CertificatesClient};
+use shoal_test_support::{timing, until, until_some};
 use std::{
     net::SocketAddr,
     time::{Duration, Instant},
@@ -26,7 +27,6 @@ use tokio::{
 use tonic::{Code, Status};
 
 const HOUR: Duration = Duration::from_secs(3_600);
-const SOON: Duration = Duration::from_secs(20);
 
 /// An expired certificate of the same root for the manager's node.
 fn expired_certificate(manager: &Manager) -> NodeCertificate {
@@ -76,7 +76,7 @@ async fn managers_whose_certificates_have_ended_come_back_by_themselves() {
         assert!(renewed.validity()[1] > now());
         manager.set_certificate(renewed).unwrap();
     }
-    wait(SOON, || managers.all[0].leader()).await;
+    until_some("a leader", || managers.all[0].leader()).await;
     managers.all[0].control().catch_up().await.unwrap();
     assert!(managers.all[0].store().read(|s| s.services.contains_key(&web)));
     managers.all[1].control().create_service(service("next", 0, &[])).await.unwrap();
@@ -113,11 +113,13 @@ async fn a_worker_whose_certificate_has_expired_renews_it_and_comes_back() {
     let [first, second] = &managers.all[..] else { panic!() };
     let worker = join(first.listening(), &worker_token(first)).await.unwrap();
     let id = worker.identity().node_id.clone();
-    let expiring = certificate_from(first, &worker, now(), Duration::from_secs(1));
+    // The session must begin before the certificate expires.
+    let expiring = certificate_from(first, &worker, now(), Duration::from_secs(8));
     let agent = Agent::start(first.listening(), expiring.clone()).await;
     wait_until(first, "it is there", |s| s.nodes[&id].status.state == NodeState::Ready).await;
     drop(agent);
-    sleep(Duration::from_millis(2_500)).await;
+    let expired = expiring.validity()[1].after(Duration::from_millis(1_500));
+    until("the certificate expires", || now() > expired).await;
     // A session that begins while the node is being marked as down is ended, and the agent of these
     // tests does not connect again.
     wait_until(first, "it is down", |s| s.nodes[&id].status.state == NodeState::Down).await;
@@ -328,11 +330,10 @@ async fn a_write_does_not_wait_for_a_lost_leader_once_another_leads() {
     sleep(Duration::from_millis(100)).await;
     leader.store().clone().shutdown().await;
     let lost = leader.node_id().to_owned();
-    wait(SOON, || others[0].leader().filter(|leader| *leader != lost)).await;
+    until_some("another leader", || others[0].leader().filter(|leader| *leader != lost)).await;
     let elected = Instant::now();
     let web = writing.await.unwrap().unwrap();
-    let took = elected.elapsed();
-    assert!(took < Duration::from_secs(1), "it waited for the connection's end: {took:?}");
+    timing::at_most(elected.elapsed(), Duration::from_secs(1), "the write after the election");
     others[0].control().catch_up().await.unwrap();
     assert!(others[0].store().read(|s| s.services.contains_key(&web)));
     hold.send_replace(false);

@@ -3,14 +3,9 @@ use crate::support::*;
 use shoal_manager::{Manager, Restore};
 use shoal_model::{NodeState, State};
 use shoal_rpc::{Applied, agent_message::Kind as ToManager, manager_message::Kind as FromManager};
-use std::time::Duration;
-use tokio::{
-    sync::mpsc,
-    time::{sleep, timeout},
-};
+use shoal_test_support::{PATIENCE, until};
+use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_remembers_a_newer_state_gets_generations_it_accepts() {
@@ -37,17 +32,15 @@ async fn a_node_that_remembers_a_newer_state_gets_generations_it_accepts() {
             }
         }
     };
-    let received = timeout(TIMEOUT, assignment).await.expect("the node gets no assignment");
+    let received = timeout(PATIENCE, assignment).await.expect("the node gets no assignment");
     assert!(received.whole && received.generation > newest, "{}", received.generation);
     let id = &node.identity().node_id;
     assert_eq!(manager.applied().get(id).copied().unwrap_or_default(), 0);
     to_manager.send(applied(received.generation)).await.unwrap();
-    let counts = async {
-        while manager.applied().get(id).copied().unwrap_or_default() == 0 {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(TIMEOUT, counts).await.expect("the applied generation is not recorded");
+    until("the applied generation is recorded", || {
+        manager.applied().get(id).is_some_and(|at| *at > 0)
+    })
+    .await;
     let (version, ready) =
         manager.store().read(|s| (s.version, s.nodes[id].status.state == NodeState::Ready));
     assert!(ready && manager.applied()[id] <= version);

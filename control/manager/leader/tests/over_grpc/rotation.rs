@@ -11,6 +11,7 @@ use shoal_model::{Cluster, ControlError, NodeState, Rotations, State, docker};
 use shoal_rpc::{
     RootRequest, certificates_client::CertificatesClient, dispatcher_client::DispatcherClient,
 };
+use shoal_test_support::PATIENCE;
 use std::{net::SocketAddr, time::Duration};
 use tokio::time::{sleep, timeout};
 
@@ -67,7 +68,7 @@ pub(crate) async fn check_access(addr: SocketAddr, node: &NodeCertificate) -> Re
         let mut client = CertificatesClient::new(channel);
         client.root(RootRequest {}).await.map_err(|status| shoal_identity::chain(&status))
     };
-    timeout(Duration::from_secs(5), leave).await.unwrap().map(drop)
+    timeout(PATIENCE, leave).await.unwrap().map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

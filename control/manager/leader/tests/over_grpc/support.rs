@@ -15,6 +15,7 @@ use shoal_rpc::{
     TaskStatuses, Tls, agent_message::Kind as ToManager, certificates_client::CertificatesClient,
     dispatcher_client::DispatcherClient, manager_message::Kind as FromManager,
 };
+use shoal_test_support::PATIENCE;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
@@ -378,7 +379,7 @@ pub(crate) async fn wait_until(manager: &Manager, what: &str, holds: impl Fn(&St
             sleep(Duration::from_millis(10)).await;
         }
     };
-    if timeout(Duration::from_secs(20), wait).await.is_err() {
+    if timeout(PATIENCE, wait).await.is_err() {
         let tasks = manager.store().read(|s| {
             let line =
                 |t: &Task| format!("{} {:?} {:?} {:?}\n", t.name, t.desired, t.status, t.node_id);

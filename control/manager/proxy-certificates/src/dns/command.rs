@@ -121,6 +121,7 @@ pub(crate) fn variables(lines: &str) -> Result<Vec<(&str, &str)>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_test_support::until;
 
     #[test]
     fn variables_are_read_as_people_write_them() {
@@ -150,16 +151,11 @@ mod tests {
     #[tokio::test]
     async fn a_program_that_hangs_is_killed_with_its_children() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let arguments = ["-c", "sleep 60 & echo $! > $0; wait", file.path().to_str().unwrap()];
+        let arguments = ["-c", "sleep 600 & echo $! > $0; wait", file.path().to_str().unwrap()];
         let failed = call("sh", &arguments, &[], Duration::from_secs(2)).await;
         assert_eq!(failed.unwrap_err(), "sh has not ended in 2 s");
         let child = fs::read_to_string(file.path()).unwrap();
         let path = format!("/proc/{}/cmdline", child.trim().parse::<u32>().unwrap());
-        let gone = async {
-            while fs::read(&path).is_ok_and(|line| !line.is_empty()) {
-                tokio::time::sleep(LAST_OUTPUT).await;
-            }
-        };
-        timeout(Duration::from_secs(10), gone).await.unwrap();
+        until("the child ends", || fs::read(&path).unwrap_or_default().is_empty()).await;
     }
 }

@@ -10,25 +10,12 @@ use rustls::{
 use shoal_common::boxed;
 use shoal_proxy_certificates::{Inputs, Record, Records, Writes, entries, statuses};
 use shoal_routes::{CertificateStatus, Entry, KeyedChain, Resolver, WantedCertificate};
+use shoal_test_support::until_some;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
-
-const TIMEOUT: Duration = Duration::from_secs(40);
-
-pub(crate) async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    let end = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = found() {
-            return found;
-        }
-        assert!(tokio::time::Instant::now() < end, "waited in vain for {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
 
 pub(crate) fn now() -> i64 {
     time::OffsetDateTime::now_utc().unix_timestamp()
@@ -200,7 +187,7 @@ impl Cluster {
     /// Waits until all that is wanted is there, without an error on the way and with no challenge
     /// left. Returns the sorted names of each certificate.
     pub(crate) async fn certificates(&self) -> BTreeMap<String, KeyedChain> {
-        until("the certificates", || {
+        until_some("the certificates", || {
             let all = self.statuses();
             assert!(all.iter().all(|one| one.error.is_none()), "{all:?}");
             all.iter().all(|one| one.valid.is_some()).then_some(())
@@ -221,7 +208,7 @@ impl Cluster {
     /// Waits for an error, which must have this text in it.
     pub(crate) async fn fails_with(&self, part: &str) -> CertificateStatus {
         let failed = || self.statuses().into_iter().find(|one| one.error.is_some());
-        let status = until("an error", failed).await;
+        let status = until_some("an error", failed).await;
         assert!(status.error.as_ref().unwrap().contains(part), "{status:?}");
         status
     }

@@ -12,6 +12,7 @@ use axum::{
 };
 use serde_json::{Value, json};
 use shoal_routes::Challenge;
+use shoal_test_support::until_some;
 use std::{
     collections::BTreeMap,
     fs,
@@ -51,7 +52,7 @@ async fn a_refused_update_is_explained_and_costs_no_further_order() {
     cluster.lead();
     cluster.fails_with("it has another secret for this key").await;
     cluster.add_secret("tsig", KEY);
-    crate::cluster::until("the certificate", || cluster.statuses()[0].valid).await;
+    until_some("the certificate", || cluster.statuses()[0].valid).await;
     assert_eq!(pebble.counts(), [2, 2, 1]);
 }
 

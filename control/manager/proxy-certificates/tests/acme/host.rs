@@ -1,12 +1,13 @@
 //! What depends on the host: its name servers, port 53, and its proxy. Each test runs again in
 //! namespaces of its own, where only the loopback interface exists.
 use crate::{
-    cluster::{Cluster, until},
+    cluster::Cluster,
     servers::{Bind, KEY, Pebble, local, output, script},
 };
 use shoal_registry::RegistryConfig;
 use shoal_routes::{Challenge, Resolver};
-use std::{env, process::Command, sync::Arc, time::Duration};
+use shoal_test_support::{PATIENCE, until_some};
+use std::{env, process::Command, sync::Arc};
 use tokio::{io::AsyncReadExt, net::TcpListener, time::timeout};
 
 const INSIDE: &str = "SHOAL_TEST_IS_INSIDE";
@@ -71,7 +72,7 @@ async fn a_public_ca_is_not_asked_for_a_name_without_an_address() {
     let cluster = Cluster::new(&Arc::default(), resolver, &["missing.org"]);
     cluster.lead();
     cluster.fails_with("missing.org has no address in the DNS, so the CA is not asked").await;
-    until("the hint", || cluster.statuses().remove(0).points_elsewhere).await;
+    until_some("the hint", || cluster.statuses().remove(0).points_elsewhere).await;
 }
 
 #[tokio::test]
@@ -99,6 +100,6 @@ async fn is_asked_for_the_ca(proxy: &str) {
     Cluster::new(&Arc::default(), resolver, &["a.test"]).lead();
     let mut line = [0; 19];
     let read = async { proxy.accept().await?.0.read_exact(&mut line).await };
-    timeout(Duration::from_secs(20), read).await.unwrap().unwrap();
+    timeout(PATIENCE, read).await.unwrap().unwrap();
     assert_eq!(&line, b"CONNECT ca.test:443");
 }

@@ -1,6 +1,6 @@
 //! Renewal windows and rate limits, at a mock: Debian's Pebble has neither.
 use crate::{
-    cluster::{Cluster, now, serve, until},
+    cluster::{Cluster, now, serve},
     own::import,
     servers::Names,
 };
@@ -12,6 +12,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use shoal_routes::Resolver;
+use shoal_test_support::until_some;
 use std::sync::{Arc, Mutex};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
@@ -68,7 +69,7 @@ async fn a_window_sets_the_time_of_the_renewal_once() {
     let first = cluster.lead();
     let in_window =
         || cluster.statuses()[0].next_order.filter(|at| (window[0]..window[1]).contains(at));
-    until("the window", in_window).await;
+    until_some("the window", in_window).await;
     first.abort();
     let puts = cluster.state.lock().unwrap().puts;
     cluster.lead();

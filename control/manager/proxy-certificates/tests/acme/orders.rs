@@ -1,10 +1,11 @@
 //! Orders at Pebble, with challenges that the proxy answers.
 use crate::{
-    cluster::{Cluster, Mishap, now, until},
+    cluster::{Cluster, Mishap, now},
     servers::{Bind, KEY, Names, Pebble, free_port, url_safe},
 };
 use serde_json::json;
 use shoal_routes::Challenge;
+use shoal_test_support::until_some;
 
 #[tokio::test]
 async fn names_are_proved_by_http_and_by_alpn_with_one_account() {
@@ -30,7 +31,7 @@ async fn at_each_write(pebble: &Pebble, challenge: &Challenge, names: &str, mish
         cluster.change(|inputs| inputs.node_addresses = vec![[127, 0, 0, 1].into()]);
         cluster.state.lock().unwrap().mishap = Some((write, mishap));
         let first = cluster.lead();
-        let has_died = until("the write", || {
+        let has_died = until_some("the write", || {
             let is_done = cluster.statuses()[0].valid.is_some();
             let has_died = cluster.state.lock().unwrap().mishap.is_none();
             (has_died || is_done).then_some(has_died)
@@ -93,14 +94,14 @@ async fn a_name_that_leads_elsewhere_is_named_and_tried_again_when_it_is_mended(
     let failed = cluster.fails_with("a.test is not proved: the CA says connection").await;
     let retry = failed.next_order.unwrap();
     assert!(retry > now() + 5 && cluster.entries().is_empty());
-    let hint = until("the hint", || cluster.statuses().remove(0).points_elsewhere).await;
+    let hint = until_some("the hint", || cluster.statuses().remove(0).points_elsewhere).await;
     assert_eq!(hint, "a.test leads to 127.0.0.9, and to no node with the proxy");
 
     // A new leader looks at once.
     leader.abort();
     names.call("clear-a", &json!({"host": "a.test."}));
     cluster.lead();
-    until("the certificate", || cluster.statuses()[0].valid).await;
+    until_some("the certificate", || cluster.statuses()[0].valid).await;
     assert!(now() < retry);
     assert_eq!(pebble.counts(), [1, 2, 1]);
 }
@@ -115,10 +116,10 @@ async fn an_address_through_which_the_ca_came_is_not_elsewhere() {
     cluster.lead();
     cluster.has(&["a.test", "b.test"]).await;
     // The account, and for each order four writes and that of the address.
-    until("all writes", || (cluster.state.lock().unwrap().puts == 11).then_some(())).await;
+    until_some("all writes", || (cluster.state.lock().unwrap().puts == 11).then_some(())).await;
     names.call("add-a", &json!({"host": "b.test.", "addresses": ["127.0.0.9"]}));
     cluster.change(|inputs| inputs.node_addresses = vec![[127, 0, 0, 8].into()]);
-    until("the hint", || cluster.statuses().remove(1).points_elsewhere).await;
+    until_some("the hint", || cluster.statuses().remove(1).points_elsewhere).await;
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     assert_eq!(cluster.statuses()[0].points_elsewhere, None);
     assert_eq!(cluster.state.lock().unwrap().puts, 12);
@@ -162,7 +163,7 @@ async fn an_account_that_the_ca_has_lost_is_made_again() {
     cluster.state.lock().unwrap().records = before.state.lock().unwrap().records.clone();
     cluster.lead();
     cluster.fails_with("accountDoesNotExist").await;
-    until("the certificate", || cluster.statuses()[0].valid).await;
+    until_some("the certificate", || cluster.statuses()[0].valid).await;
 }
 
 #[tokio::test]
@@ -176,7 +177,7 @@ async fn an_imported_certificate_is_served_until_its_renewal_replaces_it() {
     assert_eq!(cluster.certificates().await["b.test"], due);
     cluster.lead();
     let is_renewed = || cluster.statuses()[1].next_order.filter(|next| *next > now());
-    until("the renewal", is_renewed).await;
+    until_some("the renewal", is_renewed).await;
     let all = cluster.certificates().await;
     assert!(all["a.test"] == fresh && all["b.test"] != due);
     assert_eq!(pebble.counts(), [1, 1, 1]);
@@ -189,7 +190,7 @@ async fn an_order_that_the_ca_has_lost_is_made_again() {
     let cluster = Cluster::new(&pebble.proxy, pebble.resolver(Challenge::Http), &["a.test"]);
     cluster.state.lock().unwrap().mishap = Some((3, Mishap::DiesAfter));
     let first = cluster.lead();
-    until("the proof", || cluster.entries().pop()).await;
+    until_some("the proof", || cluster.entries().pop()).await;
     first.abort();
     for record in cluster.state.lock().unwrap().records.values_mut() {
         let text = str::from_utf8(record).unwrap().replace("/my-order/", "/my-order/lost");

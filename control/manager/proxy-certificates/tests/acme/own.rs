@@ -1,9 +1,7 @@
 //! Certificates without an order: from the cluster's own CA, and from secrets.
-use crate::{
-    cluster::{Cluster, until},
-    servers::output,
-};
+use crate::{cluster::Cluster, servers::output};
 use shoal_routes::{KeyedChain, Resolver};
+use shoal_test_support::until_some;
 use std::{fs, process::Command, sync::Arc};
 use time::{Duration, OffsetDateTime};
 
@@ -59,7 +57,7 @@ async fn a_secret_is_served_while_it_is_there_and_a_bad_one_is_named() {
     cluster.change(|inputs| drop(inputs.own.remove("bad")));
     assert_eq!(cluster.certificates().await["a.lan"], pem);
     cluster.change(|inputs| inputs.own.clear());
-    until("the own CA", || cluster.statuses().pop()?.valid).await;
+    until_some("the own CA", || cluster.statuses().pop()?.valid).await;
     assert_ne!(cluster.certificates().await["a.lan"], pem);
     assert_eq!(cluster.entries().len(), 1);
 }
@@ -71,6 +69,6 @@ async fn a_name_that_cannot_be_signed_fails_alone_and_unknown_records_stay() {
     cluster.state.lock().unwrap().records.insert("later".to_owned(), later);
     cluster.lead();
     assert_eq!(cluster.fails_with("cannot sign").await.names, ["bäcker.lan"]);
-    until("the other", || cluster.statuses()[0].valid).await;
+    until_some("the other", || cluster.statuses()[0].valid).await;
     assert!(cluster.state.lock().unwrap().records.contains_key("later"));
 }

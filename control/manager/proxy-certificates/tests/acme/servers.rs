@@ -1,7 +1,8 @@
 //! Pebble and the name servers, as processes of a test.
-use crate::cluster::{Proxy, until};
+use crate::cluster::Proxy;
 use serde_json::json;
 use shoal_routes::{Challenge, Resolver};
+use shoal_test_support::until_some;
 use std::{
     fs::{self, File},
     net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
@@ -59,7 +60,7 @@ impl Process {
             panic!("cannot start {command:?}, which `cargo xtask test` provides: {error}")
         });
         let process = Self { child, log, _directory: directory };
-        until("a server", || TcpStream::connect(at).ok()).await;
+        until_some("a server", || TcpStream::connect(at).ok()).await;
         process
     }
 
@@ -92,7 +93,7 @@ impl Names {
         command.args(["-defaultIPv6=", "-http01=", "-https01=", "-tlsalpn01="]);
         command.args([format!("-dns01=127.0.0.1:{port}"), format!("-management=127.0.0.1:{api}")]);
         let process = Process::start(&mut command, TempDir::new().unwrap(), local(port)).await;
-        until("its API", || TcpStream::connect(("127.0.0.1", api)).ok()).await;
+        until_some("its API", || TcpStream::connect(("127.0.0.1", api)).ok()).await;
         Self { port, api: format!("http://127.0.0.1:{api}"), _process: process }
     }
 
@@ -141,7 +142,7 @@ impl Bind {
         let libraries = format!("{root}/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
         command.env("LD_LIBRARY_PATH", libraries).args(["-g", "-4", "-n", "1", "-c"]).arg(file);
         let process = Process::start(&mut command, directory, address).await;
-        until("the zones", || process.log().contains("all zones loaded").then_some(())).await;
+        until_some("the zones", || process.log().contains("all zones loaded").then_some(())).await;
         Self { port, _process: process }
     }
 

@@ -285,11 +285,11 @@ mod tests {
     use shoal_identity::{NODE_VALIDITY, NodeKey, RootCa};
     use shoal_model::Timestamp;
     use shoal_rpc::ManagerAddress;
-    use std::{env, fs, process, thread, time::Instant};
+    use shoal_test_support::{PATIENCE, eventually};
+    use std::{env, fs, process};
     use tokio::runtime::Runtime;
 
     const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
-    const LIMIT: Duration = Duration::from_secs(10);
 
     fn certificate() -> NodeCertificate {
         let (ca, key) = (RootCa::create(NOW).unwrap(), NodeKey::create().unwrap());
@@ -319,14 +319,12 @@ mod tests {
             config.update_managers(&one_manager("old"));
             config.update_managers(&one_manager("new"));
         });
-        let ended = runtime.block_on(async { timeout(LIMIT, session).await });
+        let ended = runtime.block_on(async { timeout(PATIENCE, session).await });
         ended.expect("the session waits for the disk").unwrap();
         drop(writing);
-        let start = Instant::now();
-        while managers::load_managers(&path).first().is_none_or(|manager| manager.id != "new") {
-            assert!(start.elapsed() < LIMIT, "the managers are not saved");
-            thread::sleep(Duration::from_millis(10));
-        }
+        eventually("the newest managers are saved", || {
+            managers::load_managers(&path).first().is_some_and(|manager| manager.id == "new")
+        });
         // Waits for the second write.
         drop(runtime);
         fs::remove_file(path).unwrap();

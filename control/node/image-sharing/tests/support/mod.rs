@@ -21,6 +21,7 @@ use shoal_rpc::{
     layers_client::LayersClient,
     layers_server::{Layers, LayersServer},
 };
+use shoal_test_support::{PATIENCE, until};
 use std::{
     net::{SocketAddr, TcpListener},
     sync::{
@@ -33,7 +34,7 @@ use tempfile::TempDir;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
-    time::{sleep, timeout},
+    time::timeout,
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, service::Routes, transport::Channel};
@@ -156,7 +157,7 @@ impl Node {
     ) -> Result<(), String> {
         let wanted = wanted(name);
         let provided = self.exchange.provide(&wanted, pull);
-        let provided = timeout(Duration::from_secs(30), provided).await.unwrap();
+        let provided = timeout(PATIENCE, provided).await.unwrap();
         provided.map_err(|error| error.to_string())
     }
 
@@ -254,27 +255,18 @@ impl Cluster {
     /// Waits until the leader knows which image a name stands for.
     pub(crate) async fn known(&self, name: &str, id: &str) {
         let name = Reference::parse(name).unwrap().to_string();
-        until(name.clone(), || self.leader.image_of(&name).as_deref() == Some(id)).await;
+        until(&name, || self.leader.image_of(&name).as_deref() == Some(id)).await;
     }
 
     /// Waits until the leader knows that a node has an image.
     pub(crate) async fn held(&self, node: &Node, id: &str) {
         let node = node.id();
-        until(format!("{id} on {node}"), || self.leader.holders_of(id).contains(&node)).await;
+        until(&format!("{id} on {node}"), || self.leader.holders_of(id).contains(&node)).await;
     }
 
     pub(crate) async fn remove(&self, node: &Node) {
         self.leader.remove_node(&node.id(), true).await.unwrap();
     }
-}
-
-async fn until(what: String, holds: impl Fn() -> bool) {
-    let wait = async {
-        while !holds() {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(Duration::from_secs(20), wait).await.unwrap_or_else(|_| panic!("never came: {what}"));
 }
 
 fn free() -> SocketAddr {
@@ -316,7 +308,7 @@ impl Members for AnyNode {
     }
 
     fn connect_timeout(&self) -> Duration {
-        Duration::from_secs(2)
+        PATIENCE
     }
 }
 
@@ -354,7 +346,7 @@ impl FakeNode {
             while let Ok(Some(_)) = answers.message().await {}
         });
         let fake = FakeNode { asked, node_id, tasks };
-        until("the fake node".to_owned(), || fake.is_known(cluster, image)).await;
+        until("the fake node", || fake.is_known(cluster, image)).await;
         fake
     }
 
@@ -364,6 +356,6 @@ impl FakeNode {
 
     pub(crate) async fn end(mut self, cluster: &Cluster, image: &str) {
         self.tasks.shutdown().await;
-        until("its end".to_owned(), || !self.is_known(cluster, image)).await;
+        until("its end", || !self.is_known(cluster, image)).await;
     }
 }

@@ -3,6 +3,7 @@ use std::path::PathBuf;
 
 use chrono::DateTime;
 use parking_lot::Mutex;
+use shoal_test_support::PATIENCE;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 
@@ -100,7 +101,7 @@ impl World {
         let directories = PluginDirectories::only(vec![self.home.path().to_owned()]);
         let is_attached = |container: &str, _: &str| attached.contains(&container);
         let plugins = NetworkPlugins::open(self.home.path(), directories, is_attached);
-        NetworkPlugins { call_limit: Duration::from_secs(2), ..plugins }
+        NetworkPlugins { call_limit: PATIENCE, ..plugins }
     }
 
     /// A daemon that has created [`network`].
@@ -166,7 +167,11 @@ async fn a_network_that_fails_names_its_plugin_and_leaves_nothing() {
     ] {
         let world = World::new();
         world.answer(method, answer);
-        let error = world.daemon(&[]).create_network(network()).await.err().unwrap().to_string();
+        let mut plugins = world.daemon(&[]);
+        if answer == HANG {
+            plugins.call_limit = Duration::from_secs(2);
+        }
+        let error = plugins.create_network(network()).await.err().unwrap().to_string();
         assert!(error.contains("plugin \"wire\"") && error.contains(reason), "{error}");
         assert_eq!((world.methods().as_str(), world.files()), (calls, 0), "{answer}");
     }

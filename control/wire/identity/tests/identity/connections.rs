@@ -16,6 +16,7 @@ use shoal_rpc::{
     dispatcher_client::DispatcherClient,
     dispatcher_server::{Dispatcher, DispatcherServer},
 };
+use shoal_test_support::{PATIENCE, patiently, timing};
 use std::{
     net::SocketAddr,
     sync::{Arc, Mutex},
@@ -399,7 +400,7 @@ async fn a_client_that_sends_nothing_or_no_tls_does_not_delay_others() {
     let begun = Instant::now();
     let node = cluster.node(Role::Worker);
     leave(dial(&server, &cluster, Some(&node)).await.unwrap()).await.unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+    timing::at_most(begun.elapsed(), Duration::from_secs(3), "a call beside idle clients");
     let mut answer = Vec::new();
     let _ = plain.read_to_end(&mut answer).await;
     assert!(!answer.starts_with(b"HTTP"), "nothing is spoken without TLS");
@@ -421,7 +422,7 @@ async fn unread_streams_block_no_other_call_on_their_connection() {
     }
     // Until all windows are full.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let left = tokio::time::timeout(Duration::from_secs(5), leave(channel)).await;
+    let left = tokio::time::timeout(PATIENCE, leave(channel)).await;
     left.expect("the call waited behind logs").unwrap();
     assert!(logs.try_join_next().is_none(), "else they were read, and the test shows nothing");
 }
@@ -446,8 +447,8 @@ async fn shutdown_ends_within_its_grace_even_with_a_session_open() {
         .unwrap();
     let begun = Instant::now();
     server.stop.send(()).unwrap();
-    server.task.await.unwrap().unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
+    patiently("the shutdown", server.task).await.unwrap().unwrap();
+    timing::at_most(begun.elapsed(), Duration::from_secs(4), "the shutdown");
     drop(session);
     assert!(TcpStream::connect(server.addr).await.is_err(), "the port is closed");
 }
@@ -460,7 +461,10 @@ fn raft_calls_are_answered_while_all_others_wait() {
     let routes = Routes::new(DispatcherServer::new(Manager { root: String::new() }));
     let raft_listener = RaftListener { runtime: raft.handle().clone(), routes };
     // The server's own runtime has one thread, which this test blocks.
-    let (sleep, asleep) = std::sync::mpsc::channel::<Duration>();
+    let (block, block_requested) = oneshot::channel::<()>();
+    let (blocked, is_blocked) = oneshot::channel::<()>();
+    let (unblock, unblocked) = std::sync::mpsc::channel::<()>();
+    let (finish, finished) = oneshot::channel::<()>();
     let (address, addr) = std::sync::mpsc::channel();
     let server = {
         let manager = manager.clone();
@@ -468,14 +472,10 @@ fn raft_calls_are_answered_while_all_others_wait() {
             runtime().block_on(async {
                 let server = start_with(&manager, Some(raft_listener)).await;
                 address.send(server.addr).unwrap();
-                loop {
-                    match asleep.try_recv() {
-                        Ok(time) => std::thread::sleep(time),
-                        Err(std::sync::mpsc::TryRecvError::Empty) => {}
-                        Err(std::sync::mpsc::TryRecvError::Disconnected) => break,
-                    }
-                    tokio::time::sleep(Duration::from_millis(5)).await;
-                }
+                block_requested.await.unwrap();
+                blocked.send(()).unwrap();
+                unblocked.recv().unwrap();
+                finished.await.unwrap();
                 server.stop.send(()).unwrap();
                 server.task.await.unwrap().unwrap();
             });
@@ -497,19 +497,19 @@ fn raft_calls_are_answered_while_all_others_wait() {
 
         let ordinary = connect(addr, peer_config(&worker, id).unwrap()).await.unwrap();
         leave(ordinary.clone()).await.unwrap();
-        sleep.send(Duration::from_secs(2)).unwrap();
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        let begun = Instant::now();
-        leave(channel).await.unwrap();
-        let took = begun.elapsed();
-        assert!(took < Duration::from_secs(1), "Raft's connection waited, too: {took:?}");
-        leave(ordinary).await.unwrap();
-        assert!(begun.elapsed() > Duration::from_secs(1), "else the test shows nothing");
+        block.send(()).unwrap();
+        is_blocked.await.unwrap();
+        patiently("a call on Raft's connection", leave(channel)).await.unwrap();
+        let mut waiting = std::pin::pin!(leave(ordinary));
+        let early = tokio::time::timeout(Duration::from_millis(200), waiting.as_mut()).await;
+        assert!(early.is_err(), "the server is not blocked, so the test shows nothing");
+        unblock.send(()).unwrap();
+        waiting.await.unwrap();
 
         let refused = ask(Role::Worker).await;
         assert!(refused.is_err(), "Raft's server accepted a worker");
     });
-    drop(sleep);
+    finish.send(()).unwrap();
     server.join().unwrap();
 }
 

@@ -4,6 +4,7 @@ use crate::cfssl::{Behaviour, Cfssl};
 use crate::common::{TestCluster, now};
 use shoal_identity::{ExternalCa, ExternalUrl, Identity, NodeCertificate, NodeKey};
 use shoal_model::Role;
+use shoal_test_support::timing;
 use std::{
     sync::atomic::Ordering,
     time::{Duration, Instant},
@@ -76,7 +77,7 @@ async fn a_ca_that_does_not_answer_causes_a_timeout() {
     let root = cluster.ca.certificate();
     let error = ca.sign_node(&csr, &worker(&cluster), root, now()).await.unwrap_err().to_string();
     assert!(error.contains("cannot be reached: no answer within 5s"), "{error}");
-    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
+    timing::at_most(begun.elapsed(), Duration::from_secs(8), "giving up on the CA");
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Which task gets a request, when it is sent again, and what is counted.
 use super::*;
 use futures_util::future::join_all;
+use shoal_test_support::timing;
 use std::{sync::atomic::Ordering::SeqCst, time::Instant};
 use tokio::time::sleep;
 
@@ -20,8 +21,10 @@ async fn the_requests_of_one_connection_reach_all_tasks_and_are_counted_by_calle
     ask(&mut client, 1, &[("status", "503")]).await;
     let (counted, _) = f.counted("app", 200).await;
     assert_eq!((counted.callers["web"].errors, counted.callers.len()), (1, 1));
+    // The proxy avoids slow tasks, and a busy machine slows tasks down at random.
+    let share = if timing::is_on() { 40..=60 } else { 1..=197 };
     for task in &tasks {
-        assert!((40..=60).contains(&task.requests()), "{}", task.requests());
+        assert!(share.contains(&task.requests()), "{}", task.requests());
         assert_eq!(counted.tasks[&task.id()].count, task.requests() as u64);
     }
     assert!(counted.name == "app" && counted.busy_micros >= counted.callers["web"].micros);
@@ -34,7 +37,10 @@ async fn a_request_that_has_not_ended_keeps_its_service_busy() {
     f.counted("app", 1).await;
     let report = timeout(PATIENCE, f.reports.recv()).await.unwrap().unwrap();
     let mean = report.services["app"].busy_micros as f64 / report.micros as f64;
-    assert!((0.7..1.3).contains(&mean), "{report:?}");
+    assert!(mean > 0.0, "{report:?}");
+    if timing::is_on() {
+        assert!((0.7..1.3).contains(&mean), "{report:?}");
+    }
 }
 
 #[tokio::test]
@@ -44,7 +50,9 @@ async fn one_of_ten_tasks_that_is_ten_times_slower_gets_less_than_one_request_in
         task.counts.delay_ms.store(if at == 0 { 100 } else { 10 }, SeqCst);
     }
     join_all((0..8).map(async |_| ask(&mut f.client(false).await, 500, &[]).await)).await;
-    assert!(tasks[0].requests() < 40, "{} of 4000", tasks[0].requests());
+    // A busy machine slows the other tasks down, too. An even share would be 400.
+    let limit = if timing::is_on() { 40 } else { 400 };
+    assert!(tasks[0].requests() < limit, "{} of 4000", tasks[0].requests());
 }
 
 #[tokio::test]
@@ -53,7 +61,8 @@ async fn a_failing_task_is_ejected_for_all_callers_but_not_when_all_fail() {
     let ejections = async || f.metric(r#"ejections_total{service="app"}"#).await;
     let mut client = f.client(true).await;
     ask(&mut client, 60, &[("status", "500")]).await;
-    assert!(tasks.iter().all(|task| task.requests() >= 10) && ejections().await == 0);
+    let least = if timing::is_on() { 10 } else { 1 };
+    assert!(tasks.iter().all(|task| task.requests() >= least) && ejections().await == 0);
     ask(&mut client, 60, &[]).await;
     tasks[0].counts.status.store(500, SeqCst);
     until("the ejection", async || {
@@ -91,10 +100,9 @@ async fn retries_of_a_service_that_always_fails_stay_within_the_budget() {
     let started = Instant::now();
     assert_eq!(ask(&mut f.client(false).await, 200, &[("status", "500")]).await, [500; 200]);
     let retries = tasks[0].requests() + tasks[1].requests() - 200;
-    assert!(
-        (40..=61 + started.elapsed().as_millis() as usize / 100).contains(&retries),
-        "{retries}"
-    );
+    // The budget grows with time.
+    let budget = 61 + started.elapsed().as_millis() as usize / 100;
+    assert!((40..=budget).contains(&retries), "{retries}");
     assert!(f.refused("budget").await > 100);
 }
 
@@ -168,8 +176,11 @@ async fn a_request_for_a_service_at_zero_is_reported_at_once_and_answered_when_i
     f.counted("app", 1).await;
     let (mut task, asked) = (Task::deaf(), Instant::now());
     let start = async {
-        let report = timeout(PATIENCE, f.reports.recv()).await.unwrap().unwrap();
-        assert!(report.services["app"].waiting == 1 && asked.elapsed() < 500 * MS);
+        let is_waiting =
+            |report: Arc<Traffic>| report.services.get("app").is_some_and(|app| app.waiting == 1);
+        until("a report of the request", async || is_waiting(f.reports.recv().await.unwrap()))
+            .await;
+        timing::at_most(asked.elapsed(), 500 * MS, "reporting the request");
         // Longer than other requests wait.
         sleep(2200 * MS).await;
         f.serve("app", &[&task]).await;
@@ -178,8 +189,11 @@ async fn a_request_for_a_service_at_zero_is_reported_at_once_and_answered_when_i
         Instant::now()
     };
     let (answer, listening) = tokio::join!(client.post("app/echo", whole("first")), start);
-    eprintln!("answered {:?} after the task listened", listening.elapsed());
-    assert!(answer.text() == "first" && listening.elapsed() < 150 * MS);
+    timing::at_most(listening.elapsed(), 150 * MS, "the response after the task listens");
+    assert_eq!(answer.text(), "first");
     let attempts = &f.counted("app", 1).await.0.tasks[&task.id()];
-    assert!(attempts.errors == attempts.refused && attempts.refused < 10, "{attempts:?}");
+    assert_eq!(attempts.errors, attempts.refused);
+    if timing::is_on() {
+        assert!(attempts.refused < 10, "{attempts:?}");
+    }
 }

@@ -2,6 +2,7 @@
 use super::*;
 use crate::grpc::{Texts, serve, serve_after};
 use futures_util::{TryStreamExt as _, stream};
+use shoal_test_support::timing;
 use std::collections::BTreeMap;
 use tokio::{sync::mpsc, task::JoinSet, time::sleep};
 use tonic::{Code, Request, Status, Streaming, client::Grpc, transport::Channel};
@@ -50,10 +51,10 @@ async fn the_calls_of_one_channel_spread_evenly_over_four_tasks_and_then_over_ei
         for _ in 0..100 * count {
             *shares.entry(call(&mut channel, "a").await.unwrap()).or_default() += 1;
         }
-        assert!(
-            shares.len() == count && shares.values().all(|n| (90..=110).contains(n)),
-            "{shares:?}"
-        );
+        assert_eq!(shares.len(), count, "{shares:?}");
+        if timing::is_on() {
+            assert!(shares.values().all(|n| (90..=110).contains(n)), "{shares:?}");
+        }
     }
 }
 

@@ -19,6 +19,7 @@ use shoal_maps::{
     TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN,
     lane::{INDEX_BIT, MAX_PACKET, REJECT_AFTER_MESSAGES, REJECT_AFTER_NANOS},
 };
+use shoal_test_support::PATIENCE;
 use std::{
     collections::BTreeSet,
     io::{IoSlice, Read as _, Write as _},
@@ -105,7 +106,7 @@ impl Node {
         routes.set(&["10.0.0.0/30", "fd00::/126"].map(|net| (net.parse().unwrap(), PEER)).into());
         let all = i32::from((libc::ETH_P_ALL as u16).to_be());
         let tap = Socket::new(Domain::PACKET, Type::DGRAM, Some(all.into())).unwrap();
-        tap.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        tap.set_read_timeout(Some(PATIENCE)).unwrap();
         // Only packets on the overlay device pass: `SKF_AD_IFINDEX` is compared with its index.
         let device_index = name_to_index(&tap, "shoal0").unwrap();
         let filter = [(0x20, 0, 0xffff_f008), (0x15, 1, device_index), (6, 0, u32::MAX), (6, 0, 0)];

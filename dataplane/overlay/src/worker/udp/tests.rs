@@ -1,6 +1,7 @@
 use super::*;
 use crate::address::OuterHeader;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use shoal_test_support::timing;
 use std::{collections::BTreeMap, fs::File, process::Command, thread, time::Duration};
 
 fn ip(arguments: &str) {
@@ -51,13 +52,15 @@ fn a_full_buffer_delays_a_batch_only_once() {
             batch.room(1_400)[..1_400].fill(1);
             batch.commit(1_400, to(port));
         }
+        let before = dropped();
         let start = Instant::now();
         socket.send(&mut batch, &drops);
+        assert!(dropped() > before, "the buffer was not full");
         start.elapsed()
     });
     let taken = sender.join().unwrap();
     // Each wait takes 100 ms. Eight would take 800.
-    assert!(taken < Duration::from_millis(700), "{taken:?}");
+    timing::at_most(taken, Duration::from_millis(700), "a batch for a full buffer");
 }
 
 #[test]

@@ -14,6 +14,7 @@ use shoal_containers::{
     Stream, cgroup_v2_root, new_id, remove_cgroup_parent,
 };
 use shoal_images::{ImageStore, testimage};
+use shoal_test_support::PATIENCE;
 use shoal_volumes::{PluginDirectories, VolumesConfig};
 use tempfile::TempDir;
 
@@ -145,7 +146,7 @@ pub(crate) async fn run(runtime: &Runtime, spec: ContainerSpec) -> String {
 /// Runs a container to its end. Returns exit code, stdout and stderr.
 pub(crate) async fn run_to_end(runtime: &Runtime, spec: ContainerSpec) -> (i32, String, String) {
     let id = run(runtime, spec).await;
-    let status = tokio::time::timeout(Duration::from_secs(30), runtime.wait(&id)).await;
+    let status = tokio::time::timeout(PATIENCE, runtime.wait(&id)).await;
     let code = status.unwrap().unwrap().code;
     (code, logs(runtime, &id, Stream::Stdout).await, logs(runtime, &id, Stream::Stderr).await)
 }
@@ -182,7 +183,7 @@ pub(crate) async fn finish(mut session: ExecSession) -> (i32, String, String) {
         }
         (&mut session.exit).await.unwrap()
     };
-    let code = tokio::time::timeout(Duration::from_secs(30), all).await.unwrap();
+    let code = tokio::time::timeout(PATIENCE, all).await.unwrap();
     (code, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
 }
 
@@ -200,19 +201,10 @@ pub(crate) async fn logged(runtime: &Runtime, id: &str, text: &str) {
         }
         panic!("the log ended without {text:?}: {all}");
     };
-    tokio::time::timeout(Duration::from_secs(20), found).await.unwrap();
+    tokio::time::timeout(PATIENCE, found).await.unwrap();
 }
 
 /// Runs `work` as a daemon, and then aborts all its tasks.
 pub(crate) fn daemon<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Runtime::new().unwrap().block_on(work)
-}
-
-/// Waits until something is true.
-pub(crate) fn eventually(what: &str, mut is_true: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
-    while !is_true() {
-        assert!(Instant::now() < end, "no sign of {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }

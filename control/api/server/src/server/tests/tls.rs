@@ -8,6 +8,7 @@ use rustls::{
     crypto::ring,
     pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer, ServerName},
 };
+use shoal_test_support::PATIENCE;
 use std::{fs, net::SocketAddr, path::Path};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
@@ -85,7 +86,7 @@ impl TlsServer {
         let mut client = self.connect(authority, identity, b"http/1.1").await?;
         client.write_all(ask("/").as_bytes()).await?;
         let mut answer = String::new();
-        timeout(TIMEOUT, client.read_to_string(&mut answer)).await??;
+        timeout(PATIENCE, client.read_to_string(&mut answer)).await??;
         Ok(answer)
     }
 }
@@ -96,7 +97,7 @@ async fn ask_http2(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static)
     let (mut sender, connection) = connected.unwrap();
     tokio::spawn(connection);
     let request = Request::get("http://x/").body(Body::empty()).unwrap();
-    let answer = timeout(TIMEOUT, sender.send_request(request)).await.unwrap().unwrap();
+    let answer = timeout(PATIENCE, sender.send_request(request)).await.unwrap().unwrap();
     assert_eq!(answer.version(), Version::HTTP_2);
     answer.into_body().collect().await.unwrap().to_bytes()
 }
@@ -133,10 +134,10 @@ async fn an_idle_http2_connection_makes_room_and_one_with_a_request_does_not() {
     sleep(SLOW / 2).await;
     // It waits until the only connection is idle.
     let second = server.send(&ask("/")).await;
-    let answer = timeout(TIMEOUT, slow).await.unwrap().unwrap().unwrap();
+    let answer = timeout(PATIENCE, slow).await.unwrap().unwrap().unwrap();
     assert_eq!(answer.into_body().collect().await.unwrap().to_bytes(), "done");
     assert!(rest(second).await.ends_with("ok"));
-    let answer = timeout(TIMEOUT, sender.send_request(request("/"))).await.unwrap();
+    let answer = timeout(PATIENCE, sender.send_request(request("/"))).await.unwrap();
     assert!(answer.is_err(), "the connection was closed");
 }
 
@@ -149,7 +150,7 @@ async fn an_http2_connection_whose_client_does_not_read_makes_room() {
     // It reads the socket and answers pings, but no program reads the response.
     tokio::spawn(connection);
     let request = Request::get("http://x/endless").body(Body::empty()).unwrap();
-    let unread = timeout(TIMEOUT, sender.send_request(request)).await.unwrap().unwrap();
+    let unread = timeout(PATIENCE, sender.send_request(request)).await.unwrap().unwrap();
     assert!(rest(server.send(&ask("/")).await).await.ends_with("ok"));
     drop(unread);
 }

@@ -4,6 +4,7 @@ use crate::tables::{
 };
 use shoal_lb::{Contents, contents};
 use shoal_model::{NetAddresses, NodeTable, PublishedPort, TableService, Transport};
+use shoal_test_support::timing;
 use std::{
     net::{IpAddr, Ipv6Addr},
     time::Instant,
@@ -95,5 +96,5 @@ fn the_work_grows_with_the_sum_of_ports_and_tasks_and_not_with_their_product() {
         (0..3).map(once).min().unwrap()
     };
     let (few, many) = (took(100, 2), took(10_000, 200));
-    assert!(many < few * 1_000, "100 ports: {few:?}; 10,000 ports: {many:?}");
+    timing::at_most(many, few * 1_000, "100 times as many ports and tasks");
 }
