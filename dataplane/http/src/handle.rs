@@ -286,7 +286,8 @@ impl Proxy {
             all.extend(Link::connect(socket).await);
             let _ = fs::remove_file(socket);
         }
-        futures_util::future::join_all(all.iter().map(Link::terminate)).await;
+        let exits: Vec<_> = all.iter().map(|link| link.process.terminate()).collect();
+        futures_util::future::join_all(exits).await;
         self.status.send_replace(Status::default());
     }
 
@@ -316,7 +317,7 @@ impl Proxy {
         self.collect(collectors).await;
         loop {
             if !link.is_in(self.launch.netns.as_deref()) {
-                link.terminate().await;
+                link.process.terminate().await;
                 return Err(io::Error::other("its network namespace has been replaced"));
             }
             let state = wanted.borrow_and_update().clone();
@@ -336,7 +337,7 @@ impl Proxy {
             let mut status = match status {
                 Ok(status) => status,
                 Err(error) => {
-                    link.kill().await;
+                    link.process.kill().await;
                     return Err(io::Error::other(format!("its process was lost: {error}")));
                 }
             };
@@ -345,7 +346,7 @@ impl Proxy {
             self.applied.send_replace(Some(state.version));
             tokio::select! {
                 _ = timeout(PING, wanted.changed()) => {}
-                () = link.ended() => {}
+                () = link.process.ended() => {}
             }
         }
     }
@@ -381,12 +382,16 @@ impl Proxy {
     async fn replace(&self, link: &mut Link, state: &State) -> io::Result<()> {
         let mut new = Link::start(&self.launch).await?;
         if let Err(error) = new.apply(state).await.and_then(|_| new.understands()) {
-            new.kill().await;
+            new.process.kill().await;
             return Err(error);
         }
         let mut old = std::mem::replace(link, new);
         old.finish().await;
-        tracing::info!(old = old.pid, new = link.pid, "the HTTP proxy is replaced");
+        tracing::info!(
+            old = old.process.pid(),
+            new = link.process.pid(),
+            "the HTTP proxy is replaced"
+        );
         self.former.lock().push(old);
         fs::rename(first_socket(&self.launch.socket), &self.launch.socket)
     }
@@ -399,7 +404,7 @@ impl Proxy {
             if link.apply(state).await.is_ok() {
                 index += 1;
             } else {
-                told.1.remove(index).kill().await;
+                told.1.remove(index).process.kill().await;
             }
         }
     }

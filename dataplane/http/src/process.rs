@@ -26,6 +26,7 @@ use callers::Callers;
 use health::Checks;
 use keeper::Keeper;
 use listeners::Listeners;
+use shoal_processes::{Channel, descriptors};
 use snapshot::{Builder, Snapshot};
 use std::{
     cell::{Cell, RefCell},
@@ -252,10 +253,11 @@ impl Process {
         self.shared.finishing.cancel();
     }
 
-    async fn obey(self: Rc<Self>, mut stream: UnixStream) -> io::Result<()> {
+    async fn obey(self: Rc<Self>, stream: UnixStream) -> io::Result<()> {
+        let mut channel = Channel::new(stream, protocol::MAX_MESSAGE);
         loop {
             let mut sockets = Vec::new();
-            let reply = match protocol::read(&mut stream).await? {
+            let reply = match channel.receive::<Request>().await? {
                 Ok(Request::Apply { entries, backends, mesh, callers, bans }) => {
                     if let (Some(all), Some(ids)) = (&self.callers, callers) {
                         all.borrow_mut().keep(&ids);
@@ -267,8 +269,8 @@ impl Process {
                     self.apply((!is_empty).then_some(change)).await
                 }
                 Ok(Request::AddCaller(caller)) => {
-                    let listener = protocol::receive_descriptor(&stream).await?;
-                    let netns = protocol::receive_descriptor(&stream).await?;
+                    let listener = descriptors::receive_one(channel.stream()).await?;
+                    let netns = descriptors::receive_one(channel.stream()).await?;
                     let callers =
                         self.callers.as_ref().filter(|_| !self.shared.finishing.is_cancelled());
                     match callers.map(|all| all.borrow_mut().add(caller, listener, netns)) {
@@ -280,7 +282,7 @@ impl Process {
                 Ok(Request::Traffic) => tokio::select! {
                     traffic = self.next_report() => Reply::Traffic(traffic),
                     // The daemon has ended, and the next one is to get the report.
-                    _ = stream.read_u8() => return Ok(()),
+                    _ = channel.stream().read_u8() => return Ok(()),
                 },
                 Ok(Request::Metrics) => Reply::Metrics(self.metrics().await),
                 Ok(Request::Listeners) => {
@@ -295,9 +297,9 @@ impl Process {
                 // The error's own text might repeat a secret.
                 Err(error) => Reply::Refused(format!("byte {} is not understood", error.column())),
             };
-            protocol::write(&mut stream, &reply).await?;
+            channel.send(&reply).await?;
             for socket in sockets {
-                protocol::send_descriptor(&stream, socket.as_fd()).await?;
+                descriptors::send(channel.stream(), &[socket.as_fd()]).await?;
             }
         }
     }

@@ -1,28 +1,16 @@
 //! What is said at the control socket: JSON after its length, and one reply for each request.
 //! Daemon and process may be of different versions, so nothing in here is ever renamed.
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
-};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use shoal_routes::{Caller, Entry, MeshService, ServiceTasks, Traffic};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::{self, IoSlice, IoSliceMut},
-    mem::MaybeUninit,
     net::SocketAddr,
-    os::fd::{BorrowedFd, OwnedFd},
     path::{Path, PathBuf},
     sync::Arc,
 };
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, Interest},
-    net::UnixStream,
-};
-use zeroize::Zeroizing;
 
 /// Bytes of a message. 5,000 routes with their certificates have about 20 MB.
-const MAX_MESSAGE: usize = 256 << 20;
+pub(crate) const MAX_MESSAGE: u32 = 256 << 20;
 
 /// The value of `--config`.
 #[derive(Serialize, Deserialize)]
@@ -131,78 +119,6 @@ impl<T: Clone> Change<Arc<T>> {
         let values = self.values.into_iter().map(|(key, v)| (key, v.map(Arc::unwrap_or_clone)));
         Change { is_whole: self.is_whole, values: values.collect() }
     }
-}
-
-/// A buffer that leaves no copy of a key behind when it grows.
-#[derive(Default)]
-struct Secret(Zeroizing<Vec<u8>>);
-
-impl io::Write for Secret {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.capacity() - self.0.len() < bytes.len() {
-            let mut larger = Vec::with_capacity(2 * (self.0.len() + bytes.len()));
-            larger.extend_from_slice(&self.0);
-            self.0 = Zeroizing::new(larger);
-        }
-        self.0.extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-pub(crate) async fn write(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
-    let mut text = Secret::default();
-    serde_json::to_writer(&mut text, message)?;
-    stream.write_u32(bounded(text.0.len())? as u32).await?;
-    stream.write_all(&text.0).await
-}
-
-/// The inner error is of a message that is not understood. The next one can still be read.
-pub(crate) async fn read<T: DeserializeOwned>(
-    stream: &mut UnixStream,
-) -> io::Result<serde_json::Result<T>> {
-    let mut text = Zeroizing::new(vec![0; bounded(stream.read_u32().await? as usize)?]);
-    stream.read_exact(&mut text).await?;
-    Ok(serde_json::from_slice(&text))
-}
-
-fn bounded(length: usize) -> io::Result<usize> {
-    if length > MAX_MESSAGE {
-        return Err(io::Error::other(format!("a message of {length} bytes is too long")));
-    }
-    Ok(length)
-}
-
-const SPACE: usize = rustix::cmsg_space!(ScmRights(1));
-
-/// Passes an open file (unix(7), `SCM_RIGHTS`).
-pub(crate) async fn send_descriptor(stream: &UnixStream, file: BorrowedFd<'_>) -> io::Result<()> {
-    let files = [file];
-    let send = || {
-        let mut space = [MaybeUninit::uninit(); SPACE];
-        let mut rights = SendAncillaryBuffer::new(&mut space);
-        rights.push(SendAncillaryMessage::ScmRights(&files));
-        // A message needs a byte.
-        Ok(sendmsg(stream, &[IoSlice::new(b"f")], &mut rights, SendFlags::NOSIGNAL).map(drop)?)
-    };
-    stream.async_io(Interest::WRITABLE, send).await
-}
-
-pub(crate) async fn receive_descriptor(stream: &UnixStream) -> io::Result<OwnedFd> {
-    let receive = || {
-        let (mut space, mut byte) = ([MaybeUninit::uninit(); SPACE], [0]);
-        let mut rights = RecvAncillaryBuffer::new(&mut space);
-        recvmsg(stream, &mut [IoSliceMut::new(&mut byte)], &mut rights, RecvFlags::CMSG_CLOEXEC)?;
-        let file = rights.drain().find_map(|message| match message {
-            RecvAncillaryMessage::ScmRights(mut files) => files.next(),
-            _ => None,
-        });
-        file.ok_or(io::ErrorKind::UnexpectedEof.into())
-    };
-    stream.async_io(Interest::READABLE, receive).await
 }
 
 #[cfg(test)]

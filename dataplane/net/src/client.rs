@@ -1,17 +1,11 @@
 //! The daemon's client of the control socket.
 use crate::change::TableChange;
-use crate::protocol::{NetStatus, NetTable, PeerReport, Reply, Request, codec};
-use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt};
-use rustix::{
-    event::{PollFd, PollFlags, Timespec, poll},
-    process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
-};
-use shoal_common::{boxed, spawn_blocking};
+use crate::protocol::{MAX_FRAME, NetStatus, NetTable, PeerReport, Reply, Request};
+use shoal_common::boxed;
+use shoal_processes::{Channel, Process};
 use std::{
     collections::BTreeSet,
     io,
-    os::fd::OwnedFd,
     path::Path,
     time::{Duration, Instant},
 };
@@ -19,7 +13,6 @@ use tokio::{
     net::UnixStream,
     time::{sleep, timeout},
 };
-use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 /// Timeout for a request: the process hangs if it takes longer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,10 +46,10 @@ pub enum NetClientError {
 /// A connection to the process.
 #[derive(Debug)]
 pub struct NetClient {
-    frames: Framed<UnixStream, LengthDelimitedCodec>,
+    channel: Channel,
     /// Opened before the first request. If the process does not answer and has not closed the
     /// connection, this is the same process, and not a later one with its process id.
-    process: OwnedFd,
+    process: Process,
     /// The last table that was sent.
     sent: Option<NetTable>,
     /// Requests whose replies have not been read. A caller may give up while it waits.
@@ -68,15 +61,14 @@ impl NetClient {
     #[boxed]
     pub async fn connect(socket: &Path) -> Result<NetClient, NetClientError> {
         let stream = UnixStream::connect(socket).await?;
-        let pid = stream.peer_cred()?.pid().and_then(Pid::from_raw);
-        let pid = pid.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
-        let process = pidfd_open(pid, PidfdFlags::empty()).map_err(io::Error::from)?;
-        Ok(NetClient { frames: Framed::new(stream, codec()), process, sent: None, unanswered: 0 })
+        let process = Process::of_peer(&stream)?;
+        let channel = Channel::new(stream, MAX_FRAME);
+        Ok(NetClient { channel, process, sent: None, unanswered: 0 })
     }
 
-    /// Process id of the listening process.
-    pub fn pid(&self) -> Option<u32> {
-        self.frames.get_ref().peer_cred().ok()?.pid()?.try_into().ok()
+    /// The process at the other end.
+    pub fn process(&self) -> &Process {
+        &self.process
     }
 
     /// Tests whether the process responds. It answers this request at once, whatever else it does.
@@ -91,14 +83,6 @@ impl NetClient {
             Ok(_) | Err(NetClientError::Refused(_) | NetClientError::Protocol) => Ok(()),
             Err(error) => Err(error),
         }
-    }
-
-    /// Kills a process that hangs. For use after a request has timed out.
-    ///
-    /// # Errors
-    /// When the process has ended, or the kernel refuses.
-    pub fn kill(&self) -> io::Result<()> {
-        Ok(pidfd_send_signal(&self.process, Signal::KILL)?)
     }
 
     /// Replaces the table. Returns when the data plane uses it. Only the first table is sent whole.
@@ -193,16 +177,7 @@ impl NetClient {
             Reply::Done => {}
             _ => return Err(NetClientError::Protocol),
         }
-        // Readable when the process has ended (pidfd_open(2)).
-        let process = self.process.try_clone()?;
-        let ended = move || {
-            let limit = Timespec::try_from(ANSWER_TIMEOUT).ok();
-            poll(&mut [PollFd::new(&process, PollFlags::IN)], limit.as_ref())
-        };
-        match spawn_blocking(ended).await.map_err(io::Error::other)?.map_err(io::Error::from)? {
-            0 => Err(NetClientError::Timeout),
-            _ => Ok(()),
-        }
+        timeout(ANSWER_TIMEOUT, self.process.ended()).await.map_err(|_| NetClientError::Timeout)
     }
 
     async fn ask(&mut self, request: Request) -> Result<Reply, NetClientError> {
@@ -214,13 +189,12 @@ impl NetClient {
         request: Request,
         limit: Duration,
     ) -> Result<Reply, NetClientError> {
-        let request = serde_json::to_vec(&request).map_err(io::Error::other)?;
+        self.channel.queue(&request)?;
+        self.unanswered += 1;
         let exchange = async {
-            self.frames.feed(Bytes::from(request)).await?;
-            self.unanswered += 1;
-            SinkExt::<Bytes>::flush(&mut self.frames).await?;
+            self.channel.flush().await?;
             loop {
-                let reply = self.frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
+                let reply = self.channel.receive::<Reply>().await?;
                 self.unanswered -= 1;
                 if self.unanswered == 0 {
                     return io::Result::Ok(reply);
@@ -228,7 +202,7 @@ impl NetClient {
             }
         };
         let reply = timeout(limit, exchange).await.map_err(|_| NetClientError::Timeout)??;
-        match serde_json::from_slice(&reply).map_err(|_| NetClientError::Protocol)? {
+        match reply.map_err(|_| NetClientError::Protocol)? {
             Reply::Refused(reason) => Err(NetClientError::Refused(reason)),
             reply => Ok(reply),
         }
@@ -252,10 +226,10 @@ mod tests {
         let socket = directory.path().join("socket");
         let listener = tokio::net::UnixListener::bind(&socket).unwrap();
         let mut client = NetClient::connect(&socket).await.unwrap();
-        let mut process = Framed::new(listener.accept().await.unwrap().0, codec());
+        let mut process = Channel::new(listener.accept().await.unwrap().0, MAX_FRAME);
         assert!(timeout(Duration::from_millis(10), client.status()).await.is_err());
         for reply in [Reply::Refused("late".to_owned()), Reply::Done] {
-            process.send(Bytes::from(serde_json::to_vec(&reply).unwrap())).await.unwrap();
+            process.send(&reply).await.unwrap();
         }
         client.apply(NetTable::default()).await.unwrap();
     }

@@ -12,13 +12,14 @@
 use crate::{
     NetClientError,
     containers::Sockets,
-    descriptors::{receive, send},
     process::Process,
-    protocol::{HandoverReply, Reply, Request, codec},
+    protocol::{HandoverReply, MAX_FRAME, Reply, Request},
 };
-use bytes::{Bytes, BytesMut};
-use futures_util::{SinkExt as _, StreamExt as _};
 use shoal_overlay::{EngineState, HandoverState};
+use shoal_processes::{
+    Channel,
+    descriptors::{receive, send},
+};
 use std::{
     collections::HashMap,
     fs::File,
@@ -35,7 +36,6 @@ use tokio::{
     net::UnixStream,
     time::{Instant, sleep, timeout},
 };
-use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 /// Timeout for each message of the other process.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,17 +68,16 @@ pub(crate) struct HandoverResources {
 /// Requests a handover from the process at `socket`. `None` if there is no process.
 pub(crate) async fn request(socket: &Path) -> Result<Option<HandoverResources>, NetClientError> {
     let Ok(stream) = UnixStream::connect(socket).await else { return Ok(None) };
-    let mut frames = Framed::new(stream, codec());
+    let mut channel = Channel::new(stream, MAX_FRAME);
     // An earlier version refuses this, and has no need of it.
-    ask(&mut frames, &Request::UsualTimestamps).await?;
-    let reply = ask(&mut frames, &Request::HandOver).await?;
-    let HandoverReply { engine, tasks } = match serde_json::from_slice(&reply) {
-        Ok(Reply::HandOver(reply)) => *reply,
-        Ok(Reply::Refused(reason)) => return Err(NetClientError::Refused(reason)),
+    ask(&mut channel, &Request::UsualTimestamps).await?;
+    let reply = ask(&mut channel, &Request::HandOver).await?;
+    let HandoverReply { engine, tasks } = match reply {
+        Some(Reply::HandOver(reply)) => *reply,
+        Some(Reply::Refused(reason)) => return Err(NetClientError::Refused(reason)),
         _ => return Err(NetClientError::Protocol),
     };
-    // The other process sends nothing without a request, so the codec has read no byte too many.
-    let mut stream = frames.into_inner();
+    let mut stream = channel.into_stream();
     stream.write_all(&[DESCRIPTORS]).await?;
     let engine_count = engine.as_ref().map_or(0, EngineState::descriptors);
     let count = 2 + engine_count + 2 * tasks.len();
@@ -92,14 +91,11 @@ pub(crate) async fn request(socket: &Path) -> Result<Option<HandoverResources>, 
     Ok(Some(HandoverResources { engine, lock, listener, sockets, stream }))
 }
 
-async fn ask(
-    frames: &mut Framed<UnixStream, LengthDelimitedCodec>,
-    request: &Request,
-) -> Result<BytesMut, NetClientError> {
-    frames.send(Bytes::from(serde_json::to_vec(request).map_err(io::Error::other)?)).await?;
-    let reply =
-        timeout(ANSWER_TIMEOUT, frames.next()).await.map_err(|_| NetClientError::Timeout)?;
-    Ok(reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))?)
+/// Returns `None` if the reply is not one that this version knows.
+async fn ask(channel: &mut Channel, request: &Request) -> Result<Option<Reply>, NetClientError> {
+    channel.send(request).await?;
+    let reply = timeout(ANSWER_TIMEOUT, channel.receive::<Reply>()).await;
+    Ok(reply.map_err(|_| NetClientError::Timeout)??.ok())
 }
 
 /// Takes over as soon as there are sessions with all peers that had one.
@@ -135,9 +131,9 @@ pub(crate) async fn hand_over(
     let (engine, descriptors) = engine_state.map(|e| (e.engine, e.descriptors)).unzip();
     let tasks = state.servers.sockets().map(|(key, _)| key).collect();
     let reply = Reply::HandOver(Box::new(HandoverReply { engine, tasks }));
-    let mut frames = Framed::new(stream, codec());
-    timeout(ANSWER_TIMEOUT, frames.send(Bytes::from(serde_json::to_vec(&reply)?))).await??;
-    let mut stream = frames.into_inner();
+    let mut channel = Channel::new(stream, MAX_FRAME);
+    timeout(ANSWER_TIMEOUT, channel.send(&reply)).await??;
+    let mut stream = channel.into_stream();
     expect_byte(&mut stream, DESCRIPTORS).await?;
     let sockets = state.servers.sockets().flat_map(|(_, sockets)| sockets.as_fds());
     let engine_fds = descriptors.iter().flatten().map(OwnedFd::as_fd);

@@ -13,13 +13,11 @@
 //!
 //! The engine (`shoal-overlay`) and the name servers (`shoal-dns`) have threads of their own, and
 //! one thread reads `/etc/resolv.conf` after that has been replaced.
-//! [`NetClient`] starts only a blocking task, which waits for the end of the process.
 
 mod change;
 mod cipher;
 mod client;
 mod containers;
-mod descriptors;
 mod engine;
 mod handover;
 mod process;

@@ -9,10 +9,9 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
 };
-use tokio_util::codec::LengthDelimitedCodec;
 
 /// Longest frame in bytes: a table of some ten thousand tasks.
-const MAX_FRAME: usize = 64 << 20;
+pub(crate) const MAX_FRAME: u32 = 64 << 20;
 
 /// The complete input of the process.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -215,10 +214,6 @@ pub(crate) struct HandoverReply {
     pub(crate) engine: Option<EngineState>,
     /// Tasks with a name server, in the order of their sockets.
     pub(crate) tasks: Vec<String>,
-}
-
-pub(crate) fn codec() -> LengthDelimitedCodec {
-    LengthDelimitedCodec::builder().max_frame_length(MAX_FRAME).new_codec()
 }
 
 #[cfg(test)]

@@ -2,13 +2,12 @@
 //! process of another version is replaced without interrupting traffic.
 use futures_util::{FutureExt as _, future::BoxFuture};
 use shoal_net::{NetClient, NetClientError, NetStatus, NetTable};
+use shoal_processes::{Exit, Process, Starting};
 use std::{
     ffi::OsString,
-    fs::{self, File},
     io,
-    os::unix::{ffi::OsStrExt, fs::MetadataExt, process::CommandExt},
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Command,
     sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
@@ -105,13 +104,13 @@ impl NetSupervisor {
         let mut client = self.client.lock().await;
         let mut lost = None;
         for attempt in 0..2 {
-            let process = self.connected_client(&mut client, lost).await?;
-            let answer = request(process).await;
-            self.count_timeouts(process, matches!(answer, Err(NetClientError::Timeout)));
+            let connection = self.connected_client(&mut client, lost).await?;
+            let answer = request(connection).await;
+            self.count_timeouts(connection, matches!(answer, Err(NetClientError::Timeout)));
             match answer {
                 Err(e @ (NetClientError::Io(_) | NetClientError::Timeout)) if attempt == 0 => {
                     tracing::warn!(error = %e, "lost the shoal net process");
-                    lost = process.pid();
+                    lost = Some(connection.process().pid());
                     *client = None;
                 }
                 Err(e) => {
@@ -131,7 +130,7 @@ impl NetSupervisor {
             return self.timeouts.store(0, Ordering::Relaxed);
         }
         if self.timeouts.fetch_add(1, Ordering::Relaxed) + 1 >= MAX_TIMEOUTS {
-            kill(client);
+            kill(client.process());
             self.timeouts.store(0, Ordering::Relaxed);
         }
     }
@@ -144,7 +143,7 @@ impl NetSupervisor {
                 && client.ping(FIRST_ANSWER).await.is_ok()
                 && hangs(&mut client).await
             {
-                kill(&client);
+                kill(client.process());
             }
             sleep(PING_INTERVAL).await;
         }
@@ -177,8 +176,8 @@ impl NetSupervisor {
     ) -> Result<&'a mut NetClient, NetClientError> {
         if client.is_none() {
             *client = Some(match self.find(lost).await {
-                Some(client) if self.command.matches(&client) => client,
-                Some(mut other) if !self.command.has_same_directory(&other) => {
+                Some(client) if self.command.matches(client.process()) => client,
+                Some(mut other) if !self.command.has_same_directory(other.process()) => {
                     // The node has joined or left a cluster since.
                     other.stop().await?;
                     self.start(false).await?
@@ -206,10 +205,10 @@ impl NetSupervisor {
         if let Ok(mut client) = NetClient::connect(&self.command.socket).await {
             match client.ping(FIRST_ANSWER).await {
                 Ok(()) => return Some(client),
-                Err(NetClientError::Timeout) => kill(&client),
+                Err(NetClientError::Timeout) => kill(client.process()),
                 Err(_) => {} // it has just ended
             }
-            lost = client.pid();
+            lost = Some(client.process().pid());
         }
         // The old process may still be exiting, and there is no new one.
         wait_for_exit(lost?).await;
@@ -218,7 +217,6 @@ impl NetSupervisor {
 
     /// `replace`: the new process takes over from the running one.
     async fn start(&self, replace: bool) -> Result<NetClient, NetClientError> {
-        let log = File::options().create(true).append(true).open(&self.command.log)?;
         let program =
             self.command.program.first().ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
         let mut command = Command::new(program);
@@ -226,31 +224,21 @@ impl NetSupervisor {
         if replace {
             command.arg(REPLACE);
         }
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        // The process gets a process group of its own, so that Ctrl-C at the daemon's terminal does
-        // not end it.
-        command.process_group(0);
-        let mut child = command.spawn()?;
+        let mut starting = Starting::spawn(command, &self.command.log)?;
         for _ in 0..if replace { REPLACE_TRIES } else { START_TRIES } {
             if let Ok(client) = NetClient::connect(&self.command.socket).await
-                && (!replace || client.pid() == Some(child.id()))
+                && (!replace || client.process().pid() == starting.process().pid())
             {
-                // If the process ends before the daemon, this thread collects its exit status.
-                // Otherwise it would stay a zombie.
-                std::thread::spawn(move || child.wait());
                 return Ok(client);
             }
-            if let Some(status) = child.try_wait()? {
-                let last = fs::read_to_string(&self.command.log).unwrap_or_default();
-                let last = last.lines().last().unwrap_or_default().to_owned();
+            if let Some(Exit { status, last_line }) = starting.exit()? {
                 return Err(NetClientError::Refused(format!(
-                    "the shoal net process ended at its start ({status}): {last}"
+                    "the shoal net process ended at its start ({status}): {last_line}"
                 )));
             }
             sleep(START_PAUSE).await;
         }
-        let _ = child.kill();
-        let _ = child.wait();
+        starting.process().kill().await;
         Err(NetClientError::Timeout)
     }
 }
@@ -274,9 +262,9 @@ async fn hangs(client: &mut NetClient) -> bool {
     true
 }
 
-fn kill(process: &NetClient) {
+fn kill(process: &Process) {
     tracing::error!(pid = process.pid(), "the shoal net process hangs and is killed");
-    if let Err(error) = process.kill() {
+    if let Err(error) = process.start_kill() {
         tracing::error!(%error, "cannot kill the shoal net process");
     }
 }
@@ -294,35 +282,28 @@ async fn wait_for_exit(process: u32) {
 }
 
 /// The value of a flag in a process's arguments.
-fn value<'a>(mut arguments: impl Iterator<Item = &'a [u8]>, flag: &str) -> Option<&'a [u8]> {
-    arguments.find(|argument| *argument == flag.as_bytes())?;
-    arguments.next()
+fn value<'a>(arguments: &'a [OsString], flag: &str) -> Option<&'a OsString> {
+    let position = arguments.iter().position(|argument| argument == flag)?;
+    arguments.get(position + 1)
 }
 
 impl NetCommand {
     /// Whether the process has the same run-time directory. If not, its key and its table are those
     /// of another cluster, or of none. `true` if that cannot be determined.
-    fn has_same_directory(&self, process: &NetClient) -> bool {
-        let Some(pid) = process.pid() else { return true };
-        let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let theirs = value(line.split(|byte| *byte == 0), RUNTIME);
-        let ours = value(self.program.iter().map(|argument| argument.as_bytes()), RUNTIME);
-        theirs.is_none() || theirs == ours
+    fn has_same_directory(&self, process: &Process) -> bool {
+        let arguments = process.arguments().unwrap_or_default();
+        let theirs = value(&arguments, RUNTIME);
+        theirs.is_none() || theirs == value(&self.program, RUNTIME)
     }
 
     /// Whether the process is the one that this command starts. `true` if that cannot be
     /// determined.
-    fn matches(&self, process: &NetClient) -> bool {
-        let (Some(pid), Some(program)) = (process.pid(), self.program.first()) else { return true };
-        let proc = Path::new("/proc").join(pid.to_string());
-        let file = |path: &Path| fs::metadata(path).map(|file| (file.dev(), file.ino()));
-        let (Ok(theirs), Ok(ours)) = (file(&proc.join("exe")), file(Path::new(program))) else {
-            return true;
-        };
-        let line = fs::read(proc.join("cmdline")).unwrap_or_default();
-        let arguments = line.split(|byte| *byte == 0).skip(1);
-        let theirs_are = arguments.filter(|a| !a.is_empty() && *a != REPLACE.as_bytes());
-        theirs == ours && theirs_are.eq(self.program[1..].iter().map(|a| a.as_bytes()))
+    fn matches(&self, process: &Process) -> bool {
+        let Some((program, ours)) = self.program.split_first() else { return true };
+        let Some(is_same_program) = process.runs(Path::new(program)) else { return true };
+        let mut theirs = process.arguments().unwrap_or_default();
+        theirs.retain(|argument| !argument.is_empty() && argument != REPLACE);
+        is_same_program && theirs == ours
     }
 }
 

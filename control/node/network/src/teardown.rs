@@ -22,11 +22,11 @@ use tokio::task::block_in_place;
 /// The first part that cannot be removed. The parts after it stay, too.
 #[boxed]
 pub async fn tear_down(exec_root: &Path, bpf_root: &Path) -> Result<()> {
-    if let Ok(mut process) = NetClient::connect(&exec_root.join(NET_SOCKET)).await
-        && let Err(error) = process.stop().await
+    if let Ok(mut client) = NetClient::connect(&exec_root.join(NET_SOCKET)).await
+        && let Err(error) = client.stop().await
     {
         tracing::warn!(%error, "the shoal net process does not stop and is killed");
-        process.kill().context("kill the shoal net process")?;
+        client.process().start_kill().context("kill the shoal net process")?;
     }
     Proxy::new(launch(exec_root, None)).stop().await;
     // The programs end before the links that they forward packets to.

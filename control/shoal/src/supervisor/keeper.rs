@@ -5,11 +5,10 @@ use crate::arguments::DaemonArguments;
 use anyhow::{Context, Result};
 use shoal_common::RepeatedErrors;
 use shoal_network::NodePlane;
+use shoal_processes::spawn_detached;
 use std::{
     env,
-    fs::File,
     io::Write as _,
-    os::unix::process::CommandExt as _,
     path::PathBuf,
     process::{Child, Command, Stdio},
     thread,
@@ -65,14 +64,10 @@ impl Keeper {
     }
 
     fn spawn(&mut self) -> Result<()> {
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.exec_root.join("supervisor.log"))?;
+        let log = self.exec_root.join("supervisor.log");
         let mut command = Command::new("/proc/self/exe");
-        command.arg("supervisor").stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
-        // Ctrl-C at the daemon's terminal must not end it.
-        let child = self.child.insert(command.process_group(0).spawn()?);
+        command.arg("supervisor").stdin(Stdio::piped());
+        let child = self.child.insert(spawn_detached(&mut command, &log)?);
         Ok(child.stdin.as_mut().context("it has no pipe")?.write_all(&self.orders)?)
     }
 }

@@ -1,20 +1,19 @@
 //! The daemon's connection to one process, and what that process has been sent.
 use super::{Launch, State, Status};
-use crate::protocol::{self, Change, Reply, Request, first_socket};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use crate::protocol::{Change, MAX_MESSAGE, Reply, Request, first_socket};
+use shoal_processes::{Channel, Exit, Process, Starting, descriptors};
 use std::{
-    fs::{self, File},
     io,
     os::{
         fd::{AsFd, OwnedFd},
-        unix::{ffi::OsStrExt, fs::MetadataExt, process::CommandExt},
+        unix::ffi::OsStrExt,
     },
     path::Path,
-    process::{Command, Stdio},
+    process::Command,
     time::Duration,
 };
 use tokio::{
-    net::{UnixStream, unix::pipe},
+    net::UnixStream,
     time::{Instant, sleep, timeout},
 };
 
@@ -25,15 +24,10 @@ const HANG_SECONDS: u32 = 10;
 const CHANGE_SECONDS: u32 = 30;
 /// For a new process to listen at its control socket, and the time between two looks.
 const START: (Duration, Duration) = (Duration::from_secs(20), Duration::from_millis(5));
-/// For a process to end after a signal.
-const END: Duration = Duration::from_secs(3);
 
 pub(super) struct Link {
-    pub(super) pid: u32,
-    /// Signals by it reach no later process with the same number. Like a pipe, it becomes
-    /// readable at the end.
-    process: pipe::Receiver,
-    stream: UnixStream,
+    pub(super) process: Process,
+    channel: Channel,
     /// Whether a question was cancelled, so that the stream is in the middle of a message.
     is_broken: bool,
     sent: State,
@@ -44,16 +38,16 @@ pub(super) struct Link {
 impl Link {
     pub(super) async fn connect(socket: &Path) -> Option<Link> {
         let stream = UnixStream::connect(socket).await.ok()?;
-        // The kernel says which process it is. What the process says of itself is not believed.
-        let pid = stream.peer_cred().ok()?.pid()?;
-        let process = pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()?;
-        let process = pipe::Receiver::from_owned_fd_unchecked(process).ok()?;
-        let sent = State::default();
-        Some(Link { pid: pid as u32, process, stream, is_broken: false, sent, refusal: None })
+        Some(Link {
+            process: Process::of_peer(&stream).ok()?,
+            channel: Channel::new(stream, MAX_MESSAGE),
+            is_broken: false,
+            sent: State::default(),
+            refusal: None,
+        })
     }
 
     pub(super) async fn start(launch: &Launch) -> io::Result<Link> {
-        let log = File::options().create(true).append(true).open(&launch.log)?;
         let mut command = Command::new(&launch.program);
         command.args(launch.all_arguments()?);
         // The daemon's environment may have credentials.
@@ -66,32 +60,26 @@ impl Link {
         // A worker frees the blocks of a whole round of requests together. glibc would keep only seven of
         // each size for the next round.
         command.env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=512");
-        // With a group of its own, Ctrl-C at the daemon's terminal does not end it.
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).process_group(0);
         let cannot =
             |error| io::Error::other(format!("cannot run {}: {error}", launch.program.display()));
-        let mut child = command.spawn().map_err(cannot)?;
-        let pid = child.id();
-        let process = pidfd_open(Pid::from_child(&child), PidfdFlags::empty());
-        // Otherwise the process would stay a zombie.
-        let waiter = std::thread::Builder::new().spawn(move || child.wait())?;
+        let mut starting = Starting::spawn(command, &launch.log).map_err(cannot)?;
+        let pid = starting.process().pid();
         let deadline = Instant::now() + START.0;
         while Instant::now() < deadline {
             let link = Link::connect(&first_socket(&launch.socket)).await;
-            if let Some(mut link) = link.filter(|link| link.pid == pid)
+            if let Some(mut link) = link.filter(|link| link.process.pid() == pid)
                 && link.apply(&State::default()).await.is_ok()
             {
                 return Ok(link);
             }
-            if waiter.is_finished() {
-                let log = fs::read(&launch.log).unwrap_or_default();
-                let log = String::from_utf8_lossy(&log);
-                let last = log.lines().last().unwrap_or_default();
-                return Err(io::Error::other(format!("its process ended at the start: {last}")));
+            if let Some(Exit { last_line, .. }) = starting.exit()? {
+                return Err(io::Error::other(format!(
+                    "its process ended at the start: {last_line}"
+                )));
             }
             sleep(START.1).await;
         }
-        pidfd_send_signal(process?, Signal::KILL)?;
+        starting.process().start_kill()?;
         Err(io::Error::other("its process hangs at the start"))
     }
 
@@ -117,7 +105,7 @@ impl Link {
             match self.ask(&Request::Apply { entries, backends, mesh, callers, bans }).await? {
                 Reply::Applied { ports, error, notices } => {
                     (self.sent, self.refusal) = (state.clone(), None);
-                    return Ok(Status { pid: Some(self.pid), ports, error, notices });
+                    return Ok(Status { pid: Some(self.process.pid()), ports, error, notices });
                 }
                 Reply::Refused(why) => self.refusal = Some((state.version, why)),
                 _ => return Err(io::ErrorKind::InvalidData.into()),
@@ -136,7 +124,7 @@ impl Link {
         };
         self.sent.backends.clone_from(&state.backends);
         let error = error.or(self.understands().err().map(|error| error.to_string()));
-        Ok(Status { pid: Some(self.pid), ports, error, notices })
+        Ok(Status { pid: Some(self.process.pid()), ports, error, notices })
     }
 
     pub(super) fn understands(&self) -> io::Result<()> {
@@ -159,13 +147,14 @@ impl Link {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         let is_change = matches!(request, Request::Apply { entries: Some(_), .. });
-        let stream = &mut self.stream;
+        let channel = &mut self.channel;
         let mut reply = std::pin::pin!(async {
-            protocol::write(stream, request).await?;
+            channel.send(request).await?;
+            // One message for each file, as released versions expect.
             for file in files {
-                protocol::send_descriptor(stream, file.as_fd()).await?;
+                descriptors::send(channel.stream(), &[file.as_fd()]).await?;
             }
-            io::Result::Ok(protocol::read(stream).await??)
+            io::Result::Ok(channel.receive::<Reply>().await??)
         });
         for _ in 0..if is_change { CHANGE_SECONDS } else { HANG_SECONDS } {
             if let Ok(reply) = timeout(Duration::from_secs(1), &mut reply).await {
@@ -179,48 +168,19 @@ impl Link {
     /// The process accepts no more connections after this.
     pub(super) async fn finish(&mut self) {
         if self.ask(&Request::Finish).await.is_err() {
-            self.kill().await;
+            self.process.kill().await;
         }
-    }
-
-    pub(super) async fn terminate(&self) {
-        self.signal(Signal::TERM).await;
-        self.kill().await;
-    }
-
-    pub(super) async fn kill(&self) {
-        self.signal(Signal::KILL).await;
-    }
-
-    async fn signal(&self, signal: Signal) {
-        if pidfd_send_signal(&self.process, signal).is_ok() {
-            let _ = timeout(END, self.ended()).await;
-        }
-    }
-
-    pub(super) async fn ended(&self) {
-        let _ = self.process.readable().await;
     }
 
     /// Whether it is what `launch` starts. `true` if that cannot be told.
     pub(super) fn is_of(&self, launch: &Launch) -> bool {
-        let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok().filter(|l| !l.is_empty());
-        let has_arguments = line.zip(launch.all_arguments().ok()).is_none_or(|(line, ours)| {
-            let ours: Vec<u8> =
-                ours.iter().flat_map(|one| [one.as_bytes(), &[0]].concat()).collect();
-            line.ends_with(&ours)
-        });
-        has_arguments && self.has("exe", &launch.program)
+        let arguments = self.process.arguments().zip(launch.all_arguments().ok());
+        arguments.is_none_or(|(theirs, ours)| theirs.ends_with(&ours))
+            && self.process.runs(&launch.program).unwrap_or(true)
     }
 
     /// Whether it is in this network namespace. `true` if that cannot be told.
     pub(super) fn is_in(&self, netns: Option<&Path>) -> bool {
-        netns.is_none_or(|netns| self.has("ns/net", netns))
-    }
-
-    fn has(&self, own: &str, path: &Path) -> bool {
-        let file = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
-        let own = file(Path::new(&format!("/proc/{}/{own}", self.pid)));
-        own.zip(file(path)).is_none_or(|(own, other)| own == other)
+        netns.and_then(|netns| self.process.is_in(netns)).unwrap_or(true)
     }
 }

@@ -6,28 +6,25 @@
 use super::{confinement, system};
 use parking_lot::Mutex;
 use rustix::{
-    io::{Errno, retry_on_intr},
+    io::Errno,
     net::{
-        AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-        SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socket_with,
-        socketpair,
+        AddressFamily, SocketFlags, SocketType, socket_with, socketpair,
         sockopt::{Timeout, set_socket_timeout},
     },
     process::{PidfdFlags, pidfd_open},
     thread::{LinkNameSpaceType, move_into_link_name_space},
 };
+use shoal_processes::descriptors::{Message, receive_message, send_message};
 use std::{
     convert::Infallible,
     fs::File,
-    io::{self, IoSlice, IoSliceMut},
-    mem::MaybeUninit,
+    io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     time::Duration,
 };
 
 /// Sockets in one answer.
 const BATCH: usize = 16;
-const SPACE: usize = rustix::cmsg_space!(ScmRights(BATCH));
 /// A keeper that takes longer hangs.
 const ANSWER: Duration = Duration::from_secs(20);
 
@@ -57,14 +54,14 @@ impl Keeper {
     /// Unconnected sockets of TCP that do not block. This call does.
     pub(crate) fn sockets(&self, netns: BorrowedFd<'_>, is_v6: bool) -> io::Result<Vec<OwnedFd>> {
         let channel = self.channel.lock();
-        send(&channel, is_v6.into(), &[netns])?;
+        send_message(channel.as_fd(), is_v6.into(), &[netns])?;
         // A late answer would be taken for that of the next question, and give a caller another's sockets.
-        let answer =
-            receive(&channel).unwrap_or_else(|_| super::fatal("the keeper does not answer"));
-        match answer {
-            (0, sockets) if sockets.is_empty() => Err(Errno::MFILE.into()),
-            (0, sockets) => Ok(sockets),
-            (errno, _) => Err(io::Error::from_raw_os_error(errno.into())),
+        let answer = receive_message(channel.as_fd())
+            .unwrap_or_else(|_| super::fatal("the keeper does not answer"));
+        match answer.byte {
+            0 if answer.descriptors.is_empty() => Err(Errno::MFILE.into()),
+            0 => Ok(answer.descriptors),
+            errno => Err(io::Error::from_raw_os_error(errno.into())),
         }
     }
 }
@@ -75,7 +72,7 @@ fn keep(channel: &OwnedFd, root: &File) -> io::Result<Infallible> {
     confinement::confine(&shoal_confine::KEEPER, root.try_clone()?)?;
     let enter = |netns| move_into_link_name_space(netns, Some(LinkNameSpaceType::Network));
     loop {
-        let (is_v6, files) = receive(channel)?;
+        let Message { byte: is_v6, descriptors: files } = receive_message(channel.as_fd())?;
         let family = if is_v6 == 1 { AddressFamily::INET6 } else { AddressFamily::INET };
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let made = files.first().ok_or(Errno::BADF).and_then(|netns| {
@@ -86,30 +83,6 @@ fn keep(channel: &OwnedFd, root: &File) -> io::Result<Infallible> {
         enter(home.as_fd())?;
         let errno = made.as_ref().err().map_or(0, |errno: &Errno| errno.raw_os_error() as u8);
         let sockets: Vec<OwnedFd> = made.unwrap_or_default();
-        send(channel, errno, &sockets.iter().map(AsFd::as_fd).collect::<Vec<_>>())?;
+        send_message(channel.as_fd(), errno, &sockets.iter().map(AsFd::as_fd).collect::<Vec<_>>())?;
     }
-}
-
-fn send(channel: &OwnedFd, byte: u8, files: &[BorrowedFd<'_>]) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); SPACE];
-    let mut rights = SendAncillaryBuffer::new(&mut space);
-    rights.push(SendAncillaryMessage::ScmRights(files));
-    retry_on_intr(|| sendmsg(channel, &[IoSlice::new(&[byte])], &mut rights, SendFlags::NOSIGNAL))?;
-    Ok(())
-}
-
-fn receive(channel: &OwnedFd) -> io::Result<(u8, Vec<OwnedFd>)> {
-    let (mut space, mut byte) = ([MaybeUninit::uninit(); SPACE], [0]);
-    let mut rights = RecvAncillaryBuffer::new(&mut space);
-    let message = retry_on_intr(|| {
-        recvmsg(channel, &mut [IoSliceMut::new(&mut byte)], &mut rights, RecvFlags::CMSG_CLOEXEC)
-    })?;
-    if message.bytes == 0 {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    let files = rights.drain().filter_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(files) => Some(files),
-        _ => None,
-    });
-    Ok((byte[0], files.flatten().collect()))
 }

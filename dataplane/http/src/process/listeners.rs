@@ -6,6 +6,7 @@ use crate::{
     worker::{Order, Seat, Shared},
 };
 use rustix::io::Errno;
+use shoal_processes::{Channel, descriptors};
 use socket2::{Domain, Socket, TcpKeepalive, Type};
 use std::{
     cell::RefCell,
@@ -35,14 +36,15 @@ type Listener = Rc<TcpListener>;
 /// The sockets of the process that is in charge, if there is one. It goes on accepting at them.
 pub(super) async fn inherit(control: &Path) -> io::Result<BTreeMap<u16, OwnedFd>> {
     let mut sockets = BTreeMap::new();
-    let Ok(mut stream) = UnixStream::connect(control).await else { return Ok(sockets) };
+    let Ok(stream) = UnixStream::connect(control).await else { return Ok(sockets) };
+    let mut channel = Channel::new(stream, protocol::MAX_MESSAGE);
     let ask = async {
-        protocol::write(&mut stream, &Request::Listeners).await?;
-        let Reply::Listeners(ports) = protocol::read(&mut stream).await?? else {
+        channel.send(&Request::Listeners).await?;
+        let Reply::Listeners(ports) = channel.receive::<Reply>().await?? else {
             return Err(io::Error::other("the running process refuses"));
         };
         for port in ports {
-            sockets.insert(port, protocol::receive_descriptor(&stream).await?);
+            sockets.insert(port, descriptors::receive_one(channel.stream()).await?);
         }
         Ok(sockets)
     };

@@ -2,25 +2,23 @@
 use super::{Process, table::TableError};
 use crate::{
     engine::AnyEngine,
-    protocol::{NetStatus, PeerReport, Reply, Request, codec},
+    protocol::{MAX_FRAME, NetStatus, PeerReport, Reply, Request},
 };
-use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt};
 use shoal_overlay::{Cipher, EARLIER_LAG, encode_public_key};
+use shoal_processes::Channel;
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
     time::Duration,
 };
 use tokio::{net::UnixStream, time::timeout};
-use tokio_util::codec::Framed;
 
 /// How long a request for changed unresponsive peers waits. Less than the daemon's timeout.
 const CHANGE_WAIT: Duration = Duration::from_secs(5);
 
 /// Serves one connection until it ends.
 pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
-    let mut frames = Framed::new(stream, codec());
+    let mut channel = Channel::new(stream, MAX_FRAME);
     // Number of the last table of this connection.
     let mut sent = None;
     let applied = |sent: &mut Option<u64>, result: Result<u64, TableError>| match result {
@@ -32,12 +30,12 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
     };
     let (mut opening, mut caller_lags) = (process.way_back.opening(), true);
     loop {
-        let frame = tokio::select! {
-            frame = frames.next() => frame,
-            _ = opening.changed() => None,
+        let received = tokio::select! {
+            received = channel.receive::<Request>() => received,
+            _ = opening.changed() => return,
         };
-        let Some(Ok(frame)) = frame else { return };
-        let (reply, stop) = match serde_json::from_slice(&frame) {
+        let Ok(request) = received else { return };
+        let (reply, stop) = match request {
             Ok(Request::Apply(table)) => applied(&mut sent, process.apply(*table).await),
             Ok(Request::Change(change)) => {
                 let result = process.apply_change(sent, *change).await;
@@ -63,18 +61,17 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
                 );
                 (Reply::Refused(reason), false)
             }
-            Ok(Request::HandOver) => match process.handovers.try_send(frames.into_inner()) {
+            Ok(Request::HandOver) => match process.handovers.try_send(channel.into_stream()) {
                 Ok(()) => return,
                 Err(error) => {
-                    frames = Framed::new(error.into_inner(), codec());
+                    channel = Channel::new(error.into_inner(), MAX_FRAME);
                     (Reply::Refused("another process is already taking over".into()), false)
                 }
             },
             Ok(Request::Stop) => (Reply::Done, true),
             Err(e) => (Reply::Refused(format!("not a request: {e}")), false),
         };
-        let Ok(bytes) = serde_json::to_vec(&reply) else { return };
-        if frames.send(Bytes::from(bytes)).await.is_err() {
+        if channel.send(&reply).await.is_err() {
             return;
         }
         if stop {

@@ -1,0 +1,12 @@
+//! Starts and identifies the processes that outlive the daemon, exchanges messages and open files
+//! with them, and sets up their logs. The daemon, `shoal net`, the proxies and the supervisor call
+//! it. It must not change the bytes on a control socket, because the other end may be another version.
+
+mod channel;
+pub mod descriptors;
+mod process;
+mod start;
+
+pub use channel::Channel;
+pub use process::Process;
+pub use start::{Exit, Starting, spawn_detached};
