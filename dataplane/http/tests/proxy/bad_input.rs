@@ -133,7 +133,7 @@ async fn no_spelling_of_a_path_gets_past_a_protected_prefix() {
 #[tokio::test]
 async fn slow_heads_bodies_and_handshakes_are_cut_off_while_others_are_served() {
     let task = Task::new().await;
-    let f = Fixture::new(&[&task]).await;
+    let f = Fixture::launched(&[&task], impatient).await;
     let slow = async |start: &str, drip: &str| {
         let started = Instant::now();
         let mut stream = tcp(f.at).await;
@@ -188,7 +188,7 @@ fn get(path: &str) -> http::Request<()> {
 #[tokio::test]
 async fn clients_that_never_read_take_bounded_memory_and_are_cut_off() {
     let task = Task::new().await;
-    let f = Fixture::new(&[&task]).await;
+    let f = Fixture::launched(&[&task], impatient).await;
     let pid = f.listening().await;
     let before = resident_kib(pid);
     let mut deaf = tcp(f.at).await;

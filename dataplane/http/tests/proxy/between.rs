@@ -52,16 +52,21 @@ struct Between {
 
 impl Between {
     async fn new<const N: usize>() -> (Between, [Task; N]) {
+        Between::launched(|_| {}).await
+    }
+
+    async fn launched<const N: usize>(change: fn(&mut Launch)) -> (Between, [Task; N]) {
         let (netns, directory) = (namespace(), tempfile::tempdir().unwrap());
         enter(&netns);
         let (traffic, reports) = broadcast::channel(256);
         let at = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let launch = Launch {
+        let mut launch = Launch {
             is_mesh: true,
             wants_spans: true,
             traffic: Some(traffic),
             ..launch(directory.path(), at.ip())
         };
+        change(&mut launch);
         let proxy = Proxy::new(launch.clone());
         let running = tokio::spawn(proxy.clone().run());
         let mut f =
@@ -205,7 +210,7 @@ async fn a_login_stays_with_the_connection_of_the_caller() {
 
 #[tokio::test]
 async fn the_first_request_of_a_connection_may_come_later_than_a_head_may_take() {
-    let (f, [_task]) = Between::new().await;
+    let (f, [_task]) = Between::launched(impatient).await;
     let clients = [f.client(false).await, f.client(true).await];
     tokio::time::sleep(3500 * MS).await;
     for mut client in clients {

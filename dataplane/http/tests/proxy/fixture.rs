@@ -64,6 +64,12 @@ pub(crate) fn launch(directory: &Path, address: IpAddr) -> Launch {
     }
 }
 
+/// Makes the proxy cut off slow clients after two seconds. Only tests of that limit use it, because
+/// on a busy machine any client can be that slow.
+pub(crate) fn impatient(launch: &mut Launch) {
+    launch.arguments.push("--impatient".into());
+}
+
 /// Adds reports up until they have exactly so many requests to the service.
 pub(crate) async fn counted(
     reports: &mut broadcast::Receiver<Arc<Traffic>>,

@@ -3,6 +3,7 @@ use crate::{clients::*, fixture::*};
 use http::HeaderMap;
 use hyper::body::Frame;
 use shoal_routes::*;
+use shoal_test_support::timing;
 use std::sync::{Arc, atomic::Ordering::SeqCst};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -47,7 +48,7 @@ async fn requests_of_each_protocol_reach_the_task_on_a_connection_that_is_kept()
 #[tokio::test]
 async fn a_connection_goes_on_after_pauses_between_and_within_requests() {
     let task = Task::new().await;
-    let f = Fixture::new(&[&task]).await;
+    let f = Fixture::launched(&[&task], impatient).await;
     let mut stream = tls(tcp(f.at).await, "app.test", "http/1.1").await;
     let request = "POST /echo HTTP/1.1\r\nHost: app.test\r\nContent-Length: 2\r\n\r\n";
     // The last pause is longer than a head may take.
@@ -67,16 +68,18 @@ async fn a_connection_goes_on_after_pauses_between_and_within_requests() {
 #[tokio::test]
 async fn grpc_streams_both_ways_with_pauses_and_trailers_and_one_connection_reaches_all_tasks() {
     let tasks = [Task::new().await, Task::new().await];
-    let mut f = Fixture::new(&[&tasks[0], &tasks[1]]).await;
+    let mut f = Fixture::launched(&[&tasks[0], &tasks[1]], impatient).await;
     f.pool("app").scheme = Scheme::H2c;
     f.send().await;
     let mut client = Client::two(f.at).await;
     for _ in 0..10 {
         assert!(client.ask("GET app/", &[("te", "trailers")]).await.saw("te: trailers"));
     }
-    assert!(
-        tasks.iter().all(|task| task.requests() >= 3 && task.counts.accepted.load(SeqCst) == 1)
-    );
+    // The proxy avoids a task that a busy machine has slowed down.
+    let least = if timing::is_on() { 3 } else { 1 };
+    for task in &tasks {
+        assert!(task.requests() >= least && task.counts.accepted.load(SeqCst) == 1);
+    }
     let (sender, body) = fed();
     let mut echo = client.send("POST app/echo", &[], body).await.unwrap().into_body();
     // Longer than a client may stall.

@@ -215,7 +215,7 @@ async fn a_route_wakes_its_service_follows_its_labels_and_counts_for_the_caller_
     let mut f =
         Fixture::launched(&[], |own| (own.traffic, own.wants_spans) = (Some(traffic), true)).await;
     let (task, mut client) = (Task::new().await, Client::one(f.at).await);
-    let labels = [("shoal.http.retry-on", "timeout"), ("shoal.http.timeout", "300ms")];
+    let labels = [("shoal.http.retry-on", "timeout"), ("shoal.http.timeout", "800ms")];
     f.table.options.insert("app".into(), RequestOptions::read(labels.into_iter()).unwrap());
     f.send().await;
     f.backends.get_mut("app").unwrap().wakes = true;

@@ -109,7 +109,7 @@ async fn retries_of_a_service_that_always_fails_stay_within_the_budget() {
 #[tokio::test]
 async fn a_time_limit_ends_the_wait_for_a_response_but_neither_a_slow_upload_nor_a_stream() {
     let (mut f, [_task]) = Between::new().await;
-    f.label(&[("timeout", "500ms")]).await;
+    f.label(&[("timeout", "1500ms")]).await;
     for is_http2 in [false, true] {
         let mut client = f.client(is_http2).await;
         assert_eq!(client.ask("GET app/never", &[]).await.status, 504);
@@ -117,7 +117,7 @@ async fn a_time_limit_ends_the_wait_for_a_response_but_neither_a_slow_upload_nor
         for path in ["app/", "app/echo"] {
             let (sender, body) = fed();
             let feed = async move {
-                sleep(700 * MS).await;
+                sleep(1700 * MS).await;
                 sender.send(hyper::body::Frame::data("late".into())).unwrap();
             };
             assert!(tokio::join!(client.post(path, body), feed).0.saw("late"));

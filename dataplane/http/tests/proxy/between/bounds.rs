@@ -36,7 +36,7 @@ async fn streams(f: &Between, path: &str, count: usize) -> Vec<h2::client::Respo
 
 #[tokio::test]
 async fn bytes_that_are_no_http_and_addresses_that_are_no_destination_end_the_connection() {
-    let (f, [task]) = Between::new().await;
+    let (f, [task]) = Between::launched(impatient).await;
     assert!(raw(f.at, "\x16\x03\x01\x02\0\x01").await.starts_with("HTTP/1.1 400 "));
     assert!(raw(f.at, "CONNECT a:1 HTTP/1.0\r\n\r\n").await.contains(" 405 "));
     assert_eq!(raw(f.at, "GET / HT").await, "");
@@ -103,7 +103,7 @@ async fn thousands_of_streams_get_an_answer_and_only_the_callers_share_reaches_t
 
 #[tokio::test]
 async fn a_caller_that_never_reads_keeps_few_responses_and_those_not_for_long() {
-    let (f, [_task]) = Between::new().await;
+    let (f, [_task]) = Between::launched(impatient).await;
     let _unread = streams(&f, "/endless", 10).await;
     until("the ends", async || f.refused("unread").await + f.refused("slow").await == 10).await;
     assert!(f.refused("unread").await >= 6 && f.refused("slow").await >= 2);
