@@ -297,10 +297,7 @@ impl Drop for Journal {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_journal_gets_lines_with_their_container_and_errors_name_a_missing_one() {
-    if std::path::Path::new(JOURNAL).exists() {
-        // The host has a journal. The test must not read its content.
-        return;
-    }
+    assert!(!std::path::Path::new(JOURNAL).exists(), "the test must not use the host's journal");
     let home = Home::new();
     let runtime = home.runtime().await;
     let driver = log("journald", &[("tag", "web"), ("env", "STAGE")]);
