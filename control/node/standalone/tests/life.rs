@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test, though with a main of its own")]
 
 use std::path::Path;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use shoal_images::{ImageStore, testimage::busybox_archive};
 use shoal_network::AddressSettings;
 use shoal_network::testing::MemoryNetworks;
 use shoal_standalone::{Standalone, StandaloneConfig, StandaloneError};
-use shoal_test_support::{PATIENCE, timing, until};
+use shoal_test_support::{PATIENCE, patiently, until};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
@@ -441,7 +441,7 @@ async fn a_running_container_is_connected_with_a_link(node: &Node) {
 }
 
 async fn a_slow_stop_delays_no_changes_of_networks(node: &Node) {
-    const GRACE: Duration = Duration::from_secs(5);
+    const GRACE: Duration = Duration::from_secs(3_600);
     let request = serde_json::from_value(json!({ "Name": "slow" })).unwrap();
     node.standalone.create_network(request).await.unwrap();
     let db = node.run("db", SERVE, json!({ "NetworkMode": "slow" })).await;
@@ -450,17 +450,17 @@ async fn a_slow_stop_delays_no_changes_of_networks(node: &Node) {
     let app = node.run("app", stubborn, host).await;
     // Until the shell ignores the signal.
     sleep(Duration::from_millis(500)).await;
+    let pid = node.runtime.inspect(&app).unwrap().pid.unwrap().to_string();
     let changes = async {
         sleep(Duration::from_millis(100)).await;
         node.standalone.remove_network("slow").await.unwrap_err();
         node.standalone.connect("bridge", "db", None).await.unwrap();
+        // Only this ends the stop.
+        assert!(Command::new("kill").args(["-KILL", &pid]).status().unwrap().success());
     };
-    let (restarted, changed) = tokio::join!(
-        node.standalone.restart(&app, Some(GRACE), None),
-        timeout(timing::limit(GRACE - Duration::from_secs(1)), changes),
-    );
-    restarted.unwrap();
-    changed.expect("both wait for the end of the stop");
+    let restart = node.standalone.restart(&app, Some(GRACE), None);
+    let both = patiently("changes during the stop", async { tokio::join!(restart, changes) });
+    both.await.0.unwrap();
     for id in [db, app] {
         node.standalone.remove(&id, true, true).await.unwrap();
     }

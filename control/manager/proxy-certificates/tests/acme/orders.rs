@@ -5,7 +5,7 @@ use crate::{
 };
 use serde_json::json;
 use shoal_routes::Challenge;
-use shoal_test_support::until_some;
+use shoal_test_support::{timing, until_some};
 
 #[tokio::test]
 async fn names_are_proved_by_http_and_by_alpn_with_one_account() {
@@ -90,10 +90,11 @@ async fn a_name_that_leads_elsewhere_is_named_and_tried_again_when_it_is_mended(
     let pebble = Pebble::start(names.port).await;
     let cluster = Cluster::new(&pebble.proxy, pebble.resolver(Challenge::Http), &["a.test"]);
     cluster.change(|inputs| inputs.node_addresses = vec![[127, 0, 0, 1].into()]);
+    let began = now();
     let leader = cluster.lead();
     let failed = cluster.fails_with("a.test is not proved: the CA says connection").await;
     let retry = failed.next_order.unwrap();
-    assert!(retry > now() + 5 && cluster.entries().is_empty());
+    assert!(retry > began + 5 && cluster.entries().is_empty());
     let hint = until_some("the hint", || cluster.statuses().remove(0).points_elsewhere).await;
     assert_eq!(hint, "a.test leads to 127.0.0.9, and to no node with the proxy");
 
@@ -102,7 +103,9 @@ async fn a_name_that_leads_elsewhere_is_named_and_tried_again_when_it_is_mended(
     names.call("clear-a", &json!({"host": "a.test."}));
     cluster.lead();
     until_some("the certificate", || cluster.statuses()[0].valid).await;
-    assert!(now() < retry);
+    if timing::is_on() {
+        assert!(now() < retry);
+    }
     assert_eq!(pebble.counts(), [1, 2, 1]);
 }
 
