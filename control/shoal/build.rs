@@ -1,6 +1,6 @@
-//! Gives the program its version with the commit, and links it at a fixed address.
+//! Gives the program its version with the commit and the list of its modules, and links it at a fixed address.
 
-use std::{env, path::Path, process::Command};
+use std::{env, fs, io, path::Path, process::Command};
 
 /// Digits of the commit in the version. Git's own abbreviation differs between clones.
 const DIGITS: usize = 8;
@@ -11,11 +11,60 @@ const ARCHIVED: &str = "$Format:%H$";
 /// Names the commit of sources that come without git.
 const GIVEN: &str = "SHOAL_GIT_COMMIT";
 
-fn main() {
+fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
     let build = commit().map(|commit| format!("+{commit}")).unwrap_or_default();
     println!("cargo::rustc-env=SHOAL_VERSION={}{build}", env!("CARGO_PKG_VERSION"));
     link_at_fixed_address();
+    write_modules()
+}
+
+/// Lists the product's modules, so that `shoal log-level` can reject a misspelled name.
+fn write_modules() -> io::Result<()> {
+    println!("cargo::rerun-if-changed=../../Cargo.toml");
+    let mut modules = Vec::new();
+    for group in ["control", "dataplane", "runtime"] {
+        find_crates(&Path::new("../..").join(group), &mut modules)?;
+    }
+    modules.sort();
+    modules.dedup();
+    let directory = env::var_os("OUT_DIR").expect("cargo sets it");
+    fs::write(Path::new(&directory).join("modules.txt"), modules.join("\n"))
+}
+
+fn find_crates(directory: &Path, modules: &mut Vec<String>) -> io::Result<()> {
+    let manifest = fs::read_to_string(directory.join("Cargo.toml")).unwrap_or_default();
+    let name = manifest.lines().find_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
+    let sources = directory.join("src");
+    if let Some(name) = name
+        && name.starts_with("shoal")
+        && sources.is_dir()
+    {
+        println!("cargo::rerun-if-changed={}", sources.display());
+        find_modules(&sources, &name.replace('-', "_"), modules)?;
+    }
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() && entry.file_name() != "src" && entry.file_name() != "tests"
+        {
+            find_crates(&entry.path(), modules)?;
+        }
+    }
+    Ok(())
+}
+
+fn find_modules(directory: &Path, parent: &str, modules: &mut Vec<String>) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        match name {
+            "bin" | "tests" | "tests.rs" => {}
+            "lib.rs" | "main.rs" | "mod.rs" => modules.push(parent.to_owned()),
+            _ if path.is_dir() => find_modules(&path, &format!("{parent}::{name}"), modules)?,
+            _ => modules.extend(name.strip_suffix(".rs").map(|name| format!("{parent}::{name}"))),
+        }
+    }
+    Ok(())
 }
 
 /// The first digits of the sources' commit, if it is known.

@@ -37,6 +37,7 @@ mod journal;
 mod key;
 mod labels;
 mod load;
+mod log_level;
 mod moves;
 mod multicast;
 mod network_requests;
@@ -106,6 +107,7 @@ pub use index::WaitingTask;
 pub use key::IdKey;
 pub use labels::{admit_labels, borrowed_labels, label_problems};
 pub use load::Load;
+pub use log_level::{LogLevelRequest, LogLevels, ProcessLog};
 pub use moves::{DRAIN_MOVES_LABEL, MovePhase, MoveRequest, MoveStatus, VolumeCall, VolumeMove};
 pub use multicast::multicast_rate;
 pub use network_requests::{

@@ -1,39 +1,44 @@
-//! The program's log, on standard error.
-use std::io::{IsTerminal as _, stderr};
-use tracing_subscriber::EnvFilter;
+//! Starts the log of each kind of process. The daemon owns the node's filter ([`NodeLog`]).
+mod filter;
+mod node;
 
-/// Changes the level of the log.
-pub(crate) type SetLevel = Box<dyn Fn(&str) + Send + Sync>;
+pub(crate) use node::{NodeLog, forget_saved_filter};
 
-/// Logs from now on, at this level and above. `SHOAL_LOG` sets tracing's filter instead, which is
-/// then not changed any more. With `raw`, a terminal gets no colors.
-pub(crate) fn to_stderr(level: &str, raw: bool) -> SetLevel {
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter(level))
-        .with_ansi(!raw && stderr().is_terminal())
-        .with_writer(stderr)
-        .with_filter_reloading();
-    let handle = log.reload_handle();
-    log.init();
-    Box::new(move |level| {
-        if let Err(error) = handle.reload(filter(level)) {
-            tracing::warn!(%error, "cannot change the level of the log");
-        }
-    })
+use crate::arguments::DaemonArguments;
+use filter::Filter;
+use shoal_processes::log::{self, Output};
+use std::{
+    io::{IsTerminal as _, stderr},
+    path::Path,
+};
+
+pub(crate) fn start_in_daemon(arguments: &DaemonArguments) {
+    let has_colors = !arguments.raw_logs && stderr().is_terminal();
+    let output = if has_colors { Output::Terminal } else { Output::Plain };
+    let configured = configured(arguments.level());
+    log::init(configured.directives.clone(), output);
+    NodeLog::install(arguments.exec_root.clone(), configured);
 }
 
-fn filter(level: &str) -> EnvFilter {
-    EnvFilter::try_from_env("SHOAL_LOG").unwrap_or_else(|_| EnvFilter::new(directives(level)))
+/// For `shoal net` and the proxies, which inherit their parent's filter.
+pub(crate) fn start_in_child() {
+    log::init(configured("info").directives, Output::OwnFile);
 }
 
-/// The level is that of Shoal's own messages. Libraries log no details: one of them alone has
-/// thousands of lines about each BPF object. OpenRaft reports each of its steps as information, and
-/// each failed call as several errors. The store itself says when a manager does not answer, and
-/// why it has failed. hickory has a line for each malformed query, by which any container could fill
-/// the log.
-fn directives(level: &str) -> String {
-    let libraries = if matches!(level, "trace" | "debug") { "info" } else { level };
-    format!("{libraries},openraft=off,hickory=off,shoal={level}")
+/// The supervisor starts to log long after it has inherited a filter, which may have changed since.
+pub(crate) fn start_in_supervisor(exec_root: &Path) {
+    start_in_child();
+    if let Some(directives) = node::saved_filter(exec_root) {
+        log::set_filter(&directives);
+    }
+}
+
+/// `SHOAL_LOG` overrides the level. It is used as it is, and so is the only way to debug a library.
+fn configured(level: &str) -> Filter {
+    match log::inherited_filter() {
+        Some(directives) => Filter { text: directives.clone(), directives },
+        None => Filter::of_level(level),
+    }
 }
 
 #[cfg(test)]

@@ -111,14 +111,14 @@ fn main() -> ExitCode {
             return supervisor::run(Cli::command).map_or_else(|e| fail(&e), |()| ExitCode::SUCCESS);
         }
         Some("http") if args.next().is_some_and(|word| word == "serve") => {
-            drop(logging::to_stderr("info", false));
+            logging::start_in_child();
             return shoal_http::serve(&args.last().unwrap_or_default().to_string_lossy());
         }
         _ => {}
     }
     let cli: Cli = shoal_cli::parse();
     if let Command::Net(command) = cli.command {
-        drop(logging::to_stderr("info", false));
+        logging::start_in_child();
         limits::forbid_core_dumps();
         return shoal_net::run(command.into())
             .map_or_else(|e| fail(&e.into()), |()| ExitCode::SUCCESS);
@@ -139,12 +139,12 @@ fn main() -> ExitCode {
                     eprintln!("configuration OK");
                     return Ok(ExitCode::SUCCESS);
                 }
-                let log = logging::to_stderr(arguments.level(), arguments.raw_logs);
+                logging::start_in_daemon(&arguments);
                 if arguments.teardown {
                     return teardown::run(arguments).await.map(|()| ExitCode::SUCCESS);
                 }
                 limits::forbid_core_dumps();
-                daemon::run(arguments, Reload::new(configuration, log)).await
+                daemon::run(arguments, Reload::new(configuration)).await
             }
             Command::Net(_) => unreachable!("it has run above"),
             Command::Doctor(given) => {

@@ -3,7 +3,7 @@
 //! other settings that have changed. A faulty configuration changes nothing.
 use crate::{
     configuration::{Configuration, Values},
-    logging::SetLevel,
+    logging::NodeLog,
     membership::Membership,
 };
 use anyhow::Result;
@@ -30,15 +30,14 @@ const APPLIED: &[&str] = &[
 /// What is needed to change settings.
 pub(crate) struct Reload {
     configuration: Configuration,
-    log: SetLevel,
     /// The settings at the daemon's start.
     started: Values,
 }
 
 impl Reload {
-    pub(crate) fn new(configuration: Configuration, log: SetLevel) -> Reload {
+    pub(crate) fn new(configuration: Configuration) -> Reload {
         let started = configuration.read_with_values().map(|(_, values)| values);
-        Reload { configuration, log, started: started.unwrap_or_default() }
+        Reload { configuration, started: started.unwrap_or_default() }
     }
 
     /// Waits for signals until the task is aborted.
@@ -65,7 +64,7 @@ impl Reload {
         let (arguments, values) = self.configuration.read_with_values()?;
         let settings = arguments.settings()?;
         let labels = settings.labels.clone();
-        (self.log)(arguments.level());
+        NodeLog::get().configure(arguments.level());
         membership.set_engine_labels(labels);
         ctx.authorization.set_plugins(arguments.authorization_plugins);
         let registries = arguments.registries.config();

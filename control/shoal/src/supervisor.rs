@@ -52,7 +52,7 @@ pub(crate) fn run(command: fn() -> clap::Command) -> Result<()> {
     };
     // Before the log exists, since its warning is for managers.
     limits::allow_files();
-    drop(logging::to_stderr("info", false));
+    logging::start_in_supervisor(&arguments.exec_root);
     limits::forbid_core_dumps();
     // It fails only if there is a provider already.
     let _ = rustls::crypto::ring::default_provider().install_default();

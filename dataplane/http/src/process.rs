@@ -26,7 +26,7 @@ use callers::Callers;
 use health::Checks;
 use keeper::Keeper;
 use listeners::Listeners;
-use shoal_processes::{Channel, descriptors};
+use shoal_processes::{Channel, descriptors, log::remote};
 use snapshot::{Builder, Snapshot};
 use std::{
     cell::{Cell, RefCell},
@@ -284,6 +284,7 @@ impl Process {
                     // The daemon has ended, and the next one is to get the report.
                     _ = channel.stream().read_u8() => return Ok(()),
                 },
+                Ok(Request::LogFilter(new)) => Reply::LogFilter(remote::respond(new.as_deref())),
                 Ok(Request::Metrics) => Reply::Metrics(self.metrics().await),
                 Ok(Request::Listeners) => {
                     let ports;

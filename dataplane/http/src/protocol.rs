@@ -51,6 +51,8 @@ pub(crate) enum Request {
     Listeners,
     /// Accept no more, and end with the last connection.
     Finish,
+    /// See [`shoal_processes::log::remote`].
+    LogFilter(Option<String>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -66,6 +68,7 @@ pub(crate) enum Reply {
     Traffic(Traffic),
     Listeners(Vec<u16>),
     Finishing,
+    LogFilter(String),
     Refused(String),
 }
 

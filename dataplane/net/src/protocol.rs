@@ -191,6 +191,8 @@ pub(crate) enum Request {
     /// Asks this process to hand over to the caller. `handover` uses the connection after the
     /// reply.
     HandOver,
+    /// See [`shoal_processes::log::remote`].
+    LogFilter(Option<String>),
     Stop,
 }
 
@@ -203,6 +205,7 @@ pub(crate) enum Reply {
     UnresponsivePeers(BTreeSet<String>),
     #[serde(rename = "Estate")]
     HandOver(Box<HandoverReply>),
+    LogFilter(String),
     Refused(String),
 }
 

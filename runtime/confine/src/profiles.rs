@@ -55,6 +55,8 @@ pub const NET: Profile = Profile {
             ENTER_NETWORK,
             Any("open openat fstat stat lstat newfstatat statx fstatfs access faccessat"),
             Any("rename renameat renameat2 unlink unlinkat"),
+            // To limit the size of its log.
+            Any("ftruncate"),
             Any("timerfd_create timerfd_settime recvmmsg sendmmsg uname"),
             If("socket", &[Is(0, AF_NETLINK), Is(2, libc::NETLINK_ROUTE)]),
             // For a handover. Unlike a pair for datagrams, it can reach no other socket.

@@ -4,6 +4,7 @@
 
 mod channel;
 pub mod descriptors;
+pub mod log;
 mod process;
 mod start;
 

@@ -10,11 +10,20 @@ use std::{
     thread,
 };
 
-/// Starts `command` with its standard error appended to `log`. The caller must reap the child.
+/// Starts `command` with its standard error appended to `log`, and with this process's log filter.
+/// The caller must reap the child.
 pub fn spawn_detached(command: &mut Command, log: &Path) -> io::Result<Child> {
-    let log = File::options().create(true).append(true).open(log)?;
+    let log = open_log(log)?;
+    if let Some(filter) = crate::log::filter() {
+        command.env(crate::log::VARIABLE, filter);
+    }
     // In its own process group, it does not get a Ctrl-C from the daemon's terminal.
     command.stdout(Stdio::null()).stderr(log).process_group(0).spawn()
+}
+
+/// The process also reads the file, to keep the newest lines when it is full.
+pub(crate) fn open_log(path: &Path) -> io::Result<File> {
+    File::options().create(true).read(true).append(true).open(path)
 }
 
 /// A new process that does not serve its control socket yet. Dropping this leaves it running.

@@ -46,6 +46,7 @@ mod ingress;
 mod killed;
 mod labels;
 mod lock;
+mod log_level;
 mod logs;
 mod managers;
 mod mesh;

@@ -1,7 +1,9 @@
 //! The API server's view of what is wrong. The daemon implements it on top of its manager and
 //! agent.
 use shoal_common::boxed;
-use shoal_model::{ClusterStatus, ControlError, HostCheckRequest, ServiceExplanation};
+use shoal_model::{
+    ClusterStatus, ControlError, HostCheckRequest, LogLevelRequest, LogLevels, ServiceExplanation,
+};
 use shoal_routes::RequestOverview;
 
 /// The health of the cluster and of this node, as the API uses it. Errors have the text that users
@@ -26,6 +28,9 @@ pub trait Diagnosis: Send + Sync + 'static {
 
     /// Looks for what would keep this host from working as a node.
     async fn check_host(&self, request: HostCheckRequest) -> Result<ClusterStatus, ControlError>;
+
+    /// Shows or changes the log filter of this node's processes.
+    async fn log_level(&self, request: LogLevelRequest) -> Result<LogLevels, ControlError>;
 
     /// The operator's rules in Docker's chain `DOCKER-USER` on this host.
     async fn docker_user_rules(&self) -> Result<Vec<String>, ControlError>;

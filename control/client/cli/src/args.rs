@@ -151,6 +151,14 @@ pub enum Command {
     Token(TokenCommand),
     /// Show the audit log: changes and denied requests on all nodes
     Audit(Audit),
+    /// Show or change the log level of this node's processes
+    LogLevel {
+        /// A level, or levels by module, such as `info,shoal_agent=debug`. Lasts until the daemon restarts
+        filter: Option<String>,
+        /// Return to the level in the daemon's configuration
+        #[arg(long, conflicts_with = "filter")]
+        reset: bool,
+    },
     /// Block IP addresses from all published ports, on all nodes
     Ban(Ban),
     /// Remove IP bans

@@ -2,7 +2,7 @@
 //! process of another version is replaced without interrupting traffic.
 use futures_util::{FutureExt as _, future::BoxFuture};
 use shoal_net::{NetClient, NetClientError, NetStatus, NetTable};
-use shoal_processes::{Exit, Process, Starting};
+use shoal_processes::{Exit, Process, Starting, log::remote};
 use std::{
     ffi::OsString,
     io,
@@ -195,6 +195,7 @@ impl NetSupervisor {
                 },
                 None => self.start(false).await?,
             });
+            remote::share_filter(&self.command.socket).await;
         }
         Ok(client.as_mut().expect("it was put there just now"))
     }

@@ -1,12 +1,13 @@
 //! The API's access to what is wrong with the cluster and this node. The leader answers for the
 //! cluster. If none does, the status is what this node knows.
 use super::{JoinTask, Membership};
-use crate::{addresses::remotes, host_check};
+use crate::{addresses::remotes, host_check, logging::NodeLog};
 use shoal_api::Diagnosis;
 use shoal_common::boxed;
 use shoal_decisions::{OwnCopies, OwnMembership, OwnNode, check_host, node_status, without_leader};
 use shoal_model::{
-    ClusterStatus, ControlError, HostCheckRequest, NodeHealth, ServiceExplanation, Timestamp,
+    ClusterStatus, ControlError, HostCheckRequest, LogLevelRequest, LogLevels, NodeHealth,
+    ServiceExplanation, Timestamp,
 };
 use shoal_routes::RequestOverview;
 use std::time::SystemTime;
@@ -47,6 +48,10 @@ impl Diagnosis for Membership {
         history: bool,
     ) -> Result<RequestOverview, ControlError> {
         self.control()?.requests(service, history).await
+    }
+
+    async fn log_level(&self, request: LogLevelRequest) -> Result<LogLevels, ControlError> {
+        NodeLog::get().handle(request).await
     }
 
     async fn docker_user_rules(&self) -> Result<Vec<String>, ControlError> {

@@ -1,7 +1,7 @@
 //! The daemon's connection to one process, and what that process has been sent.
 use super::{Launch, State, Status};
 use crate::protocol::{Change, MAX_MESSAGE, Reply, Request, first_socket};
-use shoal_processes::{Channel, Exit, Process, Starting, descriptors};
+use shoal_processes::{Channel, Exit, Process, Starting, descriptors, log};
 use std::{
     io,
     os::{
@@ -31,6 +31,7 @@ pub(super) struct Link {
     /// Whether a question was cancelled, so that the stream is in the middle of a message.
     is_broken: bool,
     sent: State,
+    sent_log_filter: Option<String>,
     /// The version that it has not understood, and why.
     refusal: Option<(u64, String)>,
 }
@@ -43,6 +44,7 @@ impl Link {
             channel: Channel::new(stream, MAX_MESSAGE),
             is_broken: false,
             sent: State::default(),
+            sent_log_filter: None,
             refusal: None,
         })
     }
@@ -85,6 +87,7 @@ impl Link {
 
     /// Sends what differs from the state that it has.
     pub(super) async fn apply(&mut self, state: &State) -> io::Result<Status> {
+        self.share_log_filter().await?;
         let is_refused =
             self.refusal.as_ref().is_some_and(|(version, _)| *version == state.version);
         if state.version != self.sent.version && !is_refused {
@@ -125,6 +128,17 @@ impl Link {
         self.sent.backends.clone_from(&state.backends);
         let error = error.or(self.understands().err().map(|error| error.to_string()));
         Ok(Status { pid: Some(self.process.pid()), ports, error, notices })
+    }
+
+    /// Reaches the processes that `shoal log-level` cannot: adopted ones, and starting or replaced
+    /// ones, which are not at the control socket. An older version rejects the request and keeps working.
+    async fn share_log_filter(&mut self) -> io::Result<()> {
+        let filter = log::filter();
+        if filter != self.sent_log_filter {
+            self.ask(&Request::LogFilter(filter.clone())).await?;
+            self.sent_log_filter = filter;
+        }
+        Ok(())
     }
 
     pub(super) fn understands(&self) -> io::Result<()> {

@@ -5,7 +5,7 @@ use crate::{
     protocol::{MAX_FRAME, NetStatus, PeerReport, Reply, Request},
 };
 use shoal_overlay::{Cipher, EARLIER_LAG, encode_public_key};
-use shoal_processes::Channel;
+use shoal_processes::{Channel, log::remote};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
@@ -68,6 +68,9 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
                     (Reply::Refused("another process is already taking over".into()), false)
                 }
             },
+            Ok(Request::LogFilter(new)) => {
+                (Reply::LogFilter(remote::respond(new.as_deref())), false)
+            }
             Ok(Request::Stop) => (Reply::Done, true),
             Err(e) => (Reply::Refused(format!("not a request: {e}")), false),
         };

@@ -7,7 +7,10 @@ use shoal_decisions::{
     HealthReports, HostFacts, OwnMembership, OwnNode, check_host, cluster_status, explain_service,
     node_status,
 };
-use shoal_model::{ClusterStatus, ControlError, ErrorKind, HostCheckRequest, ServiceExplanation};
+use shoal_model::{
+    ClusterStatus, ControlError, ErrorKind, HostCheckRequest, LogLevelRequest, LogLevels,
+    ServiceExplanation,
+};
 use shoal_routes::{RequestHistory, RequestOverview, ServiceTraffic, Tally, Traffic};
 use std::time::Duration;
 
@@ -54,6 +57,11 @@ impl Diagnosis for MemorySwarm {
         let services = [("webid".to_owned(), web)].into();
         all.handle_report(&Traffic { services, ..Traffic::default() }, Duration::ZERO);
         Ok(all.overview(service.as_deref(), history, Duration::from_secs(1)))
+    }
+
+    /// A swarm in memory has no processes.
+    async fn log_level(&self, _request: LogLevelRequest) -> Result<LogLevels, ControlError> {
+        Ok(LogLevels::default())
     }
 
     async fn docker_user_rules(&self) -> Result<Vec<String>, ControlError> {

@@ -21,6 +21,7 @@ mod http;
 mod image_copies;
 mod images;
 mod labels;
+mod log_level;
 mod methods;
 mod networks;
 mod nodes;
@@ -95,6 +96,7 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(http::routes())
         .merge(overlay::routes())
         .merge(diagnosis::routes())
+        .merge(log_level::routes())
         .merge(hosts::routes())
         .merge(schedules::routes())
         .merge(ui::routes())

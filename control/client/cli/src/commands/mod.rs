@@ -34,6 +34,7 @@ mod http;
 mod image;
 mod inspect;
 mod life;
+mod log_level;
 mod messages;
 mod migrate;
 mod network;
@@ -155,6 +156,7 @@ pub(crate) async fn run(
         Command::Alert(command) => alert::run(client, command).await?,
         Command::Address(command) => address::run(client, command).await?,
         Command::Token(command) => token::run(client, command).await?,
+        Command::LogLevel { filter, reset } => log_level::run(client, filter, reset).await?,
         Command::Audit(args) => audit::run(client, args).await?,
         Command::Ban(args) => ban::ban(client, args).await?,
         Command::Unban(args) => ban::unban(client, args).await?,

@@ -14,7 +14,7 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/copies/{}/recovery \
          /shoal/current-volumes /shoal/docker-user-rules /shoal/format /shoal/guest-nodes /shoal/guests \
          /shoal/host /shoal/http /shoal/nodes/{}/docker-user-rules /shoal/nodes/{}/volumes \
-         /shoal/policy/observation/{} \
+         /shoal/policy/observation/{} /shoal/log-level \
          /shoal/overlay /shoal/tokens /shoal/trace /shoal/usage /shoal/volumes /shoal/volumes/{}/archive",
     ),
     (
@@ -30,7 +30,7 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/backups/jobs /shoal/bans /shoal/bans/lift /shoal/current-volumes/{}/start-empty \
          /shoal/current-volumes/{}/use /shoal/format /shoal/guests /shoal/host-check /shoal/http \
          /shoal/http/certificates /shoal/image-fetches/{*} /shoal/volumes/{}/set /shoal/volumes/{}/set/install \
-         /shoal/copies/{}/unprotect /shoal/volumes/reinstate \
+         /shoal/copies/{}/unprotect /shoal/volumes/reinstate /shoal/log-level \
          /shoal/binds/keep /shoal/node-binds/keep /shoal/node-binds/report /shoal/node-binds/seed-preview \
          /shoal/standbys/{}/takeover /shoal/tokens /shoal/volume-moves/{}",
     ),
@@ -43,7 +43,7 @@ const ADMIN: [(&str, &str); 5] = [
         "DELETE",
         "/containers/{} /containers/{}/{} /nodes/{} /volumes/{*} /shoal/addresses/{} \
          /shoal/alerts/receivers/{} /shoal/guests/{} /shoal/http /shoal/tokens/{} \
-         /shoal/volume-copies/{}/{} /shoal/volume-moves/{}",
+         /shoal/volume-copies/{}/{} /shoal/log-level /shoal/volume-moves/{}",
     ),
     ("*", "/containers/{}/checkpoints /images/{*} /plugins/{*}"),
 ];
