@@ -312,6 +312,7 @@ impl NetCommand {
 mod tests {
     use super::*;
     use rustix::process::{Pid, Signal, kill_process};
+    use shoal_test_support::{timing, until};
     use std::{
         env, fs,
         io::{Read, Write},
@@ -357,9 +358,8 @@ mod tests {
             let status = fs::read_to_string(thread.path().join("status"));
             status.is_ok_and(|status| status.contains("State:\tT"))
         };
-        while !fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten().all(is_stopped) {
-            sleep(Duration::from_millis(1)).await;
-        }
+        let threads = || fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+        until("all threads are stopped", || threads().all(is_stopped)).await;
     }
 
     #[tokio::test]
@@ -374,12 +374,7 @@ mod tests {
         let log = socket.with_extension("log");
         let command = NetCommand { program: program.into(), socket: socket.clone(), log };
         let supervisor = NetSupervisor::new(command.clone());
-        let started = Instant::now();
         let first = supervisor.status().await.unwrap().pid;
-        // A busy machine takes longer for the replacement, too. Without the pings it would take
-        // 15 s: the request's timeout and that of the first answer.
-        let limit = Duration::from_secs(9) + 10 * started.elapsed();
-        let limit = limit.min(Duration::from_secs(14));
         let watched = async {
             // The supervisor has begun to ping it by then.
             sleep(PING_INTERVAL / 2).await;
@@ -393,7 +388,8 @@ mod tests {
             found = watched => found,
         };
         assert_ne!(second, first);
-        assert!(after < limit, "{after:?}, not {limit:?}");
+        // Without the pings it would take 15 s: the request's timeout and the first response's.
+        timing::at_most(after, Duration::from_secs(10), "replacing the process");
 
         freeze(second).await;
         let third = NetSupervisor::new(command.clone()).status().await.unwrap().pid;
