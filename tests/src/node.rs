@@ -170,7 +170,10 @@ impl Node {
     }
 
     fn start(&self, mut command: Command) -> anyhow::Result<()> {
-        command.arg("--debug");
+        // Debug logs explain a failed test, but would distort a benchmark.
+        if crate::program::is_test() {
+            command.arg("--debug");
+        }
         self.spawn(command)
     }
 
