@@ -97,6 +97,10 @@ pub const OWN_COMMANDS: &[OwnCommand] = &[
         name: "lb",
         examples: &["shoal lb inspect shop_web", "shoal lb trace shop_web shop_db:5432"],
     },
+    OwnCommand {
+        name: "log-level",
+        examples: &["shoal log-level info,shoal_agent=debug", "shoal log-level --reset"],
+    },
     OwnCommand { name: "migrate", examples: &["shoal migrate --dry-run", "shoal migrate shop"] },
     OwnCommand { name: "network guests", examples: &["shoal network guests"] },
     OwnCommand {

@@ -73,6 +73,7 @@ pub const GROUPS: &[Group] = &[
             "events",
             "info",
             "inspect",
+            "log-level",
             "system",
             "version",
         ],
