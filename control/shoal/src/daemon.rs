@@ -4,7 +4,8 @@ use crate::{
     arguments::{DNS_PORT, DaemonArguments},
     description,
     docker_host::{self, DockerHost},
-    forwarding::{ForwardedApi, OnceStarted},
+    features::NodeParts,
+    forwarding::ForwardedApi,
     generic,
     image_gc::ImageGc,
     image_source::OtherNodes,
@@ -25,7 +26,6 @@ use shoal_api::{
 use shoal_build::{Builder, BuilderConfig};
 use shoal_common::{boxed, spawn};
 use shoal_containers::{Runtime, RuntimeConfig};
-use shoal_floating_addresses::Holder;
 use shoal_image_sharing::Exchange;
 use shoal_images::{ImageStore, Recovery};
 use shoal_lb::FlowSettings;
@@ -35,7 +35,7 @@ use shoal_network::{Guests, NodePlane, NodePlaneConfig};
 use shoal_node_server::{PeerServer, api_server, drains_server, paths_server};
 use shoal_registry::Puller;
 use shoal_standalone::{Standalone, StandaloneConfig};
-use shoal_volume_copies::{Standbys, Transfers};
+use shoal_volume_copies::Transfers;
 use shoal_volumes::PluginDirectories;
 use std::{
     env,
@@ -73,11 +73,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let pulse = presence::early_pulse(&arguments.data_root, &arguments.exec_root);
     crate::supervisor::keeper::start(&arguments)?;
     let (forwarded, chores) = (Arc::new(ForwardedApi::default()), &mut JoinSet::new());
-    // This comes early, since the supervisor no longer renews the addresses.
-    let holder =
-        Holder::new(Links::new()?, &arguments.exec_root, arguments.address_command.clone());
-    let asked = Arc::clone(&forwarded);
-    chores.spawn(boxed(Arc::clone(&holder).run(Box::new(move || asked.contact()))));
+    let mut features = NodeParts::start_early(&arguments, &forwarded, chores)?;
     let settings = arguments.settings()?;
     let mut plane = plane_config(&arguments, firewall)?;
     let docker_host =
@@ -150,8 +146,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     };
     let builder = Builder::open(builds, Arc::clone(&images)).await;
     shoal_volume_copies::thaw_all(&runtime).await;
-    let standbys = Standbys::open(runtime.clone(), Arc::clone(&forwarded) as _)?;
-    chores.spawn(boxed(Arc::clone(&standbys).run()));
+    features.start_with_runtime(&runtime, chores)?;
     chores.spawn(boxed(crate::kept_logs::trim(runtime.clone())));
     daemon.warnings.extend(description::warnings(&runtime));
     let daemon = Arc::new(daemon);
@@ -164,7 +159,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     fs::set_permissions(&state_dir, fs::Permissions::from_mode(0o700))?;
     plane.served.extend(listeners.iter().filter_map(Listener::tcp_addr));
     let plane = Arc::new(NodePlane::new(plane));
-    holder.set_plane(Arc::clone(&plane));
+    features.set_plane(&plane);
     // It defines the node's own networks, which the data plane needs first.
     let containers = Standalone::open(StandaloneConfig {
         runtime: runtime.clone(),
@@ -184,8 +179,6 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     let services = Routes::default()
         .add_service(exchange.service())
         .add_service(transfers.service())
-        .add_service(standbys.service())
-        .add_service(holder.service(Arc::new(OnceStarted(Arc::clone(&forwarded)))))
         .add_service(api_server(Arc::clone(&forwarded) as _))
         .add_service(drains_server(Arc::clone(&forwarded) as _))
         .add_service(paths_server(Arc::clone(&forwarded) as _));
@@ -200,7 +193,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         images: Arc::clone(&images),
         puller: Arc::clone(&puller),
         exchange: Arc::clone(&exchange),
-        server: PeerServer::new(services, addr),
+        server: PeerServer::new(features.add_services(services), addr),
         links: Links::new()?,
         traffic: TrafficReaders::new(span_queue(arguments.otlp_endpoint, &daemon.hostname)),
     })
@@ -247,6 +240,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
         audit: Audit::new(arguments.data_root.join("audit")),
         events,
         ui: arguments.ui,
+        feature_routes: crate::features::routes,
     };
     let directory = arguments.data_root.join("images");
     chores
@@ -268,7 +262,7 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     restarts.abort();
     // It holds the data plane's lock while the kernel verifies programs.
     preparation.abort();
-    holder.prepare_restart().await;
+    features.prepare_restart().await;
     membership.shutdown().await;
     plane.shutdown().await;
     drop((socket_files, docker_host));

@@ -7,7 +7,7 @@ use crate::membership::Membership;
 use axum::Router;
 use shoal_api::{Swarm, Tunnel, serve_connection};
 use shoal_common::{boxed, spawn};
-use shoal_floating_addresses::Contact;
+use shoal_feature_registration::Contact;
 use shoal_identity::NodeCertificate;
 use shoal_model::{AssignedTask, Overlay};
 use shoal_network::Ends;

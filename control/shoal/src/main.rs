@@ -24,6 +24,7 @@ mod description;
 mod docker_host;
 mod docker_user;
 mod doctor;
+mod features;
 mod forwarding;
 mod generic;
 mod host_check;

@@ -303,6 +303,7 @@ impl Membership {
             unlock_key: None,
             routes,
             api_host: self.host.api_host.clone(),
+            features: crate::features::of_managers(),
         }
     }
 }

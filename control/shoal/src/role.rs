@@ -64,6 +64,7 @@ impl RoleContext {
             unlock_key: member.unlock_key(),
             routes: self.server.routes(),
             api_host: self.api_host.clone(),
+            features: crate::features::of_managers(),
         }
     }
 }

@@ -97,7 +97,7 @@ fn keep_leases(DaemonArguments { data_root, exec_root, .. }: &DaemonArguments) {
     if let Ok(Some(certificate)) = CertificateDir::new(data_root).load() {
         let duties = data_root.join("volumes").join(shoal_volumes::STANDBY_DIRECTORY);
         let leases = shoal_containers::Leases::beside(&exec_root.join("containers"));
-        shoal_common::spawn(shoal_volume_copies::renew_saved_leases(duties, leases, certificate));
+        shoal_common::spawn(shoal_standbys::renew_saved_leases(duties, leases, certificate));
     }
 }
 

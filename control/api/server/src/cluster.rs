@@ -55,7 +55,7 @@ type NodeAnswer = Result<(StatusCode, Value), ApiError>;
 
 /// The endpoint.
 #[derive(Clone)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     ctx: ApiContext,
     nodes: Arc<dyn NodeApis>,
     /// The API of this node.

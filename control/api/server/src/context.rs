@@ -10,6 +10,7 @@ use crate::{
     image_source::ImageSource,
     tunnel::Tunnel,
 };
+use axum::routing::MethodRouter;
 use shoal_containers::Runtime;
 use shoal_images::ImageStore;
 use shoal_model::{ControlError, State};
@@ -54,6 +55,8 @@ pub struct ApiContext {
     pub events: Events,
     /// Whether the web page is served (`--ui`).
     pub ui: bool,
+    /// Lists the routes that features add to the API.
+    pub feature_routes: fn() -> Vec<FeatureRoute>,
 }
 
 impl ApiContext {
@@ -64,7 +67,36 @@ impl ApiContext {
         self.events.publish(event);
     }
 
-    pub(crate) fn read<R>(&self, reader: impl FnOnce(&State) -> R) -> Result<R, ControlError> {
+    /// Reads the cluster's state. Fails on a node that is not a manager.
+    pub fn read<R>(&self, reader: impl FnOnce(&State) -> R) -> Result<R, ControlError> {
         read(&*self.swarm, reader)
     }
+}
+
+/// A route that a feature adds to the API.
+pub struct FeatureRoute {
+    /// Method and path, such as `POST /shoal/addresses/{address}`.
+    pub pattern: &'static str,
+    /// Who may call the route.
+    pub access: Access,
+    pub(crate) path: &'static str,
+    pub(crate) handler: MethodRouter<ApiContext>,
+}
+
+/// Who may call a feature's route.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Access {
+    /// Only admins.
+    Admins,
+    /// Also viewers, deployers and the read-only socket. This opens only a path without parameters.
+    Readers(Listing),
+}
+
+/// The shape of a response, which tells the gate how to hide the objects of other stacks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Listing {
+    /// An array of entries about volumes.
+    Volumes,
+    /// The overview of the backups.
+    Backups,
 }

@@ -16,28 +16,31 @@ use shoal_volumes::VolumeError;
 /// An error response. Docker's client prints the message after `Error response from daemon: `.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct ApiError {
+pub struct ApiError {
     pub(crate) status: StatusCode,
     pub(crate) message: String,
 }
 
 /// The result of a handler.
-pub(crate) type Answer = Result<Response, ApiError>;
+pub type Answer = Result<Response, ApiError>;
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> ApiError {
         ApiError { status, message: message.into() }
     }
 
-    pub(crate) fn bad(message: impl Into<String>) -> ApiError {
+    /// An error with status 400.
+    pub fn bad(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::BAD_REQUEST, message)
     }
 
-    pub(crate) fn not_found(message: impl Into<String>) -> ApiError {
+    /// An error with status 404.
+    pub fn not_found(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::NOT_FOUND, message)
     }
 
-    pub(crate) fn conflict(message: impl Into<String>) -> ApiError {
+    /// An error with status 409.
+    pub fn conflict(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::CONFLICT, message)
     }
 

@@ -6,7 +6,7 @@ mod objects;
 mod record;
 mod redact;
 mod streams;
-mod table;
+pub(crate) mod table;
 mod throttle;
 mod visible;
 
@@ -56,6 +56,7 @@ const DRAIN_TIME: Duration = Duration::from_secs(2);
 pub(crate) struct Gate {
     ctx: ApiContext,
     is_read_only: bool,
+    feature_routes: Vec<table::Route>,
     execs: Execs,
     streams: Arc<Streams>,
     refusals: Throttle,
@@ -97,6 +98,7 @@ impl Gate {
     pub(crate) fn new(ctx: ApiContext, is_read_only: bool) -> Arc<Gate> {
         Arc::new(Gate {
             streams: Streams::new(ctx.clone()),
+            feature_routes: table::of_features(&(ctx.feature_routes)()),
             ctx,
             is_read_only,
             execs: Execs::default(),
@@ -239,7 +241,7 @@ impl Gate {
         if permit.is_none() && !self.is_read_only {
             return pass(routes, request).await;
         }
-        let found = table::find(request.method(), bare_path(&request));
+        let found = table::find(&self.feature_routes, request.method(), bare_path(&request));
         let checked = self.check(permit.as_deref(), found, &mut request).await;
         let route = match checked {
             Ok(route) => route,
@@ -253,12 +255,12 @@ impl Gate {
         self.show(permit, route, node, response).await.unwrap_or_else(IntoResponse::into_response)
     }
 
-    async fn check(
+    async fn check<'a>(
         &self,
         permit: Option<&Permit>,
-        found: Option<&'static table::Route>,
+        found: Option<&'a table::Route>,
         request: &mut Request,
-    ) -> Result<&'static table::Route, ApiError> {
+    ) -> Result<&'a table::Route, ApiError> {
         let asked = format!("{} {}", request.method(), bare_path(request));
         if self.is_read_only && !found.is_some_and(|route| route.audience.has_read_only_socket()) {
             let text = format!("this socket only lists and inspects: {asked} is not served here");

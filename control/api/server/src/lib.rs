@@ -24,6 +24,7 @@ mod daemon;
 mod diagnosis;
 mod error;
 mod events;
+pub mod feature;
 mod filters;
 mod gate;
 mod image_source;

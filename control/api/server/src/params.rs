@@ -29,7 +29,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The query parameters. A key may have several values.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Params(BTreeMap<String, Vec<String>>);
+pub struct Params(BTreeMap<String, Vec<String>>);
 
 impl<S: Sync> FromRequestParts<S> for Params {
     type Rejection = ApiError;
@@ -48,7 +48,7 @@ impl<S: Sync> FromRequestParts<S> for Params {
 impl Params {
     /// The value of a key, unless it is empty. The first of several counts, as in Docker, for
     /// which the policies of authorization plugins are written.
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+    pub fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key)?.first().map(String::as_str).filter(|v| !v.is_empty())
     }
 
@@ -59,12 +59,13 @@ impl Params {
 
     /// A boolean as Docker reads it: false if missing, empty, `0`, `no`, `false` or `none`, else
     /// true.
-    pub(crate) fn flag(&self, key: &str) -> bool {
+    pub fn flag(&self, key: &str) -> bool {
         let value = self.get(key).unwrap_or_default().trim().to_ascii_lowercase();
         !matches!(value.as_str(), "" | "0" | "no" | "false" | "none")
     }
 
-    pub(crate) fn number<T: std::str::FromStr>(&self, key: &str) -> Result<Option<T>, ApiError> {
+    /// The value of a key as a number. Any other value is an error.
+    pub fn number<T: std::str::FromStr>(&self, key: &str) -> Result<Option<T>, ApiError> {
         let Some(text) = self.get(key) else { return Ok(None) };
         let bad = |_| ApiError::bad(format!("invalid value {text:?} for {key}: not a number"));
         text.parse().map(Some).map_err(bad)
@@ -179,7 +180,8 @@ fn failing(reason: String) -> Body {
 }
 
 /// Reads a body, whose length was checked when it was received.
-pub(crate) async fn bytes(body: Body) -> Result<Bytes, ApiError> {
+#[shoal_common::boxed]
+pub async fn bytes(body: Body) -> Result<Bytes, ApiError> {
     axum::body::to_bytes(body, MAX_WITH_PORTS).await.map_err(|e| ApiError::bad(e.to_string()))
 }
 

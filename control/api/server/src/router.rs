@@ -39,7 +39,7 @@ pub fn read_only_router(ctx: ApiContext, nodes: Arc<dyn NodeApis>) -> Router {
 
 fn versioned(ctx: &ApiContext) -> Router {
     let linearizable = middleware::from_fn_with_state(ctx.clone(), linearizable);
-    let routes = routes::all().layer(linearizable).with_state(ctx.clone());
+    let routes = routes::all((ctx.feature_routes)()).layer(linearizable).with_state(ctx.clone());
     let ctx = ctx.clone();
     Router::new().fallback(move |request: Request| answer(ctx.clone(), routes.clone(), request))
 }

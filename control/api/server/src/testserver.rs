@@ -220,5 +220,6 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
         audit: crate::Audit::new(dir.join("audit")),
         events: Events::default(),
         ui: false,
+        feature_routes: Vec::new,
     }
 }

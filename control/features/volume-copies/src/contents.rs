@@ -8,7 +8,7 @@ use std::{fs, io, os::unix::fs::MetadataExt as _};
 const SENT: &str = "last-round";
 
 /// `None` if there is no such volume.
-pub(crate) fn content_id(volumes: &Volumes, name: &str) -> Option<ContentId> {
+pub fn content_id(volumes: &Volumes, name: &str) -> Option<ContentId> {
     let path = volumes.content(name).ok()?;
     let directory = fs::metadata(&path).ok()?;
     // Some file systems keep no creation time. A restore still changes the inode there.
@@ -24,7 +24,7 @@ pub(crate) fn content_id(volumes: &Volumes, name: &str) -> Option<ContentId> {
 }
 
 /// Has to be on the disk before the standby commits the round.
-pub(crate) fn note_round(volumes: &Volumes, name: &str, time: Timestamp) -> io::Result<()> {
+pub fn note_round(volumes: &Volumes, name: &str, time: Timestamp) -> io::Result<()> {
     let path = volumes.content(name).map_err(io::Error::other)?.with_file_name(SENT);
     replace_file(&path, time.0.to_string().as_bytes(), Durability::PowerCut)
 }

@@ -11,7 +11,6 @@ mod contents;
 mod own_copies;
 mod service;
 mod source;
-mod standby;
 mod target;
 mod writers;
 
@@ -19,6 +18,9 @@ pub use backup::{
     BackupError, Capture, Moment, capture, install, is_frozen_for_backup, kept_anonymous_name,
     restore, thaw_all, try_restore,
 };
+pub use contents::{content_id, note_round};
 pub use own_copies::own_copies;
 pub use service::{Member, Transfers};
-pub use standby::{StandbyService, Standbys, renew_saved_leases};
+pub use source::{Description, HEARTBEAT, MAX_INVENTORY, refused};
+pub use target::INVENTORY_PART;
+pub use writers::writers;

@@ -19,27 +19,30 @@ use tokio::{runtime::Handle, sync::mpsc, time::timeout};
 use tonic::{Status, Streaming};
 
 /// Longest silence of a source that works.
-pub(crate) const HEARTBEAT: Duration = Duration::from_secs(2);
+pub const HEARTBEAT: Duration = Duration::from_secs(2);
 /// Batches that wait for the network.
 const QUEUE: usize = 8;
 /// Largest inventory of an unfinished copy, bytes: some 50 for each file.
-pub(crate) const MAX_INVENTORY: usize = 2 << 30;
+pub const MAX_INVENTORY: usize = 2 << 30;
 /// How long the last pass waits for containers whose tasks count as ended.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What the target learns first.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Description {
+pub struct Description {
     /// Disk space of the volume, bytes.
-    pub(crate) size: u64,
-    pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) digests: Digests,
+    pub size: u64,
+    /// The volume's labels.
+    pub labels: BTreeMap<String, String>,
+    /// How both sides compute the digests of blocks.
+    pub digests: Digests,
     /// `None` from 0.4.0.
-    pub(crate) content: Option<ContentId>,
+    pub content: Option<ContentId>,
 }
 
 impl Description {
-    pub(crate) fn of(volumes: &Volumes, name: &str) -> Result<Description, Status> {
+    /// Describes a volume of this node. Blocks.
+    pub fn of(volumes: &Volumes, name: &str) -> Result<Description, Status> {
         let labels = volumes.inspect(name).map_err(refused)?.labels;
         let size = disk_usage(&volumes.content(name).map_err(refused)?);
         let size = size.map_err(|error| refused(format!("cannot read {name}: {error}")))?;
@@ -49,7 +52,7 @@ impl Description {
 }
 
 /// An error after which the leader does not try again.
-pub(crate) fn refused(reason: impl Display) -> Status {
+pub fn refused(reason: impl Display) -> Status {
     Status::failed_precondition(reason.to_string())
 }
 

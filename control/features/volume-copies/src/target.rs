@@ -30,7 +30,7 @@ const SILENCE: Duration = HEARTBEAT.saturating_mul(10);
 /// Shortest time between two reports of progress.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Bytes of the inventory in one message.
-pub(crate) const INVENTORY_PART: usize = 64 << 10;
+pub const INVENTORY_PART: usize = 64 << 10;
 /// The content that a move has replaced is deleted this much later, as the task needs the disk first.
 const DELETE_AFTER: Duration = Duration::from_secs(3);
 

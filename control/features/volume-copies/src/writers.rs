@@ -2,7 +2,7 @@
 use shoal_containers::{ContainerInfo, Runtime};
 
 /// The containers that have the volume mounted for writing.
-pub(crate) fn writers(runtime: &Runtime, volume: &str) -> Vec<ContainerInfo> {
+pub fn writers(runtime: &Runtime, volume: &str) -> Vec<ContainerInfo> {
     let ids = runtime.volumes().usage(volume).into_iter().flat_map(|usage| usage.containers);
     let all = ids.filter_map(|id| runtime.inspect(&id).ok());
     all.filter(|one| one.mounts.iter().any(|m| m.name == volume && m.read_write)).collect()

@@ -3,7 +3,7 @@ use shoal_model::Timestamp;
 use std::time::{Instant, SystemTime};
 
 /// Time of day, for objects and logs.
-pub(crate) fn now() -> Timestamp {
+pub fn now() -> Timestamp {
     SystemTime::now().into()
 }
 

@@ -9,7 +9,7 @@ const MAX_ATTEMPTS: usize = 20;
 
 /// Computes changes from the present state and proposes them. Repeats both if an object has changed
 /// meanwhile. `make` returns `None` if there is nothing to change.
-pub(crate) async fn change(
+pub async fn change(
     store: &Store,
     mut make: impl FnMut(&State) -> Option<Vec<Change>>,
 ) -> Result<(), StoreError> {
@@ -28,7 +28,7 @@ pub(crate) async fn change(
 }
 
 /// Applies a step of a core, or returns its refusal to the user. Repeats like [`change`].
-pub(crate) async fn step(
+pub async fn step(
     store: &Store,
     mut step: impl FnMut(&State) -> Result<Vec<Change>, String>,
 ) -> Result<(), ControlError> {
@@ -41,7 +41,7 @@ pub(crate) async fn step(
 }
 
 /// Writes or removes records, which must not depend on each other. Repeats like [`change`].
-pub(crate) async fn records(
+pub async fn records(
     store: &Store,
     mut make: impl FnMut(&State) -> Result<Vec<Change>, RecordError>,
 ) -> Result<(), ControlError> {
@@ -70,6 +70,7 @@ const BATCH: usize = 200;
 
 /// Proposes changes that do not depend on each other, in batches that fit into one proposal. Stops
 /// at the first batch that the state refuses.
+#[shoal_common::boxed]
 pub(crate) async fn in_batches(store: &Store, changes: Vec<Change>) -> Result<(), StoreError> {
     let mut rest: Vec<Vec<Change>> = changes.chunks(BATCH).rev().map(<[Change]>::to_vec).collect();
     while let Some(mut batch) = rest.pop() {
@@ -88,7 +89,7 @@ pub(crate) async fn in_batches(store: &Store, changes: Vec<Change>) -> Result<()
 
 /// Computes changes from the present state and proposes them, until there are none left. The
 /// changes must not depend on each other.
-pub(crate) async fn all(
+pub async fn all(
     store: &Store,
     mut make: impl FnMut(&State) -> Vec<Change>,
 ) -> Result<(), StoreError> {

@@ -16,24 +16,20 @@
 //! | `scaler` | makes replicas follow the load |
 //! | `moves` | directs the moves of volumes |
 //! | `marks` | tells nodes the generations of their volumes |
-//! | `standby`, `addresses` | direct standby copies and floating addresses, by `polls` |
-//! | `backups` | runs restic |
+//! | `polls` | calls nodes for the features' tasks ([`crate::feature`]) |
 //! | `rotation` | rotates the root CA |
 //! | `format` | migrates the state to the newest data format |
 //!
 //! The assignment publisher and the nodes' sessions are in [`crate::sessions`], and the tasks for the HTTP
 //! proxy in [`crate::http`].
 
-mod addresses;
-mod backups;
 pub(crate) mod format;
 mod moves;
-mod polls;
+pub(crate) mod polls;
 pub(crate) mod raft_members;
 pub(crate) mod reconciler;
 mod rotation;
 mod scaler;
-mod standby;
 pub(crate) mod statuses;
 mod tunnels;
 mod verdicts;
@@ -44,6 +40,7 @@ use crate::{
     ca::{authority::AuthorityCache, certificates::CertificateIssuer},
     clock, edit,
     error::chain,
+    feature::{self, ManagerPart, NewTerm},
     http::{self, Http},
     manager::Shared,
     requests::Requests,
@@ -56,10 +53,7 @@ use crate::{
     supervise::Supervisor,
     traffic,
 };
-use addresses::Addresses;
-use backups::Backups;
 use moves::Moves;
-use polls::Polls;
 use raft_members::RaftMembers;
 use rotation::RootRotator;
 use scaler::ScalerTask;
@@ -68,7 +62,6 @@ use shoal_model::{
     Change, Node, NodeState, Object, Role, State, manager_timeout, max_reconnect_interval,
     reconnect_spread,
 };
-use standby::Standby;
 use statuses::StatusWriter;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Mutex, time::timeout};
@@ -103,9 +96,7 @@ pub(crate) struct Term {
     pub(crate) http: Arc<Http>,
     pub(crate) requests: Arc<Requests>,
     pub(crate) moves: Arc<Moves>,
-    pub(crate) standby: Arc<Polls<Standby>>,
-    pub(crate) addresses: Arc<Polls<Addresses>>,
-    pub(crate) backups: Arc<Backups>,
+    pub(crate) features: Vec<Arc<dyn ManagerPart>>,
     pub(crate) scaler: Arc<ScalerTask>,
     pub(crate) traffic: Arc<traffic::Reports>,
     /// Cancelled when the term ends.
@@ -250,13 +241,9 @@ async fn start(
     let moves = Moves::new(store.clone(), shared.credentials.subscribe());
     supervisor.start("moves", moves.clone(), Moves::run);
     supervisor.start("marks", moves.clone(), Moves::keep_marks);
-    let standby = Polls::new(Standby, store.clone(), shared.credentials.subscribe());
-    supervisor.start("standby copies", standby.clone(), Polls::run);
-    let addresses =
-        Polls::new(Addresses(http.clone()), store.clone(), shared.credentials.subscribe());
-    supervisor.start("floating addresses", addresses.clone(), Polls::run);
-    let backups = Arc::<Backups>::default();
-    supervisor.start("backups", (backups.clone(), Manager(shared.clone())), Backups::run);
+    let new_term =
+        NewTerm { manager: Manager(shared.clone()), http: http.clone(), stop: stop.clone() };
+    let features = feature::start_with_term(&new_term, &supervisor);
     tasks.spawn(boxed(update_limiter.clone().adapt(stop.clone())));
 
     let session_context = SessionContext {
@@ -295,9 +282,7 @@ async fn start(
         http,
         requests,
         moves,
-        standby,
-        addresses,
-        backups,
+        features,
         scaler,
         traffic,
         stop,

@@ -15,7 +15,7 @@
 //! | `api` | the control API: checks, forwarding to the leader, proposals |
 //! | `ca` | the certificate authority, and which callers are members |
 //! | `requests` | who calls whom, from the nodes' reports |
-//! | `alerts` | sends findings to receivers outside the cluster |
+//! | `feature` | how the features in `control/features` plug in |
 //! | `restore` | a manager from a backup |
 //!
 //! The leader's tasks start and end with its term. One that panics is restarted. When the server or
@@ -24,13 +24,13 @@
 //! The control API checks requests and proposes changes. [`Control`] offers it on every manager;
 //! the methods of [`Manager`] work on the leader only. Errors have Docker's texts.
 
-mod alerts;
 mod api;
 mod ca;
-mod clock;
+pub mod clock;
 mod cluster;
-mod edit;
+pub mod edit;
 mod error;
+pub mod feature;
 mod http;
 mod leader;
 mod manager;

@@ -5,6 +5,7 @@ use crate::{
     ca::certificates::CertificatesService,
     clock, cluster,
     error::chain,
+    feature::{self, Installed, ManagerFeature},
     leader::{self, FirstTerm, Term},
     raft::{
         RaftService,
@@ -77,6 +78,8 @@ pub struct ManagerConfig {
     pub routes: Routes,
     /// A unix socket of this node's API, as for `--host`. Scheduled backups use it.
     pub api_host: String,
+    /// The features that the manager runs, in the order of their findings.
+    pub features: Vec<ManagerFeature>,
 }
 
 impl ManagerConfig {
@@ -99,8 +102,7 @@ pub(crate) struct Shared {
     /// Directory of the store.
     pub(crate) dir: PathBuf,
     pub(crate) api_host: String,
-    /// Why the last request to a receiver of alerts has failed, by its name.
-    pub(crate) alert_errors: Mutex<std::collections::BTreeMap<String, String>>,
+    pub(crate) features: Vec<Installed>,
     /// The present term while this manager is the leader.
     pub(crate) term: watch::Sender<Option<Arc<Term>>>,
     /// Held while it is checked whether a manager may be demoted, until the state has its new role.
@@ -482,7 +484,7 @@ impl Start {
             peers: self.peers,
             dir: self.config.store_dir(),
             api_host: self.config.api_host,
-            alert_errors: Mutex::default(),
+            features: self.config.features.into_iter().map(Installed::new).collect(),
             term: watch::Sender::new(None),
             demoting: tokio::sync::Mutex::default(),
             budget: Mutex::default(),
@@ -509,7 +511,7 @@ impl Start {
             }
         }));
         let supervisor = Supervisor { tasks: &shared.tasks, stop: &shared.stop };
-        supervisor.start("alerts", Manager(shared.clone()), crate::alerts::run);
+        feature::start_with_manager(&Manager(shared.clone()), &supervisor);
         Manager(shared)
     }
 }

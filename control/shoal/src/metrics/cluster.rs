@@ -24,7 +24,10 @@ pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Resu
         (tasks, nodes, objects)
     });
     certificates(&Families(registry), manager.certificate_ends())?;
-    protections(&Families(registry), manager.protections())?;
+    protections(
+        &Families(registry),
+        (shoal_standbys::statuses(manager), shoal_backups::overview(manager)),
+    )?;
     sizes(&Families(registry), tasks, nodes, &objects)
 }
 

@@ -52,11 +52,8 @@ impl Cluster {
     }
 
     /// The answers of some nodes to a `GET`. Those that are down are not asked.
-    pub(crate) async fn get_each(
-        &self,
-        nodes: &[Node],
-        path: &str,
-    ) -> Vec<Result<Value, ApiError>> {
+    #[shoal_common::boxed]
+    pub async fn get_each(&self, nodes: &[Node], path: &str) -> Vec<Result<Value, ApiError>> {
         let answers = nodes.iter().map(|node| async move {
             if node.status.state == NodeState::Down {
                 let text = format!("node {} is down", node.hostname());

@@ -1,6 +1,8 @@
 //! The routes that others than admins may call, and those that the audit log has. Pure.
 //!
 //! A route that is not here is for admins. A test has their list, and fails for a route that is in neither.
+//! Features state the roles of their own routes.
+use crate::context::{Access, FeatureRoute, Listing};
 use axum::http::Method;
 
 /// Who may call a route, besides admins.
@@ -165,8 +167,6 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET /shoal/copies", Readers, Nothing, Copies),
     route("GET /shoal/volume-copies", Readers, Nothing, Copies),
     route("GET /shoal/volume-moves", Readers, Nothing, Volumes),
-    route("GET /shoal/standbys", Readers, Nothing, Volumes),
-    route("GET /shoal/backups", Readers, Nothing, Backups),
     route("GET /shoal/http/routes", Readers, Nothing, Routes),
     route("GET /shoal/schedules", Readers, Nothing, Schedules),
 ];
@@ -213,12 +213,30 @@ pub(crate) fn parameter<'a>(pattern: &str, method: &Method, path: &'a str) -> Op
     parts.next().is_none().then(|| first.unwrap_or_default())
 }
 
-pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Route> {
-    ROUTES.iter().find(|route| parameter(route.pattern, method, path).is_some())
+/// The features' routes that are open to others than admins.
+pub(super) fn of_features(features: &[FeatureRoute]) -> Vec<Route> {
+    let open = features.iter().filter_map(|one| {
+        let shown = match one.access {
+            Access::Admins => return None,
+            Access::Readers(Listing::Volumes) => Volumes,
+            Access::Readers(Listing::Backups) => Backups,
+        };
+        Some(route(one.pattern, Readers, Nothing, shown))
+    });
+    open.collect()
+}
+
+pub(crate) fn find<'a>(features: &'a [Route], method: &Method, path: &str) -> Option<&'a Route> {
+    ROUTES.iter().chain(features).find(|route| parameter(route.pattern, method, path).is_some())
+}
+
+/// Whether an API with these features' routes rejects a request from everyone but admins.
+pub fn needs_admin(features: &[FeatureRoute], method: &Method, path: &str) -> bool {
+    find(&of_features(features), method, path).is_none()
 }
 
 pub(super) fn is_public(method: &Method, path: &str) -> bool {
-    find(method, path).is_some_and(|route| route.audience == Anyone)
+    find(&[], method, path).is_some_and(|route| route.audience == Anyone)
 }
 
 /// Whether the audit log has a request even if it is allowed.

@@ -1,7 +1,6 @@
 //! Routes, one file per kind of object.
 mod access;
 mod auth;
-mod backup_sets;
 mod balancer;
 mod bans;
 mod binds;
@@ -14,7 +13,6 @@ mod dependencies;
 mod diagnosis;
 mod events;
 mod exec;
-mod failover;
 mod guests;
 mod hosts;
 mod http;
@@ -24,7 +22,7 @@ mod labels;
 mod log_level;
 mod methods;
 mod networks;
-mod nodes;
+pub(crate) mod nodes;
 mod overlay;
 mod plugins;
 mod policies;
@@ -40,12 +38,12 @@ mod system;
 mod tasks;
 mod ui;
 mod unsupported;
-mod volume_archives;
+pub(crate) mod volume_archives;
 mod volume_recovery;
 mod volumes;
 
 use crate::{
-    context::ApiContext,
+    context::{ApiContext, FeatureRoute},
     error::{Answer, ApiError},
 };
 use axum::{
@@ -59,7 +57,9 @@ use shoal_common::spawn_blocking;
 use std::sync::Arc;
 
 /// All routes, without version prefix.
-pub(crate) fn all() -> Router<ApiContext> {
+pub(crate) fn all(features: Vec<FeatureRoute>) -> Router<ApiContext> {
+    let of_features: Router<ApiContext> =
+        features.into_iter().fold(Router::new(), |all, route| all.route(route.path, route.handler));
     Router::new()
         .merge(system::routes())
         .merge(swarm::routes())
@@ -85,10 +85,9 @@ pub(crate) fn all() -> Router<ApiContext> {
         .merge(volumes::routes())
         .merge(binds::routes())
         .merge(cluster_volumes::routes())
-        .merge(backup_sets::routes())
         .merge(volume_recovery::routes())
         .merge(volume_archives::routes())
-        .merge(failover::routes())
+        .merge(of_features)
         .merge(plugins::routes())
         .merge(balancer::routes())
         .merge(bans::routes())
@@ -111,7 +110,8 @@ async fn page_not_found() -> ApiError {
     ApiError::not_found("page not found")
 }
 
-fn ok(value: Value) -> Response {
+/// A response with status 200 and a JSON body.
+pub fn ok(value: Value) -> Response {
     Json(value).into_response()
 }
 

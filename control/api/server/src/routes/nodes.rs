@@ -182,6 +182,7 @@ async fn update(
     Ok(labels::warned(done(), &warnings))
 }
 
-pub(super) fn id(ctx: &ApiContext, reference: &str) -> Result<String, ApiError> {
+/// The id of the node that a user names by its id, a prefix of the id, or its name.
+pub fn id(ctx: &ApiContext, reference: &str) -> Result<String, ApiError> {
     ctx.read(|state| lookup::node(state, reference).map(|n| n.id.clone()))?
 }

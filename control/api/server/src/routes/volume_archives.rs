@@ -45,7 +45,7 @@ async fn backup(State(ctx): State<ApiContext>, Path(name): Path<String>, params:
 }
 
 /// Responds with the tar that `write` makes.
-pub(super) async fn send(
+pub async fn send(
     write: impl FnOnce(BufWriter<ToClient>) -> Result<(), ApiError> + Send + 'static,
 ) -> Answer {
     let (pieces, mut queued) = mpsc::channel(QUEUE);
@@ -87,7 +87,8 @@ async fn trial(
     tried.await.map(|()| ok(json!({})))
 }
 
-pub(super) async fn unpack<T: Send + 'static>(
+/// Runs `work` on its own thread, with the request's body as its input.
+pub async fn unpack<T: Send + 'static>(
     body: Body,
     work: impl FnOnce(FromClient) -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
@@ -111,7 +112,8 @@ fn refusal(action: &str, name: &str, error: BackupError) -> ApiError {
     }
 }
 
-pub(super) struct ToClient(mpsc::Sender<Bytes>);
+/// Writes a response's body from a blocking thread.
+pub struct ToClient(mpsc::Sender<Bytes>);
 
 impl Write for ToClient {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -129,7 +131,7 @@ impl Write for ToClient {
 }
 
 /// The pieces to come, and the rest of the last one.
-pub(super) struct FromClient(mpsc::Receiver<Bytes>, Bytes);
+pub struct FromClient(mpsc::Receiver<Bytes>, Bytes);
 
 impl Read for FromClient {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

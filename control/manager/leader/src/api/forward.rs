@@ -261,12 +261,10 @@ impl Manager {
                 self.choose_volume(&name, node.as_deref()).await.map(Value::from)
             }
             ControlCall::Volume(call) => self.term()?.moves.call(call).await.map(Value::from),
-            ControlCall::Standby(call) => self.term()?.standby.call(call).await.map(Value::from),
-            ControlCall::Backup(call) => {
-                self.term()?.backups.call(self, call).await.map(Value::from)
-            }
-            ControlCall::Alert(call) => self.alert_call(call).await.map(Value::from),
-            ControlCall::Address(call) => self.term()?.addresses.call(call).await.map(Value::from),
+            ControlCall::Standby(_)
+            | ControlCall::Backup(_)
+            | ControlCall::Alert(_)
+            | ControlCall::Address(_) => self.call_feature(call).await.map(Value::from),
             ControlCall::Token(call) => {
                 let step =
                     |state: &_| shoal_roles::change_tokens(state, &call, crate::clock::now());

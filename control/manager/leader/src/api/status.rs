@@ -4,12 +4,12 @@ use crate::{Control, Manager, api::forward::ManagerCall, clock, error::not_found
 use futures_util::future::join_all;
 use shoal_common::boxed;
 use shoal_decisions::{
-    HealthReports, ManagerContact, backups, cluster_status, cluster_status_at, explain_service,
-    floating, standby, versions_in_use,
+    HealthReports, ManagerContact, cluster_status, cluster_status_at, explain_service,
+    versions_in_use,
 };
 use shoal_model::{
     ClusterStatus, ControlError, ErrorKind, Fault, Finding, Node, ObjectKind, ServiceExplanation,
-    Severity, State, Timestamp, backups::BackupOverview, standby::StandbyStatus,
+    Severity, State, Timestamp,
 };
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -36,18 +36,9 @@ impl Manager {
             term.scaler.findings(),
             self.store().read(shoal_decisions::protection::findings),
             self.store().read(shoal_decisions::copies::findings),
-            term.standby.read(|state, reports| standby::findings(state, reports, now)),
-            term.addresses.read(floating::findings),
-            self.store().read(|state| backups::findings(state, now)),
-            self.alert_findings(),
+            term.features.iter().flat_map(|part| part.findings(self, now)).collect(),
         ];
         all.concat()
-    }
-
-    /// The standby copies and the scheduled backups. Only the leader has them.
-    pub fn protections(&self) -> (Vec<StandbyStatus>, BackupOverview) {
-        let Ok(term) = self.term() else { return Default::default() };
-        (term.standby.statuses(), self.store().read(|state| backups::overview(state, clock::now())))
     }
 
     fn status_of(&self, state: &State, reports: &HealthReports) -> ClusterStatus {

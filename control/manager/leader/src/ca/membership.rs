@@ -59,6 +59,7 @@ mod tests {
             unlock_key: None,
             routes: Default::default(),
             api_host: String::new(),
+            features: Vec::new(),
         };
         let new = cluster::create(&config, InitRequest::default()).unwrap();
         let mut state = State::default();

@@ -34,26 +34,33 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Time for a node's answer to a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) type Reports<T> = BTreeMap<String, Result<<T as Subject>::Report, String>>;
+/// Each node's last report, or why it gave none, by node id.
+pub type Reports<T> = BTreeMap<String, Result<<T as Subject>::Report, String>>;
 
 /// A core, and the call that carries its orders.
-pub(crate) trait Subject: Sized + Send + Sync + 'static {
+pub trait Subject: Sized + Send + Sync + 'static {
+    /// What a node is told.
     type Orders: Serialize;
+    /// What a node responds.
     type Report: DeserializeOwned + Send;
 
     /// Changes that must be applied together.
     fn plan(&self, state: &State, reports: &Reports<Self>) -> Vec<Change>;
+    /// The ids of the nodes to call.
     fn nodes(state: &State, reports: &Reports<Self>) -> BTreeSet<String>;
+    /// The orders for one node.
     fn orders(state: &State, reports: &Reports<Self>, node: &str) -> Self::Orders;
+    /// Sends orders to a node.
     fn call(channel: Channel, orders: Json) -> Boxed<'static, Result<Response<Json>, Status>>;
 }
 
-pub(crate) struct Polls<T: Subject> {
-    pub(super) store: Store,
+/// Sends a subject's orders to nodes each second, and keeps their reports.
+pub struct Polls<T: Subject> {
+    store: Store,
     subject: T,
     certificate: watch::Receiver<Arc<NodeCertificate>>,
     /// Locked after the state.
-    pub(super) reports: Mutex<Reports<T>>,
+    reports: Mutex<Reports<T>>,
     planned: Notify,
 }
 
@@ -72,12 +79,18 @@ impl<T: Subject> Polls<T> {
         })
     }
 
-    pub(crate) fn read<R>(&self, read: impl FnOnce(&State, &Reports<T>) -> R) -> R {
+    /// Reads the state together with the nodes' reports.
+    pub fn read<R>(&self, read: impl FnOnce(&State, &Reports<T>) -> R) -> R {
         self.store.read(|state| read(state, &self.reports.lock()))
     }
 
+    /// Reads the nodes' reports, for a caller that is already reading the state.
+    pub fn with_reports<R>(&self, read: impl FnOnce(&Reports<T>) -> R) -> R {
+        read(&self.reports.lock())
+    }
+
     /// Runs until `stop`.
-    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut polls: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
         loop {
             let mut has_changed = false;
@@ -143,6 +156,7 @@ impl<T: Subject> Polls<T> {
 }
 
 /// Connects to the control port of a ready node.
+#[shoal_common::boxed]
 pub(super) async fn connect(
     store: &Store,
     certificate: &watch::Receiver<Arc<NodeCertificate>>,

@@ -284,6 +284,7 @@ mod tests {
             unlock_key: None,
             routes: Default::default(),
             api_host: String::new(),
+            features: Vec::new(),
         };
         let mut state = State::default();
         let new = cluster::create(&config, InitRequest::default()).unwrap();

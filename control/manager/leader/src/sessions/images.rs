@@ -135,7 +135,7 @@ impl Streams {
 }
 
 /// The name of a service's image.
-pub(crate) fn image_name(spec: &docker::ServiceSpec) -> Option<&str> {
+pub fn image_name(spec: &docker::ServiceSpec) -> Option<&str> {
     spec.task_template.as_ref()?.container_spec.as_ref()?.image.as_deref()
 }
 
@@ -166,13 +166,13 @@ fn is_used(state: &State, image: &ReleaseRequest) -> bool {
 impl Manager {
     /// The id of a service's image, if its name is a tag that was loaded from an archive on a
     /// manager's node.
-    pub(crate) fn loaded_image(&self, spec: &docker::ServiceSpec) -> Option<String> {
+    pub fn loaded_image(&self, spec: &docker::ServiceSpec) -> Option<String> {
         let name = Reference::parse(image_name(spec)?).ok().filter(|name| name.digest.is_none())?;
         self.image_of(&name.to_string())
     }
 
     /// Whether any node has this tag from an archive or a build, rather than from a registry.
-    pub(crate) fn is_loaded_anywhere(&self, name: &str) -> bool {
+    pub fn is_loaded_anywhere(&self, name: &str) -> bool {
         let tag = Reference::parse(name).ok().filter(|name| name.digest.is_none());
         tag.zip(self.term().ok()).is_some_and(|(tag, term)| {
             term.image_sources.streams().directory.has_name(&tag.to_string())

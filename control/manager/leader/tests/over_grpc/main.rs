@@ -5,6 +5,7 @@ mod cluster;
 mod control;
 mod drain;
 mod external;
+mod features;
 mod ingress;
 mod limits;
 mod managers;

@@ -43,6 +43,7 @@ pub(crate) fn at(dir: &Path, addr: SocketAddr) -> ManagerConfig {
         unlock_key: None,
         routes: Default::default(),
         api_host: String::new(),
+        features: Vec::new(),
     }
 }
 

@@ -39,6 +39,7 @@ pub(crate) fn config(dir: &Path, listen: SocketAddr) -> ManagerConfig {
         unlock_key: None,
         routes: Default::default(),
         api_host: String::new(),
+        features: Vec::new(),
     }
 }
 

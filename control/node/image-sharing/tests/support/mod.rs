@@ -213,6 +213,7 @@ impl Cluster {
             unlock_key: None,
             routes: server.routes(),
             api_host: String::new(),
+            features: Vec::new(),
         };
         let leader = Manager::init(config, InitRequest::default()).await.unwrap();
         let (addr, certificate) = (leader.listening(), leader.certificate());

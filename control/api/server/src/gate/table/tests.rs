@@ -7,10 +7,10 @@ const ADMIN: [(&str, &str); 5] = [
         "GET",
         "/swarm /swarm/unlockkey /images/get /images/search /system/df /plugins /plugins/privileges \
          /containers/{}/archive /containers/{}/changes /containers/{}/export /containers/{}/top \
-         /containers/{}/attach/ws /distribution/{*} /shoal/addresses /shoal/alerts /shoal/all/{} \
-         /shoal/audit /shoal/backup /shoal/backups/jobs/{} /shoal/backups/program \
-         /shoal/backups/snapshots /shoal/balancer /shoal/balancer/{} /shoal/bans /shoal/connections \
-         /shoal/build-contexts/{} /shoal/volumes/{}/set/archive \
+         /containers/{}/attach/ws /distribution/{*} /shoal/all/{} \
+         /shoal/audit /shoal/backup \
+         /shoal/balancer /shoal/balancer/{} /shoal/bans /shoal/connections \
+         /shoal/build-contexts/{} \
          /shoal/copies/{}/recovery \
          /shoal/current-volumes /shoal/docker-user-rules /shoal/format /shoal/guest-nodes /shoal/guests \
          /shoal/host /shoal/http /shoal/nodes/{}/docker-user-rules /shoal/nodes/{}/volumes \
@@ -25,24 +25,21 @@ const ADMIN: [(&str, &str); 5] = [
          /containers/{}/unpause /containers/{}/update /containers/{}/wait /images/create /images/prune \
          /networks/prune /networks/{}/connect /networks/{}/disconnect /nodes/{}/update /plugins/create \
          /plugins/pull /swarm/init /swarm/join /swarm/leave /swarm/unlock /swarm/update /volumes/create \
-         /volumes/prune /shoal/addresses/{} /shoal/alerts/mutes/{} /shoal/alerts/receivers/{} \
-         /shoal/alerts/receivers/{}/test /shoal/backup /shoal/backups/disable /shoal/backups/enable \
-         /shoal/backups/jobs /shoal/bans /shoal/bans/lift /shoal/current-volumes/{}/start-empty \
+         /volumes/prune /shoal/backup /shoal/bans /shoal/bans/lift /shoal/current-volumes/{}/start-empty \
          /shoal/current-volumes/{}/use /shoal/format /shoal/guests /shoal/host-check /shoal/http \
-         /shoal/http/certificates /shoal/image-fetches/{*} /shoal/volumes/{}/set /shoal/volumes/{}/set/install \
+         /shoal/http/certificates /shoal/image-fetches/{*} \
          /shoal/copies/{}/unprotect /shoal/volumes/reinstate /shoal/log-level \
          /shoal/binds/keep /shoal/node-binds/keep /shoal/node-binds/report /shoal/node-binds/seed-preview \
-         /shoal/standbys/{}/takeover /shoal/tokens /shoal/volume-moves/{}",
+         /shoal/tokens /shoal/volume-moves/{}",
     ),
     (
         "PUT",
-        "/containers/{}/archive /volumes/{*} /shoal/volumes/{}/archive /shoal/volumes/{}/trial/archive \
-         /shoal/volumes/{}/set/archive",
+        "/containers/{}/archive /volumes/{*} /shoal/volumes/{}/archive /shoal/volumes/{}/trial/archive",
     ),
     (
         "DELETE",
-        "/containers/{} /containers/{}/{} /nodes/{} /volumes/{*} /shoal/addresses/{} \
-         /shoal/alerts/receivers/{} /shoal/guests/{} /shoal/http /shoal/tokens/{} \
+        "/containers/{} /containers/{}/{} /nodes/{} /volumes/{*} \
+         /shoal/guests/{} /shoal/http /shoal/tokens/{} \
          /shoal/volume-copies/{}/{} /shoal/log-level /shoal/volume-moves/{}",
     ),
     ("*", "/containers/{}/checkpoints /images/{*} /plugins/{*}"),
@@ -50,7 +47,7 @@ const ADMIN: [(&str, &str); 5] = [
 
 /// Methods and paths of the router. axum tells them only in its debug output.
 fn served() -> BTreeSet<String> {
-    let shown = format!("{:?}", crate::routes::all());
+    let shown = format!("{:?}", crate::routes::all(Vec::new()));
     let shown = shown.split("fallback_router").next().unwrap();
     let find = |pattern: &str| {
         let pattern = regex::Regex::new(pattern).unwrap();
@@ -79,7 +76,8 @@ fn each_route_is_classified() {
     assert_eq!(&admin - &served, BTreeSet::new(), "these are gone");
     for route in admin.iter().filter(|route| !route.starts_with('*')) {
         let (method, path) = route.split_once(' ').unwrap();
-        let found = find(&method.parse().unwrap(), &path.replace("{}", "a").replace("{*}", "a/b"));
+        let found =
+            find(&[], &method.parse().unwrap(), &path.replace("{}", "a").replace("{*}", "a/b"));
         assert!(found.is_none(), "{route} is open as {found:?}");
     }
 }

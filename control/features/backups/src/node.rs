@@ -2,18 +2,7 @@
 //! of Docker's API.
 //!
 //! A set lives as long as the response that opened it, so a leader that dies leaves nothing behind.
-use super::{
-    methods::{get, post},
-    ok,
-    volume_archives::{send, unpack},
-};
-use crate::{
-    context::ApiContext,
-    error::{Answer, ApiError},
-    params::{self, Params},
-};
 use axum::{
-    Router,
     body::Body,
     extract::{Path, State},
     response::IntoResponse,
@@ -21,6 +10,10 @@ use axum::{
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use serde_json::json;
+use shoal_api::{
+    ApiContext,
+    feature::{Answer, ApiError, Params, ok, read_bytes, send, unpack},
+};
 use shoal_common::spawn_blocking;
 use shoal_images::{in_own_thread, pack_exactly, unpack_exactly};
 use shoal_model::backups::Place;
@@ -36,13 +29,6 @@ const MAX_PARTS: usize = 1_024;
 type Parts = BTreeMap<usize, Arc<Incoming>>;
 
 static SETS: Mutex<BTreeMap<String, Parts>> = Mutex::new(BTreeMap::new());
-
-pub(super) fn routes() -> Router<ApiContext> {
-    Router::new()
-        .route("/shoal/volumes/{name}/set", post(open))
-        .route("/shoal/volumes/{name}/set/archive", get(download).put(upload))
-        .route("/shoal/volumes/{name}/set/install", post(install))
-}
 
 /// Deletes the set of this name when dropped.
 struct OpenSet(String);
@@ -88,12 +74,16 @@ fn index(params: &Params) -> Result<usize, ApiError> {
 }
 
 async fn places(body: Body) -> Result<Vec<Place>, ApiError> {
-    let bytes = params::bytes(body).await?;
+    let bytes = read_bytes(body).await?;
     serde_json::from_slice(&bytes).map_err(|error| ApiError::bad(error.to_string()))
 }
 
 /// Copies the places in the body. The first line of the response has a report for each.
-async fn open(State(ctx): State<ApiContext>, Path(name): Path<String>, body: Body) -> Answer {
+pub(crate) async fn open(
+    State(ctx): State<ApiContext>,
+    Path(name): Path<String>,
+    body: Body,
+) -> Answer {
     let places = places(body).await?;
     let set = OpenSet::new(name.clone())?;
     let first = in_own_thread(move || {
@@ -114,12 +104,12 @@ async fn open(State(ctx): State<ApiContext>, Path(name): Path<String>, body: Bod
     Ok(Body::from_stream(lines).into_response())
 }
 
-async fn download(Path(name): Path<String>, params: Params) -> Answer {
+pub(crate) async fn download(Path(name): Path<String>, params: Params) -> Answer {
     let copy = part(&name, index(&params)?)?;
     send(move |out| pack_exactly(&copy.data(), out).map_err(failed)).await
 }
 
-async fn upload(
+pub(crate) async fn upload(
     State(ctx): State<ApiContext>,
     Path(name): Path<String>,
     params: Params,
@@ -135,7 +125,11 @@ async fn upload(
 }
 
 /// Moves the uploaded parts to the places in the body.
-async fn install(State(ctx): State<ApiContext>, Path(name): Path<String>, body: Body) -> Answer {
+pub(crate) async fn install(
+    State(ctx): State<ApiContext>,
+    Path(name): Path<String>,
+    body: Body,
+) -> Answer {
     let places = places(body).await?;
     let installed = in_own_thread(move || {
         let parts = (0..places.len()).map(|index| part(&name, index));

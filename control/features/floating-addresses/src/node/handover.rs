@@ -1,5 +1,5 @@
 //! Keeps an address answering while it passes to another node, or to this node's next process.
-use crate::address::Failure;
+use super::address::Failure;
 use shoal_common::{chain, spawn_blocking};
 use shoal_links::{AddressLifetime, Lan, Links};
 use shoal_model::floating::Floating;

@@ -1,6 +1,5 @@
 //! The standby's work on one copy, in `volumes/.standby/PAIR/`. One thread at a time has it.
 use super::link::{self, Link, Received, Word, unexpected, wait};
-use crate::{Member, source::refused, target::INVENTORY_PART};
 use parking_lot::Mutex;
 use shoal_common::spawn_blocking;
 use shoal_containers::Runtime;
@@ -10,6 +9,7 @@ use shoal_model::{
     Timestamp,
     standby::{ContentId, Duty, PairId, Policy, Round, StandbyCopy},
 };
+use shoal_volume_copies::{INVENTORY_PART, Member, refused};
 use shoal_volumes::Volumes;
 use std::{
     collections::BTreeMap,

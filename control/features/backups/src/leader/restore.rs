@@ -3,12 +3,12 @@ use super::{
     node_set::NodeSet,
     work::{Failure, Runner},
 };
-use crate::{clock, edit};
 use shoal_decisions::{
     backups::{self, Plan, Step, choose_snapshot},
     copies, utc,
 };
 use shoal_labels::ANONYMOUS;
+use shoal_manager::{clock, edit};
 use shoal_model::{
     State,
     backups::{Installed, Part, Place, RestoreRequest, Snapshot, volume_and_service},

@@ -9,13 +9,13 @@ mod rounds;
 
 pub use renewal::renew_saved_leases;
 
-use crate::{Member, contents::content_id, source::refused};
 use keeper::{Keeper, Purpose};
 use link::{Link, Outgoing, Word};
 use parking_lot::Mutex;
-use shoal_common::{Durability, JsonFile, OnDamage, boxed, replace_file, spawn_blocking};
+use shoal_common::{Boxed, Durability, JsonFile, OnDamage, boxed, replace_file, spawn_blocking};
 use shoal_containers::{Runtime, RuntimeError, uptime};
 use shoal_decisions::standby::StandbyNode;
+use shoal_feature_registration::{NodeContext, NodePart, Opened};
 use shoal_identity::Peer;
 use shoal_model::{
     AssignedTask, Timestamp,
@@ -26,17 +26,18 @@ use shoal_rpc::{
     Json, LeaseRequest, StandbyPiece, VolumeAck,
     standby_server::{Standby, StandbyServer},
 };
+use shoal_volume_copies::{Member, content_id, refused, writers};
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming, service::Routes};
 
 const DUTIES: &str = "duties.json";
 /// How often a standby makes sure of a task's image, which may have been pruned, and after a failure.
 const IMAGE_INTERVALS: [Duration; 2] = [Duration::from_secs(3_600), Duration::from_secs(60)];
 
 /// The standby copies on this node, and its volumes that have one elsewhere.
-pub struct Standbys {
+struct Standbys {
     runtime: Runtime,
     member: Arc<dyn Member>,
     /// Held while leases are written, and never while the disk is waited for.
@@ -54,12 +55,12 @@ impl Standbys {
     ///
     /// # Errors
     /// If the leases cannot be written.
-    pub fn open(runtime: Runtime, member: Arc<dyn Member>) -> Result<Arc<Standbys>, RuntimeError> {
+    fn open(runtime: Runtime, member: Arc<dyn Member>) -> Result<Arc<Standbys>, RuntimeError> {
         let (volumes, mut node) = (runtime.volumes(), StandbyNode::default());
         let duties = saved_duties(&volumes.standby_directory()).unwrap_or_else(|error| {
             tracing::error!(%error, "{DUTIES} cannot be read; volumes of tasks wait for the leader");
             let of_tasks = volumes.held().into_iter().filter(|volume| volume.mark.is_current());
-            let unused = of_tasks.filter(|volume| crate::writers::writers(&runtime, &volume.name).is_empty() || runtime.leases().is_required(&volume.name));
+            let unused = of_tasks.filter(|volume| writers(&runtime, &volume.name).is_empty() || runtime.leases().is_required(&volume.name));
             Duties { leased: unused.map(|volume| volume.name).collect(), ..Duties::default() }
         });
         runtime.leases().require(&duties.leased)?;
@@ -78,14 +79,9 @@ impl Standbys {
         }))
     }
 
-    /// The service for the node's server.
-    pub fn service(self: &Arc<Self>) -> StandbyServer<StandbyService> {
-        StandbyServer::new(StandbyService(Arc::clone(self)))
-    }
-
     /// Renews leases, keeps the rounds going without a leader, and fetches images. Never returns.
     #[boxed]
-    pub async fn run(self: Arc<Self>) {
+    async fn run(self: Arc<Self>) {
         let leases = self.runtime.leases();
         let chores = async {
             loop {
@@ -222,8 +218,23 @@ fn saved_duties(directory: &Path) -> io::Result<Duties> {
     Ok(JsonFile::new(directory.join(DUTIES), OnDamage::Fail).read()?.unwrap_or_default())
 }
 
-/// Answers the calls of [`Standbys::service`].
-pub struct StandbyService(Arc<Standbys>);
+pub(crate) fn open(node: &NodeContext, runtime: &Runtime) -> Opened {
+    Ok(Box::new(StandbyService(Standbys::open(runtime.clone(), Arc::clone(&node.member))?)))
+}
+
+/// Handles the calls of the leader and of the other node of each pair.
+#[derive(Clone)]
+struct StandbyService(Arc<Standbys>);
+
+impl NodePart for StandbyService {
+    fn run(&self) -> Boxed<'static, ()> {
+        Arc::clone(&self.0).run()
+    }
+
+    fn add_service(&self, services: Routes) -> Routes {
+        services.add_service(StandbyServer::new(self.clone()))
+    }
+}
 
 #[boxed]
 impl Standby for StandbyService {

@@ -3,9 +3,9 @@ use super::{
     save::Written,
     work::{Failure, Runner},
 };
-use crate::{Restore, clock, edit, error::chain, sessions::images::image_name};
-use shoal_common::spawn_blocking;
+use shoal_common::{chain, spawn_blocking};
 use shoal_decisions::backups::{self, choose_snapshot};
+use shoal_manager::{Restore, clock, edit, feature::image_name};
 use shoal_model::{
     Service, State,
     backups::{Gap, HISTORIES, IMAGE_PREFIX, IMAGES, Images, STATE, Saved, Snapshot, Stored},

@@ -1,8 +1,8 @@
 //! Users' calls about alerts.
-use super::url_of;
-use crate::{Manager, clock, edit};
+use super::{Sender, url_of};
 use serde_json::json;
 use shoal_decisions::{alerts::Message, check_managers};
+use shoal_manager::{clock, edit};
 use shoal_model::{
     Change, ControlError, ErrorKind, Finding, State,
     alerts::{
@@ -16,8 +16,8 @@ const MAX_RECEIVERS: usize = 16;
 const MAX_MUTES: usize = 256;
 const MAX_NAME: usize = 63;
 
-impl Manager {
-    pub(crate) async fn alert_call(&self, call: AlertCall) -> Result<String, ControlError> {
+impl Sender {
+    pub(super) async fn handle(&self, call: AlertCall) -> Result<String, ControlError> {
         let known = |name: &str| {
             let missing =
                 || ControlError::new(ErrorKind::NotFound, format!("no receiver is named {name}"));
@@ -26,7 +26,7 @@ impl Manager {
         match &call {
             AlertCall::List => {}
             AlertCall::Add(name, receiver) => {
-                edit::step(self.store(), |state| add(state, name, receiver)).await?
+                edit::step(self.manager.store(), |state| add(state, name, receiver)).await?
             }
             AlertCall::Remove(name) => {
                 known(name)?;
@@ -36,15 +36,15 @@ impl Manager {
                     Ok([RECEIVERS.remove(state, name), DELIVERED.remove(state, name), mutes]
                         .concat())
                 };
-                edit::step(self.store(), removal).await?;
+                edit::step(self.manager.store(), removal).await?;
             }
             AlertCall::Test(name) => self.test_receiver(name, &known(name)?).await?,
             AlertCall::Mute(what, time) => {
-                edit::step(self.store(), |state| mute(state, what, *time)).await?
+                edit::step(self.manager.store(), |state| mute(state, what, *time)).await?
             }
         }
-        let errors = self.0.alert_errors.lock().clone();
-        Ok(self.store().read(|state| {
+        let errors = self.alerts.errors.lock().clone();
+        Ok(self.manager.store().read(|state| {
             let status = |(name, Receiver { kind, severity, delay, .. }): (&str, Receiver)| {
                 let firing = DELIVERED.get(state, name).ok().flatten().map_or(0, |all| all.len());
                 let error = errors.get(name).cloned().unwrap_or_default();

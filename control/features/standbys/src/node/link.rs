@@ -4,13 +4,13 @@
 //! standby: Pair           inventories, each with an End                           Applied
 //! writer:       Volumes                                  passes, each with an End, Commit         …
 //! ```
-use crate::source::{Description, HEARTBEAT, refused};
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt as _, unfold};
 use serde::{Deserialize, Serialize};
 use shoal_identity::{NodeCertificate, chain, connect_for_bulk, node_config};
 use shoal_model::standby::{PairId, Round};
 use shoal_rpc::{StandbyPiece, standby_client::StandbyClient};
+use shoal_volume_copies::{Description, HEARTBEAT, refused};
 use std::{net::SocketAddr, time::Duration};
 use tokio::{runtime::Handle, sync::mpsc, time::timeout};
 use tokio_util::sync::CancellationToken;

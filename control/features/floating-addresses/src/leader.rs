@@ -1,25 +1,52 @@
 //! Gives the floating addresses to nodes, and answers users' calls about them.
-use super::polls::{Polls, Subject};
-use crate::{edit, http::Http};
 use serde_json::json;
 use shoal_common::{Boxed, boxed};
 use shoal_decisions::floating::{self, Reports};
+use shoal_manager::{
+    Manager, edit,
+    feature::{ManagerPart, NewTerm, Polls, Proxies, Reply, Subject},
+};
 use shoal_model::{
-    Change, ControlError, State,
+    Change, ControlCall, Finding, State, Timestamp,
     floating::{ADDRESSES, AddressCall, AddressOrders, AddressReport},
 };
 use shoal_rpc::{Json, addresses_client::AddressesClient};
 use std::{collections::BTreeSet, sync::Arc};
+use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status, transport::Channel};
 
-pub(crate) struct Addresses(pub(crate) Arc<Http>);
+pub(crate) fn create(term: &NewTerm) -> Arc<dyn ManagerPart> {
+    Arc::new(Leader { polls: term.polls(Addresses(term.proxies())) })
+}
+
+struct Leader {
+    polls: Arc<Polls<Addresses>>,
+}
+
+#[boxed]
+impl ManagerPart for Leader {
+    async fn run(self: Arc<Self>, _manager: Manager, stop: CancellationToken) {
+        Arc::clone(&self.polls).run(stop).await;
+    }
+
+    async fn call(self: Arc<Self>, manager: &Manager, call: ControlCall) -> Option<Reply> {
+        let ControlCall::Address(call) = call else { return None };
+        Some(self.handle(manager, call).await)
+    }
+
+    fn findings(&self, _manager: &Manager, _now: Timestamp) -> Vec<Finding> {
+        self.polls.read(floating::findings)
+    }
+}
+
+struct Addresses(Proxies);
 
 impl Subject for Addresses {
     type Orders = AddressOrders;
     type Report = AddressReport;
 
     fn plan(&self, state: &State, reports: &Reports) -> Vec<Change> {
-        floating::plan(state, reports, &self.0.without_proxy(state, reports.keys()))
+        floating::plan(state, reports, &self.0.missing_on(state, reports.keys()))
     }
 
     fn nodes(state: &State, reports: &Reports) -> BTreeSet<String> {
@@ -35,8 +62,8 @@ impl Subject for Addresses {
     }
 }
 
-impl Polls<Addresses> {
-    pub(crate) async fn call(&self, call: AddressCall) -> Result<String, ControlError> {
+impl Leader {
+    async fn handle(&self, manager: &Manager, call: AddressCall) -> Reply {
         let step = |state: &State| match &call {
             AddressCall::List => Ok(Vec::new()),
             AddressCall::Create(new) => floating::create(state, new.clone()),
@@ -44,7 +71,7 @@ impl Polls<Addresses> {
                 .filter(|changes| !changes.is_empty())
                 .ok_or_else(|| format!("{address} is no floating address")),
         };
-        edit::step(&self.store, step).await?;
-        Ok(json!(self.read(floating::statuses)).to_string())
+        edit::step(manager.store(), step).await?;
+        Ok(json!(self.polls.read(floating::statuses)).to_string())
     }
 }

@@ -2,18 +2,22 @@
 //! the heartbeats, and any manager says that it has lost the quorum.
 mod calls;
 
-use crate::{Manager, clock, edit};
 use futures_util::future::join_all;
-use shoal_common::{JsonFile, OnDamage, chain};
+use parking_lot::Mutex;
+use shoal_common::{JsonFile, OnDamage, boxed, chain};
 use shoal_decisions::{
     alerts::{Alerter, Message, request},
     quorum_lost,
 };
+use shoal_manager::{
+    Manager, clock, edit,
+    feature::{ManagerPart, Reply},
+};
 use shoal_model::{
-    ClusterStatus, Fault, Finding, Severity,
+    ClusterStatus, ControlCall, Fault, Finding, Severity, Timestamp,
     alerts::{DELIVERED, MUTES, RECEIVERS, Receiver, ReceiverKind},
 };
-use std::{collections::BTreeMap, fs, time::Duration};
+use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +25,48 @@ use tokio_util::sync::CancellationToken;
 const INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
 /// Time for a receiver's response. It is below that of a user's call.
 const TIMEOUT: Duration = Duration::from_secs(8);
+
+pub(crate) fn create() -> Arc<dyn ManagerPart> {
+    Arc::new(Alerts { errors: Mutex::default() })
+}
+
+struct Alerts {
+    /// Why the last request to a receiver has failed, by the receiver's name.
+    errors: Mutex<BTreeMap<String, String>>,
+}
+
+#[boxed]
+impl ManagerPart for Alerts {
+    async fn run(self: Arc<Self>, manager: Manager, stop: CancellationToken) {
+        run(Sender { manager, alerts: self }, stop).await;
+    }
+
+    async fn call(self: Arc<Self>, manager: &Manager, call: ControlCall) -> Option<Reply> {
+        let ControlCall::Alert(call) = call else { return None };
+        let sender = Sender { manager: manager.clone(), alerts: self };
+        Some(sender.handle(call).await)
+    }
+
+    fn findings(&self, _manager: &Manager, _now: Timestamp) -> Vec<Finding> {
+        let finding = |(name, error): (&String, &String)| Finding {
+            severity: Severity::Warning,
+            fault: Fault::AlertFailed,
+            object: format!("receiver {name}"),
+            what: format!("requests to it fail: {error}"),
+            remedy: format!(
+                "repair it, or add it again with the right URL, and then try it: `shoal alert test {name}`"
+            ),
+            since: None,
+        };
+        self.errors.lock().iter().map(finding).collect()
+    }
+}
+
+/// Sends messages for the task, or for one call.
+struct Sender {
+    manager: Manager,
+    alerts: Arc<Alerts>,
+}
 
 /// What a manager knows of one receiver.
 #[derive(Default)]
@@ -40,26 +86,25 @@ struct Sight {
     elapsed: Duration,
 }
 
-pub(crate) async fn run(manager: Manager, stop: CancellationToken) {
+async fn run(sender: Sender, stop: CancellationToken) {
     let rounds = async {
         let (mut channels, mut looked) = (BTreeMap::<String, Channel>::new(), Instant::now());
         loop {
             sleep(INTERVALS[0]).await;
-            let receivers = manager.receivers();
+            let receivers = sender.receivers();
             channels = receivers
                 .keys()
                 .map(|it| (it.clone(), channels.remove(it).unwrap_or_default()))
                 .collect();
-            manager.0.alert_errors.lock().retain(|name, _| receivers.contains_key(name));
+            sender.alerts.errors.lock().retain(|name, _| receivers.contains_key(name));
             let delay = receivers.values().map(|one| Duration::from_secs(one.delay.into())).min();
             if delay.is_none_or(|delay| looked.elapsed() < INTERVALS[1].min(delay / 4)) {
                 continue;
             }
-            let sight =
-                manager.look(std::mem::replace(&mut looked, Instant::now()).elapsed()).await;
+            let sight = sender.look(std::mem::replace(&mut looked, Instant::now()).elapsed()).await;
             let mut served = Vec::new();
             for ((name, receiver), channel) in receivers.iter().zip(channels.values_mut()) {
-                served.push(manager.serve(name, receiver, channel, &sight));
+                served.push(sender.serve(name, receiver, channel, &sight));
             }
             join_all(served).await;
         }
@@ -67,17 +112,18 @@ pub(crate) async fn run(manager: Manager, stop: CancellationToken) {
     stop.run_until_cancelled(rounds).await;
 }
 
-impl Manager {
+impl Sender {
     fn receivers(&self) -> BTreeMap<String, Receiver> {
-        self.store().read(|state| {
+        self.manager.store().read(|state| {
             RECEIVERS.entries(state).into_iter().map(|(name, one)| (name.to_owned(), one)).collect()
         })
     }
 
     async fn look(&self, elapsed: Duration) -> Sight {
-        let (control, term) = (self.control(), self.store().leadership().borrow().term);
+        let control = self.manager.control();
+        let term = self.manager.store().leadership().borrow().term;
         let (cluster, lost) = match control.catch_up().await {
-            Ok(()) => (self.cluster_status().map(|status| (term, status)), None),
+            Ok(()) => (self.manager.cluster_status().map(|status| (term, status)), None),
             Err(_) => (
                 None,
                 Some(quorum_lost(&control.contact_managers().await, control.leaderless_since())),
@@ -96,7 +142,7 @@ impl Manager {
             let receivers = self.receivers();
             let alerts =
                 |name: &String| receivers.get(name).is_some_and(|it| it.kind != receiver.kind);
-            let is_well = sight.cluster.is_some() && !self.0.alert_errors.lock().keys().any(alerts);
+            let is_well = sight.cluster.is_some() && !self.alerts.errors.lock().keys().any(alerts);
             let is_due =
                 channel.beaten.is_none_or(|at| at.elapsed().as_secs() >= u64::from(receiver.delay));
             if is_well && is_due && self.deliver(name, receiver, &Message::default()).await.is_ok()
@@ -105,7 +151,7 @@ impl Manager {
             }
             return;
         }
-        let file = self.0.dir.with_file_name(format!("alerts-{name}.json"));
+        let file = self.manager.state_path(&format!("alerts-{name}.json"));
         let own = channel.own.get_or_insert_with(|| {
             let sent = JsonFile::new(&file, OnDamage::Ignore).read();
             let sent = sent.unwrap_or_else(|error| error.logged("alerts may be sent again"));
@@ -117,20 +163,21 @@ impl Manager {
             tracing::warn!(receiver = name, %error, "cannot save which alerts were sent");
         }
         let Some((term, status)) = &sight.cluster else {
-            self.0.alert_errors.lock().remove(name);
+            self.alerts.errors.lock().remove(name);
             return;
         };
         channel.led.take_if(|(of, _)| of != term);
         let (_, alerter) = channel.led.get_or_insert_with(|| {
-            let stored = self.store().read(|state| DELIVERED.get(state, name));
+            let stored = self.manager.store().read(|state| DELIVERED.get(state, name));
             (*term, Alerter::new(stored.ok().flatten().unwrap_or_default()))
         });
         self.tell(name, receiver, alerter, status, sight.elapsed).await;
         // This comes after the request, so a new leader may repeat a message but loses none.
-        let stored = edit::records(self.store(), |state| match RECEIVERS.bytes(state, name) {
-            Some(_) => DELIVERED.put(state, name, &alerter.delivered()),
-            None => Ok(Vec::new()),
-        });
+        let stored =
+            edit::records(self.manager.store(), |state| match RECEIVERS.bytes(state, name) {
+                Some(_) => DELIVERED.put(state, name, &alerter.delivered()),
+                None => Ok(Vec::new()),
+            });
         if let Err(error) = stored.await {
             tracing::warn!(receiver = name, %error, "cannot store which alerts were sent");
         }
@@ -145,8 +192,13 @@ impl Manager {
         status: &ClusterStatus,
         elapsed: Duration,
     ) -> bool {
-        let mutes =
-            self.store().read(|state| MUTES.get(state, "")).ok().flatten().unwrap_or_default();
+        let mutes = self
+            .manager
+            .store()
+            .read(|state| MUTES.get(state, ""))
+            .ok()
+            .flatten()
+            .unwrap_or_default();
         if let Some(message) = alerter.handle_status(status, elapsed, receiver, &mutes)
             && self.deliver(name, receiver, &message).await.is_ok()
         {
@@ -163,7 +215,7 @@ impl Manager {
         message: &Message,
     ) -> Result<(), String> {
         let sent = self.send(name, receiver, message).await;
-        let mut errors = self.0.alert_errors.lock();
+        let mut errors = self.alerts.errors.lock();
         match &sent {
             Ok(()) => drop(errors.remove(name)),
             Err(error) if errors.insert(name.to_owned(), error.clone()).is_none() => {
@@ -175,7 +227,8 @@ impl Manager {
     }
 
     async fn send(&self, name: &str, receiver: &Receiver, message: &Message) -> Result<(), String> {
-        let request = request((name, receiver.kind), &self.0.cluster_id, message, clock::now());
+        let request =
+            request((name, receiver.kind), self.manager.cluster_id(), message, clock::now());
         let mut url = url_of(receiver)?;
         if !url.path().ends_with(request.path) {
             url.set_path(&format!("{}{}", url.path().trim_end_matches('/'), request.path));
@@ -191,20 +244,6 @@ impl Manager {
         let response = whole.timeout(TIMEOUT).send().await;
         let status = response.map_err(|error| chain(&error.without_url()))?.status();
         if status.is_success() { Ok(()) } else { Err(format!("it responds with {status}")) }
-    }
-
-    pub(crate) fn alert_findings(&self) -> Vec<Finding> {
-        let finding = |(name, error): (&String, &String)| Finding {
-            severity: Severity::Warning,
-            fault: Fault::AlertFailed,
-            object: format!("receiver {name}"),
-            what: format!("requests to it fail: {error}"),
-            remedy: format!(
-                "repair it, or add it again with the right URL, and then try it: `shoal alert test {name}`"
-            ),
-            since: None,
-        };
-        self.0.alert_errors.lock().iter().map(finding).collect()
     }
 }
 

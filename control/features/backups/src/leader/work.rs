@@ -1,9 +1,9 @@
 //! One backup, test or restore. The archives come from this program's own commands, and go to them,
 //! so that restic and its password stay on the managers.
-use crate::{Manager, clock, edit};
 use parking_lot::Mutex;
 use shoal_common::programs::Running;
 use shoal_decisions::backups::{self, Series, Work, choose_snapshot};
+use shoal_manager::{Manager, clock, edit};
 use shoal_model::{
     ControlError, Timestamp,
     backups::{JobStatus, Part, Repository, STATE, Settings, Snapshot, Stored},
@@ -54,7 +54,7 @@ impl fmt::Display for Failure {
 }
 
 pub(super) fn restic(manager: &Manager, repository: Repository) -> Restic {
-    Restic { repository, cache: Some(manager.0.dir.with_file_name("restic-cache")) }
+    Restic { repository, cache: Some(manager.state_path("restic-cache")) }
 }
 
 pub(super) struct Runner {
@@ -74,7 +74,7 @@ impl Runner {
     }
 
     pub(super) fn cluster(&self) -> &str {
-        &self.manager.0.cluster_id
+        self.manager.cluster_id()
     }
 
     /// Does the work, and stores what has come of it.
@@ -233,7 +233,7 @@ impl Runner {
     pub(super) fn own_command(&self, words: &[&str]) -> Result<Vec<OsString>, String> {
         let program =
             fs::canonicalize("/proc/self").map_err(|error| error.to_string())?.join("exe");
-        let host = ["--host", &self.manager.0.api_host];
+        let host = ["--host", self.manager.api_host()];
         Ok([program.into()]
             .into_iter()
             .chain(host.iter().chain(words).map(OsString::from))

@@ -1,5 +1,5 @@
 //! What a node does for one address, each second.
-use crate::{Holder, command::Calls};
+use super::{Holder, command::Calls};
 use shoal_common::{chain, spawn_blocking};
 use shoal_decisions::floating::{Conduct, ORDERS_LIFE, conduct};
 use shoal_links::{AddressLifetime, Lan, Links};

@@ -7,14 +7,19 @@ mod save;
 mod state;
 mod work;
 
-use crate::{Manager, clock, edit, error::chain};
 use parking_lot::Mutex;
 use serde_json::json;
-use shoal_common::spawn;
+use shoal_common::{boxed, chain, spawn};
 use shoal_decisions::backups::{self, Series, Work};
+use shoal_manager::{
+    Manager, clock, edit,
+    feature::{ManagerPart, NewTerm, Reply},
+};
 use shoal_model::{
-    ControlError, ErrorKind, State,
-    backups::{BackupCall, Enable, HISTORIES, IMAGES, Job, JobStatus, SETTINGS, is_named},
+    ControlCall, ControlError, ErrorKind, Finding, State, Timestamp,
+    backups::{
+        BackupCall, BackupOverview, Enable, HISTORIES, IMAGES, Job, JobStatus, SETTINGS, is_named,
+    },
 };
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::time::sleep;
@@ -25,14 +30,44 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Jobs that are remembered. While all of them run, further ones are refused.
 const MAX_JOBS: usize = 16;
 
+pub(crate) fn create(term: &NewTerm) -> Arc<dyn ManagerPart> {
+    Arc::new(Backups { term_end: term.end(), ..Backups::default() })
+}
+
+/// The scheduled backups. Empty on a manager that does not lead.
+pub fn overview(manager: &Manager) -> BackupOverview {
+    if manager.part::<Backups>().is_none() {
+        return BackupOverview::default();
+    }
+    manager.store().read(|state| backups::overview(state, clock::now()))
+}
+
 /// The backups of one term.
 #[derive(Default)]
-pub(crate) struct Backups {
+struct Backups {
+    /// Cancelled when the term ends.
+    term_end: CancellationToken,
     /// Held by whatever writes to the repository, so that no prune meets a backup.
     turn: tokio::sync::Mutex<()>,
     /// Cancelled when the repository changes, so that no result counts for another one.
     present: Mutex<CancellationToken>,
     jobs: Mutex<VecDeque<Shown>>,
+}
+
+#[boxed]
+impl ManagerPart for Backups {
+    async fn run(self: Arc<Self>, manager: Manager, stop: CancellationToken) {
+        self.follow_schedules(manager, stop).await;
+    }
+
+    async fn call(self: Arc<Self>, manager: &Manager, call: ControlCall) -> Option<Reply> {
+        let ControlCall::Backup(call) = call else { return None };
+        Some(self.handle(manager, call).await)
+    }
+
+    fn findings(&self, manager: &Manager, now: Timestamp) -> Vec<Finding> {
+        manager.store().read(|state| backups::findings(state, now))
+    }
 }
 
 fn refusal(why: impl ToString) -> ControlError {
@@ -41,11 +76,12 @@ fn refusal(why: impl ToString) -> ControlError {
 
 impl Backups {
     /// Runs until `stop`.
-    pub(crate) async fn run((own, manager): (Arc<Backups>, Manager), stop: CancellationToken) {
+    async fn follow_schedules(&self, manager: Manager, stop: CancellationToken) {
         let rounds = async {
             loop {
                 sleep(INTERVAL).await;
-                let (_turn, present) = (own.turn.lock().await, own.present.lock().clone());
+                let _turn = self.turn.lock().await;
+                let present = self.present.lock().clone();
                 let Ok(runner) = Runner::new(&manager, Shown::default()) else { continue };
                 if let Err(error) =
                     edit::all(manager.store(), |state| backups::outdated(state, clock::now())).await
@@ -62,7 +98,7 @@ impl Backups {
         stop.run_until_cancelled(rounds).await;
     }
 
-    pub(crate) async fn call(
+    async fn handle(
         self: &Arc<Self>,
         manager: &Manager,
         call: BackupCall,
@@ -122,7 +158,8 @@ impl Backups {
     fn begin(self: &Arc<Self>, manager: &Manager, job: Job) -> Result<JobStatus, ControlError> {
         let status = JobStatus { id: shoal_identity::id::new(), ..JobStatus::default() };
         let (shown, own) = (Arc::new(Mutex::new(status.clone())), Arc::clone(self));
-        let (stop, present) = (manager.term()?.stop.clone(), self.present.lock().clone());
+        let stop = self.term_end.clone();
+        let present = self.present.lock().clone();
         let runner = Runner::new(manager, Arc::clone(&shown)).map_err(refusal)?;
         let mut jobs = self.jobs.lock();
         if jobs.len() >= MAX_JOBS {

@@ -4,15 +4,11 @@ use super::{
     Standbys,
     link::{Link, Received, Word, lost, unexpected},
 };
-use crate::{
-    contents::{content_id, note_round},
-    source::{Description, MAX_INVENTORY, refused},
-    writers::writers,
-};
 use shoal_containers::{Held, Runtime, uptime};
 use shoal_labels::STANDBY_PAUSE;
 use shoal_mirror::{Clones, Pass, Sender, Spool, disk_usage};
 use shoal_model::standby::{ContentId, Pair, PairId, Round};
+use shoal_volume_copies::{Description, MAX_INVENTORY, content_id, note_round, refused, writers};
 use std::{
     collections::BTreeSet,
     io,

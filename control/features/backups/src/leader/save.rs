@@ -3,9 +3,9 @@ use super::{
     node_set::NodeSet,
     work::{Failure, Runner},
 };
-use crate::{clock, edit};
 use shoal_decisions::backups::{self, Series, Work, choose_snapshot};
 use shoal_labels::BACKUP_EXCLUDE;
+use shoal_manager::{clock, edit};
 use shoal_model::{
     Node,
     backups::{Captured, Gap, Part, Saved, Snapshot, Stored},
