@@ -375,7 +375,7 @@ fn certificate_directory() -> PathBuf {
 }
 
 /// Flags on registries.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct RegistryArguments {
     /// Preferred registry mirror of Docker Hub
     #[arg(long = "registry-mirror", value_name = "URL")]

@@ -1,62 +1,80 @@
 //! The daemon: opens the state on disk, resumes membership and containers, and serves API and
 //! metrics until it gets a signal. Containers, traffic and DNS continue without it.
+mod api_sockets;
+mod background;
+mod engine;
+mod node;
+mod serving;
+
 use crate::{
     arguments::{DNS_PORT, DaemonArguments},
-    description,
-    docker_host::{self, DockerHost},
-    features::NodeParts,
-    forwarding::ForwardedApi,
-    generic,
-    image_gc::ImageGc,
-    image_source::OtherNodes,
-    installation, limits,
-    membership::{Host, Membership},
-    memory, metrics, presence,
+    installation, memory, presence,
     reload::Reload,
-    remount, sockets,
-    spans::{Collector, SpanQueue},
-    traffic::TrafficReaders,
+    sockets::{self, TcpAccess},
 };
 use anyhow::{Context, Result, bail};
+use api_sockets::ApiSockets;
+use background::Background;
+use engine::Engine;
+use node::Node;
 use rustix::fs::{FlockOperation, flock};
-use shoal_api::{
-    ApiContext, Audit, Authorization, Events, Listener, LocalState, cluster_routers,
-    read_only_router, serve_each,
-};
-use shoal_build::{Builder, BuilderConfig};
-use shoal_common::{boxed, spawn};
-use shoal_containers::{Runtime, RuntimeConfig};
-use shoal_image_sharing::Exchange;
-use shoal_images::{ImageStore, Recovery};
+use shoal_api::serve_each;
+use shoal_common::boxed;
 use shoal_lb::FlowSettings;
-use shoal_links::Links;
 use shoal_net::{CipherChoice, EngineChoice, Offload};
-use shoal_network::{Guests, NodePlane, NodePlaneConfig};
-use shoal_node_server::{PeerServer, api_server, drains_server, paths_server};
-use shoal_registry::Puller;
-use shoal_standalone::{Standalone, StandaloneConfig};
-use shoal_volume_copies::Transfers;
+use shoal_network::{HostFirewall, NodePlaneConfig};
 use shoal_volumes::PluginDirectories;
 use std::{
     env,
     ffi::OsString,
-    fs::{self, File, OpenOptions},
+    fs::{File, OpenOptions},
     io::{Read, Write},
-    iter::{repeat_n, repeat_with},
     net::SocketAddr,
-    os::unix::{fs::PermissionsExt, net::UnixDatagram},
+    os::unix::net::UnixDatagram,
     path::Path,
-    sync::Arc,
 };
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    sync::watch,
-    task::JoinSet,
-};
-use tonic::service::Routes;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs until SIGTERM or SIGINT.
 pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()> {
+    let claim = claim_host(&arguments)?;
+    let pulse = presence::early_pulse(&arguments.data_root, &arguments.exec_root);
+    crate::supervisor::keeper::start(&arguments)?;
+    let mut background = Background::start(&arguments)?;
+
+    let settings = arguments.settings()?;
+    let plane = plane_config(&arguments, claim.firewall)?;
+    let mut sockets = ApiSockets::listen(&arguments, &claim).await?;
+    let info = sockets.describe(&arguments, settings, &claim.access)?;
+    let engine = Engine::open(&arguments, &claim, &plane.plugins).await?;
+    background.attach_runtime(&engine.runtime).await?;
+    let node = Node::resume(&arguments, info, plane, &sockets, &engine, &mut background).await?;
+    drop(pulse);
+
+    let tasks = serving::start_tasks(&arguments, &node, &mut background).await;
+    tracing::info!(hosts = ?sockets.hosts, version = %crate::version::VERSION, "the daemon serves");
+    let ctx = serving::api_context(&arguments, engine, &node);
+    serving::start_maintenance(&arguments, reload, &ctx, &node, &mut background);
+    let listeners = serving::open_api(&arguments, &ctx, &node, &background, &mut sockets);
+    notify_systemd();
+    let served = serve_each(listeners, ctx, boxed(shutdown_signal()?)).await;
+
+    serving::shut_down(&arguments, tasks, &node, &mut background, sockets).await;
+    Ok(served?)
+}
+
+/// The lock on the data root, and the settings that depend on the host.
+struct Claim {
+    _lock: File,
+    /// The group that owns the API's unix sockets.
+    group: Option<u32>,
+    access: TcpAccess,
+    firewall: HostFirewall,
+    rotates_logs: bool,
+}
+
+/// Checks the host, and makes this process the only daemon of its data root.
+fn claim_host(arguments: &DaemonArguments) -> Result<Claim> {
     check_host()?;
     if arguments.live_restore == Some(false) {
         tracing::warn!(
@@ -65,217 +83,19 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     }
     // Sets the process's default crypto provider, which some libraries look for.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let (group, access) = (sockets::group(&arguments.group)?, arguments.tls.access()?);
-    let _lock = crate::roots::claim(&arguments.data_root, &arguments.exec_root, group)?;
+    let group = sockets::group(&arguments.group)?;
+    let access = arguments.tls.access()?;
+    let lock = crate::roots::claim(&arguments.data_root, &arguments.exec_root, group)?;
     let firewall = installation::host_firewall(arguments.host_firewall, &arguments.data_root);
     let rotates_logs = installation::rotates_logs(&arguments.data_root);
     memory::withstand_pressure();
-    let pulse = presence::early_pulse(&arguments.data_root, &arguments.exec_root);
-    crate::supervisor::keeper::start(&arguments)?;
-    let (forwarded, chores) = (Arc::new(ForwardedApi::default()), &mut JoinSet::new());
-    let mut features = NodeParts::start_early(&arguments, &forwarded, chores)?;
-    let settings = arguments.settings()?;
-    let mut plane = plane_config(&arguments, firewall)?;
-    let docker_host =
-        DockerHost::claim(&arguments.hosts, &arguments.data_root, &arguments.exec_root).await?;
-    // Before any task starts, as many tasks mount the socket. Early connections wait until the API
-    // is served.
-    let mut hosts = arguments.hosts;
-    if hosts.is_empty() {
-        hosts.push(sockets::DEFAULT_HOST.to_owned());
-        hosts.extend(docker_host.iter().map(|_| docker_host::SOCKET.to_owned()));
-    }
-    // Scheduled backups need a socket. If the operator has named none, root alone gets one.
-    let spare = format!("unix://{}", arguments.exec_root.join("own.sock").display());
-    let api_host = hosts.iter().find(|host| host.starts_with("unix://")).unwrap_or(&spare).clone();
-    hosts.extend((!hosts.contains(&api_host)).then(|| spare.clone()));
-    let (mut listeners, mut socket_files) = (Vec::new(), Vec::new());
-    for host in hosts.iter().chain(&arguments.cluster_hosts).chain(&arguments.read_only_hosts) {
-        let group = group.filter(|_| *host != spare);
-        let (listener, file) = sockets::listen(host, group, &access).await?;
-        listeners.push(listener);
-        socket_files.extend(file);
-    }
-    let mut daemon = description::gather(&arguments.data_root, settings);
-    daemon.generic_resources = generic::parse(&arguments.node_generic_resources)
-        .context("could not parse GenericResource")?;
-    let served = hosts.iter().chain(&arguments.cluster_hosts);
-    daemon.warnings = served.filter_map(|host| sockets::warning(host, &access)).collect();
-    daemon.verifies_clients = matches!(access, sockets::TcpAccess::Tls { verifies: true, .. })
-        && listeners.iter().any(|listener| matches!(listener, Listener::Tls(..)));
-    if let Some(state) = docker_host.as_ref().and_then(DockerHost::state) {
-        daemon.data_root = state.to_owned();
-    }
-    let images = arguments.data_root.join("images");
-    let images = tokio::task::block_in_place(|| ImageStore::open(&images))?;
-    if let Some(recovery) = images.recovery() {
-        let found = match recovery {
-            Recovery::Complete => "found again by their files",
-            Recovery::WithoutNames => "found again by their files, but not their names",
-        };
-        tracing::error!("the index of images was lost or damaged: the images were {found}");
-    }
-    let images = Arc::new(images);
-    let registries = arguments.registries.config();
-    shoal_manager::use_proxies_of(&registries);
-    let puller = Arc::new(Puller::new(registries, Arc::clone(&images)));
-    let open_files = limits::allow_files();
-    let mut runtime = RuntimeConfig::new(
-        arguments.data_root.join("containers"),
-        arguments.exec_root.join("containers"),
-        arguments.cgroup_parent.clone(),
-    );
-    runtime.open_files = open_files;
-    runtime.kept_logs = Some(arguments.kept_logs.into());
-    runtime.cdi_directories =
-        arguments.cdi_spec_dirs.iter().filter(|path| !path.is_empty()).map(Into::into).collect();
-    runtime.defaults = arguments.containers.defaults()?;
-    if rotates_logs {
-        runtime.defaults.log = runtime.defaults.log.with_rotation();
-    }
-    runtime.defaults.allowed_to_tasks = arguments.allow_tasks;
-    runtime.volumes.plugins = plane.plugins.clone();
-    let plugin_directories = runtime.volumes.plugins.clone();
-    let authorization = Authorization::new(plugin_directories, arguments.authorization_plugins);
-    let runtime = Runtime::open(runtime, Arc::clone(&images)).await?;
-    let builds = BuilderConfig {
-        data: arguments.data_root.join("build"),
-        run: arguments.exec_root.join("build"),
-        cgroup_parent: arguments.cgroup_parent.clone(),
-        cache_size: arguments.image_gc.build_cache_max_size,
-    };
-    let builder = Builder::open(builds, Arc::clone(&images)).await;
-    shoal_volume_copies::thaw_all(&runtime).await;
-    features.start_with_runtime(&runtime, chores)?;
-    chores.spawn(boxed(crate::kept_logs::trim(runtime.clone())));
-    daemon.warnings.extend(description::warnings(&runtime));
-    let daemon = Arc::new(daemon);
-    let running = runtime.list();
-    for file in &socket_files {
-        tokio::task::block_in_place(|| remount::in_containers(&running, file.path()));
-    }
-    let state_dir = arguments.data_root.join("swarm");
-    fs::create_dir_all(&state_dir).with_context(|| format!("create {}", state_dir.display()))?;
-    fs::set_permissions(&state_dir, fs::Permissions::from_mode(0o700))?;
-    plane.served.extend(listeners.iter().filter_map(Listener::tcp_addr));
-    let plane = Arc::new(NodePlane::new(plane));
-    features.set_plane(&plane);
-    // It defines the node's own networks, which the data plane needs first.
-    let containers = Standalone::open(StandaloneConfig {
-        runtime: runtime.clone(),
-        images: Arc::clone(&images),
-        networks: Arc::clone(&plane) as _,
-        state_dir: arguments.data_root.clone(),
-        hostname: daemon.hostname.clone(),
-        addresses: arguments.networks.addresses()?,
-    })
-    .await?;
-    let guests = Guests::open(Arc::clone(&plane) as _, state_dir.clone(), arguments.guest_port)?;
-    let (addr, served_at) = watch::channel(None);
-    let exchange = Exchange::new(Arc::clone(&images), served_at);
-    let transfers = Transfers::new(runtime.clone(), Arc::clone(&forwarded) as _);
-    chores.spawn(boxed(Arc::clone(&transfers).clean_up()));
-    // What every node serves to other nodes.
-    let services = Routes::default()
-        .add_service(exchange.service())
-        .add_service(transfers.service())
-        .add_service(api_server(Arc::clone(&forwarded) as _))
-        .add_service(drains_server(Arc::clone(&forwarded) as _))
-        .add_service(paths_server(Arc::clone(&forwarded) as _));
-    let membership = Membership::resume(Host {
-        state_dir,
-        api_host,
-        data_root: arguments.data_root.clone(),
-        plane: Arc::clone(&plane),
-        default_advertise: arguments.swarm_default_advertise_addr,
-        daemon: Arc::clone(&daemon),
-        runtime: runtime.clone(),
-        images: Arc::clone(&images),
-        puller: Arc::clone(&puller),
-        exchange: Arc::clone(&exchange),
-        server: PeerServer::new(features.add_services(services), addr),
-        links: Links::new()?,
-        traffic: TrafficReaders::new(span_queue(arguments.otlp_endpoint, &daemon.hostname)),
-    })
-    .await;
-    drop(pulse);
-    plane.resume().await;
-    if let Some(plugins) = shoal_network::DataPlane::plugins(&*plane) {
-        chores.spawn(boxed(plugins.run()));
-    }
-    let prepared = Arc::clone(&plane);
-    let preparation = spawn(async move { prepared.prepare().await });
-    let scrape = metrics::serve(arguments.metrics_addr, Arc::clone(&membership)).await;
-    if let Some(pidfile) = &arguments.pidfile
-        && let Err(error) = fs::write(pidfile, format!("{}\n", std::process::id()))
-    {
-        // A full disk does not keep the daemon from starting.
-        tracing::warn!(%error, "cannot write {}", pidfile.display());
-    }
-    chores.spawn(boxed(containers.clone().report_routes()));
-    // The API does not wait for containers that are started again.
-    let restarted = containers.clone();
-    let restarts = spawn(async move { restarted.resume().await });
-    tracing::info!(?hosts, version = %crate::version::VERSION, "the daemon serves");
-    let events = Events::default();
-    let swarm = Arc::clone(&membership) as _;
-    let balancing = Arc::clone(&membership) as _;
-    let tunnel = Arc::clone(&membership) as _;
-    let diagnosis = Arc::clone(&membership) as _;
-    let ctx = ApiContext {
-        swarm,
-        balancing,
-        tunnel,
-        diagnosis,
-        images,
-        image_source: Arc::new(OtherNodes(Arc::clone(&exchange))),
-        puller,
-        exchange,
-        builder,
-        runtime,
-        containers,
-        guests: Arc::clone(&guests),
-        daemon,
-        authorization,
-        audit: Audit::new(arguments.data_root.join("audit")),
-        events,
-        ui: arguments.ui,
-        feature_routes: crate::features::routes,
-    };
-    let directory = arguments.data_root.join("images");
-    chores
-        .spawn(boxed(ImageGc { settings: arguments.image_gc, directory, ctx: ctx.clone() }.run()));
-    let swarm = Arc::clone(&ctx.swarm);
-    chores.spawn(boxed(guests.run(move || swarm.info().local_state == LocalState::Inactive)));
-    let reload = spawn(reload.run(ctx.clone(), Arc::clone(&membership)));
-    let (own, cluster) = cluster_routers(ctx.clone(), Arc::clone(&membership) as _);
-    forwarded.start(own.clone(), &membership);
-    let read_only = repeat_with(|| read_only_router(ctx.clone(), Arc::clone(&membership) as _));
-    let routes = repeat_n(own, hosts.len()).chain(repeat_n(cluster, arguments.cluster_hosts.len()));
-    let routes = routes.chain(read_only);
-    let listeners = listeners.into_iter().zip(routes).collect();
-    notify_systemd();
-    let served = serve_each(listeners, ctx, boxed(shutdown_signal()?)).await;
-    chores.abort_all();
-    reload.abort();
-    scrape.abort();
-    restarts.abort();
-    // It holds the data plane's lock while the kernel verifies programs.
-    preparation.abort();
-    features.prepare_restart().await;
-    membership.shutdown().await;
-    plane.shutdown().await;
-    drop((socket_files, docker_host));
-    if let Some(pidfile) = &arguments.pidfile {
-        let _ = fs::remove_file(pidfile);
-    }
-    Ok(served?)
+    Ok(Claim { _lock: lock, group, access, firewall, rotates_logs })
 }
 
 /// The data plane's settings, still without the addresses of the API.
 pub(crate) fn plane_config(
     arguments: &DaemonArguments,
-    firewall: shoal_network::HostFirewall,
+    firewall: HostFirewall,
 ) -> Result<NodePlaneConfig> {
     let cgroup = shoal_lb::cgroup_root().context("no cgroup v2 file system is mounted")?;
     Ok(NodePlaneConfig {
@@ -312,13 +132,6 @@ pub(crate) fn plane_config(
             false => PluginDirectories::only(arguments.plugin_dirs.clone()),
         },
     })
-}
-
-/// The daemon starts despite wrong variables, which may be meant for other programs of the host.
-fn span_queue(flag: Option<reqwest::Url>, hostname: &str) -> Option<SpanQueue> {
-    let collector = Collector::named(flag, |name| env::var(name).ok()).transpose()?;
-    let queue = collector.and_then(|collector| SpanQueue::start(collector, hostname));
-    queue.inspect_err(|error| tracing::error!("no spans are sent: {error:#}")).ok()
 }
 
 /// Program and first arguments of the `shoal net` process.
