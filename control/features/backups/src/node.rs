@@ -87,9 +87,12 @@ pub(crate) async fn open(
     let places = places(body).await?;
     let set = OpenSet::new(name.clone())?;
     let first = in_own_thread(move || {
+        let _span = tracing::debug_span!("backup_capture", set = %name).entered();
+        tracing::debug!(?places, "copying the data of a task");
         let captures = shoal_volume_copies::capture(&ctx.runtime, &places).map_err(failed)?;
         let mut reports = Vec::new();
         for (index, capture) in captures.into_iter().enumerate() {
+            tracing::debug!(part = index, error = ?capture.report.error, "finished a part");
             capture.copy.map_or(Ok(()), |copy| add_part(&name, index, copy))?;
             reports.push(capture.report);
         }
@@ -132,6 +135,8 @@ pub(crate) async fn install(
 ) -> Answer {
     let places = places(body).await?;
     let installed = in_own_thread(move || {
+        let _span = tracing::debug_span!("backup_install", set = %name).entered();
+        tracing::debug!(?places, "installing restored data");
         let parts = (0..places.len()).map(|index| part(&name, index));
         let parts = parts.collect::<Result<Vec<_>, _>>()?;
         let copies = Vec::from_iter(parts.iter().map(Arc::as_ref));

@@ -62,9 +62,13 @@ pub(crate) fn serve(
     orders: Streaming<FetchOrder>,
 ) -> BoxStream<'static, Result<VolumePiece, Status>> {
     let (pieces, queued) = mpsc::channel(QUEUE);
+    let span = tracing::debug_span!("move_source", volume = %offer.volume, to = %offer.node_id);
     spawn_blocking(move || {
+        let _span = span.entered();
+        tracing::debug!("sending a volume");
         let mut source = Source { runtime, offer, orders, pieces, paid: Instant::now() };
         if let Err(status) = source.run() {
+            tracing::debug!(reason = status.message(), "stopped sending the volume");
             // The target may have left.
             let _ = source.pieces.blocking_send(Err(status));
         }

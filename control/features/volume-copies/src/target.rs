@@ -50,7 +50,10 @@ impl Target {
         orders: Streaming<ReceiveOrder>,
         turn: OwnedMutexGuard<()>,
     ) {
+        let _span = tracing::debug_span!("move_target", volume = %first.volume).entered();
+        tracing::debug!("receiving a volume");
         if let Err(status) = self.receive(first, orders, turn) {
+            tracing::debug!(reason = status.message(), "stopped receiving the volume");
             // The leader may have left.
             let _ = self.report(Err(status));
         }

@@ -11,6 +11,7 @@ use shoal_model::{
 use shoal_restic::{Access, Restic, ResticError};
 use std::{ffi::OsString, fmt, fs, io, process::Stdio, sync::Arc};
 use tokio::{io::AsyncReadExt, process::Command};
+use tracing::Instrument as _;
 
 /// The progress of a job.
 pub(super) type Shown = Arc<Mutex<JobStatus>>;
@@ -79,6 +80,11 @@ impl Runner {
 
     /// Does the work, and stores what has come of it.
     pub(super) async fn recorded(&self, work: Work, series: &Series) -> Result<String, Failure> {
+        let span = tracing::debug_span!("backup", ?work, series = %series.name);
+        self.run_and_record(work, series).instrument(span).await
+    }
+
+    async fn run_and_record(&self, work: Work, series: &Series) -> Result<String, Failure> {
         let began = clock::now();
         let result = match work {
             Work::Backup => return self.back_up(series).await,

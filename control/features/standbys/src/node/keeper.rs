@@ -87,6 +87,7 @@ impl Keeper {
         let work =
             Work { id, runtime: runtime.clone(), member: Arc::clone(member), ended, progress };
         spawn_blocking(move || {
+            let _span = tracing::debug_span!("standby_keep", pair = id).entered();
             let _turn = turn.lock();
             work.run(&purpose);
         });
@@ -142,6 +143,7 @@ impl Work {
                 Purpose::Discard => self.discard(),
             };
             let Err(status) = attempt else { return };
+            tracing::debug!(reason = status.message(), "an attempt ended");
             let round = last_round(&self.runtime, self.id);
             if std::mem::replace(&mut last, round) != last {
                 (pause, failing_since) = (RETRY, Instant::now());
@@ -186,6 +188,7 @@ impl Work {
             // After a failure this frees the room of the incomplete round.
             received.and(replica.settle().map_err(unwritable))?;
             self.progress.lock().error.clear();
+            tracing::debug!(volumes = ?source.volumes, "applied a sync");
             link.say(&Word::Applied)?;
         }
     }

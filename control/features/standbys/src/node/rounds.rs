@@ -24,8 +24,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Sends rounds until the duty or the link ends. An error goes to the standby, which reports it.
 pub(super) fn send(own: &Standbys, id: PairId, link: Link) {
+    let _span = tracing::debug_span!("standby_send", pair = id).entered();
     let mut rounds = Rounds { own, id, link, senders: Vec::new(), contents: Vec::new(), bytes: 0 };
     let Err(status) = rounds.run();
+    tracing::debug!(reason = status.message(), "stopped syncing to the standby");
     // The standby may have left.
     let _ = rounds.link.send(Err(status));
 }
@@ -135,6 +137,7 @@ impl Rounds<'_> {
         if let Some(first) = pair.volumes.first() {
             note_round(volumes, first, round.time).map_err(unreadable)?;
         }
+        tracing::debug!(volumes = ?pair.volumes, bytes = self.bytes, frozen = ?round.pause, "sent a sync");
         self.link.say(&Word::Commit(Round { bytes: self.bytes, contents, sizes, ..round }))?;
         matches!(self.link.receive()?, Received::Word(Word::Applied))
             .then_some(())
