@@ -11,7 +11,6 @@
 //! and the node's agent does all later ones. [`orchestrate`] sets `Orphaned` when the node is gone.
 
 mod addresses;
-pub mod alerts;
 mod allocator;
 mod assignment;
 pub mod backups;

@@ -4,11 +4,9 @@ mod calls;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use shoal_alert_decisions::{Alerter, Message, request};
 use shoal_common::{JsonFile, OnDamage, boxed, chain};
-use shoal_decisions::{
-    alerts::{Alerter, Message, request},
-    quorum_lost,
-};
+use shoal_decisions::quorum_lost;
 use shoal_manager::{
     Manager, clock, edit,
     feature::{ManagerPart, Reply},

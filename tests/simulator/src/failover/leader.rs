@@ -1,9 +1,9 @@
 //! The leader's loops around the real cores.
 use super::{ADDRESS, HOSTS, Night, VOLUME, checks::ensure};
 use crate::{Violation, volumes::describe};
+use shoal_alert_decisions::Alerter;
 use shoal_decisions::{
     Clocks, Silence,
-    alerts::Alerter,
     backups::{self, Work},
     floating, generations, standby,
 };

@@ -1,7 +1,8 @@
 //! Users' calls about alerts.
 use super::{Sender, url_of};
 use serde_json::json;
-use shoal_decisions::{alerts::Message, check_managers};
+use shoal_alert_decisions::Message;
+use shoal_decisions::check_managers;
 use shoal_manager::{clock, edit};
 use shoal_model::{
     Change, ControlError, ErrorKind, Finding, State,

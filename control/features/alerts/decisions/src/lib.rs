@@ -1,4 +1,6 @@
 //! Turns findings into alerts: each is sent once when it has lasted, and once when it has ended.
+//! `shoal-alerts` and the simulator call it.
+//! It must not use a clock, a file or the network.
 //!
 //! An alert is a fault and its object, never the text, which has counts and ages in it. Nothing is
 //! queued: a receiver that was away gets what differs by then from what it has accepted.

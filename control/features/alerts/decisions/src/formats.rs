@@ -1,7 +1,7 @@
 //! The requests that each kind of receiver expects. Texts of users are only in bodies.
 use super::{Message, REFRESH};
-use crate::protection::utc;
 use serde_json::{Value, json};
+use shoal_decisions::utc;
 use shoal_model::{Fault, Finding, Severity, Timestamp, alerts::ReceiverKind, row_digest};
 
 /// ntfy turns a body of more than 4,096 bytes into an attachment.
