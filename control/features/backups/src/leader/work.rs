@@ -84,6 +84,7 @@ impl Runner {
         self.run_and_record(work, series).instrument(span).await
     }
 
+    #[shoal_common::boxed]
     async fn run_and_record(&self, work: Work, series: &Series) -> Result<String, Failure> {
         let began = clock::now();
         let result = match work {
