@@ -12,6 +12,7 @@ use zeroize::Zeroizing;
 /// Secrets must be smaller (SwarmKit's `MaxSecretSize`), bytes.
 pub const MAX_SECRET_SIZE: usize = 500 * 1024;
 /// Configs must be smaller (SwarmKit's `MaxConfigSize`), bytes.
+/// In base64 such a config still fits into one proposal.
 pub const MAX_CONFIG_SIZE: usize = 1000 * 1024;
 
 /// Secret or config.

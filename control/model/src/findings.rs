@@ -268,6 +268,7 @@ pub struct ClusterStatus {
 
 impl ClusterStatus {
     /// Maximum number of findings.
+    /// The least important ones are left out and counted.
     pub const MAX_FINDINGS: usize = 1_000;
 
     /// Sorts the findings and leaves out what exceeds [`Self::MAX_FINDINGS`].

@@ -23,11 +23,14 @@ use std::{
 };
 
 /// Packets that may wait for a session.
+/// Further packets are dropped.
 pub const MAX_QUEUED: usize = 256;
 
 /// Sessions beside the current one, so that packets in flight of older ones are still accepted.
 const MAX_OTHER_SESSIONS: usize = 7;
 
+/// The age at which the initiator renews a session that is in use, so that no packet waits for a
+/// handshake. This timer and the next four are WireGuard's own.
 const REKEY_AFTER_TIME: Duration = Duration::from_secs(120);
 /// The age at which a session expires.
 pub const REJECT_AFTER_TIME: Duration = Duration::from_secs(180);

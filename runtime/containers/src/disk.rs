@@ -25,6 +25,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 const MIN_LOCK_PAUSE: Duration = Duration::from_micros(250);
 const MAX_LOCK_PAUSE: Duration = Duration::from_millis(5);
 /// Maximum time between a process's fork and its exec on a busy machine.
+/// Until its exec, a child of the daemon holds a copy of every lock.
 const FORK_TO_EXEC: Duration = Duration::from_secs(1);
 
 /// The two directories of one container.

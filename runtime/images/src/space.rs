@@ -13,6 +13,7 @@ use crate::cancel::Cancel;
 /// Bytes written between two checks of the free space.
 const CHECK_EVERY: u64 = 16 << 20;
 /// Maximum number of bytes kept free.
+/// The reserve keeps an image from filling the disk.
 const MAX_RESERVE: u64 = 256 << 20;
 /// Smaller file systems keep one n-th of their size free.
 const RESERVE_PART: u64 = 50;

@@ -19,6 +19,7 @@ const ACCESS_TIMEOUT: Duration =
     if cfg!(test) { Duration::from_secs(1) } else { Duration::from_secs(10) };
 /// Maximum number of late accesses to one file system, whatever their paths. At the bound all
 /// accesses to it fail at once.
+/// Each late access holds a thread that cannot be stopped.
 const MAX_LATE: usize = 32;
 
 /// The accesses that have exceeded their limit. Threads belong to the process, and so does this.

@@ -48,6 +48,7 @@ const MAX_REFUSALS: u32 = 60;
 /// Requests of one viewer or deployer that are logged in a minute. Further ones get 429.
 const MAX_CHANGES: u32 = 1_200;
 /// Wrong tokens in a minute for which the leader is asked whether they are new.
+/// Beyond that this manager's own state decides, so a flood does not reach the leader.
 const MAX_DOUBTS: u32 = 60;
 /// How long the body of a refused request is read, so that its client sees the response.
 const DRAIN_TIME: Duration = Duration::from_secs(2);

@@ -40,6 +40,8 @@ use tower::ServiceExt;
 const GRACE: Duration = Duration::from_secs(2);
 /// Maximum connections over all listeners. The daemon may have twice as many files open besides the
 /// connections of nodes.
+/// At the limit a connection that waits for its client is closed, so idle clients cannot block
+/// others.
 const MAX_CONNECTIONS: usize = 4096;
 /// Time limit for the head of a request (Docker's `ReadHeaderTimeout`). Without it, idle
 /// connections would keep their file descriptors.

@@ -21,6 +21,7 @@ use std::{
 };
 
 /// Most orders that are worked on at once. The others wait.
+/// Open orders go first, then names that have no certificate.
 const MAX_RUNNING: usize = 4;
 /// Most orders at one public CA in [`ORDER_SPAN`]. Let's Encrypt allows an account 300.
 const MAX_ORDERS: usize = 280;

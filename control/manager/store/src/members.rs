@@ -17,6 +17,7 @@ use std::{
 };
 
 /// Timeout for replicating the state to a new manager.
+/// After that the call fails, and the manager stays a learner.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Log entries that a learner may lack when it becomes a voter. openraft's replication supplies

@@ -6,6 +6,7 @@ use openraft::EntryPayload;
 use std::{collections::VecDeque, ops::Bound};
 
 /// Bytes of entries in memory. Older ones are read from the disk.
+/// Recent entries can then be applied and sent without being decrypted again.
 const MAX_BYTES: usize = 16 << 20;
 
 /// Entries of consecutive indexes, all of them on the disk or being written.

@@ -26,6 +26,7 @@ use tonic::{Request, Response, Status};
 /// once, and each fetches a few layers at a time.
 const MAX_STREAMS: usize = 8;
 /// How long a request waits for one of these slots.
+/// It is then rejected, and its node asks another source.
 const STREAM_WAIT: Duration = Duration::from_secs(30);
 /// How long a node may accept no data before the upload is cancelled.
 const STALL: Duration = Duration::from_secs(30);

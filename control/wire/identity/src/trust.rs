@@ -7,6 +7,7 @@ use crate::{
 };
 
 /// Most roots that a node trusts at once.
+/// A rotation needs the current root and the next one.
 const MAX_ROOTS: usize = 2;
 
 /// One root, or two during a rotation, the present one first.

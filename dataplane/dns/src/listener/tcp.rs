@@ -25,6 +25,7 @@ use tokio::{
 };
 
 /// Maximum number of connections of one server. The next waits until one ends.
+/// Without a limit, one container could use up the file descriptors of `shoal net`.
 const MAX_CONNECTIONS: usize = 128;
 /// Maximum number of queries in progress on one connection. The next is read when one is answered.
 const MAX_PIPELINED: usize = 32;

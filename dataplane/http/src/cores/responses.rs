@@ -10,6 +10,7 @@ use hyper::{body::Frame, ext::ReasonPhrase};
 use std::mem::MaybeUninit;
 
 /// Bytes of a head.
+/// The head is held in memory, and the client gets 502 for a longer one.
 pub(crate) const MAX_HEAD: usize = 64 << 10;
 /// Headers of a head.
 pub(crate) const MAX_FIELDS: usize = 1024;

@@ -24,6 +24,7 @@ const FAILS_MORE: u32 = ALWAYS / 5;
 const MAX_HANDICAP: u64 = 32;
 /// Such a server is tried again when it has lost so many turns, or after this time.
 const PATIENCE: (u8, Duration) = (127, Duration::from_secs(30));
+/// A server is ejected after this many errors in a row, unless most other servers fail too.
 const ERRORS_IN_A_ROW: u8 = 5;
 /// The first and the longest ejection. It is the first again after the longest time without one.
 const EJECTION: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));

@@ -28,6 +28,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+/// Concurrent streams of an outside client's connection. Each may hold a connection to a task and
+/// its buffers. Further streams are rejected.
 const MAX_STREAMS: u32 = 128;
 /// While a worker has so many streams, a connection gets only so many. Each may have a connection to
 /// a task and its buffers.

@@ -32,6 +32,7 @@ const DRAIN: Duration = Duration::from_secs(5);
 const REOPEN: Duration = Duration::from_millis(100);
 /// Maximum size in bytes of entries that are queued for a journal or a log server, if the log
 /// options give none.
+/// Further entries are dropped and counted, so a slow server never blocks the container.
 const BUFFER: u64 = 1 << 20;
 
 /// The destinations of a container's output: opened, but without threads yet.

@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::watch, time::timeout};
 
 /// Maximum number of execs that are kept. Beyond it the oldest one that does not run is removed.
+/// If all of them run, a new exec gets 409.
 const MAX_EXECS: usize = 1000;
 /// Maximum time that a resize waits for the start of its process (Docker's value).
 const START_TIMEOUT: Duration = Duration::from_secs(10);
