@@ -103,7 +103,7 @@ pub fn enabled(state: &State, change: Enable) -> Result<Settings, String> {
         None => (None, "@daily".to_owned(), String::new()),
     };
     let repository = change.repository.or(repository);
-    let repository = repository.ok_or("give --repository and --password-file")?;
+    let repository = repository.ok_or("specify --repository and --password-file")?;
     let (schedule, keep) = (change.state.unwrap_or(schedule), change.keep.unwrap_or(keep));
     times(&schedule).map_err(|why| format!("invalid schedule {schedule:?}: {why}"))?;
     retention(&keep).map_err(|why| format!("invalid retention {keep:?}: {why}"))?;
@@ -112,7 +112,7 @@ pub fn enabled(state: &State, change: Enable) -> Result<Settings, String> {
 
 fn times(text: &str) -> Result<Times, String> {
     let times = Times::parse(text.trim(), "UTC")?;
-    times.after(Timestamp(0)).ok_or("that time never comes")?;
+    times.after(Timestamp(0)).ok_or("no date matches this schedule")?;
     Ok(times)
 }
 

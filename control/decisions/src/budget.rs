@@ -14,7 +14,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-const FEWER_TASKS: &str = "ask for fewer replicas, or attach services to fewer networks";
+const FEWER_TASKS: &str = "use fewer replicas, or attach services to fewer networks";
 
 /// What is counted, its bound, and the remedy.
 const BOUNDS: [(&str, u32, &str); 5] = [

@@ -43,7 +43,7 @@ pub fn create(state: &State, mut new: Floating) -> Result<Vec<Change>, String> {
         IpAddr::V6(address) => address.is_unicast_link_local(),
     };
     if is_special || address.is_loopback() || address.is_multicast() || address.is_unspecified() {
-        return Err(format!("{address} is no address that clients could connect to"));
+        return Err(format!("{address} is not an address that clients could connect to"));
     }
     let owns = |node: &&Node| {
         node.description.iter().filter_map(|said| said.control_addr).any(|own| own.ip() == address)
@@ -215,9 +215,9 @@ fn alone(state: &State, reports: &Reports, one: &Floating) -> Option<Finding> {
     others.retain(|node| !is_holder(one, node));
     let reasons = obstacles(reports, one, others).filter(|all| !all.is_empty())?;
     let reasons = list(&Vec::from_iter(reasons.iter().map(String::as_str)));
-    let what = format!("no node could take it over from {}: {reasons}", holder.hostname());
-    let remedy =
-        "give a second node a link to that subnet, and let the managers reach its port 2377/tcp";
+    let what = format!("no node could take over the address from {}: {reasons}", holder.hostname());
+    let remedy = "give a second node a link to that subnet, and make sure the managers can reach its port \
+         2377/tcp";
     let object = format!("address {}", one.address);
     Some(finding(Severity::Warning, Fault::AddressAlone, &object, what, remedy.to_owned()))
 }
@@ -228,9 +228,10 @@ fn fault(state: &State, reports: &Reports, one: &Floating) -> Option<Finding> {
     if let Some(holder) = holder.filter(|node| works(reports, one, node)) {
         let Fitness::Taken(mac) = fitness(reports, one, holder)? else { return None };
         let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
-        let what = format!("another host has it, with the MAC address {mac}");
+        let what = format!("another host is using the address, with the MAC address {mac}");
         let remedy = format!(
-            "take it from that host and out of DHCP's range, or give it up: `shoal address rm {address}`"
+            "remove the address from that host and from the DHCP range, or delete it here: \
+             `shoal address rm {address}`"
         );
         return Some(finding(Severity::Critical, Fault::AddressTaken, &object, what, remedy));
     }
@@ -239,10 +240,12 @@ fn fault(state: &State, reports: &Reports, one: &Floating) -> Option<Finding> {
     let what = match &one.node_label {
         Some(label) if reasons.is_empty() => format!("no ready node has the label {label}"),
         _ => format!(
-            "no node can hold it: {}",
+            "no node can hold the address: {}",
             list(&Vec::from_iter(reasons.iter().map(String::as_str)))
         ),
     };
-    let remedy = format!("make a node fit for it, or give it up: `shoal address rm {address}`");
+    let remedy = format!(
+        "fix this on at least one node, or delete the address: `shoal address rm {address}`"
+    );
     Some(finding(Severity::Critical, Fault::AddressDown, &object, what, remedy))
 }

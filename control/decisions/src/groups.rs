@@ -167,7 +167,7 @@ impl<'a> Groups<'a> {
     ) -> Option<Wait> {
         let owner = SharedNetwork::of(&task.spec)?.owner;
         let wait = |why: &str, remedy: &str| Wait {
-            what: format!("it shares the network of {owner}, but {why}"),
+            what: format!("the service shares the network of {owner}, but {why}"),
             remedy: remedy.to_owned(),
         };
         if self.members(service).iter().all(|member| member.name() != owner) {
@@ -183,7 +183,7 @@ impl<'a> Groups<'a> {
             format!("{} can run on {}", member.name(), hosts.as_deref().unwrap_or("no node"))
         });
         Some(wait(
-            &format!("no node suits them all ({})", Vec::from_iter(places).join("; ")),
+            &format!("no node can run all of them ({})", Vec::from_iter(places).join("; ")),
             "they need one node with Shoal 0.5 or later that meets their constraints and has \
              their devices and data: `shoal volume move VOLUME NODE` brings data there",
         ))

@@ -281,14 +281,14 @@ impl ImageDirectory {
         let finding = |(id, holder): (&String, &Holder)| {
             let what = if holder.images.len() >= MAX_OFFERED_IMAGES {
                 format!(
-                    "it has {MAX_OFFERED_IMAGES} images or more, and other nodes do not get the \
-                     oldest ones from it"
+                    "the node has {MAX_OFFERED_IMAGES} images or more, and other nodes do not get \
+                     the oldest ones from it"
                 )
             } else {
                 let image = holder.images.values().find(|image| image.names.len() >= MAX_NAMES)?;
                 format!(
-                    "its image {} has {MAX_NAMES} names or more, and other nodes do not find it by \
-                     the further ones",
+                    "the image {} has {MAX_NAMES} names or more, and other nodes do not find it \
+                     by the remaining names",
                     image.id
                 )
             };

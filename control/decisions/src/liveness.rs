@@ -163,9 +163,9 @@ fn failover(spec: &docker::ServiceSpec) -> Option<String> {
 pub fn check_failover(spec: &docker::ServiceSpec) -> Result<(), String> {
     match failover(spec).as_deref() {
         None | Some("fast" | "default") => Ok(()),
-        Some(value) => {
-            Err(format!("label {FAILOVER_LABEL}: {value:?} is not allowed; give fast or default"))
-        }
+        Some(value) => Err(format!(
+            "label {FAILOVER_LABEL}: {value:?} is not allowed; specify fast or default"
+        )),
     }
 }
 

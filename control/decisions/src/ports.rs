@@ -204,7 +204,7 @@ pub fn ports_unreachable(state: &State, spec: &docker::ServiceSpec) -> Option<St
     let has_host_ports =
         spec.endpoint_spec.as_ref()?.ports.as_ref()?.len() > requested_ports(spec).len();
     let text =
-        "its networks are internal: ports in mode host do not answer without an ordinary one";
+        "its networks are internal: ports in mode host are not reachable without an ordinary one";
     (is_closed && has_host_ports).then(|| text.to_owned())
 }
 

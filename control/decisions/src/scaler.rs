@@ -170,7 +170,8 @@ impl Scaler {
             };
             if let Some((since, need)) = scaled.overload {
                 let max = scaled.scaling.max;
-                let what = format!("its load needs {need} replicas, and its maximum is {max}");
+                let what =
+                    format!("the service's load needs {need} replicas, and its maximum is {max}");
                 let remedy = concat!(
                     "raise its label ",
                     name!(SCALE_MAX),
@@ -180,7 +181,7 @@ impl Scaler {
             }
             if let Some((since, gap)) = &scaled.gap {
                 let (cause, remedy) = gap.words();
-                let what = format!("it is not scaled down, because {cause}");
+                let what = format!("the service is not scaled down, because {cause}");
                 note(Fault::LoadUnknown, *since, what, remedy);
             }
         }

@@ -81,11 +81,12 @@ impl Schedule {
             Some("skip") => Overlap::Skip,
             Some("replace") => Overlap::Replace,
             Some("allow") => Overlap::Allow,
-            Some(_) => return Err(wrong(OVERLAP, "want skip, replace or allow")),
+            Some(_) => return Err(wrong(OVERLAP, "expected skip, replace or allow")),
         };
         let replicas = label(spec, CRONJOB_REPLICAS).map_or(Ok(1), str::parse).ok();
         let replicas = replicas.filter(|count| (1..=MAX_REPLICAS).contains(count));
-        let replicas = replicas.ok_or_else(|| wrong(CRONJOB_REPLICAS, "want a number from 1"))?;
+        let replicas =
+            replicas.ok_or_else(|| wrong(CRONJOB_REPLICAS, "expected a number from 1"))?;
         let (text, zone) =
             (label(spec, key).unwrap_or_default(), label(spec, TIME_ZONE).unwrap_or("UTC"));
         let times = Times::parse(text, zone).map_err(|why| wrong(key, &why))?;
@@ -108,7 +109,7 @@ impl Times {
         let with_zone = text.strip_prefix("CRON_TZ=").or(text.strip_prefix("TZ="));
         let (zone, text) = with_zone.and_then(|rest| rest.split_once(' ')).unwrap_or((zone, text));
         let zone = TimeZone::get(zone).map_err(|_| {
-            format!("no time zone is named {zone:?}: want one such as Europe/Berlin")
+            format!("no time zone is named {zone:?}: expected one such as Europe/Berlin")
         })?;
         if let Some(interval) = text.strip_prefix("@every") {
             let interval =
@@ -116,7 +117,7 @@ impl Times {
             let interval = interval.filter(|interval| INTERVALS.contains(interval));
             return interval
                 .map(Times::Every)
-                .ok_or_else(|| "want a time from 1s to a year, such as 1h30m".to_owned());
+                .ok_or_else(|| "expected a time from 1s to a year, such as 1h30m".to_owned());
         }
         // For swarm-cronjob such a day is no restriction, so that the other day field alone decides.
         let is_any =

@@ -22,8 +22,8 @@ pub fn slow_start_warning(state: &State, id: &str, spec: &docker::ServiceSpec) -
     let seconds = (task.times.running?.0 - task.meta.created.0) / 1_000_000_000;
     (seconds >= PATIENCE).then(|| {
         format!(
-            "the only task of service {} took {seconds} s to come up, so requests may wait as long \
-             during this update: if two tasks can run at once, give --update-order start-first",
+            "the only task of service {} took {seconds} s to come up, so requests may wait as \
+             long during this update: if two tasks can run at once, use --update-order start-first",
             spec.name.as_deref().unwrap_or_default()
         )
     })

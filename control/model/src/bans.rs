@@ -232,7 +232,7 @@ impl BanList {
         if new > 0 && present + new > MAX_BANS {
             let text = format!(
                 "there are {present} bans, and {new} more would exceed the limit of {MAX_BANS}: \
-                 lift some, or ban prefixes instead of their addresses"
+                 remove some, or ban prefixes instead of their addresses"
             );
             return Err(ControlError::new(ErrorKind::FailedPrecondition, text));
         }

@@ -26,7 +26,7 @@ pub struct ClientPrefix {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PrefixError {
     /// It has another form.
-    #[error("{0:?} is no IP address or prefix, such as 203.0.113.7 or 2001:db8::/32")]
+    #[error("{0:?} is not an IP address or prefix, such as 203.0.113.7 or 2001:db8::/32")]
     Unreadable(String),
     /// It may be a slip that would hit far more clients than were meant.
     #[error("{address}/{} has bits beyond its prefix: give {address} or {prefix}", prefix.length)]

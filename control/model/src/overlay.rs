@@ -96,7 +96,8 @@ impl OverlayPeer {
                 )];
             }
             let mut problem = format!(
-                "{endpoint} does not answer: open port {port}/udp between this node and {node}, in both directions"
+                "{endpoint} does not respond: open port {port}/udp between this node and {node}, \
+                 in both directions"
             );
             if unknown_keys > 0 {
                 problem.push_str(&format!(
@@ -191,6 +192,6 @@ mod tests {
         assert!(only_problem(&slow, true, 0).contains("61 s behind"));
         let deaf = OverlayPeer { loss: Some(1.0), mtu: None, ..healthy() };
         assert!(only_problem(&deaf, true, 0).contains("open port 51820/udp to beta"));
-        assert!(only_problem(&deaf, false, 0).contains("does not answer"));
+        assert!(only_problem(&deaf, false, 0).contains("does not respond"));
     }
 }

@@ -138,7 +138,7 @@ pub fn parse_allowance(text: &str) -> Result<String, &'static str> {
         known if known.is_empty() || POWERS.contains(&known) || is_device(known) => {
             Ok(known.to_owned())
         }
-        _ => Err("want privileged, pid=host, ipc=host, gpus, a path below /dev or a CDI name"),
+        _ => Err("expected privileged, pid=host, ipc=host, gpus, a path below /dev or a CDI name"),
     }
 }
 

@@ -77,7 +77,7 @@ impl Scaling {
         let min = value(spec, MIN, "a number of replicas from 0 to 10000", count)?.unwrap_or(1);
         let allowed = "a number of replicas from 1 to 10000";
         let max = value(spec, MAX, allowed, |text| count(text).filter(|max| *max > 0))?;
-        let allowed = "the requests that a task is to have in progress, such as 10 or 0.7";
+        let allowed = "the requests that a task should have in progress, such as 10 or 0.7";
         let requests = value(spec, REQUESTS, allowed, |text| {
             text.parse().ok().filter(|requests| (0.01..=1e6).contains(requests))
         })?;
@@ -102,7 +102,7 @@ impl Scaling {
             }
             Some(max) => max,
             None if min == 0 && !has_target => 1,
-            None => return refuse(MAX, "it is missing: give the most replicas that there may be"),
+            None => return refuse(MAX, "it is missing: specify the maximum number of replicas"),
         };
         let down_after = down_after.unwrap_or(DEFAULT_DOWN_AFTER);
         Ok(Scaling { min, max, requests, millicores, down_after })
@@ -221,7 +221,7 @@ pub fn scaling_warnings(
     let ignored = (is_given && stored != asked).then(|| {
         format!(
             "the replicas of service {name} follow its load, and are {stored}, not {asked}: the \
-             labels {MIN} and {MAX} bound them"
+             labels {MIN} and {MAX} limit them"
         )
     });
     let uncounted = (scaling.requests.is_some() && has_published_ports(spec)).then(|| {

@@ -227,11 +227,13 @@ impl DaemonArguments {
 fn dns_address(text: &str) -> Result<SocketAddr, String> {
     let address = match text.parse() {
         Ok(ip) => SocketAddr::new(ip, DNS_PORT),
-        Err(_) => text.parse().map_err(|_| "want an address, and perhaps a port".to_owned())?,
+        Err(_) => {
+            text.parse().map_err(|_| "expected an address with an optional port".to_owned())?
+        }
     };
     // Responses must come from the address that was queried.
     match address.ip().is_unspecified() {
-        true => Err("want one address of this host".to_owned()),
+        true => Err("expected one address of this host".to_owned()),
         false => Ok(address),
     }
 }

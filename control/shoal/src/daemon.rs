@@ -78,7 +78,7 @@ fn claim_host(arguments: &DaemonArguments) -> Result<Claim> {
     check_host()?;
     if arguments.live_restore == Some(false) {
         tracing::warn!(
-            "containers keep running while the daemon is down, also with --live-restore=false"
+            "containers keep running while the daemon is down, even with --live-restore=false"
         );
     }
     // Sets the process's default crypto provider, which some libraries look for.

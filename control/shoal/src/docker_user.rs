@@ -47,7 +47,7 @@ async fn output(program: &str, arguments: &[&str]) -> Result<String> {
     let path = format!("{}:/usr/sbin:/sbin", env::var("PATH").unwrap_or_default());
     let mut command = Command::new(program);
     let ended = command.args(arguments).env("PATH", path).kill_on_drop(true).output();
-    match timeout(TIMEOUT, ended).await.with_context(|| format!("{program} does not answer"))? {
+    match timeout(TIMEOUT, ended).await.with_context(|| format!("{program} does not respond"))? {
         Ok(output) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
         Err(error) => bail!("cannot run {program}: {error}"),

@@ -81,12 +81,13 @@ pub(crate) async fn run(
 ) -> Result<ExitCode> {
     ensure!(
         connection.host.is_none() && connection.context.is_none(),
-        "doctor asks no daemon: run it on the host that it is to check, without --host and --context"
+        "doctor does not use a daemon: run it on the host that you want to check, without --host \
+         and --context"
     );
     // It would be sent to the name server, as the name of a host.
     ensure!(
         !given.manager().is_some_and(|text| text.starts_with("SWMTKN-")),
-        "the token has no address: give that of a manager instead, `shoal doctor HOST:PORT`"
+        "the token has no address: specify a manager's address instead, `shoal doctor HOST:PORT`"
     );
     let report = Report::new(gather(command, given).await?);
     let text = match given.json {
@@ -111,7 +112,7 @@ async fn gather(command: Command, given: &DoctorArguments) -> Result<Facts> {
     facts.tun_error = tun_error(daemon.overlay_engine);
     match clock::is_synchronized() {
         Ok(is_synchronized) => facts.clock_runs_free = !is_synchronized,
-        Err(error) => facts.skip(Subject::Clock, format!("cannot ask the kernel: {error}")),
+        Err(error) => facts.skip(Subject::Clock, format!("cannot query the kernel: {error}")),
     }
     if !is_root() && facts.host.docker == DockerPresence::Engine {
         facts.skip(Subject::Docker, "only root can see whether Docker is in a swarm");
@@ -119,7 +120,7 @@ async fn gather(command: Command, given: &DoctorArguments) -> Result<Facts> {
     let is_member = Record::exists(&data_root.join("swarm")).ok();
     if is_member == Some(true) {
         for subject in [Subject::Network, Subject::Ports, Subject::Firewall] {
-            facts.skip(subject, "this host is in a cluster already: ask `shoal status --probe`");
+            facts.skip(subject, "this host is in a cluster already: run `shoal status --probe`");
         }
     } else if let Err(error) = network(&Links::new()?, given, daemon, &mut facts).await {
         facts.address_error = Some(error.to_string());
@@ -221,7 +222,7 @@ async fn network(
     let machine = mem::take(&mut facts.host);
     facts.host = host_check::with_network(machine, links, &request, &managers, &record).await;
     if !is_root() {
-        facts.skip(Subject::Firewall, "only root can send it a trial packet");
+        facts.skip(Subject::Firewall, "only root can send it a test packet");
         return Ok(());
     }
     let is_translated = !addresses::is_own(links, record.advertise.ip()).await?;
@@ -237,7 +238,7 @@ async fn network(
         let port = PortRange { udp, first: port, last: port };
         // The other program would get the packet. If it is a container, the port would look closed.
         if facts.host.busy_ports.contains(&port.to_string()) {
-            facts.skip(Subject::Firewall, "a port that is in use gets no trial packet");
+            facts.skip(Subject::Firewall, "a port that is in use gets no test packet");
             continue;
         }
         match shoal_network::closed_to_nodes(&uplink, own, port, &managers) {

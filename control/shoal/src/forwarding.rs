@@ -68,7 +68,7 @@ impl NodeApi for ForwardedApi {
 impl NodePaths for ForwardedApi {
     async fn probe(&self) -> Result<Overlay, String> {
         let (_, membership) = self.0.get().ok_or(STARTING)?;
-        let membership = membership.upgrade().ok_or("its daemon is ending")?;
+        let membership = membership.upgrade().ok_or("its daemon is shutting down")?;
         membership.overlay(true).await.map_err(|error| error.message)
     }
 }

@@ -19,7 +19,7 @@ pub(crate) struct KeptLogArguments {
 }
 
 pub(crate) fn size(text: &str) -> Result<u64, &'static str> {
-    parse_size(text, 1024.0).ok_or("want a size such as 500m")
+    parse_size(text, 1024.0).ok_or("expected a size such as 500m")
 }
 
 impl From<KeptLogArguments> for KeptLogs {

@@ -78,7 +78,7 @@ fn at_sources(sources: BTreeMap<PathBuf, Vec<Bind>>, socket: &Path) {
     drop(working);
     if all_done.recv_timeout(WAIT) == Err(mpsc::RecvTimeoutError::Timeout) {
         tracing::warn!(
-            "the source of a container's bind mount does not answer; going on without it"
+            "the source of a container's bind mount does not respond; continuing without it"
         );
     }
 }

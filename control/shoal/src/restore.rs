@@ -47,8 +47,9 @@ pub(crate) async fn run(arguments: &SwarmRestore) -> Result<()> {
     let others = backup.other_managers();
     if !others.is_empty() && !arguments.force_new_cluster {
         bail!(
-            "the backup has other managers: {}. While one of them has the swarm's state, join this \
-             node to it instead. If all are lost for good, repeat this with --force-new-cluster",
+            "the backup has other managers: {}. While one of them has the swarm's state, join \
+             this node to it instead. If all are permanently lost, repeat this with \
+             --force-new-cluster",
             others.join(", ")
         );
     }
@@ -93,7 +94,7 @@ pub(crate) async fn run(arguments: &SwarmRestore) -> Result<()> {
 
     println!("Restored manager {node} from {file}.");
     if let Some(aside) = aside {
-        println!("Its earlier state is in {}: remove it when all is well.", aside.display());
+        println!("The previous state is in {}: remove it when all is well.", aside.display());
     }
     eprintln!(
         "WARNING: tasks that have started since the backup will be replaced. Requests to their \
@@ -105,9 +106,7 @@ pub(crate) async fn run(arguments: &SwarmRestore) -> Result<()> {
         println!("Then unlock it with `shoal swarm unlock`.");
     }
     if restic.is_some() && !is_node {
-        println!(
-            "This host takes the place of {former}, with its labels. Let the other hosts join:"
-        );
+        println!("This host takes the place of {former}, with its labels. Join the other hosts:");
         println!("  as managers: shoal join {} {}", tokens.manager, record.advertise);
         println!("  as workers:  shoal join {} {}", tokens.worker, record.advertise);
         println!("Then bring the volumes back with `shoal backup recover`.");

@@ -121,9 +121,9 @@ impl Exporter {
         match response.status() {
             status if status.is_success() => {}
             status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
-                bail!("it answers {status}; OTEL_EXPORTER_OTLP_HEADERS sets credentials")
+                bail!("it responded with {status}; OTEL_EXPORTER_OTLP_HEADERS sets credentials")
             }
-            status => bail!("it answers {status}"),
+            status => bail!("it responded with {status}"),
         }
         let mut answer = Vec::new();
         while answer.len() < MAX_ANSWER

@@ -234,7 +234,7 @@ impl<'a> Machine<'a> {
                 self.call(dot, *at, *function, arguments, last)
             }
             _ if !arguments.is_empty() || last.is_some() => {
-                Err(Fault::new(*at, "can't give an argument to what is no function"))
+                Err(Fault::new(*at, "can't give an argument to what is not a function"))
             }
             Base::Literal(Value::Nil) => Err(Fault::new(*at, "nil is not a command")),
             _ => self.operand(dot, head),

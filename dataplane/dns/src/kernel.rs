@@ -82,7 +82,7 @@ impl KernelAnswers {
                 self.reported.call_once(|| {
                     tracing::warn!(
                         %error,
-                        "the kernel cannot answer DNS queries of a container; its name server does"
+                        "the kernel cannot answer DNS queries of a container; its DNS server does"
                     );
                 });
                 None

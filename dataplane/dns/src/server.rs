@@ -38,7 +38,7 @@ const NO_RESOLVER: Explanation =
     Explanation { number: 0, text: "this node has no resolvers for names outside the cluster" };
 const INTERNAL: Explanation =
     Explanation { number: 18, text: "this container is on internal networks only" };
-const NO_RESPONSE: Explanation = Explanation { number: 22, text: "no resolver has answered" };
+const NO_RESPONSE: Explanation = Explanation { number: 22, text: "no resolver has responded" };
 
 /// Names, forwarder and counters, which all name servers of a node share.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ impl NameServerState {
         match KernelAnswers::load() {
             Ok(kernel) => NameServerState { kernel: Some(kernel), ..self },
             Err(error) => {
-                tracing::warn!(%error, "the kernel cannot answer DNS queries; name servers do");
+                tracing::warn!(%error, "the kernel cannot answer DNS queries; DNS servers do");
                 self
             }
         }

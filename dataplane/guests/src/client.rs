@@ -76,10 +76,10 @@ impl Connection {
         };
         let has_session = || tunnel.session.lock().time_since_last_handshake();
         timeout(HANDSHAKE_TIMEOUT, carry(&tunnel, has_session)).await.ok().with_context(|| {
-            format!("{endpoint} does not answer: the invitation has ended, or a firewall closes that UDP port")
+            format!("{endpoint} does not respond: the invitation has expired, or a firewall closes that UDP port")
         })??;
         let resolver = (with_dns && !dns.is_empty()).then(|| Resolver::set(&device, &dns));
-        let _resolver = resolver.transpose().context("cannot set the name server, see --no-dns")?;
+        let _resolver = resolver.transpose().context("cannot set the DNS server, see --no-dns")?;
         Ok(Connection { device, address, tunnel, _resolver })
     }
 

@@ -17,7 +17,7 @@ pub(crate) type Polled = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 pub(crate) enum BodyError {
     #[error("the body broke off")]
     Broken(#[from] hyper::Error),
-    #[error("the server has ended its connection within the body")]
+    #[error("the server closed the connection in the middle of the body")]
     Closed(#[source] std::io::Error),
     #[error("the server's body is malformed")]
     Malformed(#[from] Malformed),

@@ -325,8 +325,8 @@ impl Proxy {
                 state.mesh.is_some() || (state.entries.is_some() && state.backends.is_some());
             if is_whole && Instant::now() >= not_before && !link.is_of(&self.launch) {
                 outdated = self.replace(&mut link, &state).await.err().map(|error| {
-                    tracing::error!(%error, "cannot replace the HTTP proxy; the old one goes on");
-                    format!("the process of another version goes on: {error}")
+                    tracing::error!(%error, "cannot replace the HTTP proxy; the old one keeps running");
+                    format!("the process of another version keeps running: {error}")
                 });
                 not_before = Instant::now() + REPLACE_AGAIN;
                 if outdated.is_none() {

@@ -39,12 +39,7 @@ pub(crate) enum Refusal {
 
 /// The metrics: name after `shoal_http_`, type, labels and meaning.
 pub const METRICS: [[&str; 4]; 7] = [
-    [
-        "requests_total",
-        "counter",
-        "router, service, service_name, code",
-        "Requests that have ended.",
-    ],
+    ["requests_total", "counter", "router, service, service_name, code", "Completed requests."],
     [
         "request_duration_seconds",
         "histogram",
@@ -54,8 +49,8 @@ pub const METRICS: [[&str; 4]; 7] = [
     ["retries_total", "counter", "service, service_name", "Further attempts to reach a task."],
     ["ejections_total", "counter", "service", "Times that a task was left out after errors."],
     ["connections", "gauge", "entry_point", "Open connections of clients."],
-    ["refused_total", "counter", "reason", "Requests and connections that the proxy refused."],
-    ["access_log_lost_total", "counter", "", "Lines that the access log lacks."],
+    ["refused_total", "counter", "reason", "Requests and connections that the proxy rejected."],
+    ["access_log_lost_total", "counter", "", "Lines dropped from the access log."],
 ];
 
 /// Those of the proxy between services, with the name after `shoal_mesh_`.
@@ -67,7 +62,7 @@ pub const MESH_METRICS: [[&str; 4]; 4] = [
         "refused_total",
         "counter",
         "caller, reason",
-        "Requests and connections that the proxy refused or ended.",
+        "Requests and connections that the proxy rejected or closed.",
     ],
 ];
 

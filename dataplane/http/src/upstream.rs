@@ -55,7 +55,7 @@ pub(crate) enum Failure {
     Address(#[source] http::Error),
     #[error("the service's time limit has passed")]
     Timeout,
-    #[error("the task is to stop or its node is silent, and another can answer")]
+    #[error("the task is stopping or its node is silent, and another can respond")]
     Superseded,
     #[error("the response has a protocol or a transfer coding that was not asked for")]
     Unasked,

@@ -67,7 +67,8 @@ pub enum TableError {
     },
     /// A backend that has no endpoint entry, or one of another network.
     #[error(
-        "backend {address} (task {task}) of service {service} is no endpoint of network {network}"
+        "backend {address} (task {task}) of service {service} is not an endpoint of network \
+         {network}"
     )]
     NoEndpoint {
         /// The backend's address.
@@ -148,7 +149,7 @@ pub enum LbError {
     #[error("cannot load the kernel-side programs")]
     Load(#[source] Box<aya::EbpfError>),
     /// The kernel refused a program.
-    #[error("the kernel refused program {program}")]
+    #[error("the kernel rejected program {program}")]
     Program {
         /// Its name.
         program: &'static str,

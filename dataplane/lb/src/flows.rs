@@ -91,7 +91,7 @@ impl FromStr for FlowTimeout {
         };
         match seconds.parse() {
             Ok(seconds) if seconds > 0 => Ok(FlowTimeout { state, seconds }),
-            _ => Err(format!("{seconds:?} is no number of seconds from 1 to {}", u32::MAX)),
+            _ => Err(format!("{seconds:?} is not a number of seconds from 1 to {}", u32::MAX)),
         }
     }
 }
@@ -103,7 +103,9 @@ impl FromStr for FlowTimeout {
 pub fn parse_flows(text: &str) -> Result<u32, String> {
     match text.parse() {
         Ok(size) if (MIN_FLOWS..=MAX_MAX_FLOWS).contains(&size) => Ok(size),
-        _ => Err(format!("{text:?} is no number of entries from {MIN_FLOWS} to {MAX_MAX_FLOWS}")),
+        _ => {
+            Err(format!("{text:?} is not a number of entries from {MIN_FLOWS} to {MAX_MAX_FLOWS}"))
+        }
     }
 }
 
@@ -311,7 +313,7 @@ mod tests {
             ("3600", "write STATE=SECONDS"),
             ("syn=3", "syn_sent, syn_recv"),
             ("udp=0", "from 1 to"),
-            ("udp=1h", "\"1h\" is no number of seconds"),
+            ("udp=1h", "\"1h\" is not a number of seconds"),
         ] {
             let refused = wrong.parse::<FlowTimeout>().expect_err(wrong);
             assert!(refused.contains(remedy), "{refused}");

@@ -493,7 +493,7 @@ fn check(spec: &VethSpec<'_>) -> Result<(), LinksError> {
     for name in [spec.host_ifname, spec.container_ifname] {
         if name.is_empty() || name.len() > MAX_IFNAME || name.contains(['/', ' ', ':']) {
             return refuse(format!(
-                "{name:?} is no valid interface name (1 to {MAX_IFNAME} bytes)"
+                "{name:?} is not a valid interface name (1 to {MAX_IFNAME} bytes)"
             ));
         }
     }

@@ -33,7 +33,7 @@ pub enum NetClientError {
     #[error("cannot talk to the shoal net process")]
     Io(#[from] io::Error),
     /// It did not answer in time.
-    #[error("the shoal net process did not answer within 10 s")]
+    #[error("the shoal net process did not respond within 10 s")]
     Timeout,
     /// The reply does not match the request.
     #[error("the shoal net process uses another version of the protocol; restart it")]

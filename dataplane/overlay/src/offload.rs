@@ -52,7 +52,7 @@ impl FromStr for Offload {
         let found = Offload::ALL.into_iter().find(|offload| offload.to_string() == text);
         found.ok_or_else(|| {
             format!(
-                "{text:?} is no offload: there are {}",
+                "{text:?} is not an offload: there are {}",
                 Offload::ALL.map(|o| o.to_string()).join(", ")
             )
         })

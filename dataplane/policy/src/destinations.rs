@@ -22,7 +22,7 @@ const MAX_LABEL: usize = 63;
 /// Characters of a wrong entry that a message repeats.
 const MAX_SHOWN: usize = 80;
 
-const FORMS: &str = "give a name, *.NAME, an address or a prefix, with or without :PORT";
+const FORMS: &str = "specify a name, *.NAME, an address or a prefix, with or without :PORT";
 
 /// Ports of TCP and UDP, or [`ALL_PORTS`].
 pub type Ports = BTreeSet<u16>;
@@ -82,7 +82,7 @@ impl Destinations {
 
     fn add(&mut self, entry: &str) -> Result<(), String> {
         if entry.contains("://") {
-            return Err("give the name without a scheme or path, as in example.com:443".into());
+            return Err("specify the name without a scheme or path, as in example.com:443".into());
         }
         let (host, port) = split_port(entry);
         let host = host.replace(['[', ']'], "");
@@ -144,7 +144,7 @@ pub(crate) fn pattern(text: &str) -> Result<String, &'static str> {
     if name.contains('*') {
         Err("a wildcard is a whole first label, as in *.example.com")
     } else if !name.is_ascii() {
-        Err("give an international name in the form that begins with xn--")
+        Err("specify an international name in the form that begins with xn--")
     } else if !name.chars().all(is_known) || name.split('.').any(str::is_empty) {
         Err(FORMS)
     } else if last.chars().all(|c| c.is_ascii_digit()) {

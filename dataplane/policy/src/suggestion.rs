@@ -81,7 +81,10 @@ pub fn suggest(subject: &Subject, seen: &[Observation]) -> Suggestion {
     };
     suggestion.seconds = seconds;
     if seen.iter().any(|one| one.overflowed) {
-        notes.push("the lists are incomplete: it has done more than a node records".to_owned());
+        notes.push(
+            "suggestions are incomplete: the service exceeded the node's recording limit"
+                .to_owned(),
+        );
     }
     suggestion.labels.insert(ALLOW_TO.to_owned(), destinations(subject, seen, notes).join(","));
     if let Some(most) = subject.max_callers {
@@ -135,7 +138,8 @@ fn callers(
         callers.entry(short.unwrap_or(name)).or_default().insert(*port);
     }
     if all().any(|caller| caller.name.is_none()) {
-        let text = "a single container or a removed service has connected, which no list can name";
+        let text =
+            "a standalone container or a removed service has connected, which no list can name";
         notes.push(text.to_owned());
     }
     let room = most - usize::from(subject.is_public);

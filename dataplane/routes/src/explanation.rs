@@ -58,10 +58,10 @@ pub fn explain(
             Ok(_) if router.tls != tls => {
                 format!("it takes only requests {} TLS", if tls { "without" } else { "with" })
             }
-            Ok(false) if matched => "a server may read the path as one that it guards".to_owned(),
+            Ok(false) if matched => "a server may read the path as one that it protects".to_owned(),
             Ok(true) if !matched => match chosen.filter(|chosen| *chosen < place) {
                 Some(first) => format!("it matches, but {} comes first", table.routers[first].name),
-                None => "it matches, but a server may read the path as a guarded one".to_owned(),
+                None => "it matches, but a server may read the path as a protected one".to_owned(),
             },
             Ok(_) => {
                 let reasons = Rule::reasons(&router.rule, &request).unwrap_or_default();

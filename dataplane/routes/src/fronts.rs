@@ -95,32 +95,32 @@ pub fn says_https(headers: &HeaderMap) -> Option<bool> {
 pub enum Mismatch {
     /// Its word that the visitor has used HTTPS is not believed.
     #[error(
-        "says that it has ended TLS, but is not trusted, so the redirection to HTTPS is a loop; if it \
-         is your CDN or load balancer, add it to `shoal http enable --trusted`"
+        "says that it has terminated TLS, but is not trusted, so the redirection to HTTPS is a \
+         loop; if it is your CDN or load balancer, add it to `shoal http enable --trusted`"
     )]
     Untrusted,
     /// It does not tell the visitor's scheme.
     #[error(
-        "is trusted, but sends no X-Forwarded-Proto; if it ends TLS, the redirection to HTTPS is a \
-         loop until it sends that header"
+        "is trusted, but sends no X-Forwarded-Proto; if it terminates TLS, the redirection to \
+         HTTPS is a loop until it sends that header"
     )]
     NoScheme,
     /// A middleware redirects by the scheme of the connection.
     #[error(
-        "has ended TLS, but a middleware redirects to HTTPS all the same, which is a loop; use \
-         redirectScheme in the place of redirectRegex"
+        "has terminated TLS, but a middleware redirects to HTTPS anyway, which is a loop; use \
+         redirectScheme instead of redirectRegex"
     )]
     Redirected,
     /// It sends a header that is not expected.
     #[error(
-        "sends the PROXY protocol, and is refused; if it is your load balancer, add it to \
+        "sends the PROXY protocol, and is rejected; if it is your load balancer, add it to \
          `shoal http enable --proxy-protocol`"
     )]
     Unlisted,
     /// It lacks the header that is expected.
     #[error(
-        "sends no valid header of the PROXY protocol, and is refused; turn that on there, or take it \
-         out of `shoal http enable --proxy-protocol`"
+        "sends no valid header of the PROXY protocol, and is rejected; turn that on there, or \
+         take it out of `shoal http enable --proxy-protocol`"
     )]
     NoHeader,
 }

@@ -116,7 +116,7 @@ impl RetryOn {
             }
         }
         if causes == (RetryOn { non_idempotent: causes.non_idempotent, ..RetryOn::default() }) {
-            return Err(format!("it names no failure, as in {DEFAULT_CAUSES}"));
+            return Err(format!("it specifies no failure, as in {DEFAULT_CAUSES}"));
         }
         causes.statuses.sort_unstable();
         causes.statuses.dedup();
@@ -153,5 +153,5 @@ fn ports(text: &str) -> Result<Vec<u16>, String> {
 
 fn count(text: &str) -> Result<u32, String> {
     let count = text.parse().ok().filter(|count| *count <= MAX_RETRIES);
-    count.ok_or_else(|| format!("{text:?} is no number from 0 to {MAX_RETRIES}"))
+    count.ok_or_else(|| format!("{text:?} is not a number from 0 to {MAX_RETRIES}"))
 }

@@ -10,7 +10,7 @@ pub(crate) fn compile(go: &str) -> Result<Regex, String> {
         // The lines before the last one draw the expression, which the user has not written so.
         let text = error.to_string();
         let cause = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        format!("{go:?} is no regular expression: {cause}")
+        format!("{go:?} is not a regular expression: {cause}")
     })
 }
 

@@ -103,7 +103,7 @@ impl Settings {
             return Err(format!("the proxy can have {MAX_ALIASES} aliases at most"));
         }
         match all.find(|name| !is_alias(name)) {
-            Some(name) => Err(format!("the alias {name:?} is no name of the DNS")),
+            Some(name) => Err(format!("the alias {name:?} is not a valid DNS name")),
             None => Ok(()),
         }
     }
@@ -144,11 +144,11 @@ impl Resolver {
     fn check(&self) -> Result<(), String> {
         let url = |text: &String| match text.parse::<http::Uri>() {
             Ok(url) if matches!(url.scheme_str(), Some("https" | "http")) => Ok(()),
-            _ => Err(format!("{text:?} is no URL with https://")),
+            _ => Err(format!("{text:?} is not a URL with https://")),
         };
         let server = |text: &String| match text.rsplit_once(':') {
             Some((host, port)) if !host.is_empty() && values::port(port).is_ok() => Ok(()),
-            _ => Err(format!("the name server {text:?} is not ADDRESS:PORT")),
+            _ => Err(format!("the DNS server {text:?} is not ADDRESS:PORT")),
         };
         let given = |text: &str, what: &str| {
             if text.is_empty() { Err(format!("it lacks {what}")) } else { Ok(()) }
@@ -159,10 +159,10 @@ impl Resolver {
         self.directory.iter().try_for_each(url)?;
         self.name_servers.iter().try_for_each(server)?;
         if let Some(email) = self.email.as_ref().filter(|email| !email.contains('@')) {
-            return Err(format!("{email:?} is no e-mail address"));
+            return Err(format!("{email:?} is not an e-mail address"));
         }
         if self.roots.as_ref().is_some_and(|pem| !pem.contains("-----BEGIN CERTIFICATE-----")) {
-            return Err("its roots are no certificates in PEM".to_owned());
+            return Err("its roots are not PEM certificates".to_owned());
         }
         if let Some((id, secret)) = &self.external_account {
             given(id, "the key id of its external account")?;
@@ -181,7 +181,9 @@ impl Resolver {
                 given(secret, "the secret with its token")
             }
             Challenge::Command { program, .. } if program.starts_with('/') => Ok(()),
-            Challenge::Command { program, .. } => Err(format!("{program:?} is no absolute path")),
+            Challenge::Command { program, .. } => {
+                Err(format!("{program:?} is not an absolute path"))
+            }
         }
     }
 }

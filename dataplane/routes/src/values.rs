@@ -10,16 +10,16 @@ pub(crate) fn subnet(text: &str) -> Result<IpNetwork, String> {
     // The library alone would also take `10.1` for an address.
     let is_whole = text.split('/').next().is_some_and(|address| address.parse::<IpAddr>().is_ok());
     let subnet = text.parse().ok().filter(|_| is_whole);
-    subnet.ok_or_else(|| format!("{text:?} is no address or subnet"))
+    subnet.ok_or_else(|| format!("{text:?} is not an address or subnet"))
 }
 
 pub(crate) fn header_name(text: &str) -> Result<HeaderName, String> {
-    text.parse().map_err(|_| format!("{text:?} is no name of a header"))
+    text.parse().map_err(|_| format!("{text:?} is not a valid header name"))
 }
 
 pub(crate) fn port(text: &str) -> Result<u16, String> {
     let port = text.trim().parse().ok().filter(|port| *port != 0);
-    port.ok_or_else(|| format!("{text:?} is no port from 1 to 65535"))
+    port.ok_or_else(|| format!("{text:?} is not a port from 1 to 65535"))
 }
 
 /// Go's `strconv.ParseBool`.
@@ -28,17 +28,17 @@ pub(crate) fn boolean(text: &str) -> Result<bool, String> {
 }
 
 pub(crate) fn number<T: FromStr>(text: &str) -> Result<T, String> {
-    text.trim().parse().map_err(|_| format!("{text:?} is no whole number in the allowed range"))
+    text.trim().parse().map_err(|_| format!("{text:?} is not a whole number in the allowed range"))
 }
 
 pub(crate) fn status(text: &str) -> Result<u16, String> {
     let status = text.trim().parse().ok().filter(|status| (100..600).contains(status));
-    status.ok_or_else(|| format!("{text:?} is no status from 100 to 599"))
+    status.ok_or_else(|| format!("{text:?} is not a status from 100 to 599"))
 }
 
 /// A duration as Go writes it, in milliseconds, rounded up.
 pub(crate) fn go_duration(text: &str) -> Result<u64, String> {
-    let bad = |_| format!("{text:?} is no duration such as 500ms, 10s or 1m30s");
+    let bad = |_| format!("{text:?} is not a duration such as 500ms, 10s or 1m30s");
     Ok(durations::parse(text).map_err(bad)?.unsigned_abs().div_ceil(1_000_000))
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn target(text: &str) -> Result<String, String> {
     let target = format!("/{}", text.trim().strip_prefix('/').unwrap_or(text.trim()));
     let is_sendable = target.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
         && target.parse::<PathAndQuery>().is_ok();
-    if is_sendable { Ok(target) } else { Err(format!("{text:?} is no path of a URL")) }
+    if is_sendable { Ok(target) } else { Err(format!("{text:?} is not a valid URL path")) }
 }
 
 /// Whether a certificate can have this name: an address, a host's name, or a wildcard.
@@ -87,7 +87,9 @@ pub(crate) fn host(text: &str) -> Result<String, String> {
     if is_host(&name) {
         Ok(name)
     } else if name.is_ascii() {
-        Err(format!("{text:?} is no host name such as shop.example, without scheme, port or path"))
+        Err(format!(
+            "{text:?} is not a host name such as shop.example, without scheme, port or path"
+        ))
     } else {
         Err(format!("{text:?} is not ASCII: write it with xn--"))
     }

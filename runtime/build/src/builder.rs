@@ -247,8 +247,8 @@ impl Builder {
         }
         let minutes = MAX_WAIT_FOR_TRIMMING.as_secs() / 60;
         let waiting = format!(
-            "Waiting up to {minutes} minutes for other builds to end, so that the build cache can be \
-             trimmed\n"
+            "Waiting up to {minutes} minutes for other builds to finish, so that the build cache \
+             can be trimmed\n"
         );
         let _ = client.send(waiting).await;
         if timeout(MAX_WAIT_FOR_TRIMMING, is_overfull.wait_for(|it| !it)).await.is_err() {

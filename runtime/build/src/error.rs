@@ -27,7 +27,7 @@ pub enum BuildError {
     #[error("the build cache has lost a file of the context: send all files again")]
     NotKept,
     /// Too many builds wait.
-    #[error("this node has {0} builds already: try again when some have ended")]
+    #[error("this node has {0} builds already: try again when some have finished")]
     TooMany(usize),
     /// No disk space is left, except the reserve for containers, logs and cluster state.
     #[error(

@@ -73,7 +73,7 @@ impl<'a> Kept<'a> {
         let mut entry = Vec::new();
         while list.by_ref().take(MAX_ENTRY).read_until(0, &mut entry).at("read", files)? > 0 {
             let (known, path) = parse(&entry).ok_or_else(|| {
-                BuildError::Invalid(format!("invalid build context: {name} is no list of files"))
+                BuildError::Invalid(format!("invalid build context: {name} is not a list of files"))
             })?;
             let file = open(&root, path, known.is_some())?;
             if let Some(digest) = known {

@@ -103,7 +103,9 @@ pub enum RuntimeError {
     },
     /// A killed container has processes that are blocked in the kernel.
     #[error(
-        "container {id} was killed but has not ended within {seconds} s: one of its processes is blocked in the kernel, usually by a disk or file server that does not respond; the container ends when that responds"
+        "container {id} was killed but has not exited within {seconds} s: one of its processes is \
+         blocked in the kernel, usually by a disk or file server that does not respond; the \
+         container ends when that responds"
     )]
     StillEnding {
         /// Short id.

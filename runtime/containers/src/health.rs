@@ -92,7 +92,7 @@ impl HealthCheck {
             }
         };
         if command.first().is_none_or(String::is_empty) || test.len() < 2 {
-            let reason = format!("{} names no command", test[0]);
+            let reason = format!("{} specifies no command", test[0]);
             return Err(RuntimeError::Invalid { field: "health check", reason });
         }
         let time = |own: Option<Duration>, image: Option<Duration>, default: Duration| {

@@ -203,7 +203,7 @@ pub(crate) async fn ask(container: &Container, request: &Request) -> Result<(), 
     };
     match tokio::time::timeout(REQUEST_TIMEOUT, exchange).await {
         Ok(result) => result,
-        Err(_) => Err(failed(container, "no answer within 10 s".to_owned())),
+        Err(_) => Err(failed(container, "no response within 10 s".to_owned())),
     }
 }
 
@@ -267,7 +267,7 @@ pub(crate) async fn read_reply(
         Some(Reply::Failed(f)) => {
             Err(RuntimeError::Exec { step: f.step(), reason: f.reason, code: f.code })
         }
-        None => Err(failed(container, "it closed the connection without an answer".to_owned())),
+        None => Err(failed(container, "it closed the connection without a response".to_owned())),
     }
 }
 

@@ -213,14 +213,16 @@ async fn launch(
     let reply = match read {
         Ok(Ok(_)) => serde_json::from_str(&line).unwrap_or_else(|_| {
             let log = container.dirs.shim_log();
-            let reason =
-                format!("the shim ended without reporting a result; see its log {}", log.display());
+            let reason = format!(
+                "the shim exited without reporting a result; see its log {}",
+                log.display()
+            );
             Reply::Failed(Failure::of_setup(reason))
         }),
         Ok(Err(e)) => Reply::Failed(Failure::of_setup(e.to_string())),
         Err(_) => {
             shim.start_kill().at("kill the shim in", &container.dirs.bundle)?;
-            let reason = format!("the shim did not answer within {} s", START_TIMEOUT.as_secs());
+            let reason = format!("the shim did not respond within {} s", START_TIMEOUT.as_secs());
             Reply::Failed(Failure::of_setup(reason))
         }
     };

@@ -181,7 +181,7 @@ fn plan(
         .zip(layers)
         .map(|(diff_id, (blob, file))| {
             hex_of(diff_id).ok_or_else(|| {
-                let reason = format!("diff_id {diff_id:?} is no sha256 digest");
+                let reason = format!("diff_id {diff_id:?} is not a sha256 digest");
                 ImageError::corrupt(&what, reason, REMEDY_COPY)
             })?;
             Ok(LayerPlan { file, blob, diff_id: diff_id.clone() })
@@ -199,7 +199,7 @@ fn blob(archive: &Archive, digest: &str, what: &str) -> Result<Vec<u8>, ImageErr
 
 fn blob_name(digest: &str, what: &str) -> Result<String, ImageError> {
     let hex = hex_of(digest).ok_or_else(|| {
-        ImageError::corrupt(what, format!("{digest:?} is no sha256 digest"), REMEDY_COPY)
+        ImageError::corrupt(what, format!("{digest:?} is not a sha256 digest"), REMEDY_COPY)
     })?;
     Ok(format!("blobs/sha256/{hex}"))
 }

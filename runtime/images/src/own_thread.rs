@@ -41,7 +41,7 @@ where
         if let Err(source) = started {
             return Err(failed("start", source));
         }
-        let panicked = |_| Err(failed("finish", io::Error::other("it has panicked")));
+        let panicked = |_| Err(failed("finish", io::Error::other("the thread panicked")));
         result.await.unwrap_or_else(panicked)
     }
 }

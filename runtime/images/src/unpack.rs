@@ -179,7 +179,7 @@ impl Unpacker {
         };
         let absent = || refuse(format!("is not in this {what}"));
         let target = confined(link).ok_or_else(|| refuse(format!("leaves the {what} (\"..\")")))?;
-        let file_name = target.file_name().ok_or_else(|| refuse("is no file".to_owned()))?;
+        let file_name = target.file_name().ok_or_else(|| refuse("is not a file".to_owned()))?;
         let within = base.join(target.parent().unwrap_or(Path::new("")));
         let directory = self.root.directory(&within).map_err(|_| absent())?;
         match linkat(&directory, file_name, parent, name, AtFlags::empty()) {

@@ -44,7 +44,8 @@ pub fn check_service(own: &Labels<'_>, of_tasks: &Labels<'_>) -> Vec<Problem> {
         match own.get(name).filter(|_| !is_for_tasks(name)) {
             Some(value) if of_tasks.get(name) == Some(value) => {}
             Some(_) => {
-                let what = "has another value on the containers, and that of the service counts";
+                let what =
+                    "has a different value on the containers, and the service's value applies";
                 let remedy = "remove it from the containers".to_owned();
                 problems.push(Problem::new(Weight::Doubt, name, Place::Tasks, what, remedy));
             }
@@ -101,7 +102,7 @@ fn problem(place: Place, name: &str, value: &str) -> Option<Problem> {
     let Type::Words(words) = row.value else { return None };
     let value = word(value);
     (!value.is_empty() && !words.contains(&value.as_str())).then(|| {
-        let remedy = format!("give one of {}", words.join(", "));
+        let remedy = format!("specify one of {}", words.join(", "));
         Problem::new(Weight::Mistake, name, place, "has a value that it does not take", remedy)
     })
 }

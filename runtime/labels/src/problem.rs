@@ -64,11 +64,11 @@ pub(crate) fn shown(name: &str) -> String {
 pub(crate) fn way_to(home: Place, from: Place) -> String {
     match (home, from) {
         (Place::Service, Place::Tasks) => {
-            "give it to the service, with --label or under deploy.labels".to_owned()
+            "set it on the service, with --label or under deploy.labels".to_owned()
         }
         (Place::Tasks, Place::Service) => {
-            "give it to its containers, with --container-label or under labels".to_owned()
+            "set it on its containers, with --container-label or under labels".to_owned()
         }
-        _ => format!("give it to {}", home.noun()),
+        _ => format!("set it on {}", home.noun()),
     }
 }

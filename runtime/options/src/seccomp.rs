@@ -209,7 +209,7 @@ impl Rule {
             names.push(name);
         }
         if names.is_empty() {
-            return Err("a rule in 'syscalls' names no system call".to_owned());
+            return Err("a rule in 'syscalls' specifies no system call".to_owned());
         }
         let mut rule = json!({ "names": names, "action": self.action });
         if let Some(errno) = self.errno_ret {
@@ -332,7 +332,7 @@ mod tests {
             (json!({}), "defaultAction"),
             (json!({ "defaultAction": "ALLOW" }), "defaultAction \"ALLOW\" is not one of"),
             (rule(json!({ "names": ["read"], "action": "NO" })), "action \"NO\""),
-            (rule(json!({ "names": [], "action": "SCMP_ACT_ERRNO" })), "names no system call"),
+            (rule(json!({ "names": [], "action": "SCMP_ACT_ERRNO" })), "specifies no system call"),
             (
                 rule(json!({ "names": ["a"], "action": "SCMP_ACT_ERRNO",
                     "args": [{ "index": 0, "value": 1, "op": "==" }] })),

@@ -151,12 +151,12 @@ pub(crate) async fn token(
     while let Some(chunk) = response.chunk().await? {
         bytes.extend_from_slice(&chunk);
         if bytes.len() > MAX_TOKEN {
-            return Err(TokenError::Failed("its token server's answer is too long".to_owned()));
+            return Err(TokenError::Failed("its token server's response is too long".to_owned()));
         }
     }
     // The parser's own message may quote its input.
     let answer: Answer = serde_json::from_slice(&bytes)
-        .map_err(|_| TokenError::Failed("its token server's answer is not valid".to_owned()))?;
+        .map_err(|_| TokenError::Failed("its token server's response is not valid".to_owned()))?;
     let token = answer.token.filter(|t| !t.text().is_empty()).or(answer.access_token);
     token.ok_or_else(|| TokenError::Failed("its token server sent no token".to_owned()))
 }

@@ -127,7 +127,8 @@ pub enum RegistryError {
     },
     /// The registry answered with an error of its own.
     #[error(
-        "registry {registry} answered {status}: {reason}; try again later, or contact the registry's operator"
+        "registry {registry} responded with {status}: {reason}; try again later, or contact the \
+         registry's operator"
     )]
     Server {
         /// The registry.

@@ -147,7 +147,7 @@ pub(crate) async fn find(
         // `fetch` would take anything else for a tag, whose content cannot be verified.
         if !is_digest(&chosen.digest) {
             let name = chosen.digest.escape_debug();
-            let reason = format!("it names a manifest by \"{name}\", which is no sha256 digest");
+            let reason = format!("it names a manifest by \"{name}\", which is not a sha256 digest");
             return Err(wrong(session, &fetched.digest, reason));
         }
         fetched = fetch(session, &chosen.digest).await?;

@@ -118,7 +118,7 @@ impl Puller {
         let current = once(&self.checks, request, self.is_current(request));
         let current = timeout(limit, current).await.map_err(|_| {
             let registry = request.image.registry().to_owned();
-            let reason = format!("it did not answer within {} s", limit.as_secs());
+            let reason = format!("it did not respond within {} s", limit.as_secs());
             RegistryError::Unreachable { registry, reason }
         })??;
         if !current {

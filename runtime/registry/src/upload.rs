@@ -119,7 +119,7 @@ fn location(session: &Session, answer: &Response) -> Result<Url, RegistryError> 
     let text = answer.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
     text.and_then(|text| answer.url().join(text).ok()).ok_or_else(|| RegistryError::Content {
         registry: session.endpoint.registry.clone(),
-        what: "the answer to an upload".to_owned(),
+        what: "the response to an upload".to_owned(),
         reason: "it does not say where the content is sent to: is this a registry?".to_owned(),
     })
 }

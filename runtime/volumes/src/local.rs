@@ -49,7 +49,7 @@ pub(crate) fn mount(device: &Device, target: &Path, attempts: &Arc<()>) -> Resul
         Some(Ok(fs)) => attach(device, &fs, target).map_err(|e| what + &e.to_string()),
         Some(Err(cause)) => Err(what + &cause),
         None => Err(format!(
-            "{what}no answer within {} s; check that the server is reachable",
+            "{what}no response within {} s; check that the server is reachable",
             MOUNT_TIMEOUT.as_secs()
         )),
     }

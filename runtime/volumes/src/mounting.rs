@@ -180,8 +180,8 @@ mod tests {
         volumes.create(new).unwrap();
         let content = copy::open(home.path()).unwrap();
         let error = volumes.mount("far", "c1", Some(&content)).unwrap_err().to_string();
-        assert!(error.contains("no answer within"), "{error}");
+        assert!(error.contains("no response within"), "{error}");
         let error = pin("far", server.path(), "part", &home.path().join("pin")).unwrap_err();
-        assert!(error.to_string().contains("no answer within"), "{error}");
+        assert!(error.to_string().contains("no response within"), "{error}");
     }
 }

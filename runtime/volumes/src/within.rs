@@ -65,7 +65,7 @@ pub(crate) fn with_timeout<T: Send + 'static>(
     within(path, ACCESS_TIMEOUT, work).unwrap_or_else(|| {
         let seconds = ACCESS_TIMEOUT.as_secs();
         let reason =
-            format!("no answer within {seconds} s; is the server of its file system there?");
+            format!("no response within {seconds} s; is the server of its file system there?");
         Err(io::Error::new(io::ErrorKind::TimedOut, reason))
     })
 }

@@ -233,7 +233,7 @@ fn nothing_goes_past_a_policy_of_ipsec_or_a_rule_for_containers() {
         &format!("{far}/31"),
         "priority 9 tmpl src 192.0.2.1 dst 192.0.2.2 proto esp mode tunnel",
     );
-    wait_for_status(cluster.node(0), "past the host's IPsec policy", true);
+    wait_for_status(cluster.node(0), "bypass the host's IPsec policy", true);
     assert!(!arrives(&open) && !arrives(&sender()) && connect(client, port).is_err());
     policy(&far.to_string(), "priority 8");
     seen_as(client, port);

@@ -127,7 +127,7 @@ fn an_internal_network_has_no_way_out_and_a_task_on_another_one_too_goes_out_by_
         ];
         let created = cluster.node(0).docker(&create).unwrap();
         scene.docker(&["service", "rm", created.stdout.trim()]);
-        assert_eq!(created.stderr.contains("do not answer"), is_warned, "{created:?}");
+        assert_eq!(created.stderr.contains("are not reachable"), is_warned, "{created:?}");
     }
     let closed = scene.probe("out-closed-probe", "out-closed");
     let both = scene.tasks("out-both-nets", 1).remove(0);

@@ -124,7 +124,7 @@ fn the_host_is_on_each_network_of_its_own_as_long_as_the_network_exists() {
         let created =
             node.docker(&["create", "--network", network, "-p", "80", WEB_IMAGE]).unwrap();
         containers.docker(&["rm", created.stdout.trim()]);
-        assert_eq!(created.stderr.contains("ports do not answer"), is_warned, "{created:?}");
+        assert_eq!(created.stderr.contains("ports are not reachable"), is_warned, "{created:?}");
     }
     let site = containers.site(8005);
     // Many compose files name the default bridge's gateway on other networks.

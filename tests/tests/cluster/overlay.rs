@@ -112,12 +112,12 @@ fn the_paths_between_nodes_are_listed_and_the_problem_of_one_is_named() {
         "node1 to node2: 192",
         "node3 to node2: 192",
         "node2: its paths could not be probed",
-        "does not answer",
+        "does not respond",
     ] {
         assert!(all.contains(report), "no {report:?} in {all}");
     }
     let checked = checked.unwrap().ok().expect_err("a node is cut off").to_string();
-    let remedy = ":51820 does not answer: open port 51820/udp between this node and";
+    let remedy = ":51820 does not respond: open port 51820/udp between this node and";
     assert!(checked.contains(remedy) && checked.contains("1 of 2 nodes"), "{checked}");
     // The nodes detect the recovered path by themselves.
     wait_for("the path to be healthy again", patiently(), || {
@@ -349,7 +349,7 @@ fn requests_of_containers_take_the_lane_until_a_node_turns_it_off() {
     let turned_off = wait_for("the engine to carry all", patiently(), || {
         let report = node.shoal(&["overlay", "check"])?.ok()?;
         ensure!(
-            report.contains("short packets: the sender has --overlay-without-lane"),
+            report.contains("small packets: the sender has --overlay-without-lane"),
             "{report}"
         );
         sent_in_lanes()

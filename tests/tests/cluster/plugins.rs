@@ -115,6 +115,6 @@ fn a_plugin_that_never_answers_gets_no_task_and_is_named_by_its_node() {
     scene.begin("plugin-mute", 1, &["--mount", mount], &[]);
     wait_for_error(&scene, "plugin-mute", "no suitable node (missing plugin on 3 nodes)");
     let listed = node.shoal(&["volume", "ls"]).unwrap();
-    let warning = "plugin \"mute\": no answer to Plugin.Activate within 3 s";
+    let warning = "plugin \"mute\": no response to Plugin.Activate within 3 s";
     assert!(listed.stderr.contains(warning), "{listed:?}");
 }

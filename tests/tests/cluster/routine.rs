@@ -64,7 +64,7 @@ fn a_scheduled_job_runs_once_for_each_time_through_a_change_of_leader() {
     let times = Vec::from_iter(made.lines().map(|second| second.parse::<u64>().unwrap() / 4));
     assert!(times.is_sorted_by(|earlier, later| earlier < later), "{made}");
     sh(two, "shoal service update -d --args false tick");
-    sh_until(two, "shoal status", "its last run has failed: task: non-zero exit (1)");
+    sh_until(two, "shoal status", "the last run failed: task: non-zero exit (1)");
 }
 
 #[test]

@@ -129,7 +129,7 @@ fn new_tasks_and_updates_wait_for_a_frozen_daemon_and_say_so() {
     let db = scene.service("held-db", 1, &[here[0], "--constraint=node.hostname==node2"], &[]);
     let before = ids(scene.tasks("held-web", 1));
     signal(cluster.node(1), Signal::STOP);
-    sh_until(manager, "shoal status", "its containers go on");
+    sh_until(manager, "shoal status", "its containers keep running");
     scene.begin("held-new", 1, &here, &[]);
     sh(manager, "shoal service update -d --force held-web");
     for command in ["service ps --no-trunc held-new", "service explain held-web", "status"] {

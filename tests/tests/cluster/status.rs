@@ -299,7 +299,7 @@ fn a_host_whose_ports_or_addresses_are_taken_is_not_initialised() {
         node.in_network(|| std::net::TcpListener::bind("0.0.0.0:2377").unwrap()).unwrap();
     let init = ["init", "--advertise-addr", &node.addr().to_string()];
     let refused = node.shoal(&init).unwrap().message().unwrap();
-    assert!(refused.contains("another program uses port 2377/tcp"), "{refused}");
+    assert!(refused.contains("another process uses port 2377/tcp"), "{refused}");
     drop(listener);
     let route = |action: &str| {
         node.run(&["ip", "route", action, "10.0.0.0/8", "dev", "eth0"]).unwrap().ok().unwrap();

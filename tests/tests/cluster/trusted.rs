@@ -61,7 +61,7 @@ fn open_connections_go_on_while_their_path_turns_plain_falls_back_and_is_encrypt
         .unwrap();
     };
 
-    sh_fails(first, "shoal swarm update --trusted-subnet-rm 192.0.2.0/24", "no trusted subnet");
+    sh_fails(first, "shoal swarm update --trusted-subnet-rm 192.0.2.0/24", "not a trusted subnet");
     sh_fails(first, "shoal swarm update --trusted-port 53", "from 1024 to 65535");
     assert!(
         sh(first, "shoal swarm update --trusted-subnet 192.0.2.0/24").contains("read and change")

@@ -86,7 +86,7 @@ fn any_manager_shows_the_slow_task_and_the_failing_pair_and_names_a_node_that_is
     let began = Instant::now();
     let top = follower.shoal(&["top", "--delay", "0.1"]).unwrap().ok().unwrap();
     timing::at_most(began.elapsed(), Duration::from_secs(9), "`top` with a node that is cut off");
-    assert!(top.contains(&format!("No answer from {}", empty.name())), "{top}");
+    assert!(top.contains(&format!("No response from {}", empty.name())), "{top}");
     wait_for("the worker's flows, and a word about the missing ones", patiently(), || {
         let shown = flows(follower, "--service shop-api -n 1 -o json");
         let said = format!("The flows of {} are missing", empty.name());

@@ -210,7 +210,7 @@ impl Scope<'_> {
                 format!("the network {name} is neither one of its stacks, nor given by --network")
             })?;
             ensure(found.is_some_and(|it| !it.is_node_local() && !it.ingress), || {
-                admin_only(format_args!("the network {name}, which is no ordinary overlay"))
+                admin_only(format_args!("the network {name}, which is not an ordinary overlay"))
             })?;
             if !is_own {
                 self.check_shared_names(stack, spec, attachment, name)?;

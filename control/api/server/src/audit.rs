@@ -75,7 +75,7 @@ impl Audit {
         let had_failed = self.0.has_failed.swap(written.is_err(), Ordering::Relaxed);
         written.inspect_err(|error| {
             if !had_failed {
-                tracing::error!(%error, "the audit log cannot be written, and lacks entries");
+                tracing::error!(%error, "the audit log cannot be written, and is missing entries");
             }
         })
     }

@@ -134,7 +134,7 @@ impl Authorization {
         let request = serde_json::to_vec(call).map_err(|e| e.to_string())?;
         let answer = directories.call(plugin, method, request, TIME_LIMIT).await?;
         let verdict = gojson::from_slice::<Verdict>(&answer)
-            .map_err(|e| format!("{method}: the answer does not follow the protocol: {e}"))?
+            .map_err(|e| format!("{method}: the response does not follow the protocol: {e}"))?
             .value;
         match verdict.err.is_empty() {
             true => Ok(verdict),

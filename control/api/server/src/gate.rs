@@ -212,7 +212,7 @@ impl Gate {
             && self.changes.count(&limited.name, Instant::now()).is_err()
         {
             let text =
-                format!("a token may ask for {MAX_CHANGES} changes in a minute: try again later");
+                format!("a token may make {MAX_CHANGES} changes in a minute: try again later");
             return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, text));
         }
         match record.begin(&self.ctx, permit.is_some()).await {

@@ -128,7 +128,7 @@ pub(crate) async fn serve_listeners(
     shutdown.await;
     stop.send_replace(true);
     if timeout(GRACE, async { while accepting.join_next().await.is_some() {} }).await.is_err() {
-        tracing::info!("requests that did not end within the grace period are cancelled");
+        tracing::info!("requests that did not finish within the grace period are cancelled");
         accepting.shutdown().await;
     }
 }

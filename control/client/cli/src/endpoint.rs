@@ -76,7 +76,7 @@ impl Endpoint {
             ("tcp" | "http", address) => {
                 let address = address.trim_end_matches('/');
                 if address.is_empty() || address.contains('/') {
-                    return Err(refused("give unix:///path or tcp://host:port"));
+                    return Err(refused("specify unix:///path or tcp://host:port"));
                 }
                 let port = address.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
                 let name = port.map_or(address, |(name, _)| name);
@@ -100,7 +100,7 @@ impl Endpoint {
                     }
                 }
             }
-            _ => return Err(refused("give unix:///path, tcp://host:port or ssh://host")),
+            _ => return Err(refused("specify unix:///path, tcp://host:port or ssh://host")),
         };
         Ok(Endpoint { host, target })
     }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, io};
 
 /// The warning for a file that uses unset variables. Their names may be parts of passwords.
 pub const UNSET: &str =
-    "a $ in a value names a variable that is not set; single quotes keep a value as it is";
+    "a $ in a value refers to a variable that is not set; single quotes keep a value as it is";
 
 /// The text of such a file. Its comments may be in another encoding than UTF-8.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {

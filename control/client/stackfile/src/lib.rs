@@ -193,7 +193,7 @@ pub fn convert(
             // Files for Swarm also name services of other stacks.
             let is_known = services.contains_key(service);
             if !is_known && *is_required {
-                remarks.ignored.push(format!("{key}, which is no service of this stack"));
+                remarks.ignored.push(format!("{key}, which is not a service of this stack"));
             }
             is_known
         });

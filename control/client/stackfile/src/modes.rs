@@ -15,7 +15,7 @@ pub(super) fn read(given: &Value) -> Result<i64, String> {
         }
     };
     let bits = bits.filter(|bits| (0..=0o7777).contains(bits));
-    bits.ok_or_else(|| format!("{given} is no mode such as 0440"))
+    bits.ok_or_else(|| format!("{given} is not a mode such as 0440"))
 }
 
 /// Warns of numbers such as 440, which lack their 0.

@@ -200,7 +200,7 @@ impl Conversion<'_> {
                 let entry = entry.trim_start_matches("service:");
                 let (name, mode) = entry.split_once(':').unwrap_or((entry, ""));
                 let Some(other) = stack.services.get(name) else {
-                    self.lose("volumes_from", &format!("{entry} is no service of this stack"));
+                    self.lose("volumes_from", &format!("{entry} is not a service of this stack"));
                     continue;
                 };
                 if !seen.insert(name.to_owned()) {

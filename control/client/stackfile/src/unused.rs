@@ -67,7 +67,7 @@ pub(super) fn remove(file: &mut Value, remarks: &mut Remarks) -> Result<(), Stri
                     ("runtime", Ok("" | "runc" | "crun" | "io.containerd.runc.v2"))
                     | ("userns_mode", Ok("host"))
                     | ("use_api_socket", Ok("false")) => Named,
-                    ("runtime", Ok("nvidia")) => Warned("ask for GPUs with `gpus`"),
+                    ("runtime", Ok("nvidia")) => Warned("request GPUs with `gpus`"),
                     _ => *verdict,
                 };
                 match verdict {

@@ -61,13 +61,14 @@ pub fn findings(state: &State, now: Timestamp) -> Vec<Finding> {
     match settings(state) {
         None => found.extend(named(state, |it| schedule_of(&it.spec).is_some()).map(|names| {
             overdue(
-                format!("backups are not enabled, and the labels of these services ask for them: {names}"),
+                format!("backups are not enabled, but these services have backup labels: {names}"),
                 "enable them: `shoal backup enable --repository LOCATION --password-file FILE`",
             )
         })),
         Some(settings) if settings.paused => found.push(overdue(
-            "backups are paused since the state was restored".to_owned(),
-            "when the volumes are back, and unless this cluster is a trial: `shoal backup enable`",
+            "backups are paused because the state was restored".to_owned(),
+            "once the volumes are restored, resume backups unless this cluster is a trial: \
+             `shoal backup enable`",
         )),
         Some(settings) => {
             let all = series(state, &settings);
@@ -103,7 +104,7 @@ fn incomplete(series: &Series) -> Option<Finding> {
     let name = argument(&series.name);
     let remedy = format!("{}; then back up again: `shoal backup run {name}`", gaps.first()?.remedy);
     let missing = list(&Vec::from_iter(gaps.iter().map(|gap| gap.what.as_str())));
-    let what = format!("its last backup leaves out {missing}");
+    let what = format!("the last backup leaves out {missing}");
     Some(finding(Severity::Warning, Fault::BackupIncomplete, &object(&series.name), what, remedy))
 }
 
@@ -111,10 +112,10 @@ fn shrunk(series: &Series) -> Option<Finding> {
     let before = series.history.shrunk_from?;
     let saved = &series.history.saved;
     let mut what = if saved.is_empty {
-        "its last backup is empty".to_owned()
+        "the last backup is empty".to_owned()
     } else {
         let percent = saved.size.saturating_mul(100).div_ceil(before.max(1));
-        format!("its last backup has only {percent}% of the former size")
+        format!("the last backup has only {percent}% of the previous size")
     };
     if before > 0 {
         what.push_str(", so its earlier snapshots are all kept");
@@ -131,8 +132,8 @@ fn of_series(series: &Series, now: Timestamp) -> Option<Finding> {
     let Series { name, history, .. } = series;
     let object = object(name);
     let name = argument(name);
-    let last = history.backup.succeeded.map_or("it has no backup".to_owned(), |time| {
-        format!("its last backup is of {}", utc(time))
+    let last = history.backup.succeeded.map_or("no backup exists".to_owned(), |time| {
+        format!("the last backup is from {}", utc(time))
     });
     let warning = |fault: Fault, what: &str, remedy: String| {
         Some(finding(Severity::Warning, fault, &object, format!("{what}; {last}"), remedy))
@@ -142,7 +143,7 @@ fn of_series(series: &Series, now: Timestamp) -> Option<Finding> {
         let remedy = format!("restore it, or back up the new content from now on: {run}");
         return warning(
             Fault::BackupOverdue,
-            "its backups are paused since it has started empty",
+            "backups are paused because the volume started empty",
             remedy,
         );
     }
@@ -153,9 +154,9 @@ fn of_series(series: &Series, now: Timestamp) -> Option<Finding> {
         let (step, then) = match work {
             Work::Backup => ("its backup", format!("then try again: {run}")),
             Work::Test => {
-                ("the test of its restore", format!("then try again: `shoal backup test {name}`"))
+                ("the restore test", format!("then try again: `shoal backup test {name}`"))
             }
-            _ => ("the removal of old backups", "it is tried again within an hour".to_owned()),
+            _ => ("the removal of old backups", "Shoal retries within an hour".to_owned()),
         };
         let attempts = work.of(history);
         let what = format!("{step} has failed: {}", attempts.error);
@@ -168,7 +169,7 @@ fn of_series(series: &Series, now: Timestamp) -> Option<Finding> {
             "backups run one after another: spread the schedules, or give the repository a faster link"
         }
     };
-    warning(Fault::BackupOverdue, &format!("its backup was due at {}", utc(due)), remedy.to_owned())
+    warning(Fault::BackupOverdue, &format!("the backup was due at {}", utc(due)), remedy.to_owned())
 }
 
 fn unprotected(state: &State) -> Option<Finding> {
@@ -187,9 +188,9 @@ fn unprotected(state: &State) -> Option<Finding> {
     names.sort_unstable();
     names.dedup();
     let what =
-        format!("these volumes of databases have neither a standby nor backups: {}", list(&names));
+        format!("these database volumes have neither a standby nor backups: {}", list(&names));
     let remedy = format!(
-        "label their services {BACKUP}=@daily or {STANDBY}=1m; {BACKUP}=none ends this advice"
+        "label their services {BACKUP}=@daily or {STANDBY}=1m; {BACKUP}=none hides this notice"
     );
     (!names.is_empty())
         .then(|| finding(Severity::Notice, Fault::VolumesUnprotected, "cluster", what, remedy))

@@ -157,7 +157,7 @@ pub(super) fn of_backups(state: &State, all: &[Series]) -> Vec<Finding> {
     let services = state.services.values().filter(|it| schedule_of(&it.spec).is_some());
     let found = services.filter_map(|service| {
         let left_out = not_saved(state, service, all);
-        report(Fault::BackupIncomplete, service, "its backups leave out", left_out)
+        report(Fault::BackupIncomplete, service, "the service's backups leave out", left_out)
             .or_else(|| without_data(state, service, all))
     });
     found.collect()
@@ -177,7 +177,7 @@ fn without_data(state: &State, service: &Service, all: &[Series]) -> Option<Find
     } else {
         format!("upgrade {}, which cannot save anonymous volumes", node.hostname())
     };
-    let what = "it has no volume or bind mount that can be backed up".to_owned();
+    let what = "the service has no volume or bind mount that can be backed up".to_owned();
     Some(warning(Fault::BackupIncomplete, service, what, remedy))
 }
 
@@ -188,6 +188,6 @@ pub(super) fn of_standbys(state: &State) -> impl Iterator<Item = Finding> {
     };
     state.services.values().filter(has_standby).filter_map(|service| {
         let left_out = not_copied(state, service);
-        report(Fault::StandbyIncomplete, service, "its standby does not copy", left_out)
+        report(Fault::StandbyIncomplete, service, "the service's standby does not copy", left_out)
     })
 }

@@ -53,7 +53,7 @@ pub fn choose_snapshot(
             .iter()
             .map(|one| format!("{:.8} ({} of cluster {})", one.id, one.series, one.cluster));
         let named = Vec::from_iter(named.take(10)).join(", ");
-        return Err(format!("several snapshots may be meant; choose with --snapshot: {named}"));
+        return Err(format!("several snapshots match; choose with --snapshot: {named}"));
     }
     let id = id.map(|id| format!(" {id}")).unwrap_or_default();
     all.pop().ok_or_else(|| format!("the repository has no snapshot{id} of {name}"))
@@ -101,7 +101,7 @@ pub fn target(state: &State, series: &str, request: &RestoreRequest) -> Result<T
                 )
             });
             let best = best.ok_or("no node is ready")?;
-            check(best).map_err(|why| format!("no node suits volume {volume}: {why}"))?;
+            check(best).map_err(|why| format!("no node is suitable for volume {volume}: {why}"))?;
             best
         }
     };
@@ -111,8 +111,8 @@ pub fn target(state: &State, series: &str, request: &RestoreRequest) -> Result<T
     let user = state.tasks_of_node(&node.id).find(uses).filter(|_| node.has_volume(&volume));
     if let Some(name) = user.and_then(|task| Some(state.services.get(&task.service_id)?.name())) {
         return Err(format!(
-            "{name} runs with volume {volume}: stop it by `shoal service scale {name}=0`, or restore \
-             beside it with --as NAME"
+            "{name} runs with volume {volume}: stop it with `shoal service scale {name}=0`, or \
+             restore beside it with --as NAME"
         ));
     }
     let is_safe = home.is_some_and(|home| is_home(node) || has_at_hand(home, &volume));

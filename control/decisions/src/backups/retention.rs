@@ -38,7 +38,7 @@ pub(super) fn retention(text: &str) -> Result<Vec<Rule>, String> {
     let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty() && text != "all");
     rules.map(Rule::parse).collect::<Option<_>>().ok_or_else(|| {
         let periods = PERIODS.map(|(name, _)| name).join(", ");
-        format!("want all, or counts such as daily=7,weekly=4 of: {periods}")
+        format!("expected all, or counts such as daily=7,weekly=4 of: {periods}")
     })
 }
 

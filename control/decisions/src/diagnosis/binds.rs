@@ -31,13 +31,14 @@ fn not_kept(state: &State, service: &Service) -> Option<Finding> {
     }
     let name = service.name();
     let what = format!(
-        "its task writes to {} on {}, and its next task may start on another node without that data",
+        "the service's task writes to {} on {}, and its next task may start on another node \
+         without that data",
         list(&Vec::from_iter(paths.iter().map(String::as_str))),
         node.hostname()
     );
     let remedy = format!(
-        "keep it there: `shoal service update --label-add {BINDS}=keep {name}`; if any node's \
-         directory will do, use {BINDS}=free"
+        "keep the task on that node: `shoal service update --label-add {BINDS}=keep {name}`; if \
+         any node's directory will do, use {BINDS}=free"
     );
     Some(finding(Severity::Warning, Fault::BindNotKept, &format!("service {name}"), what, remedy))
 }

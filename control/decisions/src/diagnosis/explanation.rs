@@ -93,10 +93,12 @@ pub(super) fn why_waiting(state: &State, task: &Task, now: Timestamp) -> String 
         return task.status.err.clone();
     }
     match task.status.state {
-        TaskState::New => "it waits for its addresses".to_owned(),
-        TaskState::Pending => "it waits for a node".to_owned(),
-        TaskState::Assigned | TaskState::Accepted => "its node has not begun yet".to_owned(),
-        TaskState::Preparing => "its node gets the image".to_owned(),
+        TaskState::New => "the task is waiting for its addresses".to_owned(),
+        TaskState::Pending => "the task is waiting for a node".to_owned(),
+        TaskState::Assigned | TaskState::Accepted => {
+            "the node has not started the task yet".to_owned()
+        }
+        TaskState::Preparing => "the node is pulling the image".to_owned(),
         TaskState::Ready if task.not_before > now => {
             format!("the restart delay ends in {}", span(task.not_before.since(now)))
         }
@@ -106,7 +108,7 @@ pub(super) fn why_waiting(state: &State, task: &Task, now: Timestamp) -> String 
         {
             task.status.message.clone()
         }
-        TaskState::Ready => "it starts when its predecessor has stopped".to_owned(),
+        TaskState::Ready => "the task starts when its predecessor has stopped".to_owned(),
         TaskState::Starting => "its health check has not succeeded yet".to_owned(),
         _ => task.status.message.clone(),
     }
@@ -135,7 +137,9 @@ fn why_unused(
     let ejecting: Vec<&str> = state.nodes.values().filter(ejects).map(Node::hostname).collect();
     let names = super::list(&ejecting);
     (!ejecting.is_empty()).then(|| {
-        format!("it refuses connections or does not answer, and is avoided at times by {names}")
+        format!(
+            "the task refuses connections or does not respond, and is avoided at times by {names}"
+        )
     })
 }
 
@@ -157,9 +161,13 @@ fn access(service: &Service) -> Vec<String> {
         let watch = service.spec.labels.as_ref().and_then(|labels| labels.get(WATCH));
         access.push(match watch.filter(|value| shoal_labels::word(value) != "false") {
             Some(_) if options.watches_callers => {
-                format!("it is watched, so none of its connections is refused (label {WATCH})")
+                format!(
+                    "the service is watched, so none of its connections is refused (label {WATCH})"
+                )
             }
-            Some(_) => format!("it is watched, and reaches everything outside (label {WATCH})"),
+            Some(_) => {
+                format!("the service is watched, and reaches everything outside (label {WATCH})")
+            }
             None => format!("outside the cluster it reaches only what label {ALLOW_TO} lists"),
         });
     }
@@ -208,7 +216,7 @@ fn update(
     let old = state.tasks_of_service(&service.id).filter(|task| task.is_wanted() && !new(task));
     let left = plural(old.count(), "task");
     Some(format!(
-        "{what} watches its new tasks or waits for its delay; of the earlier specification: {left}"
+        "{what} is monitoring the new tasks or waiting for its delay; still to be replaced: {left}"
     ))
 }
 

@@ -109,10 +109,10 @@ pub fn check_host(facts: &HostFacts, now: Timestamp) -> ClusterStatus {
         add(
             Severity::Critical,
             Fault::PortConflict,
-            format!("another program uses port {port}"),
+            format!("another process uses port {port}"),
             format!(
-                "stop it{swarm}; `ss -lnp 'sport = :{number}'` names it; or choose another port with \
-                 {option}"
+                "stop it{swarm}; `ss -lnp 'sport = :{number}'` shows the process; or choose \
+                 another port with {option}"
             ),
         );
     }
@@ -121,8 +121,12 @@ pub fn check_host(facts: &HostFacts, now: Timestamp) -> ClusterStatus {
         add(
             Severity::Notice,
             Fault::PortBlocked,
-            format!("{public} is no address of this host, so it is taken for that of a router"),
-            format!("let the router forward the control port and the data path port to {own}"),
+            format!(
+                "{public} is not an address of this host, so Shoal assumes that it belongs to a NAT router"
+            ),
+            format!(
+                "configure the router to forward the control port and the data path port to {own}"
+            ),
         );
     }
     if let Some((name, mtu)) = facts.uplink.as_ref().filter(|(_, mtu)| *mtu < MIN_UPLINK_MTU) {
@@ -131,8 +135,9 @@ pub fn check_host(facts: &HostFacts, now: Timestamp) -> ClusterStatus {
             Fault::SmallMtu,
             format!("the MTU of {name} is {mtu} bytes, and the overlay needs {MIN_UPLINK_MTU}"),
             format!(
-                "if it is a VPN's, give the overlay another interface (`--data-path-addr`), since it \
-                 is encrypted itself; else raise it: `ip link set {name} mtu 1500`"
+                "if this is a VPN interface, give the overlay another interface \
+                 (`--data-path-addr`), since the overlay is already encrypted; otherwise raise \
+                 the MTU: `ip link set {name} mtu 1500`"
             ),
         );
     }
@@ -181,8 +186,8 @@ fn docker(object: &str, facts: &HostFacts) -> Option<Finding> {
         ),
         DockerPresence::Swarm => (
             Severity::Warning,
-            "it is a member of a Docker swarm, which may publish the same ports",
-            "let it leave (`docker swarm leave`), or publish other ports here",
+            "this host is a member of a Docker swarm, which may publish the same ports",
+            "leave that swarm (`docker swarm leave`), or publish other ports here",
         ),
     };
     Some(finding(severity, Fault::DockerPresent, object, what.to_owned(), remedy))
@@ -198,7 +203,7 @@ fn managers(object: &str, facts: &HostFacts) -> Option<Finding> {
     }
     let manager = facts.managers.first()?;
     let error = manager.error.as_deref().unwrap_or_default();
-    let what = format!("the manager at {} does not answer: {error}", manager.addr);
+    let what = format!("the manager at {} does not respond: {error}", manager.addr);
     let remedy = format!(
         "check the address, and open port {}/tcp to it in the firewalls between",
         manager.addr.port()

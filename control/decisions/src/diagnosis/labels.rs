@@ -43,7 +43,7 @@ fn suspended(service: &Service) -> Option<Finding> {
         _ => return None,
     };
     let lists = Vec::from_iter(lists.iter().copied().filter(|list| labels.contains_key(*list)));
-    let what = format!("while it is watched, {} refuses nothing", list(&lists));
+    let what = format!("while the service is watched, {} blocks nothing", list(&lists));
     let (object, remedy) = (
         format!("service {}", service.name()),
         format!("remove {WATCH} when its lists are complete"),

@@ -34,7 +34,7 @@ pub(super) fn findings(state: &State) -> Vec<Finding> {
             }
             let services = BTreeSet::from_iter(seen().flat_map(Owners::values).copied());
             let services = list(&Vec::from_iter(services));
-            let what = format!("it is ambiguous for {caller}, which can get any of {services}");
+            let what = format!("the name is ambiguous for {caller}, which can get any of {services}");
             let remedy = "call these services by their full names, or remove them from the networks \
                           that they do not need";
             // The caller may never use the name: a proxy sees the `web` of every stack.
@@ -109,6 +109,6 @@ mod tests {
         assert_eq!(findings(&world.state), []);
         add(&mut world, "c_web", &["proxy"]);
         let found = Vec::from_iter(findings(&world.state).into_iter().map(|found| found.what));
-        assert_eq!(found, ["it is ambiguous for c_web, which can get any of a_db, b_DB"]);
+        assert_eq!(found, ["the name is ambiguous for c_web, which can get any of a_db, b_DB"]);
     }
 }

@@ -54,7 +54,7 @@ fn is_live(task: &Task) -> bool {
 /// have no fault of their own.
 fn with_tasks(mut down: Finding, state: &State, node: &Node, stopped: &BTreeSet<&str>) -> Finding {
     if node.is_alive() {
-        down.what.push_str("; its containers go on, and keep their place for two minutes");
+        down.what.push_str("; its containers keep running, and keep their place for two minutes");
         return down;
     }
     let live = state.tasks_of_node(&node.id).filter(|task| is_live(task));
@@ -62,8 +62,8 @@ fn with_tasks(mut down: Finding, state: &State, node: &Node, stopped: &BTreeSet<
     let services: BTreeMap<&str, bool> =
         services.map(|service| (service.name(), stopped.contains(service.id.as_str()))).collect();
     for (is_stopped, severity, words) in [
-        (false, Severity::Warning, "tasks of these services are missing with it"),
-        (true, Severity::Critical, "without it no task of these services runs"),
+        (false, Severity::Warning, "tasks of these services are down with the node"),
+        (true, Severity::Critical, "these services have no running task without the node"),
     ] {
         let names = services.iter().filter(|(_, stopped)| **stopped == is_stopped);
         let names: Vec<&str> = names.map(|(name, _)| *name).collect();
@@ -140,13 +140,13 @@ fn down(state: &State, node: &Node, managers: &Managers) -> Finding {
         _ => "",
     };
     let what = match node.grace {
-        Some(grace) if grace.announced => format!("its daemon has ended{effect}"),
+        Some(grace) if grace.announced => format!("the node's daemon has stopped{effect}"),
         None if node.status.message == HOST_SHUT_DOWN => format!("{HOST_SHUT_DOWN}{effect}"),
-        _ => format!("it sends no heartbeats{effect}"),
+        _ => format!("the node is not sending heartbeats{effect}"),
     };
     let remedy = format!(
-        "start the host and its daemon, and let it reach the managers at port 2377/tcp{unlock}; if \
-         it is gone for good, remove it: {remove}"
+        "start the host and its daemon, and make sure it can reach the managers at port \
+         2377/tcp{unlock}; if it is permanently lost, remove it: {remove}"
     );
     let down = finding(Severity::Warning, Fault::NodeDown, &object, what, remedy);
     Finding { since: node.down_since, ..down }
@@ -155,8 +155,8 @@ fn down(state: &State, node: &Node, managers: &Managers) -> Finding {
 fn unreachable(node: &Node, managers: &Managers) -> Finding {
     let (name, what) = (node.hostname(), format!("{}{}", node.status.message, managers.loss()));
     let remedy = format!(
-        "on {name}, `shoal status` shows the reason; let the managers reach each other at port \
-         2377/tcp"
+        "on {name}, `shoal status` shows the reason; make sure the managers can reach each other \
+         at port 2377/tcp"
     );
     let object = format!("node {name}");
     let unreachable = finding(Severity::Warning, Fault::ManagerUnreachable, &object, what, remedy);
@@ -169,7 +169,7 @@ fn has_no_address(node: &Node, now: Timestamp) -> bool {
 
 fn no_address(node: &Node) -> Finding {
     let what = match node.status.message.as_str() {
-        "" => "it takes no tasks yet: it has no address in the ingress network".to_owned(),
+        "" => "the node cannot run tasks yet: it has no address in the ingress network".to_owned(),
         message => message.to_owned(),
     };
     let object = format!("node {}", node.hostname());
@@ -188,17 +188,21 @@ fn inactive(state: &State, node: &Node, now: Timestamp) -> Option<Finding> {
         Availability::Active => return None,
         Availability::Pause => {
             let tasks = plural(left, "task");
-            (Severity::Notice, format!("it is paused: it keeps its {tasks} and gets no new ones"))
+            (
+                Severity::Notice,
+                format!("the node is paused: it keeps its {tasks} and gets no new ones"),
+            )
         }
         Availability::Drain if now.since(since) < DRAIN_TOLERANCE => return None,
-        Availability::Drain => {
-            (Severity::Warning, format!("it is drained, and still has {}", plural(left, "task")))
-        }
+        Availability::Drain => (
+            Severity::Warning,
+            format!("the node is drained, and still has {}", plural(left, "task")),
+        ),
     };
     let name = selector(state, node);
     let remedy = format!(
-        "let it take tasks again: `shoal node update --availability active {name}`; `shoal node ps \
-         {name}` lists its tasks"
+        "let the node accept tasks again: `shoal node update --availability active {name}`; \
+         `shoal node ps {name}` lists its tasks"
     );
     let object = format!("node {}", node.hostname());
     let inactive = finding(severity, Fault::NodeInactive, &object, what, remedy);

@@ -13,7 +13,7 @@ fn of_container(node: &str, container: &OomKilledContainer) -> Finding {
     let (object, whose, command) = match service {
         Some(service) => (
             format!("service {service}"),
-            format!("its task {name}"),
+            format!("task {name}"),
             format!("`shoal service update --limit-memory SIZE {service}`"),
         ),
         None => (
@@ -25,7 +25,7 @@ fn of_container(node: &str, container: &OomKilledContainer) -> Finding {
     let (cause, remedy) = match limit {
         Some(limit) => (
             format!("its memory limit is {} MiB", limit >> 20),
-            format!("raise the limit ({command}), or let it start fewer or smaller processes"),
+            format!("raise the limit ({command}), or run fewer or smaller processes"),
         ),
         None => (
             "it has no memory limit, so the node itself has too little".to_owned(),
@@ -62,7 +62,7 @@ mod tests {
         assert_eq!((found.fault, &*found.object), (Fault::OomKill, "service web"));
         assert_eq!(
             found.what,
-            "its task web.1.x runs out of memory on beta: the kernel has killed 3 processes in it; \
+            "task web.1.x runs out of memory on beta: the kernel has killed 3 processes in it; \
              its memory limit is 64 MiB"
         );
         assert!(found.remedy.contains("--limit-memory SIZE web"), "{}", found.remedy);

@@ -34,7 +34,8 @@ pub(super) fn findings(state: &State) -> Vec<Finding> {
             false => format!("overlaps the route to {to} of"),
         };
         let what = format!(
-            "its subnet {subnet} {overlap} {}: its containers do not reach machines at these addresses",
+            "the network's subnet {subnet} {overlap} {}: its containers cannot reach machines at \
+             these addresses",
             list(nodes)
         );
         let object = format!("network {}", network.name());
@@ -47,12 +48,13 @@ fn remedy(network: &Network) -> String {
     let name = network.name();
     match network.ingress {
         true => format!(
-            "if they have to, remove the services that publish ports, and create it again: `shoal \
-             network rm {name} && shoal network create -d overlay --ingress --subnet SUBNET {name}`"
+            "if containers need those addresses, remove the services that publish ports, and \
+             recreate the network: `shoal network rm {name} && shoal network create -d overlay \
+             --ingress --subnet SUBNET {name}`"
         ),
         false => format!(
-            "if they have to, remove its services, and create it again: `shoal network rm {name} && \
-             shoal network create -d overlay --subnet SUBNET {name}`"
+            "if containers need those addresses, remove its services, and recreate the network: \
+             `shoal network rm {name} && shoal network create -d overlay --subnet SUBNET {name}`"
         ),
     }
 }

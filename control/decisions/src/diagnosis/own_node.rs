@@ -79,10 +79,12 @@ pub fn quorum_lost(others: &[ManagerContact], since: Option<Timestamp>) -> Findi
         .collect();
     let all = others.len() + 1;
     let what = match unresponsive.is_empty() {
-        true => format!("none of its {all} managers leads, although they answer each other"),
+        true => {
+            format!("none of the {all} managers is the leader, although they can reach each other")
+        }
         false => format!(
-            "{} of its {all} managers answer, and {} are needed to change anything; no answer from \
-             {}",
+            "{} of the {all} managers respond, and {} are needed to change anything; no response \
+             from {}",
             all - unresponsive.len(),
             all / 2 + 1,
             unresponsive.join("; ")
@@ -91,8 +93,9 @@ pub fn quorum_lost(others: &[ManagerContact], since: Option<Timestamp>) -> Findi
     let remedy = match unresponsive.is_empty() {
         true => "wait for the election; if none succeeds, see the managers' logs".to_owned(),
         false => format!(
-            "start {}, and let them reach each other at port 2377/tcp; if they are lost for good, \
-             recover with what this manager has: `shoal init --force-new-cluster`",
+            "start {}, and make sure they can reach each other at port 2377/tcp; if they are \
+             permanently lost, recover with what this manager has: \
+             `shoal init --force-new-cluster`",
             plural(unresponsive.len(), "missing manager")
         ),
     };
@@ -111,29 +114,29 @@ fn own_findings(node: &OwnNode<'_>, now: Timestamp) -> Vec<Finding> {
         OwnMembership::None if error.is_empty() => add(
             Severity::Notice,
             Fault::Other,
-            "it is in no cluster".to_owned(),
-            "begin one with `shoal init`, or join one with `shoal join TOKEN`",
+            "this node is not in a cluster".to_owned(),
+            "create one with `shoal init`, or join one with `shoal join TOKEN`",
         ),
         OwnMembership::None | OwnMembership::Joining => add(
             Severity::Warning,
             Fault::ManagersUnreachable,
-            format!("it has not joined its cluster yet: {error}"),
-            "check the manager's address, and open its port 2377/tcp; `shoal swarm leave` ends the \
-             attempt",
+            format!("this node has not joined its cluster yet: {error}"),
+            "check the manager's address, and open its port 2377/tcp; `shoal swarm leave` cancels \
+             the attempt",
         ),
         OwnMembership::Locked => add(
             Severity::Critical,
             Fault::ManagerLocked,
-            "its manager is locked since the daemon started".to_owned(),
+            "this manager has been locked since the daemon started".to_owned(),
             "unlock it: `shoal swarm unlock`; `shoal swarm unlock-key` on another manager shows the \
              key",
         ),
         OwnMembership::Suspended => add(
             Severity::Critical,
             Fault::Other,
-            format!("it cannot resume its membership of the cluster: {error}"),
-            "remove the cause, and it resumes by itself; or leave with `shoal swarm leave --force`, \
-             and join again",
+            format!("this node cannot resume its membership of the cluster: {error}"),
+            "fix the cause, and the node resumes automatically; or leave with \
+             `shoal swarm leave --force`, and join again",
         ),
         OwnMembership::Member => {}
     }
@@ -141,8 +144,9 @@ fn own_findings(node: &OwnNode<'_>, now: Timestamp) -> Vec<Finding> {
         add(
             Severity::Critical,
             Fault::ManagerFailed,
-            format!("its manager does not run: {}", node.manager_error),
-            "remove the cause, and it starts again by itself, or at once if you restart the daemon",
+            format!("this node's manager is not running: {}", node.manager_error),
+            "fix the cause, and the manager restarts automatically, or immediately if you restart \
+             the daemon",
         );
     }
     if node.membership == OwnMembership::Member && !error.is_empty() {
@@ -171,7 +175,7 @@ fn own_findings(node: &OwnNode<'_>, now: Timestamp) -> Vec<Finding> {
 /// With one manager, this is all that an operator has to recover from.
 fn managers_unreachable(node: &OwnNode<'_>, object: &str) -> Finding {
     let what =
-        format!("no manager answers it: {}; this node holds {}", node.session_error, node.copies);
+        format!("no manager responds: {}; this node holds {}", node.session_error, node.copies);
     let remedy = "start the manager, and open its port 2377/tcp for this node; if another manager \
          is left, run `shoal status` there. If the disks of all managers are lost and you have \
          backups, run `shoal swarm restore --force-new-cluster --repository LOCATION \

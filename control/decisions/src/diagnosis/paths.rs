@@ -96,14 +96,14 @@ pub(super) fn describe(path: &FaultyPath, between: &str, node: &str) -> (String,
                 format!("port {}/udp", endpoint.port())
             });
             (
-                format!("packets of the overlay {between} are not answered"),
+                format!("overlay packets {between} get no response"),
                 format!("open {port} in the firewalls {between}, in both directions; {check}"),
             )
         }
         PathFault::Mtu(0) => (
-            format!("only short packets pass {between}"),
+            format!("only small packets pass {between}"),
             format!(
-                "let long packets pass on all links {between}, or give them the same MTU; {check}"
+                "allow large packets on all links {between}, or give them the same MTU; {check}"
             ),
         ),
         PathFault::Mtu(mtu) => (
@@ -115,7 +115,7 @@ pub(super) fn describe(path: &FaultyPath, between: &str, node: &str) -> (String,
             ),
         ),
         PathFault::Loss(percent) => (
-            format!("{percent} % of the packets {between} get lost"),
+            format!("{percent} % of the packets {between} are lost"),
             format!("look for overloaded or damaged links {between}; {check}"),
         ),
     }

@@ -9,14 +9,17 @@ pub(super) fn findings(object: &str, health: &PlainHealth) -> Vec<Finding> {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        let what = format!("its packets to {}{more} are not encrypted", health.open.join(", "));
+        let what =
+            format!("the node's packets to {}{more} are not encrypted", health.open.join(", "));
         let remedy =
             "if their subnet is no longer trusted: `shoal swarm update --trusted-subnet-rm PREFIX`";
         finding(Severity::Notice, Fault::PlainPaths, object, what, remedy)
     });
     let closed = (!health.closed.is_empty()).then(|| {
         let nodes = health.closed.join(", ");
-        let what = format!("its plain packets to {nodes} get no answer, so it uses WireGuard");
+        let what = format!(
+            "the node's unencrypted packets to {nodes} get no response, so it uses WireGuard"
+        );
         finding(Severity::Notice, Fault::PlainPathClosed, object, what, health.remedy.clone())
     });
     open.into_iter().chain(closed).collect()

@@ -16,7 +16,7 @@ pub(super) fn findings(state: &State, wanted: impl Fn(&Service) -> bool) -> Vec<
         let has = |key| state.port_holder(key).is_some_and(|other| other.id == service.id);
         let severity = if is_in_range(own.key, has) { Severity::Notice } else { Severity::Warning };
         let object = format!("service {}", service.name());
-        let what = format!("{own}, so the service does not answer there");
+        let what = format!("{own}, so the service is not reachable there");
         Some(finding(severity, Fault::PortConflict, &object, what, own.remedy()))
     });
     found.chain(on_earlier_node(state, &wanted)).collect()

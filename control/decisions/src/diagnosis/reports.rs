@@ -43,32 +43,35 @@ pub(super) fn of_node(name: &str, health: &NodeHealth, now: Timestamp) -> Vec<Fi
         let (severity, what) = match now < end {
             true => (
                 Severity::Warning,
-                format!("its certificate ends in {} and was not renewed", span(end.since(now))),
+                format!(
+                    "the node's certificate expires in {} and was not renewed",
+                    span(end.since(now))
+                ),
             ),
-            false => (Severity::Critical, "its certificate has expired".to_owned()),
+            false => (Severity::Critical, "the node's certificate has expired".to_owned()),
         };
         let remedy = format!(
-            "let it reach a manager at port 2377/tcp; its daemon's log says why the renewal fails; \
-             as a last resort let {name} leave the swarm and join again"
+            "make sure the node can reach a manager at port 2377/tcp; its daemon's log says why \
+             the renewal fails; as a last resort let {name} leave the swarm and join again"
         );
         found.push(finding(severity, Fault::CertificateExpires, &object, what, remedy));
     }
     if !health.data_plane_error.is_empty() {
         let what = format!(
-            "it cannot apply its table of services and networks: {}",
+            "the node cannot apply its table of services and networks: {}",
             health.data_plane_error
         );
-        let remedy = "see its daemon's log; restart the daemon, containers continue meanwhile";
+        let remedy = "see the daemon's log, then restart the daemon; containers keep running";
         let failed = finding(Severity::Critical, Fault::DataPlaneFailed, &object, what, remedy);
         found.push(Finding { since: health.data_plane_failed_since, ..failed });
     }
     if !health.requests_error.is_empty() {
         let what = format!(
-            "it balances connections to HTTP ports and not their requests, and callers that a \
-             policy limits to methods or paths are refused: {}",
+            "the node balances connections to HTTP ports and not their requests, and callers that \
+             a policy limits to methods or paths are refused: {}",
             health.requests_error
         );
-        let remedy = "see its daemon's log, and mesh.log in its run-time directory";
+        let remedy = "see the daemon's log, and mesh.log in its run-time directory";
         found.push(finding(Severity::Warning, Fault::RequestsUnbalanced, &object, what, remedy));
     }
     found
@@ -119,7 +122,7 @@ fn wrong_clocks(nodes: Vec<(&str, &NodeHealth)>) -> Vec<Finding> {
 pub(super) fn wrong_clock(name: &str, ahead: i64, of: &str) -> Finding {
     let direction = if ahead > 0 { "ahead of" } else { "behind" };
     let difference = span(Duration::from_secs(ahead.unsigned_abs()));
-    let what = format!("its clock is {difference} {direction} {of}");
+    let what = format!("the node's clock is {difference} {direction} {of}");
     let remedy = format!(
         "run a time service on {name}, for example systemd-timesyncd or chrony; certificates and \
          logs need the right time"
@@ -129,10 +132,11 @@ pub(super) fn wrong_clock(name: &str, ahead: i64, of: &str) -> Finding {
 
 fn root_certificate(end: Timestamp, now: Timestamp) -> Finding {
     let (severity, what) = match now < end {
-        true => {
-            (Severity::Warning, format!("its root certificate ends in {}", span(end.since(now))))
-        }
-        false => (Severity::Critical, "its root certificate has expired".to_owned()),
+        true => (
+            Severity::Warning,
+            format!("the cluster's root certificate expires in {}", span(end.since(now))),
+        ),
+        false => (Severity::Critical, "the cluster's root certificate has expired".to_owned()),
     };
     let remedy = "replace it while all nodes are up: `shoal swarm ca --rotate`";
     finding(severity, Fault::CertificateExpires, "cluster", what, remedy)
@@ -185,7 +189,7 @@ fn ejected(state: &State, reports: &HealthReports, ready: &[(&Node, &NodeHealth)
         let task = state.tasks.get(id)?;
         let service = state.services.get(&task.service_id)?.name();
         let what = format!(
-            "its task {} refuses connections or does not answer: {} avoided it {}",
+            "task {} refuses connections or does not respond: {} avoided it {}",
             task.name,
             plural(ejections.by.len(), "node"),
             plural(usize::try_from(ejections.times).unwrap_or(usize::MAX), "time"),

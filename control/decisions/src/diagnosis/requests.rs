@@ -78,8 +78,8 @@ impl FailingRequests {
             let own = services.get(origin.as_str()).filter(|_| key == name);
             let is_named = own.is_some_and(|(.., callers)| callers.contains(&OUTSIDE_CALLER));
             (!is_named && streak.lasts(state, state.service_named(origin), now)).then(|| {
-                let remedy = "check its port, its servers and those that its middlewares ask: \
-                              `shoal http routes` shows them";
+                let remedy = "check the route's port, its servers and the servers that its \
+                    middlewares call: `shoal http routes` shows them";
                 streak.finding(
                     &format!("route {name}"),
                     &format!("by this route of {origin}"),
@@ -116,12 +116,13 @@ fn count<K: Ord>(all: &mut BTreeMap<K, Streak>, key: K, tally: &Tally, now: Time
 fn remedy(service: &Service, called: &[&str]) -> String {
     let name = service.name();
     if matches!(service.mode(), Mode::Replicated { replicas: 0 }) {
-        return format!("it has no tasks: `shoal service scale {name}=1`");
+        return format!("the service has no tasks: `shoal service scale {name}=1`");
     }
     if !called.is_empty() {
-        return format!("its own requests to {} fail, too: begin there", list(called));
+        return format!("the service's own requests to {} fail, too: start there", list(called));
     }
-    let look = format!("mend first what else is named here, and see `shoal service logs {name}`");
+    let look =
+        format!("fix the other problems listed here first, and see `shoal service logs {name}`");
     // Another rollback would return to what was rolled back.
     let is_updated = service.update_status.as_ref().is_some_and(|update| !update.is_rollback());
     match is_updated && service.previous_spec.is_some() {

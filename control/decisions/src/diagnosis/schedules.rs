@@ -17,7 +17,7 @@ pub(super) fn fault(state: &State, service: &Service) -> Option<Finding> {
         Some(Finding { since, ..found })
     };
     let Some(status) = service.schedule() else {
-        let what = format!("it never runs: {}", Schedule::of(state, &service.spec).err()?);
+        let what = format!("the service never runs: {}", Schedule::of(state, &service.spec).err()?);
         return warning(what, "correct the label".to_owned(), None);
     };
     let ended =
@@ -29,18 +29,19 @@ pub(super) fn fault(state: &State, service: &Service) -> Option<Finding> {
     if let Some(run) = status.failed.or(overtaken.and_then(|task| task.job_iteration)) {
         let task =
             ended().find(|task| task.job_iteration == Some(run) && !task.status.err.is_empty());
-        let why = task.map_or("it was stopped, or its node was lost", |task| &task.status.err);
+        let why =
+            task.map_or("the task was stopped, or its node was lost", |task| &task.status.err);
         let remedy = format!(
             "read `shoal service logs {name}`; `shoal service update --force {name}` runs it now"
         );
         return warning(
-            format!("its last run has failed: {why}"),
+            format!("the last run failed: {why}"),
             remedy,
             task.map(|task| task.status.since),
         );
     }
     let what = format!(
-        "a run has not ended, and has kept {} from starting",
+        "a run has not finished, and has kept {} from starting",
         plural(status.skipped as usize, "other")
     );
     let remedy = format!("see `shoal service ps {name}`, or set the label {SCHEDULE_OVERLAP}");

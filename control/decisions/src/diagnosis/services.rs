@@ -219,11 +219,11 @@ impl<'a> Case<'a> {
     fn bring_back(self, node: &Node) -> String {
         let (name, selector) = (node.hostname(), selector(self.state, node));
         match (node.status.state, node.availability) {
-            (NodeState::Ready, Availability::Active) => format!("see what is said of node {name}"),
+            (NodeState::Ready, Availability::Active) => format!("see the findings for node {name}"),
             (NodeState::Ready, _) => format!(
                 "let {name} take tasks again: `shoal node update --availability active {selector}`"
             ),
-            _ => format!("start {name} and its daemon, and let it reach the managers"),
+            _ => format!("start {name} and its daemon, and make sure it can reach the managers"),
         }
     }
 
@@ -264,7 +264,7 @@ impl<'a> Case<'a> {
         let fault = failure_fault(newest, ran);
         let failures = plural(failed.len(), "task");
         let what = match ran {
-            true => format!("{failures} ended in the last minutes, the last one with: {err}"),
+            true => format!("{failures} exited in the last few minutes, the last one with: {err}"),
             false => format!("{failures} could not start, the last one with: {err}"),
         };
         let since = failed.iter().filter_map(|(_, task)| task.failing_since()).min();
@@ -300,7 +300,10 @@ impl<'a> Case<'a> {
         let ended = &self.slots.given_up;
         let end = |task: &Task| task.times.stop_requested.or(task.failing_since());
         let last = ended.iter().max_by_key(|task| (task.meta.updated, &task.id))?;
-        let what = format!("its restart policy does not replace {}", plural(ended.len(), "task"));
+        let what = format!(
+            "the service's restart policy does not replace {}",
+            plural(ended.len(), "task")
+        );
         let again = self.start_again();
         let (fault, what, remedy) = match last.status.err.as_str() {
             "" => {
@@ -309,7 +312,7 @@ impl<'a> Case<'a> {
             err => {
                 let fault = failure_fault(last, has_run(last));
                 let remedy = format!("{}; or {again}", self.remedy(fault, last));
-                (fault, format!("{what}, the last one ended with: {err}"), remedy)
+                (fault, format!("{what}, the last one exited with: {err}"), remedy)
             }
         };
         Some(self.finding(fault, ended.iter().filter_map(|task| end(task)).min(), what, remedy))
@@ -325,14 +328,15 @@ impl<'a> Case<'a> {
         match fault {
             _ if task.status.failure() == FailureCause::OutOfMemory => self.more_memory(task),
             _ if task.status.failure() == FailureCause::NotServing => format!(
-                "see `shoal service logs {name}`; let it listen on 0.0.0.0, at the port that its labels \
-                 name; if it is only slow, wait, and give it time by the label {}",
+                "see `shoal service logs {name}`; make the service listen on 0.0.0.0, at the port \
+                 that its labels specify; if it is only slow, wait, and give it more time with \
+                 the label {}",
                 shoal_model::START_TIMEOUT_LABEL
             ),
             Fault::ImageMissing if self.service.image_id.is_some() => format!(
-                "its image was built, sent or loaded, and no reachable node has it: repeat your \
-                 stack deploy --build or --send; or load the image on a manager, and then: `shoal \
-                 service update --force --with-registry-auth {name}`"
+                "the service's image was built, sent or loaded, and no reachable node has it: \
+                 repeat your stack deploy --build or --send; or load the image on a manager, and \
+                 then: `shoal service update --force --with-registry-auth {name}`"
             ),
             Fault::ImageMissing => format!(
                 "correct the image's name: `shoal service update --image IMAGE {name}`; or log in to \
@@ -347,7 +351,7 @@ impl<'a> Case<'a> {
             Fault::PortConflict => {
                 "stop what uses the port on the node, or publish another one".to_owned()
             }
-            Fault::DiskFull => "make room on the task's node".to_owned(),
+            Fault::DiskFull => "free up disk space on the task's node".to_owned(),
             Fault::SecretMissing => {
                 "create it again, and update the service with --secret-add or --config-add"
                     .to_owned()
@@ -364,14 +368,15 @@ impl<'a> Case<'a> {
         let name = self.service.name();
         match limits.and_then(|limits| limits.memory_bytes).filter(|bytes| *bytes > 0) {
             Some(bytes) => format!(
-                "raise its memory limit of {} MiB (`shoal service update --limit-memory SIZE {name}`), \
-                 or let it use less",
+                "raise the memory limit of {} MiB \
+                 (`shoal service update --limit-memory SIZE {name}`), or reduce the service's \
+                 memory use",
                 bytes >> 20
             ),
             None => format!(
-                "it has no memory limit, so the memory of its node was used up: reserve what it \
-                 needs (`shoal service update --reserve-memory SIZE {name}`), and limit the other \
-                 services there"
+                "the service has no memory limit, so the memory of its node was used up: reserve \
+                 what it needs (`shoal service update --reserve-memory SIZE {name}`), and limit \
+                 the other services there"
             ),
         }
     }
@@ -381,7 +386,7 @@ impl<'a> Case<'a> {
         let silent = self.live().filter(|task| task.status.cause == Some(FailureCause::NotServing));
         let task = silent.min_by_key(|task| task.status.since)?;
         let TaskStatus { state, err, since, .. } = &task.status;
-        let what = format!("its task {} is {}, but {err}", task.name, state.as_str());
+        let what = format!("task {} is {}, but {err}", task.name, state.as_str());
         let fault =
             if *state == TaskState::Running { Fault::BackendEjected } else { Fault::TasksMissing };
         Some(self.finding(fault, Some(*since), what, self.remedy(fault, task)))
@@ -397,11 +402,10 @@ impl<'a> Case<'a> {
         };
         let task = self.live().filter(starting).min_by_key(|task| task.status.since)?;
         let node = task.node_id.as_ref().and_then(|id| self.state.nodes.get(id))?.hostname();
-        let what =
-            format!("its task {} on {node} is still {}", task.name, task.status.state.as_str());
+        let what = format!("task {} on {node} is still {}", task.name, task.status.state.as_str());
         let remedy = format!(
-            "it may still pull its image, or its health check never succeeds: see the log of the \
-             daemon on {node}"
+            "the task may still be pulling its image, or its health check never succeeds: see the \
+             log of the daemon on {node}"
         );
         Some(self.finding(Fault::NeverStarts, Some(task.status.since), what, remedy))
     }
@@ -448,7 +452,7 @@ fn absence(node: &Node) -> &'static str {
 
 /// The error of an ended task, or that it had none.
 fn why_ended(err: &str) -> &str {
-    if err.is_empty() { "it has ended by itself, without an error" } else { err }
+    if err.is_empty() { "the task exited without an error" } else { err }
 }
 
 /// Whether an ended task has run. The node reports only the end of one that ran for a moment.
@@ -489,10 +493,12 @@ fn failure_fault(task: &Task, ran: bool) -> Fault {
 /// What makes the closest nodes suitable.
 fn advice(refusal: Option<Refusal>) -> &'static str {
     match refusal {
-        None => "let a node join the cluster",
+        None => "add a node to the cluster",
         Some(Refusal::NotReady) => "start or activate a node",
         Some(Refusal::Resources) => "reserve less CPU or memory, or add a node",
-        Some(Refusal::Privilege) => "allow it by --allow-tasks in the daemon of a node that has it",
+        Some(Refusal::Privilege) => {
+            "allow it with --allow-tasks in the daemon of a node that has it"
+        }
         Some(Refusal::PortAddresses | Refusal::EgressPolicy) => "upgrade the nodes",
         Some(Refusal::Plugin) => "start the plugin on a node",
         Some(Refusal::Constraint) => "change the constraints, or give a node the label",

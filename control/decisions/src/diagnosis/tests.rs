@@ -129,7 +129,7 @@ const CASES: &[Case] = &[
         Severity::Notice,
         Fault::GuardIgnored,
         "service db",
-        "shoal.policy.allow-from refuses nothing",
+        "shoal.policy.allow-from blocks nothing",
     ),
     (
         "a list of destinations on nodes of an earlier version",
@@ -212,7 +212,7 @@ const CASES: &[Case] = &[
         Severity::Warning,
         Fault::SmallMtu,
         "nodes host-b and host-c",
-        "only short packets pass",
+        "only small packets pass",
     ),
     (
         "a link with a smaller MTU",
@@ -244,7 +244,7 @@ const CASES: &[Case] = &[
         Severity::Critical,
         Fault::RestartLoop,
         "service bad",
-        "2 tasks ended in the last minutes, the last one with: task: non-zero exit (1)",
+        "2 tasks exited in the last few minutes, the last one with: task: non-zero exit (1)",
     ),
     (
         "an image that is not available",
@@ -356,7 +356,7 @@ const CASES: &[Case] = &[
         Severity::Warning,
         Fault::CertificateExpires,
         "node host-b",
-        "its certificate ends in 2 days",
+        "the node's certificate expires in 2 days",
     ),
     (
         "a root certificate near its end",
@@ -502,7 +502,7 @@ const CASES: &[Case] = &[
         Severity::Notice,
         Fault::PlainPathClosed,
         "node host-c",
-        "host-a get no answer",
+        "host-a get no response",
     ),
     (
         "a host with a policy of IPsec",

@@ -38,14 +38,14 @@ pub(super) fn findings(
     }
     found.extend(ports.into_iter().map(|((name, port), (since, nodes))| {
         let what = format!(
-            "all connections to its port {port} fail, as seen on {}: its tasks refuse them or do not \
-             answer",
+            "all connections to the service's port {port} fail, as seen on {}: its tasks refuse \
+             them or do not respond",
             list(&nodes)
         );
         let remedy = format!(
-            "see `shoal service logs {name}`; let it listen on 0.0.0.0 at that port, or correct the \
-             port that is published or that its clients use; if it hangs, replace its tasks: `shoal \
-             service update --force {name}`"
+            "see `shoal service logs {name}`; make the service listen on 0.0.0.0 at that port, or \
+             correct the port that is published or that its clients use; if it hangs, replace its \
+             tasks: `shoal service update --force {name}`"
         );
         let object = format!("service {name}");
         let found = finding(Severity::Critical, Fault::ConnectionsFail, &object, what, remedy);
@@ -83,18 +83,19 @@ pub(super) fn frozen_container(node: &str, report: &FrozenTask) -> Finding {
     let unpause = format!("on {node}: `shoal unpause {name}`");
     let (cause, remedy) = match report.by {
         FrozenBy::Backup => (
-            "a backup of its volume has not ended",
+            "a backup of its volume has not finished",
             format!(
-                "let the backup's reader go on, or end it; to give that backup up, run {unpause}"
+                "resume or stop the process that reads the backup; to abandon the backup, run \
+                 {unpause}"
             ),
         ),
-        FrozenBy::Pause => ("its container is paused", format!("let it go on, {unpause}")),
+        FrozenBy::Pause => ("its container is paused", format!("resume the task {unpause}")),
         FrozenBy::Signal => (
             "a signal has stopped its process",
-            format!("let it go on, on {node}: `shoal kill --signal CONT {name}`"),
+            format!("resume the task on {node}: `shoal kill --signal CONT {name}`"),
         ),
     };
-    let what = format!("its task {name} is frozen and answers nothing: {cause}");
+    let what = format!("task {name} is frozen and does not respond: {cause}");
     let found =
         finding(Severity::Warning, Fault::TaskFrozen, &format!("node {node}"), what, remedy);
     Finding { since: Some(report.since), ..found }

@@ -30,7 +30,7 @@ pub(super) fn findings(state: &State) -> Option<Finding> {
     if versions.len() > MAX_NAMED {
         named.push(format!("and {} more", versions.len() - MAX_NAMED));
     }
-    let what = format!("its nodes run different versions: {}", named.join("; "));
+    let what = format!("the cluster's nodes run different versions: {}", named.join("; "));
     let step = if rank(newest) > rank(second) {
         let behind: Vec<&str> =
             versions[1..].iter().flat_map(|(_, names)| names).copied().collect();
@@ -40,7 +40,7 @@ pub(super) fn findings(state: &State) -> Option<Finding> {
         "install the same build on all nodes".to_owned()
     };
     let remedy = format!(
-        "{step}; take one node at a time, managers first, and use no new features meanwhile"
+        "{step}; upgrade one node at a time, managers first, and use no new features meanwhile"
     );
     Some(finding(Severity::Notice, Fault::VersionsDiffer, "cluster", what, remedy))
 }

@@ -31,12 +31,13 @@ pub(super) fn split(state: &State, volumes: &Volumes<'_>, service: &Service) -> 
         Some((task, here.hostname(), volumes.elsewhere(task).into_iter().next()?))
     })?;
     let what = format!(
-        "its task on {here} has another copy of volume {volume} than the one that is written on {}",
+        "the service's task on {here} has another copy of volume {volume} than the one that is \
+         written on {}",
         current.hostname()
     );
     let remedy = format!(
-        "choose the right copy, and all its tasks move there: `shoal volume use {volume} NODE`; if \
-         each node is to have its own, give the volumes different names or the label \
+        "choose the right copy, and all its tasks move there: `shoal volume use {volume} NODE`; \
+         if each node should have its own, give the volumes different names or the label \
          {DISPOSABLE}=true"
     );
     let object = format!("service {}", service.name());
@@ -61,7 +62,7 @@ pub(super) fn failed_moves(state: &State) -> impl Iterator<Item = Finding> {
         };
         // A dispute has its own finding, whose remedy ends the move, too.
         moves::check_source(state, node, &one.volumes).ok()?;
-        let what = format!("it stays on {}, as its move has failed: {reason}", node.hostname());
+        let what = format!("the volume stays on {}, because the move failed: {reason}", node.hostname());
         let remedy = format!(
             "try again: `shoal volume move {name} NODE`, or leave it: `shoal volume move --cancel {name}`"
         );

@@ -84,7 +84,7 @@ impl Filters {
                 mib(self.memory_bytes.into())
             );
         }
-        "it has not enough generic resources left".to_owned()
+        "it does not have enough generic resources left".to_owned()
     }
 }
 

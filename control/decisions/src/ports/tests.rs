@@ -124,8 +124,8 @@ fn a_node_that_joins_takes_no_port_from_a_service_and_is_named() {
     assert_eq!(check_ports(&world.state, Some("svc-web"), &world.of("web").spec), Ok(()));
     let explained = explain_service(&world.state, &BTreeMap::new(), "svc-web", world.now).unwrap();
     let status = cluster_status(&world.state, &BTreeMap::new(), world.now);
-    let what = "port 443/tcp is the cluster's control port on node host-n2, so the service does \
-                not answer there";
+    let what = "port 443/tcp is the cluster's control port on node host-n2, so the service is not \
+        reachable there";
     for findings in [explained.findings, status.findings] {
         assert!(findings.iter().any(|found| found.what == what), "{findings:?}");
     }

@@ -38,12 +38,12 @@ fn lost(state: &State, record: &Protection) -> Option<Finding> {
     let Protection { volume, service, labels } = record;
     let writer = state.services.values().find(|it| written_volumes(it).contains(volume))?.name();
     let what = format!(
-        "{writer} writes it without the protection that it had from {service}: {}",
+        "{writer} writes to the volume without the protection that it had from {service}: {}",
         shown(labels)
     );
     let remedy = format!(
-        "give these labels to {writer}, with one replica, or end the protection: `shoal volume \
-         unprotect {volume}`"
+        "give these labels to {writer}, with one replica, or remove the protection: \
+         `shoal volume unprotect {volume}`"
     );
     Some(finding(
         Severity::Warning,

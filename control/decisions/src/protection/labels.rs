@@ -24,8 +24,8 @@ pub enum Omission {
 /// A specification does not suit the protection that its data has.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "the service's data is protected by {labels}, which this change does not allow: {cause}; to end \
-     that protection, set the label {switch}=none"
+    "the service's data is protected by {labels}, which this change does not allow: {cause}; to \
+     remove that protection, set the label {switch}=none"
 )]
 pub struct CannotKeep {
     labels: String,
@@ -59,7 +59,7 @@ pub fn carry(
         kept.retain(|name, _| kind.has(name) && label(spec, name).is_none());
         if !is_removed && !kind.is_declined(spec) && add(state, kind, &kept, spec)? {
             messages.push(format!(
-                "{name} keeps its {kind} ({}); to end that, set the label {switch}=none",
+                "{name} keeps its {kind} ({}); to turn that off, set the label {switch}=none",
                 shown(&kept)
             ));
         } else if was_on && !kind.is_on(spec) {

@@ -9,17 +9,21 @@ impl Scaler {
             return Vec::new();
         };
         let Scaling { min, max, requests, millicores, .. } = scaled.scaling;
-        let mut all = vec![format!("its load sets its replicas, from {min} to {max}")];
+        let mut all = vec![format!("autoscaling sets the replicas, from {min} to {max}")];
         if replicas_of(&service.spec) == 0 && min == 0 {
-            all.push("it sleeps: the next request through a proxy starts a task".to_owned());
+            all.push(
+                "the service sleeps: the next request through a proxy starts a task".to_owned(),
+            );
             return all;
         }
         all.extend(requests.map(|each| {
             let mean = scaled.requests.mean(now).abs();
-            format!("{mean:.1} requests are in progress, and each task is to have {each}")
+            format!("{mean:.1} requests are in progress, and the target for each task is {each}")
         }));
         all.extend(
-            millicores.map(|each| format!("each task is to use {}% of a CPU", each as f64 / 10.0)),
+            millicores.map(|each| {
+                format!("the target for each task is {}% of a CPU", each as f64 / 10.0)
+            }),
         );
         let need = scaled.need.filter(|_| requests.is_some() || millicores.is_some());
         all.extend(need.map(|need| format!("replicas that this load needs: {need}")));
@@ -32,7 +36,7 @@ impl Scaled {
     /// When it gets fewer replicas, or why not.
     fn outlook(&self, service: &Service, now: Timestamp) -> Option<String> {
         let (Scaling { min, down_after, .. }, present) = (self.scaling, replicas_of(&service.spec));
-        let held = |cause: &str| Some(format!("it is not scaled down, because {cause}"));
+        let held = |cause: &str| Some(format!("the service is not scaled down, because {cause}"));
         if present <= min {
             return None;
         }
@@ -40,7 +44,7 @@ impl Scaled {
             return held(&gap.words().0);
         }
         if service.update_status.as_ref().is_some_and(|one| one.in_progress() || one.is_paused()) {
-            return held("its update has not ended");
+            return held("its update has not finished");
         }
         let Some(need) = self.need else { return held("the load of a task is not known yet") };
         let needed = self.needs.iter().filter(|(_, need)| *need >= present).map(|(at, _)| *at);
@@ -49,8 +53,9 @@ impl Scaled {
         let left = left.max(down_after.max(REQUEST_HORIZON).saturating_sub(now.since(self.held)));
         let seconds = left.as_secs();
         match present {
-            1 if need <= 1 => Some(format!("without a request it sleeps in {seconds} s")),
-            _ => (need < present).then(|| format!("at this load it gets fewer in {seconds} s")),
+            1 if need <= 1 => Some(format!("without a request the service sleeps in {seconds} s")),
+            _ => (need < present)
+                .then(|| format!("at this load the service scales down in {seconds} s")),
         }
     }
 }

@@ -43,7 +43,7 @@ impl Gap {
             Gap::NoProxy => (
                 "no proxy counts its requests".to_owned(),
                 concat!(
-                    "see that `shoal http routes` has its route, or add the label ",
+                    "check that `shoal http routes` has its route, or add the label ",
                     name!(HTTP_PORTS)
                 ),
             ),
@@ -52,10 +52,10 @@ impl Gap {
             }
             Gap::Incomplete(node) => (
                 format!("node {node} does not count all requests"),
-                "see why its proxy does not run, or relieve that node",
+                "check why the node's proxy is not running, or reduce the node's load",
             ),
             Gap::NoSession(node) => (
-                format!("node {node} may have callers, and does not answer"),
+                format!("node {node} may have callers, and does not respond"),
                 "start its daemon, or remove the node",
             ),
         }

@@ -103,7 +103,7 @@ fn requests_that_pile_up_while_tasks_start_do_not_drive_it_to_its_maximum() {
     assert_eq!(cluster.faults(), []);
     cluster.starts_tasks = true;
     assert_eq!(cluster.pass(20, 500.0), [10]);
-    let what = "its load needs 500 replicas, and its maximum is 10".to_owned();
+    let what = "the service's load needs 500 replicas, and its maximum is 10".to_owned();
     assert_eq!(cluster.faults(), [(Fault::AtMaximum, what)]);
     cluster.pass(7, 10.0);
     assert_eq!(cluster.faults(), []);
@@ -222,10 +222,11 @@ fn the_explanation_foretells_fewer_replicas_and_sleep() {
     };
     assert_eq!(
         after(11, 2.0),
-        "its load sets its replicas, from 0 to 10; 2.0 requests are in progress, and each task is to \
-         have 5; replicas that this load needs: 1; at this load it gets fewer in 10 s"
+        "autoscaling sets the replicas, from 0 to 10; 2.0 requests are in progress, and the \
+         target for each task is 5; replicas that this load needs: 1; at this load the service \
+         scales down in 10 s"
     );
-    assert!(after(10, 2.0).ends_with("it sleeps in 20 s"));
-    assert!(after(19, 0.0).ends_with("it sleeps in 1 s"));
-    assert!(after(1, 0.0).contains("it sleeps: the next request"));
+    assert!(after(10, 2.0).ends_with("the service sleeps in 20 s"));
+    assert!(after(19, 0.0).ends_with("the service sleeps in 1 s"));
+    assert!(after(1, 0.0).contains("the service sleeps: the next request"));
 }

@@ -63,8 +63,10 @@ pub fn findings(state: &State, reports: &Reports, now: Timestamp) -> Vec<Finding
     let in_use = groups(state).into_iter().filter(|group| !group.services.is_empty());
     let of_groups = in_use.filter_map(|group| {
         let Some(pair) = pairs.iter().find(|p| !is_done(p) && group.is_of(state, p)) else {
-            let what = format!("it has no standby: {}", group.best_standby(state, &pairs).err()?);
-            let remedy = "add a node that suits its service, or loosen the service's constraints";
+            let what =
+                format!("the volume has no standby: {}", group.best_standby(state, &pairs).err()?);
+            let remedy =
+                "add a node that can run the volume's service, or loosen the service's constraints";
             return Some(warning(Fault::StandbyMissing, &group.volumes, what, remedy));
         };
         match has_at_hand(state, &pair.writer, &pair.volumes) {
@@ -99,26 +101,26 @@ fn stale(state: &State, reports: &Reports, pair: &Pair, now: Timestamp) -> Optio
     let age = now.since(round.map_or(begun, |round| round.time));
     let (what, limit) = match round {
         Some(_) => (
-            format!("its copy on {standby} is {} old", span(age)),
+            format!("the volume's copy on {standby} is {} old", span(age)),
             pair.policy.interval * 2 + SLACK,
         ),
         None if has_answered => {
-            (format!("its first copy on {standby} is not complete"), FIRST_ROUND)
+            (format!("the volume's first copy on {standby} is not complete"), FIRST_ROUND)
         }
-        None => (format!("its standby {standby} gives no report"), Duration::ZERO),
+        None => (format!("the volume's standby {standby} is not reporting"), Duration::ZERO),
     };
     let (severity, why, remedy) = match error {
         Some(error) if OF_THE_WRITER.iter().any(|start| error.starts_with(start)) => {
             let writer = hostname(state, &pair.writer);
             let remedy = format!(
-                "fix that on {writer}, which has the volume and needs free space for the changes of \
-                 one round; another standby would not help"
+                "fix that on {writer}, which has the volume and needs free space for the changes \
+                 of one sync; another standby would not help"
             );
             (Severity::Warning, error, remedy)
         }
         Some(error) => {
             let other = format!("`shoal node update --availability pause {standby}`");
-            let remedy = format!("remove the cause, or let another node be the standby: {other}");
+            let remedy = format!("fix the cause, or let another node be the standby: {other}");
             (Severity::Warning, error, remedy)
         }
         None if age > limit => {
@@ -140,11 +142,13 @@ fn unable(state: &State, reports: &Reports, group: &Group<'_>, pair: &Pair) -> O
     // A manager that is down has its own finding.
     let lacks_managers = [&pair.writer, &pair.standby].iter().any(|id| is_indispensable(state, id));
     let (why, remedy) = match (group.check_standby(state, standby), pair.lease) {
-        (Err(why), _) => (why, "make that node fit for the task, or add another one".to_owned()),
+        (Err(why), _) => {
+            (why, "make that node able to run the task, or add another one".to_owned())
+        }
         (Ok(()), None) if pair.policy.takeover.is_some() && lacks_managers => (
             "the managers have no quorum without one of the two nodes".to_owned(),
             format!(
-                "run three managers, or remove the label {STANDBY_TAKEOVER} and take over by hand"
+                "run three managers, or remove the label {STANDBY_TAKEOVER} and take over manually"
             ),
         ),
         (Ok(()), Some(since)) if round.lease != pair.lease && round.time > since.after(SLACK) => (
@@ -154,7 +158,7 @@ fn unable(state: &State, reports: &Reports, group: &Group<'_>, pair: &Pair) -> O
         ),
         _ => return None,
     };
-    let what = format!("its standby {} would not take over: {why}", standby.hostname());
+    let what = format!("the volume's standby {} would not take over: {why}", standby.hostname());
     Some(warning(Fault::StandbyMissing, &pair.volumes, what, &remedy))
 }
 
@@ -191,14 +195,15 @@ fn takeover_due(
             (Severity::Warning, format!("cannot take over: {why}"))
         }
         (_, Err(why), _) if !by_hand => {
-            (Severity::Warning, format!("does not take over by itself: {why}"))
+            (Severity::Warning, format!("does not take over automatically: {why}"))
         }
         (Some(_), ..) => (Severity::Notice, "takes over unless that node returns".to_owned()),
         (None, ..) => (Severity::Warning, "can take over".to_owned()),
     };
     let time = utc(round_of(reports, pair)?.time);
-    let what =
-        format!("it is out of reach on {writer}; {standby} has a copy of {time}, and {next}");
+    let what = format!(
+        "the volume is unreachable on {writer}; {standby} has a copy of {time}, and {next}"
+    );
     let volume = pair.volumes.first()?;
     let remedy = format!(
         "list its copies and recover from the newest: `shoal volume recover {volume}`, or use this \
@@ -211,13 +216,15 @@ fn taken_over(state: &State, pair: &Pair, now: Timestamp) -> Option<Finding> {
     let Some(&Step::Done { at, copied }) = step_of(pair) else { return None };
     let [writer, standby] = [&pair.writer, &pair.standby].map(|node| hostname(state, node));
     let what = format!(
-        "{standby} has taken it over from {writer}, without the writes after {}",
+        "{standby} has taken over the volume from {writer}, without the writes after {}",
         utc(copied)
     );
     let remedy = match crate::copies::left_behind(state, pair.volumes.first()?, &pair.writer, at) {
-        Some(copy) => format!("if those matter, get them from {copy}, which is kept"),
+        Some(copy) => format!("if those writes matter, get them from {copy}, which is kept"),
         None => {
-            format!("those are not in the cluster; only the former disk of {writer} may have them")
+            format!(
+                "those writes are not in the cluster; only the former disk of {writer} may have them"
+            )
         }
     };
     let down_since = state.nodes.get(&pair.writer).and_then(|node| node.down_since);

@@ -25,7 +25,7 @@ pub(super) fn policy(spec: &docker::ServiceSpec) -> Result<Option<Policy>, Strin
         let time = nanos.and_then(|nanos| nanos.try_into().ok()).map(Duration::from_nanos);
         time.filter(|time| (least..=most).contains(time)).map(Some).ok_or_else(|| {
             let [least, most] = [least, most].map(protection::span);
-            format!("invalid label {key}={text}: want a time from {least} to {most}")
+            format!("invalid label {key}={text}: expected a time from {least} to {most}")
         })
     };
     let Some(interval) = time(STANDBY, SECOND, DAY)? else {

@@ -38,16 +38,18 @@ pub enum VolumeError {
     NoneWaits(String),
     /// An empty volume has nowhere to go.
     #[error(
-        "no node can take the task with an empty volume {0}: the nodes that suit it, if any, have an \
-         old copy; remove that there with `shoal volume rm {0}`, or go on with it: `shoal volume use \
-         {0} NODE`"
+        "no node can take the task with an empty volume {0}: the nodes that suit it, if any, have \
+         an old copy; remove that there with `shoal volume rm {0}`, or use that copy: \
+         `shoal volume use {0} NODE`"
     )]
     NoNode(String),
     /// Shoal does not choose a node for an empty host path.
     #[error("{0} is a host path: create it on another node, and run `shoal volume use {0} NODE`")]
     HostPath(String),
     /// Its last pass is being copied.
-    #[error("volume {0} is being moved: wait, or end that with `shoal volume move --cancel {0}`")]
+    #[error(
+        "volume {0} is being moved: wait, or cancel the move with `shoal volume move --cancel {0}`"
+    )]
     Moving(String),
     /// The node has too many claims.
     #[error("{0} has the current copies of too many volumes: remove some that are not needed")]

@@ -130,7 +130,7 @@ impl<'a> Copies<'a> {
         let (volume, host) = (&self.volume, node.hostname());
         let has = if is_certain { "has" } else { "may have" };
         let (place, way) = match newer.map(Node::hostname) {
-            Some(other) => (other, format!("go on with that: `shoal volume use {volume} {other}`")),
+            Some(other) => (other, format!("use that copy: `shoal volume use {volume} {other}`")),
             None => ("another node", "bring that node back".to_owned()),
         };
         let what = format!(
@@ -141,7 +141,7 @@ impl<'a> Copies<'a> {
             true => format!("`shoal volume use {volume} {host}`"),
             false => format!("`shoal volume start-empty {volume}`"),
         };
-        let remedy = format!("{way}, or give up what was written there: {without}");
+        let remedy = format!("{way}, or discard what was written there: {without}");
         Dispute { wait: Wait { what, remedy }, is_certain }
     }
 

@@ -38,7 +38,8 @@ pub fn begin(state: &State, request: &MoveRequest, now: Timestamp) -> Result<Vec
     let (from, bandwidth) = (source(state, request)?, *bandwidth);
     if let Some(present) = from.move_of(volume).filter(|one| one.is_under_way()) {
         if to.as_ref().is_some_and(|to| *to != present.to) {
-            return Err("it is on its way to another node: end that with --cancel".to_owned());
+            return Err("the volume is being moved to another node: cancel the move with --cancel"
+                .to_owned());
         }
         return Ok(vec![record(from, VolumeMove { bandwidth, ..present.clone() })]);
     }

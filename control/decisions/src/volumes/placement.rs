@@ -190,7 +190,7 @@ impl<'a> Volumes<'a> {
                     lost.push((format!("is on {host}, which was removed from the swarm"), name));
                 }
                 Some(Home::Undecided(owner)) => {
-                    let what = format!("volume {name} is still to be made by {}", owner.name());
+                    let what = format!("volume {name} has yet to be created by {}", owner.name());
                     return Placement::Waits(Wait { what, remedy: String::new() });
                 }
                 None if volume.is_owned_by(service) => unclaimed.push(name),
@@ -254,9 +254,11 @@ impl<'a> Volumes<'a> {
             }
             Refusal::NotReady if node.availability != Availability::Active => {
                 let node = selector(self.state, node);
-                format!("let it take tasks: `shoal node update --availability active {node}`")
+                format!(
+                    "let the node accept tasks: `shoal node update --availability active {node}`"
+                )
             }
-            _ => format!("change the service or {host} so that they suit each other"),
+            _ => format!("change the service or {host} so that the node can run the task"),
         };
         let what = format!("{} on {host}, which cannot take the task: {why}", subject(&volumes));
         Some(self.wait_for(what, &back, &volumes, &nodes))

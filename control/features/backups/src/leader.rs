@@ -124,7 +124,7 @@ impl Backups {
             BackupCall::Job(id) => {
                 let found =
                     self.jobs.lock().iter().map(|job| job.lock().clone()).find(|job| job.id == id);
-                let gone = "the job has ended with its leader: run the command again";
+                let gone = "the job was interrupted by a change of leader: run the command again";
                 json!(found.ok_or_else(|| ControlError::new(ErrorKind::NotFound, gone))?)
             }
         };
@@ -182,7 +182,7 @@ impl Backups {
             Job::Restore(request) => return runner.restore(&request).await,
             Job::Accept { name } => return accept(runner, &name).await,
             Job::Run { .. } if runner.settings.paused => {
-                let why = "backups are paused since the state was restored; `shoal backup enable` ends that";
+                let why = "backups are paused because the state was restored; `shoal backup enable` resumes them";
                 return Err(why.to_owned().into());
             }
             Job::Run { name } => (Work::Backup, name),

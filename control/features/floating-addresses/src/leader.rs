@@ -69,7 +69,7 @@ impl Leader {
             AddressCall::Create(new) => floating::create(state, new.clone()),
             AddressCall::Remove(address) => Some(ADDRESSES.remove(state, &address.to_string()))
                 .filter(|changes| !changes.is_empty())
-                .ok_or_else(|| format!("{address} is no floating address")),
+                .ok_or_else(|| format!("{address} is not a floating address")),
         };
         edit::step(manager.store(), step).await?;
         Ok(json!(self.polls.read(floating::statuses)).to_string())

@@ -159,7 +159,7 @@ impl Holder {
             } else if let Err(error) = self.links.drop_floating(former.address).await {
                 tracing::warn!(
                     error = chain(&error),
-                    "a floating address ends only with its lifetime"
+                    "a floating address will remain until its lifetime expires"
                 );
             }
         }

@@ -98,7 +98,7 @@ impl Leader {
                     protection::unprotect(state, &volume).map_err(|error| error.to_string())
                 };
                 edit::step(manager.store(), step).await?;
-                tracing::warn!(volume, "an operator has ended the protection of a volume");
+                tracing::warn!(volume, "an operator has removed the protection of a volume");
             }
         }
         Ok(json!(self.statuses()).to_string())

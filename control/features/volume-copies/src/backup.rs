@@ -45,7 +45,7 @@ pub enum BackupError {
     #[error("{0}; --in-place needs none, but freezes its containers until the archive is read")]
     NoRoom(io::Error),
     /// The content is not that of one moment.
-    #[error("a container has started, ended or continued meanwhile: try again")]
+    #[error("a container has started, stopped or resumed meanwhile: try again")]
     Disturbed,
     /// A host path is not application data of this node.
     #[error("{} {reason}", path.display())]

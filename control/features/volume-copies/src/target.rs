@@ -108,7 +108,7 @@ impl Target {
             }
         }
         if self.wait(link.next())?.is_some() {
-            return Err(Status::internal("the source goes on after its last pass"));
+            return Err(Status::internal("the source kept sending after its last pass"));
         }
         let source = (first.generation > 0).then_some(first.generation);
         if let Some(kept) = volumes.install(&mut incoming, source).map_err(refused)? {
@@ -135,7 +135,7 @@ fn ended() -> Status {
 }
 
 fn lost<E>(_: E) -> Status {
-    Status::unavailable("the node with the volume does not answer")
+    Status::unavailable("the node with the volume does not respond")
 }
 
 /// The stream from the source.

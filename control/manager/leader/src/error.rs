@@ -143,13 +143,13 @@ pub(crate) fn no_leader() -> ControlError {
 /// It is unknown whether a change was made.
 pub(crate) fn unconfirmed(why: impl std::fmt::Display) -> ControlError {
     let text =
-        format!("the change may or may not have been made ({why}): look before you try again");
+        format!("the change may or may not have been made ({why}): check before you try again");
     ControlError::new(ErrorKind::Unconfirmed, text)
 }
 
 /// There is no leader, but the last one had received the change. Clients look for Docker's words.
 pub(crate) fn no_leader_after_change() -> ControlError {
-    let unknown = "The change may or may not have been made: look before you try again.";
+    let unknown = "The change may or may not have been made: check before you try again.";
     unavailable(format!("{} {unknown}", no_leader().message))
 }
 

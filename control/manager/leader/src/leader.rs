@@ -326,6 +326,6 @@ async fn end(term: &Term) {
     term.sessions.close_all();
     term.tasks.close();
     if timeout(END_TIMEOUT, term.tasks.wait()).await.is_err() {
-        tracing::warn!("some of the leader's tasks did not end");
+        tracing::warn!("some of the leader's tasks did not finish");
     }
 }

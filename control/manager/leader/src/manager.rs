@@ -283,7 +283,8 @@ impl Manager {
         };
         let received = || manager.store().snapshot_received();
         let joined = crate::raft::while_advancing(JOIN_TIMEOUT, received, joining).await;
-        match joined.unwrap_or_else(|| Err(ManagerError::NotAdmitted("no answer in time".into()))) {
+        match joined.unwrap_or_else(|| Err(ManagerError::NotAdmitted("no response in time".into())))
+        {
             Ok(()) => {
                 stop_if_dropped.disarm();
                 Ok(manager)
@@ -384,7 +385,7 @@ impl Manager {
         self.0.stop.cancel();
         self.0.tasks.close();
         if timeout(SHUTDOWN_TIMEOUT, self.0.tasks.wait()).await.is_err() {
-            tracing::warn!("some of the manager's tasks did not end");
+            tracing::warn!("some of the manager's tasks did not finish");
         }
         self.0.store.clone().shutdown().await;
     }

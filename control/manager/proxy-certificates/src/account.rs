@@ -62,7 +62,7 @@ impl HttpClient for Transport {
                     Some(_) if is_post => {}
                     Some(problem) => return Err(Error::Api(problem)),
                     None => {
-                        let text = format!("{} answers {}", head.uri, parts.status);
+                        let text = format!("{} responded with {}", head.uri, parts.status);
                         if !is_post || parts.status != http::StatusCode::NOT_FOUND {
                             return Err(Error::Other(text.into()));
                         }

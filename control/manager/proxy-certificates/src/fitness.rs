@@ -109,7 +109,7 @@ mod tests {
             json!({ "rfc2136": keys })
         };
         for (challenge, cause) in [
-            (update("hmac-sha1", "a2V5"), "hmac-sha1 is none of"),
+            (update("hmac-sha1", "a2V5"), "hmac-sha1 is not one of"),
             (update("hmac-sha256", "gone"), "no secret gone"),
             (update("hmac-sha256", "key {}"), "base64"),
             (json!({ "cloudflare": { "secret": "a", "zone-secret": "a\nb" } }), "nothing else"),

@@ -114,13 +114,13 @@ async fn attempt(store: &Store, need: &Need, asked: &Asked) -> Result<Certificat
             OrderStatus::Invalid => {
                 let reason = state.error.as_ref().map(account::describe);
                 return Err(Setback::Refused(
-                    reason.unwrap_or("the CA has ended the order".into()),
+                    reason.unwrap_or("the CA has closed the order".into()),
                 ));
             }
         }
         polling.wait().await?;
     };
-    let unusable = |why| Setback::Refused(format!("the CA's answer is of no use: {why}"));
+    let unusable = |why| Setback::Refused(format!("the CA's response is unusable: {why}"));
     let certificate = pem::read_pair(&chain, &key.0).map_err(|e| unusable(e.to_string()))?;
     match need.names.iter().find(|name| !names::include(&certificate.names, name)) {
         Some(name) => Err(unusable(format!("it lacks {name}"))),

@@ -28,7 +28,7 @@ pub(crate) enum Unusable {
     SeveralKeys,
     #[error("its key is encrypted; `openssl pkey` writes it without the password")]
     Encrypted,
-    #[error("its key is none of RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, Ed25519")]
+    #[error("its key is not one of RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, Ed25519")]
     KeyType,
     #[error("one of its certificates is not X.509")]
     NotX509,

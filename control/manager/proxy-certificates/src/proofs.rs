@@ -30,7 +30,9 @@ pub(crate) async fn prove(
     asked: &Asked,
 ) -> Result<(), Setback> {
     if order.state().authorizations.len() > need.names.len() {
-        return Err(Setback::Refused("the CA asks for more proofs than there are names".into()));
+        return Err(Setback::Refused(
+            "the CA requires more challenges than there are names".into(),
+        ));
     }
     let lookup = Lookup::new(&need.settings).await?;
     let mut is_first = true;

@@ -159,7 +159,7 @@ pub(crate) async fn check_existence(need: &Need) -> Result<(), String> {
     match leads.iter().flatten().find(|(_, addresses)| addresses.is_empty()) {
         Some((name, _)) => Err(format!(
             "{name} has no address in the DNS, so the CA is not asked yet; if it has one in the \
-             public DNS, give the resolver a public name server"
+             public DNS, give the resolver a public DNS server"
         )),
         None => Ok(()),
     }

@@ -62,7 +62,7 @@ pub(crate) async fn send(request: RequestBuilder) -> Result<http::Response<Bytes
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(failed)? {
         if body.len() + chunk.len() > MAX_ANSWER {
-            return Err(format!("{} answers with more than {MAX_ANSWER} bytes", response.url()));
+            return Err(format!("{} responded with more than {MAX_ANSWER} bytes", response.url()));
         }
         body.extend_from_slice(&chunk);
     }

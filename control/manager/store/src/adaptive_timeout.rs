@@ -18,7 +18,7 @@ pub(crate) struct AdaptiveTimeout {
 
 /// A call was not answered in time.
 #[derive(Debug, thiserror::Error)]
-#[error("no answer to {what} in {after:?}")]
+#[error("no response to {what} in {after:?}")]
 struct Expired {
     what: &'static str,
     after: Duration,

@@ -239,7 +239,7 @@ pub enum DiskError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// A record could not be decoded.
-    #[error("the {what} cannot be decoded: was it written by another version of this program?")]
+    #[error("the {what} cannot be decoded: was it written by another version of this binary?")]
     Format {
         /// What it is.
         what: &'static str,
@@ -259,7 +259,7 @@ pub enum DiskError {
     )]
     Thread(#[source] std::io::Error),
     /// The program is ending.
-    #[error("the program is ending")]
+    #[error("the process is shutting down")]
     Ending,
 }
 

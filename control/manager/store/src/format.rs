@@ -28,7 +28,7 @@ pub enum FormatError {
     #[error("manager {0} has an earlier version, or its store has stopped")]
     Earlier(String),
     /// Its version is not known.
-    #[error("manager {0} does not answer: bring it back, or demote it")]
+    #[error("manager {0} does not respond: bring it back, or demote it")]
     Silent(String),
     /// These kinds of records would be lost.
     #[error("data format 6 cannot keep the cluster's {0}: remove them first")]

@@ -274,7 +274,7 @@ impl StoredKeys {
         match stored.version {
             FILE_VERSION => Ok(stored),
             other => {
-                let reason = format!("it has version {other}, this program knows {FILE_VERSION}");
+                let reason = format!("it has version {other}, this binary knows {FILE_VERSION}");
                 Err(damaged(file, reason))
             }
         }

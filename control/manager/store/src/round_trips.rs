@@ -123,11 +123,11 @@ async fn ping(network: Network, own: ManagerId, id: ManagerId, addr: String) {
             // A manager of an earlier version refuses the call, which takes as long.
             Ok(Ok(_) | Err(TransportError::Refused(_))) => None,
             Ok(Err(TransportError::Unreachable(error))) => Some(error.to_string()),
-            Err(_) => Some(format!("no answer within {PING_TIMEOUT:?}")),
+            Err(_) => Some(format!("no response within {PING_TIMEOUT:?}")),
         };
         match (&error, answering) {
-            (Some(error), true) => tracing::warn!(node, addr, error, "a manager does not answer"),
-            (None, false) => tracing::info!(node, addr, "a manager answers again"),
+            (Some(error), true) => tracing::warn!(node, addr, error, "a manager does not respond"),
+            (None, false) => tracing::info!(node, addr, "a manager is responding again"),
             _ => {}
         }
         answering = error.is_none();

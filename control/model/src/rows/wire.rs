@@ -23,7 +23,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 #[derive(Debug, thiserror::Error)]
 pub enum UnreadableRow {
     /// It is no valid message.
-    #[error("a row of an assignment is no row")]
+    #[error("a row of an assignment is malformed")]
     Message(#[from] prost::DecodeError),
     /// It is truncated.
     #[error("a row of an assignment is not whole")]
@@ -35,7 +35,7 @@ pub enum UnreadableRow {
     #[error("a number in a row of an assignment is out of range")]
     Number(#[from] TryFromIntError),
     /// An endpoint is invalid.
-    #[error("an endpoint in a row of an assignment is no address with a port")]
+    #[error("an endpoint in a row of an assignment is not an address with a port")]
     Endpoint(#[from] AddrParseError),
     /// An IPv6 address does not have 16 bytes.
     #[error("an IPv6 address in a row of an assignment has {0} bytes")]

@@ -38,7 +38,7 @@ pub enum ApplyError {
         name: String,
     },
     /// The subnet overlaps that of a network that was made at the same time.
-    #[error("the subnet of network {name} overlaps that of network {other}")]
+    #[error("the subnet of network {name} overlaps the subnet of network {other}")]
     SubnetTaken {
         /// Name of the network.
         name: String,

@@ -484,8 +484,8 @@ pub async fn uplink(address: IpAddr) -> Result<(Option<String>, u32)> {
             tracing::error!(
                 %address,
                 "this host has lost the address by which the other nodes know it: unless it \
-                 follows the new one by itself, give it the address again, or let it leave the \
-                 cluster and join with its new one"
+                 follows the new one automatically, give it the address again, or let it leave \
+                 the cluster and join with its new one"
             );
             Ok((None, FIRST_MTU))
         }

@@ -66,7 +66,7 @@ pub(crate) fn container_spec(
     let files = files(&spec, &context, payloads)?;
     let image = spec.image.unwrap_or_default();
     if image.is_empty() {
-        return Err("the service names no image".to_owned());
+        return Err("the service specifies no image".to_owned());
     }
     let hostname = spec.hostname.filter(|name| !name.is_empty());
     let hostname = hostname.unwrap_or_else(|| match node_network {

@@ -175,7 +175,7 @@ async fn renew_certificate(
     let reply = reply.with_context(|| format!("{manager} did not sign within {SIGN_TIMEOUT:?}"))?;
     let reply = reply.map_err(|status| refusal(&status))?.into_inner();
     let trust = Trust::from_pem(&reply.root)
-        .with_context(|| format!("{manager} names no root to trust"))?;
+        .with_context(|| format!("{manager} specifies no root to trust"))?;
     let renewed = NodeCertificate::new(key, &reply.certificate, trust)?;
     let (old, new) = (present.identity(), renewed.identity());
     if (&new.node_id, &new.cluster_id) != (&old.node_id, &old.cluster_id) {

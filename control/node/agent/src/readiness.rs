@@ -47,7 +47,7 @@ impl Look {
             (Some(Some(status)), _) => {
                 format!("its health check for port {port} gets the status {status}")
             }
-            (Some(None), _) => format!("its health check for port {port} gets no answer"),
+            (Some(None), _) => format!("its health check for port {port} gets no response"),
             (None, Some(at)) => format!("it listens only on {at}, not on 0.0.0.0"),
             _ if self.listeners.is_empty() => format!("nothing listens at port {port}"),
             _ => format!(

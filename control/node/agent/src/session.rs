@@ -179,7 +179,7 @@ impl<B: SessionHandler> Session<B> {
         let mut client =
             DispatcherClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let opened = timeout(FIRST_MESSAGE_TIMEOUT, client.session(ReceiverStream::new(rx))).await;
-        let mut incoming = opened.context("the manager did not answer")??.into_inner();
+        let mut incoming = opened.context("the manager did not respond")??.into_inner();
         let first = timeout(FIRST_MESSAGE_TIMEOUT, incoming.message())
             .await
             .context("the manager accepted the session but sent nothing in time")??;

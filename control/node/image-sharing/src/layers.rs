@@ -75,7 +75,9 @@ impl Layers for Uploads {
         let permit = timeout(STREAM_WAIT, Arc::clone(&self.streams).acquire_owned()).await;
         let permit = permit
             .map_err(|_| {
-                Status::resource_exhausted("this node already sends as many images as it may")
+                Status::resource_exhausted(
+                    "this node has reached its limit of concurrent image transfers",
+                )
             })?
             .map_err(|e| Status::internal(e.to_string()))?;
         let ContentRequest { digest, from } = request.into_inner();

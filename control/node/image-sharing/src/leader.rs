@@ -51,7 +51,7 @@ impl Leader {
         let request = MemberRequest { node_id: node_id.to_owned() };
         let mut client = ImagesClient::new(self.channel.clone());
         let reply = timeout(MEMBER_WAIT, client.member(request)).await;
-        Ok(reply.map_err(|_| Status::unavailable("no manager answers"))??.into_inner().member)
+        Ok(reply.map_err(|_| Status::unavailable("no manager responds"))??.into_inner().member)
     }
 }
 

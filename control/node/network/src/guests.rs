@@ -102,7 +102,7 @@ impl Guests {
         let others = self.list();
         ensure!(
             others.len() < MAX_GUESTS,
-            "this node has {MAX_GUESTS} guests: invite at another manager"
+            "this node has {MAX_GUESTS} guests: create the invitation on another manager"
         );
         let is_taken =
             others.iter().any(|other| other.name == name || other.public_key == public_key);
@@ -167,7 +167,7 @@ impl Guests {
         let mut all = self.all.lock();
         let ended = all.extract_if(.., |_, record| is_over(&record.guest));
         match ended
-            .inspect(|(name, _)| tracing::info!(name, "a guest's invitation has ended"))
+            .inspect(|(name, _)| tracing::info!(name, "a guest's invitation has expired"))
             .count()
         {
             0 => Ok(false),

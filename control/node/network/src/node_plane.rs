@@ -400,7 +400,7 @@ impl NodePlane {
 
     async fn start_own(&self, owner: &mut Owner) -> Result<()> {
         let plane = self.open_own().await?;
-        plane.start_net().await.context("cannot start the name servers of containers")?;
+        plane.start_net().await.context("cannot start the DNS servers of containers")?;
         let mut tasks = JoinSet::new();
         tasks.spawn(supervised("shoal net", Arc::clone(&plane), Plane::watch_net));
         tasks.spawn(supervised("ended connections", Arc::clone(&plane), Plane::sweep_flows));

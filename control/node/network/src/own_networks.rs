@@ -168,13 +168,13 @@ impl OwnNetworks {
         if let Err(error) =
             plane.set_configurations(configurations.values().cloned().collect()).await
         {
-            tracing::warn!("the data plane refuses this node's configuration networks: {error:#}");
+            tracing::warn!("the data plane rejects this node's configuration networks: {error:#}");
         }
         let mut table = Table { bridge, has_bridge, own, pending, configurations, refused, users };
         if let Err(error) = plane.set_networks(table.accepted()).await {
             tracing::warn!(
                 error = format!("{error:#}"),
-                "the data plane refuses this node's networks; trying them one by one"
+                "the data plane rejects this node's networks; trying them one by one"
             );
             table.refused = table.own.values().map(|network| network.id.clone()).collect();
             for network in table.own.values().cloned().collect::<Vec<_>>() {
@@ -192,7 +192,8 @@ impl OwnNetworks {
             if let Err(error) = plane.set_networks(table.accepted()).await {
                 tracing::error!(
                     error = format!("{error:#}"),
-                    "single containers have no networks: the data plane refuses the default bridge"
+                    "standalone containers have no networks: the data plane rejects the default \
+                     bridge"
                 );
             }
         }
@@ -337,7 +338,7 @@ impl OwnNetworks {
         if let Err(error) = self.plane.set_networks(accepted).await {
             tracing::error!(
                 error = format!("{error:#}"),
-                "the data plane refuses networks that it had before"
+                "the data plane rejects networks that it had before"
             );
         }
     }

@@ -170,7 +170,7 @@ impl NetworkPlugins {
     fn report(&self, id: &str, error: &dyn std::fmt::Display) {
         let mark = |account: &mut Account| std::mem::replace(&mut account.is_reported, true);
         if self.ledger.note(id, mark) == Some(false) {
-            tracing::warn!(id, %error, "a plugin of a network does not answer; trying again");
+            tracing::warn!(id, %error, "a plugin of a network does not respond; trying again");
         }
     }
 

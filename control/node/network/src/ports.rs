@@ -200,7 +200,9 @@ pub(crate) fn check_addresses(ports: &[PortBinding]) -> Result<()> {
         if let Err(error) = std::net::UdpSocket::bind((address, 0))
             && error.kind() == ErrorKind::AddrNotAvailable
         {
-            return Err(Error::new(error).context(format!("{address} is no address of this node")));
+            return Err(
+                Error::new(error).context(format!("{address} is not an address of this node"))
+            );
         }
     }
     Ok(())

@@ -193,7 +193,7 @@ pub(crate) fn sysctls(request: &Request) -> Result<BTreeMap<String, String>, Sta
         let name = name.split('.').map(part).collect::<Vec<&str>>().join(".");
         if !name.starts_with("net.") || !name.split('.').any(|part| part == interface) {
             return invalid(format!(
-                "invalid {SYSCTLS}: {text:?} is no parameter of an interface, such as \
+                "invalid {SYSCTLS}: {text:?} is not a parameter of an interface, such as \
                  net.ipv4.conf.{ANY_INTERFACE}.forwarding=1"
             ));
         }

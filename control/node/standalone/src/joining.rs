@@ -132,7 +132,7 @@ impl Shared {
                 Some(self.networks.find(name).await.ok().filter(|network| network.internal)?.name);
         }
         Some(format!(
-            "network {} is internal: published ports do not answer without an ordinary one",
+            "network {} is internal: published ports are not reachable without an ordinary one",
             internal?
         ))
     }

@@ -312,7 +312,7 @@ fn check_place(info: &ContainerInfo) -> Result<(), StandaloneError> {
         return Ok(());
     }
     Err(StandaloneError::Conflict(format!(
-        "container {} has ended, and its service starts another one in its place: to restart a \
+        "container {} has exited, and its service starts another one in its place: to restart a \
          service, use `docker service update --force`",
         info.name
     )))

@@ -218,7 +218,7 @@ impl Shared {
         if let Err(error) = removed
             && self.runtime.inspect(id).is_ok()
         {
-            tracing::warn!(container = id, %error, "cannot remove a container after its end");
+            tracing::warn!(container = id, %error, "cannot remove a container after it exited");
         }
         self.forget(id);
     }

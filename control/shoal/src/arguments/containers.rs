@@ -79,14 +79,14 @@ impl ContainerArguments {
 /// Reads a word of a line in `resolv.conf`.
 fn word(text: &str) -> Result<String, &'static str> {
     match text.trim() {
-        word if word.contains(char::is_whitespace) => Err("want one word for each entry"),
+        word if word.contains(char::is_whitespace) => Err("expected one word for each entry"),
         word => Ok(word.to_owned()),
     }
 }
 
 fn size(text: &str) -> Result<i64, &'static str> {
     let bytes = parse_size(text.trim(), 1024.0).and_then(|bytes| i64::try_from(bytes).ok());
-    bytes.ok_or("want a size such as 128m")
+    bytes.ok_or("expected a size such as 128m")
 }
 
 fn seccomp(name: &str) -> Result<Seccomp> {

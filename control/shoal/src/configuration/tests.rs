@@ -100,7 +100,7 @@ fn a_mistake_is_named_with_its_line() {
         ("{\n  // a comment\n}", "at line 2"),
         ("{\n\n  \"debug\": \"yes\"\n}", "debug (line 3): wrong type of value"),
         ("{\n  \"dns\": [\"x\"]\n}", "dns (line 2): invalid value 'x'"),
-        ("{ \"dns-listen\": \"0.0.0.0\" }", "want one address of this host"),
+        ("{ \"dns-listen\": \"0.0.0.0\" }", "expected one address of this host"),
         ("{\n  \"storage-driver\": \"zfs\"\n}", "storage-driver (line 2): invalid value 'zfs'"),
         ("{\n  \"hosts\": [[]]\n}", "hosts (line 2): wrong type of value"),
         ("[]", "invalid JSON"),

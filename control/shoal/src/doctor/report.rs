@@ -73,7 +73,7 @@ impl Facts {
             found.push((subject, Finding { severity, fault, object, what, since: None, remedy }));
         };
         if let Some(error) = self.settings_error.clone() {
-            let remedy = "correct that, or the daemon does not start";
+            let remedy = "fix this, or the daemon will not start";
             add(Subject::Settings, Severity::Critical, Fault::HostUnsuitable, error, remedy);
         }
         if let Some(error) = &self.tun_error {
@@ -83,7 +83,7 @@ impl Facts {
         }
         if let Some((path, kind)) = &self.unfit_disk {
             let what = format!("{} is on {kind}, where containers cannot write", path.display());
-            let remedy = "mount a local disk there, or name one by \"data-root\" in daemon.json";
+            let remedy = "mount a local disk there, or set another directory with \"data-root\" in daemon.json";
             add(Subject::Disk, Severity::Critical, Fault::HostUnsuitable, what, remedy);
         }
         // A hypervisor may keep the clock right without the kernel's knowledge.
@@ -93,8 +93,8 @@ impl Facts {
             add(Subject::Clock, Severity::Notice, Fault::ClockWrong, what, remedy);
         }
         if let Some(error) = self.address_error.clone() {
-            let remedy = "check the addresses; --advertise-addr names this host's, here and for \
-                          init or join";
+            let remedy = "check the addresses; --advertise-addr sets this host's address, here \
+                and for init or join";
             add(Subject::Network, Severity::Critical, Fault::HostUnsuitable, error, remedy);
         }
         for ClosedPort { port, manager, command } in &self.closed {
@@ -173,7 +173,7 @@ impl fmt::Display for Report {
         let verdict = match self.verdict {
             Verdict::Ready => "is ready to be a node",
             Verdict::NotReady => "is not ready to be a node",
-            Verdict::Incomplete => "shows no fault, but not everything was checked",
+            Verdict::Incomplete => "shows no problems, but not everything was checked",
         };
         writeln!(f, "\n{} {verdict}.", self.hostname)
     }

@@ -27,8 +27,8 @@ const STILL_JOINING: &str = "\
 /// Says why the node could not resume its membership, and what to do.
 pub(super) fn not_resumed(reason: &str) -> String {
     format!(
-        "This node is part of a swarm, but cannot resume its membership: {reason}. Mend this, and it \
-         resumes by itself; or use \"docker swarm leave --force\" and join again."
+        "This node is part of a swarm, but cannot resume its membership: {reason}. Fix this, and \
+         it resumes automatically; or use \"docker swarm leave --force\" and join again."
     )
 }
 

@@ -18,7 +18,7 @@ impl Membership {
     ) -> Result<(), ControlError> {
         [listen.port(), advertised.port()].into_iter().try_for_each(|port| {
             let what = format!("port {port}/tcp is the cluster's control port");
-            self.check_port((TCP, port), &what, "give this node another one by --listen-addr")
+            self.check_port((TCP, port), &what, "give this node another port with --listen-addr")
         })
     }
 

@@ -14,8 +14,8 @@ use shoal_model::{
 use tokio::sync::watch;
 
 /// Advice for a failed manager part.
-const REMEDY: &str =
-    "fix this, and the manager starts again by itself, or at once if you restart the daemon";
+const REMEDY: &str = "fix this, and the manager starts again automatically, or immediately if you restart the \
+     daemon";
 
 impl Membership {
     /// A failed manager still has its state in memory, but misses all that the others change.

@@ -59,7 +59,7 @@ pub(super) fn load_balancer(
     );
     let ejections = families.counter(
         "shoal_lb_ejections_total",
-        "Times this node ejected a backend because it refused a connection or did not answer.",
+        "Times this node ejected a backend because it refused a connection or did not respond.",
         &LABELS,
     )?;
     for ((task, _port), ejection) in &counters.ejections {
@@ -145,7 +145,7 @@ fn tcp(
     let failed = families.counter(
         "shoal_lb_failed_connections_total",
         "TCP connections of this node's containers through a VIP that were refused or got no \
-         answer.",
+         response.",
         &["service", "backend", "node", "reason"],
     )?;
     let sides = ["service", "backend", "node", "side"];

@@ -36,7 +36,7 @@ pub(super) fn certificates(
     families: &Families<'_>,
     ends: Vec<(String, i64)>,
 ) -> anyhow::Result<()> {
-    let help = "When a certificate of the HTTP proxy ends, since 1970. Only the leader has it.";
+    let help = "Expiry time of an HTTP proxy certificate, in seconds since the Unix epoch. Only the leader reports this metric.";
     let by_name = families.gauge("shoal_http_certificate_end_seconds", help, &["name"])?;
     for (name, end) in ends {
         let gauge = by_name.with_label_values(&[name]);

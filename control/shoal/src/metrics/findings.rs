@@ -5,8 +5,8 @@ use shoal_model::{ClusterStatus, Severity};
 pub(super) fn of_status(families: &Families<'_>, status: &ClusterStatus) -> anyhow::Result<()> {
     let by_severity = families.gauge(
         "shoal_findings",
-        "What `shoal status` finds wrong: on the leader with the whole cluster, elsewhere with the \
-         node.",
+        "Problems that `shoal status` reports: for the whole cluster on the leader, and for the \
+         local node elsewhere.",
         &["severity"],
     )?;
     for severity in Severity::ALL {

@@ -123,8 +123,8 @@ pub(super) fn of_net(families: &Families<'_>, net: &NetStatus) -> anyhow::Result
     }
     let queries = families.counter(
         "shoal_dns_questions_total",
-        "DNS queries of containers by what answered: the cluster, resolvers, the cache of their \
-         responses, or none of them.",
+        "DNS queries from containers, by source of the response: the cluster, upstream resolvers, \
+         the cache, or none.",
         &["answered"],
     )?;
     let others = net.forwarded + net.cached + net.refused;

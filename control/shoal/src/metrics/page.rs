@@ -66,7 +66,7 @@ const ADVICE: [(&str, &str); 23] = [
     ),
     (
         "shoal_http_refused_total",
-        "See [the limits](design/proxy.md#bounds). `no_task`: no task of a service answers.",
+        "See [the limits](design/proxy.md#bounds). `no_task`: no task of a service responds.",
     ),
     ("shoal_mesh_refused_total", "See [the reasons](design/requests.md#bounds)."),
     ("shoal_http_retries_total", "Rises outside of updates: a task refuses or closes connections."),
@@ -96,7 +96,7 @@ const ADVICE: [(&str, &str); 23] = [
     ),
     (
         "shoal_lb_failed_connections_total",
-        "Rises: `shoal lb inspect SERVICE` on this node names the task. `refused`: nothing \
+        "Rises: `shoal lb inspect SERVICE` on this node shows the task. `refused`: nothing \
          listens at its port. `unanswered`: its node or the path to it is overloaded or blocked.",
     ),
     (
@@ -116,7 +116,7 @@ const ADVICE: [(&str, &str); 23] = [
     ),
     (
         "shoal_manager_nodes",
-        "A node is `down`: `shoal node ls` names it, `shoal status` says since when.",
+        "A node is `down`: `shoal node ls` shows it, `shoal status` says since when.",
     ),
     (
         "shoal_manager_tasks",
@@ -165,7 +165,7 @@ const LB_REASONS: [(&str, &str); 20] = [
     ),
     ("denied", concat!("The service's `", name!(ALLOW_FROM), "` does not name the sender.")),
     ("fragment", "A fragment whose ports are unknown, mostly because its first part is missing."),
-    ("helper", "The kernel refused to change or redirect the packet."),
+    ("helper", "The kernel rejected to change or redirect the packet."),
     (
         "internal",
         "To an address outside the cluster, from a container that is only on internal networks.",
@@ -214,7 +214,7 @@ const LB_REASONS: [(&str, &str); 20] = [
 const OVERLAY_REASONS: [(&str, &str); 15] = [
     (
         "device_refused",
-        "The kernel refused a decrypted packet: the device `shoal0` is down or full.",
+        "The kernel rejected a decrypted packet: the device `shoal0` is down or full.",
     ),
     (
         "kernel_received",
@@ -222,19 +222,22 @@ const OVERLAY_REASONS: [(&str, &str); 15] = [
     ),
     ("kernel_sent", "With `--overlay-engine kernel`: packets to send that the kernel dropped."),
     ("malformed", "No valid IP packet or WireGuard message. Something else sends to the port."),
-    ("no_answer", "The peer did not answer a handshake. Open port 51820/udp between the nodes."),
+    (
+        "no_answer",
+        "The peer did not respond to a handshake. Open port 51820/udp between the nodes.",
+    ),
     ("no_endpoint", "The peer's address is not known yet."),
-    ("no_peer", "To an address that no node has, mostly of a task that has just ended."),
+    ("no_peer", "To an address that no node has, mostly of a task that has just stopped."),
     ("not_authentic", "A message was changed on its way, or forged."),
     ("queue_full", "Too many packets waited for a handshake."),
     ("replayed", "A message came twice, or far too late."),
-    ("send_failed", "The kernel refused a datagram: no route, a firewall, or a full buffer."),
+    ("send_failed", "The kernel rejected a datagram: no route, a firewall, or a full buffer."),
     ("source_not_allowed", "A node sent a packet with an address that is not one of its tasks'."),
     ("under_load", "Too many handshakes at once. They are tried again."),
     ("unknown_peer", "A handshake of a node that is not, or no longer, in the cluster."),
     (
         "unknown_session",
-        "A message of a session from before a restart. A new one begins by itself.",
+        "A message of a session from before a restart. A new one begins automatically.",
     ),
 ];
 

@@ -54,19 +54,19 @@ pub(super) fn of_pairs(
         concat!(
             "HTTP requests of this node's containers to ports in `",
             name!(HTTP_PORTS),
-            "`, and those that came to \
-         it by a route."
+            "`, and requests that arrived through a route."
         ),
         LABELS,
     )?;
     let errors = families.counter(
         "shoal_request_errors_total",
-        "Those without an answer, with a status from 500, or with a status of gRPC that blames the server.",
+        "Requests that got no response, a 5xx status, or a gRPC status that indicates a server \
+         error.",
         LABELS,
     )?;
     let mut times = Histograms::new(
         "shoal_request_duration_seconds",
-        "Their time to the head of the response, with all attempts.",
+        "Time until the response headers arrived, including retries.",
         LABELS,
     )?;
     pairs.expire(now);

@@ -18,7 +18,7 @@ pub(super) fn of_tasks(
     let memory = families.gauge("shoal_task_memory_bytes", help, LABELS)?;
     let help = "Memory limit of a task, or the host's memory.";
     let limit = families.gauge("shoal_task_memory_limit_bytes", help, LABELS)?;
-    let help = "Processes of a task killed for lack of memory. An ended task stays as long as its history.";
+    let help = "Processes of a task killed for lack of memory. A stopped task is reported while it remains in the task history.";
     let kills = families.counter("shoal_task_oom_kills_total", help, LABELS)?;
     let help = "Restarts in a task's slot since the service's last update.";
     let restarts = families.gauge("shoal_task_restarts", help, LABELS)?;

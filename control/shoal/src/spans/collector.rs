@@ -37,7 +37,7 @@ pub(crate) fn endpoint(text: &str) -> Result<Url, String> {
 
 fn url(text: &str) -> Result<Url, String> {
     let url = Url::parse(text.trim()).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
-    url.ok_or_else(|| "want a URL with http or https, such as http://127.0.0.1:4318".to_owned())
+    url.ok_or_else(|| "expected a URL with http or https, such as http://127.0.0.1:4318".to_owned())
 }
 
 impl Collector {

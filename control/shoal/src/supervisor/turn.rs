@@ -99,5 +99,5 @@ pub(crate) fn end(exec_root: &Path) -> Result<()> {
         }
         thread::sleep(END_PAUSE);
     }
-    bail!("the process that has locked {} does not end", path.display())
+    bail!("the process that has locked {} does not exit", path.display())
 }

@@ -103,7 +103,8 @@ impl ExternalUrl {
         if uri.scheme_str() != Some("https") {
             return Err(wrong("invalid HTTP scheme, it must be https"));
         }
-        let host = uri.host().filter(|host| !host.is_empty()).ok_or(wrong("it names no host"))?;
+        let host =
+            uri.host().filter(|host| !host.is_empty()).ok_or(wrong("it specifies no host"))?;
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         if ServerName::try_from(host.as_str()).is_err() {
             return Err(wrong("its host is neither a name nor an address"));
@@ -143,7 +144,7 @@ impl ExternalCa {
     pub async fn reach(&self) -> Result<(), ExternalError> {
         let reached = timeout(CONNECT_TIMEOUT, self.connect()).await;
         reached
-            .map_err(|_| self.unreachable(format!("no answer within {CONNECT_TIMEOUT:?}")))??;
+            .map_err(|_| self.unreachable(format!("no response within {CONNECT_TIMEOUT:?}")))??;
         Ok(())
     }
 
@@ -202,7 +203,7 @@ impl ExternalCa {
     async fn sign(&self, request: &Value) -> Result<String, ExternalError> {
         let answered = timeout(REQUEST_TIMEOUT, self.post(request)).await;
         let (status, body) = answered
-            .map_err(|_| self.unreachable(format!("no answer within {REQUEST_TIMEOUT:?}")))??;
+            .map_err(|_| self.unreachable(format!("no response within {REQUEST_TIMEOUT:?}")))??;
         certificate_in(status, &body)
             .map_err(|reason| ExternalError::Refused { url: self.url.to_string(), reason })
     }
@@ -272,7 +273,7 @@ fn certificate_in(status: StatusCode, body: &[u8]) -> Result<String, String> {
             Err(format!("unexpected status code {status}: {}", shown()))
         }
         Ok(_) => Err("certificate signing request failed".to_owned()),
-        Err(error) => Err(format!("its answer cannot be decoded ({error}): {}", shown())),
+        Err(error) => Err(format!("its response cannot be decoded ({error}): {}", shown())),
     }
 }
 
@@ -287,7 +288,7 @@ fn check(
     let made = ders_of(WHAT, pem, 1)?;
     let [_, end] = check_issued(&made[0], csr, node, root)?;
     if end < now.after(MIN_VALIDITY) {
-        return Err(IdentityError::invalid(WHAT, "it ends within an hour"));
+        return Err(IdentityError::invalid(WHAT, "it expires within an hour"));
     }
     let seconds = u64::try_from(now.0 / 1_000_000_000).unwrap_or_default();
     let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
@@ -332,7 +333,7 @@ mod tests {
                 "unexpected status code 502 Bad Gateway: <html>BadGateway",
             ),
             (500, good, "unexpected status code 500"),
-            (200, br#"{"success":true,"result":{}}"#, "its answer cannot be decoded"),
+            (200, br#"{"success":true,"result":{}}"#, "its response cannot be decoded"),
         ];
         for (status, body, reason) in table {
             let refusal = certificate_in(StatusCode::from_u16(status).unwrap(), body).unwrap_err();

@@ -12,10 +12,10 @@ pub enum ConnectError {
     #[error("{}", refusal(.0))]
     Refused(#[from] Status),
     /// The node has not answered in time.
-    #[error("it did not answer within {} s", CONNECT_TIMEOUT.as_secs())]
+    #[error("it did not respond within {} s", CONNECT_TIMEOUT.as_secs())]
     Timeout,
     /// The node's answer is malformed.
-    #[error("its answer cannot be read: {0}")]
+    #[error("its response cannot be read: {0}")]
     Malformed(#[from] serde_json::Error),
 }
 

@@ -82,7 +82,7 @@ impl Link {
             sleep(START.1).await;
         }
         starting.process().start_kill()?;
-        Err(io::Error::other("its process hangs at the start"))
+        Err(io::Error::other("its process hangs during startup"))
     }
 
     /// Sends what differs from the state that it has.
@@ -143,7 +143,7 @@ impl Link {
 
     pub(super) fn understands(&self) -> io::Result<()> {
         let refused =
-            |(_, why): &(_, String)| io::Error::other(format!("it refuses its routes: {why}"));
+            |(_, why): &(_, String)| io::Error::other(format!("it rejects its routes: {why}"));
         self.refusal.as_ref().map(refused).map_or(Ok(()), Err)
     }
 

@@ -43,7 +43,7 @@ impl Keeper {
             drop(ours);
             let Err(error) = keep(&theirs, root);
             if error.kind() != io::ErrorKind::UnexpectedEof {
-                eprintln!("the keeper of namespaces cannot go on: {error}");
+                eprintln!("the keeper of namespaces cannot continue: {error}");
             }
             std::process::exit(0)
         };
@@ -57,7 +57,7 @@ impl Keeper {
         send_message(channel.as_fd(), is_v6.into(), &[netns])?;
         // A late answer would be taken for that of the next question, and give a caller another's sockets.
         let answer = receive_message(channel.as_fd())
-            .unwrap_or_else(|_| super::fatal("the keeper does not answer"));
+            .unwrap_or_else(|_| super::fatal("the keeper does not respond"));
         match answer.byte {
             0 if answer.descriptors.is_empty() => Err(Errno::MFILE.into()),
             0 => Ok(answer.descriptors),

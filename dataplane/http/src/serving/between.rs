@@ -98,8 +98,8 @@ pub(super) async fn respond(
     }
     let message = match response.status() {
         StatusCode::FORBIDDEN => "shoal: the service's policy does not allow this call",
-        StatusCode::GATEWAY_TIMEOUT => "shoal: the task has not answered in time",
-        StatusCode::BAD_GATEWAY => "shoal: the task has not answered",
+        StatusCode::GATEWAY_TIMEOUT => "shoal: the task has not responded in time",
+        StatusCode::BAD_GATEWAY => "shoal: the task has not responded",
         StatusCode::SERVICE_UNAVAILABLE => "shoal: no task serves, or there are too many calls",
         _ => "shoal: the call is malformed",
     };

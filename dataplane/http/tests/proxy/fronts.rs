@@ -47,7 +47,7 @@ async fn behind_a_cdn_lists_limits_bans_and_the_log_go_by_the_visitor() {
     };
     site(&mut f, None, Vec::new()).await;
     assert_eq!(ask("198.51.100.7").await.status, 301);
-    noticed(&f, "at app.test, 127.0.0.1 says that it has ended TLS, but is not trusted").await;
+    noticed(&f, "at app.test, 127.0.0.1 says that it has terminated TLS, but is not trusted").await;
 
     web(&mut f).trusted = vec!["127.0.0.1".parse().unwrap()];
     f.settings.access_log = true;

@@ -30,7 +30,7 @@ impl<'a> Run<'a> {
                 );
             }
             _ => {
-                let why = format!("{source} is no address of the container that sent it");
+                let why = format!("{source} is not an address of the container that sent it");
                 return dropped(DropReason::SpoofedSource, why);
             }
         };

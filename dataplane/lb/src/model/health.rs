@@ -74,7 +74,7 @@ impl Run<'_> {
                 } else {
                     MAX_EJECTION
                 };
-                (before + 1, pause, "does not answer at")
+                (before + 1, pause, "does not respond at")
             }
         };
         (ejection.consecutive_unanswered, ejection.at, ejection.until) =

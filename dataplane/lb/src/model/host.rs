@@ -35,7 +35,7 @@ impl Run<'_> {
             return pass("it belongs to one of the host's own connections".into());
         }
         let Some(address) = self.own_address(packet) else {
-            return pass(format!("{} is no address of this node", ip(packet.destination)));
+            return pass(format!("{} is not an address of this node", ip(packet.destination)));
         };
         let service = self.context.names.of_service(published.service);
         self.step(format!("port {} is published by {service}", port(number)));

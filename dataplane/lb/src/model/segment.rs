@@ -81,7 +81,8 @@ impl<'a> Run<'a> {
         let is_outer =
             |inner: &&Endpoint| (inner.task, inner.network) == (outer.task, outer.network);
         let Some(sender) = self.endpoint(packet.source).filter(is_outer) else {
-            let why = format!("{} is no address of the container that sent it", ip(packet.source));
+            let why =
+                format!("{} is not an address of the container that sent it", ip(packet.source));
             return dropped(DropReason::SpoofedSource, why);
         };
         check_group(packet, segment)?;
@@ -133,7 +134,8 @@ impl<'a> Run<'a> {
 /// Refuses what is no multicast or broadcast of an overlay.
 fn check_group(packet: &Packet, segment: &Segment) -> Result<(), Refusal> {
     if !is_group_address(packet.destination, segment) {
-        let why = format!("{} is no group and no broadcast address", ip(packet.destination));
+        let why =
+            format!("{} is neither a multicast nor a broadcast address", ip(packet.destination));
         return dropped(DropReason::Unroutable, why);
     }
     if packet.v6 && !packet.later && packet.protocol == ICMP_V6 {

@@ -221,7 +221,7 @@ impl<'a> Run<'a> {
                 Some(vip)
             }
             None => {
-                self.step(format!("{address} is no VIP: the call is unchanged"));
+                self.step(format!("{address} is not a VIP: the call is unchanged"));
                 None
             }
         }

@@ -34,7 +34,7 @@ impl<'a> Run<'a> {
         };
         let destination = ip(packet.destination);
         if !self.is_local(packet.destination) {
-            return pass(format!("{destination} is no address of this node"));
+            return pass(format!("{destination} is not an address of this node"));
         }
         self.check_lists(packet, published)?;
         let published = match published.by_address {

@@ -323,7 +323,7 @@ fn a_contradictory_table_is_refused_with_the_names() {
         ),
         (
             refused(|t| t.endpoints[1].network = "other".into()),
-            "backend 10.0.1.12 (task t12) of service web is no endpoint of network app",
+            "backend 10.0.1.12 (task t12) of service web is not an endpoint of network app",
         ),
         (
             refused(|t| t.vips[0].address = ip("fd00::2")),

@@ -284,7 +284,7 @@ fn a_contradictory_specification_is_refused_and_leaves_nothing() {
             assert!(error.to_string().contains(reason), "{error}");
         }
         let error = links.attach_veth(&spec(&container, "a-name-too-long-for-a-link", &[])).await;
-        assert!(error.unwrap_err().to_string().contains("no valid interface name"));
+        assert!(error.unwrap_err().to_string().contains("not a valid interface name"));
         assert!(links.names_with_prefix(VETH_PREFIX).await.unwrap().is_empty());
     });
 }

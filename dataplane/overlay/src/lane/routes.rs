@@ -32,7 +32,7 @@ impl LaneRoutes {
         if self.written.insert(net, peer) != Some(peer)
             && let Err(error) = self.map.insert(&key(net), peer, 0)
         {
-            tracing::warn!(%net, %error, "cannot give the lane a route");
+            tracing::warn!(%net, %error, "cannot add a route to the eBPF fast path");
             // The former owner must not keep the address. The next whole set tries again.
             let _ = self.map.remove(&key(net));
             self.written.remove(&net);

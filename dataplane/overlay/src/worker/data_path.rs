@@ -204,7 +204,7 @@ impl DataPath {
         self.refused_batches = if accepted || !refused { 0 } else { self.refused_batches + 1 };
         if self.refused_batches == MAX_REFUSED_BATCHES {
             tracing::warn!(
-                "the kernel refuses coalesced packets (GRO) on the TUN device: packets are \
+                "the kernel rejects coalesced packets (GRO) on the TUN device: packets are \
                  written one by one"
             );
             *merges = false;

@@ -36,7 +36,10 @@ fn what_all_nodes_have_seen_becomes_the_two_labels() {
     let expected = "a.example:80,a.example:443,b.example:lookup,192.0.2.53:53,[2001:db8::1]:5432";
     assert_eq!(labels[ALLOW_TO], expected);
     assert_eq!(labels[ALLOW_FROM], "monitor,web:80,outside");
-    assert!(notes[0].ends_with("host: 2001:db8::1") && notes[2].contains("single"), "{notes:?}");
+    assert!(
+        notes[0].ends_with("host: 2001:db8::1") && notes[2].contains("standalone"),
+        "{notes:?}"
+    );
 }
 
 #[test]

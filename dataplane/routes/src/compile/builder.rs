@@ -100,8 +100,10 @@ impl<'a> Builder<'a> {
                     None => drop(names.insert(wish.name.clone(), (origin, wish.clone()))),
                     Some((_, older)) if older.is_like(&wish) && wish.closed.is_none() => continue,
                     Some((older, _)) => {
-                        let cause =
-                            format!("{} differs from that of {older}, which is older", wish.prefix);
+                        let cause = format!(
+                            "{} differs from the definition in {older}, which is older",
+                            wish.prefix
+                        );
                         wish.closed.get_or_insert(cause);
                     }
                 }
@@ -304,7 +306,7 @@ impl<'a> Builder<'a> {
         let needs = self.definitions.needs_tls13(origin, options);
         let needs = needs.map_err(|cause| wish.at("tls.options", &cause))?;
         if needs && hosts.is_empty() && self.definitions.needs_tls13(origin, None) != Ok(true) {
-            let what = "its rule names no host, so the default options hold, as in Traefik";
+            let what = "its rule specifies no host, so the default options hold, as in Traefik";
             self.note(origin, wish.at("tls.options", what));
         }
         for host in hosts {

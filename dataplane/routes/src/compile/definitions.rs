@@ -285,11 +285,14 @@ impl<'a, T> Named<'a, T> {
                         continue;
                     }
                     Ok(false) if is_foreign => {
-                        format!("{} is that of {}, in another stack", fields.prefix, winner.origin)
+                        format!(
+                            "{} is defined by {}, in another stack",
+                            fields.prefix, winner.origin
+                        )
                     }
                     Ok(false) => {
                         format!(
-                            "{} differs from that of {}, which is older",
+                            "{} differs from the definition in {}, which is older",
                             fields.prefix, winner.origin
                         )
                     }

@@ -95,7 +95,7 @@ fn parse(name: &str, content: &[u8]) -> Result<Map<String, Json>, String> {
     let is_toml = name.ends_with(".toml") || first.starts_with('[') || is_assignment;
     let document = read_document(text, is_toml).map_err(|error| match error {
         DocumentError::Toml(line, cause) => format!("line {line} is not TOML: {cause}"),
-        DocumentError::Limit(limit) => format!("the config is refused: {limit}"),
+        DocumentError::Limit(limit) => format!("the config is rejected: {limit}"),
         DocumentError::Yaml(cause) => format!("the config is not YAML: {cause}"),
     })?;
     match document {

@@ -83,7 +83,7 @@ fn statuses(text: &str) -> Result<(u16, u16), String> {
 fn final_status(text: &str) -> Result<u16, String> {
     match values::status(text)? {
         status @ 200.. => Ok(status),
-        _ => Err(format!("{text:?} is no final status")),
+        _ => Err(format!("{text:?} is not a final status")),
     }
 }
 
@@ -180,7 +180,9 @@ fn step(kind: &str, fields: &Fields, source: &Source<'_>) -> Option<Middleware> 
         "redirectscheme" => Middleware::RedirectScheme {
             scheme: fields.need(&key("scheme"), |text| {
                 let is_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric());
-                is_word.then(|| text.to_ascii_lowercase()).ok_or(format!("{text:?} is no scheme"))
+                is_word
+                    .then(|| text.to_ascii_lowercase())
+                    .ok_or(format!("{text:?} is not a scheme"))
             }),
             port: fields.get(&key("port"), values::port),
             permanent: fields.flag(&key("permanent")),

@@ -94,7 +94,7 @@ impl OwnLabels {
             HTTP_RESOLVER => self.resolver = Some(value.trim().to_owned()),
             HTTP_DRAIN => drop(values::go_duration(value.trim())?),
             _ if resembles_guard(label) => {
-                return Err("it is unknown, and may be a guard".to_owned());
+                return Err("it is unknown, and may be an access-control label".to_owned());
             }
             _ => {}
         }
@@ -147,7 +147,7 @@ fn path(text: &str) -> Result<String, String> {
     let path = routing_path(&clean);
     let is_special = |c: char| c.is_control() || "`{}*?#".contains(c);
     if text.is_empty() || text.contains(['?', '#']) || path.contains(is_special) {
-        return Err(format!("{text:?} is no plain prefix such as /api"));
+        return Err(format!("{text:?} is not a plain prefix such as /api"));
     }
     if path.len() > MAX_BYTES {
         return Err(format!("it is longer than {MAX_BYTES} bytes"));

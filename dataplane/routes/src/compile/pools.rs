@@ -29,7 +29,7 @@ impl Url {
         if text.split('/').nth(2).is_some_and(|authority| authority.contains('@')) {
             return Err("a URL with a user's name is not supported".to_owned());
         }
-        let bad = || format!("{text:?} is no URL such as http://name:8080");
+        let bad = || format!("{text:?} is not a URL such as http://name:8080");
         let url: Uri = text.parse().map_err(|_| bad())?;
         let (scheme, authority) = url.scheme_str().zip(url.authority()).ok_or_else(bad)?;
         let scheme = values::scheme(scheme)?;
@@ -191,7 +191,7 @@ fn cookie(fields: &Fields, kind: &str) -> Option<Cookie> {
     };
     let name = fields.get(&key("name"), |text| {
         let token = values::header_name(text).map(|_| text.to_owned());
-        token.map_err(|_| format!("{text:?} is no name of a cookie"))
+        token.map_err(|_| format!("{text:?} is not a valid cookie name"))
     });
     let same_site = fields.get(&key("samesite"), |text| match &*text.to_ascii_lowercase() {
         "none" => Ok("None"),
@@ -227,11 +227,11 @@ pub(super) fn health_check(fields: &Fields, scheme: Scheme) -> Option<HealthChec
         path: fields.get(&key("path"), values::target).unwrap_or_else(|| "/".to_owned()),
         host: fields.get(&key("hostname"), |text| match text.parse::<Authority>() {
             Ok(_) => Ok(text.to_owned()),
-            Err(_) => Err(format!("{text:?} is no host name")),
+            Err(_) => Err(format!("{text:?} is not a host name")),
         }),
         status: fields.get(&key("status"), values::status),
         method: fields.get(&key("method"), |text| match text.to_ascii_uppercase().parse() {
-            Ok(Method::CONNECT) | Err(_) => Err(format!("{text:?} is no method for a check")),
+            Ok(Method::CONNECT) | Err(_) => Err(format!("{text:?} is not a method for a check")),
             Ok(method) => Ok(method.to_string()),
         }),
         headers: headers::custom(fields, &key("headers")),

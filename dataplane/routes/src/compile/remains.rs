@@ -101,7 +101,7 @@ pub fn check_changed_rules<'a>(
         if old.hosts.is_empty() || !old.patterns.is_empty() || !old.hosts.is_subset(&new.hosts) {
             return Err(format!(
                 "label {label}: {cause}; correct it, since other routers would get the requests \
-                 that this one guards"
+                 that this one protects"
             ));
         }
     }

@@ -45,7 +45,10 @@ fn other_paths_and_chosen_priorities_are_no_conflict() {
 fn the_older_service_keeps_the_name_of_a_router() {
     let table = two(".routers.web.rule=Host(`a`)", ".routers.web.rule=Host(`a`, `b`)");
     assert_outcomes(&table, &[("http://a/", "old:80"), ("http://b/", "closed")]);
-    assert_problems(&table, &[("new", "traefik.http.routers.web differs from that of old")]);
+    assert_problems(
+        &table,
+        &[("new", "traefik.http.routers.web differs from the definition in old")],
+    );
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn a_mistake_closes_its_router_is_named_and_lets_nothing_fall_to_a_wider_one() {
         (".routers.admin.middlewares=lock@consul", "only @swarm, @docker and @file"),
         (".routers.admin.service=nowhere", "admin.service: no enabled service defines the service"),
         (".routers.admin.service=api@internal", "no dashboard"),
-        (".routers.admin.priority=high", "admin.priority: \"high\" is no whole number"),
+        (".routers.admin.priority=high", "admin.priority: \"high\" is not a whole number"),
     ] {
         let table = table(&format!(
             "[app]
@@ -138,7 +138,7 @@ fn a_service_that_lacks_something_is_told_what() {
             "closed",
             "r.service is missing",
         ),
-        (format!("{port}0000"), "closed", "\"800000\" is no port"),
+        (format!("{port}0000"), "closed", "\"800000\" is not a port"),
         (format!("{port}\n.router.r.middlewares=x"), "closed", "http.router.r.middlewares is not"),
         (format!("{port}\ntraefik.routers.r.middlewares=x"), "closed", "is not understood"),
         (
@@ -156,7 +156,7 @@ fn a_service_that_lacks_something_is_told_what() {
             "app:80",
             "m.plugin.x.y is not understood",
         ),
-        (format!("{port}\n.routers.r.rule=Host(`a,b`)"), "404", "\"a,b\" is no host name"),
+        (format!("{port}\n.routers.r.rule=Host(`a,b`)"), "404", "\"a,b\" is not a host name"),
     ] {
         let table = table(&format!("[app]\n.routers.r.rule=Host(`a`)\n{labels}"));
         assert_outcomes(&table, &[("http://a/", expected)]);

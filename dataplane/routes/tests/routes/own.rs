@@ -72,16 +72,16 @@ fn a_stored_unknown_label_closes_the_route_only_if_it_may_be_a_guard() {
 #[test]
 fn a_wrong_label_is_refused_by_its_name_and_closes_the_route() {
     for (key, value, cause) in [
-        ("port", "0", "no port"),
+        ("port", "0", "not a port"),
         ("path", "api", "does not start with /"),
-        ("path", "/a`) || Host(`b", "no plain prefix"),
-        ("path", "/api/*", "no plain prefix"),
+        ("path", "/a`) || Host(`b", "not a plain prefix"),
+        ("path", "/api/*", "not a plain prefix"),
         ("scheme", "ftp", "not http, https or h2c"),
         ("users", "", "empty"),
         ("users", "ines:plum", "htpasswd"),
         ("allow", " , ", "empty"),
-        ("allow", "office", "no address"),
-        ("drain", "30", "no duration"),
+        ("allow", "office", "not an address"),
+        ("drain", "30", "not a duration"),
     ] {
         let label = format!("shoal.http.{key}");
         let error = check_own_labels([("shoal.http.host", "a"), (&*label, value)].into_iter());

@@ -29,7 +29,7 @@ fn a_label_that_is_wrong_or_cannot_work_is_refused_by_its_name() {
     let many: Vec<_> = (1..=33).map(|port| port.to_string()).collect();
     for (key, value, cause) in [
         ("ports", " , ", "empty"),
-        ("ports", "80:8080", "no port"),
+        ("ports", "80:8080", "not a port"),
         ("ports", "53/udp", "does not end with"),
         ("ports", &many.join(","), "more than 32"),
         ("retries", "6", "from 0 to 5"),
@@ -37,7 +37,7 @@ fn a_label_that_is_wrong_or_cannot_work_is_refused_by_its_name() {
         ("retry-on", "200", "from 400 to 599"),
         ("retry-on", "non-idempotent", "no failure"),
         ("retry-on", "timeout", "needs the label shoal.http.timeout"),
-        ("timeout", "soon", "no duration"),
+        ("timeout", "soon", "not a duration"),
     ] {
         let label = format!("shoal.http.{key}");
         let error = check_own_labels([(&*label, value)].into_iter()).unwrap_err();

@@ -69,11 +69,11 @@ fn a_wrong_rule_is_named_with_its_cause() {
         ("HostSNI(`a`)", "no matcher HostSNI for HTTP"),
         ("Host(`bücher.test`)", "xn--"),
         ("Path(`a`)", "does not start with /"),
-        ("PathRegexp(`(`)", "no regular expression: unclosed group"),
+        ("PathRegexp(`(`)", "not a regular expression: unclosed group"),
         ("PathRegexp(`((a{99}){99}){99}`)", "size limit"),
         ("Path(`/{a:b`)", "not balanced"),
         ("Header(`a`)", "a name and a value"),
-        ("ClientIP(`10.1`)", "no address"),
+        ("ClientIP(`10.1`)", "not an address"),
         (&deep, "nested more than 32"),
         (&long, "longer than 16384"),
     ] {

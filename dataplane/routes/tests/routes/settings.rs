@@ -18,11 +18,11 @@ fn settings_that_cannot_work_are_refused_with_the_cause() {
         (|s| web(s).redirect_to = Some("https".into()), "no entry point \"https\""),
         (|s| web(s).resolver = Some("le".into()), "no resolver \"le\""),
         (|s| drop(s.resolvers.insert("a,b".into(), Resolver::default())), "a name has"),
-        (|s| zone(s).directory = Some("ca.example".into()), "no URL"),
+        (|s| zone(s).directory = Some("ca.example".into()), "not a URL"),
         (|s| zone(s).name_servers = vec!["192.0.2.1".into()], "ADDRESS:PORT"),
         (|s| zone(s).delay_seconds = Some(86_400), "seconds at most"),
         (|s| web(s).refuse_encoded = Some("%2F".into()), "the characters themselves"),
-        (|s| s.aliases = [("app".into(), vec!["a@b".into()])].into(), "no name of the DNS"),
+        (|s| s.aliases = [("app".into(), vec!["a@b".into()])].into(), "not a valid DNS name"),
         (|s| s.node_label = Some("=edge".into()), "no key"),
         (|s| s.constraints = Some("Tag(`a`)".into()), "constraints: Tag(`a`)"),
     ];

@@ -20,7 +20,7 @@ pub(super) static KILLED: OnceLock<String> = OnceLock::new();
 /// Why the container must not run.
 pub(super) fn ended_lease(config: &ShimConfig) -> Option<String> {
     let (volume, _) = config.leases.iter().find(|(_, file)| Deadline(file).has_passed())?;
-    Some(format!("the lease on volume {volume} has ended, so its standby may take over"))
+    Some(format!("the lease on volume {volume} has expired, so its standby may take over"))
 }
 
 /// `node` is the container's cgroup. The current directory is its bundle.

@@ -56,7 +56,7 @@ pub(super) fn run(bundle: &Path, session: &Path, status: &Path) -> ExitCode {
         Ok((pid, probe)) => {
             send_status(&mut status, &Status::Started(pid.as_raw_nonzero().get()));
             if let Some(Err(e)) = probe.map(|running| end_with_probe(pid, &running)) {
-                eprintln!("cannot end the processes of a health check: {e}");
+                eprintln!("cannot kill the processes of a health check: {e}");
             }
             let (code, _) = exit_code(wait_for(pid));
             send_status(&mut status, &Status::Exited(code));

@@ -180,7 +180,7 @@ fn option<const N: usize>(
 }
 
 fn usage(reason: &str, usage: &str) -> ExitCode {
-    eprintln!("{reason}; usage: {usage} (started by the daemon, not by hand)");
+    eprintln!("{reason}; usage: {usage} (started by the daemon, not manually)");
     ExitCode::from(2)
 }
 

@@ -329,7 +329,7 @@ async fn a_hanging_container_results_in_an_error_and_is_removed_when_it_ends() {
     let stopped = Stopped(shim);
     let begin = Instant::now();
     let error = runtime.remove(&id, true).await.unwrap_err().to_string();
-    assert!(error.contains("has not ended within"), "{error}");
+    assert!(error.contains("has not exited within"), "{error}");
     timing::at_most(begin.elapsed(), Duration::from_secs(5), "giving up on the removal");
     // The container's other processes were killed without the shim.
     let left = || fs::read_to_string(home.v2_node(&id).join("cgroup.procs")).unwrap();

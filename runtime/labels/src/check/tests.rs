@@ -91,7 +91,7 @@ fn other_mistakes_are_only_warned_of() {
         ("shoal.lb.algorythm", "a", "write shoal.lb.algorithm"),
         ("shoal.http.hots", "a", "write shoal.http.host"),
         ("Shoal.Scale.Max", "a", "write shoal.scale.max"),
-        ("shoal.multicast-rate", "a", "write shoal.multicast.rate, and give it to a network"),
+        ("shoal.multicast-rate", "a", "write shoal.multicast.rate, and set it on a network"),
         ("shoal.author", "a", "is unknown"),
         ("shoal.gpus", "a", "--container-label"),
         ("shoal.rebalance=yes", "a", "one of true, once, false"),
@@ -102,7 +102,7 @@ fn other_mistakes_are_only_warned_of() {
         ("a", "shoal.http.host", "under deploy.labels"),
         ("a", "shoal.scale.max", "under deploy.labels"),
         ("a", MIDDLEWARES, "under deploy.labels"),
-        ("shoal.http.users=a", "shoal.http.users=b", "that of the service counts"),
+        ("shoal.http.users=a", "shoal.http.users=b", "the service's value applies"),
     ] {
         let warnings = admit(service(&[own], &[of_tasks]), &[]).unwrap();
         assert!(matches!(&warnings[..], [one] if one.to_string().contains(says)), "{warnings:?}");

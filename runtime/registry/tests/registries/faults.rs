@@ -171,7 +171,7 @@ async fn limits_and_failures_of_a_registry_are_reported_with_the_remedy() {
     let name = |repository: &str| format!("{}/{repository}:1", mock.address);
     for (repository, words) in [
         ("limited", &["toomanyrequests", "reached your limit", "3600 s", "log in"][..]),
-        ("dead", &["answered 500", "out of  [1mdisk", "try again later"]),
+        ("dead", &["responded with 500", "out of  [1mdisk", "try again later"]),
         ("none", &["manifest unknown", "check the image's name and tag"]),
     ] {
         let error = error_of(&node, &name(repository)).await.to_string();
@@ -261,7 +261,7 @@ async fn a_token_servers_answer_is_bounded_also_without_a_length() {
     let mock = &running.mock;
     mock.image("web:1", "amd64", &[layer("a", 10)]);
     let error = error_of(&Node::new(), &format!("{}/web:1", mock.address)).await.to_string();
-    assert!(error.contains("its token server's answer is too long"), "{error}");
+    assert!(error.contains("its token server's response is too long"), "{error}");
 }
 
 #[tokio::test]
@@ -383,7 +383,7 @@ async fn a_registry_that_accepts_connections_and_never_answers_delays_no_update_
         .unwrap()
         .unwrap_err()
         .to_string();
-    assert!(error.contains("did not answer within 1 s"), "{error}");
+    assert!(error.contains("did not respond within 1 s"), "{error}");
 }
 
 #[tokio::test]
@@ -560,6 +560,6 @@ async fn a_manifest_that_an_index_names_by_no_sha256_digest_is_refused() {
         mock.manifest("web", "1", kind, &index);
         let pulled = node.pull(&format!("{}/web:1", mock.address), Credentials::default()).await;
         let error = pulled.0.unwrap_err().to_string();
-        assert!(error.contains("no sha256 digest"), "{error}");
+        assert!(error.contains("not a sha256 digest"), "{error}");
     }
 }

@@ -107,7 +107,7 @@ fn read(path: &Path) -> Address {
 
 fn parse(address: &str, tls: Option<Tls>) -> Result<Address, String> {
     let (scheme, rest) = address.split_once("://").ok_or_else(|| {
-        format!("{address:?} names no protocol; want unix://PATH or tcp://HOST:PORT")
+        format!("{address:?} specifies no protocol; expected unix://PATH or tcp://HOST:PORT")
     })?;
     let host = rest.trim_end_matches('/').to_owned();
     match scheme {
@@ -153,7 +153,7 @@ mod tests {
         let tls = Tls { ca_file: "/ca".into(), ..Tls::default() };
         assert_eq!(found["deep"], Address::Tcp("h:2".to_owned(), Some(tls)));
         assert!(
-            matches!(&found["worse"], Address::Unknown(why) if why.contains("names no protocol"))
+            matches!(&found["worse"], Address::Unknown(why) if why.contains("specifies no protocol"))
         );
         assert_eq!(scan(&directories, 2).len(), 2);
         for name in ["", "..", "a/b", "../etc/b", "c"] {

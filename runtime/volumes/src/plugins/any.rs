@@ -58,7 +58,7 @@ impl PluginDirectories {
         let address = address::find(self, name).ok_or_else(missing)?;
         let answer = timeout(time_limit, exchange(&address, method, request)).await;
         let seconds = time_limit.as_secs();
-        let late = |_| CallError::Failed(format!("no answer to {method} within {seconds} s"));
+        let late = |_| CallError::Failed(format!("no response to {method} within {seconds} s"));
         let (status, answer) = answer.map_err(late)??;
         Ok((status, answer.to_vec()))
     }

@@ -58,7 +58,7 @@ pub(super) fn call(
     runtime.shutdown_background();
     answer.unwrap_or_else(|_| {
         let seconds = time_limit.as_secs();
-        Err(CallError::Failed(format!("no answer to {method} within {seconds} s")))
+        Err(CallError::Failed(format!("no response to {method} within {seconds} s")))
     })
 }
 

@@ -331,7 +331,7 @@ impl Plugin {
         let answer = answer.and_then(|a| serde_json::from_value::<Answer>(with_known_keys(a)));
         if status.is_success() {
             return answer
-                .map_err(|e| failed(format!("the answer does not follow the protocol: {e}")));
+                .map_err(|e| failed(format!("the response does not follow the protocol: {e}")));
         }
         // Some plugins also set an error status when they return an error.
         match answer {

@@ -240,7 +240,7 @@ fn rubbish_is_an_error_that_names_plugin_and_volume() {
     let error = create("text", "odd").unwrap_err();
     assert!(error.contains("\"odd\"") && error.contains("does not follow the protocol"), "{error}");
     let error = create("some", "lost").unwrap_err();
-    assert!(error.contains("lost.spec") && error.contains("names no protocol"), "{error}");
+    assert!(error.contains("lost.spec") && error.contains("specifies no protocol"), "{error}");
     assert_eq!(
         create("some", "none").unwrap_err(),
         "error looking up volume plugin none: plugin \"none\" not found"

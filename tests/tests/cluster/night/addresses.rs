@@ -108,7 +108,11 @@ fn an_address_that_another_host_has_is_left_to_it_and_a_command_moves_one_in_a_c
     let cluster = own_swarm(2);
     let one = cluster.node(0);
     for router in ["192.0.2.254", "2001:db8:0:1::fe"] {
-        sh_fails(one, &format!("shoal address create {router}"), "another host has it");
+        sh_fails(
+            one,
+            &format!("shoal address create {router}"),
+            "another host is using the address",
+        );
         assert!(cluster.holders(router.parse().unwrap()).unwrap().is_empty());
         advised(one, "address-taken", &format!("address {router}"))
             .follow("shoal address rm *", &[]);

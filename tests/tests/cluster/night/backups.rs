@@ -185,7 +185,7 @@ fn backups_are_made_tested_and_thinned_out_and_each_failure_is_named() {
         "the snapshot cannot be read",
     );
     assert_eq!(sh(one, "shoal volume ls -q; cat volumes/look/_data/row"), "look\nsecond");
-    let damaged = advised(one, "backup-failed", "volume data").saying("the test of its restore");
+    let damaged = advised(one, "backup-failed", "volume data").saying("the restore test");
     sh(one, &format!("cp -aT packs {location}/data"));
     damaged.follow("shoal backup test *", &[]);
 
@@ -221,7 +221,7 @@ fn all_data_of_a_task_is_saved_at_one_moment_and_comes_back_from_nothing() {
     sh_until(node, &inside("app", "echo page | tee /site/row"), "page");
     sh(node, &inside("app", write));
     let printed = sh(node, &format!("shoal backup enable {flags}; shoal backup run rows 2>&1"));
-    assert!(printed.contains("WARNING: volume rows: its last backup is empty"), "{printed}");
+    assert!(printed.contains("WARNING: volume rows: the last backup is empty"), "{printed}");
     advised(node, "backup-shrunk", "volume rows").follow("shoal backup accept *", &[]);
     sh(node, "shoal backup run notes.1:/db/data @state");
     let is_back = |node: &Node| {

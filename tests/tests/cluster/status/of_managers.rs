@@ -76,7 +76,7 @@ fn a_lost_quorum_is_named_by_the_manager_that_is_left_and_by_the_worker() {
     whole(&cluster);
     let lost = lost.unwrap();
     let what = lost["What"].as_str().unwrap();
-    assert!(what.starts_with("1 of its 3 managers answer"), "{lost}");
+    assert!(what.starts_with("1 of the 3 managers respond"), "{lost}");
     assert!(others.iter().all(|node| what.contains(node.name())), "{lost}");
     let alone = alone.unwrap();
     assert!(alone["SinceNano"].is_number(), "{alone}");

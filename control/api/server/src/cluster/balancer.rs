@@ -114,7 +114,7 @@ impl Cluster {
             Ok(Ok((StatusCode::NOT_FOUND, _))) => Err("it runs an earlier version".to_owned()),
             Ok(Ok((status, body))) => Err(refusal(status, &body).message),
             Ok(Err(ApiError { message, .. })) => Err(message),
-            Err(_) => Err("it has not answered in time".to_owned()),
+            Err(_) => Err("it has not responded in time".to_owned()),
         }
     }
 }

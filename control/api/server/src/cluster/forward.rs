@@ -83,6 +83,6 @@ async fn in_time<T>(
 }
 
 fn failure(node: &Node, reason: impl Display) -> ApiError {
-    let text = format!("node {} does not answer: {reason}", node.hostname());
+    let text = format!("node {} does not respond: {reason}", node.hostname());
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
 }

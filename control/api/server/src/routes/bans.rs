@@ -35,7 +35,9 @@ async fn list(State(ctx): State<ApiContext>) -> Answer {
 async fn ban(State(ctx): State<ApiContext>, body: Body) -> Answer {
     let Banned { clients, seconds } = exactly(body).await?;
     if seconds == Some(0) {
-        return Err(ApiError::bad("Seconds is 0: give more, or none for a ban without an end"));
+        return Err(ApiError::bad(
+            "Seconds is 0: specify a positive number, or omit it for a permanent ban",
+        ));
     }
     change(&ctx, &clients, BanAction::Ban { seconds }).await
 }

@@ -20,8 +20,8 @@ use axum::{
 };
 use serde_json::json;
 
-const REMEDY: &str = "run the plugin as a program or container of its own: it is found by its socket \
-    in /run/docker/plugins and needs not be installed or enabled";
+const REMEDY: &str = "run the plugin as a program or container of its own: it is found by its \
+    socket in /run/docker/plugins and does not need to be installed or enabled";
 
 pub(super) fn routes() -> Router<ApiContext> {
     Router::new()

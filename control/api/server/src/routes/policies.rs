@@ -46,7 +46,7 @@ async fn suggestion(
     let (answers, missing) =
         cluster.all_in_time(&format!("/shoal/policy/observation/{id}")).await?;
     let unreadable =
-        |error| ApiError::internal(format!("a node's answer is not understood: {error}"));
+        |error| ApiError::internal(format!("a node's response is not understood: {error}"));
     let seen: Result<Vec<Observation>, _> =
         answers.into_iter().map(|(_, answer)| serde_json::from_value(answer)).collect();
     let mut seen = seen.map_err(unreadable)?;

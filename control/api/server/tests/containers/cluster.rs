@@ -132,7 +132,7 @@ pub(crate) fn docker_works_on_the_containers_of_all_nodes() {
 
     let (code, _, err) = docker(&["logs", "none"], "");
     assert_eq!(code, 1);
-    assert!(err.contains("node gamma does not answer: it is off"), "it may be there: {err}");
+    assert!(err.contains("node gamma does not respond: it is off"), "it may be there: {err}");
     assert!(docker(&["logs", "beta/none"], "").2.contains("No such container: none"));
     let (_, _, err) = docker(&["create", "busy:1"], "");
     assert!(err.contains("create a service, or connect to one node"), "{err}");

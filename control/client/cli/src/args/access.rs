@@ -61,7 +61,7 @@ fn seconds(text: &str) -> Result<u64, String> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
     let of_go = || u64::try_from(shoal_common::durations::parse(text).ok()? / 1_000_000_000).ok();
     let seconds = days.map(|days| u64::from(days) * 86_400).or_else(of_go);
-    seconds.ok_or_else(|| "give a duration such as 12h or 30d".to_owned())
+    seconds.ok_or_else(|| "specify a duration such as 12h or 30d".to_owned())
 }
 
 /// Flags of `audit`.

@@ -65,7 +65,7 @@ fn seconds(text: &str) -> Result<u64, String> {
         let days: u32 = days.parse().ok()?;
         Some(u64::from(days) * 86_400 + nanos.unsigned_abs().div_ceil(NANOS))
     };
-    let advice = "give a time above zero with its unit, such as 90s, 1h30m or 7d";
+    let advice = "specify a positive duration with a unit, such as 90s, 1h30m or 7d";
     read().filter(|seconds| *seconds > 0).ok_or_else(|| advice.to_owned())
 }
 

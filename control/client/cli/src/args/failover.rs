@@ -68,7 +68,7 @@ pub struct AlertAdd {
 
 fn seconds(text: &str) -> Result<u32, String> {
     let seconds = u32::try_from(shoal_common::durations::parse(text)? / 1_000_000_000);
-    seconds.ok().filter(|seconds| *seconds > 0).ok_or_else(|| "want at least 1s".to_owned())
+    seconds.ok().filter(|seconds| *seconds > 0).ok_or_else(|| "expected at least 1s".to_owned())
 }
 
 /// Commands on floating addresses.

@@ -254,13 +254,14 @@ fn entry_point(text: &str) -> Result<(String, u16), String> {
     let (name, port) = text.split_once('=').unwrap_or_default();
     match port.trim_start_matches(':').parse() {
         Ok(port @ 1..) if !name.is_empty() => Ok((name.to_owned(), port)),
-        _ => Err("give a name and a port from 1 to 65535, such as web=80".to_owned()),
+        _ => Err("specify a name and a port from 1 to 65535, such as web=80".to_owned()),
     }
 }
 
 fn alias(text: &str) -> Result<(String, String), String> {
-    let (network, name) =
-        text.rsplit_once('=').ok_or("give a network and a name, such as public=login.example")?;
+    let (network, name) = text
+        .rsplit_once('=')
+        .ok_or("specify a network and a name, such as public=login.example")?;
     Ok((network.to_owned(), name.trim_end_matches('.').to_ascii_lowercase()))
 }
 
@@ -270,6 +271,6 @@ fn external_account(text: &str) -> Result<(String, String), String> {
         Some((id, secret)) if !id.is_empty() && !secret.is_empty() => {
             Ok((id.to_owned(), secret.to_owned()))
         }
-        _ => Err("give the key's id and the name of a secret: ID=SECRET".to_owned()),
+        _ => Err("specify the key's id and the name of a secret: ID=SECRET".to_owned()),
     }
 }

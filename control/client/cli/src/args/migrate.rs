@@ -37,6 +37,6 @@ pub(super) fn secret(text: &str) -> Result<(String, PathBuf), String> {
         Some((name, file)) if !name.is_empty() && !file.is_empty() => {
             Ok((name.to_owned(), file.into()))
         }
-        _ => Err("give the secret's name and a file with its content: NAME=FILE".to_owned()),
+        _ => Err("specify the secret's name and a file with its content: NAME=FILE".to_owned()),
     }
 }

@@ -42,7 +42,7 @@ pub(super) async fn run(client: &Client, args: Audit) -> CliResult<()> {
         table.print();
     }
     if list(&found, "/Entries").len() == args.tail {
-        eprintln!("There may be earlier requests: raise --tail, or give --until.");
+        eprintln!("There may be earlier requests: raise --tail, or use --until.");
     }
     for missing in list(&found, "/Missing") {
         eprintln!(

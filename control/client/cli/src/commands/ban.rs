@@ -74,7 +74,10 @@ async fn send(
             supported(client.post_json(path, &body).await).inspect_err(|_| {
                 if number > 0 {
                     let done = number * MAX_BANS_AT_ONCE;
-                    eprintln!("The first {done} are done; those from {} on are not.", part[0]);
+                    eprintln!(
+                        "The first {done} are done; the entries from {} on are not.",
+                        part[0]
+                    );
                 }
             })?;
         for warning in outcome.warnings {
@@ -101,7 +104,9 @@ fn read(BannedClients { given, file }: &BannedClients) -> CliResult<Vec<ClientPr
             clients
                 .extend(listed.map_err(|e| CliError::usage(format!("{}, {e}", file.display())))?);
         }
-        None if clients.is_empty() => return Err(CliError::usage("give an address or a prefix")),
+        None if clients.is_empty() => {
+            return Err(CliError::usage("specify an address or a prefix"));
+        }
         None => {}
     }
     Ok(clients)
@@ -140,6 +145,6 @@ mod tests {
         let text = "\u{feff}; a list\r\n192.0.2.0/24 ; case 1\r\n\r\n2001:db8::1 # another\r\n";
         let read: Vec<String> = lines(text).unwrap().into_iter().map(String::from).collect();
         assert_eq!(read, ["192.0.2.0/24", "2001:db8::1"]);
-        assert!(lines("::1\n\nhost\n").unwrap_err().starts_with("line 3: \"host\" is no"));
+        assert!(lines("::1\n\nhost\n").unwrap_err().starts_with("line 3: \"host\" is not"));
     }
 }

@@ -123,7 +123,7 @@ pub(super) async fn image(
     let name = &build.context;
     if name == "-" || name.contains("://") || name.starts_with("git@") {
         return Err(CliError::usage(format!(
-            "the context {name} is no directory: fetch its files first"
+            "the context {name} is not a directory: fetch its files first"
         )));
     }
     let path = locate(directory, name);
@@ -167,7 +167,7 @@ pub(super) async fn image(
     };
     let result = messages::show_with_result(response, shown).await?;
     let id = Some(at(&result, "/ID").to_owned()).filter(|id| !id.is_empty());
-    id.ok_or_else(|| CliError::usage("the build has ended without an image"))
+    id.ok_or_else(|| CliError::usage("the build finished without an image"))
 }
 
 fn locate(directory: &Path, name: &str) -> PathBuf {

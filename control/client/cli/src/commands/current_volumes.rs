@@ -78,9 +78,9 @@ pub(crate) async fn warn_of_those_on(client: &Client, node: &str) {
             continue;
         }
         eprintln!(
-            "WARNING: volume {name} stays on {}, and its task of {services} waits for it; to go on \
-             elsewhere: `shoal volume move {name}`, `shoal volume use {name} NODE` with a copy, or \
-             `shoal volume start-empty {name}` without the data",
+            "WARNING: volume {name} stays on {}, and its task of {services} waits for it; to \
+             continue elsewhere: `shoal volume move {name}`, `shoal volume use {name} NODE` with \
+             a copy, or `shoal volume start-empty {name}` without the data",
             volume.node
         );
     }

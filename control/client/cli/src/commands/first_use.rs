@@ -47,7 +47,7 @@ fn address<'a>(token: &'a str, addr: Option<&'a str>) -> CliResult<(&'a str, &'a
         (Some((token, _)), Some(addr)) | (Some((token, addr)), None) => Ok((token, addr)),
         (None, Some(addr)) => Ok((token, addr)),
         (None, None) => Err(CliError::usage(
-            "the token has no address: add that of a manager, `shoal join TOKEN HOST:PORT`",
+            "the token has no address: add a manager's address, `shoal join TOKEN HOST:PORT`",
         )),
     }
 }

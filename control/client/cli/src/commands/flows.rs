@@ -23,8 +23,8 @@ use tokio::time::{MissedTickBehavior, interval};
 const REQUESTS_INTERVAL: Duration = Duration::from_secs(10);
 const TIME: &str = "%b %d %H:%M:%S%.3f";
 /// Said at the start, so that nobody takes silence for the absence of traffic.
-const UNSEEN: &str = "Connections to a task's own address are shown only if they are dropped. For those \
-                      through a proxy, see --requests.";
+const UNSEEN: &str = "Connections to a task's own address are shown only if they are dropped. For \
+    requests through a proxy, see --requests.";
 
 /// What a manager adds to the lines of all nodes.
 #[derive(Deserialize)]

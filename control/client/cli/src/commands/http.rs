@@ -108,8 +108,8 @@ async fn apply(
     }
     for (name, port) in unreached(Some(settings)).difference(&unreached(before)) {
         eprintln!(
-            "WARNING: resolver {name} cannot order unless something in front leads port {port} to \
-             an entry point"
+            "WARNING: resolver {name} cannot order unless a router or load balancer forwards port \
+             {port} to an entry point"
         );
     }
     lists::warn_of_problems(&answer.table);

@@ -53,7 +53,7 @@ async fn check_all(client: &Client, output: Output) -> CliResult<()> {
     if failing + unresponsive > 0 {
         let text = format!(
             "{failing} of {all} overlay paths have problems, and {unresponsive} of {count} nodes \
-             did not answer"
+             did not respond"
         );
         return Err(CliError::usage(text));
     }
@@ -130,7 +130,7 @@ fn without_lane(overlay: &Overlay) -> String {
         let peers = overlay.peers.iter().filter(|peer| peer.lane == state && !peer.plain);
         let (from, to) = (&overlay.node, Vec::from_iter(peers.map(|peer| &*peer.node)).join(", "));
         (!to.is_empty())
-            .then(|| format!("{from} to {to}: no fast lane for short packets: {reason}\n"))
+            .then(|| format!("{from} to {to}: no eBPF fast path for small packets: {reason}\n"))
     };
     REASONS.into_iter().filter_map(line).collect()
 }

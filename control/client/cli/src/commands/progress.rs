@@ -80,7 +80,7 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
     loop {
         let service: Value = client.get(&format!("/services/{id}")).await?;
         if is_scheduled(&service) {
-            printer.print("schedule", "it runs at its times".to_owned());
+            printer.print("schedule", "the job runs on its schedule".to_owned());
             return Ok(());
         }
         let monitor = monitor(&service);

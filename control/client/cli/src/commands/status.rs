@@ -31,7 +31,7 @@ fn summary(status: &ClusterStatus) -> String {
     let Some(counts) = &status.cluster else {
         return match status.is_healthy() {
             true => "This node is healthy. Only managers know the whole cluster.\n".to_owned(),
-            false => "This node knows only this of the cluster:\n".to_owned(),
+            false => "This node has only a partial view of the cluster:\n".to_owned(),
         };
     };
     let ClusterCounts { nodes, ready_nodes, managers, services, running_tasks } = counts;
@@ -115,7 +115,7 @@ mod tests {
             findings(&status, false),
             "\nWARNING: node beta (for 4 minutes)\n  it is down\n  What to do: start it\n"
         );
-        assert_eq!(summary(&status), "This node knows only this of the cluster:\n");
+        assert_eq!(summary(&status), "This node has only a partial view of the cluster:\n");
     }
 
     #[test]

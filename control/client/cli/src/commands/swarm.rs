@@ -18,7 +18,7 @@ pub(crate) async fn run(client: &Client, command: SwarmCommand) -> CliResult<()>
     match command {
         SwarmCommand::Backup(args) => backup::run(client, args).await,
         SwarmCommand::Restore(_) => {
-            Err(CliError::usage("only a program that contains the daemon can restore a backup"))
+            Err(CliError::usage("only a binary that contains the daemon can restore a backup"))
         }
         SwarmCommand::Ca(args) => ca::run(client, args).await,
         SwarmCommand::Format { number } => data_format(client, number).await,
@@ -48,7 +48,9 @@ async fn data_format(client: &Client, number: Option<u32>) -> CliResult<()> {
     supported(client.post("/shoal/format", &json!({ "Format": number })).await)?;
     println!("All managers have data format {number}.");
     if number == 6 {
-        println!("It stays for a day, and then as long as a manager has an earlier version.");
+        println!(
+            "This format stays for a day, and then as long as a manager has an earlier version."
+        );
     }
     Ok(())
 }
@@ -147,7 +149,7 @@ fn set_trust(spec: &mut Value, update: &SwarmUpdate) -> CliResult<String> {
     if let Some(unknown) = update.trusted_subnet_rm.iter().find(|one| !subnets.contains(*one)) {
         let known = if subnets.is_empty() { "none".to_owned() } else { list(&subnets, ", ") };
         return Err(CliError::usage(format!(
-            "{unknown} is no trusted subnet; the swarm has {known}"
+            "{unknown} is not a trusted subnet; the swarm has {known}"
         )));
     }
     subnets.retain(|one| !update.trusted_subnet_rm.contains(one));

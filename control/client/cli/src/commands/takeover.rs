@@ -31,7 +31,7 @@ pub(super) async fn run(client: &Client, volume: &str, force: bool) -> CliResult
         let step = match now.state.as_str() {
             "taken-over" => break,
             "fencing" => {
-                "waiting until the standby has stopped its rounds and all leases have ended"
+                "waiting until the standby has stopped syncing and all leases have expired"
                     .to_owned()
             }
             "installing" if now.error.is_empty() => {
@@ -68,8 +68,8 @@ fn loss(pair: &StandbyStatus, volume: &str) -> Result<String, String> {
         format!("to {}, when {node} went down ({} s),", utc(down), down.since(copied).as_secs())
     });
     let rest = match pair.leased {
-        true => "it also takes writes until its lease ends, which the takeover waits for",
-        false => "its task still runs and takes writes: switch that host off first",
+        true => "it also accepts writes until its lease expires, which the takeover waits for",
+        false => "its task still runs and accepts writes: switch that host off first",
     };
     Ok(format!(
         "The writes to {} from {} {end} will be lost. If {node} is only cut off, {rest}.",

@@ -62,7 +62,7 @@ async fn create(client: &Client, args: TokenCreate) -> CliResult<()> {
 fn range(text: &str) -> CliResult<(u16, u16)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     first.parse().ok().zip(last.parse().ok()).ok_or_else(|| {
-        CliError::usage(format!("{text:?} is no port or range such as 8080 or 8000-8010"))
+        CliError::usage(format!("{text:?} is not a port or range such as 8080 or 8000-8010"))
     })
 }
 

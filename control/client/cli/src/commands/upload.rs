@@ -106,5 +106,5 @@ pub(crate) async fn written(
     };
     failed
         .try_recv()
-        .map_or(response, |error| Err(CliError::io("cannot read what is to be sent", error)))
+        .map_or(response, |error| Err(CliError::io("cannot read the data to upload", error)))
 }

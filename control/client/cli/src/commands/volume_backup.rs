@@ -32,7 +32,7 @@ pub(super) async fn restore(
     trial: Option<u64>,
 ) -> CliResult<()> {
     if input.is_none() && stdin().is_terminal() {
-        return Err(CliError::usage("give the archive with -i, or on standard input"));
+        return Err(CliError::usage("specify the archive with -i, or on standard input"));
     }
     let (client, tar) = (at_its_node(client, volume, node).await?, upload::open(input).await?);
     if let Some(size) = trial {
@@ -44,7 +44,7 @@ pub(super) async fn restore(
     let answer = Lines::new(answer).next_value().await?.unwrap_or_default();
     println!("{volume} is restored.");
     if let Some(kept) = answer["Replaced"].as_str() {
-        println!("Its former content is the volume {kept} on that node.");
+        println!("The previous content is kept in the volume {kept} on that node.");
     }
     Ok(())
 }

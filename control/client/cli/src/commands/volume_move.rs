@@ -137,7 +137,8 @@ pub(super) async fn patiently<T>(ask: impl AsyncFn() -> CliResult<T>) -> CliResu
         match ask().await {
             Err(_) if began.elapsed() < PATIENCE => sleep(POLL).await,
             answer => {
-                return answer.map_err(|error| CliError::io("it goes on unwatched", error));
+                return answer
+                    .map_err(|error| CliError::io("the move continues in the background", error));
             }
         }
     }

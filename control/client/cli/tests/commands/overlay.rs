@@ -21,8 +21,8 @@ fn the_other_nodes_are_listed() {
 fn a_check_names_the_remedy_and_fails() {
     let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
     let (success, shown, message) = outcome(&server, &["overlay", "check"]);
-    let problem = "gamma: 192.0.2.3:51820 does not answer: open port 51820/udp between this node and gamma, in both \
-                   directions\n";
+    let problem = "gamma: 192.0.2.3:51820 does not respond: open port 51820/udp between this node \
+        and gamma, in both directions\n";
     assert_eq!(shown, format!("{LIST}{problem}"));
     assert!(!success && message.contains("from alpha to 1 of 2 nodes have problems"), "{message}");
 }

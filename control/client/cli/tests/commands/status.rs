@@ -38,9 +38,9 @@ fn a_service_is_explained_with_each_node() {
 fn a_host_is_checked_before_it_becomes_a_node() {
     let server = TestServer::start(MemorySwarm::new()).unwrap();
     let (success, shown, _) = outcome(&server, &["status"]);
-    assert!(success && shown.contains("it is in no cluster"), "{shown}");
+    assert!(success && shown.contains("this node is not in a cluster"), "{shown}");
     let (success, _, error) = outcome(&server, &["init", "--data-path-port", "1024"]);
-    assert!(!success && error.contains("another program uses port 1024/udp"), "{error}");
+    assert!(!success && error.contains("another process uses port 1024/udp"), "{error}");
     assert!(error.ends_with("or add --ignore-findings\n"), "{error}");
     let (success, shown, error) = outcome(&server, &["init"]);
     assert!(success, "{error}");
@@ -52,7 +52,7 @@ fn a_host_is_checked_before_it_becomes_a_node() {
     let joined = "This node joined a swarm as a worker.\n".to_owned();
     assert_eq!(outcome(&other, &["join", token]), (true, joined, String::new()));
     let (success, _, error) = outcome(&other, &["join", "SWMTKN-1-x"]);
-    assert!(!success && error.contains("add that of a manager"), "{error}");
+    assert!(!success && error.contains("add a manager"), "{error}");
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn an_update_that_is_rolled_back_fails_and_is_told() {
     }
     for command in [&["status"][..], &["service", "explain", "shop_web"]] {
         let (_, shown, _) = outcome(&server, command);
-        assert!(shown.contains("its update was rolled back: task shop_web.1."), "{shown}");
+        assert!(shown.contains("the update was rolled back: task shop_web.1."), "{shown}");
     }
     for command in [&["update", "--image", "web:2"][..], &["rollback"]] {
         let (success, _, error) =

@@ -96,7 +96,8 @@ fn a_standby_warns_of_the_data_that_it_does_not_copy() {
     set_label(&mut world, shoal_labels::STANDBY, "1m");
     assert_eq!(
         gaps::of_standbys(&world.state).next().unwrap().what,
-        "its standby does not copy /srv/a (the host path /srv/a), /var/db/data (an anonymous volume)"
+        "the service's standby does not copy /srv/a (the host path /srv/a), /var/db/data (an \
+         anonymous volume)"
     );
 }
 

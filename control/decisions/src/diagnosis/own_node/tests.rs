@@ -48,11 +48,11 @@ fn a_lost_quorum_names_the_managers_that_do_not_answer() {
         (*severity, *fault, *since),
         (Severity::Critical, Fault::QuorumLost, Some(Timestamp(3)))
     );
-    let expected = "1 of its 3 managers answer, and 2 are needed to change anything; no answer from \
+    let expected = "1 of the 3 managers respond, and 2 are needed to change anything; no response from \
                     gamma (192.0.2.3:2377): refused; delta (192.0.2.3:2377): no answer";
     assert_eq!(what, expected);
     let status = without_leader(&node, &[manager("gamma", None)], None, Timestamp(9));
-    assert!(status.findings[0].what.contains("none of its 2 managers leads"), "{status:?}");
+    assert!(status.findings[0].what.contains("none of the 2 managers is the leader"), "{status:?}");
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_worker_without_a_manager_says_since_when_and_which_copies_it_holds() {
     assert_eq!(status.findings[0].since, Some(Timestamp(7)));
     assert_eq!(
         status.findings[0].what,
-        "no manager answers it: refused; this node holds a standby copy of rows from \
+        "no manager responds: refused; this node holds a standby copy of rows from \
          1970-01-01T00:00:05Z, the current copy of files"
     );
 }

@@ -15,7 +15,7 @@ impl Case<'_> {
         let mut remedy = "correct the cause and update the service again".to_owned();
         // Another rollback would return to what was to be rolled back.
         if !status.is_rollback() && self.service.previous_spec.is_some() {
-            remedy = format!("{remedy}, or go back: `shoal service rollback {name}`");
+            remedy = format!("{remedy}, or roll back: `shoal service rollback {name}`");
         }
         // With `start-first` the old tasks may all still run.
         let fails = self.slots.has_failed() || self.slots.recovering > 0;
@@ -29,8 +29,8 @@ impl Case<'_> {
         let status = self.service.update_status.as_ref().filter(|status| status.is_rollback())?;
         let reason = why_update_failed(status)?;
         let (severity, what) = match status.in_progress() {
-            true => (Severity::Warning, format!("its update is being rolled back: {reason}")),
-            false => (Severity::Notice, format!("its update was rolled back: {reason}")),
+            true => (Severity::Warning, format!("the update is being rolled back: {reason}")),
+            false => (Severity::Notice, format!("the update was rolled back: {reason}")),
         };
         let remedy = format!(
             "see `shoal service logs {}`, correct the cause and update the service again",
@@ -47,15 +47,15 @@ impl Case<'_> {
         let verdict = status.verification.as_ref()?;
         let (name, figures) = (self.service.name(), &verdict.figures);
         let (severity, what, remedy) = if verdict.is_worse {
-            let what = format!("its update went on although the new tasks were worse: {figures}");
-            (Severity::Warning, what, format!("to go back: `shoal service rollback {name}`"))
+            let what = format!("the update continued although the new tasks were worse: {figures}");
+            (Severity::Warning, what, format!("to roll back: `shoal service rollback {name}`"))
         } else if status.completed.is_some() && verdict.passed == 0 && verdict.undecided > 0 {
             let remedy = concat!(
                 "each step needs requests through a proxy: send some during an update, or \
                           raise ",
                 name!(VERIFY_WAIT)
             );
-            (Severity::Notice, format!("its update was not verified: {figures}"), remedy.to_owned())
+            (Severity::Notice, format!("the update was not verified: {figures}"), remedy.to_owned())
         } else {
             return None;
         };

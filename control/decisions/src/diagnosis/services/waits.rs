@@ -10,7 +10,7 @@ impl Case<'_> {
         let (what, since) = match task {
             Some((reason, since)) => (format!("new tasks are {reason}"), since),
             None => (
-                format!("its update is {}", update_waits(self.service)?),
+                format!("the update is {}", update_waits(self.service)?),
                 self.service.meta.updated,
             ),
         };

@@ -70,10 +70,10 @@ fn a_cluster_is_not_healthy_while_a_task_is_on_its_way() {
     scene.world.scale("web", 4);
     assert!(scene.only().what.starts_with("3 of 4 tasks run"));
     scene.world.settle_but_schedule();
-    assert!(scene.only().what.ends_with("it waits for a node"));
+    assert!(scene.only().what.ends_with("the task is waiting for a node"));
     scene.world.settle();
     for (state, reason) in [
-        (TaskState::Preparing, "its node gets the image"),
+        (TaskState::Preparing, "the node is pulling the image"),
         (TaskState::Starting, "its health check has not succeeded yet"),
     ] {
         scene.set_status(scene.newest("web"), state, "");
@@ -112,7 +112,7 @@ fn a_task_that_is_not_restarted_is_missing_for_ever_unless_it_has_done_its_work(
         scene.world.pass(3_600_000);
         let found = scene.only();
         assert!(
-            found.what.ends_with("1 task, the last one ended with: task: non-zero exit (3)"),
+            found.what.ends_with("1 task, the last one exited with: task: non-zero exit (3)"),
             "{found:?}"
         );
         assert_eq!((found.severity, scene.age(&found)), (Severity::Warning, 3_600));
@@ -142,7 +142,8 @@ fn a_node_that_is_down_is_blamed_for_the_tasks_that_it_still_has() {
     scene.world.set_node("b", |node| node.status.state = NodeState::Down);
     let found = scene.only();
     assert_eq!((found.severity, found.object.as_str()), (Severity::Critical, "node host-b"));
-    let effect = "missing with it: web; without it no task of these services runs: db";
+    let effect =
+        "down with the node: web; these services have no running task without the node: db";
     assert!(found.what.ends_with(effect), "{found:?}");
     let web = scene.explained("web");
     assert_eq!((web.running, web.findings[0].object.as_str()), (2, "node host-b"));

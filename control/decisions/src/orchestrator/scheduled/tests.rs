@@ -82,7 +82,7 @@ fn a_failed_run_is_not_repeated_and_is_reported_until_one_succeeds() {
         world.end(&task, end);
         world.run();
         assert_eq!(world.tasks("job").len(), runs);
-        assert_eq!(warnings(&world).contains("its last run has failed"), end == TaskState::Failed);
+        assert_eq!(warnings(&world).contains("the last run failed"), end == TaskState::Failed);
     }
 }
 

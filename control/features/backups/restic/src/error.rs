@@ -31,7 +31,7 @@ pub enum ResticError {
     #[error("the password does not open the repository")]
     Password,
     /// It has made no progress in time.
-    #[error("the repository does not answer in time")]
+    #[error("the repository does not respond in time")]
     Timeout(#[from] Elapsed),
     /// It was still retrying after this error when its time was up.
     #[error("the repository cannot be reached: {0}")]
@@ -75,13 +75,14 @@ impl ResticError {
                 "install restic 0.17 or later on each manager"
             }
             ResticError::Settings(_) | ResticError::Password => {
-                "give the right --password-file and --env-file"
+                "specify the right --password-file and --env-file"
             }
             ResticError::NoRepository | ResticError::Timeout(_) | ResticError::Retrying(_) => {
                 "check that each manager reaches the repository"
             }
             ResticError::Locked => {
-                "wait for the other restic, or end it; the lock of a dead one is removed after 30 minutes"
+                "wait for the other restic, or stop it; the lock of a dead one is removed after \
+                 30 minutes"
             }
             ResticError::Unreadable(_) => {
                 "check and repair the repository with restic, and make a new backup"

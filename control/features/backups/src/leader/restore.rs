@@ -69,7 +69,8 @@ impl Runner {
         self.await_report(&plan.node, &installed).await;
         for (step, part) in plan.steps.iter().zip(installed) {
             lines.push(restored(plan, step));
-            let kept = |name| format!("Its former content is the volume {name} on that node.");
+            let kept =
+                |name| format!("The previous content is kept in the volume {name} on that node.");
             lines.extend(part.replaced.map(kept));
         }
         Ok(lines)

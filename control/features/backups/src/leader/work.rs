@@ -105,7 +105,7 @@ impl Runner {
     ) -> Result<(), ControlError> {
         let outcome = outcome.map_err(|Failure { cause, remedy }| {
             tracing::warn!(?work, series, cause, "work on the backups has failed");
-            (cause.clone(), remedy.unwrap_or("remove the cause").to_owned())
+            (cause.clone(), remedy.unwrap_or("fix the cause").to_owned())
         });
         let record =
             |state: &_| Ok(backups::record(state, (work, series), outcome.clone(), clock::now()));

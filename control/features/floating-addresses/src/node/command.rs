@@ -57,7 +57,7 @@ async fn call(program: PathBuf, address: IpAddr) -> Result<(), String> {
     let running = Running::start(&mut command).map_err(|error| failed(&error))?;
     let ended = timeout(TIMEOUT, running.wait())
         .await
-        .map_err(|_| failed(&"it has not ended in a minute"))?;
+        .map_err(|_| failed(&"it has not finished in a minute"))?;
     let (status, errors) = ended.map_err(|error| failed(&error))?;
     if status.success() {
         return Ok(());

@@ -15,7 +15,10 @@ const OVERLAP: Duration = Duration::from_millis(1_500);
 /// Drops an address once the neighbours send its packets to the next holder.
 pub(crate) async fn to_next_holder(one: Floating) {
     if let Err(error) = wait_and_drop(&one).await {
-        tracing::warn!(error = chain(&*error), "a floating address ends only with its lifetime");
+        tracing::warn!(
+            error = chain(&*error),
+            "a floating address will remain until its lifetime expires"
+        );
     }
 }
 
@@ -40,7 +43,7 @@ async fn wait_and_drop(one: &Floating) -> Result<(), Failure> {
         }
         sleep(PROBE_INTERVAL).await;
     }
-    tracing::info!(%address, "this node gives up a floating address");
+    tracing::info!(%address, "this node releases a floating address");
     Ok(links.drop_floating(address).await?)
 }
 

@@ -73,7 +73,7 @@ fn piece(word: &Word) -> Result<StandbyPiece, Status> {
 }
 
 pub(super) fn lost<E>(_: E) -> Status {
-    Status::unavailable("the other node does not answer")
+    Status::unavailable("the other node does not respond")
 }
 
 pub(super) fn unexpected() -> Status {

@@ -189,7 +189,9 @@ impl Rounds<'_> {
         match held.map_err(|error| Status::unavailable(error.to_string()))? {
             Held::Busy => return Ok(None),
             _ if usages() != before => {
-                return Err(Status::unavailable("a container has started or ended during a round"));
+                return Err(Status::unavailable(
+                    "a container has started or stopped during a sync",
+                ));
             }
             Held::Throughout(passed) => passed.map_err(unreadable)?,
             Held::TooLong => {

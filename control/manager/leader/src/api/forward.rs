@@ -79,7 +79,7 @@ impl Manager {
         self.check_for_earlier_leader(&call)?;
         let value = self.call_with_retries(&call).await?;
         serde_json::from_value(value).map_err(|e| {
-            refuse(ErrorKind::Unknown, format!("the leader's answer is not understood: {e}"))
+            refuse(ErrorKind::Unknown, format!("the leader's response is not understood: {e}"))
         })
     }
 
@@ -115,7 +115,7 @@ impl Manager {
                         Some(Err(unconfirmed("the leader was lost before it answered")))
                     }
                     Err(error) => {
-                        tracing::debug!(%error, "the leader has not answered");
+                        tracing::debug!(%error, "the leader has not responded");
                         None
                     }
                 },

@@ -110,8 +110,10 @@ fn not_returned(node: &str, others: usize) -> Finding {
         severity: Severity::Warning,
         fault: Fault::NodeDown,
         object: format!("node {node}"),
-        what: format!("it has not connected to the new leader yet{others}"),
-        remedy: "ask again in some seconds: it will have connected, or count as down".to_owned(),
+        what: format!("the node has not connected to the new leader yet{others}"),
+        remedy:
+            "try again in a few seconds: by then the node will have connected or be marked down"
+                .to_owned(),
         since: None,
     }
 }

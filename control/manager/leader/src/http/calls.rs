@@ -64,7 +64,7 @@ impl Http {
     async fn import(&self, json: &Content) -> Result<(), ControlError> {
         // The parser's own message might contain a key.
         let all: Vec<Imported> = serde_json::from_slice(json.bytes())
-            .map_err(|_| wrong("give a list of objects with resolver, chain and key"))?;
+            .map_err(|_| wrong("specify a list of objects with resolver, chain and key"))?;
         let records = all.into_iter().map(|Imported { resolver, chain, key }| {
             shoal_proxy_certificates::imported(&resolver, &KeyedChain { chain, key }).map_err(wrong)
         });

@@ -31,26 +31,27 @@ pub(super) fn finding(
 
 fn findings(overview: &Overview, now: i64) -> Vec<Finding> {
     let mut all = Vec::from_iter(overview.nodes.iter().filter_map(|node| {
-        let what = format!("its HTTP proxy does not work: {}", node.error.as_ref()?);
+        let what = format!("the node's HTTP proxy does not work: {}", node.error.as_ref()?);
         let object = format!("node {}", node.hostname);
-        let remedy = "remove the cause, or run the proxy only on nodes with a label: `shoal http enable \
-                      --node-label LABEL`; its log is /run/shoal/http.log";
+        let remedy = "fix the cause, or run the proxy only on nodes with a label: \
+            `shoal http enable --node-label LABEL`; its log is /run/shoal/http.log";
         Some(finding(Severity::Critical, Fault::ProxyDown, object, what, remedy))
     }));
     // Any client can cause one of these, so they must fire no alert.
     all.extend(overview.notices().map(|what| {
-        let remedy = "compare the settings of that front with `shoal http inspect`";
+        let remedy = "compare the settings of that CDN or load balancer with `shoal http inspect`";
         finding(Severity::Notice, Fault::RouteFaulty, "HTTP proxy".to_owned(), what.clone(), remedy)
     }));
     let label = overview.settings.as_ref().and_then(|settings| settings.node_label.as_ref());
     if let Some(label) = label.filter(|_| overview.nodes.is_empty()) {
         let what = format!("no node runs the HTTP proxy: none that is up has the label {label}");
-        let remedy = &format!("give it to a node: `shoal node update --label-add {label} NODE`");
+        let remedy =
+            &format!("add the label to a node: `shoal node update --label-add {label} NODE`");
         all.push(finding(Severity::Critical, Fault::ProxyDown, "cluster".to_owned(), what, remedy));
     }
     all.extend(overview.table.taken_hosts.iter().map(of_taken_host));
     all.extend(overview.table.problems.iter().take(MAX_FINDINGS).map(|problem| {
-        let remedy = "correct its labels; `shoal http routes` shows what has come of them";
+        let remedy = "correct the labels; `shoal http routes` shows the resulting routes";
         let object = format!("routes of {}", problem.origin);
         finding(Severity::Warning, Fault::RouteFaulty, object, problem.what.clone(), remedy)
     }));
@@ -69,7 +70,9 @@ fn of_taken_host(TakenHost { origin, host, owner, label }: &TakenHost) -> Findin
         true => format!("`shoal service update -d --label-add {label} {owner}`"),
         false => format!("give {owner} the label {}", label.replace('`', "")),
     };
-    let remedy = format!("if that is meant, {sharing}; else `shoal http enable --exclusive-hosts`");
+    let remedy = format!(
+        "if that is intended, {sharing}; otherwise run `shoal http enable --exclusive-hosts`"
+    );
     finding(Severity::Notice, Fault::RouteFaulty, format!("routes of {origin}"), what, &remedy)
 }
 
@@ -79,8 +82,7 @@ fn of_certificate(certificate: &CertificateStatus, now: i64) -> impl Iterator<It
     let about =
         |severity, fault, what, remedy| finding(severity, fault, object.clone(), what, remedy);
     let failing = error.as_ref().map(|error| {
-        let remedy =
-            "remove the cause; `shoal http certificates` shows the time of the next attempt";
+        let remedy = "fix the cause; `shoal http certificates` shows the time of the next attempt";
         about(Severity::Warning, Fault::OrderFails, format!("{source}: {error}"), remedy)
     });
     let ending =
@@ -88,9 +90,13 @@ fn of_certificate(certificate: &CertificateStatus, now: i64) -> impl Iterator<It
             let remedy =
                 "replace its secret, or see why its order fails: `shoal http certificates`";
             let (severity, what) = match (end - now) / HOUR {
-                _ if end <= now => (Severity::Critical, "it has ended".to_owned()),
-                hours @ ..48 => (Severity::Critical, format!("it ends in {hours} hours")),
-                hours => (Severity::Warning, format!("it ends in {} days", hours / 24)),
+                _ if end <= now => (Severity::Critical, "the certificate has expired".to_owned()),
+                hours @ ..48 => {
+                    (Severity::Critical, format!("the certificate expires in {hours} hours"))
+                }
+                hours => {
+                    (Severity::Warning, format!("the certificate expires in {} days", hours / 24))
+                }
             };
             about(severity, Fault::SiteCertificateEnds, what, remedy)
         });
@@ -115,9 +121,18 @@ mod tests {
             of_certificate(&certificate, 0).map(|found| (found.severity, found.what)).next()
         };
         assert_eq!([said(90, 15 * 24), said(6, 48), said(3_650, 20 * 24)], [None, None, None]);
-        assert_eq!(said(90, 13 * 24), Some((Severity::Warning, "it ends in 13 days".to_owned())));
-        assert_eq!(said(6, 20), Some((Severity::Critical, "it ends in 20 hours".to_owned())));
-        assert_eq!(said(90, -1), Some((Severity::Critical, "it has ended".to_owned())));
+        assert_eq!(
+            said(90, 13 * 24),
+            Some((Severity::Warning, "the certificate expires in 13 days".to_owned()))
+        );
+        assert_eq!(
+            said(6, 20),
+            Some((Severity::Critical, "the certificate expires in 20 hours".to_owned()))
+        );
+        assert_eq!(
+            said(90, -1),
+            Some((Severity::Critical, "the certificate has expired".to_owned()))
+        );
     }
 
     #[test]

@@ -25,7 +25,9 @@ impl Http {
         }
         let Some(name) = &settings.default_certificate else { return Ok(()) };
         match self.secret(name).map(|content| default_entry(&content)) {
-            Some(Err(why)) => Err(unmet(format!("secret {name} is no default certificate: {why}"))),
+            Some(Err(why)) => {
+                Err(unmet(format!("secret {name} cannot be the default certificate: {why}")))
+            }
             None if !is_preview => Err(unmet(format!("secret {name} not found"))),
             _ => Ok(()),
         }
@@ -40,7 +42,7 @@ impl Http {
         Vec::from_iter(all.filter_map(|(name, resolver)| {
             let why = check_resolver(resolver, &|secret| self.secret(secret), false).err()?;
             let (object, what) = (format!("resolver {name}"), format!("it cannot order: {why}"));
-            let remedy = "remove the cause before its certificates are due";
+            let remedy = "fix the cause before its certificates are due";
             Some(finding(Severity::Warning, Fault::OrderFails, object, what, remedy))
         }))
     }

@@ -161,7 +161,7 @@ impl Moves {
         };
         if !self.store.read(is_old) {
             return Err(failed(
-                "it is in use, or the current copy is moving, disputed or out of reach",
+                "it is in use, or the current copy is moving, disputed or unreachable",
             ));
         }
         self.mark(&[volume.to_owned()]).await;

@@ -126,7 +126,7 @@ impl<T: Subject> Polls<T> {
             let planned = self.planned.notified();
             let report = timeout(TIMEOUT, self.ask(&node, &mut channel)).await;
             let report =
-                report.unwrap_or_else(|_| Err(Status::unavailable("it does not answer in time")));
+                report.unwrap_or_else(|_| Err(Status::unavailable("it does not respond in time")));
             if report.is_ok() {
                 answered = Instant::now();
             }
@@ -171,9 +171,9 @@ pub(super) async fn connect(
     // The errors of connections call every server a manager.
     let unreachable = |error| match error {
         IdentityError::Connect { reason, .. } | IdentityError::Busy { reason, .. } => {
-            away(format!("does not answer at {addr}: {reason}"))
+            away(format!("does not respond at {addr}: {reason}"))
         }
-        other => away(format!("does not answer: {}", chain(&other))),
+        other => away(format!("does not respond: {}", chain(&other))),
     };
     let tls = node_config(&certificate.borrow(), id).map_err(unreachable)?;
     let channel = connect_for_streams(CONNECT_TIMEOUT, Some(PING_TIMEOUT), addr, tls).await;

@@ -109,7 +109,7 @@ pub(crate) async fn remove(store: &Store, leader: &str, id: &str) -> Result<(), 
     if store.members().iter().any(|m| m.node_id == id) {
         tracing::info!(node = id, "removing the manager from the Raft cluster");
         let removed = timeout(for_distance(store, REMOVAL_TIMEOUT), store.remove_member(id)).await;
-        removed.map_err(|_| "no answer in time")?.map_err(|e| chain(&e))?;
+        removed.map_err(|_| "no response in time")?.map_err(|e| chain(&e))?;
     }
     edit::node(store, id, |node| {
         if node.role == Role::Worker {

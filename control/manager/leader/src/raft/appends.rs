@@ -59,6 +59,6 @@ impl Stream {
     async fn answer(&mut self) -> Result<Answer, Status> {
         let ended = || Status::unavailable("the stream of log entries has ended");
         let answer = self.answers.message().await?.ok_or_else(ended)?;
-        answer.answer.ok_or_else(|| Status::internal("an answer without content"))
+        answer.answer.ok_or_else(|| Status::internal("a response without content"))
     }
 }

@@ -43,7 +43,7 @@ impl Managers for ManagersService {
         let node_id = Peer::of(&request)?.node()?.node_id.clone();
         let ManagersJoinRequest { addr, new_store } = request.into_inner();
         let addr = addr.parse().map_err(|_| {
-            Status::invalid_argument(format!("{addr:?} is no address: want ADDRESS:PORT"))
+            Status::invalid_argument(format!("{addr:?} is not an address: expected ADDRESS:PORT"))
         })?;
         let manager = Manager(self.0.clone());
         let joined: Result<(), ControlError> =
@@ -175,7 +175,7 @@ impl Manager {
                     );
                 }
                 Err(_) => {
-                    return Err(refuse(ErrorKind::Unavailable, "the managers did not answer"));
+                    return Err(refuse(ErrorKind::Unavailable, "the managers did not respond"));
                 }
             }
         }
@@ -193,7 +193,7 @@ impl Manager {
             let _demoting = self.0.demoting.lock().await;
             self.check_quorum_without(node_id)?;
             if node_id == self.node_id() {
-                let text = "this manager leads; another has to lead before it can go";
+                let text = "this manager is the leader; another manager must take over before it can leave";
                 return Err(refuse(ErrorKind::Unavailable, text));
             }
             let demoted = edit::node(self.store(), node_id, |node| node.role = Role::Worker).await;
@@ -259,7 +259,7 @@ impl Manager {
         let mut client = ManagersClient::new(channel);
         let joined = client.join(ManagersJoinRequest { addr, new_store });
         let reply = timeout(JOIN_TIMEOUT + RETRY, joined).await;
-        reply.map_err(|_| Status::unavailable("no answer in time"))?.map(drop)
+        reply.map_err(|_| Status::unavailable("no response in time"))?.map(drop)
     }
 }
 

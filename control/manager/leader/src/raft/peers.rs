@@ -107,7 +107,7 @@ pub(crate) enum PeerError {
         reason: String,
     },
     /// The connection was lost, or the call timed out: the manager may have carried the call out.
-    #[error("manager {node} did not answer: {reason}")]
+    #[error("manager {node} did not respond: {reason}")]
     Lost {
         /// Node id.
         node: String,
@@ -219,7 +219,7 @@ impl Peers {
             // manager's answer.
             Ok(Err(status)) if status.source().is_some() => Err(lost(status.to_string())),
             Ok(Err(status)) => Err(PeerError::Refused { node: node.to_owned(), status }),
-            Err(_) => Err(lost(format!("no answer within {limit:?}"))),
+            Err(_) => Err(lost(format!("no response within {limit:?}"))),
         }
     }
 

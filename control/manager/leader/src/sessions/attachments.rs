@@ -70,7 +70,7 @@ fn check(state: &State, node: &str, wanted: &ContainerAttachment) -> Result<(), 
     let ContainerAttachment { container, requests, .. } = wanted;
     let digits = container.strip_suffix(GUEST_SUFFIX).unwrap_or(container);
     if container.len() != ID || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err(Status::invalid_argument(format!("{container:?} is no container's id")));
+        return Err(Status::invalid_argument(format!("{container:?} is not a container ID")));
     }
     if requests.is_empty() {
         return Ok(());
@@ -102,7 +102,7 @@ fn check(state: &State, node: &str, wanted: &ContainerAttachment) -> Result<(), 
     let present = state.nodes.get(node).map(|node| node.attachments.as_slice()).unwrap_or_default();
     if present.len() >= MAX_CONTAINERS && !present.iter().any(same) {
         return Err(Status::failed_precondition(format!(
-            "this node already has {MAX_CONTAINERS} single containers on networks of the swarm"
+            "this node already has {MAX_CONTAINERS} standalone containers on networks of the swarm"
         )));
     }
     Ok(())

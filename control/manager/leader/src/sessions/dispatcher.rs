@@ -206,8 +206,9 @@ impl Dispatcher for DispatcherService {
     ) -> Result<Response<HttpEntries>, Status> {
         let (node, term) = (Peer::of(&request)?.node()?.node_id.clone(), self.0.term()?);
         let followed = term.stop.run_until_cancelled(term.http.follow(&node, request.into_inner()));
-        let answer =
-            followed.await.ok_or_else(|| Status::unavailable("this manager leads no more"))?;
+        let answer = followed
+            .await
+            .ok_or_else(|| Status::unavailable("this manager is no longer the leader"))?;
         answer.map(Response::new)
     }
 
@@ -382,7 +383,9 @@ impl SessionTask {
         let address: IpAddr = match hello.data_path_addr.as_str() {
             "" => remote_ip,
             text => text.parse().map_err(|_| {
-                Status::invalid_argument(format!("the data path address {text:?} is no IP address"))
+                Status::invalid_argument(format!(
+                    "the data path address {text:?} is not an IP address"
+                ))
             })?,
         };
         let port = u16::try_from(hello.data_path_port)

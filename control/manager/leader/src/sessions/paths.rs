@@ -64,4 +64,4 @@ impl PathReports {
 }
 
 /// The error for a node that is connected and sends no report.
-const NO_ANSWER: &str = "no answer; see the log of its daemon";
+const NO_ANSWER: &str = "no response; see the log of its daemon";

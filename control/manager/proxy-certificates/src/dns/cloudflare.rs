@@ -80,5 +80,5 @@ async fn call(request: RequestBuilder) -> Result<Value, String> {
         return Ok(body["result"].take());
     }
     let message = body["errors"][0]["message"].as_str().unwrap_or("no reason given");
-    Err(format!("Cloudflare answers {}: {message}", answer.status()))
+    Err(format!("Cloudflare responded with {}: {message}", answer.status()))
 }

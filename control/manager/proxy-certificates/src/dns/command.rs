@@ -82,7 +82,8 @@ async fn call(
         }
     };
     let status = timeout(limit, ended).await;
-    let status = status.map_err(|_| format!("{program} has not ended in {} s", limit.as_secs()))?;
+    let status =
+        status.map_err(|_| format!("{program} has not finished in {} s", limit.as_secs()))?;
     // Its id may be another process's from now on.
     group.0 = None;
     let status = status.map_err(|error| format!("cannot wait for {program}: {error}"))?;
@@ -153,7 +154,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let arguments = ["-c", "sleep 600 & echo $! > $0; wait", file.path().to_str().unwrap()];
         let failed = call("sh", &arguments, &[], Duration::from_secs(2)).await;
-        assert_eq!(failed.unwrap_err(), "sh has not ended in 2 s");
+        assert_eq!(failed.unwrap_err(), "sh has not finished in 2 s");
         let child = fs::read_to_string(file.path()).unwrap();
         let path = format!("/proc/{}/cmdline", child.trim().parse::<u32>().unwrap());
         until("the child ends", || fs::read(&path).unwrap_or_default().is_empty()).await;

@@ -151,12 +151,12 @@ impl Lookup {
                     Some(true) => break,
                     Some(false) if began.elapsed() > self.spread_timeout => {
                         return Err(format!(
-                            "the TXT record {text} has not reached all name servers; a slow \
+                            "the TXT record {text} has not reached all DNS servers; a slow \
                              provider needs a longer --propagation-timeout"
                         ));
                     }
                     None if began.elapsed() > BLIND_WAIT.min(self.spread_timeout) => {
-                        return Err(format!("no name server has answered for {text}"));
+                        return Err(format!("no DNS server has responded for {text}"));
                     }
                     _ => sleep(pause).await,
                 }

@@ -23,8 +23,8 @@ pub(crate) fn signer(key: &str, algorithm: &str, secret: &[u8]) -> Result<TSigne
         "hmac-sha512" => TsigAlgorithm::HmacSha512,
         other => {
             return Err(format!(
-                "the algorithm {other} is none of hmac-sha256, hmac-sha384, hmac-sha512: give the \
-                 name server a key with one of these"
+                "the algorithm {other} is not one of hmac-sha256, hmac-sha384, hmac-sha512: give \
+                 the DNS server a key with one of these"
             ));
         }
     };
@@ -50,7 +50,8 @@ pub(super) async fn update(
     let verifier = message.finalize(signer, now().unsigned_abs()).map_err(|e| e.to_string())?;
     let request = message.to_vec().map_err(|error| error.to_string())?;
     let bytes = wire::by_tcp(server, &request).await.map_err(|e| unreachable(server, &e))?;
-    let answer = Message::from_vec(&bytes).map_err(|e| format!("{server} answers wrongly: {e}"))?;
+    let answer =
+        Message::from_vec(&bytes).map_err(|e| format!("{server} sent an invalid response: {e}"))?;
     let reason = match answer.signature().and_then(|signature| signature.data.error) {
         Some(TsigError::BadKey) => "it knows no key of this name and algorithm".to_owned(),
         Some(TsigError::BadSig) => "it has another secret for this key".to_owned(),
@@ -59,7 +60,7 @@ pub(super) async fn update(
             answer.metadata.response_code.to_string()
         }
         _ if verifier.is_some_and(|mut verifier| verifier.verify(&bytes).is_ok()) => return Ok(()),
-        _ => "its answer is not signed with the key".to_owned(),
+        _ => "its response is not signed with the key".to_owned(),
     };
     Err(format!("{server} has not updated zone {zone} with key {}: {reason}", signer.signer_name()))
 }
@@ -75,5 +76,5 @@ async fn zone(server: SocketAddr, name: &Name) -> Result<Name, String> {
 }
 
 fn unreachable(server: SocketAddr, error: &std::io::Error) -> String {
-    format!("cannot reach name server {server}: {error}")
+    format!("cannot reach DNS server {server}: {error}")
 }

@@ -21,7 +21,7 @@ const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_DATAGRAM: usize = 512;
 
 pub(super) fn name(text: &str) -> Result<Name, String> {
-    let mut name = Name::from_ascii(text).map_err(|_| format!("{text} is no name of the DNS"))?;
+    let mut name = Name::from_ascii(text).map_err(|_| format!("{text} is not a valid DNS name"))?;
     name.set_fqdn(true);
     Ok(name)
 }
@@ -34,8 +34,8 @@ pub(super) async fn address(server: &str) -> Result<SocketAddr, String> {
     }
     let whole = if server.contains(':') { server.to_owned() } else { format!("{server}:{PORT}") };
     let found = tokio::net::lookup_host(whole).await;
-    let mut found = found.map_err(|error| format!("cannot find name server {server}: {error}"))?;
-    found.next().ok_or_else(|| format!("name server {server} has no address"))
+    let mut found = found.map_err(|error| format!("cannot find DNS server {server}: {error}"))?;
+    found.next().ok_or_else(|| format!("DNS server {server} has no address"))
 }
 
 /// Asks by UDP, and by TCP if that brings no whole answer.
@@ -57,7 +57,7 @@ pub(super) async fn ask(server: SocketAddr, name: &Name, kind: RecordType) -> io
         return Ok(answer);
     }
     let answer = timeout(UDP_TIMEOUT, by_tcp(server, &bytes)).await??;
-    read(&answer).ok_or_else(|| io::Error::other("the answer is malformed"))
+    read(&answer).ok_or_else(|| io::Error::other("the response is malformed"))
 }
 
 async fn by_udp(server: SocketAddr, message: &[u8]) -> io::Result<Vec<u8>> {

@@ -95,7 +95,7 @@ async fn a_slow_provider_gets_the_resolvers_delay_and_no_more_than_its_limit() {
         cluster
     };
     let (slow, never) = (order("slow.test", Some(5), 0), order("never.test", None, 1));
-    never.fails_with("has not reached all name servers").await;
+    never.fails_with("has not reached all DNS servers").await;
     slow.has(&["slow.test"]).await;
 }
 
@@ -162,7 +162,7 @@ async fn the_ca_is_told_when_cloudflares_records_have_spread() {
     cluster.add_secret("old", "wrong");
     cluster.add_secret("new", "right\n");
     cluster.lead();
-    cluster.fails_with("Cloudflare answers 403 Forbidden: Invalid access token").await;
+    cluster.fails_with("Cloudflare responded with 403 Forbidden: Invalid access token").await;
     cluster.change_resolver(|resolver| resolver.challenge = challenge("new"));
     cluster.has(&[wanted]).await;
     assert_eq!(*records.lock().unwrap(), [other]);

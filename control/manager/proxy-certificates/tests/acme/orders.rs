@@ -141,7 +141,7 @@ async fn each_mended_setting_is_tried_at_once_until_an_external_account_works() 
         resolver.roots = Some(format!("\u{feff}{}", whole.roots.unwrap().replace('\n', "\r\n")));
         resolver.directory.as_mut().unwrap().push('t');
     });
-    cluster.fails_with("/dirt answers 404").await;
+    cluster.fails_with("/dirt responded with 404").await;
     cluster.change_resolver(|resolver| resolver.directory = whole.directory);
     cluster.fails_with("externalAccountRequired").await;
     cluster.change_resolver(|r| r.external_account = Some(("kid".into(), "missing".into())));

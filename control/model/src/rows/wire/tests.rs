@@ -165,7 +165,7 @@ fn what_is_wrong_is_said() {
     let service = Service { ports, ..Service::default() };
     assert!(reason(Some(Kind::Service(service))).contains("out of range"));
     let peer = Peer { endpoint: "192.0.2.1".into(), ..Peer::default() };
-    assert!(reason(Some(Kind::Peer(peer))).contains("no address with a port"));
+    assert!(reason(Some(Kind::Peer(peer))).contains("not an address with a port"));
     assert!(reason(Some(Kind::Other(b"{}".to_vec()))).contains("not understood"));
 }
 

@@ -263,7 +263,7 @@ where
             sleep(selector.retry_delay(attempt, limit)).await;
         }
     };
-    timeout(limit + far, answered).await.context("no manager answered")?
+    timeout(limit + far, answered).await.context("no manager responded")?
 }
 
 /// Whether the same call would be refused again.

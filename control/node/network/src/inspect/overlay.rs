@@ -82,6 +82,6 @@ mod tests {
         assert_eq!((beta.received_bytes_per_second, beta.sent_bytes_per_second), (0.0, 10_000.0));
         assert!(beta.problems.is_empty());
         let checked = overlay("alpha", &before, &now, half, true);
-        assert!(checked.peers[0].problems[0].contains("does not answer"));
+        assert!(checked.peers[0].problems[0].contains("does not respond"));
     }
 }

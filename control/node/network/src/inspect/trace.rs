@@ -283,7 +283,7 @@ impl Tracer<'_> {
     fn outcome(&self, verdict: Verdict, bytes: &[u8]) -> String {
         match verdict {
             Verdict::Pass | Verdict::Host => "the host's own stack has it".to_owned(),
-            Verdict::Drop(_) => "dropped; the sender gets no answer".to_owned(),
+            Verdict::Drop(_) => "dropped; the sender gets no response".to_owned(),
             Verdict::Copies { containers, nodes } => {
                 format!(
                     "copies go to {containers} of this node's containers, and {nodes} other nodes"
@@ -340,7 +340,7 @@ fn resolve<'a>(table: &'a NodeTable, text: &str) -> Result<(Endpoint<'a>, Option
     }
     let (name, port) = match text.rsplit_once(':') {
         Some((name, port)) => {
-            let port = port.parse().map_err(|_| format!("{port:?} in {text} is no port"))?;
+            let port = port.parse().map_err(|_| format!("{port:?} in {text} is not a port"))?;
             (name, Some(port))
         }
         None => (text, None),
@@ -639,6 +639,6 @@ mod tests {
     fn an_invalid_end_is_named_in_the_error() {
         assert!(ask("probe", "web").unwrap_err().contains("as in web:80"));
         assert!(ask("nobody", "web:80").unwrap_err().contains("service or task nobody"));
-        assert!(ask("probe", "web:http").unwrap_err().contains("is no port"));
+        assert!(ask("probe", "web:http").unwrap_err().contains("is not a port"));
     }
 }

@@ -30,7 +30,9 @@ impl FromStr for AddressPool {
             }
         }
         let (Some(base), Some(size)) = (base, size) else {
-            return Err("want base=SUBNET,size=PREFIX, such as base=10.8.0.0/16,size=24".to_owned());
+            return Err(
+                "expected base=SUBNET,size=PREFIX, such as base=10.8.0.0/16,size=24".to_owned()
+            );
         };
         let longest = if base.is_ipv4() { MAX_PREFIX } else { MAX_PREFIX6 };
         if !(base.prefix().max(1)..=longest).contains(&size) {
@@ -196,7 +198,7 @@ mod tests {
         assert_eq!((pool.base.to_string().as_str(), pool.size), ("10.8.0.0/16", 24));
         for (text, reason) in [
             ("10.8.0.0/16", "neither base=SUBNET nor size=PREFIX"),
-            ("base=10.8.0.0/16", "want base=SUBNET,size=PREFIX"),
+            ("base=10.8.0.0/16", "expected base=SUBNET,size=PREFIX"),
             ("base=10.8.0.0/16,size=8", "a prefix from 16 to 30"),
             ("base=10.8.0.0/16,size=31", "a prefix from 16 to 30"),
             ("base=0.0.0.0/0,size=0", "a prefix from 1 to 30"),

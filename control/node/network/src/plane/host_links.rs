@@ -335,7 +335,7 @@ impl Plane {
         };
         if let Err(error) = self.with_lb(|lb| lb.attach_xdp(&uplink)) {
             tracing::error!(
-                "cannot attach the XDP program to the uplink; going on without it: {error:#}"
+                "cannot attach the XDP program to the uplink; continuing without it: {error:#}"
             );
         }
         Ok(())

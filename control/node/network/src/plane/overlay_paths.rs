@@ -42,7 +42,7 @@ impl Plane {
             peer.received_bytes_per_second += rate(is.received, was.received);
             peer.sent_bytes_per_second += rate(is.sent, was.sent);
             if let Some(remedy) = path.remedy.as_ref().filter(|_| probe_paths) {
-                let what = "plain packets get no answer, so WireGuard is used";
+                let what = "plain packets get no response, so WireGuard is used";
                 peer.problems.push(format!("{what}: {remedy}"));
             }
         }

@@ -247,7 +247,7 @@ impl Plane {
         let remedy = match &state.error {
             Some(error) => error.clone(),
             None => format!(
-                "let packets of {size} bytes pass {} to port {}/udp in both directions, and upgrade \
+                "allow packets of {size} bytes {} to port {}/udp in both directions, and upgrade \
                  nodes of earlier versions",
                 own.uplink,
                 own.own.port()

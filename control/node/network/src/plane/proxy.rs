@@ -244,7 +244,7 @@ impl Plane {
             };
             match added.await {
                 Ok(()) => drop(self.proxy.with_route.lock().insert(endpoint.netns_cookie)),
-                Err(error) => tracing::warn!(%error, "a task cannot answer the HTTP proxy"),
+                Err(error) => tracing::warn!(%error, "a task cannot respond to the HTTP proxy"),
             }
         }
     }

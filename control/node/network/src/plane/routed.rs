@@ -49,7 +49,9 @@ impl Plane {
             }
             match give(&endpoint, address, subnet).await {
                 Ok(()) => drop(given.insert(id, (address, endpoint))),
-                Err(error) => tracing::warn!("a container cannot answer the HTTP proxy: {error:#}"),
+                Err(error) => {
+                    tracing::warn!("a container cannot respond to the HTTP proxy: {error:#}")
+                }
             }
         }
         *self.routed.0.lock() = Some(given);

@@ -69,10 +69,10 @@ impl Plane {
             peer.map_or_else(|| key.clone(), |peer| peer.hostname.clone())
         };
         for key in now.difference(before) {
-            tracing::warn!(node = name(key), "a node does not answer; its tasks are avoided");
+            tracing::warn!(node = name(key), "a node does not respond; its tasks are avoided");
         }
         for key in before.difference(now) {
-            tracing::info!(node = name(key), "a node answers again");
+            tracing::info!(node = name(key), "a node is responding again");
         }
     }
 

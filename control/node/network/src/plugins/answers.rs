@@ -179,7 +179,9 @@ impl Join {
         let InterfaceName { srcname, dstprefix } = &self.interfacename;
         let is_own = ["shoal", VETH_PREFIX].iter().any(|own| srcname.starts_with(own));
         if !is_ifname(srcname) || is_own {
-            return Err(format!("SrcName {srcname:?} is no interface that a container can have"));
+            return Err(format!(
+                "SrcName {srcname:?} is not an interface that a container can have"
+            ));
         }
         if !is_ifname(&format!("{dstprefix}00")) {
             return Err(format!("DstPrefix {dstprefix:?} cannot begin the name of an interface"));
@@ -224,7 +226,9 @@ fn family(v6: bool) -> &'static str {
 
 fn with_prefix(field: &str, text: &str, v6: bool) -> Result<IpNetwork, String> {
     let read = text.parse::<IpNetwork>().ok().filter(|it| text.contains('/') && it.is_ipv6() == v6);
-    read.ok_or_else(|| format!("{field} {text:?} is no {} address with a prefix", family(v6)))
+    read.ok_or_else(|| {
+        format!("{field} {text:?} is not a valid {} address with a prefix", family(v6))
+    })
 }
 
 fn is_of_host(address: IpAddr) -> bool {
@@ -235,7 +239,7 @@ fn of_host(field: &str, text: &str, v6: bool) -> Result<IpNetwork, String> {
     let address = with_prefix(field, text, v6)?;
     match is_of_host(address.ip()) && address.prefix() > 0 {
         true => Ok(address),
-        false => Err(format!("{field} {text} is no address that an interface can have")),
+        false => Err(format!("{field} {text} is not an address that an interface can have")),
     }
 }
 
@@ -249,7 +253,7 @@ fn inside(field: &str, text: &str, pool: IpNetwork) -> Result<IpNetwork, String>
 
 fn hop(field: &str, text: &str, v6: bool) -> Result<IpAddr, String> {
     let read = text.parse::<IpAddr>().ok().filter(|it| it.is_ipv6() == v6 && is_of_host(*it));
-    read.ok_or_else(|| format!("{field} {text:?} is no {} address of a host", family(v6)))
+    read.ok_or_else(|| format!("{field} {text:?} is not a valid {} address of a host", family(v6)))
 }
 
 fn mac(text: &str) -> Result<[u8; 6], String> {
@@ -257,5 +261,5 @@ fn mac(text: &str) -> Result<[u8; 6], String> {
     let mac = octets.and_then(|octets| <[u8; 6]>::try_from(octets).ok());
     // The lowest bit of the first octet marks the address of a group (IEEE 802).
     let mac = mac.filter(|mac| mac[0] & 1 == 0 && *mac != [0; 6]);
-    mac.ok_or_else(|| format!("MacAddress {text:?} is no address of an interface"))
+    mac.ok_or_else(|| format!("MacAddress {text:?} is not an address of an interface"))
 }

@@ -40,7 +40,7 @@ pub(super) enum Failure {
 impl PluginError {
     /// An answer that cannot be used.
     pub(super) fn invalid(plugin: &str, method: &str, reason: impl AsRef<str>) -> PluginError {
-        let reason = format!("invalid answer to {method}: {}", reason.as_ref());
+        let reason = format!("invalid response to {method}: {}", reason.as_ref());
         PluginError::new(plugin, Failure::Invalid, &reason)
     }
 

@@ -94,7 +94,8 @@ impl NetworkPlugins {
             tracing::warn!(
                 plugin,
                 network = request.network.name,
-                "a plugin names no gateway: a container needs a second network to reach the outside"
+                "a plugin specifies no gateway: a container needs a second network to reach the \
+                 outside"
             );
         }
         for (family, address) in interface.addresses.into_iter().enumerate() {

@@ -163,7 +163,7 @@ impl NetworkPlugins {
                 "local" => {}
                 "global" => {
                     let why =
-                        "each node creates the network by itself, which needs the scope local";
+                        "each node creates the network independently, which needs the scope local";
                     return refused(&format!("the scope global of plugin {plugin:?}"), why);
                 }
                 other => {

@@ -159,10 +159,10 @@ async fn a_network_that_fails_names_its_plugin_and_leaves_nothing() {
         ("GetCapabilities", "{}", "neither local nor global", ""),
         ("RequestPool", r#"{"Error": "none left"}"#, "none left", "RequestPool"),
         ("RequestPool", r#"{"Pool": "10.1.0.0/24"}"#, "PoolID must have", "RequestPool"),
-        ("RequestPool", r#"{"PoolID": "p", "Pool": "fd00::/64"}"#, "no IPv4 address", POOL),
+        ("RequestPool", r#"{"PoolID": "p", "Pool": "fd00::/64"}"#, "valid IPv4 address", POOL),
         ("RequestPool", r#"{"PoolID": "p", "Pool": "0.0.0.0/0"}"#, "not the subnet", POOL),
-        ("CreateNetwork", "<html>", "invalid answer to NetworkDriver.CreateNetwork", ALL),
-        ("CreateNetwork", HANG, "no answer to NetworkDriver.CreateNetwork within 2 s", ALL),
+        ("CreateNetwork", "<html>", "invalid response to NetworkDriver.CreateNetwork", ALL),
+        ("CreateNetwork", HANG, "no response to NetworkDriver.CreateNetwork within 2 s", ALL),
         ("CreateNetwork", DIE, "connection closed", ALL),
     ] {
         let world = World::new();
@@ -185,7 +185,7 @@ async fn an_endpoint_that_fails_names_its_plugin_and_leaves_nothing() {
     let join = |rest: &str| format!(r#"{{"InterfaceName": {{"SrcName": "v0"}}, {rest}}}"#);
     let route = |fields: &str| join(&format!(r#""StaticRoutes": [{{{fields}}}]"#));
     for (method, answer, reason, undone) in [
-        ("RequestAddress", "{}", "is no IPv4 address", ""),
+        ("RequestAddress", "{}", "is not a valid IPv4 address", ""),
         ("RequestAddress", r#"{"Address": "10.2.0.7/24"}"#, "not in the pool", ADDRESS),
         ("CreateEndpoint", r#"{"Err": "full"}"#, "CreateEndpoint: full", ADDRESS),
         ("CreateEndpoint", r#"{"Interface": 7}"#, "invalid type", ENDPOINT),

@@ -191,7 +191,7 @@ fn is_closed(error: &io::Error) -> bool {
 }
 
 fn no_answer(within: Duration) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {within:?}"))
+    io::Error::new(io::ErrorKind::TimedOut, format!("no response within {within:?}"))
 }
 
 /// Requests the cluster's root certificate from the manager at `addr`, and accepts it only if it
@@ -226,7 +226,7 @@ async fn request_root(addr: SocketAddr) -> Result<RootReply, IdentityError> {
     let channel = connect(addr, unverified_client_config()?).await?;
     let reply = timeout(CONNECT_TIMEOUT, CertificatesClient::new(channel).root(RootRequest {}))
         .await
-        .map_err(|_| format!("no answer within {CONNECT_TIMEOUT:?}"))
+        .map_err(|_| format!("no response within {CONNECT_TIMEOUT:?}"))
         .and_then(|reply| reply.map_err(|status| chain(&status)))
         .map_err(|reason| IdentityError::Connect { addr, reason })?;
     Ok(reply.into_inner())

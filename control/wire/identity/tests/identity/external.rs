@@ -41,9 +41,9 @@ async fn a_requested_certificate_is_accepted_and_any_other_is_refused() {
         (Behaviour::For("node2"), "it names node node2 as swarm-worker"),
         (Behaviour::AsManager, "it names node node1 as swarm-manager"),
         (Behaviour::Key(stranger), "it is for another key than the request's"),
-        (Behaviour::EndsIn(Duration::from_secs(3_000)), "it ends within an hour"),
+        (Behaviour::EndsIn(Duration::from_secs(3_000)), "it expires within an hour"),
         (Behaviour::Answers(500, "no"), "unexpected status code 500 Internal Server Error: no"),
-        (Behaviour::Answers(200, "{"), "its answer cannot be decoded"),
+        (Behaviour::Answers(200, "{"), "its response cannot be decoded"),
         (
             Behaviour::Answers(
                 200,
@@ -76,7 +76,7 @@ async fn a_ca_that_does_not_answer_causes_a_timeout() {
     let begun = Instant::now();
     let root = cluster.ca.certificate();
     let error = ca.sign_node(&csr, &worker(&cluster), root, now()).await.unwrap_err().to_string();
-    assert!(error.contains("cannot be reached: no answer within 5s"), "{error}");
+    assert!(error.contains("cannot be reached: no response within 5s"), "{error}");
     timing::at_most(begun.elapsed(), Duration::from_secs(8), "giving up on the CA");
 }
 

@@ -95,7 +95,8 @@ impl Builder<'_> {
             if !self.must_stay(origin, &wish, own, protocol) {
                 return None;
             }
-            wish.closed = Some("its container does not run; start or remove that".to_owned());
+            wish.closed =
+                Some("its container is not running; start or remove the container".to_owned());
         }
         let reserved = &self.reserved;
         let is_free = |name: &String| group.is_on_manager() || !reserved.overlaps(name);

@@ -54,7 +54,7 @@ impl<'a> Builder<'a> {
             let all = self.definitions;
             let pools = if protocol == Protocol::Http { &all.pools } else { &all.tcp_pools };
             if let Ok((name, pool)) = pools.get(source.origin, &wish.pool) {
-                let cause = format!("{} guards the same servers, but {cause}", wish.name);
+                let cause = format!("{} protects the same servers, but {cause}", wish.name);
                 let mut servers = pool.servers.clone();
                 // Any node can report a container, which must not close the routes of others.
                 if self.directory.groups.get(source.origin).is_some() {

@@ -72,7 +72,7 @@ impl Execs {
             let oldest = table.execs.iter().filter(|(_, e)| idle(e)).min_by_key(|(_, e)| e.number);
             let Some(id) = oldest.map(|(id, _)| id.clone()) else {
                 return Err(ApiError::conflict(format!(
-                    "{MAX_EXECS} exec commands run on this node already: end some first"
+                    "{MAX_EXECS} exec commands run on this node already: stop some first"
                 )));
             };
             table.execs.remove(&id);

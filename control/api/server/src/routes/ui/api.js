@@ -11,7 +11,7 @@ export async function request(path, signal) {
     response = await fetch(`../${path}`, { cache: 'no-store', headers, signal });
   } catch (error) {
     if (error.name === 'AbortError') throw error;
-    throw new Error('the manager does not answer; is the tunnel or the connection up?');
+    throw new Error('the manager does not respond; is the tunnel or the connection up?');
   }
   if (response.ok) return response;
   const text = await response.text();

@@ -12,7 +12,7 @@ function askForToken(failure) {
   const field = html('input', { id: 'token', type: 'password', required: true, autocomplete: 'off', pattern: '[ -~]+' });
   const form = html('form', { id: 'login' },
     html('label', { for: 'token' }, 'Token'), field, html('button', {}, 'Log in'),
-    html('p', { class: failure ? 'bad' : 'idle', role: 'alert' }, failure || 'An admin makes one with: shoal token create'));
+    html('p', { class: failure ? 'bad' : 'idle', role: 'alert' }, failure || 'An admin can create a token with: shoal token create'));
   $('view').replaceChildren(form);
   field.focus();
   return new Promise((resolve) => form.addEventListener('submit', (event) => {

@@ -28,15 +28,15 @@ export function map(page, concerns) {
   // A dead service belongs on the map even if its callers have given up.
   const red = [...page.services.values()].filter(({ name, tone }) => tone === 'bad' && concerns(name));
   const all = unique([...red.map(({ name }) => name), ...near.flatMap(({ from, to }) => [from, to])]);
-  if (all.length === 0) return card('Who calls whom', note('No requests or connections have been seen yet.'));
+  if (all.length === 0) return card('Service map', note('No requests or connections have been seen yet.'));
   const names = new Set(all.length <= MAX_BOXES || choices.unfolded.has('map') ? all : foremost(page, all, near));
   const pairs = near.filter(({ from, to }) => names.has(from) && names.has(to));
-  return card('Who calls whom',
+  return card('Service map',
     html('div', { id: 'map-frame', class: 'scrolls' }, drawing(page, [...names], pairs.slice(0, MAX_LINES))),
     note(toned('key calm', 'HTTP requests'), toned('key idle', 'plain connections'), toned('key bad', 'failing'), page.gaps),
     pairs.length > MAX_LINES && note(`${MAX_LINES} of ${pairs.length} lines are drawn.`),
     all.length > MAX_BOXES && note(
-      names.size < all.length && `${names.size} of ${all.length} are drawn: those in trouble, or else the busiest. Filter to see others. `,
+      names.size < all.length && `${names.size} of ${all.length} are drawn: failing services first, then the busiest. Filter to see others. `,
       unfolder('map', all.length)));
 }
 
@@ -82,7 +82,7 @@ function drawing(page, names, pairs) {
   });
   const boxes = [...places.boxes.values()].map(({ name, x, y }) => box(name, page.services.get(name), turn([x, y - across / 2]), boxWidth));
   const size = { width: Math.floor(width * scale), height: Math.floor(height * scale), viewBox: `0 0 ${width} ${height}` };
-  return svg('svg', { id: 'map', role: 'group', 'aria-label': 'Map of the calls; a table has the same figures', ...size }, lines, boxes);
+  return svg('svg', { id: 'map', role: 'group', 'aria-label': 'Service map; the same data is also available as a table', ...size }, lines, boxes);
 }
 
 function line(pair, curves, { most, isLabelled, isFaded }) {

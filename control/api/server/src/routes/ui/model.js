@@ -52,7 +52,7 @@ function joinPairs(requests, plain, backends) {
     const share = Math.min(1, failed / (sum(callers, (pair) => pair.rate - pair.errors) || Infinity));
     for (const pair of callers) {
       const isTurnedAway = pair.errors > 0 && ON_PURPOSE.includes(pair.reason);
-      const reason = pair.errors > 0 ? pair.reason.replaceAll('_', ' ') : 'refused or not answered';
+      const reason = pair.errors > 0 ? pair.reason.replaceAll('_', ' ') : 'refused or timed out';
       const errors = pair.errors + share * (pair.rate - pair.errors);
       pairs.set(pairKey(pair.from, to), { ...pair, unplaced: pair.errors, errors, reason, isTurnedAway });
     }
@@ -107,7 +107,7 @@ function judged(service) {
   const serves = share < MOST_FAIL && backends.some((task) => task.states.has('serving'));
   const isStranded = backends.length > 0 && backends.every((task) => downNodes.includes(task.node));
   if (!isJob && desired > 0 && (running === 0 || isStranded) && !serves) {
-    return { tone: 'bad', isDead: true, state: downNodes.length > 0 ? `${downNodes[0]} is down` : 'no task runs' };
+    return { tone: 'bad', isDead: true, state: downNodes.length > 0 ? `${downNodes[0]} is down` : 'no running tasks' };
   }
   const found = finding && { tone: toneOfFinding(finding), state: finding.Fault.replaceAll('-', ' ') };
   const failing = `${percent(share)} fail`;
@@ -136,7 +136,7 @@ function traceCauses(services, pairs) {
     Object.assign(cause, { isCause: true, affected: [...reached].slice(1) });
   }
   for (const caller of [...dependent].map((name) => services.get(name))) {
-    if (caller?.tone === 'good') Object.assign(caller, { tone: 'warning', state: 'its calls fail' });
+    if (caller?.tone === 'good') Object.assign(caller, { tone: 'warning', state: 'outgoing calls fail' });
   }
   return causes.sort((a, b) => b.affected.length - a.affected.length || byName(a.name, b.name));
 }

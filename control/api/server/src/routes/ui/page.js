@@ -58,7 +58,7 @@ function draw() {
   };
   showFrame(page, view, { ...errors, flows: flows.error });
   const [first] = view.needs;
-  keepingInSight(() => show($('view'), data[first] ? view.draw(page) : !errors[first] && note('Asking the manager …')));
+  keepingInSight(() => show($('view'), data[first] ? view.draw(page) : !errors[first] && note('Loading from the manager …')));
 }
 
 function filters(services) {

@@ -25,7 +25,7 @@ impl Ignored {
                 .rsplit_once('[')
                 .is_some_and(|(before, after)| !before.ends_with('\\') && !after.contains(']'));
             if is_unclosed || rest == Some("") {
-                return Err(format!("{line:?} is no pattern"));
+                return Err(format!("{line:?} is not a pattern"));
             }
             let parts = path[1..].split('/').map(|part| match part.strip_prefix("**") {
                 Some(end) if !end.is_empty() => format!("**/*{end}"),

@@ -231,7 +231,8 @@ fn header(length: usize) -> io::Result<[u8; BLOCK]> {
 /// Reads a bundle, and returns the rest of the file: the archive of its images.
 pub(crate) async fn read(path: &Path) -> CliResult<(Bundle, File)> {
     let failed = |e: io::Error| CliError::io(format!("read {}", path.display()), e);
-    let wrong = |reason: String| CliError::io(format!("{} is no bundle", path.display()), reason);
+    let wrong =
+        |reason: String| CliError::io(format!("{} is not a bundle", path.display()), reason);
     let mut file = File::open(path).await.map_err(failed)?;
     let mut json = Vec::new();
     (&mut file).take(BLOCK as u64).read_to_end(&mut json).await.map_err(failed)?;

@@ -43,7 +43,7 @@ pub(crate) async fn invite(
     let dns = vec![guest.name_server.to_string(), domain.clone()];
     if guest.internal {
         eprintln!(
-            "{network} is internal, so only `shoal connect` uses its name server, {}: with other \
+            "{network} is internal, so only `shoal connect` uses its DNS server, {}: with other \
              clients it would be the only one, and it knows no name outside.",
             guest.name_server
         );

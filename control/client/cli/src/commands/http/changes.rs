@@ -106,7 +106,7 @@ pub(super) fn name_server(given: &str) -> String {
 /// Addresses and prefixes, without empty entries.
 pub(super) fn subnets(given: &[String]) -> Parsed<Vec<IpNetwork>> {
     let parse =
-        |text: String| text.parse().map_err(|_| format!("{text:?} is no address or prefix"));
+        |text: String| text.parse().map_err(|_| format!("{text:?} is not an address or prefix"));
     given.iter().filter_map(|text| filled(text)).map(parse).collect()
 }
 
@@ -182,7 +182,9 @@ fn set_entry_points(settings: &mut Settings, flags: &HttpEnable) -> Parsed<()> {
 fn whole(text: &str) -> Parsed<Settings> {
     let given = shoal_routes::read_document(text, false).map_err(|e| e.to_string())?;
     if !given.is_object() {
-        return Err("it has no settings: begin with those of `shoal http inspect`".to_owned());
+        return Err(
+            "the file has no settings: start from the output of `shoal http inspect`".to_owned()
+        );
     }
     let settings: Settings = serde_json::from_value(given.clone()).map_err(|error| {
         let cause = error.to_string();

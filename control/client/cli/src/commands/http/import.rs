@@ -64,9 +64,7 @@ pub(super) async fn run(client: &Client, flags: HttpImport) -> CliResult<()> {
         println!("{}", printable(&line));
     }
     if !plan.stops.is_empty() && !flags.force {
-        return Err(CliError::usage(
-            "nothing was changed: mend what would be lost, or add --force",
-        ));
+        return Err(CliError::usage("nothing was changed: fix what would be lost, or add --force"));
     }
     if flags.dry_run {
         return Ok(());
@@ -88,7 +86,9 @@ pub(super) async fn run(client: &Client, flags: HttpImport) -> CliResult<()> {
     apply(client, before.as_ref(), &plan.settings, &flags.wait)
         .await
         .inspect_err(|_| eprintln!("Keep the service for now. {back}."))?;
-    println!("New connections go to the proxy, and Traefik's open ones go on. {back}.");
+    println!(
+        "New connections go to the proxy, and Traefik's existing connections stay open. {back}."
+    );
     println!("When all is well, remove it, also from its stack file: shoal service rm {name}");
     Ok(())
 }

@@ -85,7 +85,7 @@ pub(super) async fn run(client: &Client, flags: HttpTrace) -> CliResult<()> {
 /// All of a trace but its servers.
 fn route(settings: &Settings, table: &RouteTable, flags: &HttpTrace) -> Parsed<Trace> {
     let url = if flags.url.contains("://") { "" } else { "https://" }.to_owned() + &flags.url;
-    let url: Uri = url.parse().map_err(|error| format!("{url:?} is no URL: {error}"))?;
+    let url: Uri = url.parse().map_err(|error| format!("{url:?} is not a URL: {error}"))?;
     let tls = match url.scheme_str() {
         Some("https" | "wss") => true,
         Some("http" | "ws") => false,
@@ -106,7 +106,7 @@ fn route(settings: &Settings, table: &RouteTable, flags: &HttpTrace) -> Parsed<T
         trace.router = Some(router.name.clone());
         match router.allowed.iter().all(|list| admits(list, flags.client)) {
             true => trace.pool.clone_from(&router.pool),
-            false => trace.middlewares.push(format!("ip-allow-list refuses {}", flags.client)),
+            false => trace.middlewares.push(format!("ip-allow-list rejects {}", flags.client)),
         }
         trace.refusal = trace.pool.is_none().then(|| "the connection is closed".to_owned());
         return Ok(trace);
@@ -117,7 +117,7 @@ fn route(settings: &Settings, table: &RouteTable, flags: &HttpTrace) -> Parsed<T
     };
     let refused = settings.entry_points[name].refuse_encoded.as_deref();
     if let Some(found) = shoal_routes::find_encoded(refused, url.path()) {
-        let refusal = Some(format!("400, since the entry point refuses an encoded {found}"));
+        let refusal = Some(format!("400, since the entry point rejects an encoded {found}"));
         return Ok(Trace { refusal, ..trace });
     }
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).map(clean_host);
@@ -179,7 +179,7 @@ fn route(settings: &Settings, table: &RouteTable, flags: &HttpTrace) -> Parsed<T
         }
     }
     trace.pool.clone_from(&router.pool);
-    trace.answer = router.pool.is_none().then(|| "that of a middleware, or else 418".to_owned());
+    trace.answer = router.pool.is_none().then(|| "a middleware's response, or else 418".to_owned());
     Ok(trace)
 }
 
@@ -198,7 +198,7 @@ fn headers(given: &[String]) -> Parsed<HeaderMap> {
         let pair = header.split_once(':').and_then(|(name, value)| {
             Some((name.trim().parse::<HeaderName>().ok()?, value.trim().parse().ok()?))
         });
-        pair.ok_or_else(|| format!("{header:?} is no header: give NAME: VALUE"))
+        pair.ok_or_else(|| format!("{header:?} is not a header: specify NAME: VALUE"))
     };
     given.iter().map(parse).collect()
 }
@@ -250,7 +250,10 @@ fn lines(trace: &Trace) -> Vec<String> {
         trace.servers.iter().map(|to| format!("{} on {} at {}", to.name, to.node, to.address));
     let mut lines = vec![format!("Entry point: {}", trace.entry_point)];
     lines.extend(
-        trace.routed_at.iter().map(|at| format!("  routed at {at}, since the front has ended TLS")),
+        trace
+            .routed_at
+            .iter()
+            .map(|at| format!("  routed at {at}, since a trusted proxy terminated TLS")),
     );
     lines.extend(trace.visitor.map(|visitor| format!("Visitor: {visitor}")));
     for (heading, items) in [
@@ -345,6 +348,6 @@ mod tests {
             assert!(shown.ends_with(end), "{shown}");
         }
         assert!(traced("shop.test:8443", &[], "::1").unwrap_err().contains("port 8443"));
-        assert!(traced("shop.test", &["x"], "::1").unwrap_err().contains("no header"));
+        assert!(traced("shop.test", &["x"], "::1").unwrap_err().contains("not a header"));
     }
 }

@@ -315,7 +315,7 @@ async fn read_file(docker: &Client, container: &str, path: &str) -> CliResult<Ve
         0 if content.len() <= MAX_SECRET => Ok(content),
         _ => {
             let reason = String::from_utf8_lossy(&errors).trim().to_owned();
-            let advice = "give the content with --secret NAME=FILE";
+            let advice = "specify the content with --secret NAME=FILE";
             Err(failed(io::Error::other(format!("{reason}; {advice}"))))
         }
     }

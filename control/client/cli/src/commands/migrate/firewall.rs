@@ -57,8 +57,8 @@ pub(super) async fn check(client: &Client, here: &Side, docker: &[Side]) -> CliR
     }
     if let Some(hosts) = some_of(unknown.iter()) {
         println!(
-            "Note: the chain DOCKER-USER cannot be read on {hosts}. Its rules do not apply to Shoal: \
-             look there with `iptables -S DOCKER-USER`."
+            "Note: the chain DOCKER-USER cannot be read on {hosts}. Its rules do not apply to \
+             Shoal: check them with `iptables -S DOCKER-USER`."
         );
     }
     match found.is_empty() {

@@ -223,7 +223,7 @@ impl Maker<'_> {
     async fn without_build(&self, service: &str) -> CliResult<Option<Placed>> {
         if let Some(running) = self.running(service) {
             eprintln!(
-                "Warning: services.{service} keeps the image {}: --build builds it anew",
+                "Warning: services.{service} keeps the image {}: --build rebuilds it",
                 running.name
             );
             return Ok(Some(running));

@@ -32,7 +32,7 @@ pub(super) async fn run(client: &Client, plan: &Plan) -> CliResult<()> {
     let mut rollout = Rollout { client, plan, label, earlier, printer, sent, given_up };
     let end = tokio::select! {
         end = rollout.watch() => end?,
-        _ = ctrl_c() => "the wait was interrupted, and what has begun goes on",
+        _ = ctrl_c() => "the wait was interrupted, but changes that have started will continue",
     };
     if rollout.may_detach() { Ok(()) } else { rollout.result(end) }
 }

@@ -33,7 +33,7 @@ pub(super) async fn take(
             if ports.is_empty() {
                 match exposed(client, args, at(spec, "/TaskTemplate/ContainerSpec/Image")).await {
                     Ok(of_image) => ports = of_image,
-                    Err(error) => unknown = format!("its image tells none ({error})"),
+                    Err(error) => unknown = format!("its image cannot be inspected ({error})"),
                 }
             }
         }
@@ -42,7 +42,9 @@ pub(super) async fn take(
                 // A registry that is away must not change a port that works.
                 let earlier = present.get(&name).and_then(|p| p["Spec"]["Labels"][&label].as_str());
                 value = earlier.map_or(value, str::to_owned);
-                eprintln!("  with {label}={value}, a guess: `expose` names no port, and {unknown}");
+                eprintln!(
+                    "  with {label}={value}, a guess: `expose` specifies no port, and {unknown}"
+                );
             } else {
                 eprintln!("  with {label}={value}");
             }

@@ -150,7 +150,7 @@ impl Standing {
         };
         let recent = tasks.iter().rev().filter(|t| is_news(t) || is_over || state(t) == "pending");
         let mut causes = recent.filter_map(|task| match at(task, "/Status/Err") {
-            "" => has_failed(task).then_some("its tasks end, and are started again"),
+            "" => has_failed(task).then_some("its tasks keep exiting and restarting"),
             error => Some(error),
         });
         let remark = match self.stage {

@@ -192,7 +192,7 @@ fn table(lines: impl IntoIterator<Item = String>, columns: usize) -> impl Iterat
 
 fn missing(rates: &Rates) -> Option<String> {
     let names = rates.missing.join(", ");
-    (!names.is_empty()).then(|| format!("No answer from {}", names.escape_debug()))
+    (!names.is_empty()).then(|| format!("No response from {}", names.escape_debug()))
 }
 
 fn totals(rates: &Rates) -> String {

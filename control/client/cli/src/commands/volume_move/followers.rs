@@ -67,7 +67,7 @@ impl Followers {
             }
             if !all.iter().any(is_awaited) {
                 if is_announced {
-                    println!("Its tasks serve again.");
+                    println!("The volume's tasks are running again.");
                 }
                 return Ok(());
             }

@@ -104,7 +104,7 @@ impl Control {
                         Err(PeerError::Refused { status, .. }) if !is_redirect(&status) => {
                             return Err(refused_by(&status));
                         }
-                        Err(error) => tracing::info!(%error, "the leader has not answered"),
+                        Err(error) => tracing::info!(%error, "the leader has not responded"),
                     }
                 }
                 Leader::Unknown => {}

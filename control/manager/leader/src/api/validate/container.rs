@@ -80,7 +80,7 @@ fn process(spec: &docker::TaskSpecContainerSpec) -> Verdict {
     let users = spec.user.iter().chain(spec.groups.iter().flatten());
     for name in users {
         let sound = !name.contains(|c: char| c.is_control() || c.is_whitespace());
-        check(sound, format!("ContainerSpec: {name:?} is no user or group"))?;
+        check(sound, format!("ContainerSpec: {name:?} is not a user or group"))?;
         for number in name.split(':').filter_map(|part| part.parse::<u64>().ok()) {
             let text =
                 format!("ContainerSpec: {name:?}: uids and gids must be in range 0-{}", i32::MAX);
@@ -121,7 +121,10 @@ fn health(health: &docker::HealthConfig) -> Verdict {
     let known = ["NONE", "CMD", "CMD-SHELL"].contains(&kind);
     check(known, format!("Unknown healthcheck type {kind:?} (expected \"CMD\")"))?;
     let words = health.test.as_ref().map_or(0, Vec::len);
-    check(kind == "NONE" || words > 1, format!("Test in Healthcheck: {kind} names no command"))?;
+    check(
+        kind == "NONE" || words > 1,
+        format!("Test in Healthcheck: {kind} specifies no command"),
+    )?;
     check_health(health).map_err(invalid)
 }
 

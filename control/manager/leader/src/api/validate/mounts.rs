@@ -53,7 +53,7 @@ fn volume(source: &str, mount: &docker::Mount) -> Verdict {
     )?;
     check(
         FilesImage::named_by(mount).is_none_or(|seed| FilesImage::parse(seed).is_some()),
-        format!("the label {} of volume {source} names no project files", shoal_labels::SEED),
+        format!("the label {} of volume {source} specifies no project files", shoal_labels::SEED),
     )?;
     let options = mount.volume_options.clone().unwrap_or_default();
     let driver = options.driver_config.unwrap_or_default();

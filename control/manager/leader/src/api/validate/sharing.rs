@@ -30,7 +30,7 @@ pub(super) fn labels(
     };
     let has_ports = spec.endpoint_spec.iter().flat_map(|it| &it.ports).any(|it| !it.is_empty());
     let fix = if super::name(owner).is_err() || spec.name.as_deref() == Some(owner) {
-        "give the full name of another service".to_owned()
+        "specify the full name of another service".to_owned()
     } else if NodeNetwork::exclusive(attachments(spec)) != Some(NodeNetwork::None) {
         "the service must be on the network `none`".to_owned()
     } else if !has_group {

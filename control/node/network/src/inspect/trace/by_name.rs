@@ -79,7 +79,7 @@ pub(crate) fn trace_by_name(
                     "the name has no known address yet; those of its answer will be open"
                 }
                 Some(_) => "the name is answered, and the connection refused",
-                None => "the name server says that there is no such name; no resolver is asked",
+                None => "the DNS server says that there is no such name; no resolver is asked",
             };
             FlowTrace {
                 node: hostname.to_owned(),

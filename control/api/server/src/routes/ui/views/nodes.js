@@ -23,7 +23,7 @@ export function nodes(page) {
 }
 
 function missing(page, answer) {
-  return (answer?.Missing ?? []).filter(({ Node }) => !page.down.has(Node)).map(({ Node, Reason }) => note(`No figures of ${Node}: ${Reason}.`));
+  return (answer?.Missing ?? []).filter(({ Node }) => !page.down.has(Node)).map(({ Node, Reason }) => note(`No data from ${Node}: ${Reason}.`));
 }
 
 function nodeTable(page, concerns) {
@@ -78,7 +78,7 @@ function pathTable(page, concerns) {
     figure('Sent/s', 'SentBytesPerSecond', size),
     figure('Received/s', 'ReceivedBytesPerSecond', size),
     figure('Handshake', 'HandshakeSeconds', (seconds) => `${age(seconds * 1000)} ago`),
-  ], page.data.paths ? 'None.' : 'Asking the nodes …');
+  ], page.data.paths ? 'None.' : 'Loading from the nodes …');
 }
 
 function pathState({ Node, Silent, Loss, MTU, Plain, HandshakeSeconds }, fullMtu, down) {

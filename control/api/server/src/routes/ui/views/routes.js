@@ -60,5 +60,5 @@ function hostsOf(rule) {
 function certificateState({ Ends, Error: error }, now) {
   if (!Ends) return error ? { tone: 'bad', state: 'failing' } : { tone: 'warning', state: 'ordering' };
   if (Ends * 1000 <= now) return { tone: 'bad', state: 'expired' };
-  return error ? { tone: 'warning', state: 'valid, with a fault' } : { tone: 'good', state: 'valid' };
+  return error ? { tone: 'warning', state: 'valid, with a problem' } : { tone: 'good', state: 'valid' };
 }

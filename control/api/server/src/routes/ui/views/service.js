@@ -29,7 +29,7 @@ export function service(page) {
     causes(page, page.causes.filter(({ affected }) => affected.some(isIt))),
     findings(page, (finding) => one.findings.includes(finding) || one.downNodes.some((node) => finding.Object === `node ${node}`)),
     map(page, isIt),
-    plots(page, 'Requests to it', ({ to }) => isIt(to)),
+    plots(page, 'Incoming requests', ({ to }) => isIt(to)),
     taskTable(page, tasks),
     logCard(page, tasks),
     pairTable(page, isIt),
@@ -73,7 +73,7 @@ function logCard(page, tasks) {
       toned('idle', `${time.slice(0, 23).replace('T', ' ')} ${names.get(task) ?? task.slice(0, 12)} `),
       toned(SEVERE.test(text) && 'bad', text))));
   const away = unique(tasks.map((task) => task.node)).filter((node) => page.down.has(node));
-  const gap = away.length > 0 && `The lines on ${away.join(', ')} cannot be read now.`;
+  const gap = away.length > 0 && `The logs on ${away.join(', ')} cannot be read now.`;
   return card('Log',
     html('div', { id: 'log', role: 'log', 'aria-live': 'off', tabindex: 0 }, rows.length > 0 ? rows : 'No lines.'),
     note('Times are UTC. A bar marks standard error. ', toned('warning', page.log.error ?? gap)));

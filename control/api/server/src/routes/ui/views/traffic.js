@@ -23,12 +23,12 @@ export function figureColumns(page) {
 
 function failing(row) {
   if (row.errors > 0) return [toned('bad', percent(errorShare(row))), detail(row.reason)];
-  return row.isFailing ? toned('bad', 'no task runs') : toned('idle', '0 %');
+  return row.isFailing ? toned('bad', 'no running tasks') : toned('idle', '0 %');
 }
 
 export function pairTable(page, concerns) {
   const pairs = page.pairs.filter(({ from, to }) => concerns(from) || concerns(to));
-  return card('Calls of the last 10 seconds',
+  return card('Calls in the last 10 seconds',
     table('pairs', pairs, [
       ['Caller and service', ({ from, to }) => [serviceLink(page, from), ' → ', serviceLink(page, to)], (pair) => pair.key],
       ['Protocol', (pair) => pair.protocol],
@@ -43,5 +43,5 @@ export function plots(page, title, concerns) {
   const known = all.filter((one) => one.History?.length > 0);
   return known.length > 0 && card(title,
     html('div', { class: 'plots' }, requestPlots(known, page.data.requests?.StepSeconds ?? 0, true)),
-    known.length < all.length && note(`Of ${known.length} of ${all.length} pairs: those with errors, and the busiest.`));
+    known.length < all.length && note(`Based on ${known.length} of ${all.length} pairs: the failing and the busiest.`));
 }

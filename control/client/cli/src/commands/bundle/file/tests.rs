@@ -69,5 +69,5 @@ async fn images_follow_the_description_in_a_tar() {
     write(&path, &bundle, None::<stream::Empty<io::Result<Bytes>>>).await.unwrap();
     assert_eq!(read(&path).await.unwrap().0, bundle);
     std::fs::write(&path, "PK").unwrap();
-    assert!(read(&path).await.unwrap_err().to_string().contains("is no bundle"));
+    assert!(read(&path).await.unwrap_err().to_string().contains("is not a bundle"));
 }

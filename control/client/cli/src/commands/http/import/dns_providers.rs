@@ -90,9 +90,7 @@ impl Reading<'_> {
                 ));
                 Ok(Challenge::Command { program, secret: self.environment(resolver)? })
             }
-            _ => {
-                Err(format!("the DNS provider {provider} needs a program of yours (--dns-command)"))
-            }
+            _ => Err(format!("the DNS provider {provider} needs your own script (--dns-command)")),
         }
     }
 

@@ -55,7 +55,8 @@ impl Reading<'_> {
         };
         if !defaults.is_empty() && points.iter().any(is_wider) {
             self.stop(format!(
-                "asDefault: a router that names no entry point would open on all, not only on {}",
+                "asDefault: a router that specifies no entry point would open on all, not only on \
+                 {}",
                 defaults.join(", ")
             ));
         }

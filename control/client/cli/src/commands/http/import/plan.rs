@@ -184,7 +184,7 @@ impl Reading<'_> {
             self.stop(format!("{provider}.defaultRule: give each router a rule of its own"));
         }
         if !is_old && self.options.discard("providers.docker") {
-            self.note("providers.docker: single containers get routes by the same settings as services; see `shoal http routes`");
+            self.note("providers.docker: standalone containers get routes by the same settings as services; see `shoal http routes`");
         }
     }
 
@@ -259,7 +259,7 @@ impl Reading<'_> {
         for (section, instead) in [
             ("api", "there is no dashboard: see `shoal http routes` and `shoal http trace`"),
             ("metrics", "the daemons' metrics have the proxy's, under other names"),
-            ("ping", "there is no /ping: `shoal status` names a node whose proxy fails"),
+            ("ping", "there is no /ping: `shoal status` reports a node whose proxy fails"),
         ] {
             if self.options.discard(section) {
                 self.note(instead);

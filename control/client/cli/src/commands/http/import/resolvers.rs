@@ -198,7 +198,9 @@ impl Reading<'_> {
         let kept = stores.remove(resolver).flatten().and_then(|store| store.certificates);
         let pem = |encoded: &str| {
             let text = BASE64_STANDARD.decode(encoded).ok().and_then(|b| String::from_utf8(b).ok());
-            text.ok_or_else(|| format!("{storage} has a certificate that is no PEM in base64"))
+            text.ok_or_else(|| {
+                format!("{storage} has a certificate that is not base64-encoded PEM")
+            })
         };
         for Kept { certificate, key } in kept.unwrap_or_default() {
             let (chain, key) = (pem(&certificate)?, pem(&key)?.into());

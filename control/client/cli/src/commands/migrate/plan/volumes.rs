@@ -320,7 +320,9 @@ impl Cluster<'_> {
             })
         };
         if let Some(host) = hosts.iter().find(|host| !takes_tasks(host)) {
-            return Err(format!("its data is on {host}, which is no ready and active node here"));
+            return Err(format!(
+                "its data is on {host}, which is not a ready and active node here"
+            ));
         }
         if let (Some(host), 1) = (hosts.first(), hosts.len()) {
             return Ok(vec![format!("node.hostname=={host}")]);

@@ -152,5 +152,5 @@ fn nodes_add_up_and_one_that_is_new_brings_no_rate_of_its_past() {
         lines[3].starts_with("  beta web.1.abcdefghijkl  ejected       9      45"),
         "{lines:?}"
     );
-    assert_eq!(lines[6..], ["Drops/s: no_flow 15", "No answer from delta"]);
+    assert_eq!(lines[6..], ["Drops/s: no_flow 15", "No response from delta"]);
 }

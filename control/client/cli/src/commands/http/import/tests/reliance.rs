@@ -107,7 +107,7 @@ fn the_services_names_become_aliases_and_its_other_ports_are_named() {
     let mut plan = among(traefik, json!({}));
     assert_eq!(plan.settings.aliases["public"], ["edge_traefik", "login.test", "traefik"]);
     assert_eq!(plan.stops, [""; 0]);
-    for part in ["8443 of an alias must call 443", "port 81/tcp ends", "https_proxy: "] {
+    for part in ["8443 of an alias must call 443", "port 81/tcp closes", "https_proxy: "] {
         says(&plan.notes, part);
     }
     assert!(give_up(&mut plan, "the settings have no key aliases"));

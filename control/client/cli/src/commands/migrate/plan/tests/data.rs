@@ -103,7 +103,7 @@ fn the_first_task_starts_where_dockers_ran_though_other_nodes_have_the_name() {
     }
     let mut drained = here;
     drained.nodes[1]["Spec"]["Availability"] = "drain".into();
-    assert_refused(database("data", &["n2"]), &drained, "no ready and active node");
+    assert_refused(database("data", &["n2"]), &drained, "not a ready and active node");
 }
 
 #[test]
