@@ -1,7 +1,8 @@
 //! Functions for all other crates: replacing whole files, texts of errors with their causes,
 //! durations, sizes, booleans, short ids, clean paths, the keys that detach a client from a terminal,
 //! tasks that panic or fail again and again, verifiers for TLS, deleting deep directories,
-//! messages about huge values, the table of mounts, and reading state files.
+//! messages about huge values, the table of mounts, JSON state files, back-off, and HTTP/1 on an
+//! open stream.
 
 mod backoff;
 mod booleans;

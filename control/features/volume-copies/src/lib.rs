@@ -1,7 +1,9 @@
-//! A node's part in the moves of volumes, their standby copies and their backups.
+//! Copies a node's volumes to other nodes and to and from archives. The API server, standbys and
+//! backups call it, and the leader sends it orders over gRPC. It must not decide which copy is
+//! current.
 //!
 //! The leader directs a move (`leader/moves.rs` in the manager). It has the source offer the volume to
-//! the target, and orders the target to fetch it pass by pass. No node decides which copy is current.
+//! the target, and orders the target to fetch it pass by pass.
 //!
 //! Each side of a move has a blocking thread, which ends with its caller's stream. The daemon runs
 //! [`Transfers::clean_up`].

@@ -3,7 +3,7 @@
 //! containers, or make decisions unless it is the Raft leader.
 //!
 //! [`Manager`] holds the replicated store and serves gRPC to the nodes and the other managers. It
-//! runs three tokio tasks: the server, one that watches the leadership, and one for alerts.
+//! runs tokio tasks for the server, for watching the leadership, and for the features.
 //! [`Manager::shutdown`] ends them.
 //!
 //! | module | content |

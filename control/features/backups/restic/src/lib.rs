@@ -1,7 +1,10 @@
-//! Runs the host's restic. Each snapshot has one file, `SERIES.tar` or `@state.backup`, the tag `shoal`,
-//! and the cluster's id as its host, so that every leader continues the same series.
+//! Runs the host's restic. The backups feature and the restore command call it. It must not put the
+//! repository's password or credentials in an error.
 //!
-//! Dropping a future ends its restic. No error has the repository's password or credentials.
+//! Each snapshot has one file, `SERIES.tar` or `@state.backup`, the tag `shoal`, and the cluster's
+//! id as its host, so that every leader continues the same series.
+//!
+//! Dropping a future ends its restic.
 #![forbid(unsafe_code)]
 
 mod error;
