@@ -3,7 +3,7 @@
 use crate::Node;
 use anyhow::Context as _;
 
-const PAGE: &str = include_str!("../../docs/access.md");
+const PAGE: &str = include_str!("../../docs/operate/access.md");
 
 impl Node {
     /// Restarts the daemon with a TLS port and these further arguments. The directory `tls` in the

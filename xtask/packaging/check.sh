@@ -177,7 +177,7 @@ same() {
     diff "$work/$1.before" "$work/$1.now" >&2 || fail "$2"
 }
 
-# The steps of docs/start.md, on a node that was installed when SECONDS was 0.
+# The steps of docs/start/quickstart.md, on a node that was installed when SECONDS was 0.
 first_stack() {
     deploy_stack
     wait_for answers
@@ -201,7 +201,7 @@ install_by_hand() {
     wait_for node docker version
 }
 
-# The steps of docs/operations.md.
+# The steps of docs/operate/upgrade.md.
 replace_by_package() {
     node systemctl stop by-hand
     node rm /usr/local/bin/shoal

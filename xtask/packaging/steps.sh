@@ -56,7 +56,7 @@ STACK='services:
     ports: ["8080:80"]
     deploy: { replicas: 2 }'
 
-# The steps of docs/start.md, with an imported image in place of a built one.
+# The steps of docs/start/quickstart.md, with an imported image in place of a built one.
 deploy_stack() {
     node systemctl is-active --quiet shoal || fail "the daemon does not run after the installation"
     node shoal init >/dev/null

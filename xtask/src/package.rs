@@ -57,6 +57,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 /// Name of the bill of materials.
 pub(crate) const BILL: &str = "shoal.cdx.json";
 const MAN_PAGES: &str = "usr/share/man/man1";
+const MONITORING: &str = "usr/share/shoal/monitoring";
 const DOCUMENTATION: &str = "usr/share/doc/shoal";
 
 /// Scripts in `xtask/packaging/debian/`.
@@ -177,6 +178,10 @@ fn lay_out(architecture: Architecture, tree: &Path, inventory: &Inventory) -> an
     }
     let pages = tree.join(MAN_PAGES);
     process::run(cross::command(architecture, &program).arg("man-pages").arg(&pages))?;
+    for name in ["alerts.yml", "dashboard.json"] {
+        let source = workspace::root().join("control/shoal/monitoring").join(name);
+        write(&tree.join(MONITORING).join(name), &read(&source)?)?;
+    }
     let documentation = tree.join(DOCUMENTATION);
     let licence = fs::read_to_string(workspace::root().join("LICENSE"))?;
     let of_programs = fs::read_to_string(workspace::root().join("ebpf/LICENSE"))?;

@@ -1,4 +1,4 @@
-//! The table of releases in `docs/releases.md`, and what must agree with it.
+//! The table of releases in `docs/reference/releases.md`, and what must agree with it.
 
 #[cfg(test)]
 mod tests;
@@ -8,7 +8,7 @@ use anyhow::{Context as _, bail, ensure};
 use semver::Version;
 use std::fs;
 
-const PAGE: &str = "docs/releases.md";
+const PAGE: &str = "docs/reference/releases.md";
 /// The page that describes the formats of the data directory.
 const STORE: &str = "docs/design/store.md";
 /// The manifest with the product's version.

@@ -2,11 +2,11 @@
 
 use std::{fs, path::Path};
 
-const PAGE: &str = include_str!("../../docs/security.md");
+const PAGE: &str = include_str!("../../docs/operate/security.md");
 
 #[test]
 fn each_claim_of_the_threat_model_names_a_test_that_exists() {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operate");
     let tables = PAGE.split("| test |\n").skip(1);
     let rows = |table: &'static str| table.lines().skip(1).take_while(|row| row.starts_with('|'));
     let claims: Vec<&str> = tables.flat_map(rows).collect();

@@ -1,5 +1,5 @@
 # Alerts for Shoal's nodes, for `rule_files` of Prometheus. They go by the metrics of every node's daemon
-# (docs/metrics.md), scraped as the job "shoal".
+# (docs/reference/metrics.md), scraped as the job "shoal".
 groups:
   - name: shoal
     rules:

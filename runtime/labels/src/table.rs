@@ -43,43 +43,43 @@ labels! {
             "which task gets a connection: the less loaded of two random ones, each in turn on each node, a random one, \
              or one by a hash of the client's address and ports (`maglev` is the same)";
         AFFINITY "shoal.lb.affinity" [Service] PLAIN Words(&["client-ip", "none"]), "`none`",
-            "a client stays with its task";
+            "session affinity: a client always reaches the same task";
         AFFINITY_TIMEOUT "shoal.lb.affinity-timeout" [Service] PLAIN Form("`1s` to `24h`"), "`3h`",
-            "how long it stays after its last new connection; needs `client-ip`";
+            "how long affinity lasts after the client's last new connection; needs `client-ip`";
         PREFER_LOCAL "shoal.lb.prefer-local" [Service] PLAIN FLAG, "`false`",
             "tasks on the client's node come first, while one of them is healthy";
         CANARY_OF "shoal.lb.canary-of" [Service] PLAIN Form("a service"), "none",
-            "this service gets a [share of its connections](#canaries)";
+            "this service gets a [share of that service's traffic](../network/service-mesh.md#canaries)";
         CANARY_WEIGHT "shoal.lb.canary-weight" [Service] PLAIN Form("`0` to `100`"), "`0`",
-            "that share, per cent; needs `canary-of`";
+            "the canary's share, in per cent; needs `canary-of`";
         CANARY_HEADER "shoal.lb.canary-header" [Service] PLAIN Form("such as `X-Canary=yes`"), "none",
-            "it also gets all requests with this header; needs `canary-of`, and [HTTP ports](mesh.md) or a route of that service";
+            "the canary also gets all requests with this header; needs `canary-of`, and [HTTP ports](../network/service-mesh.md) or a route of that service";
         TRANSPORT "shoal.lb.transport" [Service] PLAIN Words(&["tunnel", "direct"]), "`tunnel`",
-            "`direct`: published traffic between nodes is [not encrypted](networking.md#what-is-encrypted)";
+            "`direct`: published traffic between nodes is [not encrypted](../network/overlay-and-dns.md#what-is-encrypted)";
         ALLOW_FROM "shoal.policy.allow-from" [Service] GUARD
             Form("up to 64 services, also with ports, methods and paths; `outside`"), "all on a common network",
-            "[who may connect](networking.md#who-may-connect)";
+            "[who may connect](../network/network-policy.md#who-may-connect)";
         ALLOW_TO "shoal.policy.allow-to" [Service] GUARD
             Form("up to 1,000 names, wildcards, addresses or prefixes, also with ports"), "everything",
-            "[all that it reaches](policies.md) outside the cluster";
+            "[the only destinations allowed](../network/network-policy.md#egress-allowlists) outside the cluster";
         WATCH "shoal.policy.watch" [Service] GUARD Words(&["true", "egress", "false"]), "`false`",
-            "connections are [recorded and not refused](policies.md#watching); with `egress`, `allow-from` stays in force";
+            "connections are [recorded instead of rejected](../network/network-policy.md#generate-a-policy-from-traffic); with `egress`, `allow-from` stays in force";
         ALLOW_CLIENTS "shoal.policy.allow-clients" [Service Container] GUARD Form("up to 1,000 addresses or prefixes"), "all",
-            "the only [clients of its published ports](clients.md)";
+            "the only [clients of its published ports](../network/network-policy.md#ip-allowlists-for-published-ports)";
         DENY_CLIENTS "shoal.policy.deny-clients" [Service Container] GUARD Form("up to 1,000 addresses or prefixes"), "none",
-            "clients that its published ports refuse";
+            "clients that its published ports reject";
         PUBLISH_ADDRESSES "shoal.publish.addresses" [Service] GUARD Form("such as `5432=127.0.0.1,53/udp=192.0.2.0/24`"), "all addresses",
-            "the [only addresses](networking.md#a-port-at-one-address) at which a port is published";
+            "the [only addresses](../network/published-ports.md#publish-on-one-address) at which a port is published";
         START_TIMEOUT "shoal.start.timeout" [Service] PLAIN Form("such as `10m`; `0s` is no wait"), "`3m`, or `90s` for a first task",
-            "how long a task may take until it [serves its ports](updates.md#when-a-task-counts-as-started)";
+            "how long a task may take until it [serves its ports](../deploy/rolling-updates.md#readiness)";
         DNS_PORTS "shoal.dns.ports" [Service] PLAIN Form("such as `http=80,dns=53/udp`"), "none",
-            "names of up to 64 ports, for [SRV records](networking.md#names)";
+            "names of up to 64 ports, for [SRV records](../network/overlay-and-dns.md#dns-names)";
         FIXED_ADDRESSES "shoal.fixed-addresses" [Service Network] PLAIN Form("such as `172.20.0.53,fd00::53`"), "none",
-            "the [fixed addresses](networking.md#fixed-addresses) of a service; a network keeps them free for such services";
+            "the [static IP addresses](../network/overlay-and-dns.md#static-ip-addresses) of a service; a network keeps them free for such services";
         FAILOVER "shoal.failover" [Service] PLAIN Words(&["fast", "default"]), "`default`",
-            "`fast`: tasks of a [silent node](databases.md#when-the-node-is-away) are replaced after 3 s, not 15 s";
+            "`fast`: tasks of a [silent node](../operate/recovery.md#when-a-node-is-down) are replaced after 3 s, not 15 s";
         REBALANCE "shoal.rebalance" [Service Cluster] PLAIN Words(&["true", "once", "false"]), "`false`",
-            "running tasks [move to emptier nodes](#rebalancing)";
+            "running tasks [move to emptier nodes](../operate/maintenance.md#rebalance-tasks)";
     }
     "routes" {
         HTTP_HOST "shoal.http.host" [Service Container] PLAIN Form("up to 100 names, such as `shop.example,*.shop.example`"), "none",
@@ -93,29 +93,29 @@ labels! {
         HTTP_SCHEME "shoal.http.scheme" [Service Container] PLAIN Words(&["http", "https", "h2c"]), "`http`",
             "what the tasks speak; gRPC without TLS is `h2c`";
         HTTP_USERS "shoal.http.users" [Service Container] GUARD Form("lines of `htpasswd -nB NAME`, with commas between them"), "none",
-            "asks for a password, which tasks do not get. A stack file doubles each `$`";
+            "basic authentication; tasks do not see the password. In a stack file, double each `$`";
         HTTP_ALLOW "shoal.http.allow" [Service Container] GUARD Form("addresses or prefixes"), "all",
-            "other visitors get 403, also [behind a CDN](fronts.md)";
+            "other clients get 403, even [behind a CDN](../ingress/trusted-proxies.md)";
         HTTP_RESOLVER "shoal.http.resolver" [Service Container] PLAIN Form("a resolver"), "`default`",
-            "where the [certificates](certificates.md) come from";
+            "where the [certificates](../ingress/certificates.md) come from";
         HTTP_SHARE_WITH "shoal.http.share-with" [Service Container] PLAIN Form("names of stacks, or `*`"), "none",
-            "these may have routes for [its stack's hosts](http.md#hosts-of-several-stacks), too";
+            "these stacks may route [this stack's hostnames](../ingress/https.md#share-a-hostname-between-stacks), too";
         HTTP_DRAIN "shoal.http.drain" [Service] PLAIN Form("such as `2m`"), "`30s`",
-            "how long a task's stop waits for its requests; also with [Traefik's labels](traefik.md)";
+            "how long a task's stop waits for its requests; also with [Traefik's labels](../ingress/traefik.md)";
     }
     "requests" {
         HTTP_PORTS "shoal.http.ports" [Service] PLAIN Form("up to 32 ports, such as `8080,50051`"), "none",
-            "each request to these ports of the VIP is balanced by itself: HTTP/1.1, HTTP/2 without TLS, gRPC";
+            "each request to these ports of the VIP is balanced individually: HTTP/1.1, HTTP/2 without TLS, gRPC";
         HTTP_RETRIES "shoal.http.retries" [Service Container] PLAIN Form("`0` to `5`"), "`0`; `1` with `retry-on`",
-            "further attempts after a failure, within [a budget](design/requests.md#retries-and-time-limits)";
+            "retries after a failure, within [a budget](../network/service-mesh.md)";
         HTTP_RETRY_ON "shoal.http.retry-on" [Service Container] PLAIN Form("a list of the failures below"), "`502,503,504,reset,unavailable`",
-            "which failures";
+            "which failures are retried";
         HTTP_TIMEOUT "shoal.http.timeout" [Service Container] PLAIN Form("such as `2s`; `0` is none"), "none",
-            "for a task to begin its response in each attempt; then 504. It ends no stream";
+            "how long each attempt waits for response headers before 504; streams are not cut";
     }
     "updates" {
         VERIFY "shoal.update.verify" [Service] GUARD FLAG, "`false`",
-            "each step of an update needs a verdict";
+            "each step of an update must pass a comparison with the old tasks";
         VERIFY_ERRORS "shoal.update.verify.errors" [Service] PLAIN Form("`0%` to `100%`"), "`1%`",
             "the share of requests that may fail beyond the old tasks' share";
         VERIFY_LATENCY "shoal.update.verify.latency" [Service] PLAIN Form("`1.4x` to `100x`, `off`"), "`2x`",
@@ -125,66 +125,66 @@ labels! {
     }
     "scaling" {
         SCALE_MIN "shoal.scale.min" [Service] PLAIN Form("`0` to `10000`"), "`1`",
-            "fewest replicas; with `0` the service [sleeps](scaling.md#a-minimum-of-0) while it is not used";
-        SCALE_MAX "shoal.scale.max" [Service] PLAIN Form("`1` to `10000`"), "needed; `1` with `min=0` and neither of the next two",
-            "most replicas";
+            "minimum replicas; with `0` the service [sleeps](../deploy/autoscaling.md#scale-to-zero) while it is not used";
+        SCALE_MAX "shoal.scale.max" [Service] PLAIN Form("`1` to `10000`"), "required; `1` with `min=0` and neither of the next two",
+            "maximum replicas";
         SCALE_REQUESTS "shoal.scale.requests" [Service] PLAIN Form("such as `10` or `0.7`"), "none",
-            "requests that each task is to have in progress, on average";
+            "target number of in-flight requests per task";
         SCALE_CPU "shoal.scale.cpu" [Service] PLAIN Form("such as `70%` or `150%`"), "none",
-            "what each task is to use of one CPU, as `docker stats` shows it";
+            "target CPU use per task, as `docker stats` shows it";
         SCALE_DOWN_AFTER "shoal.scale.down-after" [Service] PLAIN Form("`1s` to `24h`"), "`5m`",
-            "how long fewer replicas, or none, must have been enough";
+            "how long the load must stay low before scaling down";
     }
     "data" {
         STANDBY "shoal.standby" [Service] GUARD Form("`1s` to `24h`; `none`"), "`none`",
-            "a second node keeps a [copy of its volumes](standby.md), with this time between two rounds";
-        STANDBY_TAKEOVER "shoal.standby.takeover" [Service] GUARD Form("two rounds and at least `30s`, up to `168h`"), "only by hand",
-            "that node [takes over by itself](standby.md#automatic-takeover) if its copy is no older than this";
+            "a second node keeps a [copy of its volumes](../data/standby.md), synced at this interval";
+        STANDBY_TAKEOVER "shoal.standby.takeover" [Service] GUARD Form("two intervals and at least `30s`, up to `168h`"), "manual only",
+            "that node [takes over automatically](../data/standby.md#automatic-failover) if its copy is no older than this";
         STANDBY_PAUSE "shoal.standby.pause" [Service] PLAIN Form("`1ms` to `1m`"), "`2s`",
-            "a round that would freeze the task for longer fails";
+            "a sync that would freeze the task for longer fails";
         BACKUP "shoal.backup" [Service] GUARD Form("as `shoal.schedule`, in UTC or after `CRON_TZ=ZONE`; `none`"), "`none`",
-            "when its volumes are [backed up](backups.md)";
-        BACKUP_KEEP "shoal.backup.keep" [Service] GUARD Form("such as `daily=7,weekly=4`; `all`"), "that of `shoal backup enable`",
-            "which [snapshots stay](backups.md#retention)";
+            "when its volumes are [backed up](../data/backup-restore.md)";
+        BACKUP_KEEP "shoal.backup.keep" [Service] GUARD Form("such as `daily=7,weekly=4`; `all`"), "as set by `shoal backup enable`",
+            "which [snapshots stay](../data/backup-restore.md#retention)";
         BACKUP_EXCLUDE "shoal.backup.exclude" [Service] GUARD Form("paths in the container, such as `/cache,/media`"), "none",
-            "mounts that [need no backup](backups.md#what-is-saved)";
+            "mounts that [need no backup](../data/backup-restore.md#what-is-saved)";
     }
     "schedules" {
         SCHEDULE "shoal.schedule" [Service] PLAIN
             Form("cron's five fields; six with seconds first; `@daily` and the like; `@every 1h30m`"), "none",
             "when the job runs";
         SCHEDULE_TIME_ZONE "shoal.schedule.timezone" [Service] PLAIN
-            Form("a name of the IANA database, which is part of the program"), "`UTC`",
-            "the zone of those times";
+            Form("an IANA time zone; the database is built in"), "`UTC`",
+            "the schedule's time zone";
         SCHEDULE_OVERLAP "shoal.schedule.overlap" [Service] PLAIN Words(&["skip", "replace", "allow"]), "`skip`",
             "if the last run has not ended: skip this one, replace that one, or allow up to 10";
     }
     "foreign" {
         TRAEFIK_ENABLE "traefik.enable" [Service Container] PLAIN Form("`true`, `false`"), "the setting `exposed-by-default`",
-            "the proxy reads [Traefik's labels](traefik.md)";
+            "the proxy reads [Traefik's labels](../ingress/traefik.md)";
         TRAEFIK_SWARM_NETWORK "traefik.swarm.network" [Service Container] PLAIN Form("a network"),
-            "[chosen](traefik.md#services-that-count)",
+            "[chosen](../ingress/traefik.md#which-services-are-routed)",
             "the network on which the proxy reaches the tasks";
         TRAEFIK_DOCKER_NETWORK "traefik.docker.network" [Service Container] PLAIN Form("a network"), "the same",
             "the same";
         CRONJOB_ENABLE "swarm.cronjob.enable" [Service] PLAIN Form("`true`, `false`"), "`false`",
-            "Shoal reads [swarm-cronjob's labels](schedules.md#from-swarm-cronjob)";
-        CRONJOB_SCHEDULE "swarm.cronjob.schedule" [Service] PLAIN Form("a schedule, also with `CRON_TZ=`"), "needed",
+            "Shoal reads [swarm-cronjob's labels](../deploy/cron-jobs.md#migrate-from-swarm-cronjob)";
+        CRONJOB_SCHEDULE "swarm.cronjob.schedule" [Service] PLAIN Form("a schedule, also with `CRON_TZ=`"), "required",
             "when the service runs";
         CRONJOB_SKIP_RUNNING "swarm.cronjob.skip-running" [Service] PLAIN Form("`true`, `false`"), "`false`",
-            "a run is skipped while the last one goes on, and does not replace it";
+            "a run is skipped while the previous run is still active";
         CRONJOB_REPLICAS "swarm.cronjob.replicas" [Service] PLAIN Form("`1` to `10000`"), "`1`",
             "the tasks of a run";
     }
     "sharing" {
         MAY_FINISH "shoal.restart.may-finish" [Service] PLAIN FLAG, "`false`",
-            "a task that exits with 0 by itself [is not restarted](one-host.md#one-time-steps)";
+            "a task that exits with 0 on its own [is not restarted](../deploy/compose.md#one-time-steps)";
         PLACEMENT_GROUP "shoal.placement.group" [Service] PLAIN Form("a name"), "none",
-            "services of one stack with the same name run [on one node](one-host.md#placement-groups)";
+            "services of one stack with the same name run [on one node](../deploy/compose.md#placement-groups)";
         PLACEMENT_HOME "shoal.placement.home" [Service] PLAIN Form("a node's host name"), "none",
             "the group runs there whenever that node suits all its services";
         NETWORK_OF "shoal.network.of" [Tasks] GUARD Form("the full name of a service of its group"), "none",
-            "tasks run in [that service's network namespace](one-host.md#the-network-of-another-service); needs the network `none`";
+            "tasks run in [that service's network namespace](../deploy/compose.md#share-a-network-namespace); needs the network `none`";
         NETWORK_WAIT "shoal.network.wait" [Tasks] PLAIN Words(&["started", "healthy"]), "`started`",
             "the state of that service's task that they wait for";
     }
@@ -199,39 +199,39 @@ labels! {
     }
     "objects" {
         TRUSTED_SUBNETS "shoal.trusted.subnets" [Cluster] PLAIN Form("up to 64 prefixes"), "none",
-            "nodes within one of them [do not encrypt](networking.md#trusted-subnets) their packets to each other";
+            "nodes within one of them [do not encrypt](../network/overlay-and-dns.md#trusted-subnets) their packets to each other";
         TRUSTED_PORT "shoal.trusted.port" [Cluster] PLAIN Form("`1024` to `65535`"), "`4789`",
             "the UDP port of those packets";
         DRAIN_MOVES "shoal.drain.move-volumes" [Node] PLAIN FLAG, "`false`",
-            "a drain [moves its volumes](databases.md#draining-and-rebooting-a-host)";
+            "a drain [moves its volumes](../operate/maintenance.md#reboot-or-drain-a-host)";
         MULTICAST "shoal.multicast" [Network] PLAIN FLAG, "`false`",
-            "[multicast and broadcast](networking.md#multicast-and-broadcast) cross the nodes of an overlay";
+            "[multicast and broadcast](../network/overlay-and-dns.md#multicast-and-broadcast) cross the nodes of an overlay";
         MULTICAST_RATE "shoal.multicast.rate" [Network] PLAIN Form("`1` to `1000000`"), "`1000`",
             "packets a second that each node sends to the others; needs `shoal.multicast`";
         DISPOSABLE "shoal.volume.disposable" [Volume] PLAIN FLAG, "`false`",
-            "tasks [do not wait for the node](databases.md#which-tasks-stay) that has the volume";
+            "tasks [do not wait for the node](../data/volumes.md#which-tasks-stay) that has the volume";
         BINDS "shoal.binds" [Service] PLAIN Words(&["keep", "free"]), "`keep` with `shoal stack deploy`, else `free`",
-            "whether a single replica stays on the node that has its [writable host paths](bind-mounts.md#absolute-paths)";
+            "whether a single replica stays on the node that has its [writable host paths](../data/bind-mounts.md#absolute-paths)";
         ANONYMOUS "shoal.volume.anonymous" [Service] PLAIN Words(&["keep", "renew"]), "`keep` with `shoal stack deploy`, else `renew`",
-            "whether a task gets its predecessor's [anonymous volumes](bind-mounts.md#anonymous-volumes)";
+            "whether a task gets its predecessor's [anonymous volumes](../data/bind-mounts.md#anonymous-volumes)";
         CERTIFICATE "shoal.http.certificate" [Secret] PLAIN FLAG, "`false`",
-            "the proxy serves the [certificate and key](certificates.md) in it";
+            "the proxy serves the [certificate and key](../ingress/certificates.md) in it";
     }
     "set" {
         NODE "shoal.node" [Container] PLAIN Form("the node's name"), "",
-            "marks containers and events at the [endpoint for all nodes](access.md#one-endpoint-for-all-nodes)";
+            "marks containers and events at the [cluster-wide endpoint](../operate/access.md#cluster-wide-endpoint)";
         VERSION_OF "shoal.version-of" [Secret Config] PLAIN Form("the name of the first version"), "",
-            "marks later versions of [a stack's secrets and configs](stacks.md)";
+            "marks later versions of [a stack's secrets and configs](../deploy/stacks.md)";
         MIGRATE_FROM "shoal.migrate.from" [Service Volume] PLAIN Form("id of Docker's service or daemon"), "",
-            "[`shoal migrate`](moving-from-swarm.md) has made it";
+            "[`shoal migrate`](../start/migrate-from-swarm.md) created the object";
         BIND_PATHS "shoal.binds.paths" [Service] PLAIN Form("a JSON list of paths"), "",
-            "all tasks run on the node that has these [host paths](bind-mounts.md)";
+            "all tasks run on the node that has these [host paths](../data/bind-mounts.md)";
         BIND_STAMP "shoal.binds.stamp" [Tasks] PLAIN Form("a digest"), "",
             "changes when a project file that is mounted in place has been edited";
         FIRST_NODE "shoal.volume.first-node" [Service] PLAIN Form("a node's id"), "",
             "the node on which the service's new volumes are created, if it can take the task";
         SEED "shoal.volume.seed" [Volume] PLAIN Form("an image with project files, or `none`"), "",
-            "the volume stands for a [writable path of a project](bind-mounts.md#from-a-laptop-or-ci)";
+            "the volume stands for a [writable path of a project](../data/bind-mounts.md#from-a-laptop-or-ci)";
         MIGRATE_UNFINISHED "shoal.migrate.unfinished" [Service] PLAIN Form("`true`"), "", "its move is not finished";
         MIGRATE_REPLICAS "shoal.migrate.replicas" [Service] PLAIN Form("its number of replicas"), "",
             "marks a stopped service in Docker";

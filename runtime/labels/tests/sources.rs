@@ -35,7 +35,7 @@ fn table(topic: &str) -> String {
         format!("| {} |\n", Vec::from_iter(cells.map(|(cell, _)| cell)).join(" | "))
     };
     let row = |row: &&Label| {
-        let name = format!("`{}`{}", row.name, if row.guards { " (guard)" } else { "" });
+        let name = format!("`{}`{}", row.name, if row.guards { " (strict)" } else { "" });
         let places = Vec::from_iter(row.places.iter().map(|place| format!("{place:?}")));
         let value = match row.value {
             Type::Words(words) => format!("`{}`", words.join("`, `")),
@@ -59,7 +59,7 @@ fn the_manuals_tables_are_made_from_the_table() {
                 while lines.next_if(|line| line.starts_with('|')).is_some() {}
             }
         }
-        if path.ends_with("docs/labels.md") {
+        if path.ends_with("docs/reference/labels.md") {
             for row in ALL.iter().filter(|row| !row.places.is_empty()) {
                 assert!(made.contains(&format!("| `{}`", row.name)), "it lacks {}", row.name);
             }

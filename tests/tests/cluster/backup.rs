@@ -1,4 +1,4 @@
-//! Backup, restore and the recovery of a lost quorum, by the commands of `docs/operations.md` as they
+//! Backup, restore and the recovery of a lost quorum, by the commands of the manual as they
 //! stand there. Each test has its own cluster.
 
 use super::{
@@ -9,7 +9,10 @@ use anyhow::{Context as _, bail, ensure};
 use shoal_tests::{Cluster, Outcome, RunningTask, WEB_IMAGE, patiently, wait_for, web_image};
 use std::os::unix::fs::PermissionsExt as _;
 
-const PAGE: &str = include_str!("../../../docs/operations.md");
+const PAGE: &str = concat!(
+    include_str!("../../../docs/data/backup-restore.md"),
+    include_str!("../../../docs/operate/recovery.md")
+);
 /// The page's directory for backups. The tests replace it.
 const HOME: &str = "/root/";
 const PORT: u16 = 8142;
@@ -63,7 +66,7 @@ fn a_manager_is_restored_from_a_backup_that_was_made_while_it_ran() {
     };
     create("kept", &["-p", &format!("{PORT}:80")]);
     let before = cluster.wait_for_tasks("kept", 3, patiently()).unwrap();
-    follow(&cluster, "Backup").unwrap();
+    follow(&cluster, "Back up the cluster state").unwrap();
     let file = cluster.directory().join("shoal.backup");
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     create("later", &[]);
@@ -86,7 +89,7 @@ fn a_manager_is_restored_from_a_backup_that_was_made_while_it_ran() {
         cluster.wait_until_ready(3).unwrap();
         cluster.wait_for_tasks("kept", 3, patiently()).unwrap()
     };
-    follow(&cluster, "Restore").unwrap();
+    follow(&cluster, "Restore the cluster state").unwrap();
     let after = is_as_in_the_backup();
     assert_eq!(containers(&after), containers(&before), "they ran on");
 
@@ -95,7 +98,7 @@ fn a_manager_is_restored_from_a_backup_that_was_made_while_it_ran() {
     let state = first.data_root().join("swarm").display().to_string();
     first.run(&["rm", "-rf", &state]).unwrap().ok().unwrap();
     first.start_daemon().unwrap();
-    follow(&cluster, "Restore").unwrap();
+    follow(&cluster, "Restore the cluster state").unwrap();
     is_as_in_the_backup();
     create("next", &[]);
     cluster.wait_for_tasks("next", 3, patiently()).unwrap();
@@ -124,7 +127,7 @@ fn a_cluster_that_has_lost_most_managers_goes_on_by_the_steps_of_the_page() {
     managers(3);
     assert_eq!(write(first, "before").unwrap().0, 201);
 
-    follow(&cluster, "Backup").unwrap();
+    follow(&cluster, "Back up the cluster state").unwrap();
     for node in &cluster.nodes()[1..] {
         node.kill_daemon().unwrap();
     }
@@ -156,7 +159,7 @@ fn a_cluster_that_has_lost_most_managers_goes_on_by_the_steps_of_the_page() {
     .unwrap();
 
     // The backup has other managers. `restore` needs the option that they are lost.
-    let refused = follow(&cluster, "Restore").unwrap_err();
+    let refused = follow(&cluster, "Restore the cluster state").unwrap_err();
     assert!(format!("{refused:#}").contains("--force-new-cluster"), "{refused:#}");
 }
 

@@ -5,7 +5,7 @@ use shoal_agent::nearly_full_disk;
 use shoal_model::Timestamp;
 use shoal_tests::{Cluster, Node, patiently, wait_for};
 
-const PAGE: &str = include_str!("../../../docs/start.md");
+const PAGE: &str = include_str!("../../../docs/start/quickstart.md");
 /// Commands that change nothing. A reader repeats them until the cluster has caught up.
 const QUERIES: [&str; 3] = ["curl", "shoal status", "shoal http certificates"];
 

@@ -6,7 +6,7 @@ use std::{fs, path::Path};
 
 #[test]
 fn every_metric_of_a_node_is_in_the_manual() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
     let page = fs::read_to_string(page).unwrap();
     let text = cluster().node(0).metrics().unwrap();
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));

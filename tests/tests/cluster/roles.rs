@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use shoal_tests::{Cluster, Node, patiently, provided, wait_for};
 use std::{fs, process::Stdio};
 
-const PAGE: &str = include_str!("../../../docs/ci.md");
+const PAGE: &str = include_str!("../../../docs/deploy/ci.md");
 /// Defines `docker`, and `api` for requests with the token in `SHOAL_TOKEN`. Both clients use TLS.
 const CLIENT: &str = r#"
     export DOCKER_HOST=tcp://192.0.2.12:2376 DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=$PWD/ca

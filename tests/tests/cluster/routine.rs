@@ -9,7 +9,8 @@ use shoal_images::testimage::busybox_archive;
 use shoal_tests::{busybox, metric_sum, patiently, wait_for};
 use std::{fs, thread::sleep, time::Duration};
 
-const PAGE: &str = include_str!("../../../docs/routine.md");
+const PAGE: &str = include_str!("../../../docs/operate/maintenance.md");
+const BACKUPS: &str = include_str!("../../../docs/data/backup-restore.md");
 
 #[test]
 fn the_commands_of_the_manual_work_in_their_order() {
@@ -25,7 +26,9 @@ fn the_commands_of_the_manual_work_in_their_order() {
         one,
         "shoal tag shoal-web:1 shop:1; echo first >password; shoal stack deploy -c shop.yml shop",
     );
-    let commands = PAGE.lines().filter_map(|line| line.strip_prefix("node1# "));
+    let manual_backup = BACKUPS.split("\n## ").find(|text| text.starts_with("Manual volume"));
+    let lines = PAGE.lines().chain(manual_backup.unwrap().lines());
+    let commands = lines.filter_map(|line| line.strip_prefix("node1# "));
     let printed = Vec::from_iter(commands.map(|command| sh(one, command))).join("\n");
     for words in [
         "shop_rows is on node1",

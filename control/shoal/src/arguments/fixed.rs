@@ -1,5 +1,5 @@
 //! Flags of dockerd that choose nothing here. A value that says what Shoal does anyway is accepted,
-//! and every other one is refused with the reason. They are in no help; `docs/limits.md` lists them.
+//! and every other one is refused with the reason. They are in no help; `docs/reference/compatibility.md` lists them.
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 use shoal_common::parse_bool;
 
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_each_of_these_flags() {
-        let manual = include_str!("../../../../docs/limits.md");
+        let manual = include_str!("../../../../docs/reference/compatibility.md");
         for Fixed { flag, .. } in FIXED {
             assert!(manual.contains(&format!("`{}`", key_of(flag).unwrap())), "{flag}");
         }

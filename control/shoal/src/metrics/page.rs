@@ -1,4 +1,4 @@
-//! `docs/metrics.md`: every metric, as the code describes it, and what to do about it.
+//! `docs/reference/metrics.md`: every metric, as the code describes it, and what to do about it.
 use super::{
     Families, Register,
     balancer::{connection_table, load_balancer, service_status},
@@ -19,7 +19,7 @@ use std::{cell::RefCell, collections::BTreeMap, fmt::Write as _};
 const BEGINNING: &str = "\
 # Metrics
 
-Made from the code's own descriptions, and compared with them in each test run.
+This page is generated from the code.
 
 Every node's daemon serves them at `http://127.0.0.1:9323/metrics`; `--metrics-addr` opens them to other hosts. They
 include those of the `shoal net` process, which carries the overlay and answers DNS, and of the HTTP proxy. Each
@@ -37,8 +37,7 @@ A metric without any value yet is left out.
 | `state` of `shoal_lb_backends` | `serving`; `ejected`: avoided for a while; `draining`: no new connections; `out` |
 | `answered` | `cluster`: a name of the cluster; `host`: a resolver; `cache`: its earlier response; `none` |
 
-Alerts for Prometheus (`alerts.yml`) and a dashboard for Grafana (`dashboard.json`) are in
-[control/shoal/monitoring](../control/shoal/monitoring).
+See [Monitoring](../operate/monitoring.md) for a Prometheus configuration, alerting rules and a Grafana dashboard.
 ";
 
 /// Sections by the beginning of the names. The first that fits counts.
@@ -66,9 +65,9 @@ const ADVICE: [(&str, &str); 23] = [
     ),
     (
         "shoal_http_refused_total",
-        "See [the limits](design/proxy.md#bounds). `no_task`: no task of a service responds.",
+        "See [the limits](limits.md#http-proxies). `no_task`: no task of a service responds.",
     ),
-    ("shoal_mesh_refused_total", "See [the reasons](design/requests.md#bounds)."),
+    ("shoal_mesh_refused_total", "See [the reasons](limits.md#http-proxies)."),
     ("shoal_http_retries_total", "Rises outside of updates: a task refuses or closes connections."),
     (
         "shoal_dns_questions_total",
@@ -111,7 +110,7 @@ const ADVICE: [(&str, &str); 23] = [
     ),
     (
         "shoal_lb_table_entries",
-        "Near its maximum: [what happens there](design/loadbalancer.md#bounds). `--lb-flows` \
+        "Near its maximum: [what happens there](limits.md#networking). `--lb-flows` \
          enlarges `FLOWS`.",
     ),
     (
@@ -138,7 +137,7 @@ const ADVICE: [(&str, &str); 23] = [
     ),
     (
         "shoal_request_duration_seconds",
-        "Rises: see [Why is it slow?](networking.md#why-is-it-slow)",
+        "Rises: see [troubleshooting](../operate/troubleshooting.md#requests-are-slow).",
     ),
     ("shoal_request_errors_total", "Rises: `shoal top --requests SERVICE` shows them by task."),
     (
@@ -286,7 +285,7 @@ fn docs_metrics_has_every_metric() {
     page += &reasons("shoal_lb_drops_total", of_programs.collect(), &LB_REASONS);
     let of_tunnel = DropReason::ALL.iter().map(|reason| reason.name()).chain(KERNEL_REASONS);
     page += &reasons("shoal_overlay_drops_total", of_tunnel.collect(), &OVERLAY_REASONS);
-    check("metrics.md", &page);
+    check("reference/metrics.md", &page);
 }
 
 /// Registers the families of a node without tasks and peers.

@@ -1,4 +1,4 @@
-//! `docs/reference.md`: every command and flag that the help lists.
+//! `docs/reference/cli.md`: every command and flag that the help lists.
 use crate::{
     Cli, configuration,
     manual::{cell, check, code},
@@ -28,7 +28,7 @@ fn docs_reference_has_every_command_and_flag() {
     let links: Vec<_> = OWN_COMMANDS.iter().map(|own| link(own.name)).collect();
     let mut page = format!("{BEGINNING}{}.\n", links.join(",\n"));
     describe(&mut page, &mut program, "", &mut BTreeMap::new());
-    check("reference.md", &page);
+    check("reference/cli.md", &page);
 }
 
 /// Adds a command with all commands below it. `known` has the tables so far, with the names of

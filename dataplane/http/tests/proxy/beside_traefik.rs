@@ -13,7 +13,7 @@ use tokio::{
 const REQUESTS: usize = 600;
 /// That of an entry point that leaves paths alone.
 const RAW_PORT: u16 = 18082;
-const MANUAL: &str = include_str!("../../../../docs/traefik.md");
+const MANUAL: &str = include_str!("../../../../docs/ingress/traefik.md");
 
 const METHODS: &[&str] = &["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "PROPFIND", "get"];
 const SEGMENTS: &[&str] =
@@ -85,7 +85,7 @@ const DIFFERENCES: &[Difference] = &[
     ("`%7e` or a raw", &["path"], |case| (case.port, case.path) = (RAW_PORT, "/%7e/<".into())),
     ("`%00`, or `..` beside", ALL, |case| case.path += "/%00"),
     ("`%00`, or `..` beside", ALL, |case| case.path += "/..%2Fa"),
-    ("a header that goes on", ALL, |case| case.add("X-Folded: a| b")),
+    ("a header folded", ALL, |case| case.add("X-Folded: a| b")),
     ("a head of more than", ALL, |case| case.add_many(1100)),
     ("a head of more than", ALL, |case| case.add(&format!("X: {}", "x".repeat(200_000)))),
 ];

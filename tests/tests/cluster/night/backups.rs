@@ -6,7 +6,7 @@ use crate::{
 use shoal_tests::{Cluster, Node};
 use std::fs;
 
-const PAGE: &str = include_str!("../../../../docs/backups.md");
+const PAGE: &str = include_str!("../../../../docs/data/backup-restore.md");
 
 /// A directory that all nodes see, and its password file as Windows saves it.
 fn repository(cluster: &Cluster) -> [String; 2] {
@@ -46,7 +46,7 @@ pub(super) fn from_nothing(cluster: &mut Cluster) {
         fs::remove_dir_all(node.data_root()).unwrap();
         node.start_daemon().unwrap();
     }
-    let section = PAGE.split("\n## ").find(|section| section.starts_with("From nothing")).unwrap();
+    let section = PAGE.split("\n## ").find(|section| section.starts_with("Disaster")).unwrap();
     let commands = Vec::from_iter(
         section.lines().filter_map(|line| line.strip_prefix("node")?.split_once("# ")),
     );

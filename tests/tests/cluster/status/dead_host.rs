@@ -9,7 +9,7 @@ use crate::{
 use shoal_tests::{Cluster, patiently, wait_for};
 use std::fs;
 
-const PAGE: &str = include_str!("../../../../docs/dead-host.md");
+const PAGE: &str = include_str!("../../../../docs/operate/recovery.md");
 
 /// The commands of a section, each with the index of its node.
 fn commands(heading: &str) -> Vec<(usize, &'static str)> {
@@ -51,25 +51,30 @@ fn dead_hosts_are_replaced_by_the_commands_of_the_manual_and_of_the_status() {
     whole(&cluster);
     sh_until(cluster.node(0), "shoal volume where", "node4");
     sh(cluster.node(3), "echo kept >volumes/shop_rows/_data/row");
-    let mut count = run(&mut cluster, "Before it happens");
+    let mut count = run(&mut cluster, "Before a host dies");
 
     cluster.node(3).power_off().unwrap();
-    count += run(&mut cluster, "A worker");
+    count += run(&mut cluster, "Replace a dead worker");
     advised(cluster.node(0), "volume-unavailable", "service shop_db");
-    count += run(&mut cluster, "Its database");
+    count += run(&mut cluster, "Bring its database back");
     has_its_rows(&cluster);
 
     cluster.node(2).power_off().unwrap();
     advised(cluster.node(0), "node-down", "node node3");
-    count += run(&mut cluster, "A manager");
+    count += run(&mut cluster, "Replace a dead manager");
     whole(&cluster);
 
     [1, 2].iter().for_each(|index| cluster.node(*index).power_off().unwrap());
     let lost = advised(cluster.node(0), "quorum-lost", "cluster");
-    assert_eq!(lost.command("shoal init --force-new-cluster", &[]), commands("Most managers")[0].1);
-    count += run(&mut cluster, "Most managers");
+    assert_eq!(
+        lost.command("shoal init --force-new-cluster", &[]),
+        commands("Replace most managers")[0].1
+    );
+    count += run(&mut cluster, "Replace most managers");
     whole(&cluster);
     has_its_rows(&cluster);
+    // The tests of backups run this section.
+    count += commands("Lost quorum").len();
     assert_eq!(count, PAGE.matches("# shoal ").count(), "a section of the page is not run");
 
     [2, 3].iter().for_each(|index| cluster.node(*index).power_off().unwrap());
