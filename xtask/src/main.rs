@@ -8,6 +8,7 @@ mod cargo;
 mod checks;
 mod demo;
 mod docker;
+mod docs;
 mod durations;
 mod earlier;
 mod examples;
@@ -81,6 +82,12 @@ enum Task {
         /// For this architecture instead of this machine's
         #[arg(long)]
         arch: Option<Architecture>,
+    },
+    /// Build the documentation as a searchable site in `target/site`
+    Docs {
+        /// Base URL for links to files outside `docs/` (default: this clone)
+        #[arg(long, value_name = "URL")]
+        source_url: Option<String>,
     },
     /// Fetch the RustSec database, and check the locked crates against it
     Advisories,
@@ -204,6 +211,7 @@ fn run(task: Task) -> anyhow::Result<()> {
             package::run(&given, Architecture::or_native(arch)?, tarball, check, earlier.as_deref())
         }
         Task::Sbom { arch } => package::print_bill(Architecture::or_native(arch)?),
+        Task::Docs { source_url } => docs::build(source_url),
         Task::Advisories => advisories::run(),
         Task::Macos => macos::check(),
         Task::Release(options) => release::run(&options),

@@ -21,6 +21,7 @@ pub(crate) enum Purpose {
 
 const CARGO_DENY: &str = "0.20.2";
 const CARGO_MACHETE: &str = "0.9.2";
+const MDBOOK: &str = "0.5.2";
 const BORINGTUN: &str = "0.7.1";
 const GOTATUN: &str = "0.10.2";
 
@@ -69,6 +70,11 @@ pub(crate) fn cargo_deny() -> anyhow::Result<()> {
     // Built without optimisation, as the tool runs for only some seconds.
     let why = "checks licences, sources and advisories of dependencies";
     install_program("cargo-deny", "cargo-deny", CARGO_DENY, 0, why)
+}
+
+/// Installs mdBook, which only `cargo xtask docs` needs.
+pub(crate) fn mdbook() -> anyhow::Result<()> {
+    install_program("mdbook", "mdbook", MDBOOK, 0, "builds the documentation site")
 }
 
 /// Runs the set-up and builds the programs for the purpose.
