@@ -88,8 +88,8 @@ labels! {
             "the target port, if the service publishes or the container exposes only one; else `80`",
             "where the tasks listen";
         HTTP_PATH "shoal.http.path" [Service Container] GUARD Form("such as `/api`"), "all",
-            "only this path and those below it, so not `/apiary`; tasks get the whole path. With `users` or `allow` it holds \
-             in any case of letters";
+            "only this path and those below it, so not `/apiary`; tasks get the whole path. With `users` or `allow` the match \
+             is case-insensitive";
         HTTP_SCHEME "shoal.http.scheme" [Service Container] PLAIN Words(&["http", "https", "h2c"]), "`http`",
             "what the tasks speak; gRPC without TLS is `h2c`";
         HTTP_USERS "shoal.http.users" [Service Container] GUARD Form("lines of `htpasswd -nB NAME`, with commas between them"), "none",
