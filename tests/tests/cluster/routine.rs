@@ -27,7 +27,9 @@ fn the_commands_of_the_manual_work_in_their_order() {
         "shoal tag shoal-web:1 shop:1; echo first >password; shoal stack deploy -c shop.yml shop",
     );
     let manual_backup = BACKUPS.split("\n## ").find(|text| text.starts_with("Manual volume"));
-    let lines = PAGE.lines().chain(manual_backup.unwrap().lines());
+    // The backup follows the move, so the later commands run on the restored volume.
+    let (before, after) = PAGE.split_once("\n## Rotate a secret\n").unwrap();
+    let lines = [before, manual_backup.unwrap(), after].into_iter().flat_map(str::lines);
     let commands = lines.filter_map(|line| line.strip_prefix("node1# "));
     let printed = Vec::from_iter(commands.map(|command| sh(one, command))).join("\n");
     for words in [
