@@ -22,8 +22,13 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
 
 /// Cargo's arguments that optimise the simulations. That pays off from some hundred seeds on.
 pub(crate) fn optimised() -> impl Iterator<Item = String> {
-    let crates =
-        ["simulator", "cores-with-bugs", "model-with-bugs", "raft-tests", "store-in-simulation"];
+    let crates = [
+        "simulator",
+        "decisions-with-bugs",
+        "model-with-bugs",
+        "raft-tests",
+        "store-in-simulation",
+    ];
     crates.into_iter().flat_map(|name| {
         ["opt-level=2", "codegen-units=1"]
             .map(|setting| format!("--config=profile.dev.package.shoal-{name}.{setting}"))

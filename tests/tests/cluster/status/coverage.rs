@@ -16,7 +16,7 @@ const WITH_REMEDIES: [&str; 5] = [
 ];
 /// The command line only prints findings. The others are no part of the status.
 const OTHERS: [&str; 4] = [
-    "cli/",
+    "client/cli/",
     "decisions/src/diagnosis/host.rs",
     "decisions/src/diagnosis/explanation.rs",
     "shoal/src/doctor/",
