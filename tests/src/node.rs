@@ -171,7 +171,7 @@ impl Node {
 
     fn start(&self, mut command: Command) -> anyhow::Result<()> {
         // Debug logs explain a failed test, but would distort a benchmark.
-        if crate::program::is_test() {
+        if program::is_test() {
             command.arg("--debug");
         }
         self.spawn(command)

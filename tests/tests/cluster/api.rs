@@ -101,7 +101,7 @@ fn shoal_prints_the_same_tables_as_the_docker_client() {
         vec!["ps"],
     ] {
         // "1 second ago" may become "2 seconds ago" between the commands.
-        wait_for("the same words", patiently(), || {
+        wait_for("the same words", shoal_tests::patiently(), || {
             let before = cluster.node(0).shoal(&command)?.ok()?;
             let docker = scene.docker(&command);
             let after = cluster.node(0).shoal(&command)?.ok()?;
