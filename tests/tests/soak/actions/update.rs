@@ -3,8 +3,21 @@
 use crate::{plan::Dice, world::World};
 
 pub(super) fn run(world: &World, dice: &mut Dice) -> anyhow::Result<()> {
+    let watched = world.manager();
+    change_log_level(world, watched, "info,shoal_decisions=debug,shoal_http=debug");
     let release = dice.number();
     world.wanted.lock().release = release;
     world.insist(&format!("service update -d --env-add RELEASE={release} shop_web"))?;
-    world.insist("service update -d --force shop_vault").map(drop)
+    world.insist("service update -d --force shop_vault")?;
+    change_log_level(world, watched, "--reset");
+    Ok(())
+}
+
+/// An operator who watches an update must not disturb traffic. The command itself may fail, since a
+/// process may be down or of an earlier version.
+fn change_log_level(world: &World, node: usize, argument: &str) {
+    let result = world.shoal_at(node, &format!("log-level {argument}"));
+    world
+        .history
+        .note(format!("log-level {argument}: {:?}", result.err().map(|error| error.to_string())));
 }
