@@ -29,7 +29,7 @@ pub enum PrefixError {
     #[error("{0:?} is not an IP address or prefix, such as 203.0.113.7 or 2001:db8::/32")]
     Unreadable(String),
     /// It may be a slip that would hit far more clients than were meant.
-    #[error("{address}/{} has bits beyond its prefix: give {address} or {prefix}", prefix.length)]
+    #[error("{address}/{} has host bits set: specify {address} or {prefix}", prefix.length)]
     HostBits {
         /// The address as it was given.
         address: IpAddr,
@@ -207,7 +207,7 @@ mod tests {
             assert!(refusal.contains(DENY_CLIENTS) && refusal.contains(wrong), "{refusal}");
         }
         let refusal = policy(&[(ALLOW_CLIENTS, "203.0.113.7/2")]).unwrap_err();
-        assert!(refusal.ends_with("give 203.0.113.7 or 192.0.0.0/2"), "{refusal}");
+        assert!(refusal.ends_with("specify 203.0.113.7 or 192.0.0.0/2"), "{refusal}");
         let many = "::1,".repeat(MAX_LABEL_PREFIXES + 1);
         assert!(policy(&[(ALLOW_CLIENTS, &many)]).unwrap_err().contains("more than 1000"));
     }

@@ -205,7 +205,7 @@ pub enum OptionError {
         label: String,
     },
     /// The value is not allowed.
-    #[error("label {label}: {value:?} is not allowed; give {allowed}")]
+    #[error("label {label}: {value:?} is not allowed; specify {allowed}")]
     Value {
         /// Its name.
         label: &'static str,
@@ -223,7 +223,7 @@ pub enum OptionError {
         reason: String,
     },
     /// The label needs another one that is missing.
-    #[error("label {label} means nothing without {missing}: add that, or remove this")]
+    #[error("label {label} has no effect without {missing}: add that, or remove this")]
     Alone {
         /// Its name.
         label: &'static str,
@@ -324,7 +324,7 @@ impl ServiceOptions {
             }
             CANARY_WEIGHT => {
                 let weight = u8::from_str(value).ok().filter(|weight| *weight <= 100);
-                let allowed = "a whole number of per cent from 0 to 100";
+                let allowed = "an integer percentage from 0 to 100";
                 self.canary_mut().weight = weight.ok_or_else(|| refused(CANARY_WEIGHT, allowed))?;
             }
             ALLOW_FROM | LIMITED => {

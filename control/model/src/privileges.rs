@@ -48,7 +48,7 @@ impl Privileges {
         let [devices, gpus, privileged, pid, ipc, shm_size] = PRIVILEGE_LABELS
             .map(|key| (key, labels.get(key).map_or("", |v| v.trim().trim_matches('"'))));
         let wrong = |(key, value): (&str, &str), want: &str| {
-            format!("invalid label {key}={value}: want {want}")
+            format!("invalid label {key}={value}: expected {want}")
         };
         let switch = |label @ (_, value): (&str, &str), on: &str, off: &str| {
             let is = |word| value.eq_ignore_ascii_case(word);

@@ -26,7 +26,7 @@ pub fn start_timeout(value: &str) -> Result<Duration, String> {
     match value.trim().to_ascii_lowercase().as_str() {
         "0" | "0s" => Ok(Duration::ZERO),
         time => seconds(time).map(|time| Duration::from_secs(time.into())).ok_or_else(|| {
-            format!("label {START_TIMEOUT_LABEL}: {value:?} is not allowed; give a time such as 10m, or 0s")
+            format!("label {START_TIMEOUT_LABEL}: {value:?} is not allowed; specify a time such as 10m, or 0s")
         }),
     }
 }

@@ -173,7 +173,7 @@ fn value<T>(
 ) -> Result<Option<T>, ScalingError> {
     let Some(text) = spec.labels.as_ref().and_then(|all| all.get(label)) else { return Ok(None) };
     match read(text.trim()) {
-        None => refuse(label, format!("{text:?} is not allowed; give {allowed}")),
+        None => refuse(label, format!("{text:?} is not allowed; specify {allowed}")),
         value => Ok(value),
     }
 }
@@ -225,7 +225,7 @@ pub fn scaling_warnings(
         )
     });
     let uncounted = (scaling.requests.is_some() && has_published_ports(spec)).then(|| {
-        format!("label {REQUESTS}: requests at published ports pass no proxy, and are not counted")
+        format!("label {REQUESTS}: requests at published ports do not go through a proxy, and are not counted")
     });
     ignored.into_iter().chain(uncounted).collect()
 }

@@ -47,7 +47,7 @@ impl Tolerance {
         }
         if let Some((label, _)) = own.first().filter(|(label, _)| *label != VERIFY_LABEL) {
             return Err(format!(
-                "label {label} means nothing without {VERIFY_LABEL}=true: add that, or remove this"
+                "label {label} has no effect without {VERIFY_LABEL}=true: add that, or remove this"
             ));
         }
         if !is_wanted(spec) {
@@ -69,7 +69,8 @@ impl Tolerance {
     }
 
     fn set(&mut self, label: &str, value: &str) -> Result<(), String> {
-        let refused = |allowed| format!("label {label}: {value:?} is not allowed; give {allowed}");
+        let refused =
+            |allowed| format!("label {label}: {value:?} is not allowed; specify {allowed}");
         let word = shoal_labels::word(value);
         let number = |text: &str| text.trim().parse::<f64>().ok();
         match label {
@@ -196,7 +197,7 @@ mod tests {
             let text = read(&[(HTTP_PORTS_LABEL, "80"), (VERIFY_LABEL, "true"), wrong]);
             assert!(text.unwrap_err().starts_with(&format!("label {}: ", wrong.0)), "{wrong:?}");
         }
-        assert!(read(&[(WAIT, "5s")]).unwrap_err().contains("means nothing without"));
+        assert!(read(&[(WAIT, "5s")]).unwrap_err().contains("has no effect without"));
         assert!(read(&[(VERIFY_LABEL, "true")]).unwrap_err().contains("no proxy sees"));
     }
 }

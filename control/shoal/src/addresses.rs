@@ -198,7 +198,7 @@ fn split(text: &str) -> Result<(String, Option<u16>), ControlError> {
     match port {
         Ok(port) if !host.is_empty() && port != Some(0) => Ok((host.to_owned(), port)),
         _ => Err(invalid(format!(
-            "{text:?} is not an address: want ADDRESS[:PORT], port 1 to 65535"
+            "{text:?} is not an address: expected ADDRESS[:PORT], port 1 to 65535"
         ))),
     }
 }

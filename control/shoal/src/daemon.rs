@@ -190,7 +190,7 @@ fn notify_systemd() {
     let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return };
     let sent = UnixDatagram::unbound().and_then(|own| own.send_to(b"READY=1", socket));
     if let Err(error) = sent {
-        tracing::warn!(%error, "cannot notify systemd that the daemon serves");
+        tracing::warn!(%error, "cannot notify systemd that the daemon is ready");
     }
 }
 

@@ -115,7 +115,7 @@ pub(crate) fn labels(given: &[String]) -> Result<BTreeMap<String, String>> {
     let mut labels = BTreeMap::new();
     for label in given {
         let Some((key, value)) = label.split_once('=').filter(|(k, _)| !k.is_empty()) else {
-            bail!("bad label {label:?}: want key=value");
+            bail!("bad label {label:?}: expected key=value");
         };
         if labels.insert(key.to_owned(), value.to_owned()).is_some() {
             bail!("label {key} is given twice");

@@ -26,7 +26,7 @@ fn began_with(mark: &str, data_root: &Path) -> bool {
     if is_new
         && let Err(error) = File::create(&mark).and_then(|_| File::open(data_root)?.sync_all())
     {
-        tracing::warn!(%error, "cannot note that this installation is a new one");
+        tracing::warn!(%error, "cannot record that this is a new installation");
     }
     is_new || mark.exists()
 }

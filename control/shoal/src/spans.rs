@@ -93,7 +93,9 @@ impl Exporter {
             let all = batch.len() as u64;
             let (failed, error) = match self.send(&batch).await {
                 Ok(0) => (0, None),
-                Ok(rejected) => (rejected.min(all), Some("it rejects some of them".to_owned())),
+                Ok(rejected) => {
+                    (rejected.min(all), Some("the collector rejected some spans".to_owned()))
+                }
                 Err(error) => (all, Some(format!("{error:#}"))),
             };
             self.counts.sent.fetch_add(all - failed, Relaxed);

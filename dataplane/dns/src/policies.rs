@@ -60,7 +60,7 @@ impl NameRefusal {
     pub(crate) fn explanation(self) -> Explanation {
         let text = match self {
             NameRefusal::NotAllowed => concat!("not in ", shoal_labels::name!(ALLOW_TO)),
-            NameRefusal::TooManyAddresses => "the name has more addresses than a policy opens",
+            NameRefusal::TooManyAddresses => "the name has more addresses than a policy can allow",
             NameRefusal::TableFull => "this node has no room for further allowed addresses",
         };
         Explanation { number: 15, text }

@@ -47,7 +47,7 @@ impl Connection {
             matches!(node.ip(), IpAddr::V4(ip) if subnets.iter().any(|subnet| subnet.contains(ip)));
         ensure!(
             !is_inside,
-            "{endpoint} is among the AllowedIPs, so the tunnel would lead into itself"
+            "{endpoint} is among the AllowedIPs, so the tunnel would be routed through itself"
         );
         let (file, device) =
             tun::create().context("cannot make a network device, which needs root")?;

@@ -38,7 +38,7 @@ impl Spool {
             body.length += count;
             let taken = self.taken.fetch_add(count, Relaxed) + count;
             if taken > disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(count) {
-                return Err(io::Error::other("bodies have taken half of the disk's free room"));
+                return Err(io::Error::other("buffered bodies use half of the free disk space"));
             }
             body.file.write_all(&bytes)?;
             Ok(body)

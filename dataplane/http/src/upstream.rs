@@ -43,7 +43,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Why a request that had a connection got no response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    #[error("the server has surely not begun with the request")]
+    #[error("the server did not start processing the request")]
     Refused(#[source] hyper::Error),
     #[error("the connection or the stream has ended before the response")]
     Closed(#[from] io::Error),

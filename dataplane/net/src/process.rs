@@ -101,7 +101,7 @@ pub enum NetError {
         source: io::Error,
     },
     /// The kernel refuses to confine the process.
-    #[error("cannot give up privileges")]
+    #[error("cannot drop privileges")]
     Confine(#[source] io::Error),
     /// Its threads cannot be started.
     #[error("cannot start a runtime")]
@@ -305,7 +305,7 @@ fn name_servers(forwarder: Forwarder, bpf_root: Option<&Path>) -> NameServerStat
     match bpf_root.map(shoal_lb::AnswerMaps::open) {
         Some(Ok(maps)) => names.opening_in(maps),
         Some(Err(error)) => {
-            tracing::error!(%error, "services with a list of destinations can look up no addresses");
+            tracing::error!(%error, "services with an egress allowlist cannot resolve names");
             names
         }
         None => names,

@@ -31,7 +31,9 @@ pub(crate) fn start_reader() -> io::Result<()> {
         for answer in questions {
             let text = fs::read_to_string(FILE);
             if text.as_ref().is_err_and(is_denied) && !std::mem::replace(&mut has_warned, true) {
-                tracing::warn!("the host's resolvers are not followed: let all users read {FILE}");
+                tracing::warn!(
+                    "changes to the host's resolvers are not detected: let all users read {FILE}"
+                );
             }
             let _ = answer.send(text.unwrap_or_default());
         }

@@ -90,7 +90,7 @@ impl Destinations {
             None => Some(ALL_PORTS),
             Some(word) if word.eq_ignore_ascii_case(LOOKUP) => None,
             Some(port) => Some(port.parse().ok().filter(|port| *port > 0).ok_or(
-                "after the colon give one port from 1 to 65535, which is open for TCP and UDP",
+                "after the colon specify one port from 1 to 65535, which is open for TCP and UDP",
             )?),
         };
         if let Ok(network) = host.parse() {
@@ -127,7 +127,7 @@ fn prefix(given: IpNetwork) -> Result<IpNetwork, String> {
         true => Ok(given),
         false => {
             let length = given.prefix();
-            Err(format!("it has bits beyond its prefix; give {address} or {first}/{length}"))
+            Err(format!("it has host bits set; specify {address} or {first}/{length}"))
         }
     }
 }

@@ -29,7 +29,7 @@ pub enum PolicyError {
     #[error("label {ALLOW_TO}: {0}")]
     List(ListError),
     /// The label that watches has another value than its words.
-    #[error("label {WATCH}: {0:?} is not allowed; give true, egress or false")]
+    #[error("label {WATCH}: {0:?} is not allowed; specify true, egress or false")]
     Watch(String),
 }
 

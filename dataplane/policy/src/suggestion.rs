@@ -76,7 +76,7 @@ pub fn suggest(subject: &Subject, seen: &[Observation]) -> Suggestion {
     let mut suggestion = Suggestion { service: subject.name.clone(), ..Suggestion::default() };
     let notes = &mut suggestion.notes;
     let Some(seconds) = seen.iter().filter_map(|one| one.seconds).max() else {
-        notes.push("none of its tasks has run since it is watched".to_owned());
+        notes.push("none of its tasks has run since watching began".to_owned());
         return suggestion;
     };
     suggestion.seconds = seconds;
@@ -116,7 +116,8 @@ fn destinations(subject: &Subject, seen: &[Observation], notes: &mut Vec<String>
     let entries = Vec::from_iter(entries);
     if entries.len() > MAX_DESTINATIONS {
         notes.push(format!(
-            "{ALLOW_TO} takes {MAX_DESTINATIONS} entries: join these {} to wildcards and prefixes",
+            "{ALLOW_TO} takes at most {MAX_DESTINATIONS} entries: combine these {} into wildcards \
+             and prefixes",
             entries.len()
         ));
     }

@@ -230,7 +230,7 @@ impl Builder {
             cache::note_uses(&builder.places, used)
         });
         if let Err(error) = noted.await {
-            tracing::warn!(%error, "cannot note what a build has used of the cache");
+            tracing::warn!(%error, "cannot record which cache entries a build used");
         }
         self.ended.fetch_add(1, Ordering::SeqCst);
         // The context goes after this, and its tidying needs the turn to be free.
@@ -292,7 +292,7 @@ impl Builder {
         let chosen = prune.choose(&before, self.places.space().0);
         let is_all = before.iter().all(|record| record.mount.is_some() || chosen.contains(record));
         let deleted_some = !is_all && self.delete_images(&chosen).await.inspect_err(|error| {
-            tracing::warn!(%error, "deleting the whole build cache, as a part of it cannot be");
+            tracing::warn!(%error, "deleting the whole build cache, because it cannot be deleted in part");
         }).is_ok();
         let finish = move |Builder { places, contexts, .. }: &Builder| {
             end_all(&places.cgroup);

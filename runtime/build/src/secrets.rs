@@ -40,7 +40,9 @@ impl Secrets {
             // Buildah makes a file of this name, and splits its flag at commas.
             let is_plain = id.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
             if !is_plain || matches!(id.as_str(), "" | "." | "..") {
-                return Err(format!("the id {id:?} is not of letters, digits, '_', '.' and '-'"));
+                return Err(format!(
+                    "the id {id:?} may contain only letters, digits, '_', '.' and '-'"
+                ));
             }
             let content = decoded(text.as_bytes()).ok_or(format!("secret {id} is not base64"))?;
             secrets.0.insert(id, content);

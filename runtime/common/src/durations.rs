@@ -7,7 +7,8 @@ use std::time::Duration;
 ///
 /// With a text that shows the format.
 pub fn parse(text: &str) -> Result<i64, String> {
-    let bad = || format!("time: invalid duration {text:?}: give for example 500ms, 10s, 1m30s, 2h");
+    let bad =
+        || format!("time: invalid duration {text:?}: specify for example 500ms, 10s, 1m30s, 2h");
     if text == "0" {
         return Ok(0);
     }

@@ -103,7 +103,7 @@ fn problem(place: Place, name: &str, value: &str) -> Option<Problem> {
     let value = word(value);
     (!value.is_empty() && !words.contains(&value.as_str())).then(|| {
         let remedy = format!("specify one of {}", words.join(", "));
-        Problem::new(Weight::Mistake, name, place, "has a value that it does not take", remedy)
+        Problem::new(Weight::Mistake, name, place, "has an invalid value", remedy)
     })
 }
 

@@ -93,7 +93,10 @@ impl Replica {
             receiver.apply(&batch).map(|progress| is_complete = progress.is_complete)
         })?;
         if !is_complete {
-            return Err(io::Error::new(ErrorKind::InvalidData, "a pass of the journal is cut"));
+            return Err(io::Error::new(
+                ErrorKind::InvalidData,
+                "a pass in the journal is truncated",
+            ));
         }
         receiver.sync()?;
         fs::remove_file(path)?;

@@ -340,7 +340,9 @@ impl<'a> Walk<'a> {
 
     fn check_rest(&self, file: &File, before: &Stat) -> io::Result<()> {
         match self.pass == Pass::Last && Stamp::of(&fstat(file)?) != Stamp::of(before) {
-            true => Err(io::Error::other("it changed while it was read: stop what writes it")),
+            true => Err(io::Error::other(
+                "it changed while it was read: stop the process that writes to it",
+            )),
             false => Ok(()),
         }
     }

@@ -118,7 +118,8 @@ impl Fetch {
             let chunk = answer.chunk().await.map_err(|e| session.failed(&e))?;
             let Some(mut chunk) = chunk else {
                 let registry = session.endpoint.registry.clone();
-                let reason = format!("layer {id} broke off after {done} of {} bytes", self.size);
+                let reason =
+                    format!("layer {id} was interrupted after {done} of {} bytes", self.size);
                 return Err(RegistryError::Unreachable { registry, reason });
             };
             let skipped = skip.min(chunk.len() as u64);

@@ -121,7 +121,9 @@ impl FromStr for InsecureRegistry {
         }
         let fine = |b: u8| b.is_ascii_alphanumeric() || b".-:[]_".contains(&b);
         if host.is_empty() || host.starts_with('-') || !host.bytes().all(fine) {
-            return Err(format!("insecure registry {text:?} is not valid: want HOST or HOST:PORT"));
+            return Err(format!(
+                "insecure registry {text:?} is not valid: expected HOST or HOST:PORT"
+            ));
         }
         Ok(Self::Host(host.to_owned()))
     }

@@ -107,7 +107,8 @@ impl FromStr for Platform {
     fn from_str(text: &str) -> Result<Platform, String> {
         let bad = || {
             format!(
-                "invalid platform {text:?}: want linux/ARCHITECTURE or linux/ARCHITECTURE/VARIANT"
+                "invalid platform {text:?}: expected linux/ARCHITECTURE or \
+                 linux/ARCHITECTURE/VARIANT"
             )
         };
         let lower = text.to_lowercase();

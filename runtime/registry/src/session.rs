@@ -194,7 +194,7 @@ impl Session {
                 (seen, since) = (now, Instant::now());
             } else if since.elapsed() > PUSH_TIMEOUT {
                 let registry = self.endpoint.registry.clone();
-                let reason = format!("an upload stood still for {} s", PUSH_TIMEOUT.as_secs());
+                let reason = format!("an upload stalled for {} s", PUSH_TIMEOUT.as_secs());
                 return Err(RegistryError::Unreachable { registry, reason });
             }
         }

@@ -366,7 +366,7 @@ impl Volumes {
                     tracing::warn!(
                         %error,
                         "the plugin did not remove the volume; removing it from this node's list \
-                         all the same"
+                         anyway"
                     );
                 }
                 other => other?,

@@ -30,7 +30,7 @@ impl<'a> Scope<'a> {
             ControlCall::RemoveNetwork { id } => {
                 let network = self.state.networks.get(id);
                 let is_own = network.is_some_and(|it| self.has_network(it) && !it.ingress);
-                ensure(is_own, || "the network is not one of its stacks".to_owned())
+                ensure(is_own, || "the network does not belong to the token's stacks".to_owned())
             }
             ControlCall::CreateDependency { kind, spec } => self.check_file(*kind, spec, None),
             ControlCall::UpdateDependency { kind, id, spec, .. } => {
@@ -115,7 +115,8 @@ impl<'a> Scope<'a> {
 
     fn open_file(&self, kind: DependencyKind, id: &str) -> Result<&'a Dependency, Refusal> {
         let found = self.state.dependencies(kind).get(id).filter(|one| self.has_dependency(one));
-        let one = found.ok_or_else(|| Refusal(format!("the {kind} is not one of its stacks")))?;
+        let one = found
+            .ok_or_else(|| Refusal(format!("the {kind} does not belong to the token's stacks")))?;
         let labels = Some(one.labels.clone());
         let spec = DependencySpec { name: one.name.clone(), labels, ..DependencySpec::default() };
         self.check_file(kind, &spec, Some(one)).map(|()| &**one)

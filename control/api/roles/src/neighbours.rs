@@ -19,7 +19,9 @@ impl Scope<'_> {
     /// Checks that the deployer could have made a service as it is.
     pub(crate) fn check_open(&self, service: &Service, spec: &docker::ServiceSpec) -> Verdict {
         let name = service.name();
-        ensure(self.has_service(service), || format!("service {name} is not one of its stacks"))?;
+        ensure(self.has_service(service), || {
+            format!("service {name} does not belong to the token's stacks")
+        })?;
         self.check_spec(spec, Some(spec))
             .map_err(|why| Refusal(format!("an admin has given service {name} more: {why}")))
     }
@@ -46,7 +48,8 @@ impl Scope<'_> {
                 || PlacementGroup::of(&other.spec) == Some(group) && !self.has_service(other)
         };
         ensure(!self.state.services.values().filter(is_bound).any(|it| self.is_closed(it)), || {
-            "it would share a network or a placement group with a service that is closed to it"
+            "it would share a network or a placement group with a service that the token cannot \
+             access"
                 .to_owned()
         })
     }
@@ -56,14 +59,16 @@ impl Scope<'_> {
     /// # Errors
     /// If the volume belongs to others.
     pub fn check_volume(&self, name: &str) -> Verdict {
-        ensure(self.has(name, None), || format!("the volume {name} is not one of its stacks"))?;
+        ensure(self.has(name, None), || {
+            format!("the volume {name} does not belong to the token's stacks")
+        })?;
         self.check_users(&VolumeNames::exactly(name))
     }
 
     fn check_users(&self, own: &VolumeNames) -> Verdict {
         let mounts = |it: &&Service| VolumeNames::of(&it.spec).any(|names| names.meets(own));
         ensure(!self.state.services.values().filter(mounts).any(|it| self.is_closed(it)), || {
-            format!("the volume {own} is mounted by a service that is closed to it")
+            format!("the volume {own} is mounted by a service that the token cannot access")
         })
     }
 
@@ -159,7 +164,7 @@ impl Scope<'_> {
             specs.filter_map(image_of).any(|other| other.repository == image.repository)
         };
         ensure(!self.state.services.values().filter(runs).any(|it| self.is_closed(it)), || {
-            format!("the image {name} is run by a service that is closed to it")
+            format!("the image {name} is run by a service that the token cannot access")
         })
     }
 }

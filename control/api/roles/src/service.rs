@@ -191,7 +191,7 @@ impl Scope<'_> {
         file_references(template).try_for_each(|file| {
             let found = self.state.dependencies(file.kind).get(file.id);
             ensure(found.is_some_and(|one| self.has_dependency(one)), || {
-                format!("the {} {} is not one of its stacks", file.kind, file.name)
+                format!("the {} {} does not belong to the token's stacks", file.kind, file.name)
             })
         })
     }

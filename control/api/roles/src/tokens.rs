@@ -186,6 +186,6 @@ fn check_permit(permit: &Permit, now: Timestamp) -> Result<(), String> {
     let is_range = |(first, last): &(u16, u16)| (1..=*last).contains(first);
     check(
         ports.iter().all(is_range),
-        "a port is from 1 to 65535, and a range begins with the lower",
+        "a port is from 1 to 65535, and a range must start with the lower port",
     )
 }

@@ -204,7 +204,7 @@ impl Cluster {
                 Ok((status, body)) => refusal(status, &body),
                 Err(error) => error,
             };
-            tracing::warn!(node = node.hostname(), %error, "the list lacks a node's containers");
+            tracing::warn!(node = node.hostname(), %error, "a node's containers are missing from the list");
         }
         Ok(query.finish(all))
     }

@@ -218,7 +218,9 @@ impl Gate {
         match record.begin(&self.ctx, permit.is_some()).await {
             Err(error) if permit.is_some() => Err(ApiError::new(
                 StatusCode::INSUFFICIENT_STORAGE,
-                format!("tokens change nothing while the audit log cannot be written: {error}"),
+                format!(
+                    "tokens cannot make changes while the audit log cannot be written: {error}"
+                ),
             )),
             _ => Ok(()),
         }

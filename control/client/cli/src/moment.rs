@@ -20,7 +20,7 @@ pub(crate) fn timestamp(
     let before = || Some(now - Duration::nanoseconds(durations::parse(text).ok()?));
     let time = time.or_else(before).ok_or_else(|| {
         format!(
-            "invalid value for \"since\" or \"until\": {text:?}: give a time like \
+            "invalid value for \"since\" or \"until\": {text:?}: specify a time like \
              2013-01-02T13:23:37Z or a span like 42m"
         )
     })?;

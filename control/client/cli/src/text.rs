@@ -113,7 +113,7 @@ pub(crate) fn platform(text: &str) -> Result<String, String> {
         }
         _ => {
             return Err(format!(
-                "invalid platform {text:?}: give os/arch[/variant], such as linux/amd64"
+                "invalid platform {text:?}: specify os/arch[/variant], such as linux/amd64"
             ));
         }
     };

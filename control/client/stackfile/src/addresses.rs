@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 /// Why the addresses of a file cannot work. Each variant has the path of its key.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AddressError {
-    #[error("{0}: an address must be a text")]
+    #[error("{0}: an address must be a string")]
     NoText(String),
     #[error("{key}: {text:?} is not an address of that family")]
     Invalid { key: String, text: String },

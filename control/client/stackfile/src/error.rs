@@ -58,7 +58,7 @@ pub struct LineError {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormError {
     /// It is no number of bytes.
-    #[error("invalid size: {0:?}: give bytes with an optional unit b, k, m, g or t")]
+    #[error("invalid size: {0:?}: specify bytes with an optional unit b, k, m, g or t")]
     Size(String),
     /// It is no number of CPUs.
     #[error("invalid number of CPUs: {0:?}")]

@@ -161,7 +161,7 @@ impl<'a> Objects<'a> {
         // Some of these protect, such as `enable_icc` and `host_binding_ipv4`.
         let options = map(&definition["driver_opts"])?;
         for key in options.keys().filter(|key| key.starts_with("com.docker.network.bridge.")) {
-            let why = "the network is an overlay, and no bridge";
+            let why = "the network is an overlay, not a bridge";
             remarks.lose(&format!("networks.{name}.driver_opts.{key}"), why);
         }
         put(&mut network, "Attachable", &definition["attachable"], flag)?;

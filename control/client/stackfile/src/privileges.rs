@@ -32,7 +32,7 @@ pub(super) fn labels(service: &Value) -> Result<Vec<(&'static str, String)>, Str
             }
             other => {
                 return Err(format!(
-                    "unknown driver of devices {other:?}: want cdi, nvidia or amd"
+                    "unknown driver of devices {other:?}: expected cdi, nvidia or amd"
                 ));
             }
         }

@@ -28,7 +28,7 @@ pub(super) fn scalar(value: &Value) -> Result<String, String> {
             Ok(go_float(number.as_f64().unwrap_or_default()))
         }
         Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
-        _ => Err(format!("{value} must be a text")),
+        _ => Err(format!("{value} must be a string")),
     }
 }
 

@@ -86,7 +86,7 @@ impl Backups {
                 if let Err(error) =
                     edit::all(manager.store(), |state| backups::outdated(state, clock::now())).await
                 {
-                    tracing::warn!(error = %chain(&error), "cannot forget former backups");
+                    tracing::warn!(error = %chain(&error), "cannot remove the records of earlier backups");
                 }
                 if let Some((work, series)) =
                     manager.store().read(|state| backups::due(state, clock::now()))

@@ -147,7 +147,7 @@ impl Holder {
         }
         let json = serde_json::to_vec(&orders).unwrap_or_default();
         if let Err(error) = replace_file(&self.file, &json, Durability::ProcessEnd) {
-            tracing::warn!(%error, "floating addresses will not outlast this daemon");
+            tracing::warn!(%error, "floating addresses will not be kept after this daemon exits");
         }
         let is_ours = |address: IpAddr| orders.hold.iter().any(|one| one.address == address);
         held.handovers.retain(|address, task| !task.is_finished() && !is_ours(*address));
@@ -192,7 +192,9 @@ impl Holder {
 fn saved_orders(file: &Path) -> AddressOrders {
     JsonFile::new(file, OnDamage::Ignore)
         .read()
-        .unwrap_or_else(|error| error.logged("floating addresses wait for the leader's orders"))
+        .unwrap_or_else(|error| {
+            error.logged("floating addresses are waiting for the leader's assignment")
+        })
         .unwrap_or_default()
 }
 

@@ -122,7 +122,7 @@ impl Standbys {
                 tracing::warn!(
                     service = next.service_name,
                     error,
-                    "a takeover would lack its image"
+                    "the image that a takeover needs is not available on this node"
                 );
             });
             due.insert(

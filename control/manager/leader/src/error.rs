@@ -37,7 +37,8 @@ pub enum ManagerError {
     Identity(#[from] IdentityError),
     /// The store exists but has no cluster: `swarm init` was interrupted.
     #[error(
-        "the store holds no cluster: making it was interrupted; remove {0} and run swarm init again"
+        "the store holds no cluster: its creation was interrupted; remove {0} and run swarm init \
+         again"
     )]
     NoCluster(String),
     /// The certificate is for another cluster, or not for a manager.

@@ -116,7 +116,7 @@ impl Http {
             let mut reports = self.reports.lock();
             let last = reports.entry(node.to_owned()).or_default();
             if last.session == report.session && last.number > report.number {
-                return Err(Status::cancelled("the node has asked again"));
+                return Err(Status::cancelled("the node has sent a newer request"));
             }
             *last = report;
         }

@@ -508,7 +508,7 @@ impl Start {
         let leading = shared.clone();
         shared.tasks.spawn(boxed(async move {
             if has_panicked(leader::run(leading.clone(), first)).await {
-                leading.failure.send_replace(Some("the manager's task that leads has panicked"));
+                leading.failure.send_replace(Some("the manager's leader task has panicked"));
             }
         }));
         let supervisor = Supervisor { tasks: &shared.tasks, stop: &shared.stop };

@@ -44,7 +44,7 @@ impl<'a> Polling<'a> {
         let asked = Duration::from_secs(self.asked.get().map_or(0, i64::unsigned_abs));
         let pause = self.pause.max(asked);
         if pause > self.end.saturating_duration_since(Instant::now()) {
-            return Err(Setback::Trouble("the CA is still at work on the order".to_owned()));
+            return Err(Setback::Trouble("the CA is still processing the order".to_owned()));
         }
         tokio::time::sleep(pause).await;
         self.pause = SLOWEST_POLL.min(self.pause * 2);

@@ -158,7 +158,7 @@ async fn next_round(
         let challenge =
             challenge.ok_or_else(|| refused("does not offer the resolver's challenge"))?;
         if url.len().max(challenge.token.len()) > MAX_URL {
-            return Err(refused("names too long a URL or token"));
+            return Err(refused("sent a URL or token that is too long"));
         }
         let answer = answer(&challenge, &name, lookup).await?;
         // Programs for lego's `exec` get one value of a record at a time, and many can hold no more.

@@ -64,7 +64,7 @@ pub(crate) async fn change(
             let request = request.clone();
             async move {
                 leader.change_bans(request).await.map_err(|status| {
-                    let earlier = "the leader has an earlier version, which knows no bans";
+                    let earlier = "the leader has an earlier version, which does not support bans";
                     if is_of_earlier_version(&status) {
                         Status::unimplemented(earlier)
                     } else {

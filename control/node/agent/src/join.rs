@@ -129,7 +129,9 @@ async fn request_certificate(
     let trust = Trust::from_pem(&reply.root)
         .ok()
         .filter(|given| given.present().digest() == root.digest())
-        .with_context(|| format!("{manager} answered with another root than it had shown"))?;
+        .with_context(|| {
+            format!("{manager} returned a different root CA than it presented earlier")
+        })?;
     let port = u16::try_from(reply.data_path_port).ok().filter(|port| *port != 0);
     let port = port.with_context(|| format!("{manager} named no UDP port of the overlay"))?;
     Ok((NodeCertificate::new(key, &reply.certificate, trust)?, port))

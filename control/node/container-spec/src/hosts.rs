@@ -74,7 +74,7 @@ pub fn check_service_host(line: &str) -> Result<(), SpecError> {
 
 fn invalid_entry(line: &str) -> SpecError {
     SpecError::Invalid(format!(
-        "invalid entry {line:?}: want an address (or {HOST_GATEWAY}) and a name"
+        "invalid entry {line:?}: expected an address (or {HOST_GATEWAY}) and a name"
     ))
 }
 

@@ -19,8 +19,9 @@ pub fn give_privileges(
     spec.privileged = asked.privileged;
     if let Some(size) = &asked.shm_size {
         let bytes = parse_size(size, 1024.0).and_then(|bytes| i64::try_from(bytes).ok());
-        spec.shm_size =
-            Some(bytes.ok_or(format!("invalid label {SHM_SIZE}={size}: want a size such as 1g"))?);
+        spec.shm_size = Some(
+            bytes.ok_or(format!("invalid label {SHM_SIZE}={size}: expected a size such as 1g"))?,
+        );
     }
     for device in asked.devices.iter().chain(asked.gpus_among(grants).into_iter().flatten()) {
         if device.starts_with('/') {

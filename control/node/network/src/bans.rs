@@ -164,7 +164,10 @@ impl Lists {
             true => write_all(map, both),
             false => write(map, both, clients),
         };
-        let warning = format!("the kernel lacks bans, trying again: {}", chain(&written.err()?));
+        let warning = format!(
+            "cannot load the bans into the kernel; trying again: {}",
+            chain(&written.err()?)
+        );
         tracing::error!("{warning}");
         self.outdated = true;
         Some(warning)

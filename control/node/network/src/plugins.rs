@@ -201,7 +201,7 @@ impl NetworkPlugins {
                     return Err(error);
                 }
                 // It would say the same again, for instance of something that it has never made.
-                Err(error) => tracing::warn!(id, %error, "a plugin does not take something back"),
+                Err(error) => tracing::warn!(id, %error, "a plugin failed to release a resource"),
                 Ok(Done {}) => {}
             }
             self.ledger.strike(id, debt);
@@ -216,7 +216,7 @@ impl NetworkPlugins {
         if let Owed::Link { netns, ifname, host_ifname } = &debt.owed
             && let Err(error) = Links::take_back(netns, ifname, host_ifname).await
         {
-            tracing::warn!(id, error = chain(&error), "a plugin does not get its interface back");
+            tracing::warn!(id, error = chain(&error), "cannot return an interface to its plugin");
         }
         self.ledger.strike(id, &debt);
     }

@@ -234,7 +234,7 @@ impl NetSupervisor {
             }
             if let Some(Exit { status, last_line }) = starting.exit()? {
                 return Err(NetClientError::Refused(format!(
-                    "the shoal net process ended at its start ({status}): {last_line}"
+                    "the shoal net process exited during startup ({status}): {last_line}"
                 )));
             }
             sleep(START_PAUSE).await;

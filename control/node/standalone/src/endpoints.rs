@@ -147,8 +147,8 @@ pub(crate) fn check(network: &str, settings: &EndpointSettings) -> Result<(), St
     }
     if let Some(name) = ifname(settings).filter(|name| !is_ifname(name)) {
         return invalid(format!(
-            "invalid interface name {name:?}: want at most 15 characters, without spaces, \
-             '/' or ':'"
+            "invalid interface name {name:?}: expected at most 15 characters, without spaces, '/' \
+             or ':'"
         ));
     }
     mac_of(settings)?;

@@ -276,7 +276,7 @@ impl Shared {
             asked.insert(network.id.clone(), (network.name.clone(), aliases));
             let is_link = |(of, _): (&str, _)| of == network.name || of == network.id;
             if network.name == BRIDGE && network.is_closed() && links_of(request).any(is_link) {
-                let why = "it opens no way through; put both containers on a network of their own";
+                let why = "a link does not allow traffic between them; put both containers on a network of their own";
                 return refused("--link on a daemon with --icc=false", why);
             }
             let links = self.name_links(request, network);

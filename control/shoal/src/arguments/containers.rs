@@ -53,7 +53,7 @@ impl ContainerArguments {
             Some((key.to_owned(), value.to_owned()))
         };
         let options: Option<BTreeMap<_, _>> = self.log_options.iter().map(option).collect();
-        let options = options.context("invalid --log-opt: want KEY=VALUE")?;
+        let options = options.context("invalid --log-opt: expected KEY=VALUE")?;
         let given = |words: &[String]| words.iter().filter(|w| !w.is_empty()).cloned().collect();
         let name = self.seccomp_profile.as_deref().filter(|name| !["", "builtin"].contains(name));
         Ok(ContainerDefaults {

@@ -28,7 +28,7 @@ const NOTHING: Accepts = Accepts::Values(&[]);
 
 const NO_CONTAINERD: &str = "Shoal runs containers itself, without containerd";
 const OWN_RUNTIME: &str = "Shoal runs containers itself, and calls no other runtime";
-const NO_RULES: &str = "Shoal forwards packets in eBPF, and writes no rules of a firewall";
+const NO_RULES: &str = "Shoal forwards packets in eBPF, and writes no firewall rules";
 const NO_PROXY: &str = "published ports answer at every address without a proxy process";
 const NO_REAL_TIME: &str = "containers get no real-time scheduling";
 const NO_TICKS: &str = "Raft's timeouts follow the measured round trip between managers";
@@ -67,7 +67,7 @@ const FIXED: &[Fixed] = &[
     ),
     fixed("firewall-backend", NOTHING, NO_RULES),
     fixed("init-path", NOTHING, "the init process of --init is part of the shoal binary"),
-    fixed("ip-forward", EITHER, "containers need no forwarding of the host"),
+    fixed("ip-forward", EITHER, "containers do not need IP forwarding on the host"),
     fixed("ip-forward-no-drop", EITHER, NO_RULES),
     fixed("ip-masq", ON, "packets of containers leave with an address of the host; see macvlan"),
     fixed("ip6tables", OFF, NO_RULES),
@@ -79,7 +79,7 @@ const FIXED: &[Fixed] = &[
     only("oom-score-adjust", &["-500"], "the daemon keeps a negative score that it starts with"),
     fixed("restart", ON, "the restart policy of each container decides"),
     fixed("rootless", OFF, "loading eBPF programs needs root"),
-    fixed("selinux-enabled", OFF, "containers get no labels of SELinux"),
+    fixed("selinux-enabled", OFF, "containers get no SELinux labels"),
     only("shutdown-timeout", &["15"], "containers keep running when the daemon stops"),
     only("storage-driver", &["overlay2"], "layers are always mounted with overlayfs"),
     fixed("storage-opt", NOTHING, "the store of layers has no options and no quotas"),

@@ -68,7 +68,7 @@ impl Collector {
                     let is_http = protocol.to_ascii_lowercase().starts_with("http/");
                     ensure!(
                         is_http,
-                        "{name}: only http/protobuf is supported, mostly at port 4318"
+                        "{name}: only http/protobuf is supported, usually at port 4318"
                     );
                 }
                 let read = if name.contains("TRACES") { url(&text) } else { endpoint(&text) };
@@ -77,7 +77,7 @@ impl Collector {
         };
         if url.port() == Some(GRPC_PORT) {
             tracing::warn!(
-                "collectors mostly expect gRPC at port {GRPC_PORT}; spans are sent by HTTP (4318)"
+                "collectors usually expect gRPC at port {GRPC_PORT}; spans are sent by HTTP (4318)"
             );
         }
         let headers = setting("HEADERS").map(|(name, text)| headers(&text).context(name));

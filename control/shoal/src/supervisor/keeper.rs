@@ -51,7 +51,7 @@ impl Keeper {
         if let Err(error) = self.start_or_end()
             && self.errors.is_new("supervisor", &error.to_string())
         {
-            tracing::warn!("no supervisor would stand in for this daemon: {error:#}");
+            tracing::warn!("no supervisor will take over if this daemon exits: {error:#}");
         }
     }
 

@@ -76,7 +76,7 @@ impl Link {
             }
             if let Some(Exit { last_line, .. }) = starting.exit()? {
                 return Err(io::Error::other(format!(
-                    "its process ended at the start: {last_line}"
+                    "its process exited during startup: {last_line}"
                 )));
             }
             sleep(START.1).await;

@@ -107,7 +107,7 @@ impl Keyring {
             let mut key = |pem| {
                 let new = || {
                     let warn =
-                        |error: &Unusable| tracing::warn!(id, %error, "a certificate is of no use");
+                        |error: &Unusable| tracing::warn!(id, %error, "cannot use a certificate");
                     (entry.clone(), parse(&self.provider, pem).inspect_err(warn).ok())
                 };
                 self.parsed.entry(id.clone()).or_insert_with(new).1.clone()

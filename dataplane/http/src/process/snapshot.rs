@@ -418,7 +418,7 @@ fn routes(settings: &Settings, table: &RouteTable, steps: &mut Steps) -> Routes 
             matches!(middleware, Middleware::RateLimit { .. }).then_some((&router.name, name));
         let make = |key: &String| {
             earlier.remove(key).unwrap_or_else(|| {
-                let warn = |error: &Unusable| tracing::warn!(?name, %error, "a middleware closes its routers");
+                let warn = |error: &Unusable| tracing::warn!(?name, %error, "a middleware cannot be used, so its routers are closed");
                 Step::new(middleware).inspect_err(warn).ok().map(Arc::new)
             })
         };

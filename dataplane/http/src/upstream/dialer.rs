@@ -265,7 +265,7 @@ impl Dialer {
 fn with_remedy(error: io::Error) -> io::Error {
     let remedy = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(_)) => {
-            "the setting insecure-skip-verify takes any certificate"
+            "the setting insecure-skip-verify accepts any certificate"
         }
         Some(rustls::Error::AlertReceived(_) | rustls::Error::PeerIncompatible(_)) => {
             "the server must speak TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20"

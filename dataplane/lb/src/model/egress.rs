@@ -120,7 +120,7 @@ impl Run<'_> {
         };
         if !to_host && time_to_live(packet) <= 1 {
             packet.destination = address;
-            let why = "its time to live is over".to_owned();
+            let why = "its TTL has expired".to_owned();
             return self.unreachable(packet, sender, Error::Expired, why).map(Ok);
         }
         if by_address && !self.claim_peer(packet, address, sender.task) {
@@ -332,7 +332,7 @@ fn time_to_live(packet: &Packet) -> u8 {
 fn lower_time_to_live(packet: &mut Packet) -> Result<(), Refusal> {
     let old = time_to_live(packet);
     if old <= 1 {
-        return dropped(DropReason::Unroutable, "its time to live is over");
+        return dropped(DropReason::Unroutable, "its TTL has expired");
     }
     if !packet.v6 {
         packet.adjust(packet.base + 10, &[old, 0], &[old - 1, 0])?;

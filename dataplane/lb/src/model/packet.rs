@@ -149,7 +149,10 @@ impl Packet {
             _ => return Ok(packet),
         };
         if packet.transport + header > base + packet.length {
-            return dropped(DropReason::Malformed, "it ends within its transport header");
+            return dropped(
+                DropReason::Malformed,
+                "the packet is truncated in its transport header",
+            );
         }
         packet.source_port = load(bytes, packet.transport)?;
         packet.destination_port = load(bytes, packet.transport + 2)?;
@@ -469,7 +472,7 @@ impl Packet {
     /// When the packet ends before it.
     pub(crate) fn adjust(&mut self, at: usize, old: &[u8], new: &[u8]) -> Result<(), Refusal> {
         let Ok(checksum) = self.load(at) else {
-            return dropped(DropReason::Helper, "it ends before its checksum");
+            return dropped(DropReason::Helper, "the packet is truncated before its checksum");
         };
         let checksum = u16::from_be_bytes(checksum);
         let of_udp = self.protocol == UDP && Some(at) == self.checksum();
@@ -500,6 +503,6 @@ impl Packet {
 fn load<const N: usize>(bytes: &[u8], offset: usize) -> Result<[u8; N], Refusal> {
     match bytes.get(offset..offset + N).and_then(|found| found.try_into().ok()) {
         Some(found) => Ok(found),
-        None => dropped(DropReason::Malformed, "it ends within a header"),
+        None => dropped(DropReason::Malformed, "the packet is truncated in a header"),
     }
 }

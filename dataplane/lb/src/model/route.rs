@@ -57,7 +57,7 @@ impl<'a> Run<'a> {
         if longest(all.map(|((_, prefix), source)| (prefix, source)), address)
             == Some(Address::NONE)
         {
-            let why = format!("packets to {} would go past a policy of IPsec", ip(address));
+            let why = format!("packets to {} would bypass an IPsec policy", ip(address));
             return dropped(DropReason::Unroutable, why);
         }
         Ok(())

@@ -160,7 +160,7 @@ impl Reader<'_> {
             return Ok(text.to_owned());
         }
         if !self.eat("\"") {
-            return Err(self.expected("a text in backticks or double quotes"));
+            return Err(self.expected("a string in backticks or double quotes"));
         }
         let (mut text, mut characters) = (String::new(), self.rest.chars());
         loop {

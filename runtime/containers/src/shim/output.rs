@@ -149,7 +149,10 @@ impl Outputs {
         // The threads send no message. `recv_timeout` returns when all senders are dropped, or
         // after the time limit.
         if self.done.recv_timeout(DRAIN) == Err(RecvTimeoutError::Timeout) {
-            note("the output has not ended with the container", "its rest is not logged");
+            note(
+                "the output has not ended with the container",
+                "the remaining output is not logged",
+            );
         }
         for queue in &self.targets.queues {
             queue.finish(until);

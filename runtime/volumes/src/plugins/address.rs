@@ -114,7 +114,7 @@ fn parse(address: &str, tls: Option<Tls>) -> Result<Address, String> {
         "unix" if rest.starts_with('/') => Ok(Address::Unix(rest.into())),
         "tcp" | "http" => Ok(Address::Tcp(host, tls)),
         "https" => Ok(Address::Tcp(host, Some(tls.unwrap_or_default()))),
-        _ => Err(format!("{address:?} is not an address; want unix://PATH or tcp://HOST:PORT")),
+        _ => Err(format!("{address:?} is not an address; expected unix://PATH or tcp://HOST:PORT")),
     }
 }
 

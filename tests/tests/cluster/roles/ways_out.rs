@@ -84,7 +84,7 @@ pub(super) fn are_closed(cluster: &Cluster, own: &str) {
                 "/services/create {}",
                 spec(&format!(r#""secrets":[{{"secretid":"{secret}","secretname":"votes_key"}}]"#))
             ),
-            "not one of its",
+            "does not belong to the token's",
         ),
         (
             format!(r#"/containers/{own}/exec -d '{{"cmd":["true"],"PRIVILEGED":true}}'"#),

@@ -123,7 +123,7 @@ fn it_shares_a_network_only_with_services_that_are_open_to_it() {
     for foreign in ["blog_web", "shop_eu_web", "vpn"] {
         refuses(&state, &joining(foreign), "a full name that begins with shop_");
     }
-    refuses(&state, &joining("shop_agent"), "a service that is closed to it");
+    refuses(&state, &joining("shop_agent"), "a service that the token cannot access");
 }
 
 #[test]
@@ -250,8 +250,8 @@ fn nothing_of_another_stack_can_be_used() {
         (volume("shop_eu_data"), "volume shop_eu_data"),
         (volume("shop_{{ \"eu_data\" }}"), "volume shop_…"),
         (volume("{{ \"blog_data\" }}"), "volume …"),
-        (volume("shop_borrowed"), "closed to it"),
-        (volume("shop_scr{{ \"ipts\" }}"), "closed to it"),
+        (volume("shop_borrowed"), "the token cannot access"),
+        (volume("shop_scr{{ \"ipts\" }}"), "the token cannot access"),
         (container(json!({ "Image": "docker.io/library/blog_web:1" })), "another stack"),
         (container(json!({ "Image": "0123abcd" })), "without a name"),
         (network("blog_default", &[]), "network blog_default"),
@@ -316,7 +316,11 @@ fn what_an_admin_has_given_can_be_neither_used_nor_brought_back() {
     let present = || RegistryAuth::Present;
     refuses(&state, &update("agent", &plain, false, present()), "an admin has given");
     refuses(&state, &ControlCall::RemoveService { id: "shop_agent".into() }, "an admin has given");
-    refuses(&state, &ControlCall::RemoveService { id: "blog_web".into() }, "not one of its");
+    refuses(
+        &state,
+        &ControlCall::RemoveService { id: "blog_web".into() },
+        "does not belong to the token's",
+    );
     assert_eq!(Scope::new(&state, &permit()).closed_services().len(), 1);
 
     let saved = labels(json!({ "shoal.backup.keep": "daily=7" }));
@@ -394,7 +398,11 @@ fn networks_secrets_configs_and_images_are_made_only_under_the_stacks_names() {
     ] {
         refuses(&state, &network(more), words);
     }
-    refuses(&state, &ControlCall::RemoveNetwork { id: "id2".into() }, "not one of its");
+    refuses(
+        &state,
+        &ControlCall::RemoveNetwork { id: "id2".into() },
+        "does not belong to the token's",
+    );
 
     let create = |kind, spec| ControlCall::CreateDependency {
         kind,

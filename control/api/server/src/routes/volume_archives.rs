@@ -122,7 +122,8 @@ impl Write for ToClient {
             // What is still flushed must not wait that long again.
             self.0 = mpsc::channel(1).0;
         }
-        sent.map(|()| bytes.len()).map_err(|_| io::Error::other("the client does not read"))
+        sent.map(|()| bytes.len())
+            .map_err(|_| io::Error::other("the client is not reading the response"))
     }
 
     fn flush(&mut self) -> io::Result<()> {

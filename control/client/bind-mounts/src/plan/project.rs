@@ -144,8 +144,8 @@ impl Planner<'_> {
                 "each node of this global service has its own copy; add :ro if tasks only read it";
             self.note(Weight::Warning, bind, text);
         } else if self.facts.survey.suitable(users.map(|it| it.service.name.as_str())).is_empty() {
-            let text = "no node suits all services that mount it, so they do not share it; \
-                        change their placement constraints";
+            let text = "no node can run all services that mount it, so they do not share it; \
+                change their placement constraints";
             self.note(Weight::Warning, bind, text);
         }
     }

@@ -23,8 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) async fn run(client: &Client, backup: SwarmBackup) -> CliResult<()> {
     if timeout(ROLLOUT_TIMEOUT, wait_for_rollouts(client)).await.is_err() {
         eprintln!(
-            "WARNING: the backup waits no longer. Restoring it would replace the tasks that start \
-             from now on, so repeat it after the rollout."
+            "WARNING: the backup has stopped waiting for the rollout. Restoring it would replace \
+             the tasks that start from now on, so repeat it after the rollout."
         );
     }
     let response = match client.post_as("/shoal/backup", None).await {

@@ -23,7 +23,7 @@ pub(crate) async fn ban(client: &Client, ban: Ban) -> CliResult<()> {
     let time = seconds.map_or("for ever".to_owned(), |seconds| format!("for {}", time(seconds)));
     match some_of(clients.iter()) {
         Some(clients) => println!("Banned {clients} {time} on {}.", place(&outcome)),
-        None => println!("No client is given."),
+        None => println!("No client was specified."),
     }
     Ok(())
 }

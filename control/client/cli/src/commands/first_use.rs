@@ -63,7 +63,7 @@ async fn check(client: &Client, request: &Value, ignore_findings: bool) -> CliRe
     let critical = status.findings.iter().any(|finding| finding.severity == Severity::Critical);
     if critical && !ignore_findings {
         return Err(CliError::usage(
-            "nothing was changed: correct what is critical, or add --ignore-findings",
+            "nothing was changed: fix the critical findings, or add --ignore-findings",
         ));
     }
     Ok(())

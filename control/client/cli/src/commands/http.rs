@@ -122,7 +122,8 @@ async fn apply(
     if !behind.is_empty() {
         behind.iter().for_each(|node| eprintln!("{}", lists::node_fault(node)));
         return Err(CliError::usage(format!(
-            "the settings are stored, but only {} of {} nodes serve by them; the others keep trying",
+            "the settings are stored, but only {} of {} nodes have applied them; the others keep \
+             trying",
             current.len(),
             nodes.len()
         )));

@@ -111,7 +111,7 @@ fn finish(plan: &Plan, failed: usize) -> CliResult<()> {
         (0, 0) => Ok(()),
         (0, _) => Err(CliError::Silent(1)),
         _ => Err(CliError::usage(format!(
-            "{failed} of {} steps failed: repeat the command when the causes are gone",
+            "{failed} of {} steps failed: fix the causes and run the command again",
             plan.steps.len()
         ))),
     }

@@ -37,6 +37,7 @@ pub(super) fn gaps(overview: &RequestOverview) -> Vec<String> {
         let names = overview.missing_nodes.join(", ");
         format!("No requests are reported by {}", names.escape_debug())
     });
-    let bound = overview.truncated.then(|| "There are more pairs or tasks than are counted".into());
+    let bound =
+        overview.truncated.then(|| "There are more pairs or tasks than can be tracked".into());
     nodes.into_iter().chain(bound).collect()
 }

@@ -142,7 +142,8 @@ pub(super) async fn check_architecture(
         Vec::from_iter(nodes.iter().filter(|node| !["", architecture].contains(&&*of(node))));
     match others.first() {
         Some(first) if others.len() == nodes.len() => Err(CliError::usage(format!(
-            "{image} is for {architecture}, and no node is: build it with --platform linux/{}",
+            "{image} is for {architecture}, and no node has that architecture: build it with \
+             --platform linux/{}",
             of(first)
         ))),
         Some(_) => {

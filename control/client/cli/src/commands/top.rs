@@ -42,7 +42,7 @@ const MAX_STRETCHED: Duration = Duration::from_secs(10);
 pub(crate) async fn run(client: &Client, top: Top) -> CliResult<()> {
     if !(0.1..=3600.0).contains(&top.delay) {
         return Err(CliError::usage(format!(
-            "invalid delay {}: give seconds between 0.1 and 3600",
+            "invalid delay {}: specify seconds between 0.1 and 3600",
             top.delay
         )));
     }

@@ -31,7 +31,7 @@ fn selected(mut copies: Vec<VolumeCopy>, filters: &[String]) -> CliResult<Vec<Vo
             Some(("state", value)) => values[2].push(value),
             _ => {
                 return Err(CliError::usage(format!(
-                    "invalid filter {filter:?}: want name=, node= or state="
+                    "invalid filter {filter:?}: expected name=, node= or state="
                 )));
             }
         }

@@ -102,7 +102,7 @@ fn mute(state: &State, what: &str, time: Duration) -> Result<Vec<Change>, String
     if time.is_zero() {
         all.remove(&what).ok_or_else(|| format!("{what} is not muted"))?;
     } else if all.insert(what, clock::now().after(time)).is_none() && all.len() > MAX_MUTES {
-        return Err(format!("{MAX_MUTES} things are muted already"));
+        return Err(format!("{MAX_MUTES} mutes exist already: remove one first"));
     }
     match all.is_empty() {
         true => Ok(MUTES.remove(state, "")),

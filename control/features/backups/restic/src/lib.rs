@@ -144,7 +144,8 @@ impl Restic {
             id = message["snapshot_id"].as_str().map(str::to_owned).or(id);
         }
         self.finish(running).await?;
-        let id = id.ok_or_else(|| ResticError::Failed("it has made no snapshot".to_owned()))?;
+        let id =
+            id.ok_or_else(|| ResticError::Failed("restic did not create a snapshot".to_owned()))?;
         Ok(Snapshot { id, size: bytes, ..new.snapshot.clone() })
     }
 

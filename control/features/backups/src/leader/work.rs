@@ -104,7 +104,7 @@ impl Runner {
         outcome: Result<Timestamp, &Failure>,
     ) -> Result<(), ControlError> {
         let outcome = outcome.map_err(|Failure { cause, remedy }| {
-            tracing::warn!(?work, series, cause, "work on the backups has failed");
+            tracing::warn!(?work, series, cause, "a backup operation failed");
             (cause.clone(), remedy.unwrap_or("fix the cause").to_owned())
         });
         let record =

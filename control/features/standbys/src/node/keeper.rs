@@ -152,7 +152,7 @@ impl Work {
             if (is_lasting || failing_since.elapsed() > PATIENCE) && !self.ended.is_cancelled() {
                 let error = shoal_common::shortened(status.message());
                 if std::mem::replace(&mut self.progress.lock().error, error.clone()) != error {
-                    tracing::warn!(pair = self.id, error, "the work on a standby copy has failed");
+                    tracing::warn!(pair = self.id, error, "an operation on a standby copy failed");
                 }
             }
             let backs_off = is_lasting && matches!(purpose, Purpose::Follow(_));

@@ -77,7 +77,7 @@ pub(super) fn lost<E>(_: E) -> Status {
 }
 
 pub(super) fn unexpected() -> Status {
-    refused("the other node sends what this version does not expect")
+    refused("the other node sent a message that this version does not expect")
 }
 
 pub(super) fn wait<T>(

@@ -111,8 +111,8 @@ impl Manager {
                         Some(Err(refused_by(&status)))
                     }
                     Err(error @ PeerError::Lost { .. }) if call.needs_outcome() => {
-                        tracing::info!(%error, "the leader was lost before it answered");
-                        Some(Err(unconfirmed("the leader was lost before it answered")))
+                        tracing::info!(%error, "the leader was lost before it responded");
+                        Some(Err(unconfirmed("the leader was lost before it responded")))
                     }
                     Err(error) => {
                         tracing::debug!(%error, "the leader has not responded");

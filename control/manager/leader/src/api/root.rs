@@ -163,8 +163,8 @@ pub(crate) fn requested_root(pem: &str, key: Option<&str>) -> Result<RequestedRo
 fn check_dates(begin: Timestamp, end: Timestamp, now: Timestamp) -> Result<(), ControlError> {
     if now < begin || now > end {
         return Err(invalid(
-            "error while validating Root CA Certificate: x509: certificate has expired or is not yet valid; \
-             give one that is in force",
+            "error while validating Root CA Certificate: x509: certificate has expired or is not \
+             yet valid; specify one that is currently valid",
         ));
     }
     match end < now.after(MIN_ROOT_VALIDITY) {

@@ -120,7 +120,7 @@ fn policy_problem(service: &Labelled) -> Option<Problem> {
         format!("its policy keeps the proxy out: add {OUTSIDE} to {ALLOW_FROM}")
     } else if !options.clients.is_open() {
         format!(
-            "{ALLOW_CLIENTS} and {DENY_CLIENTS} hold for its published ports, not for its routes: \
+            "{ALLOW_CLIENTS} and {DENY_CLIENTS} apply to its published ports, not to its routes: \
              use {HTTP_ALLOW} there"
         )
     } else {

@@ -120,7 +120,7 @@ impl ScalerTask {
         match edit::in_batches(&self.store, changes).await {
             Ok(()) => services.iter().for_each(|one| {
                 let (service, replicas) = (one.name(), replicas_of(&one.spec));
-                tracing::info!(service, replicas, "scaled by its load");
+                tracing::info!(service, replicas, "autoscaled a service");
             }),
             Err(StoreError::Refused(reason)) => tracing::debug!(%reason, "scaling comes too late"),
             Err(error) => tracing::error!(error = %chain(&error), "cannot scale services"),

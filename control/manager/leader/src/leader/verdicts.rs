@@ -32,7 +32,7 @@ pub(crate) async fn run((store, reports): (Store, Arc<Reports>), stop: Cancellat
                     match store.propose(vec![change]).await {
                         Ok(_) | Err(StoreError::Refused(_)) => {}
                         Err(error) => {
-                            tracing::warn!(error = %chain(&error), "cannot store a verdict; trying again");
+                            tracing::warn!(error = %chain(&error), "cannot store the result of an update's verification; trying again");
                         }
                     }
                 }

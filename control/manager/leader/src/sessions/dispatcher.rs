@@ -149,7 +149,7 @@ impl Dispatcher for DispatcherService {
         match request.get_ref().news() {
             News::Alive => {}
             News::DaemonEnds => {
-                tracing::info!(node, "the node's daemon ends; its tasks stay");
+                tracing::info!(node, "the node's daemon is exiting; its tasks keep running");
                 term.sessions.close(&node);
                 let noted = edit::node(store, &node, daemon_ends).await;
                 noted.map_err(|e| Status::unavailable(from_store(e).message))?;

@@ -214,7 +214,9 @@ impl Tracer<'_> {
             _ => probe.ethernet(),
         };
         // `same_family` and `ends` choose ends of one family.
-        let Some(mut bytes) = bytes else { return self.end("no packet can have these ends") };
+        let Some(mut bytes) = bytes else {
+            return self.end("no packet can have this source and destination");
+        };
         if let Origin::Container(endpoint) = origin {
             let mut segments = self.input.contents.segments.receivers.values();
             let is_group = segments.any(|segment| is_group_address(target.ip().into(), segment));
@@ -302,8 +304,10 @@ impl Tracer<'_> {
                 let to = to.map(|to| self.names.end(to)).unwrap_or_default();
                 let node = to.node.unwrap_or_else(|| "its node".to_owned());
                 match to.task {
-                    Some(task) => format!("on its way to {task} on {node}, which knows the rest"),
-                    None => format!("on its way to {node}, which knows the rest"),
+                    Some(task) => {
+                        format!("on its way to {task} on {node}, where you can trace the rest")
+                    }
+                    None => format!("on its way to {node}, where you can trace the rest"),
                 }
             }
         }
@@ -452,7 +456,7 @@ fn ends(
     }
     let all =
         own.iter().flat_map(addresses).find_map(|own| Some((own, same_family(targets, own).ok()?)));
-    all.ok_or_else(|| "they have no addresses of one family".to_owned())
+    all.ok_or_else(|| "source and destination have no address family in common".to_owned())
 }
 
 fn model_names(table: &NodeTable) -> ModelNames {
@@ -604,7 +608,7 @@ mod tests {
         assert_eq!(trace.stages[0].given, "connect() to 10.0.1.2:80");
         assert_eq!(trace.stages[1].given, "10.0.1.11:32768 -> 10.0.1.12:80");
         assert!(trace.stages[0].steps[0].contains("VIP of service web"), "{trace:?}");
-        assert_eq!(trace.outcome, "on its way to web.1.w on beta, which knows the rest");
+        assert_eq!(trace.outcome, "on its way to web.1.w on beta, where you can trace the rest");
     }
 
     #[test]
@@ -623,7 +627,7 @@ mod tests {
         let trace = ask("198.51.100.7:4000", "web").unwrap();
         assert_eq!(trace.stages[0].program, "from_uplink");
         assert_eq!(trace.stages[0].given, "198.51.100.7:4000 -> 192.0.2.1:8080");
-        assert_eq!(trace.outcome, "on its way to beta, which knows the rest");
+        assert_eq!(trace.outcome, "on its way to beta, where you can trace the rest");
         assert!(ask("198.51.100.7", "db:5432").unwrap_err().contains("only containers"));
     }
 

@@ -28,7 +28,7 @@ pub(super) struct HostEvents {
 impl HostEvents {
     pub(super) fn subscribe() -> HostEvents {
         let network = Events::of_network().inspect_err(
-            |error| tracing::warn!(%error, "changes of the host's network are noticed late"),
+            |error| tracing::warn!(%error, "changes to the host's network will be detected with a delay"),
         );
         // A kernel may have neither netfilter nor IPsec.
         HostEvents {

@@ -20,11 +20,11 @@ pub struct ClosedPort {
 pub enum ProbeError {
     /// The kernel might drop the packet for its source alone.
     #[error(
-        "{0} has neither the default route nor one to a manager, so a trial packet has no sender"
+        "{0} has neither the default route nor one to a manager, so a test packet has no sender"
     )]
     NoSender(String),
     /// The kernel refuses.
-    #[error("cannot send a trial packet")]
+    #[error("cannot send a test packet")]
     Refused(#[from] io::Error),
 }
 

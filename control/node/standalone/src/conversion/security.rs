@@ -31,7 +31,7 @@ pub(super) fn convert(
 pub(super) fn label_warning(host: &docker::HostConfig) -> Option<String> {
     let mut labels = host.security_opt.iter().flatten().filter(|text| text.starts_with("label"));
     let label = labels.find(|text| !text.ends_with("disable"))?;
-    Some(format!("--security-opt {label} has no effect: containers get no labels of SELinux"))
+    Some(format!("--security-opt {label} has no effect: containers get no SELinux labels"))
 }
 
 /// An entry of `SecurityOpt`: `KEY=VALUE`, or in an older form `KEY:VALUE`.

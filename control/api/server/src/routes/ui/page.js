@@ -77,8 +77,8 @@ function gaps({ requests, balancers, connections }) {
   const nodes = unique([...requests?.MissingNodes ?? [], ...silent]);
   return [
     nodes.length > 0 && `Calls made on ${nodes.join(', ')} are missing. `,
-    requests?.Truncated && 'There are more pairs than are counted. ',
-    areFlowsLost() && 'There are more new connections than nodes report, so the rates of plain lines are too low.',
+    requests?.Truncated && 'There are more pairs than can be tracked. ',
+    areFlowsLost() && 'There are more new connections than nodes report, so the rates of plain connections are too low.',
   ];
 }
 

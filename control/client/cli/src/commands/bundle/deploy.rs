@@ -87,8 +87,8 @@ async fn files(
         if let Some(present) = present.iter().find(|one| at(one, "/Spec/Name") == name) {
             if kind == "configs" && present["Spec"]["Data"] != request["Data"] {
                 return Err(CliError::usage(format!(
-                    "config {name} exists with another content, and services may use it: give the \
-                     new one another name in the stack file"
+                    "config {name} exists with different content, and services may use it: rename \
+                     the new one in the stack file"
                 )));
             }
             continue;

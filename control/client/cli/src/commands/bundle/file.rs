@@ -102,8 +102,8 @@ impl Bundle {
             let image = if self.images.contains_key(&tag) { tag } else { service.image.clone() };
             if !image.contains("@sha256:") && !self.images.contains_key(&image) {
                 return Err(format!(
-                    "service {name}: the image {image} has no digest, so that it may be another one \
-                     by now"
+                    "service {name}: the image {image} has no digest, so it may have changed \
+                     since the bundle was created"
                 ));
             }
             let spec = stack.services.entry(name.clone()).or_insert_with(|| service.spec(&name));

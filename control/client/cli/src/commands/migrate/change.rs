@@ -133,7 +133,9 @@ impl Changes<'_> {
         let mut swarm = Side { nodes: docker.get("/nodes").await?, ..Side::default() };
         swarm.set_tasks(docker.get(&format!("/tasks?{filter}")).await?);
         if !swarm.places(&service).is_subset(&moved.data.places) {
-            return Err(CliError::usage("its tasks in Docker have changed their nodes meanwhile"));
+            return Err(CliError::usage(
+                "its tasks in Docker have moved to other nodes in the meantime",
+            ));
         }
         let began = Instant::now();
         loop {

@@ -25,7 +25,8 @@ pub(super) fn network(text: &str) -> Parsed<docker::NetworkAttachmentConfig> {
 pub(super) fn ports(text: &str) -> Parsed<Vec<PortAt>> {
     let bad = || {
         format!(
-            "invalid port {text:?}: give [[ADDRESS:]PUBLISHED:]TARGET[/tcp|udp] or published=…,target=…,protocol=…,mode=…,host_ip=…"
+            "invalid port {text:?}: specify [[ADDRESS:]PUBLISHED:]TARGET[/tcp|udp] or \
+             published=…,target=…,protocol=…,mode=…,host_ip=…"
         )
     };
     // A port, or a range of ports.

@@ -61,7 +61,7 @@ impl Mover {
                     }
                 }
                 Order::Close(reason) => {
-                    tracing::warn!(from = self.key.from, reason, "a move was broken off");
+                    tracing::warn!(from = self.key.from, reason, "a volume move was aborted");
                     transfers.clear();
                     self.show(|shown| shown.error = reason);
                     Outcome::Done

@@ -98,7 +98,7 @@ impl LogBroker {
             LogSelector::Service(_) => 0,
         };
         if count > MAX_TASKS {
-            let text = format!("logs of {count} tasks were asked for; at most {MAX_TASKS} can be");
+            let text = format!("logs of {count} tasks were requested; the limit is {MAX_TASKS}");
             return Err(ControlError::new(ErrorKind::InvalidArgument, text));
         }
         let permit = self.readers.clone().try_acquire_owned();

@@ -26,7 +26,7 @@ export function causes(page, all) {
     html('strong', {}, affected.length > 0 ? 'Likely cause: ' : 'Failing: ', link('service', name), ` (${state}). `),
     affected.length > 0 && [
       'It affects ',
-      joined(affected.slice(0, MAX_AFFECTED).map((one) => (one === OUTSIDE ? 'clients outside' : serviceLink(page, one)))),
+      joined(affected.slice(0, MAX_AFFECTED).map((one) => (one === OUTSIDE ? 'external clients' : serviceLink(page, one)))),
       affected.length > MAX_AFFECTED ? ` and ${affected.length - MAX_AFFECTED} more.` : '.',
     ]));
   const rest = all.length > MAX_CAUSES && html('a', { href: '#services' }, `and ${all.length - MAX_CAUSES} more`);

@@ -115,7 +115,7 @@ impl Reading<'_> {
         let mut trusted = self.options.list(&key("forwardedheaders.trustedips"));
         if self.options.switch(&key("forwardedheaders.insecure")) == Some(true) {
             trusted = vec!["0.0.0.0/0".to_owned(), "::/0".to_owned()];
-            self.note(format!("entry point {name} believes the forwarding headers of all clients"));
+            self.note(format!("entry point {name} trusts the forwarding headers of all clients"));
         }
         let proxy_protocol = self.proxy_protocol(name)?;
         let tls = self.options.section(&key("http.tls"));
@@ -132,11 +132,11 @@ impl Reading<'_> {
             ));
         }
         if self.options.discard(&key("http3")) {
-            self.note(format!("entry point {name} speaks no HTTP/3; clients use HTTP/2"));
+            self.note(format!("entry point {name} does not support HTTP/3; clients use HTTP/2"));
         }
         let redirection = |rest: &str| key(&format!("http.redirections.entrypoint.{rest}"));
         if self.options.text(&redirection("scheme")).is_some_and(|scheme| scheme != "https") {
-            self.stop(format!("entry point {name} redirects to another scheme than https"));
+            self.stop(format!("entry point {name} redirects to a scheme other than https"));
         }
         if self.options.switch(&redirection("permanent")) == Some(false) {
             self.note(format!("the redirection of entry point {name} becomes permanent"));

@@ -34,8 +34,8 @@ impl Reading<'_> {
                 let base = file.path.rsplit('/').next().unwrap_or_default();
                 let name = self.name(&format!("{base}-{}", sum(&file.content)));
                 self.note(format!(
-                    "later changes of {} have no effect: make a config of it, for `shoal http \
-                     enable --config`",
+                    "later changes of {} have no effect: create a config from it for \
+                     `shoal http enable --config`",
                     file.path
                 ));
                 self.store(DependencyKind::Config, &name, &file.path, file.content);

@@ -60,7 +60,7 @@ pub(super) fn judge(plan: &mut Plan, traefik: &Value, cluster: &Cluster, table: 
     for (name, pool) in &table.pools {
         if !own.contains(name) && pool.servers.iter().any(is_traefik) {
             plan.notes.push(format!(
-                "{name} leads to Traefik's own tasks: let it name the service behind them"
+                "{name} leads to Traefik's own tasks: point it at the service behind them"
             ));
         }
     }

@@ -158,10 +158,10 @@ impl Reading<'_> {
         let start = words.iter().rposition(|word| !word.starts_with('-') && is_program(word));
         let sets = |word: String| word.contains('=') || [".", "source"].contains(&&*word);
         if words.drain(..start.unwrap_or(0)).any(sets) {
-            self.note("a shell sets variables for Traefik, which are not taken over");
+            self.note("a shell sets variables for Traefik, which are not imported");
         }
         if words.iter().any(|word| word.contains('$')) {
-            self.stop("a shell fills in Traefik's flags, whose values are not known here");
+            self.stop("a shell expands Traefik's flags, whose values are not known here");
         }
         words
     }

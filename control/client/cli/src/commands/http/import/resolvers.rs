@@ -193,7 +193,7 @@ impl Reading<'_> {
         }
         let mut stores: BTreeMap<String, Option<Store>> =
             serde_json::from_str(text.unwrap_or("{}")).map_err(|e| {
-                format!("{storage} is not as Traefik 2 and 3 write it (line {})", e.line())
+                format!("{storage} is not in the format of Traefik 2 or 3 (line {})", e.line())
             })?;
         let kept = stores.remove(resolver).flatten().and_then(|store| store.certificates);
         let pem = |encoded: &str| {

@@ -78,7 +78,8 @@ fn ports(plan: &mut Plan, service: &Value) {
         let protocol = at(port, "/Protocol");
         let mut points = plan.settings.entry_points.values();
         if protocol != "tcp" || !points.any(|point| point.port == published) {
-            plan.notes.push(format!("port {published}/{protocol} ends with the service"));
+            plan.notes
+                .push(format!("port {published}/{protocol} closes when the service is removed"));
         } else if requests.into_iter().any(|request| bound.at(request).is_some()) {
             plan.stops.push(format!(
                 "port {published} is published at some addresses, and would be open at all: close \
@@ -103,11 +104,11 @@ fn labels(plan: &mut Plan, service: &Value) {
     let remedy = "give the entry points an ipAllowList, or use the nodes' firewalls";
     if !options.clients.is_open() {
         plan.stops.push(format!(
-            "{ALLOW_CLIENTS} and {DENY_CLIENTS} of the service do not hold for the proxy: {remedy}"
+            "{ALLOW_CLIENTS} and {DENY_CLIENTS} of the service do not apply to the proxy: {remedy}"
         ));
     }
     if options.allow_from.is_some() {
-        plan.stops.push(format!("the policy of the service does not hold for the proxy: {remedy}"));
+        plan.stops.push(format!("the policy of the service does not apply to the proxy: {remedy}"));
     }
     let mut labels = service["Spec"]["Labels"].as_object().into_iter().flatten();
     if labels.any(|(key, _)| key.to_ascii_lowercase().contains(".defaultgeneratedcert.")) {
@@ -128,7 +129,7 @@ fn surroundings(plan: &mut Plan, service: &Value) {
     let of_daemon = variables().filter(|name| OF_THE_DAEMON.contains(&&*name.to_ascii_uppercase()));
     note(
         of_daemon.collect(),
-        "orders go by the variables of the managers' daemons: set them there",
+        "certificate orders use the environment variables of the managers' daemons: set them there",
     );
     let of_lego = variables().filter(|name| {
         name.starts_with("LEGO_") && *name != "LEGO_CA_CERTIFICATES" || *name == "GODEBUG"

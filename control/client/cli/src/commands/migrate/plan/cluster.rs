@@ -63,7 +63,7 @@ impl Cluster<'_> {
                         labels.insert(key.clone(), value.as_str().unwrap_or_default().to_owned());
                     }
                     Some(other) if other != value => plan.notes.push(format!(
-                        "node {name} has another value for the label {key} here, which stays"
+                        "node {name} has a different value for the label {key} here, which is kept"
                     )),
                     Some(_) => {}
                 }
@@ -128,9 +128,9 @@ impl Cluster<'_> {
             }
             match named(&self.here.configs, name) {
                 None => plan.steps.push(Step::Config(config["Spec"].clone())),
-                Some(here) if here["Spec"]["Data"] != config["Spec"]["Data"] => {
-                    plan.notes.push(format!("config {name} has another content here, which stays"))
-                }
+                Some(here) if here["Spec"]["Data"] != config["Spec"]["Data"] => plan
+                    .notes
+                    .push(format!("config {name} has different content here, which is kept")),
                 Some(_) => {}
             }
         }
@@ -167,7 +167,7 @@ impl Cluster<'_> {
             return Ok(Content::File(file.clone()));
         }
         if !at(secret, "/Spec/Templating/Name").is_empty() {
-            return Err("it is a template, and containers have only what it becomes".to_owned());
+            return Err("it is a template, and containers have only the rendered result".to_owned());
         }
         for task in &self.swarm.tasks {
             let node = at(task, "/NodeID");

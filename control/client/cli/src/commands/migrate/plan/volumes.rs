@@ -51,7 +51,7 @@ pub(super) fn warn_of_prune(plan: &mut Plan) {
     };
     if plan.steps.iter().any(uses_dockers_files) {
         plan.notes.push(
-            "the files of moved volumes stay in Docker's directory, and Docker takes them for \
+            "the files of moved volumes stay in Docker's directory, and Docker considers them \
              unused: `docker volume prune -a` and `docker volume rm` would delete the live data"
                 .to_owned(),
         );
