@@ -27,6 +27,16 @@ const MULTI_NODE: &str = "shoal-tests";
 const CLUSTERS: &[&str] =
     &["build", "--package", MULTI_NODE, "--package=shoal", "--test=*", "--bin=shoal"];
 const ALL: &[&str] = &["build", "--workspace", "--bins", "--tests", "--examples"];
+/// The crates that search for faults at random. They take the most CPU time to build and run, so
+/// they belong to `--slow`, whose cluster tests leave that time unused.
+const SEARCHES: [&str; 3] = ["tests/fuzz", "tests/raft", "tests/simulator"];
+const WITHOUT_SEARCHES: &[&str] = &[
+    "--exclude=shoal-fuzz",
+    "--exclude=shoal-raft-tests",
+    "--exclude=shoal-simulator",
+    "--exclude=shoal-*-in-simulation",
+    "--exclude=shoal-*-with-bugs",
+];
 const NO_PANIC: &str = "the thread does not panic";
 /// If this variable is set, a test fails without the program that it needs, if this command
 /// should have provided the program.
@@ -52,6 +62,12 @@ pub(crate) struct TestProgram {
     pub(crate) multi_node: bool,
 }
 
+impl TestProgram {
+    fn is_search(&self) -> bool {
+        SEARCHES.iter().any(|directory| self.name.starts_with(directory))
+    }
+}
+
 /// What a run includes.
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -73,7 +89,7 @@ pub(crate) struct Options {
     /// Run randomised tests with a new seed, which the run prints
     #[arg(long)]
     fresh: bool,
-    /// Run the long cluster tests, a short soak, and the checks of dependencies and eBPF objects
+    /// Run the long cluster tests, simulations, fuzz inputs, a short soak, and the checks of dependencies and eBPF objects
     #[arg(long, conflicts_with_all = ["filter", "package", "clusters", "long"])]
     slow: bool,
     /// Check the claims about real time, one test at a time. Run nothing else meanwhile
@@ -147,7 +163,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
             run_quick(&programs, *long, &environment, &mut tally)?;
         }
         if *slow || *long {
-            run_slow(&programs, &environment, &mut tally)?;
+            run_slow(&programs, *long, &environment, &mut tally)?;
         }
     } else {
         for _ in 0..clusters.map_or(1, NonZeroU32::get) {
@@ -211,13 +227,12 @@ fn run_quick(
             let mut tally = Tally::default();
             runner.side_by_side(short, &mut tally).map(|()| tally)
         });
-        let built = scope.spawn(|| in_background(|| build_all(long)));
+        let args = [ALL, WITHOUT_SEARCHES].concat();
+        let built = scope.spawn(move || in_background(|| build(&args, Incremental::IfBegun, long)));
         let Built { mut programs, warnings } = built.join().expect(NO_PANIC)?;
         tally.took(start, "building the other tests");
         let checked = scope.spawn(|| check_in_background(checks::quick));
         tally_lints(warnings, tally);
-        tally.check(needs::stale_entries(&programs)?);
-        tally.check(real_time::Claims::find(&programs)?.without_test);
         programs.retain(|program| !program.multi_node);
         runner.side_by_side(test_runs::plan(&programs, |_, _| true)?, tally)?;
         if examples::are_in(&programs)? {
@@ -232,20 +247,36 @@ fn run_quick(
     })
 }
 
-/// Runs the long multi-node tests beside the slow checks, and then what needs the machine to itself.
+/// Runs the long multi-node tests beside the searches and the slow checks, and then what needs the
+/// machine to itself.
 fn run_slow(
     multi_node: &[TestProgram],
+    long: bool,
     environment: &Environment,
     tally: &mut Tally,
 ) -> anyhow::Result<()> {
     let runner = Runner::new(environment);
     let plan = |suite: Suite| test_runs::plan(multi_node, |_, test| suites::of(test) == suite);
-    let checked = thread::scope(|scope| {
+    let search = || -> anyhow::Result<Tally> {
+        let mut tally = Tally::default();
+        let built = thread::scope(|scope| {
+            scope.spawn(|| in_background(|| build_all(long))).join().expect(NO_PANIC)
+        })?;
+        tally_lints(built.warnings, &mut tally);
+        tally.check(needs::stale_entries(&built.programs)?);
+        tally.check(real_time::Claims::find(&built.programs)?.without_test);
+        let runs = test_runs::plan(&built.programs, |program, _| program.is_search())?;
+        runner.side_by_side(runs, &mut tally)?;
+        Ok(tally)
+    };
+    thread::scope(|scope| -> anyhow::Result<()> {
         let checked = scope.spawn(|| check_in_background(checks::slow));
+        let searched = scope.spawn(search);
         runner.side_by_side(plan(Suite::Slow)?, tally)?;
-        checked.join().expect(NO_PANIC)
+        tally.merge(checked.join().expect(NO_PANIC)?);
+        tally.merge(searched.join().expect(NO_PANIC)?);
+        Ok(())
     })?;
-    tally.merge(checked);
     runner.one_at_a_time(plan(Suite::Alone)?, tally)?;
     soak::as_test(multi_node, environment, tally)
 }
