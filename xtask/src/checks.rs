@@ -53,7 +53,7 @@ fn ebpf_objects(tally: &mut Tally) -> anyhow::Result<()> {
             object::BUILT
         )),
         Comparison::Different => {
-            tally.failed += 1;
+            tally.check(vec![WHAT.to_owned()]);
             let verdict = format!(
                 "FAILED: {} does not match its sources: delete its record and run `cargo xtask build`",
                 object::BUILT
@@ -120,7 +120,7 @@ fn check(what: &str, command: &mut Command, tally: &mut Tally) -> anyhow::Result
         tally.passed += 1;
         report(what, &output, &format!("ok ({seconds:.1} s)"));
     } else {
-        tally.failed += 1;
+        tally.check(vec![what.to_owned()]);
         report(what, &output, &format!("FAILED: {what} ({seconds:.1} s)"));
     }
     Ok(())

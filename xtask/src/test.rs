@@ -380,8 +380,7 @@ fn tally_lints(warnings: u64, tally: &mut Tally) {
     if warnings == 0 {
         tally.passed += 1;
     } else {
-        tally.failed += 1;
-        println!("FAILED: lints ({warnings} warnings, shown above)");
+        tally.check(vec![format!("lints ({warnings} warnings, shown above)")]);
     }
     tally.skipped.push(
         "lints of the eBPF programs: the toolchains that can build them come without clippy"
