@@ -133,7 +133,19 @@ impl<'a> Runner<'a> {
         tally: &mut Tally,
     ) -> anyhow::Result<()> {
         self.announce(&runs);
-        runs.iter().try_for_each(|run| self.run(run, Some(1), tally))
+        for run in &runs {
+            if run.kind != Kind::WithCluster {
+                self.run(run, Some(1), tally)?;
+                continue;
+            }
+            // Each test gets a new cluster, because nodes adapt their timeouts to the delays that they
+            // have measured during an earlier test's faults.
+            for test in &run.tests {
+                let single = TestRun { name: test.clone(), tests: vec![test.clone()], ..*run };
+                self.run(&single, Some(1), tally)?;
+            }
+        }
+        Ok(())
     }
 
     fn announce(&self, runs: &[TestRun<'_>]) {

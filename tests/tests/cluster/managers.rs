@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use shoal_common::effort::short_or_long;
 use shoal_test_support::timing;
-use shoal_tests::{Cluster, Node, RequestLoop, WEB_IMAGE, patiently, wait_for, web_image};
+use shoal_tests::{Cluster, Node, RequestLoop, WEB_IMAGE, patiently, wait_for, watch, web_image};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -405,7 +405,7 @@ fn tasks_of_a_worker_that_dies_with_the_leader_run_elsewhere_soon() {
     cluster.node(WORKER).kill_daemon().unwrap();
     cluster.node(leader).kill_daemon().unwrap();
     let killed = Instant::now();
-    let moved = wait_for("all tasks on the nodes that are left", patiently(), || {
+    let moved = watch("all tasks on the nodes that are left", patiently(), || {
         let places = running()?;
         let left = places.iter().filter(|place| !dead.contains(&place.as_str())).count();
         ensure!(left == MANAGERS + 1 && places.len() == left, "{places:?}");
