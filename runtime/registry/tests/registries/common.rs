@@ -75,6 +75,11 @@ impl Node {
     pub(crate) fn count(&self, directory: &str) -> usize {
         std::fs::read_dir(self.directory.path().join("images").join(directory)).unwrap().count()
     }
+
+    /// Counts the complete layers, without the empty one that every store has.
+    pub(crate) fn pulled_layers(&self) -> usize {
+        self.count("layers") - 1
+    }
 }
 
 pub(crate) trait Name {

@@ -29,7 +29,7 @@ fn request(name: &str) -> PullRequest {
 
 async fn error_of(node: &Node, name: &str) -> RegistryError {
     let error = node.pull(name, Credentials::default()).await.0.unwrap_err();
-    assert_eq!((node.count("layers"), node.count("tmp")), (1, 0), "left behind by: {error}");
+    assert_eq!((node.pulled_layers(), node.count("tmp")), (0, 0), "left behind by: {error}");
     assert!(node.images.list().unwrap().is_empty());
     error
 }
@@ -333,13 +333,12 @@ async fn a_cancelled_pull_leaves_nothing() {
     mock.image("web:1", "amd64", &[layer("a", 10), layer("b", 200_000)]);
     let name = format!("{}/web:1", mock.address);
     let pull = node.pull(&name, Credentials::default());
-    let is_stuck = || node.count("layers") == 1 && node.count("tmp") > 0;
+    let is_stuck = || node.pulled_layers() == 1 && node.count("tmp") > 0;
     tokio::select! {
-            _ = pull => panic!("the second layer never arrives"),
-            () = until("the pull waits for the second layer", is_stuck) => {}
+        _ = pull => panic!("the second layer never arrives"),
+        () = until("the pull waits for the second layer", is_stuck) => {}
     }
-    until("only the first layer is left", || node.count("layers") == 1 && node.count("tmp") == 0)
-        .await;
+    until("both layers are removed", || node.pulled_layers() == 0 && node.count("tmp") == 0).await;
 }
 
 #[tokio::test]
