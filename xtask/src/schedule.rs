@@ -42,7 +42,8 @@ pub(crate) enum Kind {
 /// What each thread runs.
 pub(crate) fn threads() -> Vec<Kind> {
     let mut threads = vec![Kind::WithCluster; clusters()];
-    threads.extend([Kind::Other, Kind::Other, Kind::Simulation]);
+    threads.extend(vec![Kind::Other; clusters()]);
+    threads.push(Kind::Simulation);
     threads
 }
 
@@ -102,7 +103,9 @@ pub(crate) fn kind(program: &str) -> Kind {
 
 /// Sort key of a program without a cluster, by its name.
 pub(crate) fn rank(program: &str) -> usize {
-    FIRST.iter().position(|name| program.starts_with(name)).unwrap_or(FIRST.len())
+    // Unit tests are short, so they fill the gaps at the end.
+    let otherwise = FIRST.len() + usize::from(!program.ends_with("(test)"));
+    FIRST.iter().position(|name| program.starts_with(name)).unwrap_or(otherwise)
 }
 
 /// Divides multi-node tests into parts of about equal duration, the longest first. Tests of one
