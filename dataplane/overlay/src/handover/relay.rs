@@ -99,6 +99,7 @@ impl AsFd for Relay {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_test_support::eventually;
 
     #[test]
     fn datagrams_arrive_with_their_senders_until_one_end_is_closed() {
@@ -111,7 +112,8 @@ mod tests {
             assert_eq!(theirs.receive(&mut buf), Ok(Some((from, &*datagram))));
         }
         drop(ours);
-        assert_eq!(theirs.receive(&mut buf), Err(RelayClosed));
+        // A process that another test starts holds a copy of the descriptor until its exec.
+        eventually("the relay is closed", || theirs.receive(&mut buf) == Err(RelayClosed));
         assert_eq!(theirs.send("[::1]:1".parse().unwrap(), &[1]), Err(RelayClosed));
     }
 

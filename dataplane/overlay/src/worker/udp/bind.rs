@@ -146,9 +146,8 @@ mod tests {
         assert!(shared.iter().all(|socket| socket.port().unwrap() == number));
         assert!(Socket::bind_shared(number, 2).is_err(), "another engine shares it");
 
-        let to =
-            SocketAddr::new(Ipv4Addr::LOCALHOST.into(), Socket::bind(0).unwrap().port().unwrap());
-        let receiver = UdpSocket::bind(to).unwrap();
+        let receiver = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let to = receiver.local_addr().unwrap();
         let sender = shared.into_iter().next().unwrap().sending_from_another_port().unwrap();
         let mut batch = Batch::new();
         batch.room(3)[..3].copy_from_slice(b"one");
