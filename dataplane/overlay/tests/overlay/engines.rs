@@ -161,6 +161,7 @@ fn a_spoofed_inner_source_is_dropped_and_counted() {
     send("10.77.0.99");
     eventually("counted", || b.drops("source_not_allowed") == 1);
     assert!(listener.recv(&mut [0; 9]).is_err(), "the packet got in");
+    listener.set_read_timeout(Some(PATIENCE)).unwrap();
     send("10.77.0.1");
     assert_eq!(listener.recv(&mut [0; 9]).unwrap(), 1, "the valid packet did not");
 }
