@@ -605,17 +605,22 @@ async fn becomes(runtime: &Runtime, id: &str, status: HealthStatus) -> Health {
 async fn a_container_is_probed_by_exec_and_its_health_follows() {
     let home = Home::new();
     let runtime = home.runtime().await;
-    let spec = checked("well", "echo looked; test -e /well", often());
+    // Probes wait for /go, so each state lasts until the test has seen it. The first /go lets three
+    // probes run, and each later one a single probe.
+    let probe = "until [ -e /go ]; do sleep 0.05; done; echo >>/count; \
+        [ $(wc -l </count) -lt 3 ] || rm /go; echo looked; test -e /well";
+    let spec = checked("well", probe, HealthSpec { timeout: Some(PATIENCE), ..often() });
     let id = runtime.create(spec).await.unwrap().id;
     assert_eq!(runtime.inspect(&id).unwrap().health, None);
     runtime.start(&id).await.unwrap();
     let begun = runtime.inspect(&id).unwrap().health.unwrap();
     assert_eq!((begun.status, begun.log.len()), (HealthStatus::Starting, 0));
+    exec(&runtime, &id, shell("touch /go")).await;
     let health = becomes(&runtime, &id, HealthStatus::Unhealthy).await;
     assert_eq!((health.failing_streak, health.log.len()), (3, 3));
     assert_eq!((health.log[0].exit_code, health.log[0].output.as_str()), (1, "looked\n"));
     assert!(health.log[0].start <= health.log[0].end && health.log[0].end <= health.log[1].start);
-    exec(&runtime, &id, shell("touch /well")).await;
+    exec(&runtime, &id, shell("touch /well /go")).await;
     assert_eq!(becomes(&runtime, &id, HealthStatus::Healthy).await.failing_streak, 0);
     runtime.stop(&id, None).await.unwrap();
     let ended = runtime.inspect(&id).unwrap().health.unwrap();

@@ -67,8 +67,9 @@ async fn a_specification_is_completed_with_the_nodes_defaults() {
 async fn an_init_reaps_forwards_signals_and_returns_the_programs_exit_code() {
     let home = Home::new();
     let runtime = home.runtime().await;
-    // Orphans become children of the first process.
-    let orphans = "for i in 1 2 3 4 5; do (sleep 0.05 &) ; done; sleep 0.5; echo $$; \
+    // Orphans become children of the first process. They stay in /proc until it reaps them.
+    let orphans = "for i in 1 2 3 4 5; do (sleep 0.05 & echo $! >>/orphans); done; \
+        for pid in $(cat /orphans); do while [ -e /proc/$pid ]; do sleep 0.05; done; done; echo $$; \
         cat /proc/1/comm; tr '\\0' ' ' </proc/1/cmdline; echo; grep -l 'State:.Z' /proc/[0-9]*/status; \
         trap 'exit 6' USR1; echo ready; while :; do sleep 0.05; done";
     let with = |name: &str, text: &str| ContainerSpec {

@@ -74,7 +74,8 @@ fn the_end_of_a_temporary_container_is_known_until_the_host_goes_down() {
 fn a_daemon_that_dies_in_the_middle_of_a_start_leaves_a_container_that_the_next_one_finds() {
     let home = Home::new();
     let mut found = Vec::new();
-    for delay in [0, 2, 5, 10, 20, 40, 80, 160] {
+    // If this thread stalls, even the shortest delay lets the shim start. So that one is repeated.
+    for delay in [2, 5, 10, 20, 40, 80, 160].into_iter().chain([0; 50]) {
         let id = daemon(async {
             let runtime = home.runtime().await;
             let spec = script(&format!("cut-{delay}"), "while :; do sleep 0.1; done");
@@ -98,6 +99,9 @@ fn a_daemon_that_dies_in_the_middle_of_a_start_leaves_a_container_that_the_next_
             runtime.remove(&id, true).await.unwrap();
             assert!(!home.v2_node(&id).exists());
         });
+        if delay == 0 && found.contains(&ContainerState::Created) {
+            break;
+        }
     }
     assert!(
         found.contains(&ContainerState::Created),
