@@ -3,6 +3,8 @@
 
 use std::fs;
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -184,15 +186,21 @@ fn sparse(size: u64) -> Vec<u8> {
     tar.into_inner().unwrap()
 }
 
+fn allocated_bytes(path: &Path) -> u64 {
+    let metadata = fs::symlink_metadata(path).unwrap();
+    if !metadata.is_dir() {
+        return metadata.blocks() * 512;
+    }
+    fs::read_dir(path).unwrap().map(|entry| allocated_bytes(&entry.unwrap().path())).sum()
+}
+
 #[test]
 fn holes_take_no_space_and_their_size_is_bounded() {
     let (dir, store) = store();
     let intake = Intake::new(&store, Cancel::default());
     let tar = sparse(1 << 30);
-    let free = || rustix::fs::statvfs(dir.path()).unwrap().f_bfree;
-    let before = free();
     assert_eq!(intake.add_layer(&digest(&tar), tar.as_slice(), "layer").unwrap(), 1 << 30);
-    assert!(before.saturating_sub(free()) * 4096 < 512 << 20, "holes were written out");
+    assert!(allocated_bytes(dir.path()) < 512 << 20, "holes were written out");
     intake.finish(vec![image("x", &[&digest(&tar)])]).unwrap();
     let mut back = Vec::new();
     store.export_layer(&digest(&tar)).unwrap().read_to_end(&mut back).unwrap();
