@@ -60,7 +60,7 @@ async fn a_cluster_moves_to_an_external_ca_and_back_and_does_not_keep_its_key() 
     let second = worker(&manager).await;
     for agent in [&own, &first, &second] {
         assert!(agent.ended.borrow().is_none());
-        assert!(check_access(addr, &agent.certificate.borrow()).await.is_ok());
+        assert!(check_access(addr, &agent.current_certificate()).await.is_ok());
     }
     // If the external CA refuses, no node can join, and the error names the reason.
     server.behave(Behaviour::Answers(200, r#"{"success":false,"errors":[{"message":"closed"}]}"#));

@@ -111,7 +111,7 @@ async fn all_nodes_get_certificates_of_the_next_root_and_no_session_ends() {
     .await;
     for agent in [&own, &first, &second, &back] {
         assert!(agent.ended.borrow().is_none(), "{:?}", agent.ended.borrow());
-        assert!(check_access(addr, &agent.certificate.borrow()).await.is_ok());
+        assert!(check_access(addr, &agent.current_certificate()).await.is_ok());
     }
     // An old certificate is refused, also if its node trusts the new root.
     for trust in [before[0].trust().clone(), Trust::both(before[0].trust().present().clone(), root)]
@@ -162,7 +162,7 @@ async fn a_second_rotation_replaces_the_first_and_the_old_root_cancels_it() {
     let addr = manager.listening();
     assert!(
         check_access(addr, &before).await.is_ok()
-            && check_access(addr, &own.certificate.borrow()).await.is_ok()
+            && check_access(addr, &own.current_certificate()).await.is_ok()
     );
     let root = RootCertificate::from_pem(&present.root_certificate).unwrap();
     let only = Trust::from(root);

@@ -188,6 +188,11 @@ impl Agent {
         self.node.identity().node_id.clone()
     }
 
+    /// A copy, because a borrow that is held across an await would block the agent's thread.
+    pub(crate) fn current_certificate(&self) -> NodeCertificate {
+        self.certificate.borrow().clone()
+    }
+
     pub(crate) async fn start(addr: SocketAddr, node: NodeCertificate) -> Agent {
         Agent::with(addr, node, Behaviour::default()).await
     }
