@@ -5,12 +5,12 @@ use crate::support::*;
 use futures_util::future::join_all;
 use shoal_identity::{NodeCertificate, client_config, connect, raft_client_config};
 use shoal_manager::{InitRequest, Manager, ManagerConfig};
-use shoal_model::{ErrorKind, NodeState, Role, Rotations, docker};
+use shoal_model::{ControlError, ErrorKind, NodeState, Role, Rotations, docker};
 use shoal_rpc::{
     ManagersInfo, ManagersListRequest, RaftAppend, RaftRequest, managers_client::ManagersClient,
     raft_append_reply::Answer, raft_client::RaftClient,
 };
-use shoal_test_support::{PATIENCE, timing, until, until_some};
+use shoal_test_support::{PATIENCE, timing, until, until_some, wait_for_async};
 use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::Path,
@@ -91,12 +91,31 @@ impl Managers {
     }
 }
 
-pub(crate) fn role(role: docker::NodeSpecRoleEnum) -> docker::NodeSpec {
+fn role(role: docker::NodeSpecRoleEnum) -> docker::NodeSpec {
     docker::NodeSpec { role: Some(role), ..Default::default() }
 }
 
-pub(crate) fn version(manager: &Manager, node: &str) -> u64 {
+fn version(manager: &Manager, node: &str) -> u64 {
     manager.store().read(|s| s.nodes[node].meta.version)
+}
+
+/// Changes a node's role through `manager`. Tries again if the version is out of date, because the
+/// leader updates the node's address and status at any time.
+pub(crate) async fn set_role(
+    manager: &Manager,
+    node: &str,
+    wanted: docker::NodeSpecRoleEnum,
+) -> Result<String, ControlError> {
+    wait_until(manager, "the node", |s| s.nodes.contains_key(node)).await;
+    let control = manager.control();
+    let spec = role(wanted);
+    wait_for_async("an update with the current version", async || {
+        match control.update_node(node, version(manager, node), spec.clone()).await {
+            Err(error) if error.is_out_of_sequence() => None,
+            result => Some(result),
+        }
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -205,8 +224,7 @@ async fn demotion_takes_the_vote_first_and_never_the_last_or_the_deciding_one() 
     let answer = stream.message().await.unwrap().unwrap().answer.unwrap();
     assert!(matches!(&answer, Answer::Refused(why) if why.contains("append")), "{answer:?}");
 
-    let demote = role(docker::NodeSpecRoleEnum::WORKER);
-    second.control().update_node(&id, version(first, &id), demote.clone()).await.unwrap();
+    set_role(second, &id, docker::NodeSpecRoleEnum::WORKER).await.unwrap();
     let members = || first.store().members().iter().map(|m| m.node_id.clone()).collect::<Vec<_>>();
     until("the demotion", || !members().contains(&id)).await;
     wait_until(first, "its address is gone", |s| s.nodes[&id].manager_addr.is_none()).await;
@@ -222,8 +240,7 @@ async fn demotion_takes_the_vote_first_and_never_the_last_or_the_deciding_one() 
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
 
     // It is promoted again and then stops. The second manager may not be demoted then.
-    let promote = role(docker::NodeSpecRoleEnum::MANAGER);
-    first.control().update_node(&id, version(first, &id), promote).await.unwrap();
+    set_role(first, &id, docker::NodeSpecRoleEnum::MANAGER).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let known = [second.listening()];
     let again = Manager::join(reachable(dir.path()), third.certificate(), &known).await.unwrap();
@@ -232,8 +249,7 @@ async fn demotion_takes_the_vote_first_and_never_the_last_or_the_deciding_one() 
     let missed = || first.store().members().into_iter().find(|m| m.node_id == id && !m.reachable);
     until_some("an unreachable manager", missed).await;
     let second_id = second.node_id();
-    let refused =
-        first.control().update_node(second_id, version(first, second_id), demote.clone()).await;
+    let refused = set_role(first, second_id, docker::NodeSpecRoleEnum::WORKER).await;
     let refused = refused.unwrap_err();
     assert_eq!(refused.kind, ErrorKind::FailedPrecondition);
     assert!(
@@ -242,7 +258,7 @@ async fn demotion_takes_the_vote_first_and_never_the_last_or_the_deciding_one() 
             .contains("can't remove member from the raft: this would result in a loss of quorum"),
         "{refused}"
     );
-    first.control().update_node(&id, version(first, &id), demote.clone()).await.unwrap();
+    set_role(first, &id, docker::NodeSpecRoleEnum::WORKER).await.unwrap();
     until("two managers", || members().len() == 2).await;
     // The list has two members before that change is committed, and Raft makes one change at a time.
     wait_until(first, "the demotion is whole", |s| s.nodes[&id].manager_addr.is_none()).await;
@@ -250,7 +266,7 @@ async fn demotion_takes_the_vote_first_and_never_the_last_or_the_deciding_one() 
     eprintln!("retired: {:?}", first.control().retire().await);
     until("one manager", || second.store().members().len() == 1).await;
     until("it leads", || second.leader().is_some_and(|leader| leader == second_id)).await;
-    let last = second.control().update_node(second_id, version(second, second_id), demote).await;
+    let last = set_role(second, second_id, docker::NodeSpecRoleEnum::WORKER).await;
     let last = last.unwrap_err();
     assert!(last.message.ends_with("attempting to demote the last manager of the swarm"), "{last}");
     managers.end().await;

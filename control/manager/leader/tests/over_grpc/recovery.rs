@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "where a test cannot be set up it fails")]
 
 use crate::{
-    managers::{Managers, at, manager_token, reachable, role, version},
+    managers::{Managers, at, manager_token, reachable, set_role},
     support::*,
 };
 use shoal_identity::{NodeCertificate, NodeKey, RootCa, Trust, client_config, connect};
@@ -156,8 +156,7 @@ async fn a_demoted_manager_does_not_renew_its_own_certificate() {
     let [first, second] = &managers.all[..] else { panic!() };
     second.renew_expired_certificate().await.expect("it is a manager");
     let id = second.node_id().to_owned();
-    let demote = role(docker::NodeSpecRoleEnum::WORKER);
-    first.control().update_node(&id, version(first, &id), demote).await.unwrap();
+    set_role(first, &id, docker::NodeSpecRoleEnum::WORKER).await.unwrap();
     // The manager's own state counts.
     wait_until(second, "it has applied the demotion", |s| {
         s.nodes[&id].role == shoal_model::Role::Worker
@@ -210,9 +209,8 @@ async fn a_manager_that_has_failed_is_shown_as_unreachable_and_starts_again() {
         status.state == NodeState::Ready && status.message.contains("manager does not answer")
     })
     .await;
-    let demote = role(docker::NodeSpecRoleEnum::WORKER);
     let needed = second.node_id();
-    let refused = first.control().update_node(needed, version(first, needed), demote).await;
+    let refused = set_role(first, needed, docker::NodeSpecRoleEnum::WORKER).await;
     let refused = refused.unwrap_err();
     assert_eq!(refused.kind, ErrorKind::FailedPrecondition);
     assert!(refused.message.contains("would result in a loss of quorum"), "{refused}");
