@@ -25,6 +25,7 @@ async fn a_node_with_a_session_is_asked_in_it() {
     let mut client = dispatcher(addr, &node).await;
     let (to_manager, outgoing) = mpsc::channel(1);
     to_manager.send(hello(node.identity())).await.unwrap();
+    send_heartbeats(to_manager);
     let mut session = client.session(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
     let mut next = async || {
         let message = timeout(PATIENCE, session.message()).await.unwrap();

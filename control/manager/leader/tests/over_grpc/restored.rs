@@ -21,6 +21,7 @@ async fn a_node_that_remembers_a_newer_state_gets_generations_it_accepts() {
     // This generation is from before the restore.
     let applied = |generation| message(ToManager::Applied(Applied { generation }));
     to_manager.send(applied(newest)).await.unwrap();
+    send_heartbeats(to_manager.clone());
     let mut client = dispatcher(manager.listening(), &node).await;
     let mut incoming = client.session(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
     let assignment = async {

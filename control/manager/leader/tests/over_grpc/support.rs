@@ -3,7 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "where a test cannot be set up it fails")]
 use base64::{Engine, engine::general_purpose::STANDARD};
 use shoal_identity::{
-    Identity, JoinToken, NodeCertificate, NodeKey, Trust, client_config, connect, fetch_root,
+    Identity, JoinToken, NodeCertificate, NodeKey, Trust, client_config, connect, connect_within,
+    fetch_root,
 };
 use shoal_manager::{Control, InitRequest, Manager, ManagerConfig};
 use shoal_model::{
@@ -29,6 +30,8 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, transport::Channel};
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
 
 pub(crate) fn config(dir: &Path, listen: SocketAddr) -> ManagerConfig {
     let advertise = "127.0.0.1:2377".parse().unwrap();
@@ -89,7 +92,8 @@ pub(crate) async fn dispatcher(
     node: &NodeCertificate,
 ) -> DispatcherClient<Channel> {
     let tls = client_config(node.trust(), Some(node)).unwrap();
-    DispatcherClient::new(connect(addr, tls).await.unwrap())
+    // Without pings: these agents do not reconnect, so one late response would end their session.
+    DispatcherClient::new(connect_within(PATIENCE, None, addr, tls).await.unwrap())
 }
 
 pub(crate) fn hello(node: &Identity) -> AgentMessage {
@@ -119,6 +123,15 @@ pub(crate) fn hello(node: &Identity) -> AgentMessage {
 
 pub(crate) fn message(kind: ToManager) -> AgentMessage {
     AgentMessage { kind: Some(kind) }
+}
+
+/// Keeps the node of a session without an [`Agent`] from being marked as down.
+pub(crate) fn send_heartbeats(to_manager: mpsc::Sender<AgentMessage>) {
+    tokio::spawn(async move {
+        while to_manager.send(message(ToManager::Heartbeat(Heartbeat {}))).await.is_ok() {
+            sleep(HEARTBEAT_INTERVAL).await;
+        }
+    });
 }
 
 pub(crate) fn now() -> Timestamp {
@@ -220,7 +233,7 @@ impl Agent {
         let out = to_manager.clone();
         let work = tokio::spawn(async move {
             let mut claimed: BTreeMap<String, TaskState> = BTreeMap::new();
-            let mut heartbeats = interval(Duration::from_millis(300));
+            let mut heartbeats = interval(HEARTBEAT_INTERVAL);
             let mut parts = Difference::default();
             let mut rows = Rows::default();
             let mut waits = false;

@@ -4,7 +4,8 @@ use crate::common::{DAY, TestCluster, before, now};
 use shoal_common::boxed;
 use shoal_identity::{
     IdentityError, Members, MembershipStatus, NodeCertificate, Peer, RaftListener, client_config,
-    connect, fetch_clock_offset, fetch_root, peer_config, raft_client_config, serve, server_config,
+    connect, connect_within, fetch_clock_offset, fetch_root, peer_config, raft_client_config,
+    serve, server_config,
 };
 use shoal_model::{Role, Timestamp};
 use shoal_rpc::{
@@ -495,7 +496,9 @@ fn raft_calls_are_answered_while_all_others_wait() {
         let root = CertificatesClient::new(channel.clone()).root(RootRequest {}).await;
         assert_eq!(root.unwrap_err().code(), Code::Unimplemented, "Raft's server does not have it");
 
-        let ordinary = connect(addr, peer_config(&worker, id).unwrap()).await.unwrap();
+        // Without pings, which the blocked server would not respond to.
+        let ordinary =
+            connect_within(PATIENCE, None, addr, peer_config(&worker, id).unwrap()).await.unwrap();
         leave(ordinary.clone()).await.unwrap();
         block.send(()).unwrap();
         is_blocked.await.unwrap();
