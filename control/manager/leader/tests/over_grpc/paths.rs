@@ -6,8 +6,9 @@ use shoal_model::{NodeDescription, NodeState, Overlay};
 use shoal_node_server::{KnownManagers, NodePaths, PeerServer, paths_server};
 use shoal_rpc::{Description, PathReport, agent_message, manager_message::Kind};
 use shoal_test_support::PATIENCE;
-use std::{net::TcpListener, sync::Arc};
+use std::sync::Arc;
 use tokio::{
+    net::TcpSocket,
     sync::{mpsc, watch},
     time::timeout,
 };
@@ -72,7 +73,12 @@ async fn a_node_without_a_session_is_asked_at_its_server() {
     let manager = init(dir.path()).await;
     let node = join(manager.listening(), &worker_token(&manager)).await.unwrap();
     let agent = Agent::start(manager.listening(), node.clone()).await;
-    let (id, addr) = (agent.id(), TcpListener::bind(loopback()).unwrap().local_addr().unwrap());
+    let id = agent.id();
+    // A bound socket that does not listen keeps other tests from being given the port.
+    let reserved = TcpSocket::new_v4().unwrap();
+    reserved.set_reuseaddr(true).unwrap();
+    reserved.bind(loopback()).unwrap();
+    let addr = reserved.local_addr().unwrap();
     let description = NodeDescription { control_addr: Some(addr), ..Default::default() };
     let json = serde_json::to_vec(&description).unwrap();
     let described = message(agent_message::Kind::Description(Description { json }));
