@@ -153,7 +153,15 @@ mod tests {
     async fn a_program_that_hangs_is_killed_with_its_children() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let arguments = ["-c", "sleep 600 & echo $! > $0; wait", file.path().to_str().unwrap()];
-        let failed = call("sh", &arguments, &[], Duration::from_secs(2)).await;
+        let mut running = std::pin::pin!(call("sh", &arguments, &[], Duration::from_secs(2)));
+        // The first poll starts the program. Only a later poll can kill it.
+        tokio::select! {
+            biased;
+            ended = running.as_mut() => panic!("the program does not hang: {ended:?}"),
+            () = std::future::ready(()) => {}
+        }
+        until("the child starts", || fs::read(file.path()).unwrap().ends_with(b"\n")).await;
+        let failed = running.await;
         assert_eq!(failed.unwrap_err(), "sh has not finished in 2 s");
         let child = fs::read_to_string(file.path()).unwrap();
         let path = format!("/proc/{}/cmdline", child.trim().parse::<u32>().unwrap());
