@@ -5,14 +5,12 @@ use serde_json::{Value, json};
 use shoal_api::{memory::MemorySwarm, router, testserver::TestServer};
 use shoal_containers::{ContainerSpec, LogConfig, new_id};
 use shoal_images::testimage::busybox_archive;
-use shoal_test_support::PATIENCE;
+use shoal_test_support::{PATIENCE, wait_for};
 use std::{
     collections::BTreeMap,
     io::{Read, Write},
     os::unix::net::UnixStream,
     path::Path,
-    thread,
-    time::Duration,
 };
 
 const BUSYBOX: &str = "/bin/busybox";
@@ -180,9 +178,7 @@ fn usage(s: &TestServer) {
 /// The commands before have events, too, if they change nothing.
 fn reported(api: &Fixture) {
     let wanted = ["archive-path", "extract-to-dir", "export", "top"];
-    let events = events(api, json!({ "container": [NAME], "event": wanted }));
-    let actions: Vec<&str> = events.iter().map(|e| e["Action"].as_str().unwrap()).collect();
-    assert!(wanted.iter().all(|action| actions.contains(action)), "{actions:?}");
+    wait_for_events(api, &json!({ "container": [NAME], "event": wanted }), &wanted);
 }
 
 /// Raw requests, since `docker` sends the size of its own terminal.
@@ -376,19 +372,26 @@ fn life(api: &Fixture) {
     );
     let pruned = api.post("/containers/prune", Value::Null).json();
     assert_eq!(pruned["ContainersDeleted"].as_array().unwrap().len(), 1, "{pruned}");
-    let events = events(api, json!({ "container": ["living"], "type": ["container"] }));
-    let actions: Vec<&str> = events.iter().map(|e| e["Action"].as_str().unwrap()).collect();
-    for action in ["create", "start", "pause", "unpause", "die", "restart", "destroy"] {
-        assert!(actions.contains(&action), "{action} is not in {actions:?}");
-    }
+    let filters = json!({ "container": ["living"], "type": ["container"] });
+    let wanted = ["create", "start", "pause", "unpause", "die", "restart", "destroy"];
+    let events = wait_for_events(api, &filters, &wanted);
     let die = events.iter().find(|event| event["Action"] == "die").unwrap();
     let attributes = &die["Actor"]["Attributes"];
     assert_eq!((&attributes["exitCode"], &attributes["image"]), (&json!("137"), &json!("busy:1")));
 }
 
+/// Returns the events once they include all `actions`. The server records them in the background.
+fn wait_for_events(api: &Fixture, filters: &Value, actions: &[&str]) -> Vec<Value> {
+    wait_for(&format!("the events {actions:?}"), || {
+        let found = events(api, filters.clone());
+        let is_recorded = |action: &&str| found.iter().any(|event| event["Action"] == *action);
+        let is_complete = actions.iter().all(is_recorded);
+        is_complete.then_some(found)
+    })
+}
+
 /// Events so far.
 fn events(api: &Fixture, filters: Value) -> Vec<Value> {
-    thread::sleep(Duration::from_millis(200));
     let now = chrono::Utc::now().timestamp_micros();
     let (seconds, micros) = (now / 1_000_000, now % 1_000_000);
     let path = format!("/events?since=1&until={seconds}.{micros:06}&filters={}", filter(filters));
