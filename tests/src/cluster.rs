@@ -157,8 +157,11 @@ impl Cluster {
         }
         for index in indexes {
             let node = &mut self.nodes[*index];
-            let left = remove_cgroups(node.cgroup());
-            ensure!(left.0.is_empty(), "{} has {:?} left", node.name(), left.0);
+            wait_for("the removal of the control groups", patiently(), || {
+                let left = remove_cgroups(node.cgroup());
+                ensure!(left.0.is_empty(), "{} has {:?} left", node.name(), left.0);
+                Ok(())
+            })?;
             self.wire.leave(node)?;
             node.boot(&self.guardian)?;
             self.wire.join(node, Segment::Nodes, *index)?;

@@ -1,6 +1,6 @@
 //! A host: its own network, mount and UTS namespaces, held by one sleeping process.
 
-use crate::{Guardian, Manifest, Outcome, Response, http};
+use crate::{Guardian, Manifest, Outcome, Response, http, patiently};
 use anyhow::{Context as _, bail};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::{
@@ -98,9 +98,16 @@ impl Host {
         in_network_of(self.holder.id(), act)
     }
 
-    /// Sends a `GET` for `http://ADDRESS[:PORT]/PATH` from this host.
+    /// Sends a `GET` for `http://ADDRESS[:PORT]/PATH` from this host. It gives up after a few
+    /// seconds, so use it for requests that you retry or expect to fail.
     pub fn http_get(&self, url: &str) -> anyhow::Result<Response> {
         self.in_network(|| http::get(url))?.with_context(|| format!("from {}", self.name))
+    }
+
+    /// Like [`Host::http_get`], for a single request that must succeed even on a busy machine.
+    pub fn http_get_patiently(&self, url: &str) -> anyhow::Result<Response> {
+        let response = self.in_network(|| http::get_within(url, patiently()))?;
+        response.with_context(|| format!("from {}", self.name))
     }
 }
 

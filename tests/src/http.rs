@@ -16,7 +16,8 @@ use std::{
     time::Duration,
 };
 
-/// Timeout of a connection, and of each read.
+/// Timeout of a connection and of each read, for requests that are retried, expected to fail, or
+/// counted as lost.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of a response. All pages and metrics here are shorter.
 const MAX_RESPONSE: u64 = 16 << 20;
@@ -33,7 +34,12 @@ pub struct Response {
 /// Sends a `GET` for `http://ADDRESS[:PORT]/PATH` from this thread's network namespace. Host names
 /// are not supported.
 pub fn get(url: &str) -> anyhow::Result<Response> {
-    let (stream, authority, path) = connect(url, "http", 80)?;
+    get_within(url, TIMEOUT)
+}
+
+/// Like [`get`], with this timeout for the connection and for each read.
+pub(crate) fn get_within(url: &str, timeout: Duration) -> anyhow::Result<Response> {
+    let (stream, authority, path) = connect(url, "http", 80, timeout)?;
     exchange(stream, "GET", authority, path, "").with_context(|| format!("no answer from {url}"))
 }
 
@@ -56,7 +62,7 @@ impl Site {
 
     /// Like [`get`], for `https://ADDRESS[:PORT]/PATH`.
     pub fn get(&self, url: &str) -> anyhow::Result<Response> {
-        let (stream, _, path) = connect(url, "https", 443)?;
+        let (stream, _, path) = connect(url, "https", 443, TIMEOUT)?;
         let tls = ClientConnection::new(Arc::clone(&self.tls), self.name.clone().try_into()?)?;
         exchange(StreamOwned::new(tls, stream), "GET", &self.name, path, "")
             .with_context(|| format!("no answer from {url}"))
@@ -68,6 +74,7 @@ fn connect<'a>(
     url: &'a str,
     scheme: &str,
     port: u16,
+    timeout: Duration,
 ) -> anyhow::Result<(TcpStream, &'a str, &'a str)> {
     let rest = url.strip_prefix(&format!("{scheme}://"));
     let rest = rest.with_context(|| format!("{url} is no {scheme} URL"))?;
@@ -76,9 +83,9 @@ fn connect<'a>(
         .parse()
         .or_else(|_| format!("{authority}:{port}").parse())
         .with_context(|| format!("{url} needs an address, not a name"))?;
-    let stream = TcpStream::connect_timeout(&address, TIMEOUT)
+    let stream = TcpStream::connect_timeout(&address, timeout)
         .with_context(|| format!("cannot connect to {address}"))?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_read_timeout(Some(timeout))?;
     Ok((stream, authority, if path.is_empty() { "/" } else { path }))
 }
 

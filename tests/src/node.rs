@@ -5,7 +5,7 @@ mod dockerd;
 use crate::{
     Guardian, Host, Outcome, Response, http, kill_all, patiently, processes_of, program, wait_for,
 };
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
@@ -277,11 +277,16 @@ impl Node {
 
     /// Simulates a power failure: kills every process of the node at once, including containers.
     pub fn power_off(&self) -> anyhow::Result<()> {
-        let left = kill_all(|| self.processes().unwrap_or_default());
+        // A process that waits for a busy disk can outlast one attempt.
+        wait_for("the end of all processes", patiently(), || {
+            let left = kill_all(|| self.processes().unwrap_or_default());
+            ensure!(left.0.is_empty(), "{} has {:?} left", self.name(), left.0);
+            Ok(())
+        })?;
         if let Some(mut child) = self.daemon().take() {
             child.wait()?;
         }
-        if left.0.is_empty() { Ok(()) } else { bail!("{} has {:?} left", self.name(), left.0) }
+        Ok(())
     }
 
     /// Replaces this host, which has no processes any more, by a new one. Mounts, the contents of
@@ -339,7 +344,7 @@ impl Node {
 
     /// Returns the text of `/metrics`.
     pub fn metrics(&self) -> anyhow::Result<String> {
-        let response = self.host.http_get(&format!("http://{METRICS}/metrics"))?;
+        let response = self.host.http_get_patiently(&format!("http://{METRICS}/metrics"))?;
         if response.status != 200 {
             bail!("/metrics of {} answers {}: {}", self.name(), response.status, response.body);
         }

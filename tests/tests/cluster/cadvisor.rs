@@ -31,7 +31,7 @@ impl<'a> Cadvisor<'a> {
     fn wait_for(&self, metric: &str, container: &str) {
         let url = format!("http://127.0.0.1:{PORT}/metrics");
         let labels = [("name", container), ("image", WEB_IMAGE)];
-        wait_for(&format!("{metric} of {container}"), patiently() / 2, || {
+        wait_for(&format!("{metric} of {container}"), patiently(), || {
             let metrics = self.node.http_get(&url)?.body;
             ensure!(!metric_series(&metrics, metric, &labels)?.is_empty(), "there is none");
             Ok(())

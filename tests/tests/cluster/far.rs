@@ -17,7 +17,12 @@ const FAILOVER_ROUND_TRIPS: u32 = 20 + 10;
 
 #[test]
 fn far_nodes_join_keep_their_leader_roll_an_update_and_replace_a_lost_leader() {
-    let cluster = Cluster::builder().nodes(MANAGERS + 1).start().unwrap();
+    let cluster = Cluster::builder().nodes(MANAGERS + 1).without_daemons().start().unwrap();
+    // Round trips and lost packets use up most of the 20 s after which a join normally returns.
+    let join_timeout = format!("{}s", timing::limit(Duration::from_secs(20)).as_secs());
+    for node in cluster.nodes() {
+        node.start_daemon_with(&[("SHOAL_JOIN_TIMEOUT", join_timeout.as_ref())]).unwrap();
+    }
     cluster.load_image(&web_image().unwrap()).unwrap();
     let _links = Vec::from_iter((0..=WORKER).map(|n| cluster.far(n, ROUND_TRIP).unwrap()));
     let first = cluster.node(0);

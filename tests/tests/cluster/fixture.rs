@@ -159,6 +159,11 @@ impl Drop for Scene<'_> {
     }
 }
 
+/// A container's command that prints a page, for a single request that must succeed.
+pub(crate) fn patient_wget(url: &str) -> String {
+    format!("timeout {} wget -q -O - {url}", patiently().as_secs())
+}
+
 /// Runs a script on a node, which must succeed, and returns its output.
 #[track_caller]
 pub(crate) fn sh(node: &shoal_tests::Node, script: &str) -> String {

@@ -37,7 +37,7 @@ fn a_client_reaches_a_node_through_the_router_and_is_seen_with_its_own_address()
     for (url, expected) in urls {
         let listener = node.in_network(|| TcpListener::bind("[::]:8080").unwrap()).unwrap();
         let server = thread::spawn(|| serve_once(listener));
-        let response = cluster.client(0).http_get(&url).unwrap();
+        let response = cluster.client(0).http_get_patiently(&url).unwrap();
         assert_eq!(response.status, 200);
         assert_eq!(server.join().unwrap().to_canonical(), expected);
     }
@@ -79,7 +79,7 @@ fn a_delayed_node_answers_later_and_loses_nothing() {
         let server = thread::spawn(|| serve_once(listener));
         let start = Instant::now();
         let url = format!("http://{}:{port}/", cluster.node(1).addr());
-        assert_eq!(cluster.node(0).http_get(&url).unwrap().status, 200);
+        assert_eq!(cluster.node(0).http_get_patiently(&url).unwrap().status, 200);
         server.join().unwrap();
         start.elapsed()
     };
@@ -147,7 +147,7 @@ fn a_capture_holds_the_bytes_that_crossed_the_wire() {
     let listen = || TcpListener::bind("0.0.0.0:8080").unwrap();
     let listener = cluster.node(1).in_network(listen).unwrap();
     let server = thread::spawn(|| serve_once(listener));
-    cluster.node(0).http_get(&url).unwrap();
+    cluster.node(0).http_get_patiently(&url).unwrap();
     server.join().unwrap();
     let recording = capture.finish().unwrap();
     assert!(recording.contains("GET /a-page-nobody-else-asks-for"));

@@ -295,7 +295,8 @@ fn status_names_a_label_that_is_not_understood_and_two_claims_of_one_host() {
     ];
     scene.service("vault", 1, &labels, &[]);
     finding(cluster, &["vault", "midlewares"]);
-    let answer = cluster.client(0).http_get(&format!("http://{}/", cluster.node(0).addr()));
+    let answer =
+        cluster.client(0).http_get_patiently(&format!("http://{}/", cluster.node(0).addr()));
     assert_eq!(answer.unwrap().status, 404);
     assert!(attempt(cluster, "http routes").stderr.contains("midlewares"));
 }

@@ -1,6 +1,6 @@
 //! Metrics of a node.
 
-use crate::fixture::{MEMBERS, Scene, cluster};
+use crate::fixture::{MEMBERS, Scene, cluster, patient_wget};
 use shoal_tests::{metric_sum, patiently, repeated_syns, wait_for};
 use std::{fs, path::Path};
 
@@ -42,6 +42,7 @@ fn connections_bytes_tasks_and_the_overlay_are_counted() {
         (any("shoal_lb_connections_total", &of_web), bytes, packets)
     };
     let (before, syns_before) = (count(), repeated_syns(probe.pid).unwrap());
+    let ask = patient_wget("http://met-web/");
     let script = format!("i=0; while [ $i -lt {REQUESTS} ]; do {ask}; i=$((i+1)); done");
     cluster.exec(&probe, &script).unwrap().ok().unwrap();
     let after = count();

@@ -60,7 +60,7 @@ impl<'a> Prometheus<'a> {
 
     /// Returns the answer to a request of its API.
     pub(crate) fn get(&self, path: &str) -> anyhow::Result<Value> {
-        let answer = self.node.http_get(&format!("http://{ADDRESS}{path}"))?;
+        let answer = self.node.http_get_patiently(&format!("http://{ADDRESS}{path}"))?;
         if answer.status != 200 {
             bail!("{path}: {}", answer.body);
         }

@@ -1,6 +1,6 @@
 //! Traffic between nodes is encrypted and does not need the daemon.
 
-use crate::fixture::{MEMBERS, Scene, cluster};
+use crate::fixture::{MEMBERS, Scene, cluster, patient_wget};
 use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
 use shoal_test_support::timing;
@@ -33,6 +33,7 @@ fn no_plain_byte_of_a_container_crosses_the_wire() {
     let script = format!("timeout 5 wget -q -O - http://{address}/");
     wait_for("an answer", patiently(), || cluster.exec(&probe, &script)?.ok()).unwrap();
     let capture = cluster.capture().unwrap();
+    let script = patient_wget(&format!("http://{address}/"));
     let page = cluster.exec(&probe, &script).unwrap().ok().unwrap();
     assert!(Page::parse(&page).is_ok());
     let recording = capture.finish().unwrap();

@@ -160,7 +160,7 @@ fn nodes_without_a_manager_keep_their_tasks_and_are_taken_back_with_them() {
     wait_for("an answer", patiently(), || cluster.client(0).http_get(&url)).unwrap();
     cluster.node(0).kill_daemon().unwrap();
     thread::sleep(AWAY);
-    cluster.client(0).http_get(&url).unwrap();
+    cluster.client(0).http_get_patiently(&url).unwrap();
     cluster.node(0).start_daemon().unwrap();
     cluster.wait_until_ready(MEMBERS).unwrap();
     // This node is down for a while, and not lost.

@@ -1,7 +1,7 @@
 //! The virtual address of a service from inside: through sockets, and packet by packet.
 
 use crate::{
-    fixture::{Scene, cluster},
+    fixture::{Scene, cluster, patient_wget},
     overlay::drops,
     upstream::Serving,
 };
@@ -171,6 +171,7 @@ fn a_container_on_two_networks_comes_to_each_from_its_address_there() {
         let own = probe.address_on(&cluster.network_id(network).unwrap()).unwrap();
         let script = format!("timeout 5 wget -q -O - http://{network}-web/");
         wait_for("an answer", patiently(), || cluster.exec(&probe, &script)?.ok()).unwrap();
+        let script = patient_wget(&format!("http://{network}-web/"));
         for _ in 0..6 {
             let page = Page::parse(&cluster.exec(&probe, &script).unwrap().ok().unwrap()).unwrap();
             assert_eq!(page.client, IpAddr::from(own), "on {network}");

@@ -8,6 +8,7 @@ use anyhow::ensure;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use shoal_common::effort::short_or_long;
 use shoal_model::Timestamp;
+use shoal_test_support::timing;
 use shoal_tests::{Cluster, Inbox, Outcome, Postgres, RunningTask, patiently, provided, wait_for};
 use std::{
     env,
@@ -183,7 +184,8 @@ fn a_standby_that_cannot_follow_keeps_its_copy_and_an_operator_takes_over() {
         two,
         "tc qdisc add dev eth0 root tbf rate 8mbit burst 64k latency 50ms; head -c 3M /dev/urandom >>volumes/data/_data/row",
     );
-    assert!(one.next_round().unwrap().pause < 2.0);
+    let pause = Duration::from_secs_f64(one.next_round().unwrap().pause);
+    timing::at_most(pause, Duration::from_secs(2), "the task's pause on a slow link");
     sh(one, "shoal service update -d --label-add shoal.standby.pause=1ms app");
     sh_until(two, "touch volumes/data/_data/row; shoal exec $(shoal ps -q) echo awake", "awake");
     wait_for("a long pause", patiently(), || {

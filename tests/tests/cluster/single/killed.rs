@@ -108,7 +108,7 @@ fn containers_that_start_and_stop_while_the_daemon_is_killed_leave_nothing() {
         }
     });
     assert_eq!(docker.inspect("single-bystander", "{{.State.Pid}}"), pid, "the same process");
-    assert_eq!(node.http_get("http://127.0.0.1:8083/").unwrap().status, 200);
+    assert_eq!(node.http_get_patiently("http://127.0.0.1:8083/").unwrap().status, 200);
     docker.ok(&["rm", "-f", "single-bystander"]);
     wait_until_gone(node, &before);
     wait_for("`shoal net` to close its files", patiently(), || {

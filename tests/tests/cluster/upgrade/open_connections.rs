@@ -69,6 +69,8 @@ impl OpenConnections {
                 })??;
                 stream.set_read_timeout(Some(TIMEOUT))?;
                 say(&mut stream)?;
+                // Later checks are not retried.
+                stream.set_read_timeout(Some(patiently()))?;
                 Ok(stream)
             });
             (name, stream.unwrap())
