@@ -77,6 +77,12 @@ fn a_project_on_a_node_keeps_its_data_in_place_and_sends_what_is_only_read() {
         sh(node, "shoal container prune -f; shoal image prune -af");
     }
     sh(one, "shoal service rollback shop_web");
+    // With so short a monitoring period, the command can return between the two nodes' tasks.
+    sh_until(
+        one,
+        "shoal service inspect -f '{{.UpdateStatus.State}}' shop_web",
+        "rollback_completed",
+    );
     assert_eq!(sh(two, on_two), "751\none");
 
     let drained = sh(one, "shoal node update --availability drain node1 2>&1");

@@ -176,7 +176,10 @@ fn a_service_can_be_on_its_nodes_own_networks() {
     let mut scene = Scene::on(&cluster);
     let task = scene.service("fields-host", 1, &["--network", "host"], &[]).remove(0);
     let node = cluster.node(task.node);
-    let answer = cluster.client(0).http_get(&format!("http://{}/", node.addr())).unwrap();
+    // A task runs before its server listens.
+    let url = format!("http://{}/", node.addr());
+    let answer =
+        wait_for("the task's server", patiently(), || cluster.client(0).http_get(&url)).unwrap();
     assert_eq!(answer.status, 200, "the task serves at its node's own address");
     let hostname = cluster.exec(&task, "hostname").unwrap().ok().unwrap();
     assert_eq!(hostname, node.name());

@@ -57,7 +57,13 @@ fn connections_bytes_tasks_and_the_overlay_are_counted() {
     // A request and its page have more than 100 bytes and, with the handshake, at least 4 packets.
     assert!(after.1 - before.1 > requests * 100.0, "{before:?} {after:?}");
     assert!(after.2 - before.2 > requests * 4.0, "{before:?} {after:?}");
-    assert_eq!(any("shoal_lb_active_connections", &of_web), 0.0);
+    // The last connection may still be closing after its client has exited.
+    wait_for("all connections to be closed", patiently(), || {
+        let active = any("shoal_lb_active_connections", &of_web);
+        anyhow::ensure!(active == 0.0, "{active} are active");
+        Ok(())
+    })
+    .unwrap();
     // The overlay's counters are read once a second, and the peers are as new as the network.
     wait_for("the overlay's counts", patiently(), || {
         let texts = cluster.nodes()[..MEMBERS].iter().map(|n| n.metrics());

@@ -220,6 +220,9 @@ fn all_data_of_a_task_is_saved_at_one_moment_and_comes_back_from_nothing() {
     sh_until(node, &inside("notes", "echo note | tee /db/data/row"), "note");
     sh_until(node, &inside("app", "echo page | tee /site/row"), "page");
     sh(node, &inside("app", write));
+    sh_until(node, "test -s site/n && echo written", "written");
+    // The leader backs up only the volumes that their node has reported.
+    sh_until(node, "shoal volume ls --cluster", "rows");
     let printed = sh(node, &format!("shoal backup enable {flags}; shoal backup run rows 2>&1"));
     assert!(printed.contains("WARNING: volume rows: the last backup is empty"), "{printed}");
     advised(node, "backup-shrunk", "volume rows").follow("shoal backup accept *", &[]);

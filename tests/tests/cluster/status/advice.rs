@@ -56,10 +56,23 @@ impl<'a> Advice<'a> {
         Advice { input, ..self }
     }
 
+    /// Waits until the finding has these words. It can appear before its cause is known.
     #[track_caller]
     pub(crate) fn saying(self, words: &str) -> Self {
-        assert!(self.finding["What"].as_str().unwrap().contains(words), "{}", self.finding);
-        self
+        let has_words = |other: &Value| {
+            let same = |field: &str| other[field] == self.finding[field];
+            same("Object") && same("Fault") && other["What"].as_str().unwrap().contains(words)
+        };
+        if has_words(&self.finding) {
+            return self;
+        }
+        let finding = wait_for(&format!("{words:?} in {}", self.finding), patiently(), || {
+            let status = status(self.asked, &[])?;
+            let findings = status["Findings"].as_array().context("no findings")?;
+            let found = findings.iter().find(|other| has_words(other));
+            found.cloned().with_context(|| format!("{status}"))
+        });
+        Advice { finding: finding.unwrap(), ..self }
     }
 
     fn commands(&self) -> impl Iterator<Item = &str> {
