@@ -41,7 +41,7 @@ fn cluster(arguments: &[&str]) -> Cluster {
             secrets: [key]
             configs: [key]
             ports: ["8090:80"]
-            deploy: { placement: { constraints: [node.hostname==node1] } }
+            deploy: { placement: { constraints: [node.hostname==node1] }, update_config: { monitor: 1s } }
         volumes: { data: {} }
         secrets: { key: { file: key } }
         configs: { key: { file: key } }"#;
@@ -260,7 +260,7 @@ fn a_browser_logs_in_as_a_viewer_and_the_read_only_socket_hides_variables_and_co
     let Some(program) = provided("SHOAL_CHROMIUM", "the web page's login") else { return };
     let cluster = cluster(&["--ui", "--read-only-host=unix:///run/read-only.sock"]);
     let node = cluster.node(1);
-    sh(node, "shoal service create --name shop_web --constraint node.hostname==node2 --stop-signal KILL \
+    sh(node, "shoal service create --name shop_web --update-monitor 1s --constraint node.hostname==node2 --stop-signal KILL \
             -e PASSWORD=variable-of-shop --label team=a web:1 sh -c 'echo shop-line; sleep 999' argument-of-shop
         shoal token create ada --role viewer --stack shop >ada");
     sh_fails(node, &by("ada", "shoal service scale shop_web=2"), "needs the role deployer");

@@ -12,6 +12,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, UdpSocket},
     ops::RangeInclusive,
+    thread,
 };
 
 /// Returns the tasks that answer `count` requests in a row.
@@ -100,10 +101,7 @@ fn a_container_on_another_network_gets_neither_name_nor_packet() {
     let same_network = scene.probe("vip-mine-probe", "vip-mine");
     let other_network = scene.probe("vip-theirs-probe", "vip-theirs");
     let tasks = scene.tasks("vip-mine-web", 3);
-    let ask = |from, address| {
-        let script = format!("timeout 2 wget -q -O - http://{address}/");
-        cluster.exec(from, &script).unwrap()
-    };
+    let wget = |address: Ipv4Addr| format!("timeout 2 wget -q -O - http://{address}/");
     // The other network works: its client reaches services there by name, by packet and by ping.
     let own = cluster.vip("vip-theirs-web", "vip-theirs").unwrap();
     wait_for("a page on the other network", patiently(), || {
@@ -114,14 +112,25 @@ fn a_container_on_another_network_gets_neither_name_nor_packet() {
     let own_network = cluster.network_id("vip-mine").unwrap();
     let mut addresses = vec![cluster.vip("vip-mine-web", "vip-mine").unwrap()];
     addresses.extend(tasks.iter().map(|task| task.address_on(&own_network).unwrap()));
-    for address in addresses {
+    for &address in &addresses {
         // A client on the right network shows that the address is correct.
-        wait_for("an answer on the same network", patiently(), || ask(&same_network, address).ok())
-            .unwrap();
-        ask(&other_network, address).message().unwrap();
-        let ping = format!("ping -c 1 -W 1 {address}");
-        cluster.exec(&other_network, &ping).unwrap().message().unwrap();
+        wait_for("an answer on the same network", patiently(), || {
+            cluster.exec(&same_network, &wget(address))?.ok()
+        })
+        .unwrap();
     }
+    // Each attempt can take until its timeout, so all addresses are tried at once.
+    thread::scope(|scope| {
+        let cluster: &Cluster = &cluster;
+        let from = &other_network;
+        for address in addresses {
+            scope.spawn(move || {
+                cluster.exec(from, &wget(address)).unwrap().message().unwrap();
+                let ping = format!("ping -c 1 -W 1 {address}");
+                cluster.exec(from, &ping).unwrap().message().unwrap();
+            });
+        }
+    });
     let lookup = cluster.exec(&other_network, "nslookup vip-mine-web").unwrap();
     assert!(nslookup(&lookup.stdout).is_empty(), "{}", lookup.stdout);
 }
