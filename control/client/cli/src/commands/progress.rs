@@ -112,7 +112,8 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
             "completed" if stable.is_none() => return Ok(()),
             _ => {}
         }
-        if !undone && stable.is_some_and(|since| since.elapsed() >= monitor) {
+        let has_nodes_left = may_have_nodes_left(&service);
+        if !undone && !has_nodes_left && stable.is_some_and(|since| since.elapsed() >= monitor) {
             printer.print("verify", format!("Service {id} converged"));
             if state == "rollback_completed" {
                 printer.print("rollback", message.to_owned());
@@ -131,7 +132,7 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
         if is_on_probation {
             stable = None;
         } else if !progress.converged || undone {
-            if stable.take().is_some() {
+            if stable.take().is_some() && !has_nodes_left {
                 printer.print("verify", "Detected task failure".to_owned());
             }
         } else if service.get("JobStatus").is_some() {
@@ -145,6 +146,13 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Whether a global service is still being updated. Its new tasks do not show that: a node has none
+/// until its turn comes, so the service looks converged between two nodes.
+fn may_have_nodes_left(service: &Value) -> bool {
+    let is_global = service.pointer("/Spec/Mode/Global").is_some();
+    is_global && matches!(at(service, "/UpdateStatus/State"), "updating" | "rollback_started")
 }
 
 /// The time for which all tasks of a service must run.
@@ -266,5 +274,23 @@ impl ServiceProgress {
         let converged = i64::try_from(running) == Ok(wanted);
         let text = format!("{what}{running} out of {wanted} tasks");
         ServiceProgress { converged, lines: vec![("overall progress", text)] }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_global_service_has_not_converged_before_its_update_ends() {
+        let waits = |mode: &str, state: &str| {
+            let service = json!({"Spec": {"Mode": {mode: {}}}, "UpdateStatus": {"State": state}});
+            may_have_nodes_left(&service)
+        };
+        assert!(waits("Global", "updating"));
+        assert!(waits("Global", "rollback_started"));
+        assert!(!waits("Global", "completed"));
+        assert!(!waits("Global", "rollback_completed"));
+        assert!(!waits("Replicated", "updating"));
     }
 }
