@@ -68,6 +68,8 @@ pub(crate) struct Disk {
     /// Held while the snapshot is replaced. The last entry of the newest snapshot that was saved
     /// since the store was opened.
     snapshot: Mutex<Option<LogId>>,
+    #[cfg(test)]
+    pub(crate) latency: std::sync::Arc<crate::latency::Latency>,
     // Declared after the database, so that it is dropped after it.
     closed: watch::Sender<()>,
 }
@@ -148,6 +150,8 @@ impl Disk {
             end_note: EndNote::open(&end_path).map_err(at("open", &end_path))?,
             join_index: JoinIndex::default(),
             snapshot: Mutex::default(),
+            #[cfg(test)]
+            latency: Default::default(),
             closed: watch::Sender::new(()),
         };
         File::open(dir).and_then(|d| d.sync_all()).map_err(at("write", dir))?;

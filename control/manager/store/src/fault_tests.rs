@@ -16,7 +16,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -57,10 +57,6 @@ type Write = (u64, Vec<u8>);
 pub(crate) struct Plan {
     pub(crate) no_sync: AtomicBool,
     no_write: AtomicBool,
-    /// Flushes block while this is set.
-    pub(crate) hold: AtomicBool,
-    /// Milliseconds that each flush takes.
-    pub(crate) flush_ms: AtomicU64,
     /// For each file its content as of the last flush, and the writes since.
     since_sync: Mutex<Vec<(Vec<u8>, Vec<Write>)>>,
 }
@@ -149,11 +145,6 @@ impl StorageBackend for Faulty {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        std::thread::sleep(Duration::from_millis(self.plan.flush_ms.load(Ordering::SeqCst)));
-        let start = std::time::Instant::now();
-        while self.plan.hold.load(Ordering::SeqCst) && start.elapsed() < PATIENCE {
-            std::thread::sleep(Duration::from_millis(1));
-        }
         if self.plan.no_sync.load(Ordering::SeqCst) {
             return Err(io::Error::from_raw_os_error(5)); // EIO
         }
@@ -184,13 +175,15 @@ async fn a_store_that_was_shut_down_has_not_failed() {
     assert_eq!(*failed.borrow(), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_single_manager_with_a_slow_disk_leads_after_few_elections() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
     bootstrap(config.clone()).await.shutdown().await;
-    let plan = Arc::new(Plan { flush_ms: 100.into(), ..Plan::default() });
-    let store = open_with(&config, |file| Faulty::recording(file, plan.clone())).await;
+    let disk = Disk::open(&config.dir, &config.keys, false).unwrap();
+    disk.latency.set_delay(Duration::from_millis(100));
+    let store = Store::run(config.clone(), Arc::new(NoTransport), disk).await.unwrap();
+    let store = store.finish_opening(config.dir).await.unwrap();
     let term = store.leadership().borrow().term;
     assert!(term < 10, "term {term}");
     store.propose(vec![put("written", 0, "")]).await.unwrap();

@@ -64,6 +64,8 @@ mod cluster_tests;
 #[cfg(test)]
 mod fault_tests;
 #[cfg(test)]
+mod latency;
+#[cfg(test)]
 mod suite;
 #[cfg(test)]
 mod tests;

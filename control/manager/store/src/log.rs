@@ -136,6 +136,8 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         let vote = *vote;
+        #[cfg(test)]
+        self.disk.latency.wait().await;
         if !bugs::active(Bug::ForgetVote) {
             self.run(StorageIOError::write_vote, move |disk| disk.save_vote(&vote)).await?;
         }

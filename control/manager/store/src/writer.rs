@@ -69,10 +69,24 @@ impl Writer {
                 progress.begin(Some(first));
                 false // no task waits for the beginning of a write
             });
-            let (writer, worker) = (self.clone(), self.clone());
-            self.thread.run(move || worker.write_queue(), move |error| writer.fail(error));
+            #[cfg(test)]
+            if self.disk.latency.is_set() {
+                let writer = self.clone();
+                tokio::spawn(async move {
+                    writer.disk.latency.wait().await;
+                    writer.start_writing();
+                });
+                return Ok(());
+            }
+            self.start_writing();
         }
         Ok(())
+    }
+
+    fn start_writing(self: &Arc<Writer>) {
+        let worker = self.clone();
+        let writer = self.clone();
+        self.thread.run(move || worker.write_queue(), move |error| writer.fail(error));
     }
 
     /// Writes until the queue is empty.
