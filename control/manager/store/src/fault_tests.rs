@@ -232,9 +232,14 @@ async fn a_power_cut_with_torn_writes_loses_nothing_acknowledged() {
     let plan = Arc::new(Plan::default());
     let store = open_with(&config, |file| Faulty::recording(file, plan.clone())).await;
     let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
+    // The writers pause while a copy is checked. Otherwise each slow round would lengthen the log
+    // that the next one replays.
+    let (progress, mut written) = tokio::sync::mpsc::channel(32);
     let writers: Vec<_> = (0..4)
         .map(|writer| {
-            let (store, acknowledged) = (store.clone(), acknowledged.clone());
+            let store = store.clone();
+            let acknowledged = acknowledged.clone();
+            let progress = progress.clone();
             tokio::spawn(async move {
                 for i in 0.. {
                     let id = format!("{writer}-{i}");
@@ -242,13 +247,21 @@ async fn a_power_cut_with_torn_writes_loses_nothing_acknowledged() {
                         return;
                     }
                     acknowledged.lock().unwrap().insert(id);
+                    if progress.send(()).await.is_err() {
+                        return;
+                    }
                 }
             })
         })
         .collect();
+    drop(progress);
     let mut random = StdRng::seed_from_u64(1);
     for round in 0..short_or_long(10, 30) {
-        tokio::time::sleep(Duration::from_millis(random.random_range(1..30))).await;
+        // Ten rounds overflow the write-ahead log, so entries also move to the database.
+        for _ in 0..120 {
+            written.recv().await.expect("the writers are running");
+        }
+        tokio::time::sleep(Duration::from_millis(random.random_range(0..4))).await;
         let must_be_there = acknowledged.lock().unwrap().clone();
         let images = plan.after_power_cut(&mut random);
         let copy = tempfile::tempdir().unwrap();
@@ -266,6 +279,7 @@ async fn a_power_cut_with_torn_writes_loses_nothing_acknowledged() {
         found.shutdown().await;
     }
     assert!(acknowledged.lock().unwrap().len() > 50, "there was something to lose");
+    drop(written);
     store.shutdown().await;
     for writer in writers {
         writer.await.unwrap();

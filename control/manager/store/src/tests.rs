@@ -9,9 +9,7 @@ use shoal_model::{
     ObjectKind, Role, Timestamp,
 };
 use shoal_test_support::PATIENCE;
-use std::{
-    collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc, time::Duration,
-};
+use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 use tempfile::TempDir;
 
 const ME: &str = "manager1";
@@ -137,7 +135,7 @@ async fn a_restart_from_snapshot_and_purged_log_finds_everything() {
     let later = |id: Option<LogId>, than| id.is_some_and(|id| id.index > than);
     store
         .raft()
-        .wait(Some(Duration::from_secs(10)))
+        .wait(Some(PATIENCE))
         .metrics(|m| later(m.snapshot, 59) && later(m.purged, 41), "purged")
         .await
         .unwrap();
