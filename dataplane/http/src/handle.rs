@@ -7,7 +7,7 @@ use crate::{
 };
 use link::Link;
 use parking_lot::Mutex;
-use shoal_common::boxed;
+use shoal_common::{Backoff, boxed};
 use shoal_routes::{Backends, Caller, Entries, Mesh, MeshService, ServiceTasks, Traffic};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -148,7 +148,8 @@ impl Proxy {
     #[boxed]
     pub async fn run(self: Arc<Self>) {
         let _running = Running(&self);
-        let (mut pause, mut collectors) = (RESTART.0, JoinSet::new());
+        let mut backoff = Backoff::new(RESTART.0, RESTART.1);
+        let mut collectors = JoinSet::new();
         loop {
             self.applied.send_replace(Some(0));
             let started = Instant::now();
@@ -157,9 +158,12 @@ impl Proxy {
             self.applied.send_replace(None);
             self.status
                 .send_replace(Status { error: Some(error.to_string()), ..Status::default() });
-            pause =
-                if started.elapsed() > RESTART.1 { RESTART.0 } else { RESTART.1.min(pause * 2) };
-            sleep(pause).await;
+            if started.elapsed() > RESTART.1 {
+                backoff.reset();
+            } else {
+                backoff.advance();
+            }
+            sleep(backoff.delay()).await;
         }
     }
 

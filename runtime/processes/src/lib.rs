@@ -10,4 +10,4 @@ mod start;
 
 pub use channel::Channel;
 pub use process::Process;
-pub use start::{Exit, Starting, spawn_detached};
+pub use start::{Exit, StartLimit, Starting, Startup, spawn_detached};

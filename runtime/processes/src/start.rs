@@ -8,7 +8,9 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     thread,
+    time::Duration,
 };
+use tokio::time::{Instant, sleep};
 
 /// Starts `command` with its standard error appended to `log`, and with this process's log filter.
 /// The caller must reap the child.
@@ -44,6 +46,26 @@ pub struct Exit {
     pub last_line: String,
 }
 
+/// When a process that is not ready counts as hanging.
+#[derive(Clone, Copy, Debug)]
+pub enum StartLimit {
+    /// After this many attempts to connect. A pause of the whole machine costs only one.
+    Attempts(u32),
+    /// After this time. Use it if one attempt can take long.
+    Time(Duration),
+}
+
+/// The result of [`Starting::wait_until_ready`].
+#[derive(Debug)]
+pub enum Startup<T> {
+    /// The connection to the process.
+    Ready(T),
+    /// The process exited before it was ready.
+    Exited(Exit),
+    /// The process reached its [`StartLimit`] and was killed.
+    Hung,
+}
+
 impl Starting {
     /// Like [`spawn_detached`], with an empty standard input.
     pub fn spawn(mut command: Command, log: &Path) -> io::Result<Starting> {
@@ -63,8 +85,38 @@ impl Starting {
         &self.process
     }
 
+    /// Calls `connect` until it returns a connection, with `pause` between the attempts. Cancelling
+    /// this leaves the process running.
+    pub async fn wait_until_ready<T, F: Future<Output = Option<T>>>(
+        &mut self,
+        limit: StartLimit,
+        pause: Duration,
+        mut connect: impl FnMut() -> F,
+    ) -> io::Result<Startup<T>> {
+        let started = Instant::now();
+        let mut attempts = 0;
+        loop {
+            let is_late = match limit {
+                StartLimit::Attempts(most) => attempts >= most,
+                StartLimit::Time(longest) => started.elapsed() >= longest,
+            };
+            if is_late {
+                self.process.kill().await;
+                return Ok(Startup::Hung);
+            }
+            if let Some(connection) = connect().await {
+                return Ok(Startup::Ready(connection));
+            }
+            if let Some(exit) = self.exit()? {
+                return Ok(Startup::Exited(exit));
+            }
+            attempts += 1;
+            sleep(pause).await;
+        }
+    }
+
     /// `None` while the process runs.
-    pub fn exit(&mut self) -> io::Result<Option<Exit>> {
+    fn exit(&mut self) -> io::Result<Option<Exit>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         let Some(status) = child.try_wait()? else { return Ok(None) };
         let log = fs::read(&self.log).unwrap_or_default();
@@ -85,6 +137,29 @@ impl Drop for Starting {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::{future::ready, os::unix::process::ExitStatusExt as _};
+
+    const PAUSE: Duration = Duration::from_millis(1);
+
+    #[tokio::test]
+    async fn a_starting_process_is_killed_only_at_its_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        for limit in [StartLimit::Attempts(3), StartLimit::Time(3 * PAUSE)] {
+            let mut command = Command::new("sleep");
+            command.arg("600");
+            let mut starting = Starting::spawn(command, &directory.path().join("log")).unwrap();
+            let mut results = [None, None, Some(7)].into_iter();
+            let connect = || ready(results.next().unwrap());
+            let startup = starting.wait_until_ready(StartLimit::Attempts(3), PAUSE, connect).await;
+            assert!(matches!(startup, Ok(Startup::Ready(7))), "{startup:?}");
+            assert!(starting.exit().unwrap().is_none());
+
+            let startup = starting.wait_until_ready(limit, PAUSE, || ready(None::<()>)).await;
+            assert!(matches!(startup, Ok(Startup::Hung)), "{startup:?}");
+            starting.process().ended().await;
+            assert_eq!(starting.exit().unwrap().unwrap().status.signal(), Some(9));
+        }
+    }
 
     #[tokio::test]
     async fn a_failed_start_is_explained_by_the_last_line_of_the_log() {
@@ -95,7 +170,9 @@ mod tests {
         command.args(["-c", "echo no device >&2; exit 3"]);
         let mut starting = Starting::spawn(command, &log).unwrap();
         starting.process().ended().await;
-        let exit = starting.exit().unwrap().unwrap();
+        let limit = StartLimit::Attempts(1);
+        let startup = starting.wait_until_ready(limit, PAUSE, || ready(None::<()>)).await;
+        let Ok(Startup::Exited(exit)) = startup else { panic!("the exit was not noticed") };
         assert_eq!(exit.status.code(), Some(3));
         assert_eq!(exit.last_line, "no device");
         assert_eq!(fs::read_to_string(&log).unwrap(), "earlier\nno device\n");

@@ -2,7 +2,7 @@
 //! process of another version is replaced without interrupting traffic.
 use futures_util::{FutureExt as _, future::BoxFuture};
 use shoal_net::{NetClient, NetClientError, NetStatus, NetTable};
-use shoal_processes::{Exit, Process, Starting, log::remote};
+use shoal_processes::{Exit, Process, StartLimit, Starting, Startup, log::remote};
 use std::{
     ffi::OsString,
     io,
@@ -226,21 +226,20 @@ impl NetSupervisor {
             command.arg(REPLACE);
         }
         let mut starting = Starting::spawn(command, &self.command.log)?;
-        for _ in 0..if replace { REPLACE_TRIES } else { START_TRIES } {
-            if let Ok(client) = NetClient::connect(&self.command.socket).await
-                && (!replace || client.process().pid() == starting.process().pid())
-            {
-                return Ok(client);
-            }
-            if let Some(Exit { status, last_line }) = starting.exit()? {
-                return Err(NetClientError::Refused(format!(
-                    "the shoal net process exited during startup ({status}): {last_line}"
-                )));
-            }
-            sleep(START_PAUSE).await;
+        let pid = starting.process().pid();
+        let connect = move || async move {
+            let client = self.connect().await.ok()?;
+            let is_ready = !replace || client.process().pid() == pid;
+            is_ready.then_some(client)
+        };
+        let limit = StartLimit::Attempts(if replace { REPLACE_TRIES } else { START_TRIES });
+        match starting.wait_until_ready(limit, START_PAUSE, connect).await? {
+            Startup::Ready(client) => Ok(client),
+            Startup::Exited(Exit { status, last_line }) => Err(NetClientError::Refused(format!(
+                "the shoal net process exited during startup ({status}): {last_line}"
+            ))),
+            Startup::Hung => Err(NetClientError::Timeout),
         }
-        starting.process().kill().await;
-        Err(NetClientError::Timeout)
     }
 }
 

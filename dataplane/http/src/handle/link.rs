@@ -1,7 +1,7 @@
 //! The daemon's connection to one process, and what that process has been sent.
 use super::{Launch, State, Status};
 use crate::protocol::{Change, MAX_MESSAGE, Reply, Request, first_socket};
-use shoal_processes::{Channel, Exit, Process, Starting, descriptors, log};
+use shoal_processes::{Channel, Exit, Process, StartLimit, Starting, Startup, descriptors, log};
 use std::{
     io,
     os::{
@@ -12,18 +12,16 @@ use std::{
     process::Command,
     time::Duration,
 };
-use tokio::{
-    net::UnixStream,
-    time::{Instant, sleep, timeout},
-};
+use tokio::{net::UnixStream, time::timeout};
 
 /// A process hangs if it gives no answer for so many seconds. They are counted one by one, so that a
 /// pause of the whole machine is only one of them.
 const HANG_SECONDS: u32 = 10;
 /// The same for a change, which may have thousands of keys.
 const CHANGE_SECONDS: u32 = 30;
-/// For a new process to listen at its control socket, and the time between two looks.
-const START: (Duration, Duration) = (Duration::from_secs(20), Duration::from_millis(5));
+/// How long a new process may take to respond on its control socket.
+const START_LIMIT: StartLimit = StartLimit::Time(Duration::from_secs(20));
+const START_PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) struct Link {
     pub(super) process: Process,
@@ -66,23 +64,18 @@ impl Link {
             |error| io::Error::other(format!("cannot run {}: {error}", launch.program.display()));
         let mut starting = Starting::spawn(command, &launch.log).map_err(cannot)?;
         let pid = starting.process().pid();
-        let deadline = Instant::now() + START.0;
-        while Instant::now() < deadline {
-            let link = Link::connect(&first_socket(&launch.socket)).await;
-            if let Some(mut link) = link.filter(|link| link.process.pid() == pid)
-                && link.apply(&State::default()).await.is_ok()
-            {
-                return Ok(link);
+        let connect = move || async move {
+            let mut link = Link::connect(&first_socket(&launch.socket)).await?;
+            let is_ready = link.process.pid() == pid && link.apply(&State::default()).await.is_ok();
+            is_ready.then_some(link)
+        };
+        match starting.wait_until_ready(START_LIMIT, START_PAUSE, connect).await? {
+            Startup::Ready(link) => Ok(link),
+            Startup::Exited(Exit { last_line, .. }) => {
+                Err(io::Error::other(format!("its process exited during startup: {last_line}")))
             }
-            if let Some(Exit { last_line, .. }) = starting.exit()? {
-                return Err(io::Error::other(format!(
-                    "its process exited during startup: {last_line}"
-                )));
-            }
-            sleep(START.1).await;
+            Startup::Hung => Err(io::Error::other("its process hangs during startup")),
         }
-        starting.process().start_kill()?;
-        Err(io::Error::other("its process hangs during startup"))
     }
 
     /// Sends what differs from the state that it has.
