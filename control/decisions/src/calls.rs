@@ -1,4 +1,4 @@
-//! What a user's call on a service, node, network, secret or config does to the state.
+//! What a user's call on the cluster or one of its objects does to the state.
 //!
 //! The leader and the API's in-memory cluster both use these functions, so tests of the API see the
 //! real objects and errors. The leader also validates specifications, and checks what depends on
@@ -10,11 +10,13 @@ mod networks;
 mod nodes;
 mod revision;
 mod services;
+mod swarm;
 #[cfg(test)]
 mod tests;
 
 pub use dependencies::{create_dependency, dependency_error, find_dependency, update_dependency};
 pub use errors::{apply_error, invalid, not_found, out_of_sequence, refuse};
-pub use networks::{create_network, network_name_taken, remove_network};
-pub use nodes::{check_node_removal, update_node};
+pub use networks::{attached_network, create_network, network_name_taken, remove_network};
+pub use nodes::{check_node_removal, remove_node, update_node};
 pub use services::{new_service, remove_service, replace_service, service_at, updated_service};
+pub use swarm::{locks, rotate_credentials};

@@ -1,9 +1,11 @@
 //! Calls on the cluster's networks.
 use super::{invalid, not_found, refuse};
-use crate::{NetworkUser, SubnetError, allocate_subnet, check_network_unneeded, network_user};
+use crate::{
+    NetworkUser, SubnetError, allocate_subnet, check_network_unneeded, network_of, network_user,
+};
 use shoal_model::{
-    ApplyError, Change, ControlError, ErrorKind, Meta, Network, Object, ObjectKind, Service, State,
-    Timestamp, docker, requested_ports,
+    ApplyError, Change, ControlError, ErrorKind, Meta, Network, NodeNetwork, Object, ObjectKind,
+    Service, State, Timestamp, docker, requested_ports,
 };
 
 /// Creates a network with this id, and chooses its subnets.
@@ -80,4 +82,39 @@ fn check_unused(state: &State, id: &str, now: Timestamp) -> Result<(), ControlEr
 pub fn network_name_taken(name: &str) -> ControlError {
     let text = format!("network with name {name} already exists");
     ControlError::new(ErrorKind::AlreadyExists, text)
+}
+
+/// The network that a service names by its id, its name or a prefix of its id. `None` for a
+/// node's own network.
+pub fn attached_network<'a>(
+    state: &'a State,
+    attachment: &docker::NetworkAttachmentConfig,
+) -> Result<Option<&'a Network>, ControlError> {
+    let target = attachment.target.as_deref().unwrap_or_default();
+    let network = match network_of(state, attachment) {
+        Some(network) => network,
+        None if NodeNetwork::of(attachment).is_some() => return Ok(None),
+        None => by_prefix(state, target)?,
+    };
+    if network.ingress {
+        let text =
+            format!("Service cannot be explicitly attached to the ingress network {target:?}");
+        return Err(invalid(text));
+    }
+    Ok(Some(network))
+}
+
+/// The network whose id has this prefix. Docker's texts.
+fn by_prefix<'a>(state: &'a State, prefix: &str) -> Result<&'a Network, ControlError> {
+    let from = state.networks.range(prefix.to_owned()..);
+    let found: Vec<&Network> =
+        from.take_while(|(id, _)| id.starts_with(prefix)).map(|(_, network)| network).collect();
+    match &found[..] {
+        [network] if !prefix.is_empty() => Ok(network),
+        [_, _, ..] if !prefix.is_empty() => Err(invalid(format!(
+            "network {prefix} is ambiguous ({} matches found based on ID prefix)",
+            found.len()
+        ))),
+        _ => Err(not_found(ObjectKind::Network, prefix)),
+    }
 }

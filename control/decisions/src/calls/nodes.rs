@@ -2,8 +2,15 @@
 use super::{not_found, out_of_sequence, refuse};
 use shoal_model::{
     Availability, Change, ControlError, ErrorKind, NodeState, Object, ObjectKind, Role, State,
+    Timestamp,
     docker::{self, NodeSpecAvailabilityEnum as AskedAvailability, NodeSpecRoleEnum as AskedRole},
 };
+use std::time::Duration;
+
+/// Maximum number of removed nodes that the state lists. Beyond it, the nodes whose certificates
+/// expire first are dropped from the list. The leader still refuses them, because they are not
+/// among its nodes.
+const MAX_REMOVED: usize = 5_000;
 
 /// Changes a node's name, labels, availability and role. `version` is the version that the user read.
 pub fn update_node(
@@ -57,4 +64,30 @@ pub fn check_node_removal(state: &State, id: &str, force: bool) -> Result<(), Co
         return Err(refuse(ErrorKind::FailedPrecondition, text));
     }
     Ok(())
+}
+
+/// Deletes a node and adds it to the list of removed ones, whose certificates are refused.
+/// `node_validity` returns how long a node's certificate is valid.
+pub fn remove_node(
+    state: &State,
+    id: &str,
+    now: Timestamp,
+    node_validity: impl FnOnce(&docker::SwarmSpec) -> Duration,
+) -> Vec<Change> {
+    let mut changes = vec![Change::Delete(ObjectKind::Node, id.to_owned())];
+    if let Some(mut cluster) = state.cluster.clone() {
+        let ends = now.after(node_validity(&cluster.spec));
+        cluster.removed_nodes.retain(|_, ends| *ends > now);
+        while cluster.removed_nodes.len() >= MAX_REMOVED {
+            let first = cluster.removed_nodes.iter().min_by_key(|(_, ends)| **ends);
+            let Some(first) = first.map(|(id, _)| id.clone()) else { break };
+            cluster.removed_nodes.remove(&first);
+        }
+        cluster.removed_nodes.insert(id.to_owned(), ends);
+        if let Some(node) = state.nodes.get(id) {
+            crate::strand_volumes(&mut cluster, node);
+        }
+        changes.push(Change::Put(Object::Cluster(Box::new(cluster))));
+    }
+    changes
 }

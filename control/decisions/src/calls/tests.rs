@@ -1,6 +1,6 @@
 use super::*;
 use crate::testing::World;
-use shoal_model::{ErrorKind, RegistryAuth, docker};
+use shoal_model::{ErrorKind, RegistryAuth, Rotations, docker};
 
 #[test]
 fn a_network_is_removed_only_after_its_service() {
@@ -28,4 +28,20 @@ fn an_update_needs_the_current_version_and_cannot_rename_a_service() {
     let auth = RegistryAuth::Present;
     let renamed = updated_service(&world.state, present, Some(spec), auth, world.now, |_| None);
     assert_eq!(renamed.unwrap_err().kind, ErrorKind::Unimplemented);
+}
+
+#[test]
+fn the_unlock_key_follows_autolock_and_changes_only_on_request() {
+    let mut cluster = World::new().state.cluster.clone().unwrap();
+    for (autolock, unlock_key, offered, expected) in [
+        (true, false, "first", Some("first")),
+        (true, false, "second", Some("first")),
+        (true, true, "third", Some("third")),
+        (false, true, "fourth", None),
+    ] {
+        cluster.spec.encryption_config.get_or_insert_default().auto_lock_managers = Some(autolock);
+        let rotate = Rotations { unlock_key, ..Rotations::default() };
+        rotate_credentials(&mut cluster, rotate, || panic!("a new token"), || offered.to_owned());
+        assert_eq!(cluster.unlock_key.as_deref(), expected);
+    }
 }

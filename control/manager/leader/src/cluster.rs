@@ -2,7 +2,7 @@
 //! specification.
 use crate::{api::root, ca::authority, clock, error::invalid, manager::ManagerConfig};
 use ipnetwork::{Ipv4Network, Ipv6Network};
-use shoal_decisions::{RequiredCa, RootRefusal, allocate_subnet};
+use shoal_decisions::{RequiredCa, RootRefusal, allocate_subnet, calls::locks};
 use shoal_identity::{
     Identity, JoinToken, NODE_VALIDITY, NodeCertificate, NodeKey, RootCa, RootCertificate, id,
 };
@@ -359,11 +359,6 @@ fn check_expiry(spec: &docker::SwarmSpec) -> Result<(), ControlError> {
         true => Err(invalid("minimum certificate expiry time is: 1h0m0s")),
         false => Ok(()),
     }
-}
-
-/// Whether the managers' stores are locked with an unlock key (`autolock`).
-pub(crate) fn locks(spec: &docker::SwarmSpec) -> bool {
-    spec.encryption_config.as_ref().and_then(|e| e.auto_lock_managers) == Some(true)
 }
 
 /// How long a node's certificate is valid.

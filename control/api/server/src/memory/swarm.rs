@@ -7,10 +7,13 @@ use shoal_common::boxed;
 use shoal_decisions::calls;
 use shoal_model::{
     Availability, Change, ControlCall, ControlError, ErrorKind, LogLine, LogOptions, LogSelector,
-    NodeNetwork, Object, ObjectKind, Rotations, State, Task, docker,
+    Object, Rotations, State, Task, docker,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
+
+/// Docker's default. The nodes in memory have no certificates.
+const NODE_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
 
 #[boxed]
 impl Swarm for MemorySwarm {
@@ -96,7 +99,7 @@ impl Swarm for MemorySwarm {
             }
             ControlCall::RemoveNode { id, force } => self.change(|state| {
                 calls::check_node_removal(state, &id, force)?;
-                Ok(vec![Change::Delete(ObjectKind::Node, id)])
+                Ok(calls::remove_node(state, &id, now(), |_| NODE_VALIDITY))
             }),
             ControlCall::Volume(_) => Err(ControlError::new(
                 ErrorKind::FailedPrecondition,
@@ -222,23 +225,13 @@ impl MemorySwarm {
         };
         cluster.meta.version = version;
         cluster.spec = spec;
-        for (rotate, token) in [
-            (rotate.worker_token, &mut cluster.join_tokens.worker),
-            (rotate.manager_token, &mut cluster.join_tokens.manager),
-        ] {
-            if rotate {
-                inner.next += 1;
-                let keep = token.len() - 6;
-                *token = format!("{}{:06}", &token[..keep], inner.next);
-            }
-        }
-        let locks = cluster.spec.encryption_config.as_ref().and_then(|e| e.auto_lock_managers);
-        if locks != Some(true) {
-            cluster.unlock_key = None;
-        } else if cluster.unlock_key.is_none() || rotate.unlock_key {
+        let token = cluster.join_tokens.worker.clone();
+        let new_token = || {
             inner.next += 1;
-            cluster.unlock_key = Some(format!("SWMKEY-1-{:a>43}", inner.next));
-        }
+            format!("{}{:06}", &token[..token.len() - 6], inner.next)
+        };
+        let new_key = || format!("SWMKEY-1-{version:a>43}");
+        calls::rotate_credentials(&mut cluster, rotate, new_token, new_key);
         inner.apply(vec![Change::Put(Object::Cluster(Box::new(cluster)))])
     }
 
@@ -268,12 +261,7 @@ impl MemorySwarm {
 
 fn check_networks(state: &State, spec: &docker::ServiceSpec) -> Result<(), ControlError> {
     for attachment in shoal_decisions::attachments(spec) {
-        if shoal_decisions::network_of(state, attachment).is_none()
-            && NodeNetwork::of(attachment).is_none()
-        {
-            let target = attachment.target.as_deref().unwrap_or_default();
-            return Err(calls::not_found(ObjectKind::Network, target));
-        }
+        calls::attached_network(state, attachment)?;
     }
     Ok(())
 }

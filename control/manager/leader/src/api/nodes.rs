@@ -6,15 +6,11 @@ use crate::{
 use shoal_common::boxed;
 use shoal_decisions::calls;
 use shoal_model::{
-    Change, ControlError, Object, ObjectKind, Role, State, Timestamp,
+    ControlError, Role, State,
     docker::{self, NodeSpecRoleEnum as AskedRole},
 };
 use std::time::Duration;
 
-/// Maximum number of removed nodes that the state lists. Beyond it, the nodes whose certificates
-/// expire first are dropped from the list. The leader still refuses them, because they are not
-/// among its nodes.
-const MAX_REMOVED: usize = 5_000;
 /// How long the removal of a node waits for the end of its demotion.
 const DEMOTION_TIME: Duration = Duration::from_secs(5);
 
@@ -70,28 +66,9 @@ impl Manager {
         let removed = edit::change(self.store(), |state| {
             let node = state.nodes.get(id)?;
             // The node may have been promoted meanwhile. Then its vote has to be removed first.
-            (node.role == Role::Worker).then(|| removal(state, id, clock::now()))
+            (node.role == Role::Worker)
+                .then(|| calls::remove_node(state, id, clock::now(), node_validity))
         });
         removed.await.map_err(from_store)
     }
-}
-
-/// Deletes a node and adds it to the list of removed ones, whose certificates are refused.
-fn removal(state: &State, id: &str, now: Timestamp) -> Vec<Change> {
-    let mut changes = vec![Change::Delete(ObjectKind::Node, id.to_owned())];
-    if let Some(mut cluster) = state.cluster.clone() {
-        let ends = now.after(node_validity(&cluster.spec));
-        cluster.removed_nodes.retain(|_, ends| *ends > now);
-        while cluster.removed_nodes.len() >= MAX_REMOVED {
-            let first = cluster.removed_nodes.iter().min_by_key(|(_, ends)| **ends);
-            let Some(first) = first.map(|(id, _)| id.clone()) else { break };
-            cluster.removed_nodes.remove(&first);
-        }
-        cluster.removed_nodes.insert(id.to_owned(), ends);
-        if let Some(node) = state.nodes.get(id) {
-            shoal_decisions::strand_volumes(&mut cluster, node);
-        }
-        changes.push(Change::Put(Object::Cluster(Box::new(cluster))));
-    }
-    changes
 }

@@ -6,6 +6,7 @@ use crate::{
     error::{from_store, out_of_sequence, refuse},
 };
 use shoal_common::boxed;
+use shoal_decisions::calls;
 use shoal_identity::JoinToken;
 use shoal_model::{Change, ControlError, ErrorKind, Object, Rotations, docker};
 use shoal_store::UnlockKey;
@@ -33,17 +34,12 @@ impl Manager {
         cluster.spec = spec;
         // Tokens contain the digest of the present root. They change again when a rotation ends.
         let digest = term.authorities.of(&present)?.trust.present().digest();
-        if rotate.worker_token {
-            cluster.join_tokens.worker = JoinToken::new(digest).render().to_string();
-        }
-        if rotate.manager_token {
-            cluster.join_tokens.manager = JoinToken::new(digest).render().to_string();
-        }
-        match (cluster::locks(&cluster.spec), &cluster.unlock_key) {
-            (false, _) => cluster.unlock_key = None,
-            (true, Some(_)) if !rotate.unlock_key => {}
-            (true, _) => cluster.unlock_key = Some(UnlockKey::random().reveal().to_string()),
-        }
+        calls::rotate_credentials(
+            &mut cluster,
+            rotate,
+            || JoinToken::new(digest).render().to_string(),
+            || UnlockKey::random().reveal().to_string(),
+        );
         let change = Change::Put(Object::Cluster(Box::new(cluster)));
         self.store().propose(vec![change]).await.map_err(from_store).map(drop)
     }

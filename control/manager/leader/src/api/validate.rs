@@ -2,12 +2,12 @@
 //! version does not support is refused by its name: no field is accepted and then ignored.
 pub(crate) use requests::policy_for_managers;
 
-use crate::error::{invalid, not_found};
+use crate::error::invalid;
 use shoal_container_spec::check_service;
-use shoal_decisions::{Constraint, check_references, network_of, requested_ports, uses_vip};
+use shoal_decisions::{Constraint, calls, check_references, requested_ports, uses_vip};
 use shoal_model::{
-    ControlError, INTERFACE_OPTIONS, Network, NodeNetwork, ObjectKind, ServiceOptions, State,
-    attachments, docker, protocol_number,
+    ControlError, INTERFACE_OPTIONS, NodeNetwork, ServiceOptions, State, attachments, docker,
+    protocol_number,
 };
 use std::collections::BTreeSet;
 
@@ -290,21 +290,6 @@ pub(crate) fn filled(mut spec: docker::ServiceSpec) -> docker::ServiceSpec {
     spec
 }
 
-/// The network whose id has this prefix. Docker's texts.
-fn by_prefix<'a>(state: &'a State, prefix: &str) -> Result<&'a Network, ControlError> {
-    let from = state.networks.range(prefix.to_owned()..);
-    let found: Vec<&Network> =
-        from.take_while(|(id, _)| id.starts_with(prefix)).map(|(_, network)| network).collect();
-    match &found[..] {
-        [network] if !prefix.is_empty() => Ok(network),
-        [_, _, ..] if !prefix.is_empty() => Err(invalid(format!(
-            "network {prefix} is ambiguous ({} matches found based on ID prefix)",
-            found.len()
-        ))),
-        _ => Err(not_found(ObjectKind::Network, prefix)),
-    }
-}
-
 /// The specification with networks' ids in place of their names.
 pub(crate) fn resolved(
     state: &State,
@@ -312,16 +297,9 @@ pub(crate) fn resolved(
 ) -> Result<docker::ServiceSpec, ControlError> {
     let of_template = spec.task_template.as_mut().and_then(|t| t.networks.as_mut());
     for attachment in of_template.into_iter().chain(spec.networks.as_mut()).flatten() {
-        let target = attachment.target.as_deref().unwrap_or_default();
-        let network = match network_of(state, attachment) {
-            Some(network) => network,
-            None if NodeNetwork::of(attachment).is_some() => continue,
-            None => by_prefix(state, target)?,
-        };
-        let text =
-            format!("Service cannot be explicitly attached to the ingress network {target:?}");
-        check(!network.ingress, text)?;
-        attachment.target = Some(network.id.clone());
+        if let Some(network) = calls::attached_network(state, attachment)? {
+            attachment.target = Some(network.id.clone());
+        }
     }
     Ok(spec)
 }
