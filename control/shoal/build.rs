@@ -73,7 +73,7 @@ fn commit() -> Option<String> {
     match env::var(GIVEN) {
         Ok(given) if !given.trim().is_empty() => {
             let digits = abbreviate(&given);
-            assert!(digits.is_some(), "{GIVEN} is {given:?}, which is no hexadecimal commit id");
+            assert!(digits.is_some(), "{GIVEN} is {given:?}, which is not a hexadecimal commit id");
             digits
         }
         _ => abbreviate(ARCHIVED).or_else(|| abbreviate(&checked_out()?)),

@@ -33,9 +33,7 @@ type Demand = BTreeMap<String, Entries>;
 
 /// A service that does not fit.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error(
-    "with this service a node would have {needed} {what}, and it takes {bound} at most: {remedy}"
-)]
+#[error("with this service a node would have {needed} {what}, and the limit is {bound}: {remedy}")]
 pub struct OverBudget {
     what: &'static str,
     needed: u64,

@@ -29,7 +29,8 @@ pub enum DependencyError {
     #[error("{kind} data must be larger than 0 and less than {} bytes: {name} has {size}", kind.max_size())]
     Size { kind: DependencyKind, name: String, size: usize },
     #[error(
-        "{kind} {name}: the driver {driver:?} is not supported in this version; give the data itself"
+        "{kind} {name}: the driver {driver:?} is not supported in this version; provide the data \
+         directly"
     )]
     Driver { kind: DependencyKind, name: String, driver: String },
     #[error("{kind} {name}: the template driver {driver:?} is not known, use golang")]

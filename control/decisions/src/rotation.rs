@@ -124,8 +124,8 @@ pub enum RootRefusal {
     KeyAlone,
     /// Docker's text: neither key is available, so the next root cannot be cross-signed.
     #[error(
-        "rotating from one external CA to a different external CA is not supported; rotate to a root \
-         whose key you give first"
+        "rotating from one external CA to a different external CA is not supported; rotate to a \
+         root whose key you provide first"
     )]
     BothExternal,
 }

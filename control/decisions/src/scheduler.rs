@@ -287,7 +287,7 @@ impl<'a> Call<'a> {
         let reason = match placement {
             Placement::On(..) => "the node has the task's volumes",
             Placement::Preferably(nodes) if nodes.iter().any(|other| other.id == node.id) => {
-                "the node also suits the services that share the task's volumes"
+                "the node can also run the services that share the task's volumes"
             }
             _ => "best eligible node by spread preferences, recent failures and task counts",
         };

@@ -58,7 +58,9 @@ impl<'a> StaleNodes<'a> {
             return None;
         }
         let (node, network) = (node.hostname(), state.network_of_tasks(id)?.name());
-        Some(format!("{WAITING}{node}: its tasks on network {network} would not answer a new task"))
+        Some(format!(
+            "{WAITING}{node}: its tasks on network {network} would not respond to a new task"
+        ))
     }
 
     /// Why an update does not replace this running task now.

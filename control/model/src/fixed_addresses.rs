@@ -18,8 +18,8 @@ pub struct FixedAddresses(pub BTreeSet<IpAddr>);
 /// Why the label cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "label {FIXED_ADDRESSES}: give up to {MAX_ADDRESSES} IP addresses with commas between, such \
-     as 172.20.0.53,fd00::53"
+    "label {FIXED_ADDRESSES}: specify up to {MAX_ADDRESSES} IP addresses separated by commas, \
+     such as 172.20.0.53,fd00::53"
 )]
 pub struct InvalidFixedAddresses;
 

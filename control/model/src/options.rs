@@ -33,7 +33,7 @@ const POLICY_PREFIX: &str = "shoal.policy.";
 /// Prefix of the options for DNS.
 const DNS_PREFIX: &str = "shoal.dns.";
 
-const POLICY_ENTRIES: &str = "at most 64 names of services with commas between, and outside for \
+const POLICY_ENTRIES: &str = "at most 64 service names separated by commas, and outside for \
     clients of published ports; a name may be followed by :PORT, methods and paths";
 
 /// Labels that nodes need too. The crate `shoal-routes` checks them.
@@ -354,8 +354,8 @@ impl ServiceOptions {
             PORTS => {
                 let ports = value.split(',').map(str::trim).filter(|port| !port.is_empty());
                 let ports: Option<Vec<PortName>> = ports.map(PortName::parse).collect();
-                let allowed = "at most 64 names of ports with commas between, such as \
-                               http=80,dns=53/udp";
+                let allowed = "at most 64 port names separated by commas, such as \
+                    http=80,dns=53/udp";
                 let ports = ports.filter(|ports| ports.len() <= MAX_PORT_NAMES);
                 self.ports = ports.ok_or_else(|| refused(PORTS, allowed))?;
             }

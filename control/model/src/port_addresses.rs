@@ -21,8 +21,8 @@ const PROTOCOLS: [(&str, u8); 2] = [("tcp", 6), ("udp", 17)];
 pub enum PortAddressError {
     /// An entry cannot be read, or there is none.
     #[error(
-        "label {PUBLISH_ADDRESSES_LABEL} has the unreadable entry {0:?}: write PORT=ADDRESS with \
-         commas between, such as 5432=127.0.0.1,8000-8010/udp=10.8.0.0/24"
+        "label {PUBLISH_ADDRESSES_LABEL} has the unreadable entry {0:?}: write PORT=ADDRESS \
+         separated by commas, such as 5432=127.0.0.1,8000-8010/udp=10.8.0.0/24"
     )]
     Unreadable(String),
     /// An entry guards nothing, so the port that was meant would be open.

@@ -210,7 +210,7 @@ pub struct Difference {
 
 /// The difference does not match the present generation. The node must request the full assignment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the difference is to generation {base}, but generation {present} is in force")]
+#[error("the update is based on generation {base}, but generation {present} is current")]
 pub struct WrongBase {
     /// Generation the difference is for.
     pub base: u64,

@@ -145,8 +145,8 @@ impl Scaling {
             Some((target, limit)) if target * 100 > limit * 85 => {
                 let (limit, most) = (limit / 10, limit * 85 / 1_000);
                 let reason = format!(
-                    "its tasks are limited to {limit}% of a CPU, so they would never be far enough \
-                     above this: give at most {most}%"
+                    "its tasks are limited to {limit}% of a CPU, so they would never be far \
+                     enough above this: specify at most {most}%"
                 );
                 refuse(SCALE_CPU_LABEL, reason)
             }

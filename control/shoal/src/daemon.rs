@@ -202,6 +202,6 @@ fn shutdown_signal() -> Result<impl Future<Output = ()>> {
             _ = term.recv() => {}
             _ = int.recv() => {}
         }
-        tracing::info!("the daemon ends; containers and traffic continue");
+        tracing::info!("the daemon is stopping; containers and traffic continue");
     })
 }

@@ -19,7 +19,7 @@ pub(crate) fn parse(given: &[String]) -> Result<Vec<GenericResource>> {
         };
         ensure!(
             !kind.is_empty() && !value.is_empty(),
-            "incorrect term {term}: want KIND=NUMBER or KIND=NAME"
+            "incorrect term {term}: expected KIND=NUMBER or KIND=NAME"
         );
         let mixed = || format!("mixed discrete and named resources in expression '{kind}={value}'");
         match value.parse::<i64>() {
@@ -78,7 +78,7 @@ mod tests {
         for (given, text) in [
             ("gpu", "incorrect term gpu, missing '=' or malformed expression"),
             ("gpu=1=2", "incorrect term gpu=1=2, missing '=' or malformed expression"),
-            ("gpu=", "incorrect term gpu=: want KIND=NUMBER or KIND=NAME"),
+            ("gpu=", "incorrect term gpu=: expected KIND=NUMBER or KIND=NAME"),
             ("gpu=-1", "cannot ask for negative resource gpu"),
             ("gpu=1,gpu=a", "mixed discrete and named resources in expression 'gpu=a'"),
             ("gpu=a,gpu=1", "mixed discrete and named resources in expression 'gpu=1'"),

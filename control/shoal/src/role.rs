@@ -322,7 +322,7 @@ fn trust_roots(
         )
     })?;
     install_certificate(member, context, trusting)?;
-    tracing::info!(roots = digests.join(" "), "the node trusts other roots now");
+    tracing::info!(roots = digests.join(" "), "the node's trusted root CAs have changed");
     Ok(())
 }
 

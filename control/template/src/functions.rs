@@ -55,7 +55,7 @@ impl Function {
 
     pub(super) fn call<'a>(self, machine: &mut Machine<'a>, values: &[Value<'a>]) -> Made<'a> {
         match self {
-            Function::And | Function::Or => Err("it is not called like this".to_owned()),
+            Function::And | Function::Or => Err("invalid arguments for this function".to_owned()),
             Function::Not => Ok(Value::Bool(!exactly::<1>(values)?[0].truth())),
             Function::Len => {
                 let [value] = exactly(values)?;

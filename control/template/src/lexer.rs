@@ -122,9 +122,8 @@ impl<'a> Lexer<'a> {
             let spaced = self.at > before;
             let rest = self.rest();
             if rest.is_empty() {
-                return Err(
-                    Fault::new(begin, "this action has no end (\"}}\")").in_go("unclosed action")
-                );
+                return Err(Fault::new(begin, "this action is not closed (\"}}\")")
+                    .in_go("unclosed action"));
             }
             if let Some(trim) = self.closed(spaced) {
                 return Ok(Words { lexemes: Some(lexemes), trim });
@@ -151,7 +150,7 @@ impl<'a> Lexer<'a> {
 
     fn comment(&mut self, start: usize) -> Result<Words<'a>, Fault> {
         let Some(end) = find(&self.template[start + 2..], b"*/") else {
-            return self.fault(start, "this comment has no end (\"*/\")");
+            return self.fault(start, "this comment is not closed (\"*/\")");
         };
         self.at = start + 2 + end + 2;
         let spaces = self.rest().len() - trim_start(self.rest()).len();
@@ -175,7 +174,7 @@ impl<'a> Lexer<'a> {
             b'"' => self.string(rest),
             b'`' => match find(&rest[1..], b"`") {
                 Some(end) => one(Token::Text(Text::Lent(&rest[1..=end])), end + 2),
-                None => self.fault(self.at, "a raw string has no end (\"`\")"),
+                None => self.fault(self.at, "a raw string is not closed (\"`\")"),
             },
             b'\'' => self.character(rest),
             b'0'..=b'9' => self.number(rest),
@@ -244,7 +243,12 @@ impl<'a> Lexer<'a> {
 
     /// A character constant, which is a number.
     fn character(&self, rest: &'a [u8]) -> Result<(Token<'a>, usize), Fault> {
-        let bad = || Fault::new(self.at, "a character must be one, between single quotes");
+        let bad = || {
+            Fault::new(
+                self.at,
+                "a character literal must be exactly one character in single quotes",
+            )
+        };
         let inner = &rest[1..];
         let (character, len) = match inner.first() {
             Some(b'\\') => self.escape(inner, b'\'')?,
@@ -287,7 +291,7 @@ impl<'a> Lexer<'a> {
                     at += len;
                 }
                 Some(b'\n') | None => {
-                    let fault = Fault::new(self.at, "a string has no end ('\"')");
+                    let fault = Fault::new(self.at, "a string is not closed ('\"')");
                     return Err(fault.in_go("unterminated quoted string"));
                 }
                 Some(byte) => {

@@ -349,7 +349,7 @@ impl<'a> Machine<'a> {
     pub(super) fn work(&mut self, bytes: usize) -> Result<(), String> {
         self.work = self.work.saturating_add(bytes);
         match self.work > MAX_WORK {
-            true => Err(format!("more than {MAX_WORK} bytes are worked on")),
+            true => Err(format!("more than {MAX_WORK} bytes would be processed")),
             false => Ok(()),
         }
     }

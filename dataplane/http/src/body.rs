@@ -15,7 +15,7 @@ pub(crate) type Polled = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
-    #[error("the body broke off")]
+    #[error("the body was interrupted")]
     Broken(#[from] hyper::Error),
     #[error("the server closed the connection in the middle of the body")]
     Closed(#[source] std::io::Error),

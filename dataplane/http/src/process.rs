@@ -190,7 +190,7 @@ impl Process {
             spawn_local(async move {
                 let _ = process.readable().await;
                 // Callers then connect past the proxy, until the daemon has started another.
-                fatal("the keeper of namespaces has ended")
+                fatal("the proxy's namespace helper has exited")
             });
         }
         let this = self.clone();
@@ -354,7 +354,7 @@ impl Process {
             answer
         });
         let answers = futures_util::future::try_join_all(asked).await;
-        answers.unwrap_or_else(|_| fatal("a worker has ended"))
+        answers.unwrap_or_else(|_| fatal("a proxy worker has exited"))
     }
 }
 

@@ -51,7 +51,7 @@ pub(crate) enum Failure {
     Malformed(#[from] Malformed),
     #[error("the request's own body has failed")]
     Request(#[source] BodyError),
-    #[error("the request's host and path make no address")]
+    #[error("the request's host and path do not form a valid URL")]
     Address(#[source] http::Error),
     #[error("the service's time limit has passed")]
     Timeout,

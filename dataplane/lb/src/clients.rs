@@ -69,7 +69,7 @@ impl ClientMaps {
     /// the new list admit loses no packet.
     pub(crate) fn add(&mut self, ClientRules(wanted): &ClientRules) -> Result<(), LbError> {
         let fewer =
-            concat!("give fewer prefixes in labels ", name!(ALLOW_CLIENTS), " and deny-clients");
+            concat!("use fewer prefixes in labels ", name!(ALLOW_CLIENTS), " and deny-clients");
         check("prefixes in lists of clients", wanted.len(), MAX_CLIENT_RULES, fewer)?;
         let mut written = self.take_written()?;
         for kind in [ADMITTED, REFUSED] {

@@ -105,8 +105,8 @@ pub fn problems(probe: &HostProbe) -> Vec<Problem> {
     let is_capable = CAPABILITIES.iter().all(|(bits, ..)| probe.capabilities & bits != 0);
     if probe.is_bpf_forbidden && probe.is_in_user_namespace {
         add(
-            "root may not load eBPF programs here, in a user namespace such as that of an \
-             unprivileged LXC container",
+            "root may not load eBPF programs here, in a user namespace such as in an unprivileged \
+             LXC container",
             "run Shoal in a virtual machine, or on the host itself",
         );
     } else if probe.netns_cookie == Some(false) {

@@ -227,7 +227,7 @@ impl NameServers {
             Err(error) => {
                 let reason = error.to_string();
                 // The next table tries again.
-                tracing::warn!(%address, reason, "cannot serve names to clients outside");
+                tracing::warn!(%address, reason, "cannot serve DNS to external clients");
                 self.failed.insert(key, reason);
             }
         }

@@ -97,7 +97,7 @@ pub enum OverlayError {
         second_net: IpNetwork,
     },
     /// There are more than the engine supports.
-    #[error("{count} {what} are too many: the overlay engine takes at most {limit}")]
+    #[error("{count} {what} are too many: the overlay engine supports at most {limit}")]
     TooMany {
         /// What there is too much of.
         what: &'static str,

@@ -120,7 +120,7 @@ fn split_port(entry: &str) -> (&str, Option<&str>) {
 fn prefix(given: IpNetwork) -> Result<IpNetwork, String> {
     let (address, first) = (given.ip(), given.network());
     if address.to_canonical() != address {
-        return Err(format!("give an address of IPv4 as such: {}", address.to_canonical()));
+        return Err(format!("write an IPv4 address in IPv4 notation: {}", address.to_canonical()));
     }
     // It may be a slip that opens far more than was meant.
     match address == first {

@@ -79,7 +79,7 @@ pub fn compile_with(
     let definitions = Definitions::new(&sources, &directory, settings.has_exclusive_hosts());
     let mut builder = Builder::new(settings, &definitions, &directory);
     if let Err(cause) = &constraints {
-        builder.note(builder::SETTINGS, format!("constraints: {cause}; no service counts"));
+        builder.note(builder::SETTINGS, format!("constraints: {cause}; all services are ignored"));
     }
     builder.add_redirections();
     builder.owners = Owners::new(&sources[..first_container]);

@@ -136,7 +136,7 @@ impl Settings {
             last = (self.entry_points.get(to))
                 .ok_or_else(|| format!("there is no entry point {to:?} to redirect to"))?;
         }
-        Err("its redirections go in a circle".to_owned())
+        Err("its redirects form a loop".to_owned())
     }
 }
 
@@ -151,7 +151,7 @@ impl Resolver {
             _ => Err(format!("the DNS server {text:?} is not ADDRESS:PORT")),
         };
         let given = |text: &str, what: &str| {
-            if text.is_empty() { Err(format!("it lacks {what}")) } else { Ok(()) }
+            if text.is_empty() { Err(format!("it is missing {what}")) } else { Ok(()) }
         };
         if self.delay_seconds.max(self.propagation_seconds) > Some(MAX_WAIT) {
             return Err(format!("it can wait {MAX_WAIT} seconds at most"));

@@ -201,7 +201,7 @@ impl Reader<'_> {
                 Ok(Source::Stage(number))
             }
             _ if name.is_empty() => {
-                Err(format!("from={word} is blank: give its ARG before the first FROM"))
+                Err(format!("from={word} is blank: declare its ARG before the first FROM"))
             }
             _ if !is_defined && self.stage(&name, usize::MAX).is_some() => {
                 Err(format!("stage {name} must be defined before the stage that uses it"))

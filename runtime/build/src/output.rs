@@ -117,7 +117,8 @@ impl Output {
                 "; this node's Buildah cannot add a Git repository: install a newer one, or use \
                  RUN git clone"
             } else if UNKNOWN.iter().any(|words| lower.contains(words)) {
-                "; this node's Buildah lacks that option: install a newer one, or leave the option out"
+                "; this node's Buildah does not support that option: install a newer one, or \
+                 leave the option out"
             } else {
                 ""
             };
@@ -195,7 +196,7 @@ mod tests {
     #[test]
     fn what_buildah_lacks_is_named_with_the_remedy() {
         for (written, remedy) in [
-            ("Error: COPY only supports the --chmod flag\n", "lacks that option"),
+            ("Error: COPY only supports the --chmod flag\n", "does not support that option"),
             ("Error: ADD --keep-git-dir=false: ADD only supports the --chmod flag\n", "git clone"),
             ("exec /bin/sh: exec format error\nError: exit status 1\n", "another architecture"),
         ] {

@@ -105,7 +105,7 @@ pub enum RuntimeError {
     #[error(
         "container {id} was killed but has not exited within {seconds} s: one of its processes is \
          blocked in the kernel, usually by a disk or file server that does not respond; the \
-         container ends when that responds"
+         container exits when that responds"
     )]
     StillEnding {
         /// Short id.
@@ -115,7 +115,8 @@ pub enum RuntimeError {
     },
     /// The container to start has lost its secrets and configs.
     #[error(
-        "the secrets and configs of container {id} are gone: they are kept in memory only until the container ends or the host restarts; remove the container and create a new one"
+        "the secrets and configs of container {id} are gone: they are kept in memory only until \
+         the container exits or the host restarts; remove the container and create a new one"
     )]
     FilesGone {
         /// Short id.

@@ -60,7 +60,7 @@ impl Runtime {
         if let Err(error) = self.try_renew_resolv_conf(info, text).await {
             tracing::warn!(
                 container = info.id, %error,
-                "cannot give a container the host's new resolvers: start it again"
+                "cannot apply the host's new resolvers to a container: restart it"
             );
         }
     }

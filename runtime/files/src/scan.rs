@@ -36,7 +36,7 @@ pub enum ScanError {
     #[error("the project's mounts exceed the limit of {MAX_ENTRIES} files and directories")]
     TooMany,
     /// A link points outside the project.
-    #[error("the symbolic link {link:?} leads out of the project, to {target:?}")]
+    #[error("the symbolic link {link:?} points outside the project, to {target:?}")]
     LinkLeadsOut {
         /// The link.
         link: PathBuf,

@@ -15,7 +15,8 @@ pub enum ImageError {
     },
     /// An id prefix matches several images.
     #[error(
-        "image ID prefix {prefix} is ambiguous ({matches} images start with it): give more of the ID"
+        "image ID prefix {prefix} is ambiguous ({matches} images start with it): specify more of \
+         the ID"
     )]
     Ambiguous {
         /// The prefix as given.
@@ -155,7 +156,7 @@ pub enum ImageError {
 pub(crate) const REMEDY_COPY: &str = "the file is damaged: save or copy the image again";
 /// The file is not an image archive.
 pub(crate) const REMEDY_SAVE: &str =
-    "give a file made by `docker save IMAGE -o FILE`, or an OCI image layout as a tar";
+    "specify a file made by `docker save IMAGE -o FILE`, or an OCI image layout as a tar";
 /// The archive is well-formed, but malicious or built incorrectly.
 pub(crate) const REMEDY_BUILD: &str = "the image was built incorrectly or is malicious: do not use it, build it again from a source you trust";
 

@@ -64,7 +64,7 @@ impl Place {
         match self {
             Place::Service => "a service",
             Place::Tasks => "the containers of a service",
-            Place::Container => "a single container",
+            Place::Container => "a standalone container",
             Place::Network => "a network",
             Place::Volume => "a volume",
             Place::Node => "a node",

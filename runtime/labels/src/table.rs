@@ -63,14 +63,16 @@ labels! {
             Form("up to 1,000 names, wildcards, addresses or prefixes, also with ports"), "everything",
             "[the only destinations allowed](../network/network-policy.md#egress-allowlists) outside the cluster";
         WATCH "shoal.policy.watch" [Service] GUARD Words(&["true", "egress", "false"]), "`false`",
-            "connections are [recorded instead of rejected](../network/network-policy.md#generate-a-policy-from-traffic); with `egress`, `allow-from` stays in force";
+            "connections are [recorded instead of \
+             rejected](../network/network-policy.md#generate-a-policy-from-traffic); with \
+             `egress`, `allow-from` is still enforced";
         ALLOW_CLIENTS "shoal.policy.allow-clients" [Service Container] GUARD Form("up to 1,000 addresses or prefixes"), "all",
             "the only [clients of its published ports](../network/network-policy.md#ip-allowlists-for-published-ports)";
         DENY_CLIENTS "shoal.policy.deny-clients" [Service Container] GUARD Form("up to 1,000 addresses or prefixes"), "none",
             "clients that its published ports reject";
         PUBLISH_ADDRESSES "shoal.publish.addresses" [Service] GUARD Form("such as `5432=127.0.0.1,53/udp=192.0.2.0/24`"), "all addresses",
             "the [only addresses](../network/published-ports.md#publish-on-one-address) at which a port is published";
-        START_TIMEOUT "shoal.start.timeout" [Service] PLAIN Form("such as `10m`; `0s` is no wait"), "`3m`, or `90s` for a first task",
+        START_TIMEOUT "shoal.start.timeout" [Service] PLAIN Form("such as `10m`; `0s` disables the wait"), "`3m`, or `90s` for a first task",
             "how long a task may take until it [serves its ports](../deploy/rolling-updates.md#readiness)";
         DNS_PORTS "shoal.dns.ports" [Service] PLAIN Form("such as `http=80,dns=53/udp`"), "none",
             "names of up to 64 ports, for [SRV records](../network/overlay-and-dns.md#dns-names)";
@@ -92,7 +94,7 @@ labels! {
              is case-insensitive";
         HTTP_SCHEME "shoal.http.scheme" [Service Container] PLAIN Words(&["http", "https", "h2c"]), "`http`",
             "what the tasks speak; gRPC without TLS is `h2c`";
-        HTTP_USERS "shoal.http.users" [Service Container] GUARD Form("lines of `htpasswd -nB NAME`, with commas between them"), "none",
+        HTTP_USERS "shoal.http.users" [Service Container] GUARD Form("lines of `htpasswd -nB NAME`, separated by commas"), "none",
             "basic authentication; tasks do not see the password. In a stack file, double each `$`";
         HTTP_ALLOW "shoal.http.allow" [Service Container] GUARD Form("addresses or prefixes"), "all",
             "other clients get 403, even [behind a CDN](../ingress/trusted-proxies.md)";
@@ -110,7 +112,7 @@ labels! {
             "retries after a failure, within [a budget](../network/service-mesh.md)";
         HTTP_RETRY_ON "shoal.http.retry-on" [Service Container] PLAIN Form("a list of the failures below"), "`502,503,504,reset,unavailable`",
             "which failures are retried";
-        HTTP_TIMEOUT "shoal.http.timeout" [Service Container] PLAIN Form("such as `2s`; `0` is none"), "none",
+        HTTP_TIMEOUT "shoal.http.timeout" [Service Container] PLAIN Form("such as `2s`; `0` disables it"), "none",
             "how long each attempt waits for response headers before 504; streams are not cut";
     }
     "updates" {
@@ -125,7 +127,8 @@ labels! {
     }
     "scaling" {
         SCALE_MIN "shoal.scale.min" [Service] PLAIN Form("`0` to `10000`"), "`1`",
-            "minimum replicas; with `0` the service [sleeps](../deploy/autoscaling.md#scale-to-zero) while it is not used";
+            "minimum replicas; with `0` the service [scales to \
+             zero](../deploy/autoscaling.md#scale-to-zero) while it is not used";
         SCALE_MAX "shoal.scale.max" [Service] PLAIN Form("`1` to `10000`"), "required; `1` with `min=0` and neither of the next two",
             "maximum replicas";
         SCALE_REQUESTS "shoal.scale.requests" [Service] PLAIN Form("such as `10` or `0.7`"), "none",
@@ -157,7 +160,7 @@ labels! {
             Form("an IANA time zone; the database is built in"), "`UTC`",
             "the schedule's time zone";
         SCHEDULE_OVERLAP "shoal.schedule.overlap" [Service] PLAIN Words(&["skip", "replace", "allow"]), "`skip`",
-            "if the last run has not ended: skip this one, replace that one, or allow up to 10";
+            "if the last run has not finished: skip this one, replace that one, or allow up to 10";
     }
     "foreign" {
         TRAEFIK_ENABLE "traefik.enable" [Service Container] PLAIN Form("`true`, `false`"), "the setting `exposed-by-default`",
@@ -182,7 +185,7 @@ labels! {
         PLACEMENT_GROUP "shoal.placement.group" [Service] PLAIN Form("a name"), "none",
             "services of one stack with the same name run [on one node](../deploy/compose.md#placement-groups)";
         PLACEMENT_HOME "shoal.placement.home" [Service] PLAIN Form("a node's host name"), "none",
-            "the group runs there whenever that node suits all its services";
+            "the group runs there whenever that node can run all its services";
         NETWORK_OF "shoal.network.of" [Tasks] GUARD Form("the full name of a service of its group"), "none",
             "tasks run in [that service's network namespace](../deploy/compose.md#share-a-network-namespace); needs the network `none`";
         NETWORK_WAIT "shoal.network.wait" [Tasks] PLAIN Words(&["started", "healthy"]), "`started`",
@@ -240,7 +243,7 @@ labels! {
     }
     // These travel to the nodes among a service's labels, so no user may give them.
     "reserved" {
-        POLICY_LIMITED "shoal.policy.limited" [] PLAIN Form("entries"), "", "those of a policy that are more than names";
+        POLICY_LIMITED "shoal.policy.limited" [] PLAIN Form("entries"), "", "policy entries that include ports, methods or paths";
         DNS_NETWORKS "shoal.dns.networks" [] PLAIN Form("names"), "", "the networks of a service";
         PROXY_REACHES "shoal.proxy.reaches" [] PLAIN Form("ids"), "", "the networks whose tasks a proxy connects to";
     }

@@ -224,7 +224,7 @@ fn remove(here: &File, name: &[u8]) -> io::Result<()> {
 }
 
 fn damaged() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "what was sent is damaged")
+    io::Error::new(io::ErrorKind::InvalidData, "the received data is corrupted")
 }
 
 pub(crate) fn free_space(directory: &File) -> io::Result<u64> {

@@ -147,7 +147,8 @@ pub(crate) async fn find(
         // `fetch` would take anything else for a tag, whose content cannot be verified.
         if !is_digest(&chosen.digest) {
             let name = chosen.digest.escape_debug();
-            let reason = format!("it names a manifest by \"{name}\", which is not a sha256 digest");
+            let reason =
+                format!("it refers to a manifest by \"{name}\", which is not a sha256 digest");
             return Err(wrong(session, &fetched.digest, reason));
         }
         fetched = fetch(session, &chosen.digest).await?;
@@ -234,8 +235,9 @@ async fn complete(
         .collect();
     if diff_ids.len() != manifest.layers.len() || diff_ids.len() > MAX_LAYERS {
         let (ids, layers) = (diff_ids.len(), manifest.layers.len());
-        let reason =
-            format!("{ids} diff_ids and {layers} layers; want equal numbers, at most {MAX_LAYERS}");
+        let reason = format!(
+            "{ids} diff_ids and {layers} layers; expected equal numbers, at most {MAX_LAYERS}"
+        );
         return Err(wrong(session, &digest, reason));
     }
     let layers = manifest.layers.into_iter().zip(diff_ids).collect();

@@ -305,7 +305,7 @@ impl Puller {
         };
         if damaged.load(Ordering::Relaxed) {
             return Err(content(
-                "filesystem layer verification failed: its content has another digest",
+                "filesystem layer verification failed: its content has a different digest",
             ));
         }
         unpacked.map_err(RegistryError::from).map_err(|e| match &e {

@@ -235,8 +235,8 @@ impl Session {
             let registry = self.endpoint.registry.clone();
             let other = response.url().origin().ascii_serialization();
             let reason = format!(
-                "it redirects to {other}, which demands credentials; those for the registry are \
-                 sent to no other host"
+                "it redirects to {other}, which requires credentials; the registry's credentials \
+                 are never sent to another host"
             );
             return Err(RegistryError::Server { registry, status: 401, reason });
         }

@@ -35,7 +35,7 @@ pub fn pin(what: &str, volume: &Path, subpath: &str, target: &Path) -> Result<()
                 format!("cannot access path {subpath}: no such file or directory")
             }
             Some(Errno::XDEV | Errno::LOOP) => {
-                format!("{escapes}: {subpath} leads out of it")
+                format!("{escapes}: {subpath} points outside it")
             }
             _ => format!("cannot access path {subpath}: {e}"),
         };
@@ -98,7 +98,7 @@ mod tests {
         assert!(!target.join("file").exists());
         for bad in ["..", "up", "root", "up/secret", "/etc", "a/../.."] {
             let error = pin("v", &volume, bad, &target).unwrap_err().to_string();
-            assert!(error.ends_with("leads out of it"), "{bad}: {error}");
+            assert!(error.ends_with("points outside it"), "{bad}: {error}");
         }
         assert!(pin("v", &volume, "none", &target).unwrap_err().to_string().contains("access"));
         // Only an empty directory gets the image's files.

@@ -125,7 +125,7 @@ fn a_deployer_s_project_is_seeded_merged_moved_and_never_overwrites_a_task() {
     sh_fails(
         laptop,
         &after("echo old >data/old; ln -s /etc/passwd conf/bad"),
-        "leads out of the project",
+        "points outside the project",
     );
     sh_fails(laptop, &after("rm conf/bad; truncate -s 9G conf/bad"), "limit of 1 GiB");
     sh_fails(laptop, &after("rm conf/bad; sed -i s,./new/logs,/etc, compose.yml"), "type bind");

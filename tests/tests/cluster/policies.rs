@@ -126,7 +126,7 @@ fn a_service_reaches_what_its_list_names_and_nothing_else_also_without_a_daemon(
     for (ends, why) in [
         ("api other.example:80", "does not list other.example"),
         ("api site0.allowed.example:81", "its name is listed with other ports"),
-        ("api host.allowed.example:80", "it is this host, which no name opens"),
+        ("api host.allowed.example:80", "it is this host, which cannot be allowed by name"),
         ("api site0.allowed.example:80", "it leaves the node"),
         (&format!("lone {forbidden}:80"), "allow-to of service lone does not list"),
     ] {

@@ -175,7 +175,7 @@ fn a_worker_that_was_removed_while_it_was_away_is_told_to_join_again() {
         Ok(printed)
     })
     .unwrap();
-    assert!(printed.contains("root CA was rotated while this node was away"), "{printed}");
+    assert!(printed.contains("root CA was rotated while this node was offline"), "{printed}");
     assert!(printed.contains("leave with `swarm leave --force` and join again"), "{printed}");
     docker(worker, &["swarm", "leave", "--force"]);
     let token = docker(first, &["swarm", "join-token", "-q", "worker"]);

@@ -208,7 +208,7 @@ fn a_browser_shows_a_shop_in_all_views_and_leads_to_its_dead_database() {
     }
 
     node.stop_daemon().unwrap();
-    browser.sees("overview", "text('#summary').startsWith('No answer')");
+    browser.sees("overview", "text('#summary').startsWith('No response')");
 }
 
 fn the_service_has_its_log_in_order_and_its_texts_as_texts(browser: &mut Browser) {

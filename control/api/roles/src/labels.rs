@@ -145,7 +145,7 @@ impl Scope<'_> {
             // A short name falls back to a service outside any stack.
             Some(LabelClass::OwnName) => {
                 ensure(self.has(value, None) && self.has_service_named(value), || {
-                    format!("the label {name} has to give a full name that begins with {stack}_")
+                    format!("the label {name} must specify a full name that begins with {stack}_")
                 })
             }
             None if name == STACK_LABEL => {

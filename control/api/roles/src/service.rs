@@ -207,7 +207,10 @@ impl Scope<'_> {
             let name = name.unwrap_or_default();
             let is_own = found.is_some_and(|network| self.has_network(network));
             ensure(is_own || found.is_some() && self.shares_network(name), || {
-                format!("the network {name} is neither one of its stacks, nor given by --network")
+                format!(
+                    "the network {name} does not belong to the token's stacks and is not allowed \
+                     by --network"
+                )
             })?;
             ensure(found.is_some_and(|it| !it.is_node_local() && !it.ingress), || {
                 admin_only(format_args!("the network {name}, which is not an ordinary overlay"))
@@ -260,7 +263,7 @@ impl Scope<'_> {
         for Reach { hosts, unbounded } in routes_of(spec) {
             if let Some(label) = unbounded {
                 return Err(Refusal(format!(
-                    "{label} has to be understood, and to match only hosts that it names"
+                    "{label} must be a valid rule that matches only hosts that it lists explicitly"
                 )));
             }
             for host in &hosts {
@@ -320,6 +323,6 @@ fn check_template(template: &docker::TaskSpec) -> Verdict {
     ensure(LOG_DRIVERS.contains(&driver), || admin_only(format_args!("the log driver {driver}")))?;
     // They would go to the node's default driver, and might name a socket of the host.
     ensure(!driver.is_empty() || log.options.iter().flatten().next().is_none(), || {
-        "options of the log need the driver json-file or local".to_owned()
+        "log options need the driver json-file or local".to_owned()
     })
 }

@@ -146,7 +146,7 @@ fn docker_program() -> io::Result<PathBuf> {
     found.ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::NotFound,
-            "no docker client: install Debian's docker-cli, or give its path in SHOAL_DOCKER",
+            "no docker client: install Debian's docker-cli, or set its path in SHOAL_DOCKER",
         )
     })
 }

@@ -58,8 +58,9 @@ pub(super) fn apply(
                 request.add_to(network)?;
             }
             remarks.warnings.push(format!(
-                "services.{name} answers at its fixed address, but on an overlay its tasks send \
-                 from other addresses: listen on all addresses, and let peers allow the subnet"
+                "services.{name} is reachable at its fixed address, but on an overlay its tasks \
+                 send from other addresses: listen on all addresses, and let peers allow the \
+                 subnet"
             ));
         }
     }

@@ -23,7 +23,7 @@ pub enum StackError {
     #[error("the stack file has no services")]
     NoServices,
     /// `depends_on`, `include` or `extends` leads back to where it began.
-    #[error("{key} has a circle: {}", .steps.join(" -> "))]
+    #[error("{key} has a cycle: {}", .steps.join(" -> "))]
     Circle {
         /// Which of them.
         key: &'static str,

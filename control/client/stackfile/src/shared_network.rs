@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 enum SharingError {
     #[error("{0} is not a service of this stack: add it to the file, or enable its profile")]
     Unknown(String),
-    #[error("it leads in a circle")]
+    #[error("the references form a cycle")]
     Circle,
     #[error("the service cannot have `ports` or `networks` of its own: move them to {0}")]
     OwnNetwork(String),
     #[error("{0} has no network to share: put it on a network with `internal: true`")]
     Isolated(String),
-    #[error("a global service needs {0} on each node: give that `deploy.mode: global`, too")]
+    #[error("a global service needs {0} on each node: set `deploy.mode: global` on both services")]
     NotGlobal(String),
     #[error("{0}")]
     Unreadable(String),

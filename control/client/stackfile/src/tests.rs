@@ -234,7 +234,7 @@ fn mistakes_are_named() {
         (service("deploy: { mode: global, replicas: 2 }"), "replicas can only be used"),
         (service("ports: '80:80'"), "services.web: ports must be a list"),
         (service("deploy: { replicas: many }"), "must be an integer"),
-        (service("depends_on: [web]"), "depends_on has a circle: web -> web"),
+        (service("depends_on: [web]"), "depends_on has a cycle: web -> web"),
         (service("depends_on: { db: { condition: up } }"), "depends_on.db: unknown condition"),
         (service("env_file: none.env"), "none.env: no such file"),
     ] {

@@ -24,9 +24,9 @@ const KEYS: &[(&str, &str, Verdict)] = &[
          isolation mac_address oom_kill_disable platform pull_policy pull_refresh_after uts",
         Named,
     ),
-    (SERVICE, "blkio_config storage_opt", Warned("tasks have no limits for disks")),
+    (SERVICE, "blkio_config storage_opt", Warned("tasks have no disk limits")),
     (SERVICE, "cpuset", Warned("tasks run on all CPUs; limit them with `cpus`")),
-    (SERVICE, "userns_mode", Warned("tasks have the users of the host")),
+    (SERVICE, "userns_mode", Warned("tasks run in the host's user namespace")),
     (SERVICE, "device_cgroup_rules", Warned("name each device under `devices`")),
     (SERVICE, "post_start pre_stop", Warned("tasks have no hooks; run it from the entry point")),
     (SERVICE, "models", Warned("a cluster has no model runner; run one as a service")),
@@ -37,7 +37,7 @@ const KEYS: &[(&str, &str, Verdict)] = &[
         SERVICE,
         "pre_start",
         Refused(
-            "tasks have no hooks; make it a service, and wait for it by `depends_on` with \
+            "tasks have no hooks; make it a service, and wait for it with `depends_on` with \
              `condition: service_completed_successfully`",
         ),
     ),

@@ -28,7 +28,7 @@ fn the_change_that_exceeds_a_bound_is_refused_until_there_is_room() {
     let (mut world, budget) = (nearly_full("big"), &mut TableBudget::default());
     scale(budget, &world, "probe", 1_072).unwrap();
     let refusal = scale(budget, &world, "probe", 1_073).unwrap_err().to_string();
-    assert!(refusal.contains("131073 addresses of tasks, and it takes 131072"), "{refusal}");
+    assert!(refusal.contains("131073 addresses of tasks, and the limit is 131072"), "{refusal}");
     world.apply(vec![Change::Delete(ObjectKind::Service, "svc-s1".to_owned())]);
     scale(budget, &world, "probe", 1_073).unwrap();
 }

@@ -149,7 +149,7 @@ fn access(service: &Service) -> Vec<String> {
     let options = ServiceOptions::from_accepted_labels(&labels);
     let mut access = Vec::new();
     if let Some(label) = PortAddresses::label(&service.spec) {
-        access.push(format!("ports answer only at {label} (label {PUBLISH_ADDRESSES_LABEL})"));
+        access.push(format!("ports are open only at {label} (label {PUBLISH_ADDRESSES_LABEL})"));
     }
     if let Some(allowed) = options.policy() {
         access.push(format!(

@@ -205,7 +205,7 @@ fn managers(object: &str, facts: &HostFacts) -> Option<Finding> {
     let error = manager.error.as_deref().unwrap_or_default();
     let what = format!("the manager at {} does not respond: {error}", manager.addr);
     let remedy = format!(
-        "check the address, and open port {}/tcp to it in the firewalls between",
+        "check the address, and open port {}/tcp to it in all firewalls on the path",
         manager.addr.port()
     );
     Some(finding(Severity::Critical, Fault::ManagersUnreachable, object, what, remedy))

@@ -46,7 +46,7 @@ fn on_earlier_node(state: &State, wanted: impl Fn(&Service) -> bool) -> Vec<Find
         return Vec::new();
     };
     let effect = match node.role {
-        Role::Manager => "opens it at all addresses of all nodes when it leads",
+        Role::Manager => "opens it at all addresses of all nodes when it is the leader",
         Role::Worker => "keeps it closed",
     };
     let what =

@@ -31,8 +31,8 @@ pub(super) fn split(state: &State, volumes: &Volumes<'_>, service: &Service) -> 
         Some((task, here.hostname(), volumes.elsewhere(task).into_iter().next()?))
     })?;
     let what = format!(
-        "the service's task on {here} has another copy of volume {volume} than the one that is \
-         written on {}",
+        "the service's task on {here} has a different copy of volume {volume} than the one that \
+         is written on {}",
         current.hostname()
     );
     let remedy = format!(

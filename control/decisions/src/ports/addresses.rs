@@ -49,7 +49,7 @@ pub fn changed_addresses(old: &docker::ServiceSpec, new: &docker::ServiceSpec) -
     let name = old.name.as_deref().unwrap_or_default();
     let narrowed = bound_only_in(new, old).map(|ports| {
         format!(
-            "ports of service {name} that were open at all addresses now answer only at {ports}"
+            "ports of service {name} that were open at all addresses are now open only at {ports}"
         )
     });
     let opened = bound_only_in(old, new).map(|ports| {

@@ -12,7 +12,8 @@ impl Scaler {
         let mut all = vec![format!("autoscaling sets the replicas, from {min} to {max}")];
         if replicas_of(&service.spec) == 0 && min == 0 {
             all.push(
-                "the service sleeps: the next request through a proxy starts a task".to_owned(),
+                "the service is scaled to zero: the next request through a proxy starts a task"
+                    .to_owned(),
             );
             return all;
         }
@@ -53,7 +54,9 @@ impl Scaled {
         let left = left.max(down_after.max(REQUEST_HORIZON).saturating_sub(now.since(self.held)));
         let seconds = left.as_secs();
         match present {
-            1 if need <= 1 => Some(format!("without a request the service sleeps in {seconds} s")),
+            1 if need <= 1 => {
+                Some(format!("without a request the service scales to zero in {seconds} s"))
+            }
             _ => (need < present)
                 .then(|| format!("at this load the service scales down in {seconds} s")),
         }

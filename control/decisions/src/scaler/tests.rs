@@ -226,7 +226,7 @@ fn the_explanation_foretells_fewer_replicas_and_sleep() {
          target for each task is 5; replicas that this load needs: 1; at this load the service \
          scales down in 10 s"
     );
-    assert!(after(10, 2.0).ends_with("the service sleeps in 20 s"));
-    assert!(after(19, 0.0).ends_with("the service sleeps in 1 s"));
-    assert!(after(1, 0.0).contains("the service sleeps: the next request"));
+    assert!(after(10, 2.0).ends_with("the service scales to zero in 20 s"));
+    assert!(after(19, 0.0).ends_with("the service scales to zero in 1 s"));
+    assert!(after(1, 0.0).contains("the service is scaled to zero: the next request"));
 }

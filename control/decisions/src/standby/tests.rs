@@ -214,7 +214,7 @@ fn after_a_power_cut_of_all_hosts_the_writer_gets_ten_minutes_but_not_after_one_
 fn a_full_disk_of_the_writer_is_not_blamed_on_the_standby() {
     let (world, _, mut reports) = paired(AUTOMATIC);
     for copy in reports.values_mut().flatten().flat_map(|report| report.copies.values_mut()) {
-        copy.error = "the writer cannot make a round: No space left on device".to_owned();
+        copy.error = "the writer cannot sync the volume: No space left on device".to_owned();
     }
     let remedy = findings(&world.state, &reports, world.now).remove(0).remedy;
     assert!(remedy.contains("on host-n1") && !remedy.contains("pause"), "{remedy}");

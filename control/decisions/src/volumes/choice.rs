@@ -32,14 +32,14 @@ pub enum VolumeError {
     },
     /// Nothing is stuck, so the data would be given up without need.
     #[error(
-        "no task waits for volume {0}; `shoal service ps --no-trunc SERVICE` names the volumes that \
-         a task waits for"
+        "no task waits for volume {0}; `shoal service ps --no-trunc SERVICE` lists the volumes \
+         that a task waits for"
     )]
     NoneWaits(String),
     /// An empty volume has nowhere to go.
     #[error(
-        "no node can take the task with an empty volume {0}: the nodes that suit it, if any, have \
-         an old copy; remove that there with `shoal volume rm {0}`, or use that copy: \
+        "no node can take the task with an empty volume {0}: the eligible nodes, if any, have an \
+         old copy; remove that there with `shoal volume rm {0}`, or use that copy: \
          `shoal volume use {0} NODE`"
     )]
     NoNode(String),

@@ -134,7 +134,9 @@ impl Source {
 
     fn order(&mut self) -> Result<Kind, Status> {
         let order = Handle::current().block_on(self.orders.message())?;
-        order.and_then(|order| order.kind).ok_or_else(|| Status::cancelled("the target has left"))
+        order
+            .and_then(|order| order.kind)
+            .ok_or_else(|| Status::cancelled("the target node disconnected"))
     }
 
     fn send(&mut self, batch: Vec<u8>) -> io::Result<()> {

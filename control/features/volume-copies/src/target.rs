@@ -131,7 +131,7 @@ impl Target {
 }
 
 fn ended() -> Status {
-    Status::cancelled("the order has ended")
+    Status::cancelled("the transfer is no longer active")
 }
 
 fn lost<E>(_: E) -> Status {

@@ -42,7 +42,7 @@ pub enum ManagerError {
     )]
     NoCluster(String),
     /// The certificate is for another cluster, or not for a manager.
-    #[error("the node's certificate is not one of a manager of this cluster")]
+    #[error("the node's certificate is not a manager certificate of this cluster")]
     WrongCertificate,
     /// The only manager of a cluster did not become its leader.
     #[error("the manager did not become the leader of its cluster in time; see the daemon's log")]

@@ -123,7 +123,7 @@ async fn attempt(store: &Store, need: &Need, asked: &Asked) -> Result<Certificat
     let unusable = |why| Setback::Refused(format!("the CA's response is unusable: {why}"));
     let certificate = pem::read_pair(&chain, &key.0).map_err(|e| unusable(e.to_string()))?;
     match need.names.iter().find(|name| !names::include(&certificate.names, name)) {
-        Some(name) => Err(unusable(format!("it lacks {name}"))),
+        Some(name) => Err(unusable(format!("it does not cover {name}"))),
         None => Ok(certificate),
     }
 }

@@ -152,7 +152,7 @@ async fn next_round(
         let refused = |why: &str| Setback::Refused(format!("the CA {why} for {name}"));
         // The name goes to the DNS provider, so the CA must not choose it.
         if !need.names.iter().any(|ordered| names::base(ordered) == name) {
-            return Err(refused("asks for a proof that was not ordered,"));
+            return Err(refused("asks for an authorization that is not part of the order,"));
         }
         let challenge = authorization.challenge(kind.clone());
         let challenge =
@@ -214,7 +214,7 @@ fn is_valid(state: &AuthorizationState) -> Result<bool, Setback> {
         status => {
             let problem = state.challenges.iter().find_map(|challenge| challenge.error.as_ref());
             let reason = problem.map_or_else(|| format!("it is {status:?}"), account::describe);
-            Err(Setback::Refused(format!("{} is not proved: {reason}", state.identifier())))
+            Err(Setback::Refused(format!("{} failed validation: {reason}", state.identifier())))
         }
     }
 }

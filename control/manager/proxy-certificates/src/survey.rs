@@ -207,7 +207,10 @@ fn hint(record: &Managed, name: &str, addresses: &[IpAddr], nodes: &[IpAddr]) ->
     let others = Vec::from_iter(addresses.iter().copied().filter(|a| !ours.contains(a)));
     let stray = others.last().filter(|_| !nodes.is_empty())?;
     if others.len() == addresses.len() {
-        return Some(format!("{name} leads to {}, and to no node with the proxy", shown(&others)));
+        return Some(format!(
+            "{name} resolves to {}, not to a node with the proxy",
+            shown(&others)
+        ));
     }
     // Nodes have addresses that the managers do not know, so these are doubted only after a failure.
     record.failure.as_ref()?;
@@ -216,7 +219,8 @@ fn hint(record: &Managed, name: &str, addresses: &[IpAddr], nodes: &[IpAddr]) ->
         false => ("A", "a CA may try any address"),
     };
     Some(format!(
-        "the {kind} record of {name} leads to {stray}, which is not known as a node with the proxy; {why}"
+        "the {kind} record of {name} resolves to {stray}, which is not known as a node with the \
+         proxy; {why}"
     ))
 }
 
@@ -239,7 +243,7 @@ mod tests {
         record.failure = Some(Failure { retry_at: 6 * HOUR, not_before: 9, ..Failure::default() });
         assert_eq!(see(&mut record, &[node, stale]), Some(6 * HOUR));
         let said = record.points_elsewhere.clone().unwrap();
-        assert!(said.starts_with("the AAAA record of a.test leads to 2001:db8::1,"), "{said}");
+        assert!(said.starts_with("the AAAA record of a.test resolves to 2001:db8::1,"), "{said}");
         assert_eq!(see(&mut record, &[node, stale]), Some(6 * HOUR));
         assert_eq!(see(&mut record, &[node, new]), Some(15 * MINUTE));
         assert_eq!(see(&mut record, &[node]), Some(9));

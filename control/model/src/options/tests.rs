@@ -81,11 +81,11 @@ fn a_refusal_names_the_label_and_what_is_allowed() {
         (CANARY_WEIGHT, "101", "0 to 100"),
         (CANARY_WEIGHT, "10", "without shoal.lb.canary-of"),
         (TRANSPORT, "ipip", "tunnel (the default) or direct"),
-        (ALLOW_FROM, "a;b", "names of services"),
-        (PORTS, "http", "names of ports"),
-        (PORTS, "80=80", "names of ports"),
-        (PORTS, "http=80/sctp", "names of ports"),
-        (PORTS, "http=0", "names of ports"),
+        (ALLOW_FROM, "a;b", "service names"),
+        (PORTS, "http", "port names"),
+        (PORTS, "80=80", "port names"),
+        (PORTS, "http=80/sctp", "port names"),
+        (PORTS, "http=0", "port names"),
         (NETWORKS, "app", "no such option"),
     ] {
         let refusal = parse(&[(label, value)]).unwrap_err().to_string();

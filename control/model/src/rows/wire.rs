@@ -26,7 +26,7 @@ pub enum UnreadableRow {
     #[error("a row of an assignment is malformed")]
     Message(#[from] prost::DecodeError),
     /// It is truncated.
-    #[error("a row of an assignment is not whole")]
+    #[error("a row of an assignment is incomplete")]
     Length,
     /// Its kind is missing or unknown to this version.
     #[error("a row of an assignment is of an unknown kind: is the manager of a later version?")]

@@ -51,7 +51,7 @@ fn what_cannot_work_is_refused_with_its_reason() {
         (sleeps, &json!({"EndpointSpec": {"Mode": "dnsrr"}}), "needs a VIP"),
         (sleeps, &json!({"Mode": {"Global": {}}}), "a global service has no replicas"),
         ("min=0,shoal.http.ports=80,shoal.lb.canary-of=api", &none, "a canary without a task"),
-        ("max=2,cpu=50%", &limit, "give at most 42%"),
+        ("max=2,cpu=50%", &limit, "specify at most 42%"),
     ] {
         let spec = spec(labels, fields.clone());
         let refusal = Scaling::parse(&spec).unwrap_err().to_string();

@@ -82,7 +82,9 @@ pub(crate) async fn change(
     })?;
     let (mut outcome, mut in_force) = (outcome?, bans.stamp());
     if timeout(IN_FORCE_TIMEOUT, in_force.wait_for(|own| *own >= stamp)).await.is_err() {
-        outcome.warnings.push("the managers have the change, but this node not yet".to_owned());
+        outcome
+            .warnings
+            .push("the managers have the change, but this node has not received it yet".to_owned());
     }
     Ok(outcome)
 }

@@ -133,7 +133,7 @@ async fn request_certificate(
             format!("{manager} returned a different root CA than it presented earlier")
         })?;
     let port = u16::try_from(reply.data_path_port).ok().filter(|port| *port != 0);
-    let port = port.with_context(|| format!("{manager} named no UDP port of the overlay"))?;
+    let port = port.with_context(|| format!("{manager} did not report the overlay's UDP port"))?;
     Ok((NodeCertificate::new(key, &reply.certificate, trust)?, port))
 }
 

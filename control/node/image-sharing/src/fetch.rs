@@ -87,7 +87,7 @@ impl Exchange {
         let manifests = self.manifests(&from, source, wanted).await?;
         let config_json = fetch_small(&from, &source.id).await?;
         if digest_of(&config_json) != source.id {
-            return Err(wrong(&source.id, "it has another digest"));
+            return Err(wrong(&source.id, "it has a different digest"));
         }
         let intake = Arc::new(Intake::new(self.images.clone(), Cancel::default()));
         // Dropping it ends the threads that unpack.

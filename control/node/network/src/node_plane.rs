@@ -447,8 +447,9 @@ impl NodePlane {
             let owner = self.owner.read().await;
             if matches!(*owner, Owner::Suspended) {
                 bail!(
-                    "the networks of this node are those of its swarm, which is locked or cannot be \
-                     resumed: \"docker info\" shows the reason, and \"docker swarm unlock\" unlocks it"
+                    "the networks of this node belong to its swarm, which is locked or cannot be \
+                     resumed: \"docker info\" shows the reason, and \"docker swarm unlock\" \
+                     unlocks it"
                 );
             }
             if !matches!(*owner, Owner::None) {

@@ -94,8 +94,8 @@ impl HostPorts {
         if without > 0 {
             tracing::info!(
                 container = owner,
-                "{without} of its ports have no socket: they answer over IPv6 only if it has an IPv6 \
-                 address"
+                "{without} of its ports have no socket: they are reachable over IPv6 only if it \
+                 has an IPv6 address"
             );
         }
         Ok(taken)

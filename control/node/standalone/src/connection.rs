@@ -171,7 +171,7 @@ impl Shared {
             if linked && let Err(error) = self.write_links(&info, &new).await {
                 tracing::warn!(
                     container = id, %error,
-                    "a container does not know the addresses of linked ones: start it again"
+                    "a container does not know the addresses of linked ones: restart it"
                 );
             }
             self.announce_addresses(id, before).await;
@@ -230,7 +230,7 @@ impl Shared {
         if let Err(error) = self.rewrite_own(id, before).await {
             tracing::warn!(
                 container = id, %error,
-                "a container has its earlier addresses in /etc/hosts: start it again"
+                "a container has its earlier addresses in /etc/hosts: restart it"
             );
         }
     }
@@ -313,7 +313,7 @@ pub(crate) async fn renew_resolv_conf(info: &ContainerInfo, text: &str) {
     if let Ok(Err(error)) = written {
         tracing::warn!(
             container = info.id, %error,
-            "cannot change the resolvers of a running container: start it again"
+            "cannot change the resolvers of a running container: restart it"
         );
     }
 }

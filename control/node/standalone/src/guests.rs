@@ -61,7 +61,7 @@ impl Shared {
                 match shared.runtime.inspect(&guest) {
                     Ok(_) => tracing::warn!(
                         container = guest, %error,
-                        "a container has earlier addresses in /etc/hosts: start it again"
+                        "a container has earlier addresses in /etc/hosts: restart it"
                     ),
                     // It was removed meanwhile.
                     Err(_) => shared.forget(&guest),

@@ -204,7 +204,7 @@ impl Shared {
         match self.runtime.inspect(id) {
             Ok(_) => tracing::warn!(
                 container = id, linked = changed, %error,
-                "a container does not know the address of a linked one: start it again"
+                "a container does not know the address of a linked one: restart it"
             ),
             // It was removed meanwhile.
             Err(_) => self.forget(id),

@@ -35,8 +35,8 @@ const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
 const OF_EARLIER_VERSION: &str = "it was created by a version of Shoal that read no labels of \
     containers, and has no routes until it is recreated: `docker compose up -d --force-recreate`";
-const OF_IMAGE: &str = "the labels of its image give no route by themselves: to use them, give the \
-    container one of them, too";
+const OF_IMAGE: &str = "the labels of its image do not create a route on their own: to use them, \
+    give the container one of them, too";
 const TOO_MANY: &str =
     "its node has too many containers with labels for the proxy: it and newer ones have no routes";
 

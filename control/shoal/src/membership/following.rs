@@ -40,7 +40,7 @@ impl Membership {
         let Some(record) = self.moved(&member).await else { return };
         tracing::info!(
             advertised = %record.advertise, own = %record.local(), before = %member.record.local(),
-            "this host has another address"
+            "this host's address has changed"
         );
         if let Err(error) = record.save(&self.host.state_dir) {
             // The next daemon finds the address in the same way.

@@ -81,8 +81,8 @@ impl Membership {
         let applied = async { self.change(settings).await.and(self.change(node).await) };
         applied.await.map_err(|error| {
             let text = format!(
-                "the cluster is recovered, but the other options are not applied: {error}; give them \
-                 to `swarm update` and `node update`"
+                "the cluster is recovered, but the other options are not applied: {error}; pass \
+                 them to `swarm update` and `node update`"
             );
             ControlError::new(error.kind, text)
         })

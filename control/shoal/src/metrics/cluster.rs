@@ -57,7 +57,8 @@ pub(super) fn protections(
             ages.with_label_values(&[volume, &pair.standby]).set(age.try_into()?);
         }
     }
-    let help = "When the last backup, or test of its restore, has succeeded, since 1970; 0 for never. Only the leader has it.";
+    let help = "Time of the last successful backup or restore test, in seconds since the Unix \
+                epoch; 0 for never. Only the leader reports this metric.";
     let times = families.gauge("shoal_manager_backup_success_seconds", help, &["name", "step"])?;
     for one in &backups.series {
         for (step, attempts) in [("backup", &one.history.backup), ("test", &one.history.test)] {

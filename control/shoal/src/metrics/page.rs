@@ -30,7 +30,7 @@ A metric without any value yet is left out.
 |---|---|
 | `service`, `backend`, `node` | name of the service and of its task, id of the task's node |
 | `service_name` | name of the service, in the HTTP proxy's metrics. Their `service` is the route's target: `shop_web@shoal`, or the name in Traefik's labels |
-| `caller` | name of the calling service or single container; `outside`: by a route; `(others)`: pairs beyond 500 |
+| `caller` | name of the calling service or standalone container; `outside`: by a route; `(others)`: pairs beyond 500 |
 | `peer` | host name of the other node |
 | `direction` | `rx`: received, `tx`: sent |
 | `side` | who measured: `client`, a container of this node that connected to a service; `server`, a task of this node |
@@ -65,9 +65,9 @@ const ADVICE: [(&str, &str); 23] = [
     ),
     (
         "shoal_http_refused_total",
-        "See [the limits](limits.md#http-proxies). `no_task`: no task of a service responds.",
+        "See [the limits](limits.md#rejection-reasons). `no_task`: no task of a service responds.",
     ),
-    ("shoal_mesh_refused_total", "See [the reasons](limits.md#http-proxies)."),
+    ("shoal_mesh_refused_total", "See [the reasons](limits.md#rejection-reasons)."),
     ("shoal_http_retries_total", "Rises outside of updates: a task refuses or closes connections."),
     (
         "shoal_dns_questions_total",
@@ -110,7 +110,7 @@ const ADVICE: [(&str, &str); 23] = [
     ),
     (
         "shoal_lb_table_entries",
-        "Near its maximum: [what happens there](limits.md#networking). `--lb-flows` \
+        "Near its maximum: [what happens there](limits.md). `--lb-flows` \
          enlarges `FLOWS`.",
     ),
     (

@@ -211,7 +211,7 @@ pub(crate) fn check_issued(
         return wrong("it is for another key than the request's".to_owned());
     }
     if found != *wanted {
-        return wrong(format!("it names {found}, and was to name {wanted}"));
+        return wrong(format!("it is issued to {found}, instead of {wanted}"));
     }
     if certificate.is_ca() {
         return wrong("it is a CA certificate".to_owned());

@@ -113,10 +113,10 @@ pub(crate) fn check(
     let wrong = |reason: &str| Err(IdentityError::invalid(CROSS_SIGNED, reason));
     let (made, root) = (parse(CROSS_SIGNED, made)?, parse("root certificate", new.der())?);
     if made.public_key().raw != root.public_key().raw {
-        return wrong("it has another key");
+        return wrong("it has a different key");
     }
     if made.subject().as_raw() != root.subject().as_raw() {
-        return wrong("it has another subject than the new root");
+        return wrong("it has a different subject than the new root");
     }
     if !made.is_ca() {
         return wrong("it is not a CA certificate");

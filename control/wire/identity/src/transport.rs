@@ -29,13 +29,13 @@ const STREAM_WINDOW: u32 = 65_535;
 const CONNECTION_WINDOW: u32 = (MAX_STREAMS + 1) * STREAM_WINDOW;
 
 /// Explains a manager's TLS alert that it does not know the root of this node's certificate.
-const NOT_KNOWN: &str = "the manager does not accept this node's certificate, since the swarm's root has \
-     not signed it: its root CA was rotated while this node was away; leave with `swarm leave --force` \
-     and join again";
+const NOT_KNOWN: &str = "the manager does not accept this node's certificate, since the swarm's \
+    root has not signed it: its root CA was rotated while this node was offline; leave with \
+    `swarm leave --force` and join again";
 
 /// Explains a peer's TLS alert that this node's certificate has expired.
-const EXPIRED: &str = "this node's certificate has expired, as the node was away for longer than it is valid; the \
-     node renews it as soon as a manager answers";
+const EXPIRED: &str = "this node's certificate has expired, as the node was offline for longer \
+    than it is valid; the node renews it as soon as a manager responds";
 
 /// An error with all its causes, each once. A refused certificate is explained for the user.
 pub fn chain(error: &(dyn Error + 'static)) -> String {

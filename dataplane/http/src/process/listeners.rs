@@ -41,7 +41,7 @@ pub(super) async fn inherit(control: &Path) -> io::Result<BTreeMap<u16, OwnedFd>
     let ask = async {
         channel.send(&Request::Listeners).await?;
         let Reply::Listeners(ports) = channel.receive::<Reply>().await?? else {
-            return Err(io::Error::other("the running process refuses"));
+            return Err(io::Error::other("the running process rejected the request"));
         };
         for port in ports {
             sockets.insert(port, descriptors::receive_one(channel.stream()).await?);

@@ -79,7 +79,7 @@ impl Run<'_> {
             (_, 0) => {
                 format!("label {ALLOW_CLIENTS} of {owner} does not admit {client}")
             }
-            _ => format!("label {DENY_CLIENTS} of {owner} refuses {}", prefix(key)),
+            _ => format!("label {DENY_CLIENTS} of {owner} rejects {}", prefix(key)),
         };
         dropped(DropReason::ClientRefused, why)
     }

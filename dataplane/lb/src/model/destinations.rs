@@ -38,7 +38,9 @@ impl Run<'_> {
         }
         for at in [wanted, ANY_PORT] {
             if by_name && self.prolong(&ResolvedKey::at(service, to, at)).is_some() {
-                self.step(format!("{address} was the answer for a name in {ALLOW_TO} of {owner}"));
+                self.step(format!(
+                    "{address} was the DNS answer for a name in {ALLOW_TO} of {owner}"
+                ));
                 return Ok(());
             }
             let key = ClientKey::of_client(prefix_list(service, at), to);
@@ -49,12 +51,12 @@ impl Run<'_> {
         }
         let answered = self.memory.destinations.resolved.get(&ResolvedKey::of_name(service, to));
         let cause = match answered {
-            _ if to_host => "it is this host, which no name opens",
-            _ if is_link_local => "it is link-local, which no name opens",
+            _ if to_host => "it is this host, which cannot be allowed by name",
+            _ if is_link_local => "it is link-local, which cannot be allowed by name",
             Some(answer) if answer.until > self.context.now => {
                 "its name is listed with other ports"
             }
-            _ => "it was no answer for a listed name within a day",
+            _ => "no listed name resolved to it in the last day",
         };
         let at = match packet.ports {
             true => format!("at port {}", port(wanted)),

@@ -69,7 +69,7 @@ impl Run<'_> {
         let (there, here) = (self.context.names.of_network(network), self.network(sender));
         let destination = ip(packet.destination);
         self.step(format!(
-            "{destination} is on {there}, the sender on {here}: it stands for a machine outside"
+            "{destination} is on {there}, the sender on {here}: it is treated as an external host"
         ));
         true
     }

@@ -218,7 +218,7 @@ impl Run<'_> {
         {
             (packet.source_port, packet.destination_port) = (first.source, first.destination);
             packet.ports = true;
-            self.step("a fragment: its ports are those of the first one");
+            self.step("a fragment: it uses the ports of the first fragment");
         }
     }
 }

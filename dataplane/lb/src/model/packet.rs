@@ -117,7 +117,10 @@ impl Packet {
         }
         let packet = Packet::ip(bytes, ETHERNET)?;
         if packet.ethertype() != ethertype {
-            return dropped(DropReason::Malformed, "its EtherType is that of another IP version");
+            return dropped(
+                DropReason::Malformed,
+                "its EtherType indicates a different IP version",
+            );
         }
         Ok(packet)
     }

@@ -24,9 +24,9 @@ const KEEPALIVE: u16 = 25;
 /// Why a table was not applied.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TableError {
-    #[error("it is the difference to another table than the one in force")]
+    #[error("the update is based on a different table than the current one")]
     OtherBase,
-    #[error("table of generation {given} is older than the one in force, {in_force}")]
+    #[error("table of generation {given} is older than the current one, {in_force}")]
     Outdated { given: u64, in_force: u64 },
     #[error("public key of node {hostname}")]
     PublicKey { hostname: String, source: KeyError },

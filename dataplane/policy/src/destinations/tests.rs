@@ -57,7 +57,7 @@ fn a_wrong_entry_is_refused_with_its_cause() {
         ("192.0.2", "neither an address"),
         ("192.0.2.0/33", "specify a name"),
         ("192.0.2.7/2", "specify 192.0.2.7 or 192.0.0.0/2"),
-        ("::ffff:192.0.2.7", "as such: 192.0.2.7"),
+        ("::ffff:192.0.2.7", "in IPv4 notation: 192.0.2.7"),
         ("192.0.2.7:lookup", "only a name"),
         (&long, "63 between"),
     ] {

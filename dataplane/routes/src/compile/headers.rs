@@ -122,7 +122,7 @@ pub(super) fn custom(fields: &Fields, key: &str) -> Vec<(String, String)> {
         match values::header_name(name) {
             Err(cause) => fields.refuse(&key, &cause),
             Ok(name) if name == "content-length" || name == "transfer-encoding" => {
-                fields.refuse(&key, "the proxy alone says how long a body is");
+                fields.refuse(&key, "only the proxy can set the length of a body");
             }
             Ok(_) => {}
         }

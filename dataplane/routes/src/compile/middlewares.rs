@@ -161,7 +161,7 @@ fn step(kind: &str, fields: &Fields, source: &Source<'_>) -> Option<Middleware> 
     Some(match kind {
         "basicauth" => {
             fields.get(&key("usersfile"), |_| -> Result<(), _> {
-                Err("the proxy reads no files; give the entries as users".to_owned())
+                Err("the proxy reads no files; specify the entries as users".to_owned())
             });
             let realm = fields.get(&key("realm"), values::header_value);
             Middleware::BasicAuth {

@@ -89,7 +89,7 @@ impl<'a> Groups<'a> {
         let Some((group, (host, first))) = found.next() else { return Ok(None) };
         match found.all(|(_, (_, other))| other.labels == first.labels) {
             true => Ok(Some(group.on(host, port))),
-            false => Err(format!("several containers have the alias {name}; give one's name")),
+            false => Err(format!("several containers have the alias {name}; specify one by name")),
         }
     }
 

@@ -186,7 +186,9 @@ impl<'a> Directory<'a> {
         };
         match self.by_name.get(name).map(|s| Some(*s)).or_else(by_alias).or_else(on_network) {
             Some(Some(service)) => self.tasks(service, port),
-            Some(None) => Err(format!("several services have the alias {name}; give one's name")),
+            Some(None) => {
+                Err(format!("several services have the alias {name}; specify one by name"))
+            }
             None if asker.is_none() => Ok(self.groups.on_managers(host, port)?.unwrap_or(outside)),
             None => Ok(outside),
         }

@@ -27,7 +27,7 @@ pub(super) fn is_old(call: &Call) -> bool {
 pub(super) fn tests(call: &Call, protocol: Protocol, is_old: bool) -> Result<Tree<Test>, String> {
     let arguments: Vec<&str> = call.arguments.iter().map(String::as_str).collect();
     if arguments.contains(&"") {
-        return Err(format!("{call} has an empty text"));
+        return Err(format!("{call} has an empty string"));
     }
     let any = |test: &dyn Fn(&str) -> Result<Test, String>| {
         let tests = arguments.iter().map(|text| test(text).map(Tree::Leaf));

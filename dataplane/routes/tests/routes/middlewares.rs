@@ -188,7 +188,7 @@ fn a_middleware_that_cannot_be_obeyed_closes_its_router() {
         ("ipallowlist.sourcerange=::1 | ipallowlist.ipstrategy.ipv6subnet=64", "ipv6subnet is not"),
         ("headers.customrequestheaders.A B=1", "not a valid header name"),
         ("headers.customrequestheaders.A=\u{1}plum", "control character"),
-        ("headers.customresponseheaders.Content-Length=1", "how long a body is"),
+        ("headers.customresponseheaders.Content-Length=1", "the length of a body"),
         ("headers.accesscontrolalloworiginlistregex=(", "not a regular expression"),
         ("forwardauth.address=auth:80", "not a URL"),
         ("forwardauth.address=http://a:plum@auth/", "user's name"),

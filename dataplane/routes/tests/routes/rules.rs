@@ -62,7 +62,7 @@ fn a_wrong_rule_is_named_with_its_cause() {
     for (rule, cause) in [
         ("Host('a')", "backticks or double quotes"),
         ("Host(`a)", "not closed"),
-        ("Host(``)", "empty text"),
+        ("Host(``)", "empty string"),
         ("Host(`a`) & Path(`/`)", "expected && or ||"),
         ("Host:a", "a matcher such as"),
         ("Hots(`a`)", "no matcher Hots"),

@@ -14,7 +14,7 @@ fn settings_that_cannot_work_are_refused_with_the_cause() {
     let cases: [(Change, &str); _] = [
         (|s| s.entry_points.clear(), "1 to 64 entry points"),
         (|s| web(s).port = 443, "has port 443 too"),
-        (|s| web(s).redirect_to = Some("web".into()), "in a circle"),
+        (|s| web(s).redirect_to = Some("web".into()), "form a loop"),
         (|s| web(s).redirect_to = Some("https".into()), "no entry point \"https\""),
         (|s| web(s).resolver = Some("le".into()), "no resolver \"le\""),
         (|s| drop(s.resolvers.insert("a,b".into(), Resolver::default())), "a name has"),

@@ -179,7 +179,7 @@ impl<'a> Expansion<'a> {
             self.text(depth + 1, if modifier == Some('/') { &['/', '}'] } else { &['}'] })?;
         self.rest.next_if_eq(&'/');
         let replacement = self.text(depth + 1, &['}'])?;
-        self.rest.next().ok_or("a variable lacks its '}'")?;
+        self.rest.next().ok_or("a variable is missing its '}'")?;
         match modifier {
             Some(sign @ ('#' | '%' | '/')) if !empty_is_unset => {
                 pattern::edit(&value.unwrap_or_default(), sign, is_doubled, &other, &replacement)

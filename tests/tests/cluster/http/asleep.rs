@@ -29,7 +29,10 @@ fn a_request_by_a_route_wakes_its_service() {
         })
         .unwrap();
         let explained = super::shoal(cluster, &format!("service explain {name}"));
-        assert!(explained.contains("the service sleeps: the next request"), "{explained}");
+        assert!(
+            explained.contains("the service is scaled to zero: the next request"),
+            "{explained}"
+        );
         let mut curl = curl(cluster, cluster.node(2), &root);
         let answer = Outcome::of(curl.arg(format!("https://{name}.internal/"))).unwrap();
         Page::parse(&answer.ok().unwrap()).unwrap();

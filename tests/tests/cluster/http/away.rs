@@ -47,7 +47,7 @@ fn a_node_without_a_daemon_follows_releases_and_routes_and_restarts_its_processe
     whole(cluster);
     answers("next.internal");
     assert_eq!(processes(), restarted);
-    assert!(!away.logs()[logged..].contains("older than the one in force"));
+    assert!(!away.logs()[logged..].contains("older than the current one"));
     let status = manager.shoal(&["status"]).unwrap().stdout;
     assert!(!status.contains("away-"), "{status}");
 }

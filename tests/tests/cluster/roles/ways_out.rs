@@ -22,7 +22,7 @@ const FLAGS: [(&str, &str); 16] = [
     ("--network blog_default", "not allowed for the deployer"),
     ("-p 22:22", "port 22"),
     ("--label shoal.http.host=blog.example", "host blog.example"),
-    ("--label 'traefik.http.routers.votes.rule=PathPrefix(`/`)'", "only hosts that it names"),
+    ("--label 'traefik.http.routers.votes.rule=PathPrefix(`/`)'", "only hosts that it lists"),
     ("--label shoal.lb.canary-of=blog_web", "full name"),
     ("--label com.docker.stack.namespace=blog", "has to belong to the stack votes"),
 ];
@@ -90,7 +90,7 @@ pub(super) fn are_closed(cluster: &Cluster, own: &str) {
             format!(r#"/containers/{own}/exec -d '{{"cmd":["true"],"PRIVILEGED":true}}'"#),
             "privileged exec",
         ),
-        (format!("/exec/{exec}/start {at_first} -d '{{}}'"), "has not created this exec"),
+        (format!("/exec/{exec}/start {at_first} -d '{{}}'"), "did not create this exec"),
         (format!("/containers/{blog}/json {at_first}"), "No such container"),
         (format!("/shoal/volumes/blog_data/archive {at_first}"), "needs the role admin"),
         ("/v1.43//services/%62log_web".into(), "does not belong"),

@@ -220,7 +220,7 @@ fn nothing_leads_to_the_host() {
         (json!({ "TaskTemplate": { "Resources": { "Reservations": gpu } } }), "GenericResources"),
         (json!({ "TaskTemplate": { "Runtime": "plugin" } }), "runtime"),
         (log(json!({ "Name": "syslog" })), "log driver syslog"),
-        (log(json!({ "Options": { "syslog-address": "unix:///run/x" } })), "options of the log"),
+        (log(json!({ "Options": { "syslog-address": "unix:///run/x" } })), "log options"),
         (network("host", &[]), "network host"),
         (network("bridge", &[]), "network bridge"),
         (network("lan", &[]), "not an ordinary overlay"),

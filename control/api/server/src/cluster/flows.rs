@@ -76,7 +76,7 @@ impl Cluster {
             let copied = async {
                 let response = self.open(&node, &path).await.map_err(|error| error.message)?;
                 if response.status() != StatusCode::OK {
-                    return Err(format!("it answers with {}", response.status()));
+                    return Err(format!("it responds with {}", response.status()));
                 }
                 if std::mem::take(&mut is_missing) {
                     say("").await;

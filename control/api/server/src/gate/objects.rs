@@ -61,8 +61,8 @@ impl Execs {
     fn node_of(&self, permit: &Permit, id: &str) -> Result<Option<HeaderValue>, ApiError> {
         let all = self.0.lock();
         let exec = all.iter().find(|exec| exec.id == id && exec.token == permit.name);
-        let exec =
-            exec.ok_or_else(|| forbidden(permit, "it has not created this exec at this manager"));
+        let exec = exec
+            .ok_or_else(|| forbidden(permit, "the token did not create this exec at this manager"));
         Ok(exec?.node.clone())
     }
 }

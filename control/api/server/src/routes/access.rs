@@ -56,7 +56,7 @@ async fn create(State(ctx): State<ApiContext>, params: Params, body: Body) -> An
     let permit = permit.map_err(|error| ApiError::bad(format!("invalid JSON: {error}")))?;
     let life = params.number("seconds")?.map_or(USUAL_LIFE, Duration::from_secs);
     if life > MAX_LIFE || life.is_zero() {
-        return Err(ApiError::bad("a token works for at least a second, and at most ten years"));
+        return Err(ApiError::bad("a token's lifetime must be between one second and ten years"));
     }
     let permit = Permit { created: now(), expires: now().after(life), ..permit };
     let (token, text) = shoal_roles::mint(permit.clone(), &Zeroizing::new(rand::random()));

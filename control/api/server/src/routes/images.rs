@@ -197,7 +197,7 @@ async fn save_all(State(ctx): State<ApiContext>, params: Params) -> Answer {
 /// Sends images as an archive. An error after its beginning ends the connection.
 async fn save(ctx: &ApiContext, names: Vec<String>, params: &Params) -> Answer {
     if names.is_empty() {
-        return Err(ApiError::bad("no images to save: give their names in names"));
+        return Err(ApiError::bad("no images to save: specify them in the names parameter"));
     }
     let platforms = platforms(params, "platform")?;
     for name in &names {

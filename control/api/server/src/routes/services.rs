@@ -125,7 +125,8 @@ fn unverified(present: &docker::ServiceSpec, new: &docker::ServiceSpec) -> Optio
     shoal_model::Tolerance::of(new).ok()??;
     let replicas = present.mode.as_ref()?.replicated.as_ref()?.replicas;
     (replicas == Some(0) && present.task_template != new.task_template).then(|| {
-        "this update is not verified, since the service sleeps or has no replicas".to_owned()
+        "this update is not verified, since the service is scaled to zero or has no replicas"
+            .to_owned()
     })
 }
 

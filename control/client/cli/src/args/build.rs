@@ -12,7 +12,7 @@ pub struct BuildImage {
     /// Add a custom host-to-IP mapping ("host:ip")
     #[arg(long, value_name = "HOST:IP")]
     pub add_host: Vec<String>,
-    /// Set build-time variables; without a value, that of the environment
+    /// Set build-time variables; without a value, read it from the environment
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub build_arg: Vec<String>,
     /// Additional build context: a directory, or "docker-image://IMAGE"

@@ -37,7 +37,8 @@ pub(crate) async fn run(client: &Client, migrate: Migrate) -> CliResult<()> {
         let side = Side::read(&client).await?;
         if side.id == here.id {
             return Err(CliError::usage(format!(
-                "{host} is the daemon to move to: give Docker's with --from, and Shoal's with --host"
+                "{host} is the daemon to move to: specify Docker's with --from, and Shoal's with \
+                 --host"
             )));
         }
         clients.push(client);

@@ -131,7 +131,9 @@ async fn log_in(client: &Client, login: Login) -> CliResult<()> {
     let username = match login.username {
         Some(username) => username,
         None if interactive => input.line("Username: ").await,
-        None => return Err(CliError::usage("the user name is missing: give it by --username")),
+        None => {
+            return Err(CliError::usage("the user name is missing: specify it with --username"));
+        }
     };
     let password = match login.password {
         Some(password) => {

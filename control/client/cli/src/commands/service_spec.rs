@@ -223,8 +223,8 @@ fn update_ports(spec: &mut docker::ServiceSpec, update: &ServiceUpdate) -> Parse
         added.iter().filter(|(_, at)| at.is_none()).map(|(port, _)| publishing::numbers(port));
     if let Some(port) = open.find(|port| label.at(*port).is_some()) {
         return Err(format!(
-            "target port {} is published at single addresses: to open it at all, also remove it by \
-             --publish-rm",
+            "target port {} is published at specific addresses: to open it on all addresses, also \
+             remove it with --publish-rm",
             port.target
         ));
     }

@@ -109,9 +109,9 @@ fn circles_conflicts_and_missing_parts_are_named() {
     for (text, expected) in [
         (
             "services: { a: { extends: b }, b: { extends: { file: a.yml, service: a } } }",
-            "extends has a circle: a in /srv/a.yml -> b in /srv/a.yml -> a in /srv/a.yml",
+            "extends has a cycle: a in /srv/a.yml -> b in /srv/a.yml -> a in /srv/a.yml",
         ),
-        ("include: [./x/../a.yml]", "include has a circle: /srv/a.yml -> /srv/a.yml"),
+        ("include: [./x/../a.yml]", "include has a cycle: /srv/a.yml -> /srv/a.yml"),
         ("include: [b.yml]\nservices: { web: {} }", "services.web conflicts with an included"),
         ("include: [none.yml]", "/srv/a.yml: /srv/none.yml: "),
         ("include: [b.yml]\nservices: [web]", "services must be a mapping"),
@@ -169,6 +169,6 @@ proptest! {
             convert(&file, "/srv", &|_| Ok(Vec::new()), &|_| None, &|_| None).map_err(|e| e.to_string())
         });
         let refusal = stack.err();
-        prop_assert!(refusal.is_none_or(|text| text.contains("services.") || text.contains("circle")));
+        prop_assert!(refusal.is_none_or(|text| text.contains("services.") || text.contains("cycle")));
     }
 }

@@ -64,7 +64,7 @@ fn a_service_joins_the_owner_of_a_network_and_has_no_other() {
 fn a_network_that_cannot_be_shared_is_rejected() {
     for (keys, expected) in [
         ("network_mode: 'container:other'", "container:other is not a service of this stack"),
-        ("network_mode: 'service:client'", "circle"),
+        ("network_mode: 'service:client'", "cycle"),
         ("network_mode: 'service:vpn', ports: [80]", "move them to vpn"),
         ("network_mode: 'service:vpn', deploy: { mode: global }", "needs vpn on each node"),
     ] {

@@ -45,7 +45,7 @@ struct Rounds<'a> {
 fn unreadable(error: io::Error) -> Status {
     error
         .downcast()
-        .unwrap_or_else(|error| refused(format!("the writer cannot make a round: {error}")))
+        .unwrap_or_else(|error| refused(format!("the writer cannot sync the volume: {error}")))
 }
 
 fn writers_of(runtime: &Runtime, pair: &Pair) -> Vec<String> {

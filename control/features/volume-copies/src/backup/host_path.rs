@@ -75,7 +75,10 @@ impl HostPath {
         create(given, is_file, copy)?;
         let path = HostPath::open(given, copy)?;
         if path.is_file != is_file {
-            return Err(rejected(given, "has another file type than its backup: move it away"));
+            return Err(rejected(
+                given,
+                "has a different file type than its backup: move it elsewhere",
+            ));
         }
         if !is_file {
             check_room(&path.pinned(), disk_usage(copy)?)?;

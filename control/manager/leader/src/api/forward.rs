@@ -166,7 +166,7 @@ impl Manager {
             biased;
             reply = reply => reply?,
             () = self.wait_until_superseded(node) => {
-                let (node, reason) = (node.to_owned(), "another manager leads".to_owned());
+                let (node, reason) = (node.to_owned(), "another manager is the leader".to_owned());
                 return Err(PeerError::Lost { node, reason });
             }
         };

@@ -143,7 +143,7 @@ pub(crate) fn requested_root(pem: &str, key: Option<&str>) -> Result<RequestedRo
         Some(key) => Some(RootCa::from_pem(root.pem(), key).map_err(|e| match e {
             // Docker's text comes first.
             shoal_identity::IdentityError::KeyMismatch(_) => {
-                invalid(format!("certificate key mismatch: {e}; give the key it was made with"))
+                invalid(format!("certificate key mismatch: {e}; provide the key it was made with"))
             }
             e => wrong(e),
         })?),

@@ -226,7 +226,7 @@ fn check_rollback(state: &State, service: &Service) -> Result<(), ControlError> 
     let checked = networks.and_then(|spec| check_against_others(state, Some(&service.id), &spec));
     checked.map_err(|ControlError { kind, message }| {
         let name = service.name();
-        let remedy = "change it by `service update` instead";
+        let remedy = "change it with `service update` instead";
         ControlError::new(
             kind,
             format!("{message}; so service {name} cannot be rolled back: {remedy}"),

@@ -13,7 +13,7 @@ pub(super) fn check_configs(state: &State, settings: &Settings) -> Result<(), St
     new.filter_map(|name| state.dependency_named(DependencyKind::Config, name)).try_for_each(
         |new| {
             check_config(&new.name, new.content.bytes()).map_err(|cause| {
-                format!("config {} cannot replace {old}, which stays in force: {cause}", new.name)
+                format!("config {} cannot replace {old}, which stays in effect: {cause}", new.name)
             })
         },
     )

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 /// Status message of a ready node whose manager does not answer the other managers.
-const MANAGER_UNREACHABLE: &str = "the node's manager does not answer: its store may have failed";
+const MANAGER_UNREACHABLE: &str = "the node's manager does not respond: its store may have failed";
 
 /// Status message of a ready node whose manager does not have its vote or the cluster's state yet.
 pub(crate) const MANAGER_JOINS: &str = "the node's manager is being prepared";

@@ -83,7 +83,7 @@ impl Shared {
     pub(crate) fn redirect(&self) -> Status {
         let info = self.managers_info(None);
         let text = match info.leader.as_str() {
-            "" => "no manager leads at the moment".to_owned(),
+            "" => "there is no leader at the moment".to_owned(),
             leader => format!("this manager does not lead the swarm; node {leader} does"),
         };
         Status::with_details(Code::Unavailable, text, info.encode_to_vec().into())

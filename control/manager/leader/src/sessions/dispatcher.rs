@@ -664,7 +664,7 @@ impl SessionTask {
 }
 
 fn json(value: &impl Serialize) -> Result<Vec<u8>, Status> {
-    serde_json::to_vec(value).map_err(|e| Status::internal(format!("cannot write an answer: {e}")))
+    serde_json::to_vec(value).map_err(|e| Status::internal(format!("cannot write a response: {e}")))
 }
 
 fn description(json: &[u8]) -> Result<NodeDescription, Status> {

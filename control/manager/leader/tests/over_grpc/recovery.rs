@@ -206,7 +206,7 @@ async fn a_manager_that_has_failed_is_shown_as_unreachable_and_starts_again() {
     failing.store().clone().shutdown().await;
     wait_until(first, "the status shows it", |s| {
         let status = &s.nodes[&id].status;
-        status.state == NodeState::Ready && status.message.contains("manager does not answer")
+        status.state == NodeState::Ready && status.message.contains("manager does not respond")
     })
     .await;
     let needed = second.node_id();

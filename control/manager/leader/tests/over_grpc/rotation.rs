@@ -117,7 +117,7 @@ async fn all_nodes_get_certificates_of_the_next_root_and_no_session_ends() {
     for trust in [before[0].trust().clone(), Trust::both(before[0].trust().present().clone(), root)]
     {
         let refused = check_access(addr, &before[0].trusting(trust).unwrap()).await.unwrap_err();
-        assert!(refused.contains("root CA was rotated while this node was away"), "{refused}");
+        assert!(refused.contains("root CA was rotated while this node was offline"), "{refused}");
         assert!(refused.contains("leave with `swarm leave --force` and join again"), "{refused}");
     }
     // An old token is refused, too.

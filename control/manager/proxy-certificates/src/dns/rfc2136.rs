@@ -53,8 +53,8 @@ pub(super) async fn update(
     let answer =
         Message::from_vec(&bytes).map_err(|e| format!("{server} sent an invalid response: {e}"))?;
     let reason = match answer.signature().and_then(|signature| signature.data.error) {
-        Some(TsigError::BadKey) => "it knows no key of this name and algorithm".to_owned(),
-        Some(TsigError::BadSig) => "it has another secret for this key".to_owned(),
+        Some(TsigError::BadKey) => "the server has no key with this name and algorithm".to_owned(),
+        Some(TsigError::BadSig) => "the server has a different secret for this key".to_owned(),
         Some(TsigError::BadTime) => format!("its clock differs by more than {FUDGE} s"),
         _ if answer.metadata.response_code != ResponseCode::NoError => {
             answer.metadata.response_code.to_string()

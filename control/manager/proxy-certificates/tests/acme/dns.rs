@@ -50,7 +50,7 @@ async fn a_refused_update_is_explained_and_costs_no_further_order() {
     let cluster = Cluster::new(&pebble.proxy, pebble.resolver(bind.challenge()), &[BOTH]);
     cluster.add_secret("tsig", "d3Jvbmc=");
     cluster.lead();
-    cluster.fails_with("it has another secret for this key").await;
+    cluster.fails_with("the server has a different secret for this key").await;
     cluster.add_secret("tsig", KEY);
     until_some("the certificate", || cluster.statuses()[0].valid).await;
     assert_eq!(pebble.counts(), [2, 2, 1]);

@@ -92,11 +92,11 @@ async fn a_name_that_leads_elsewhere_is_named_and_tried_again_when_it_is_mended(
     cluster.change(|inputs| inputs.node_addresses = vec![[127, 0, 0, 1].into()]);
     let began = now();
     let leader = cluster.lead();
-    let failed = cluster.fails_with("a.test is not proved: the CA says connection").await;
+    let failed = cluster.fails_with("a.test failed validation: the CA says connection").await;
     let retry = failed.next_order.unwrap();
     assert!(retry > began + 5 && cluster.entries().is_empty());
     let hint = until_some("the hint", || cluster.statuses().remove(0).points_elsewhere).await;
-    assert_eq!(hint, "a.test leads to 127.0.0.9, and to no node with the proxy");
+    assert_eq!(hint, "a.test resolves to 127.0.0.9, not to a node with the proxy");
 
     // A new leader looks at once.
     leader.abort();

@@ -157,7 +157,7 @@ fn what_is_wrong_is_said() {
     assert!(reason(None).contains("unknown kind"));
     let mut short = member_of("t");
     short.pop();
-    assert!(Row::split(&short).next().unwrap().unwrap_err().to_string().contains("not whole"));
+    assert!(Row::split(&short).next().unwrap().unwrap_err().to_string().contains("is incomplete"));
     assert!(reason(Some(Kind::Member(member.clone()))).contains("no addresses"));
     let at = Some(Addresses { v6: Some(vec![1; 15]), ..Addresses::default() });
     assert!(reason(Some(Kind::Member(Member { at, ..member }))).contains("15 bytes"));

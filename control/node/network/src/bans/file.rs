@@ -30,7 +30,7 @@ impl SavedBans {
         let read = JsonFile::new(&path, OnDamage::Ignore).bytes();
         let is_unread = read.is_err();
         let content = read
-            .unwrap_or_else(|error| error.logged("its bans are not in force"))
+            .unwrap_or_else(|error| error.logged("its bans are not enforced"))
             .unwrap_or_default();
         let (mut list, mut written) = (BanList::default(), content.ends_with(b"\n").then_some(0));
         let (time_of_day, now) = (Timestamp::from(SystemTime::now()), now());

@@ -291,7 +291,7 @@ impl Tracer<'_> {
                     "copies go to {containers} of this node's containers, and {nodes} other nodes"
                 )
             }
-            Verdict::Back(_) => "answered at once".to_owned(),
+            Verdict::Back(_) => "answered directly".to_owned(),
             Verdict::In(_) => "a process of this node has it".to_owned(),
             Verdict::Uplink => format!("it leaves the node: {}", described(bytes, false)),
             Verdict::Container(ifindex) => {

@@ -405,7 +405,7 @@ mod tests {
                 ),
                 "invalid auxiliary address 10.9.0.5",
             ),
-            (option("com.docker.network.bridge.enable_icc", "maybe"), "want true or false"),
+            (option("com.docker.network.bridge.enable_icc", "maybe"), "expected true or false"),
             (option("com.docker.network.host_ipv4", "192.0.2.1"), "the src of a route"),
             (option("com.docker.network.bridge.gateway_mode_ipv4", "routed"), "macvlan or ipvlan"),
             (option("com.docker.network.bridge.gateway_mode_ipv6", "isolated"), "internal network"),

@@ -86,7 +86,7 @@ pub(crate) fn check(
 pub(crate) fn switch(key: &str, value: &str) -> Result<bool, NetworkError> {
     match parse_bool(&value.to_ascii_lowercase()) {
         Some(on) => Ok(on),
-        None => invalid(format!("invalid driver option {key}={value}: want true or false")),
+        None => invalid(format!("invalid driver option {key}={value}: expected true or false")),
     }
 }
 

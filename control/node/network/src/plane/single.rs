@@ -168,7 +168,7 @@ impl Plane {
             let endpoint =
                 desired.local.get(id).cloned().context("the container has no network")?;
             let Some(container) = endpoint.container.clone() else {
-                bail!("the networks of a task's container are those of its service");
+                bail!("the networks of a task's container are set by its service");
             };
             container.check_ifnames(&requests).map_err(Error::msg)?;
             desired.check_link_local(id, &requests)?;

@@ -139,7 +139,7 @@ impl Endpoint {
         };
         let addresses = [one("Address", address, false)?, one("AddressIPv6", addressipv6, true)?];
         if addresses[0].is_none() {
-            return Err("it has no Address, and a container needs one of IPv4".to_owned());
+            return Err("it has no Address, and a container needs an IPv4 address".to_owned());
         }
         let mac = either("MacAddress", sent.mac, macaddress, || mac(macaddress))?;
         Ok(Interface { addresses, mac })

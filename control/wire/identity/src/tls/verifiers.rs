@@ -22,8 +22,8 @@ use rustls::{
 use shoal_model::Role;
 use std::sync::Arc;
 
-const ROTATED: &str = "the manager is of another swarm, or the swarm's root CA was rotated while this \
-     node was away; then leave with `swarm leave --force` and join again";
+const ROTATED: &str = "the manager belongs to another swarm, or the swarm's root CA was rotated \
+    while this node was offline; then leave with `swarm leave --force` and join again";
 
 /// For servers: accepts clients without a certificate and nodes of the cluster, also with an
 /// expired certificate.

@@ -38,8 +38,8 @@ async fn a_requested_certificate_is_accepted_and_any_other_is_refused() {
     let stranger = NodeKey::create().unwrap().csr_pem().unwrap();
     let table = [
         (Behaviour::By(other.ca.clone()), "has not signed it"),
-        (Behaviour::For("node2"), "it names node node2 as swarm-worker"),
-        (Behaviour::AsManager, "it names node node1 as swarm-manager"),
+        (Behaviour::For("node2"), "it is issued to node node2 as swarm-worker"),
+        (Behaviour::AsManager, "it is issued to node node1 as swarm-manager"),
         (Behaviour::Key(stranger), "it is for another key than the request's"),
         (Behaviour::EndsIn(Duration::from_secs(3_000)), "it expires within an hour"),
         (Behaviour::Answers(500, "no"), "unexpected status code 500 Internal Server Error: no"),

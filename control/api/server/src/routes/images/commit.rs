@@ -89,7 +89,7 @@ fn import_options(params: &Params) -> Result<Import, ApiError> {
     })?;
     if source != "-" {
         return Err(ApiError::unsupported(
-            "download the file and give it to docker import: importing from a URL is",
+            "download the file and pass it to docker import: importing from a URL is",
         ));
     }
     let platform = params.get("platform").map(str::parse::<Platform>).transpose();

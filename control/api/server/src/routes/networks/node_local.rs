@@ -14,8 +14,9 @@ pub(super) fn check(
     let name = &request.name;
     if !is_node_local(request) {
         return Err(ApiError::bad(format!(
-            "network {name}: the scope \"swarm\" is only for the drivers overlay, macvlan and ipvlan, \
-             and for plugins: a bridge network is one node's, so give services an overlay"
+            "network {name}: the scope \"swarm\" is only for the drivers overlay, macvlan and \
+             ipvlan, and for plugins: a bridge network is local to one node, so use an overlay \
+             for services"
         )));
     }
     if let Some(plugin) = network_plugin(request)

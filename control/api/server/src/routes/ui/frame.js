@@ -49,7 +49,7 @@ export function showFrame(page, view, errors) {
 
 // The page sees failing calls some seconds before they are a finding, and is not healthy then.
 function verdict(page, errors) {
-  if (errors.status) return { tone: 'bad', state: 'No answer' };
+  if (errors.status) return { tone: 'bad', state: 'No response' };
   if (!page.data.status) return { tone: 'idle', state: 'Loading from the manager …' };
   const red = [...page.services.values()].filter(({ tone }) => tone === 'bad');
   const [worst] = [...found(() => true)(page), ...red].filter(isTroubled).sort(worstFirst);

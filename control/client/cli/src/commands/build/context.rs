@@ -151,7 +151,7 @@ impl Context {
             let mut content = file.take(header.size()?);
             tar.append_data(&mut header, path, &mut content)?;
             if content.limit() > 0 {
-                return Err(io::Error::other("it has become shorter while it was read"));
+                return Err(io::Error::other("the file shrank while it was being read"));
             }
         }
         Ok(found.is_dir())

@@ -97,8 +97,8 @@ async fn files(
         if kind == "secrets" {
             let file = contents.get(short).or_else(|| contents.get(name)).ok_or_else(|| {
                 CliError::usage(format!(
-                    "secret {name} does not exist, and bundles contain none: create it, or give its \
-                     content with --secret {short}=FILE"
+                    "secret {name} does not exist, and bundles contain none: create it, or \
+                     specify its content with --secret {short}=FILE"
                 ))
             })?;
             let content = fs::read(file);

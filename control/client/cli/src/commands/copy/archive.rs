@@ -113,7 +113,7 @@ fn make_directory(root: &Path, path: &Path) -> io::Result<()> {
         existing = existing.parent().unwrap_or(root);
     }
     if !existing.canonicalize()?.starts_with(root) {
-        return Err(io::Error::other(format!("{} leads out of the directory", path.display())));
+        return Err(io::Error::other(format!("{} points outside the directory", path.display())));
     }
     fs::create_dir_all(path)
 }

@@ -132,7 +132,7 @@ fn description(plan: &Plan, table: &RouteTable, name: &str) -> Vec<String> {
         let (to, nodes) = (to.unwrap_or_default(), nodes.unwrap_or_default());
         steps.push(format!("listen at {} as {name} on all nodes{nodes}{to}", point.port));
         if let Some(refused) = &point.refuse_encoded {
-            steps.push(format!("refuse paths at {name} with these encodedCharacters: {refused}"));
+            steps.push(format!("reject paths at {name} with these encodedCharacters: {refused}"));
         }
     }
     for (network, names) in &plan.settings.aliases {
@@ -155,7 +155,7 @@ fn description(plan: &Plan, table: &RouteTable, name: &str) -> Vec<String> {
             .extend(resolver.delay_seconds.map(|s| format!("delay each proof of {name} by {s} s")));
         let limit = resolver.propagation_seconds;
         steps.extend(
-            limit.map(|s| format!("give the records of {name} {s} s for their propagation")),
+            limit.map(|s| format!("wait {s} s for the DNS records of {name} to propagate")),
         );
     }
     for Stored { kind, name, origin, .. } in &plan.stored {

@@ -59,7 +59,9 @@ impl Saved {
         let place = |name: &Value| {
             let name = name.as_str().unwrap_or_default();
             let found = places.get(&clean_path(&format!("/{name}"))).copied();
-            found.ok_or_else(|| io::Error::other(format!("the archive lacks the file {name:?}")))
+            found.ok_or_else(|| {
+                io::Error::other(format!("the archive is missing the file {name:?}"))
+            })
         };
         let metadata = |name: &Value| {
             let mut bytes = Vec::new();

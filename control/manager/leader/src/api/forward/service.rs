@@ -27,7 +27,7 @@ impl control_server::Control for ControlService {
         let term = self.0.term()?;
         let call = Call::from_json(&request.into_inner().call).map_err(|e| {
             let text =
-                format!("this manager does not know the call: {e}; is it of another version?");
+                format!("this manager does not know the call: {e}; it may run a different version");
             Status::unimplemented(text)
         })?;
         let answer = Manager(self.0.clone()).answer(&term, call).await;

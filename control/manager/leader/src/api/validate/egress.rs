@@ -40,16 +40,14 @@ pub(crate) fn egress_policy(
     let template = spec.task_template.as_ref();
     check(
         !template.is_some_and(|task| Privileges::of(task).is_ok_and(|asked| asked.privileged)),
-        format_args!(
-            "label {label}: a task with {PRIVILEGED} can get around it; remove one of them"
-        ),
+        format_args!("label {label}: a task with {PRIVILEGED} can bypass it; remove one of them"),
     )?;
     for resolver in own_resolvers(spec).filter(|_| !policy.watches) {
         check(
             policy.allowed.has_address(resolver, DNS),
             format_args!(
-                "label {ALLOW_TO}: it lacks the service's DNS server. Add {}, which can then be \
-                 asked for any name, or use the host's resolvers",
+                "label {ALLOW_TO}: the list is missing the service's DNS server. Add {}, which \
+                 can then be asked for any name, or use the host's resolvers",
                 SocketAddr::new(resolver, DNS)
             ),
         )?;
@@ -87,7 +85,7 @@ mod tests {
         assert!(with("a..b", json!({})).contains("label shoal.policy.allow-to: \"a..b\""));
         assert!(with("", json!({"Networks": [{"Target": "host"}]})).contains("network host"));
         let privileged = json!({"ContainerSpec": {"Labels": {PRIVILEGED: "true"}}});
-        assert!(with("", privileged.clone()).contains("can get around it"));
+        assert!(with("", privileged.clone()).contains("can bypass it"));
         assert_eq!(refusal(&state, json!({WATCH: "false"}), privileged), "");
         let resolver = json!({"ContainerSpec": {"DNSConfig": {"Nameservers": ["2001:db8::53"]}}});
         assert!(with("a.example", resolver.clone()).contains("Add [2001:db8::53]:53,"));

@@ -76,9 +76,10 @@ pub(crate) fn trace_by_name(
             let names = Names::new(table, node, local, hostname);
             let outcome = match ports {
                 _ if policy.watches || is_open => {
-                    "the name has no known address yet; those of its answer will be open"
+                    "the name has no known address yet; the addresses in its DNS response will be \
+                     allowed"
                 }
-                Some(_) => "the name is answered, and the connection refused",
+                Some(_) => "the name resolves, but the connection is refused",
                 None => "the DNS server says that there is no such name; no resolver is asked",
             };
             FlowTrace {

@@ -82,7 +82,7 @@ function pathTable(page, concerns) {
 }
 
 function pathState({ Node, Silent, Loss, MTU, Plain, HandshakeSeconds }, fullMtu, down) {
-  if (Silent || Loss === 1) return { tone: 'bad', state: 'no answer' };
+  if (Silent || Loss === 1) return { tone: 'bad', state: 'no response' };
   if (down.has(Node)) return { tone: 'warning', state: 'node is down' };
   if (Loss >= MAX_LOSS) return { tone: 'warning', state: 'loses packets' };
   if (MTU && MTU < fullMtu) return { tone: 'warning', state: 'small MTU' };

@@ -51,7 +51,7 @@ impl Reading<'_> {
             ends.any(|end| !TAKEN.contains(&end.trim_end_matches("_FILE")))
         }));
         if !others.is_empty() {
-            self.note(format!("resolver {resolver} does not go by {}", others.join(", ")));
+            self.note(format!("resolver {resolver} does not use {}", others.join(", ")));
         }
     }
 

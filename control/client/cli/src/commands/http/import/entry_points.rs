@@ -174,7 +174,8 @@ impl Reading<'_> {
             return Ok(None);
         }
         self.note(format!(
-            "entry point {name} demands the PROXY protocol of {}; Traefik also served them without it",
+            "entry point {name} requires the PROXY protocol from {}; Traefik also served them \
+             without it",
             senders.join(", ")
         ));
         subnets(&senders).map(Some).map_err(|why| format!("entry point {name}: {why}"))

@@ -239,7 +239,7 @@ impl Reading<'_> {
         if skips != Some(true) && self.options.discard("serverstransport.rootcas") {
             self.stop(
                 "serversTransport.rootCAs: tasks with certificates of these CAs would not be \
-                 trusted; add the CAs to those of the nodes",
+                 trusted; add the CAs to the nodes' trust stores",
             );
         }
         let parts = ["filePath", "filters", "fields"].map(|part| format!("accessLog.{part}"));

@@ -38,7 +38,7 @@ pub(super) fn give_up(plan: &mut Plan, refusal: &str) -> bool {
         let flags = aliases
             .iter()
             .flat_map(|(on, names)| names.iter().map(move |name| format!(" --alias {on}={name}")));
-        plan.notes.push(format!("Traefik's names end with its service. When all nodes are upgraded: `shoal http enable{}`", String::from_iter(flags)));
+        plan.notes.push(format!("Traefik's DNS names disappear when its service is removed. When all nodes are upgraded: `shoal http enable{}`", String::from_iter(flags)));
         return true;
     }
     let refused = refusal.strip_prefix("resolver ").and_then(|r| r.split_once(" cannot order: "));

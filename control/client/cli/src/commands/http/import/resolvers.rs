@@ -54,7 +54,7 @@ impl Reading<'_> {
             let storage = storage.as_deref().unwrap_or("acme.json");
             if let Err(why) = self.certificates(&name, storage, acme) {
                 self.stop(format!(
-                    "resolver {name} would order all certificates again: {why}; or give --acme-file"
+                    "resolver {name} would order all certificates again: {why}; or use --acme-file"
                 ));
             }
             let resolver = self.resolver(&name);
@@ -84,8 +84,10 @@ impl Reading<'_> {
         if let Some((id, secret)) = account.zip(self.options.text(&key("eab.hmacencoded"))) {
             let secret = self.secret(&format!("{name}-eab"), "eab.hmacEncoded", secret.as_bytes());
             resolver.external_account = Some((id, secret));
-            self.note(format!("resolver {name} makes a new account: if its key was good for one use, give another \
-                 by `shoal http resolver add {name} --external-account`"));
+            self.note(format!(
+                "resolver {name} makes a new account: if its key was good for one \
+                use, specify another with `shoal http resolver add {name} --external-account`"
+            ));
         }
         if self
             .options

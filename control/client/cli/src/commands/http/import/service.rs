@@ -135,7 +135,10 @@ fn surroundings(plan: &mut Plan, service: &Value) {
         name.starts_with("LEGO_") && *name != "LEGO_CA_CERTIFICATES" || *name == "GODEBUG"
     });
     note(of_lego.collect(), "these variables have no counterpart");
-    note(texts("/Hosts").collect(), "the proxy has no extra hosts: give such servers by address");
+    note(
+        texts("/Hosts").collect(),
+        "the proxy has no extra hosts: specify such servers by address",
+    );
     let dns = texts("/DNSConfig/Nameservers").chain(texts("/DNSConfig/Search"));
     note(dns.collect(), "the nodes' DNS is used, and for orders a resolver's --name-server");
     let places = [("/Mounts", "/Target"), ("/Configs", "/File/Name"), ("/Secrets", "/File/Name")];

@@ -129,7 +129,7 @@ fn the_senders_of_the_proxy_protocol_are_taken_over() {
         let plan = planned(&service(&flags, &[]), &[]).unwrap();
         let senders = plan.settings.entry_points["web"].proxy_protocol.clone().unwrap();
         assert_eq!((&*senders[0].to_string(), senders.len(), plan.stops.len()), (first, 2, 0));
-        assert!(plan.notes.concat().contains("demands the PROXY protocol"));
+        assert!(plan.notes.concat().contains("requires the PROXY protocol"));
     }
 }
 

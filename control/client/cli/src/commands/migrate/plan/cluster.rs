@@ -151,7 +151,7 @@ impl Cluster<'_> {
                     plan.steps.push(Step::Secret { spec: secret["Spec"].clone(), content });
                 }
                 Err(reason) => {
-                    let advice = format!("{reason}: give its content with --secret {name}=FILE");
+                    let advice = format!("{reason}: specify its content with --secret {name}=FILE");
                     plan.left.push(format!("secret {name}: {advice}"));
                     missing.insert(name.to_owned(), reason);
                 }

@@ -112,7 +112,7 @@ impl Cluster<'_> {
         let mut constraints = constraints.filter_map(Value::as_str);
         if let Some(constraint) = constraints.find(|text| text.starts_with("engine.labels")) {
             plan.notes.push(format!(
-                "service {name} is placed by a label of the daemon ({constraint}): give the same \
+                "service {name} is placed by a label of the daemon ({constraint}): set the same \
                  `labels` in /etc/shoal/daemon.json"
             ));
         }

@@ -169,7 +169,7 @@ fn what_cannot_be_moved_is_named_with_the_reason() {
     let default = Options::default();
     for (change, expected) in [
         (&job as &dyn Fn(&mut Side), "service db: it is a job"),
-        (&no_container, "give its content with --secret key=FILE"),
+        (&no_container, "specify its content with --secret key=FILE"),
         (&no_container, "service web: the content of its secret key is not known"),
         (&elsewhere, "service db: its volume data is on node2"),
     ] {

@@ -207,8 +207,8 @@ impl Cluster<'_> {
                 }
                 Name::OfTask | Name::ById => {
                     return Err(format!(
-                        "the name of its volume {} has an id that is another one here: create the \
-                         service here with the names that its volumes have",
+                        "the name of its volume {} contains an ID that is different here: create \
+                         the service here with the names that its volumes have",
                         at(mount, "/Source")
                     ));
                 }

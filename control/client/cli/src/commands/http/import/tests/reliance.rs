@@ -84,7 +84,7 @@ fn a_resolver_keeps_its_waits_and_both_tokens() {
         assert_eq!(resolver.delay_seconds.zip(resolver.propagation_seconds), Some(waits));
         assert_eq!(json!(resolver.challenge)["cloudflare"]["zone-secret"], plan.stored[1].name);
         assert_eq!(*plan.stored[1].content, b"hush");
-        assert_eq!(plan.notes, ["resolver le does not go by CLOUDFLARE_TTL"]);
+        assert_eq!(plan.notes, ["resolver le does not use CLOUDFLARE_TTL"]);
     }
 }
 

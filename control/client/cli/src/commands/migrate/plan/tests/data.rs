@@ -144,7 +144,7 @@ fn each_slot_finds_its_own_volume_and_no_other_copy() {
     let mut gap = docker;
     gap.tasks[1]["Slot"] = 3.into();
     assert_refused(gap, &with_on_node2(vec![bound("data-3")]), "has run in slot 2");
-    assert_refused(database("data-{{.Node.ID}}", &["n1"]), &here, "has an id");
+    assert_refused(database("data-{{.Node.ID}}", &["n1"]), &here, "contains an ID");
 }
 
 #[test]
