@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use shoal_tests::{Cluster, Node, patiently, provided, wait_for};
 use std::{fs, process::Stdio};
 
-const PAGE: &str = include_str!("../../../docs/deploy/ci.md");
+const PAGE: &str = include_str!("../../../docs/operate/access.md");
 /// Defines `docker`, and `api` for requests with the token in `SHOAL_TOKEN`. Both clients use TLS.
 const CLIENT: &str = r#"
     export DOCKER_HOST=tcp://192.0.2.12:2376 DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=$PWD/ca
@@ -71,7 +71,9 @@ fn a_deployer_deploys_its_stack_with_both_clients_and_finds_no_way_out() {
     let votes = include_str!("roles/votes.yml")
         .replace("    command: sleep", "    stop_signal: SIGKILL\n    command: sleep");
     fs::write(node.data_root().join("votes.yml"), votes).unwrap();
-    let commands = Vec::from_iter(PAGE.split("```").filter_map(|block| block.strip_prefix("sh\n")));
+    let (_, section) = PAGE.split_once("## Deploy from CI").unwrap();
+    let commands =
+        Vec::from_iter(section.split("```").filter_map(|block| block.strip_prefix("sh\n")));
     let [create, deploy, with_docker] = commands[..3].try_into().unwrap();
     let as_in_the_test =
         |script: &str| script.replace("shop", "votes").replace("node1", "192.0.2.12");
