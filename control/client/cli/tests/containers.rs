@@ -7,6 +7,7 @@ use shoal_api::{
 };
 use shoal_containers::{ContainerSpec, new_id};
 use shoal_images::testimage::busybox_archive;
+use shoal_test_support::eventually;
 use std::{
     path::Path,
     process::{Command, ExitCode},
@@ -67,6 +68,10 @@ fn commands_work_on_images_and_containers() {
     });
     same(s, &["ps", "-q"]);
     same(s, &["ps", "-q", "--no-trunc", "-f", "name=web"]);
+    eventually("both lines of the log", || {
+        let (_, out, err) = shoal(s, &["logs", NAME], b"");
+        out.contains("hello") && err.contains("oops")
+    });
     same(s, &["logs", NAME]);
     same(s, &["logs", "-t", "-n", "1", NAME]);
     same(s, &["inspect", "--type", "container", NAME]);

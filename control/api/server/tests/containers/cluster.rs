@@ -9,6 +9,7 @@ use shoal_common::boxed;
 use shoal_containers::{ContainerSpec, new_id};
 use shoal_images::testimage::busybox_archive;
 use shoal_model::{Balancer, ControlError, ErrorKind, FlowLine, Node};
+use shoal_test_support::eventually;
 use std::{collections::BTreeSet, future::pending, path::Path, sync::Arc};
 use tokio::{
     io::{DuplexStream, duplex},
@@ -121,7 +122,7 @@ pub(crate) fn docker_works_on_the_containers_of_all_nodes() {
     assert_eq!(ok(&["ps", "-f", "node=beta", "--format", "{{.Names}}"]), "beta/web\n");
     assert_eq!(ok(&["inspect", "-f", "{{.Node.Name}} {{.Name}}", "web"]), "beta /web\n");
     assert_eq!(ok(&["inspect", "-f", "{{.Node.Name}}", "alpha/db"]), "alpha\n");
-    assert_eq!(ok(&["logs", "beta/web"]), "hello\n");
+    eventually("the line in the log", || ok(&["logs", "beta/web"]) == "hello\n");
 
     // A hijacked connection. `cat` ends because its input ends.
     let input = "line\n".repeat(100_000);

@@ -99,7 +99,10 @@ fn containers(s: &TestServer) {
         ok(s, &["inspect", "-f", "{{.State.Status}} {{.Name}}", NAME]),
         format!("running /{NAME}\n")
     );
-    let (code, out, err) = docker(s, &["logs", NAME], b"");
+    let (code, out, err) = wait_for("both lines of the log", || {
+        let (code, out, err) = docker(s, &["logs", NAME], b"");
+        (!out.is_empty() && !err.is_empty()).then_some((code, out, err))
+    });
     assert_eq!((code, out.as_str(), err.as_str()), (0, "hello\n", "oops\n"));
     assert!(ok(s, &["logs", "-t", "--tail", "2", NAME]).contains("Z hello"));
     assert!(ok(s, &["logs", "--tail", "everything", NAME]).contains("hello"));
