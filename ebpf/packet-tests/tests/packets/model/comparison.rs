@@ -18,8 +18,10 @@ use super::{
 
 /// Maximum difference between the kernel's clock and the one read here: a timer tick, ns.
 const TICK: u64 = 10_000_000;
-/// Maximum number of random sequences tried for one packet.
+/// Maximum number of random sequences tried for one packet and clock value.
 const MAX_RUNS: usize = 10_000;
+/// Number of later clock values tried for one packet.
+const CLOCK_STEPS: u64 = 16;
 /// First source port of retried connections.
 const FIRST_PORT: u16 = 61_000;
 
@@ -122,18 +124,22 @@ impl Comparison<'_> {
         bytes: Vec<u8>,
     ) -> Result<Option<Trace>, TestCaseError> {
         let before = self.kernel.memory();
-        let now = monotonic();
+        let start = monotonic();
         let Some(seen) = self.kernel.run(program, ifindex, &bytes) else { return Ok(None) };
         let after = self.kernel.memory();
-        let tolerance = monotonic() - now + TICK;
+        let end = monotonic();
+        let tolerance = end - start + TICK;
         self.packets += 1;
 
         let ports = after.flows.keys().map(|key| u16::from_be_bytes(key.destination_port));
         let hints = ports.filter(|port| *port >= FIRST_PORT).map(|p| u32::from(p - FIRST_PORT));
-        let mut random = RandomSequences::new(hints.collect());
+        let hints: Vec<u32> = hints.collect();
+        let mut random = RandomSequences::new(hints.clone());
         let arrival = Arrival { program, ifindex, bytes, vlan: None, socket: None };
         let uplink = self.kernel.node.uplink;
-        for run in 1.. {
+        let mut now = start;
+        let mut runs = 0;
+        loop {
             let mut memory = before.clone();
             let names = Names::default();
             let mut simulate = |arrival| {
@@ -157,7 +163,11 @@ impl Comparison<'_> {
             if same && difference.is_none() {
                 return Ok(Some(trace));
             }
-            if !random.another() || run == MAX_RUNS {
+            runs += 1;
+            if random.another() && runs < MAX_RUNS {
+                continue;
+            }
+            if now == end {
                 return Err(TestCaseError::fail(format!(
                     "{program:?} got\n{:02x?}\nthe kernel: {seen:02x?}\n the model: {:?} {:02x?}\n{}\n{}",
                     arrival.bytes,
@@ -167,8 +177,11 @@ impl Comparison<'_> {
                     difference.unwrap_or_default(),
                 )));
             }
+            // The program read the clock between `start` and `end`. A timer may have expired by then.
+            now = end.min(now + (end - start).div_ceil(CLOCK_STEPS));
+            random = RandomSequences::new(hints.clone());
+            runs = 0;
         }
-        unreachable!("it ends with the last run")
     }
 
     /// Stores a packet for later events.
