@@ -210,10 +210,9 @@ impl SessionConfig {
         self.description.send_modify(|description| description.round_trip_ms = rounded);
     }
 
-    /// The time that TCP may need to send a manager's message again. It applies to a whole session,
-    /// and the next leader allows only for the distance, so a slow connect must not count.
+    /// The time that TCP may need to send a manager's message again.
     pub(super) fn retransmission_time(&self) -> Duration {
-        self.selector().distance * 2
+        self.selector().round_trip * 2
     }
 }
 
