@@ -182,9 +182,10 @@ impl Network {
     async fn withhold_unwritten_commit(
         &self,
         rpc: &mut AppendEntriesRequest<Types>,
-    ) -> Result<(), NetworkError> {
+    ) -> Result<(), Unreachable> {
         if self.written.is_stalled(MAX_DISK_STALL) {
-            return Err(NetworkError::new(&DiskStalled));
+            // openraft pauses only after this kind of error. It retries all others immediately.
+            return Err(Unreachable::new(&DiskStalled));
         }
         if bugs::active(Bug::CommitBeforeFsync) {
             return Ok(());
