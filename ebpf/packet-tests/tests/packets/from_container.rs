@@ -6,6 +6,8 @@ use shoal_packet_tests::{
     ACK, Bench, Family, Frame, Kind, SYN, host_mac, in_both_families, isolated, local_mac,
 };
 
+use crate::timers::extend_attempt;
+
 const APP: u64 = 1;
 const DB: u64 = 2;
 const INGRESS: u64 = 3;
@@ -152,6 +154,7 @@ in_both_families! {
         vip(&mut bench, f, &[(f.app(3), 3)]);
         let syn = Frame::syn((f.app(2), 4_000), (f.app(100), 80), 1_400);
         bench.run(&syn).redirected();
+        extend_attempt(&mut bench.tables, &syn);
         bench.run(&syn).redirected();
         assert_eq!(bench.tables.stats(3).unwrap().connections, 1);
         let kind = Kind::Tcp { flags: SYN | ACK, options: vec![] };

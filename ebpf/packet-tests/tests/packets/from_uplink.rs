@@ -6,6 +6,8 @@ use shoal_packet_tests::{
     ACK, Bench, Family, Frame, Kind, RST, host_mac, in_both_families, isolated, local_mac,
 };
 
+use crate::timers::extend_attempt;
+
 const INGRESS: u64 = 3;
 const WEB: u64 = 100;
 const TCP: u8 = 6;
@@ -149,8 +151,10 @@ in_both_families! {
         let mut bench = bench(f, &[7, 8, 9]);
         for client in 1..=30 {
             let (client, port) = ((f.outside(9), client), (f.outside(1), 8_080));
-            bench.run(&Frame::syn(client, port, 1_460)).redirected();
-            bench.run(&Frame::syn(client, port, 1_460)).redirected();
+            let syn = Frame::syn(client, port, 1_460);
+            bench.run(&syn).redirected();
+            extend_attempt(&mut bench.tables, &syn);
+            bench.run(&syn).redirected();
             bench.run(&Frame::tcp(client, port)).redirected();
             bench.run(&Frame::tcp(client, port)).redirected();
         }

@@ -26,6 +26,7 @@ mod retry;
 mod routes;
 mod sockets;
 mod stack;
+mod timers;
 mod traffic;
 mod unanswered;
 mod verifier;

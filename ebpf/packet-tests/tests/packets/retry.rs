@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use shoal_maps::DropReason;
 use shoal_packet_tests::{ACK, Family, Frame, Kind, Node, Port, RST, SYN, in_both_families};
 
+use crate::timers::extend_attempt;
+
 const APP: u64 = 1;
 const WEB: u64 = 100;
 
@@ -84,6 +86,7 @@ in_both_families! {
         assert_eq!(node.tables.stats(4).unwrap().connections, 1);
         // The client retransmits its SYN twice.
         let there = expect_retry(&mut node, &syn, 4, f);
+        extend_attempt(&mut node.tables, &syn);
         assert_eq!(expect_retry(&mut node, &syn, 4, f), there);
         let backend = SocketAddr::from((f.app(4), 80));
         for flags in [SYN | ACK, ACK, RST, ACK] {

@@ -16,6 +16,8 @@ use shoal_packet_tests::{
 };
 use shoal_test_support::timing;
 
+use crate::timers::{expire_ejection, extend_attempt, extend_ejection};
+
 const APP: u64 = 1;
 const INGRESS: u64 = 3;
 const WEB: u64 = 100;
@@ -23,6 +25,8 @@ const TCP: u8 = 6;
 /// Linux's initial timeout before it retransmits a SYN.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const SECOND: u64 = 1_000_000_000;
+/// How long a half-open backend gets no other connection, ns.
+const HALF_OPEN_TIME: u64 = 2 * SECOND;
 
 /// The node `outside(1)` publishes 8080/tcp for task 7 on this node and tasks 8 and 9 on others.
 fn published(family: Family, tasks: &[u32]) -> Bench {
@@ -71,6 +75,7 @@ in_both_families! {
         let syn = call(f, 1);
         let (failed, next) = expect_no_answer(&mut bench, &syn);
         assert_ne!(failed, next);
+        extend_ejection(&mut bench.tables, failed, 80);
         // Further packets stay with the next task, and other clients do not get the unanswered one
         // at all.
         let kind = Kind::Tcp { flags: ACK, options: vec![] };
@@ -86,6 +91,7 @@ in_both_families! {
         let mut bench = published(f, &[7, 8]);
         let syn = call(f, 1);
         let first = task(&mut bench, &syn);
+        extend_attempt(&mut bench.tables, &syn);
         for _ in 0..3 {
             assert_eq!(task(&mut bench, &syn), first);
         }
@@ -135,9 +141,13 @@ in_both_families! {
     }
     fn a_half_open_task_gets_one_connection_at_a_time(f) {
         let mut bench = published(f, &[7, 8]);
-        bench.tables.eject(7, 80, bench.tables.now() - 1);
+        let start = bench.tables.now();
+        bench.tables.eject(7, 80, start - 1);
         let called: Vec<u64> = (1..60).map(|client| task(&mut bench, &call(f, client))).collect();
-        assert_eq!(called.iter().filter(|task| **task == 7).count(), 1, "{called:?}");
+        // On a busy machine the time for an answer may run out, which allows another connection.
+        let allowed = 1 + (bench.tables.now() - start) / HALF_OPEN_TIME;
+        let connections = called.iter().filter(|task| **task == 7).count() as u64;
+        assert!((1..=allowed).contains(&connections), "{called:?}");
     }
     fn an_answer_ends_the_half_open_state_and_a_later_retransmission_ejects_nothing(f) {
         let mut node = Node::new();
@@ -149,11 +159,12 @@ in_both_families! {
             tables.ingress_task(host.into(), None, f.ingress(host), host.into());
         }
         tables.port(8_080, TCP, 80, WEB, &[2]);
-        tables.eject(2, 80, tables.now() - 1);
+        let start = tables.now();
+        tables.eject(2, 80, start - 1);
         let syn = call(f, 1);
         let (port, got) = node.forward(Port::Outside, &syn);
         assert_eq!(port, Port::ContainerA);
-        assert!(node.tables.ejected(2, 80).unwrap() > node.tables.now(), "half-open");
+        assert!(node.tables.ejected(2, 80).unwrap() >= start + HALF_OPEN_TIME, "half-open");
         let kind = Kind::Tcp { flags: SYN | ACK, options: vec![] };
         let numbers = [7, syn.numbers[0].wrapping_add(1)];
         let answer = Frame { source: got.destination, destination: got.source, kind, numbers, ..syn.clone() };
@@ -184,6 +195,8 @@ in_both_families! {
             assert_eq!((out, seen.source, seen.destination), (Port::Outside, syn.destination, syn.source));
             let ignored = seen.numbers[1] == syn.numbers[0];
             assert_eq!(ignored, withheld, "{seen:?}");
+            let refuser = if port == Port::ContainerA { 2 } else { 3 };
+            extend_ejection(&mut node.tables, refuser, 80);
             called.push(port);
         }
         assert_ne!(called[0], called[1]);
@@ -276,7 +289,10 @@ fn real_sockets_move_on(cgroup: &mut Cgroup, f: Family) {
         (start.elapsed(), stream)
     };
     // Kept open, so that the less loaded one is chosen next.
-    let held = node.run(Port::ContainerA, move || [(); 6].map(|()| connect()));
+    let held = [(); 6].map(|()| {
+        extend_ejection(&mut node.tables, 13, 80);
+        node.run(Port::ContainerA, connect)
+    });
     let slow: Vec<_> =
         held.iter().map(|(took, _)| *took).filter(|took| *took > FIRST_PAUSE / 2).collect();
     assert!(!slow.is_empty(), "no client tried the silent backend");
@@ -290,7 +306,7 @@ fn real_sockets_move_on(cgroup: &mut Cgroup, f: Family) {
     assert_eq!(node.tables.stats(13).unwrap().active, 0);
     // The address exists from here on: one connection tests it, the others follow.
     node.address(Port::ContainerB, f.app(13));
-    node.tables.age_ejection(13, 80, 3 * SECOND);
+    expire_ejection(&mut node.tables, 13, 80);
     let more = node.run(Port::ContainerA, move || [(); 4].map(|()| connect()));
     for (took, _) in &more {
         timing::at_most(*took, FIRST_PAUSE / 2, "connecting");
