@@ -1,11 +1,10 @@
 //! Destroys sockets in a namespace of the test.
 use shoal_links::{Connected, NetNs, Transport, destroy_sockets};
-use shoal_test_support::PATIENCE;
+use shoal_test_support::{PATIENCE, eventually};
 use std::{
     io::{ErrorKind, Read, Write},
     net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket},
     process::Command,
-    time::Duration,
 };
 
 const GONE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
@@ -31,6 +30,13 @@ fn isolated(name: &str, test: impl FnOnce() + Send) {
 
 fn to_gone(socket: &Connected) -> bool {
     socket.peer.ip() == GONE
+}
+
+/// Number of sockets whose FIN was acknowledged, and whose peer has sent none.
+fn half_closed() -> usize {
+    let output = Command::new("ss").args(["-Htn", "state", "fin-wait-2"]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap().lines().count()
 }
 
 /// Both ends of a connection.
@@ -72,8 +78,8 @@ fn a_client_that_has_sent_all_and_waits_for_the_answer_gets_an_error() {
         let (closed, _other_server) = connection(GONE, false);
         waits.shutdown(Shutdown::Write).unwrap();
         drop(closed);
-        // Longer than the acknowledgement may be delayed.
-        std::thread::sleep(Duration::from_millis(200));
+        // Acknowledgements are delayed, and another test's child holds `closed` until its `exec`.
+        eventually("both FINs are acknowledged", || half_closed() == 2);
         assert_eq!(destroy_sockets(to_gone).unwrap(), 1);
         assert_eq!(waits.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionAborted);
     });
