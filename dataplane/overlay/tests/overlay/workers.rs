@@ -2,7 +2,7 @@
 
 use crate::support::{Net, Node, WORKERS, eventually, pair, run, spawn_in, transfer, try_run};
 use shoal_overlay::{Engine, Peer};
-use shoal_test_support::PATIENCE;
+use shoal_test_support::{PATIENCE, timing};
 use std::{
     net::UdpSocket,
     thread,
@@ -72,7 +72,11 @@ fn flows_of_a_blocked_worker_use_the_first_one_until_it_works_again() {
         thread::sleep(Duration::from_millis(50));
         block(&b, true);
     });
-    assert!(a.engine.unresponsive().is_empty(), "the peer responds");
+    if timing::is_on() {
+        assert!(a.engine.unresponsive().is_empty(), "the peer responds");
+    }
+    // A peer that has no CPU for half a second is unresponsive until its next response.
+    eventually("the peer responds despite the block", || a.engine.unresponsive().is_empty());
     block(&b, false);
     transfer(&a, &b, b.overlay4(), 1 << 20);
 }
