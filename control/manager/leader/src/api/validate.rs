@@ -123,7 +123,7 @@ fn task(template: &docker::TaskSpec, expanded: &docker::TaskSpecContainerSpec) -
     // reason.
     let mut configs = expanded.configs.iter().flatten();
     unsupported(configs.any(|c| c.runtime.is_some()), "ContainerSpec.Configs.Runtime")?;
-    check_references(template).map_err(shoal_decisions::calls::dependency_error)?;
+    check_references(template).map_err(calls::dependency_error)?;
     check(template.container_spec.is_some(), "ContainerSpec: missing in service spec")?;
     container::container(expanded)?;
     if let Some(resources) = &template.resources {
