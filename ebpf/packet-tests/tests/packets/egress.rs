@@ -9,6 +9,7 @@ use shoal_packet_tests::{
     ACK, Bench, Family, Frame, Kind, RST, add_address, allow_route_lookups, in_both_families, ip,
     isolated, local_mac,
 };
+use shoal_test_support::eventually;
 
 const APP: u64 = 1;
 const DB: u64 = 2;
@@ -314,8 +315,10 @@ in_both_families! {
         bench.expect_refusal(&tcp, DropReason::NoPort);
         bench.expect_refusal(&udp, DropReason::NoPort);
         drop((listener, socket));
-        bench.run(&tcp).redirected();
-        bench.run(&udp).redirected();
+        // Another test's child process holds copies of the sockets until it starts its program.
+        for frame in [tcp, udp] {
+            eventually("the port is used", || bench.run(&frame).redirected().destination == frame.destination);
+        }
     }
     fn a_server_sends_from_its_published_port_and_no_other_container_does(f) {
         let mut bench = bench(f, 100);
