@@ -1,11 +1,13 @@
 //! Sends alerts. Each manager has one tokio task for it: the leader sends the cluster's findings and
 //! the heartbeats, and any manager says that it has lost the quorum.
 mod calls;
+mod delivery;
 
+use delivery::Delivery;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use shoal_alert_decisions::{Alerter, Message, request};
-use shoal_common::{JsonFile, OnDamage, boxed, chain};
+use shoal_alert_decisions::{Alerter, Message};
+use shoal_common::{JsonFile, OnDamage, boxed};
 use shoal_decisions::quorum_lost;
 use shoal_manager::{
     Manager, clock, edit,
@@ -21,8 +23,6 @@ use tokio_util::sync::CancellationToken;
 
 /// Time between two looks at the status: a quarter of the shortest delay, within these bounds.
 const INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
-/// Time for a receiver's response. It is below that of a user's call.
-const TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(crate) fn create() -> Arc<dyn ManagerPart> {
     Arc::new(Alerts { errors: Mutex::default() })
@@ -225,23 +225,7 @@ impl Sender {
     }
 
     async fn send(&self, name: &str, receiver: &Receiver, message: &Message) -> Result<(), String> {
-        let request =
-            request((name, receiver.kind), self.manager.cluster_id(), message, clock::now());
-        let mut url = url_of(receiver)?;
-        if !url.path().ends_with(request.path) {
-            url.set_path(&format!("{}{}", url.path().trim_end_matches('/'), request.path));
-        }
-        let client =
-            shoal_proxy_certificates::web_client(&url.origin().ascii_serialization(), None)?;
-        let bare = match request.body {
-            Some(body) => client.post(url).body(body),
-            None => client.get(url),
-        };
-        let whole =
-            request.headers.into_iter().fold(bare, |it, (name, value)| it.header(name, value));
-        let response = whole.timeout(TIMEOUT).send().await;
-        let status = response.map_err(|error| chain(&error.without_url()))?.status();
-        if status.is_success() { Ok(()) } else { Err(format!("it responds with {status}")) }
+        Delivery::new(name, receiver, self.manager.cluster_id(), message)?.send().await
     }
 }
 

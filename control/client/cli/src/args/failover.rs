@@ -45,7 +45,8 @@ pub enum AlertCommand {
 pub struct AlertAdd {
     /// Receiver name
     pub name: String,
-    /// Post JSON in Alertmanager's webhook format. Use - to read any URL from STDIN
+    /// Post to Slack, Discord, Teams, Telegram or Google Chat, or elsewhere in Alertmanager's
+    /// webhook format. Use - to read any URL from STDIN
     #[arg(long, value_name = "URL", group = "kind")]
     pub webhook: Option<String>,
     /// Publish to this ntfy topic

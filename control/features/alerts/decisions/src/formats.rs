@@ -1,5 +1,5 @@
 //! The requests that each kind of receiver expects. Texts of users are only in bodies.
-use super::{Message, REFRESH};
+use super::{Chat, Message, REFRESH};
 use serde_json::{Value, json};
 use shoal_decisions::utc;
 use shoal_model::{Fault, Finding, Severity, Timestamp, alerts::ReceiverKind, row_digest};
@@ -22,9 +22,11 @@ pub struct Request {
     pub body: Option<String>,
 }
 
-/// The request with a message of this cluster for the receiver of this name.
+/// The request with a message of this cluster for the receiver of this name. `chat` is the service
+/// behind a webhook.
 pub fn request(
     (name, kind): (&str, ReceiverKind),
+    chat: Option<Chat>,
     cluster: &str,
     message: &Message,
     now: Timestamp,
@@ -58,10 +60,13 @@ pub fn request(
                 "commonAnnotations": {},
                 "externalURL": "",
                 "alerts": alerts(NO_END.to_owned()),
-                // Chat servers show this field, and read angle brackets in it as links and mentions.
+                // Slack shows this field, and reads angle brackets in it as links and mentions.
                 "text": summary(message).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
             });
-            posted("", body)
+            match chat {
+                Some(chat) => posted("", chat.body(message, body)),
+                None => posted("", body),
+            }
         }
         ReceiverKind::Ntfy => {
             let priority = match firing.iter().map(|one| one.severity).min() {
@@ -90,12 +95,17 @@ fn alert(cluster: &str, finding: &Finding, status: &str, end: &str) -> Value {
 }
 
 fn summary(message: &Message) -> String {
+    cut(&paragraphs(message).join("\n\n"), MAX_SUMMARY)
+}
+
+/// The text of each alert.
+pub(super) fn paragraphs(message: &Message) -> Vec<String> {
     let firing = message.firing.iter().map(|Finding { severity, object, what, remedy, .. }| {
         format!("{} {object}: {what}\nRemedy: {remedy}", severity.as_str().to_uppercase())
     });
     let resolved = message.resolved.iter();
     let resolved = resolved.map(|one| format!("RESOLVED {}: {}", one.object, name_of(one.fault)));
-    cut(&Vec::from_iter(firing.chain(resolved)).join("\n\n"), MAX_SUMMARY)
+    firing.chain(resolved).collect()
 }
 
 pub(super) fn name_of(fault: Fault) -> String {

@@ -4,10 +4,12 @@
 //!
 //! An alert is a fault and its object, never the text, which has counts and ages in it. Nothing is
 //! queued: a receiver that was away gets what differs by then from what it has accepted.
+mod chat;
 mod formats;
 #[cfg(test)]
 mod tests;
 
+pub use chat::Chat;
 pub use formats::{Request, request};
 
 use shoal_model::{

@@ -107,7 +107,7 @@ fn a_flood_fits_into_a_record_and_a_message_and_stays_text() {
         firing: delivered.into_iter().map(|it| it.finding).collect(),
         resolved: Vec::new(),
     };
-    let body = |kind| request(("phone", kind), "c", &message, phone.now).body.unwrap();
+    let body = |kind| request(("phone", kind), None, "c", &message, phone.now).body.unwrap();
     assert!(body(ReceiverKind::Ntfy).len() <= 4_096);
     let json: serde_json::Value = serde_json::from_str(&body(ReceiverKind::Webhook)).unwrap();
     assert!(json["text"].as_str().unwrap().contains("&lt;!channel&gt;  "));
