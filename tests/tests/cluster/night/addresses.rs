@@ -140,3 +140,30 @@ fn an_address_that_another_host_has_is_left_to_it_and_a_command_moves_one_in_a_c
     sh_until(one, &format!("cat {cloud}.route"), "203.0.113.9 node1");
     assert!(cluster.holders("203.0.113.9".parse().unwrap()).unwrap().contains(&0));
 }
+
+#[test]
+fn a_cloud_address_that_the_host_configures_stays_and_can_return_to_its_former_holder() {
+    let cluster = own_swarm(2);
+    let one = cluster.node(0);
+    let two = cluster.node(1);
+    let cloud = cluster.directory().join("cloud").display().to_string();
+    sh(one, &format!("printf '#!/bin/sh\\nuname -n >$0.route' >{cloud}; chmod +x {cloud}"));
+    for node in cluster.nodes() {
+        node.restart_daemon_with(&["--address-command", &cloud]).unwrap();
+    }
+    let listed = "shoal address ls --format '{{.Node}}/{{.Candidates}}'";
+    let shown = "ip -o address show to 192.0.2.100";
+    sh(two, "ip address add 192.0.2.100/32 dev eth0");
+    sh(one, "for node in node1 node2; do shoal node update --label-add name=$node $node; done");
+    for (holder, candidate) in [("node2", "node1"), ("node1", "node2"), ("node2", "node1")] {
+        let create = "shoal address create --cloud 192.0.2.100";
+        sh_until(one, &format!("{create} --node-label name={holder}"), &format!("{holder} holds"));
+        sh(one, create);
+        sh_until(one, listed, &format!("{holder}/{candidate}"));
+        sh_until(one, &format!("cat {cloud}.route"), holder);
+        assert!(sh(two, shown).contains("valid_lft forever"));
+    }
+    // The host notices the first move only after the address has returned.
+    sh(two, "ip address del 192.0.2.100/32 dev eth0");
+    sh_until(two, shown, "deprecated");
+}

@@ -45,14 +45,16 @@ impl Address {
     ) -> Result<Fitness, Failure> {
         let (links, address) = (self.links()?, one.address);
         let floats = links.floats(address).await?;
-        if floats == Some(false) {
+        // Amazon Linux configures each address that the cloud routes to it, and keeps it for a while
+        // after it has moved. That entry belongs to the host, so it is neither renewed nor removed.
+        if floats == Some(false) && !one.cloud {
             return Err("it has this address in its own configuration".into());
         }
         let Some(lan) = links.lan_of(address, one.cloud).await? else {
             links.drop_floating(address).await?;
             return Err("it has no Ethernet link that is up in that subnet".into());
         };
-        if is_ours && floats.is_some() {
+        if is_ours && floats == Some(true) {
             links.hold_floating(&lan, address, AddressLifetime::Short).await?;
         }
         if !one.cloud && is_ours {
