@@ -2,8 +2,11 @@
 //!
 //! Two holders are better than none, since both reach the same tasks. So nothing is fenced: a holder
 //! that has lost the leader goes on until another host answers for the address.
+mod conflicts;
 #[cfg(test)]
 mod tests;
+
+pub use conflicts::{ConflictCheck, Request, Round};
 
 use crate::{
     diagnosis::{finding, list},

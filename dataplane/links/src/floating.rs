@@ -33,6 +33,8 @@ pub struct Lan {
     pub index: u32,
     /// Its MAC address.
     pub mac: [u8; 6],
+    /// The host's regular address on it.
+    pub(crate) source: IpAddr,
     /// Those of all the host's links. Linux answers for an address on each of them.
     pub(crate) own: Vec<[u8; 6]>,
 }
@@ -79,13 +81,14 @@ impl Links {
         });
         let main = if anywhere { self.likely_address(&[]).await? } else { None };
         let far = addresses.iter().filter(|(_, (own, _))| Some(*own) == main);
-        Ok(near.chain(far).find_map(|&(index, _)| {
+        Ok(near.chain(far).find_map(|&(index, (source, _))| {
             let link = links.iter().find(|link| link.header.index == index && !is_made(link))?;
             let works = link.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp)
                 && link.header.link_layer_type == LinkLayerType::Ether;
             Some(Lan {
                 index,
                 mac: mac(link).filter(|_| works)?,
+                source,
                 own: links.iter().filter_map(mac).collect(),
             })
         }))

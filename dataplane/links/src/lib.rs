@@ -54,6 +54,7 @@ pub use host::{AdvertiseError, HostAddress, Uplink, choose_advertise_address, is
 pub use ipsec::ipsec_destinations;
 pub use lent::LentSpec;
 pub use links::Links;
+pub use neighbours::{AddressWatch, Heard};
 pub use netns::{NetNs, namespaces};
 pub use offload::turn_off_lro;
 pub use routes::{HostRoutes, RouteSource, Routes, is_routed, route_of_host, route_to};

@@ -1,10 +1,10 @@
 //! Tests with real namespaces and links: each creates a namespace that stands for the host.
 use ipnetwork::IpNetwork;
 use shoal_links::{
-    Attachment, ChildKind, ChildSpec, Links, LinksError, MacVlanMode, NetNs, NextHop, Reach,
+    Attachment, ChildKind, ChildSpec, Heard, Links, LinksError, MacVlanMode, NetNs, NextHop, Reach,
     VETH_PREFIX, VethSpec, child_mac, host_ifname, namespaces,
 };
-use shoal_test_support::{patiently, until};
+use shoal_test_support::{eventually, patiently, until};
 use std::{
     collections::BTreeSet,
     future::Future,
@@ -551,6 +551,49 @@ fn local_routes_are_found_again_without_those_of_interfaces() {
         for (exists, expected) in [(true, vec![address]), (false, vec![])] {
             Links::set_local_route(&host.netns, address, exists).await.unwrap();
             assert_eq!(Links::local_routes(&host.netns).await.unwrap(), expected);
+        }
+    });
+}
+
+#[test]
+fn a_watch_keeps_responses_announcements_and_queries_that_arrive_between_reads() {
+    const OTHER: [u8; 6] = [2, 0, 0, 0, 0, 2];
+    let host = Host::new("watch");
+    let other = NetNs::create(&host.path("other")).unwrap();
+    let path = other.path().display();
+    ip(&host.netns, &format!("link add up0 type veth peer name up0 netns {path}"));
+    for (netns, number) in [(&host.netns, 1), (&other, 2)] {
+        ip(netns, &format!("link set up0 address 02:00:00:00:00:0{number} up"));
+        ip(netns, &format!("address add 192.0.2.{number}/24 dev up0"));
+        ip(netns, &format!("address add 2001:db8::{number}/64 dev up0 nodad"));
+    }
+    for netns in [&host.netns, &other] {
+        eventually("IPv6 is up", || {
+            ip(netns, "-6 address show dev up0 -tentative").contains("fe80")
+        });
+    }
+    host.run(|| async {
+        for address in ["192.0.2.9", "2001:db8::9"] {
+            let address: IpAddr = address.parse().unwrap();
+            let near = Links::new().unwrap().lan_of(address, false).await.unwrap().unwrap();
+            let far = other.links().unwrap().lan_of(address, false).await.unwrap().unwrap();
+            let mut watch = near.watch(address).unwrap();
+            assert_eq!(watch.probe().unwrap(), None);
+            ip(&host.netns, &format!("address add {address} dev up0 nodad"));
+
+            other.run_in(|| far.announce(address)).unwrap().unwrap();
+            eventually("an announcement", || watch.drain().unwrap().contains(&Heard::Claim(OTHER)));
+            let asking = other.run_in(|| far.watch(address)).unwrap().unwrap();
+            eventually("a query", || {
+                asking.look_up().unwrap();
+                watch.drain().unwrap().contains(&Heard::Query(OTHER))
+            });
+            ip(&other, &format!("address add {address} dev up0 nodad"));
+            eventually("a response to a lookup", || {
+                watch.look_up().unwrap();
+                watch.drain().unwrap().contains(&Heard::Claim(OTHER))
+            });
+            eventually("a response to a probe", || watch.probe().unwrap() == Some(OTHER));
         }
     });
 }

@@ -167,3 +167,26 @@ fn a_cloud_address_that_the_host_configures_stays_and_can_return_to_its_former_h
     sh(two, "ip address del 192.0.2.100/32 dev eth0");
     sh_until(two, shown, "deprecated");
 }
+
+#[test]
+fn a_host_that_silently_adds_a_held_address_is_reported_until_it_removes_it() {
+    let cluster = own_swarm(1);
+    let one = cluster.node(0);
+    let addresses = ["192.0.2.100", "2001:db8:0:1::100"];
+    for address in addresses {
+        sh(one, &format!("shoal address create {address}"));
+    }
+    for (verb, expected) in [("add", "another host is using"), ("del", "node1")] {
+        for address in addresses {
+            let command = ["ip", "address", verb, address, "dev", "br0", "nodad"];
+            cluster.wire().run(&command).unwrap().ok().unwrap();
+        }
+        // The holder asks for each address only every 30 s.
+        wait_for(expected, patiently(), || {
+            let listed = one.shell("shoal address ls --format '{{.Node}}/{{.Error}}'")?.ok()?;
+            ensure!(listed.matches(expected).count() == 2, "{listed}");
+            Ok(())
+        })
+        .unwrap();
+    }
+}

@@ -1,10 +1,14 @@
 //! What a node does for one address, each second.
 use super::{Holder, command::Calls};
 use shoal_common::{chain, spawn_blocking};
-use shoal_decisions::floating::{Conduct, ORDERS_LIFE, conduct};
-use shoal_links::{AddressLifetime, Lan, Links};
-use shoal_model::floating::{Fitness, Floating};
-use std::{error::Error, net::IpAddr, time::Duration};
+use shoal_decisions::floating::{Conduct, ConflictCheck, ORDERS_LIFE, Request, Round, conduct};
+use shoal_links::{AddressLifetime, AddressWatch, Heard, Lan, Links};
+use shoal_model::floating::{Fitness, Floating, Mac};
+use std::{
+    error::Error,
+    net::IpAddr,
+    time::{Duration, Instant},
+};
 use tokio::time::timeout;
 
 /// A new holder announces itself this many times, since one packet may be lost, and then once in
@@ -18,15 +22,57 @@ pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 #[derive(Default)]
 pub(crate) struct Address {
-    /// Rounds since neighbours may have learnt of another holder.
-    rounds: u32,
+    defence: Defence,
     calls: Calls,
     /// Each address has its own socket, since the kernel refuses a second list on one that is busy.
     links: Option<Links>,
 }
 
+/// The state of an address that this node is told to hold on a LAN.
+#[derive(Default)]
+struct Defence {
+    /// Rounds since neighbours may have learnt of another holder.
+    rounds: u32,
+    began: Option<Instant>,
+    check: ConflictCheck,
+    watch: Option<AddressWatch>,
+}
+
+impl Defence {
+    /// Returns the interface of another host that uses the address.
+    async fn rival(&mut self, round: Round<'_>, lan: Lan) -> Result<Option<Mac>, Failure> {
+        let mut watch = match self.watch.take() {
+            Some(watch) => watch.follow(lan)?,
+            None => lan.watch(round.floating.address)?,
+        };
+        for heard in watch.drain()? {
+            match heard {
+                Heard::Claim(mac) => self.check.handle_claim(round, mac),
+                // A former holder probes before it gives way, and neighbours may still send to it.
+                Heard::Query(mac) if round.floating.macs.contains(&mac) => self.rounds = 0,
+                Heard::Query(_) => {}
+            }
+        }
+        let request = self.check.poll_request(round);
+        let sending = spawn_blocking(move || {
+            let response = match request {
+                Some(Request::Probe) => watch.probe(),
+                Some(Request::Lookup) => watch.look_up().map(|()| None),
+                None => Ok(None),
+            };
+            response.map(|response| (watch, response))
+        });
+        let (watch, response) = sending.await??;
+        self.watch = Some(watch);
+        Ok(self.check.handle_response(round, response))
+    }
+}
+
 impl Address {
     pub(crate) async fn tend(&mut self, holder: &Holder, one: &Floating, is_ours: bool) -> Fitness {
+        if !is_ours || one.cloud {
+            self.defence = Defence::default();
+        }
         self.try_tend(holder, one, is_ours)
             .await
             .unwrap_or_else(|error| Fitness::Unfit(chain(&*error)))
@@ -80,24 +126,31 @@ impl Address {
         lan: Lan,
         holds: bool,
     ) -> Result<Fitness, Failure> {
-        let (address, asked) = (one.address, lan.clone());
-        let rival = spawn_blocking(move || asked.probe(address)).await??;
+        let address = one.address;
+        let now = self.defence.began.get_or_insert_with(Instant::now).elapsed();
+        let round = Round { floating: one, now, age: holder.age(), holds };
+        let rival = self.defence.rival(round, lan.clone()).await?;
         let stranger = rival.filter(|mac| !one.macs.contains(mac)).map(Fitness::Taken);
-        match conduct(one, holds, holder.age(), rival) {
+        match conduct(one, holds, round.age, rival) {
             Conduct::GiveWay => {
                 self.links()?.drop_floating(address).await?;
                 return Ok(stranger.unwrap_or(Fitness::Ready(lan.mac)));
             }
-            Conduct::Announce => self.rounds = 0,
+            Conduct::Announce => self.defence.rounds = 0,
             Conduct::Hold => {}
+        }
+        if self.defence.check.must_wait(round) {
+            return Ok(Fitness::Ready(lan.mac));
         }
         if !holds {
             self.take(holder, address, &lan).await?;
         }
-        self.rounds = self.rounds.wrapping_add(1);
+        self.defence.rounds = self.defence.rounds.wrapping_add(1);
         if stranger.is_some() {
-            self.rounds = 0;
-        } else if self.rounds <= ANNOUNCEMENTS || self.rounds.is_multiple_of(REMINDER) {
+            self.defence.rounds = 0;
+        } else if self.defence.rounds <= ANNOUNCEMENTS
+            || self.defence.rounds.is_multiple_of(REMINDER)
+        {
             spawn_blocking(move || lan.announce(address)).await??;
         }
         Ok(stranger.unwrap_or(Fitness::Holds))

@@ -36,7 +36,7 @@ async fn wait_and_drop(one: &Floating) -> Result<(), Failure> {
     while began.elapsed() < MAX_WAIT
         && let Some(lan) = renew(&links, one, AddressLifetime::Short).await?
     {
-        if !one.cloud && spawn_blocking(move || lan.probe(address)).await??.is_some() {
+        if !one.cloud && spawn_blocking(move || lan.watch(address)?.probe()).await??.is_some() {
             tracing::debug!(%address, "the next holder answers");
             sleep(OVERLAP).await;
             break;
