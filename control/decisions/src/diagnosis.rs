@@ -50,7 +50,7 @@ mod versions;
 mod volumes;
 
 pub use explanation::explain_service;
-pub use host::{DockerPresence, HostFacts, ManagerProbe, check_host};
+pub use host::{DockerPresence, HostFacts, ManagerProbe, WslNetwork, check_host};
 pub use nodes::NODE_LEFT;
 pub use own_copies::{OwnCopies, OwnStandby};
 pub use own_node::{

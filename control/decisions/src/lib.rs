@@ -66,8 +66,9 @@ pub use dependencies::{
 };
 pub use diagnosis::{
     DockerPresence, FailingRequests, HealthReports, HostFacts, ManagerContact, ManagerProbe,
-    NODE_LEFT, OwnCopies, OwnMembership, OwnNode, OwnStandby, Returns, check_host, cluster_status,
-    cluster_status_at, explain_service, node_status, quorum_lost, versions_in_use, without_leader,
+    NODE_LEFT, OwnCopies, OwnMembership, OwnNode, OwnStandby, Returns, WslNetwork, check_host,
+    cluster_status, cluster_status_at, explain_service, node_status, quorum_lost, versions_in_use,
+    without_leader,
 };
 pub use drains::Drains;
 pub use fixed_addresses::{FixedAddressError, check_fixed_addresses};

@@ -9,6 +9,7 @@ use crate::{
     configuration::Configuration,
     host_check::{self, DATA_PATH_PORT},
     record::Record,
+    wsl,
 };
 use anyhow::{Result, ensure};
 use clap::{Args, Command};
@@ -117,12 +118,14 @@ async fn gather(command: Command, given: &DoctorArguments) -> Result<Facts> {
     if !is_root() && facts.host.docker == DockerPresence::Engine {
         facts.skip(Subject::Docker, "only root can see whether Docker is in a swarm");
     }
+    let links = Links::new()?;
+    facts.host.wsl = wsl::network(&links).await;
     let is_member = Record::exists(&data_root.join("swarm")).ok();
     if is_member == Some(true) {
         for subject in [Subject::Network, Subject::Ports, Subject::Firewall] {
             facts.skip(subject, "this host is in a cluster already: run `shoal status --probe`");
         }
-    } else if let Err(error) = network(&Links::new()?, given, daemon, &mut facts).await {
+    } else if let Err(error) = network(&links, given, daemon, &mut facts).await {
         facts.address_error = Some(error.to_string());
         for subject in [Subject::Ports, Subject::Firewall] {
             facts.skip(subject, "the addresses are not known");

@@ -55,6 +55,7 @@ mod supervisor;
 mod teardown;
 mod traffic;
 mod version;
+mod wsl;
 
 use arguments::{DaemonArguments, NetCommand};
 use configuration::Configuration;

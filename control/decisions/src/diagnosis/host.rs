@@ -24,6 +24,15 @@ pub enum DockerPresence {
     Swarm,
 }
 
+/// How a WSL2 virtual machine is connected to Windows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WslNetwork {
+    /// The default mode. Windows reaches the machine at this address.
+    Nat(IpAddr),
+    /// The machine shares the addresses of Windows.
+    Mirrored,
+}
+
 /// Answer of a manager that the host is to join.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ManagerProbe {
@@ -60,6 +69,8 @@ pub struct HostFacts {
     pub routes: Vec<(Ipv4Network, String)>,
     /// Whether Docker runs.
     pub docker: DockerPresence,
+    /// Set if the host is a WSL2 virtual machine.
+    pub wsl: Option<WslNetwork>,
     /// Managers to join.
     pub managers: Vec<ManagerProbe>,
     /// The disk for the node's state, if it is nearly full.
@@ -142,6 +153,7 @@ pub fn check_host(facts: &HostFacts, now: Timestamp) -> ClusterStatus {
         );
     }
     found.extend(address_conflicts(&object, facts));
+    found.extend(facts.wsl.map(|network| wsl(&object, network)));
     found.extend(docker(&object, facts));
     found.extend(managers(&object, facts));
     if let Some(disk) = &facts.disk {
@@ -174,6 +186,21 @@ fn address_conflicts(object: &str, facts: &HostFacts) -> Option<Finding> {
     let other = other.unwrap_or(&"RANGE");
     let remedy = format!("choose another range: `--default-addr-pool {other}`");
     Some(finding(Severity::Critical, Fault::AddressConflict, object, what, remedy))
+}
+
+/// WSL forwards only ports that have a socket, and the load balancer needs none.
+fn wsl(object: &str, network: WslNetwork) -> Finding {
+    let what = "this host runs in WSL2, so Windows cannot reach published ports at localhost";
+    let remedy = match network {
+        WslNetwork::Nat(address) => format!(
+            "from Windows, use http://{address}:PORT; the address can change when WSL restarts, \
+             and `shoal doctor` shows the current one"
+        ),
+        WslNetwork::Mirrored => "set networkingMode=nat in .wslconfig and restart WSL; \
+             `shoal doctor` then shows the address to use"
+            .to_owned(),
+    };
+    finding(Severity::Notice, Fault::PortBlocked, object, what.to_owned(), remedy)
 }
 
 fn docker(object: &str, facts: &HostFacts) -> Option<Finding> {

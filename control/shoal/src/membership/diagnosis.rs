@@ -73,8 +73,9 @@ impl Diagnosis for Membership {
         let machine = block_in_place(|| {
             host_check::of_machine(hostname, &shoal_lb::probe_host(), &host.data_root)
         });
-        let facts =
+        let mut facts =
             host_check::with_network(machine, &host.links, &request, &managers, &record).await;
+        facts.wsl = crate::wsl::network(&host.links).await;
         Ok(check_host(&facts, now()))
     }
 }

@@ -19,6 +19,18 @@ type HostCase = (fn(&mut HostFacts), Severity, Fault, &'static str);
 
 const HOST_CASES: &[HostCase] = &[
     (
+        |f| f.wsl = Some(WslNetwork::Nat([172, 20, 1, 2].into())),
+        Severity::Notice,
+        Fault::PortBlocked,
+        "from Windows, use http://172.20.1.2:PORT",
+    ),
+    (
+        |f| f.wsl = Some(WslNetwork::Mirrored),
+        Severity::Notice,
+        Fault::PortBlocked,
+        "networkingMode=nat",
+    ),
+    (
         |f| f.missing.push(("no BPF file system".to_owned(), "boot another kernel".to_owned())),
         Severity::Critical,
         Fault::HostUnsuitable,
