@@ -1,12 +1,12 @@
-# Profile of containers, unless they are privileged or run with apparmor=unconfined. It has the name of Docker's default
-# profile, which tools look for. A Docker daemon uses a loaded profile of this name as it is.
+# Profile of containers, unless they are privileged or run with apparmor=unconfined. Its name must differ from Docker's:
+# loading a profile replaces the one with the same name, even for running containers.
 
 # Without this line a newer parser takes `network` not to include Unix sockets, on kernels that can tell them apart.
 abi <abi/3.0>,
 
 include <tunables/global>
 
-profile docker-default flags=(attach_disconnected, mediate_deleted) {
+profile shoal-default flags=(attach_disconnected, mediate_deleted) {
   include <abstractions/base>
 
   network,
@@ -16,8 +16,10 @@ profile docker-default flags=(attach_disconnected, mediate_deleted) {
 
   # The host may signal processes in containers, and they may signal and trace each other.
   signal (receive) peer=unconfined,
-  signal (send, receive) peer=docker-default,
-  ptrace (trace, read, tracedby, readby) peer=docker-default,
+  signal (send, receive) peer=shoal-default,
+  ptrace (trace, read, tracedby, readby) peer=shoal-default,
+  # Since AppArmor 4, the programs that run build steps have their own labels.
+  signal (receive) peer={buildah,crun,runc},
 
   deny mount,
 

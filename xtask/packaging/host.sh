@@ -84,7 +84,8 @@ check_containers() {
     wait_for both_tasks_run
     task=$(node shoal ps --quiet | head -n 1)
     profile=$(cat "/proc/$(node shoal inspect --format '{{.State.Pid}}' "$task")/attr/current")
-    [ "$profile" = "docker-default (enforce)" ] || fail "a task has the AppArmor profile $profile"
+    [ "$profile" = "shoal-default (enforce)" ] || fail "a task has the AppArmor profile $profile"
+    ! node grep -q '^docker-default ' /sys/kernel/security/apparmor/profiles || fail "Docker's profile name is in use"
     node timeout 60 shoal exec "$task" busybox wget -q -O - http://web | grep -q hello ||
         fail "the VIP does not answer"
     limit=$(node shoal run --rm --memory 64m web:1 busybox cat /sys/fs/cgroup/memory.max)
@@ -102,7 +103,7 @@ RUN ["busybox", "cat", "/page", "/sys/fs/cgroup/memory.max", "/proc/self/attr/cu
 END
     tar -C "$work" -c Dockerfile | node curl -sS --unix-socket /run/shoal/shoal.sock --data-binary @- \
         -H 'Content-Type: application/x-tar' "http://node/build?t=built&nocache=1&memory=$((64 << 20))" >"$work/built"
-    for expected in 'Successfully tagged built' hello $((64 << 20)) 'docker-default (enforce)'; do
+    for expected in 'Successfully tagged built' hello $((64 << 20)) 'shoal-default (enforce)'; do
         grep -qF "$expected" "$work/built" || fail "a build does not say '$expected': $(cat "$work/built")"
     done
     wait_for has_no_cgroup_of_builds

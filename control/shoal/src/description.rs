@@ -5,7 +5,9 @@ use parking_lot::RwLock;
 use rustix::system::uname;
 use shoal_api::{DaemonInfo, DaemonSettings};
 use shoal_common::{Durability, replace_file};
-use shoal_containers::{Runtime, enforces_selinux, has_journal, load_app_armor};
+use shoal_containers::{
+    Runtime, app_armor_fallback, enforces_selinux, has_journal, load_app_armor,
+};
 use shoal_links::has_ipv6;
 use shoal_model::{NETWORK_DRIVERS, NodeDescription, Plugin, PluginKind};
 use shoal_options::LOG_DRIVERS;
@@ -55,7 +57,10 @@ pub(crate) fn warnings(runtime: &Runtime) -> Vec<String> {
     let mut all: Vec<String> =
         missing.chain(enforces_selinux().then(|| selinux.to_owned())).collect();
     if let Err(error) = load_app_armor() {
-        all.push(format!("WARNING: AppArmor does not confine containers: {error}"));
+        all.push(match app_armor_fallback() {
+            Some(name) => format!("WARNING: containers get the AppArmor profile {name}: {error}"),
+            None => format!("WARNING: AppArmor does not confine containers: {error}"),
+        });
     }
     for warning in &all {
         tracing::warn!("{}", warning.trim_start_matches("WARNING: "));

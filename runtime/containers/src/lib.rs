@@ -88,7 +88,7 @@ mod wait;
 mod wire;
 mod workdir;
 
-pub use app_armor::{app_armor_profile, load_app_armor};
+pub use app_armor::{app_armor_fallback, app_armor_profile, load_app_armor};
 pub use archive::{ExtractOptions, PathStat};
 pub use attach::{AttachInput, AttachOptions, Attachment};
 pub use cdi::DeviceRequest;

@@ -235,7 +235,9 @@ impl Conversion<'_> {
             ("no-new-privileges", on) => {
                 ("NoNewPrivileges", (on == "1" || on != "0" && flag(&on.into())?).into())
             }
-            ("seccomp", "builtin") | ("apparmor", "docker-default") | ("label", "disable") => {
+            ("seccomp", "builtin")
+            | ("apparmor", "docker-default" | "shoal-default")
+            | ("label", "disable") => {
                 return Ok(());
             }
             ("seccomp", "unconfined") => ("Seccomp", json!({ "Mode": "unconfined" })),

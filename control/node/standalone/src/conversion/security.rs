@@ -7,9 +7,6 @@ use shoal_options::{capabilities, check_sysctl};
 
 use crate::error::{StandaloneError, invalid, unsupported};
 
-/// The only AppArmor profile that containers can have, Docker's.
-const APP_ARMOR: &str = "docker-default";
-
 pub(super) fn convert(
     host: &docker::HostConfig,
     spec: &mut ContainerSpec,
@@ -53,7 +50,10 @@ fn option(text: &str, spec: &mut ContainerSpec) -> Result<(), StandaloneError> {
             spec.seccomp = Seccomp::parse(profile.as_bytes()).map_err(StandaloneError::Invalid)?;
         }
         ("apparmor", "unconfined") => spec.no_app_armor = true,
-        ("apparmor", "" | APP_ARMOR) if parts.is_some() => spec.no_app_armor = false,
+        // Docker's name for the default profile selects Shoal's.
+        ("apparmor", "" | "docker-default" | "shoal-default") if parts.is_some() => {
+            spec.no_app_armor = false;
+        }
         ("apparmor", profile) if parts.is_some() => {
             return unsupported(&format!("the AppArmor profile {profile:?}"));
         }

@@ -466,6 +466,13 @@ fn a_cgroup_is_made_in_the_one_that_is_asked_for() {
 }
 
 #[test]
+fn both_names_select_the_default_app_armor_profile() {
+    for option in ["apparmor=docker-default", "apparmor=shoal-default"] {
+        assert!(!host(json!({ "SecurityOpt": ["apparmor=unconfined", option] })).no_app_armor);
+    }
+}
+
+#[test]
 fn privileges_and_devices_reach_the_container() {
     let profile = r#"{"defaultAction":"SCMP_ACT_ALLOW"}"#;
     let spec = host(json!({
