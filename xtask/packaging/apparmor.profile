@@ -23,6 +23,10 @@ profile shoal-default flags=(attach_disconnected, mediate_deleted) {
 
   deny mount,
 
+  # The kernel's crypto API and the hypervisor. seccomp cannot see the address family in a 32-bit socketcall(2).
+  deny network alg,
+  deny network vsock,
+
   # Below /proc only files of processes can be written.
   deny @{PROC}/[^1-9]* w,
   deny @{PROC}/{sys,irq,bus,fs,acpi,scsi}/** w,

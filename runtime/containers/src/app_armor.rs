@@ -192,4 +192,11 @@ mod tests {
         assert!(!cache.join("shoal").exists());
         assert!(cache.join("docker").exists());
     }
+
+    #[test]
+    fn the_profile_denies_the_socket_families_that_seccomp_cannot() {
+        for rule in ["deny network alg,", "deny network vsock,"] {
+            assert!(PROFILE.lines().any(|line| line.trim() == rule), "{rule}");
+        }
+    }
 }

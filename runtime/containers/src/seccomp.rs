@@ -65,6 +65,8 @@ const SYSTEM: &str = "clock_getres clock_getres_time64 clock_gettime clock_getti
     uname adjtimex clock_adjtime clock_adjtime64";
 
 /// Sockets (`socket` itself has a rule of its own below), System V IPC, POSIX IPC.
+/// 32-bit x86 programs need `socketcall`, whose arguments a filter cannot read. Only the AppArmor
+/// profile limits its address families.
 const SOCKETS_AND_IPC: &str = "accept accept4 bind connect getpeername getsockname getsockopt ipc \
     listen mq_getsetattr mq_notify mq_open mq_timedreceive mq_timedreceive_time64 mq_timedsend \
     mq_timedsend_time64 mq_unlink msgctl msgget msgrcv msgsnd recv recvfrom recvmmsg \

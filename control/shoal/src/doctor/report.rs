@@ -51,6 +51,7 @@ pub(super) struct Facts {
     pub(super) host: HostFacts,
     pub(super) settings_error: Option<String>,
     pub(super) tun_error: Option<String>,
+    pub(super) has_open_socketcall: bool,
     /// The data root, and its kind of file system.
     pub(super) unfit_disk: Option<(PathBuf, &'static str)>,
     pub(super) clock_runs_free: bool,
@@ -80,6 +81,13 @@ impl Facts {
             let what = format!("the overlay cannot open /dev/net/tun: {error}");
             let remedy = "load the kernel's module: `modprobe tun`";
             add(Subject::Kernel, Severity::Warning, Fault::HostUnsuitable, what, remedy);
+        }
+        if self.has_open_socketcall {
+            let what = "without AppArmor, containers can use 32-bit system calls to open AF_ALG \
+                and AF_VSOCK sockets, which reach the kernel's crypto API and the hypervisor";
+            let remedy = "if you run untrusted images, install and enable AppArmor, or boot Linux \
+                6.7 or newer with ia32_emulation=0, which disables all 32-bit programs";
+            add(Subject::Kernel, Severity::Notice, Fault::HostUnsuitable, what.to_owned(), remedy);
         }
         if let Some((path, kind)) = &self.unfit_disk {
             let what = format!("{} is on {kind}, where containers cannot write", path.display());
@@ -199,10 +207,11 @@ mod tests {
     #[test]
     fn each_fault_is_in_its_row_and_only_a_notice_leaves_the_host_ready() {
         type Case = (fn(&mut Facts), &'static str, u8);
-        let cases: [Case; 11] = [
+        let cases: [Case; 12] = [
             (|f| f.settings_error = Some("unknown key".into()), "settings", 1),
             (|f| f.host.missing_controllers.push("memory".into()), "kernel", 1),
             (|f| f.tun_error = Some("no such file".into()), "kernel", 1),
+            (|f| f.has_open_socketcall = true, "kernel", 0),
             (|f| f.unfit_disk = Some(("/data".into(), "NFS")), "disk", 1),
             (|f| f.clock_runs_free = true, "clock", 0),
             (|f| f.host.managers = manager(None, Some(3_600)), "clock", 1),
