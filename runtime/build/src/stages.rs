@@ -216,13 +216,20 @@ impl Stages<'_> {
         // Buildah's own network is the build's, so that it need not make one with firewall rules.
         command.arg(if network.namespace.is_some() { "--network=host" } else { "--network=none" });
         command.arg(format!("--cgroup-parent={}/{}/steps", self.places.cgroup, context.id()));
-        // Buildah confines steps only if it is told a profile.
         let id = context.id().to_owned();
         let profile = in_own_thread(move || Ok::<_, BuildError>(app_armor_profile(&id))).await?;
-        command.args(profile.map(|name| format!("--security-opt=apparmor={name}")));
+        command.args(security_flags(profile));
         command.arg(format!("--runtime-flag=root={}/runtime", self.in_memory.display()));
         Ok(command)
     }
+}
+
+/// Confines steps like containers. By default Buildah applies no AppArmor profile, but an SELinux
+/// label with which a step cannot read its own files in the data root.
+fn security_flags(app_armor: Option<&str>) -> Vec<String> {
+    let mut flags = vec!["--security-opt=label=disable".to_owned()];
+    flags.extend(app_armor.map(|name| format!("--security-opt=apparmor={name}")));
+    flags
 }
 
 /// Buildah gives steps the `hosts` and `resolv.conf` that it sees itself.
@@ -248,4 +255,16 @@ fn own_ulimits(context: &Context) -> impl Iterator<Item = String> {
     let limits = [("nofile", getrlimit(Resource::Nofile).maximum), ("nproc", processes)];
     let limits = limits.into_iter().filter(move |(name, _)| !is_given(*name));
     limits.filter_map(|(name, most)| most.map(|most| format!("--ulimit={name}={most}:{most}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_get_no_selinux_label_with_or_without_app_armor() {
+        let no_label = "--security-opt=label=disable";
+        assert_eq!(security_flags(None), [no_label]);
+        assert_eq!(security_flags(Some("own")), [no_label, "--security-opt=apparmor=own"]);
+    }
 }
