@@ -1,7 +1,7 @@
 //! [`Builder`]: admits builds, ends them, and keeps the cache within its bound.
 
 use crate::{
-    buildah::{self, Buildah},
+    buildah::Buildah,
     cache::{self, CacheRecord, Prune, Pruned},
     context::{Context, JobDirectory},
     error::BuildError,
@@ -9,6 +9,7 @@ use crate::{
     kept::{ContextKey, Kept},
     options::Options,
     places::{Places, remove},
+    version,
 };
 use parking_lot::Mutex;
 use shoal_common::{boxed, spawn};
@@ -156,7 +157,7 @@ impl Builder {
     /// Unpacks a context, plain or compressed, and reads its Dockerfile. Blocks.
     ///
     /// # Errors
-    /// If Buildah is missing, the node has too many builds, the disk is full, the context or its
+    /// If Buildah is missing or too old, the node has too many builds, the disk is full, the context or its
     /// Dockerfile is not valid, or a file that it leaves out is not in the cache.
     pub fn receive(
         self: &Arc<Self>,
@@ -164,7 +165,7 @@ impl Builder {
         options: Options,
         cancel: &Cancel,
     ) -> Result<Context, BuildError> {
-        buildah::program()?;
+        version::check()?;
         let place = Arc::clone(&self.accepted).try_acquire_owned();
         let _place = place.map_err(|_| BuildError::TooMany(MAX_BUILDS))?;
         self.places.create()?;

@@ -17,6 +17,17 @@ pub enum BuildError {
         /// The name of its package.
         package: &'static str,
     },
+    /// The host's Buildah lacks flags that builds use.
+    #[error(
+        "cannot build: this node has Buildah {found}, and builds need {oldest} or newer: upgrade it \
+         (Debian 12 and Ubuntu 24.04 have a suitable version), or build the image on another host"
+    )]
+    TooOld {
+        /// The installed version.
+        found: String,
+        /// The oldest supported version.
+        oldest: &'static str,
+    },
     /// The context, the Dockerfile or an option is not valid.
     #[error("{0}")]
     Invalid(String),

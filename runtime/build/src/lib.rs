@@ -38,6 +38,7 @@ mod sandbox;
 mod secrets;
 mod stages;
 mod transfer;
+mod version;
 
 pub use builder::{Builder, BuilderConfig, end_builds};
 pub use cache::{CacheRecord, Prune, Pruned};

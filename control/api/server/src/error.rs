@@ -106,7 +106,7 @@ impl From<BuildError> for ApiError {
         let status = match e {
             BuildError::Image(e) => return e.into(),
             BuildError::Invalid(_) => StatusCode::BAD_REQUEST,
-            BuildError::Missing { .. } => StatusCode::NOT_IMPLEMENTED,
+            BuildError::Missing { .. } | BuildError::TooOld { .. } => StatusCode::NOT_IMPLEMENTED,
             BuildError::NotKept => StatusCode::GONE,
             BuildError::TooMany(_) => StatusCode::TOO_MANY_REQUESTS,
             BuildError::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
