@@ -63,6 +63,8 @@ pub struct HostProbe {
     pub bpffs: bool,
     /// Where a cgroup v2 file system is mounted.
     pub cgroup2: Option<PathBuf>,
+    /// Whether a cgroup v1 file system is mounted.
+    pub has_cgroup1: bool,
 }
 
 /// How programs are attached to interfaces.
@@ -161,12 +163,22 @@ pub fn problems(probe: &HostProbe) -> Vec<Problem> {
     if probe.cgroup2.is_none() {
         found.push(Problem {
             what: "no cgroup v2 file system is mounted".into(),
-            remedy: "mount one: mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 none \
-                     /sys/fs/cgroup/unified"
-                .into(),
+            remedy: cgroup_remedy(probe.has_cgroup1).into(),
         });
     }
     found
+}
+
+/// With version 1, `/sys/fs/cgroup` is a tmpfs that must stay visible, and systemd makes it
+/// read-only. Otherwise it is part of sysfs, where no directory can be created.
+fn cgroup_remedy(has_cgroup1: bool) -> &'static str {
+    if has_cgroup1 {
+        "mount one: `mount -o remount,rw /sys/fs/cgroup && mkdir -p /sys/fs/cgroup/unified && \
+         mount -t cgroup2 none /sys/fs/cgroup/unified`"
+    } else {
+        "mount one: `mount -t cgroup2 none /sys/fs/cgroup`; with OpenRC, `rc-update add cgroups` \
+         mounts it at every boot"
+    }
 }
 
 /// Checks the host.
@@ -199,6 +211,8 @@ pub fn probe_host() -> HostProbe {
         release,
         bpffs: read("/proc/filesystems").lines().any(|line| line.ends_with("\tbpf")),
         cgroup2: cgroup_root(),
+        has_cgroup1: Mounts::read()
+            .is_ok_and(|mounts| mounts.iter().any(|mount| mount.file_system == "cgroup")),
     }
 }
 
@@ -258,6 +272,7 @@ mod tests {
             clsact: None,
             bpffs: true,
             cgroup2: Some("/sys/fs/cgroup".into()),
+            has_cgroup1: false,
         }
     }
 
@@ -356,5 +371,23 @@ mod tests {
                      32 30 0:28 / /sys/fs/cgroup/memory rw shared:10 - cgroup cgroup rw,memory\n";
         assert_eq!(cgroup2_of(&Mounts::parse(table)), Some("/sys/fs/cgroup/unified".into()));
         assert_eq!(cgroup2_of(&Mounts::parse("30 24 0:26 / / rw - ext4 /dev/vda rw\n")), None);
+    }
+
+    #[test]
+    fn the_cgroup_remedy_works_with_and_without_version_1() {
+        for (has_cgroup1, setup, point) in [
+            (false, "true", "/sys/fs/cgroup"),
+            (true, "mount -t tmpfs -o ro none /sys/fs/cgroup", "/sys/fs/cgroup/unified"),
+        ] {
+            let found = problems(&HostProbe { cgroup2: None, has_cgroup1, ..able() });
+            let remedy = found[0].remedy.split('`').nth(1).unwrap();
+            let script = format!(
+                "mount -t sysfs none /sys && {setup} && {remedy} && test -e {point}/cgroup.procs"
+            );
+            // Outside a cgroup namespace, the mount would reset the host's cgroup options.
+            let mut command = std::process::Command::new("unshare");
+            command.args(["--mount", "--net", "--cgroup", "sh", "-c"]).arg(&script);
+            assert!(command.status().unwrap().success(), "{script}");
+        }
     }
 }

@@ -40,7 +40,7 @@ impl Hierarchies {
         hierarchies_in(&Mounts::read()?).ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::NotFound,
-                "no cgroup2 file system is mounted; mount one: mount -t cgroup2 none /sys/fs/cgroup/unified",
+                "no cgroup2 file system is mounted; `shoal doctor` prints the command that mounts one",
             )
         })
     }
