@@ -1,6 +1,7 @@
 //! A running process, which an earlier daemon may have started.
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::{
+    collections::BTreeSet,
     ffi::{OsStr, OsString},
     fs, io,
     os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
@@ -74,9 +75,17 @@ impl Process {
         Some(words.skip(1).map(|word| OsStr::from_bytes(word).to_owned()).collect())
     }
 
-    /// Whether it runs the file that is now at `program`, which an upgrade replaces. `None` if unknown.
+    /// Whether it runs the file that is now at `program`, with libraries as new as the caller's.
+    /// Upgrades replace both. `None` if unknown.
     pub fn runs(&self, program: &Path) -> Option<bool> {
-        self.is_same_file("exe", program)
+        Some(self.is_same_file("exe", program)? && !self.has_outdated_library())
+    }
+
+    /// A deleted library that the caller also uses does not count. Helpers are thus replaced when
+    /// the daemon restarts, and not while a package manager is still unpacking files.
+    fn has_outdated_library(&self) -> bool {
+        let deleted = deleted_libraries(&format!("/proc/{}/maps", self.pid));
+        !deleted.is_empty() && !deleted.is_subset(&deleted_libraries("/proc/self/maps"))
     }
 
     /// Whether it is in the network namespace that is mounted at `netns`. `None` if unknown.
@@ -91,10 +100,21 @@ impl Process {
     }
 }
 
+/// The inode numbers of the deleted libraries in a memory map (proc_pid_maps(5)).
+fn deleted_libraries(maps: &str) -> BTreeSet<u64> {
+    let maps = fs::read_to_string(maps).unwrap_or_default();
+    let deleted = maps.lines().filter(|line| line.ends_with(" (deleted)") && line.contains(".so"));
+    deleted.filter_map(|line| line.split_whitespace().nth(4)?.parse().ok()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::env;
+    use std::{
+        env,
+        io::Read as _,
+        process::{Command, Stdio},
+    };
 
     #[tokio::test]
     async fn a_peer_is_identified_by_its_program_file_and_arguments() {
@@ -105,5 +125,25 @@ mod tests {
         assert_eq!(peer.runs(Path::new("/proc/self/exe")), Some(true));
         assert_eq!(peer.runs(Path::new("/bin/sh")), Some(false));
         assert_eq!(peer.runs(Path::new("/proc/self/missing")), None);
+    }
+
+    #[tokio::test]
+    async fn a_process_is_outdated_once_its_library_is_deleted() {
+        let maps = fs::read_to_string("/proc/self/maps").unwrap();
+        let libc = maps.split_whitespace().find(|word| word.ends_with("/libc.so.6")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let copy = directory.path().join("libc.so.6");
+        fs::copy(libc, &copy).unwrap();
+        let shell = Path::new("/bin/sh");
+        let mut command = Command::new(shell);
+        command.args(["-c", "echo; read line"]).env("LD_LIBRARY_PATH", directory.path());
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        // It has loaded its libraries when it prints.
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        let process = Process::open(Pid::from_child(&child)).unwrap();
+        assert_eq!(process.runs(shell), Some(true));
+        fs::remove_file(copy).unwrap();
+        assert_eq!(process.runs(shell), Some(false));
+        child.wait().unwrap();
     }
 }
