@@ -33,13 +33,14 @@ pub(crate) use version::is_build_of;
 const SETTINGS: &str = "etc/shoal/daemon.json";
 
 /// Files in `xtask/packaging/`, and where they are installed.
-const FILES: [(&str, &str); 10] = [
+const FILES: [(&str, &str); 11] = [
     ("apparmor.profile", "etc/apparmor.d/shoal"),
     ("daemon.json", SETTINGS),
     ("firewalls/etc/fail2ban/action.d/shoal.conf", "etc/fail2ban/action.d/shoal.conf"),
     ("firewalls/etc/ufw/applications.d/shoal", "etc/ufw/applications.d/shoal"),
     ("firewalls/usr/lib/firewalld/services/shoal.xml", "usr/lib/firewalld/services/shoal.xml"),
     ("firewalls/usr/lib/firewalld/zones/shoal.xml", "usr/lib/firewalld/zones/shoal.xml"),
+    ("needrestart.conf", "etc/needrestart/conf.d/shoal.conf"),
     ("shoal-containers.service", "usr/lib/systemd/system/shoal-containers.service"),
     // Of several files that match an interface, systemd-networkd uses the first by name.
     ("shoal.network", "usr/lib/systemd/network/05-shoal.network"),

@@ -88,4 +88,22 @@ mod tests {
             assert!(Command::new(sealed.path()).arg0("true").status().unwrap().success());
         }
     }
+
+    #[test]
+    fn needrestart_ignores_sealed_programs_but_not_the_daemon() {
+        let settings = include_str!("../../../xtask/packaging/needrestart.conf");
+        let check = r"$path = $ARGV[0] =~ s/ \(deleted\)$//r;
+            print 'ignored' if grep { $path =~ $_ } @{$nrconf{blacklist}};";
+        let is_ignored = |path: &Path| {
+            let output =
+                Command::new("perl").args(["-e", settings, "-e", check]).arg(path).output();
+            output.unwrap().stdout == b"ignored"
+        };
+        for seal in [SealedProgram::mounted, SealedProgram::copied] {
+            let sealed = seal(Path::new("/bin/true")).unwrap();
+            let path = fs::read_link(sealed.path()).unwrap();
+            assert!(is_ignored(&path), "{}", path.display());
+        }
+        assert!(!is_ignored(Path::new("/usr/bin/shoal (deleted)")));
+    }
 }
