@@ -113,6 +113,8 @@ fn become_program(
     let program = workspace::target().join(name);
     environment.extend([
         ("PATH", workspace::path_with_tools()?),
+        // The demo and the benchmarks parse the messages and numbers of other programs.
+        ("LC_ALL", "C".to_owned()),
         ("SHOAL_DOCKER", docker::client()?.display().to_string()),
         ("SHOAL_PEERS", docker::peers_directory().display().to_string()),
     ]);

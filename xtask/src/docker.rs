@@ -64,8 +64,7 @@ pub(crate) fn prometheus() -> Option<PathBuf> {
 
 /// The packages that a package depends on.
 fn dependencies(package: &str) -> anyhow::Result<Vec<String>> {
-    let listed =
-        process::output(Command::new("apt-cache").args(["depends", package]).env("LC_ALL", "C"))?;
+    let listed = process::output(Command::new("apt-cache").args(["depends", package]))?;
     let names = listed.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
     Ok(names.map(str::to_owned).collect())
 }

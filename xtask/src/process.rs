@@ -66,8 +66,10 @@ pub(crate) fn run(command: &mut Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the standard output of a command, which must succeed.
+/// Returns the standard output of a command, which must succeed. The command runs in the C locale,
+/// because callers parse the output, and programs such as apt and readelf translate it.
 pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
+    command.env("LC_ALL", "C");
     let line = line(command);
     let output = command.output().with_context(|| format!("cannot start `{line}`"))?;
     if !output.status.success() {
@@ -98,4 +100,17 @@ fn line(command: &Command) -> String {
         line.push_str(&arg.to_string_lossy());
     }
     line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn output_is_not_translated() {
+        let mut cat = Command::new("cat");
+        cat.arg("/nonexistent").env("LC_ALL", "C.UTF-8").env("LANGUAGE", "de");
+        let error = output(&mut cat).unwrap_err().to_string();
+        assert!(error.contains("No such file or directory"), "{error}");
+    }
 }
