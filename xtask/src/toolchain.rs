@@ -17,6 +17,8 @@ use std::{
 const BPF_LINKER: &str = "0.13.0";
 /// LLVM releases that this version of bpf-linker can be built with, oldest first.
 const LINKER_LLVMS: std::ops::RangeInclusive<u32> = 21..=23;
+/// The nightly that xtask installs. It has LLVM 22. The latest one may be too new for bpf-linker.
+const NIGHTLY: &str = "nightly-2026-05-20";
 
 /// Prefix of Debian's Rust.
 const DEBIAN: &str = "/usr";
@@ -74,8 +76,8 @@ impl Toolchain {
 /// Returns the toolchain to use, and makes sure that its bpf-linker is installed.
 ///
 /// The toolchain is the one named by `SHOAL_BPF_TOOLCHAIN`. Without the variable it is rustup's
-/// nightly, if that has `rust-src` and an LLVM that bpf-linker supports. Otherwise it is Debian's,
-/// installed if missing.
+/// nightly, if that has `rust-src` and an LLVM that bpf-linker supports. Otherwise it is
+/// [`NIGHTLY`] or Debian's, installed if missing.
 pub(crate) fn prepare() -> anyhow::Result<Toolchain> {
     let toolchain = with_source()?;
     if toolchain.sysroot == Path::new(DEBIAN) && toolchain.llvm()? < *LINKER_LLVMS.start() {
@@ -102,11 +104,12 @@ fn chosen() -> anyhow::Result<Option<Toolchain>> {
             ),
         };
     }
-    let nightly = rustup("nightly").map(|sysroot| Toolchain { sysroot });
+    let nightly =
+        ["nightly", NIGHTLY].into_iter().filter_map(rustup).map(|sysroot| Toolchain { sysroot });
     let nightly = nightly.filter(|t| t.llvm().is_ok_and(|llvm| llvm <= *LINKER_LLVMS.end()));
     let debian = Toolchain { sysroot: DEBIAN.into() };
     let debian = debian.cargo().is_file().then_some(debian);
-    Ok(nightly.into_iter().chain(debian).find(Toolchain::has_core_source))
+    Ok(nightly.chain(debian).find(Toolchain::has_core_source))
 }
 
 /// Returns the directory of an installed rustup toolchain.
@@ -129,17 +132,17 @@ fn install() -> anyhow::Result<Toolchain> {
     {
         packages::install(&debian())?;
     } else {
-        println!("Installing rustup's nightly with rust-src: {WHY}.");
+        println!("Installing rustup's {NIGHTLY} with rust-src: {WHY}.");
         process::run(Command::new("rustup").args([
             "toolchain",
             "install",
-            "nightly",
+            NIGHTLY,
             "--profile",
             "minimal",
             "--component",
             "rust-src",
         ]))
-        .context("cannot install a toolchain for eBPF: install rustup's nightly with rust-src")?;
+        .context("cannot install a toolchain for eBPF: name one in SHOAL_BPF_TOOLCHAIN")?;
     }
     chosen()?.context("the toolchain that was just installed lacks the source of core")
 }
