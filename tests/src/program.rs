@@ -45,9 +45,11 @@ pub(crate) fn docker() -> PathBuf {
     env::var_os("SHOAL_DOCKER").map_or_else(|| "docker".into(), PathBuf::from)
 }
 
-/// Returns Debian's statically linked busybox, for building images.
+/// Returns the static busybox, for building images. `xtask/has-package` searches in the same order.
 pub fn busybox() -> anyhow::Result<&'static Path> {
-    let busybox = ["/usr/bin/busybox", "/bin/busybox"].map(Path::new);
+    let busybox =
+        ["/usr/bin/busybox-static", "/usr/bin/busybox", "/bin/busybox", "/usr/sbin/busybox"]
+            .map(Path::new);
     busybox
         .into_iter()
         .find(|path| path.is_file())

@@ -3,7 +3,7 @@
 use crate::{
     cargo,
     object::{self, Comparison},
-    process, real_time, setup,
+    packages, real_time, setup,
     tally::Tally,
     toolchain, workspace,
 };
@@ -37,7 +37,7 @@ pub(crate) fn slow(tally: &mut Tally) -> anyhow::Result<()> {
 fn ebpf_objects(tally: &mut Tally) -> anyhow::Result<()> {
     const WHAT: &str = "eBPF objects in the sources, built anew";
     let start = Instant::now();
-    if !process::can_be_root()
+    if !packages::can_install()
         && let Err(error) = toolchain::prepare()
     {
         tally.skipped.push(format!("{WHAT}: {error:#}"));

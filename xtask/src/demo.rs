@@ -1,13 +1,17 @@
 //! Runs programs of the `tests/` crate: the demo and the benchmarks.
 
 use crate::{
-    cargo, docker, earlier::Earlier, machine, object, process, setup, simulate, toolchain,
-    workspace,
+    cargo, docker, earlier::Earlier, machine, object, packages, process, setup, simulate,
+    toolchain, workspace,
 };
 use anyhow::{Context as _, ensure};
 use std::{os::unix::process::CommandExt as _, process::Command};
 
 pub(crate) fn demo(keep: bool, stop: bool) -> anyhow::Result<()> {
+    if !packages::has_apt() {
+        // The check below would mistake a missing tool for a missing privilege.
+        setup::run(setup::Purpose::Demo)?;
+    }
     machine::require_clusters()?;
     setup::build(setup::Purpose::Demo, false)?;
     let flags = [(keep, "--keep"), (stop, "--stop")];
@@ -68,10 +72,7 @@ pub(crate) fn bench(
         docker::applications()?;
     }
     if name == "failover" {
-        crate::packages::install(&[crate::packages::Package::new(
-            "xfsprogs",
-            "makes a disk with reflinks",
-        )])?;
+        packages::install(&[packages::Package::new("xfsprogs", "makes a disk with reflinks")])?;
     }
     if runs_kernel("apps") || name == "failover" {
         let postgres = docker::postgres().context("there is no PostgreSQL to measure")?;

@@ -20,6 +20,9 @@ pub(crate) fn client() -> anyhow::Result<PathBuf> {
     if docker.is_file() {
         return Ok(docker);
     }
+    if !packages::has_apt() {
+        packages::install(&[client_package()])?;
+    }
     // Debian 13 split the client from docker.io.
     let Some(package) = ["docker-cli", "docker.io"].into_iter().find(|p| packages::is_offered(p))
     else {
@@ -37,6 +40,11 @@ pub(crate) fn client() -> anyhow::Result<PathBuf> {
         bail!("{package} holds no usr/bin/docker: put a docker client in PATH");
     }
     Ok(docker)
+}
+
+/// The docker client, for systems on which xtask cannot unpack it.
+pub(crate) fn client_package() -> Package {
+    Package::new("docker-cli", "Docker's client; you do not need its daemon")
 }
 
 /// Packages that `bench control` starts, with dependencies that some machines lack.
@@ -64,6 +72,7 @@ pub(crate) fn prometheus() -> Option<PathBuf> {
 
 /// The packages that a package depends on.
 fn dependencies(package: &str) -> anyhow::Result<Vec<String>> {
+    packages::require_apt()?;
     let listed = process::output(Command::new("apt-cache").args(["depends", package]))?;
     let names = listed.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
     Ok(names.map(str::to_owned).collect())
@@ -280,6 +289,7 @@ pub(crate) fn firewalls() -> Option<PathBuf> {
         ["nftables", "iptables", "dbus-daemon", "python3-dbus", "python3-gi", "python3-nftables"];
     let directory = workspace::root().join("target/firewalls");
     let provide = || {
+        packages::require_apt()?;
         packages::install(&NEEDED.map(|name| Package::new(name, "for ufw, firewalld, fail2ban")))?;
         // The last package has this program.
         if !directory.join("usr/sbin/firewalld").is_file() {

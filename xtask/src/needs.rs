@@ -106,18 +106,18 @@ impl Selection {
     pub(crate) fn provide(&self) -> anyhow::Result<Vec<(&'static str, String)>> {
         let wanted = self.packages();
         if !wanted.is_empty() {
-            optional_without_root(packages::install(&wanted))?;
+            optional_unless_installable(packages::install(&wanted))?;
         }
         let mut path = env::var("PATH").unwrap_or_default();
         if self.has("docker-registry")
-            && let Some(directory) = optional_without_root(docker::registry())?
+            && let Some(directory) = optional_unless_installable(docker::registry())?
         {
             // It comes last, so that installed programs take precedence over unpacked ones.
             path = format!("{path}:{}", directory.display());
         }
         let mut variables = vec![("PATH", path)];
         if self.has("docker")
-            && let Some(client) = optional_without_root(docker::client())?
+            && let Some(client) = optional_unless_installable(docker::client())?
         {
             variables.push(("SHOAL_DOCKER", client.display().to_string()));
         }
@@ -128,10 +128,10 @@ impl Selection {
     }
 }
 
-/// Only root can install packages or refresh their lists. Other users go on with what is there.
-fn optional_without_root<T>(result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+/// Installing packages requires root and apt. Without them, the run continues with what is there.
+fn optional_unless_installable<T>(result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
     match result {
-        Err(error) if !process::can_be_root() => {
+        Err(error) if !packages::can_install() => {
             println!("Some tests will be skipped: {error:#}");
             Ok(None)
         }

@@ -1,5 +1,7 @@
 //! Checks for missing Debian packages and installs them.
 
+mod without_apt;
+
 use crate::{architecture::Architecture, process, workspace};
 use anyhow::{Context as _, bail, ensure};
 use std::{
@@ -22,8 +24,28 @@ impl Package {
     }
 }
 
-/// Installs the missing packages of `wanted`, after printing their names and reasons.
+/// Whether this system uses Debian's package tools.
+pub(crate) fn has_apt() -> bool {
+    process::find("dpkg-query").is_some() && process::find("apt-get").is_some()
+}
+
+/// Whether xtask can install packages here.
+pub(crate) fn can_install() -> bool {
+    has_apt() && process::can_be_root()
+}
+
+/// Fails if Debian's packages cannot be downloaded here.
+pub(crate) fn require_apt() -> anyhow::Result<()> {
+    ensure!(has_apt(), "downloading Debian packages requires apt");
+    Ok(())
+}
+
+/// Installs the missing packages of `wanted`, after printing their names and reasons. Without apt,
+/// fails with installation instructions if any is missing.
 pub(crate) fn install(wanted: &[Package]) -> anyhow::Result<()> {
+    if !has_apt() {
+        return without_apt::require(wanted);
+    }
     let present = installed(wanted)?;
     let missing: Vec<&Package> = wanted.iter().filter(|p| !present.contains(&p.name)).collect();
     if missing.is_empty() {
@@ -86,6 +108,7 @@ pub(crate) fn refresh() -> anyhow::Result<()> {
 
 /// Downloads a package and unpacks it into a directory, without installing it.
 pub(crate) fn unpack(package: &str, directory: &Path) -> anyhow::Result<()> {
+    require_apt()?;
     let download = empty(&directory.join("download"))?;
     // Outdated lists name a version that is no longer available.
     if fetch(&[package], &download, &[]).is_err() {
@@ -102,6 +125,7 @@ pub(crate) fn unpack_from(
     packages: &[&str],
     directory: &Path,
 ) -> anyhow::Result<()> {
+    require_apt()?;
     let format = ["indextargets", "--format", "$(LABEL) $(REPO_URI)"];
     let sources = process::output(Command::new("apt-get").args(format))?;
     let archive = sources.lines().find_map(|line| line.strip_prefix("Debian "));
@@ -219,15 +243,6 @@ fn not_offered(packages: &[&Package]) -> Vec<String> {
 
 /// Returns the names of the installed packages among `wanted`.
 fn installed(wanted: &[Package]) -> anyhow::Result<HashSet<String>> {
-    if process::find("dpkg-query").is_none() || process::find("apt-get").is_none() {
-        let names: Vec<&str> = wanted.iter().map(|p| p.name.as_str()).collect();
-        bail!(
-            "{} has no apt-get. Shoal is built on Debian 12 or newer and on Ubuntu 24.04; there, \
-             these packages are needed: {}",
-            distribution(),
-            names.join(" ")
-        );
-    }
     // dpkg-query fails if one package is unknown, but still lists the others.
     let listing = Command::new("dpkg-query")
         .args(["-W", "-f", "${db:Status-Status} ${Package}\n"])

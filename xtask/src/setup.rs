@@ -36,7 +36,7 @@ pub(crate) fn run(purpose: Purpose) -> anyhow::Result<()> {
         wanted.extend(Selection::All.packages());
     } else if purpose >= Purpose::Demo {
         wanted.extend([
-            Package::new("busybox-static", "the images of the demo are made of it"),
+            Package::new("busybox-static", "a static busybox with httpd, for the demo's images"),
             Package::new("iproute2", "links and addresses of the cluster"),
             Package::new("tcpdump", "captures what crosses the wire between nodes"),
         ]);
@@ -48,6 +48,14 @@ pub(crate) fn run(purpose: Purpose) -> anyhow::Result<()> {
             Package::new("ethtool", "turns off offloads, like an older kernel"),
             Package::new("wireguard-tools", "sets up the other WireGuards"),
         ]);
+    }
+    if !packages::has_apt() {
+        // Every Debian has these.
+        let essential = ["bash", "coreutils", "hostname", "perl", "util-linux"];
+        wanted.extend(essential.map(|name| Package::new(name, "for xtask's scripts")));
+        if purpose >= Purpose::Demo {
+            wanted.push(docker::client_package());
+        }
     }
     packages::install(&wanted)?;
     if purpose == Purpose::Tests {

@@ -4,7 +4,7 @@ use crate::{
     cargo::{self, Incremental},
     checks, earlier, examples, machine,
     needs::{self, Selection},
-    object, process, real_time, setup, simulate, soak,
+    object, packages, process, real_time, setup, simulate, soak,
     suites::{self, Suite},
     tally::Tally,
     test_runs::{self, Runner},
@@ -121,7 +121,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     let began = Instant::now();
     machine::announce_skips();
-    let installs_all = is_whole && process::can_be_root();
+    let installs_all = is_whole && packages::can_install();
     setup::run(if installs_all { setup::Purpose::Tests } else { setup::Purpose::Build })?;
     tally.took(began, "setup");
     object::provide()?;

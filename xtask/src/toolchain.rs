@@ -108,7 +108,7 @@ fn chosen() -> anyhow::Result<Option<Toolchain>> {
         ["nightly", NIGHTLY].into_iter().filter_map(rustup).map(|sysroot| Toolchain { sysroot });
     let nightly = nightly.filter(|t| t.llvm().is_ok_and(|llvm| llvm <= *LINKER_LLVMS.end()));
     let debian = Toolchain { sysroot: DEBIAN.into() };
-    let debian = debian.cargo().is_file().then_some(debian);
+    let debian = (packages::has_apt() && debian.cargo().is_file()).then_some(debian);
     Ok(nightly.chain(debian).find(Toolchain::has_core_source))
 }
 
@@ -127,6 +127,9 @@ fn debian() -> [Package; 3] {
 }
 
 fn install() -> anyhow::Result<Toolchain> {
+    if !packages::has_apt() && process::find("rustup").is_none() {
+        bail!("building the eBPF programs requires rustup: see https://rustup.rs");
+    }
     if debian().iter().all(|package| packages::is_offered(&package.name))
         || process::find("rustup").is_none()
     {

@@ -42,10 +42,10 @@ pub(crate) fn tools() -> anyhow::Result<PathBuf> {
     Ok(cache.join("shoal/tools"))
 }
 
-/// Returns `PATH` with the tools' directory in front.
+/// Returns `PATH` with the tools' directory in front, and root's directories at the end.
 pub(crate) fn path_with_tools() -> anyhow::Result<String> {
     let bin = tools()?.join("bin");
-    Ok(format!("{}:{}", bin.display(), env::var("PATH").unwrap_or_default()))
+    Ok(format!("{}:{}:/usr/sbin:/sbin", bin.display(), env::var("PATH").unwrap_or_default()))
 }
 
 /// Adds a file, or all files below a directory.
