@@ -1,10 +1,11 @@
 #!/bin/bash
 # Installs the Debian package in a bare Debian, as a new user would: first stack, upgrade under load and back, removal,
-# purge. Then installs the tarball.
+# purge. Then installs and upgrades the tarball.
 #
 #   check.sh ROOT.tar OLD NEW.deb NEW.tar.xz DOCKER        (absolute paths)
 #
-# OLD is the package to upgrade from and to return to, or the program of a version that had no package.
+# OLD is the package to upgrade from and to return to, or the program of a version that had no package. If OLD and NEW
+# are RPM packages, the script checks only those, and the root must contain rpm.
 #
 # systemd runs in namespaces of its own, with a root file system in memory. This script is the host outside. All of it
 # ends with the script.
@@ -33,7 +34,7 @@ boot() {
     else
         cp "$old" old
     fi
-    cp "$new" new.deb
+    cp "$new" "new.${new##*.}"
     cp "$work/image.tar" .
     echo node >etc/hostname
     mount -t proc -o nosuid,nodev,noexec proc proc
@@ -300,6 +301,63 @@ purge() {
     step "purged; only data is left"
 }
 
+edit_settings() {
+    echo '{ "labels": ["settings=edited"] }' | node tee /etc/shoal/daemon.json >/dev/null
+}
+
+check_settings() {
+    node docker info --format '{{.Labels}}' | grep -q settings=edited || fail "the upgrade lost the settings"
+}
+
+# Debian's packages are not in rpm's database, so dependencies cannot be checked.
+node_rpm() {
+    node rpm --nodeps "$@" >"$work/rpm" 2>&1 || { cat "$work/rpm" >&2; fail "rpm $*"; }
+    ! grep 'scriptlet failed' "$work/rpm" >&2 || fail "rpm $*"
+}
+
+check_rpm() {
+    node mv /old /old.rpm
+    SECONDS=0
+    node_rpm --install /old.rpm
+    first_stack
+    wait_for all_run 2
+    node systemctl --quiet is-enabled shoal || fail "the daemon would not start at boot"
+    node getent group docker >/dev/null || fail "there is no group docker"
+    step "$(node rpm --query shoal) installed, and the first stack answers"
+
+    edit_settings
+    under_load "RPM upgraded" node_rpm --upgrade /new.rpm
+    check_settings
+
+    node_rpm --erase shoal
+    same kernel "the removal has left something"
+    node grep -q edited /etc/shoal/daemon.json.rpmsave || fail "the removal lost the settings"
+    ! node find /usr /etc -path /etc/shoal -prune -o -name '*shoal*' -print | grep . || fail "the removal has left files"
+    step "erased; only settings and data are left"
+
+    node_rpm --install /new.rpm
+    node_rpm --verify shoal
+    wait_for answers
+    step "$(node rpm --query shoal) installed and verified, and the stack answers again"
+
+    node systemctl --quiet disable --now shoal
+    node_rpm --upgrade --oldpackage /old.rpm
+    ! node systemctl --quiet is-active shoal || fail "the package started a disabled daemon"
+    node_rpm --erase shoal
+    step "a disabled daemon stays stopped"
+}
+
+unpack_tarball() {
+    xz --decompress --stdout "$tarball" | node tar -xf - -C /
+}
+
+# The steps of docs/operate/upgrade.md.
+upgrade_by_tarball() {
+    unpack_tarball
+    node systemctl daemon-reload
+    node systemctl restart shoal
+}
+
 # --- The check ------------------------------------------------------------------------------------------------------
 
 began=$(date +%s%N)
@@ -332,6 +390,11 @@ nsenter --target "$init" --net ip link set eth0 up
 remember files
 remember kernel
 step "$(node sed -n 's/^PRETTY_NAME="\(.*\)"/\1/p' /etc/os-release) runs"
+
+if [ "${new##*.}" = rpm ]; then
+    check_rpm
+    exit
+fi
 
 SECONDS=0
 apt install /new.deb
@@ -380,7 +443,12 @@ step "installed again, and the stack answers"
 purge bound
 
 SECONDS=0
-xz --decompress --stdout "$tarball" | node tar -xf - -C /
+unpack_tarball
 node systemctl enable --quiet --now shoal
 first_stack
 step "tarball unpacked, and the first stack answers"
+
+wait_for all_run 2
+edit_settings
+under_load "tarball upgraded" upgrade_by_tarball
+check_settings

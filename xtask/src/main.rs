@@ -61,10 +61,10 @@ enum Task {
         /// For this architecture instead of this machine's, below `target/package/ARCH`
         #[arg(long)]
         arch: Option<Architecture>,
-        /// Also make a tarball with a static program, which is linked a second time
-        #[arg(long)]
+        /// Also make a tarball and an RPM with a static program, which is linked a second time
+        #[arg(long, visible_alias = "rpm")]
         tarball: bool,
-        /// Then install both in bare Debian roots, upgrade, return and remove them: some minutes
+        /// Then install them in bare Debian roots, upgrade, return and remove them: some minutes
         #[arg(long)]
         check: bool,
         /// Upgrade from the last release, or from this release, commit, program or package

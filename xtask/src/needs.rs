@@ -17,6 +17,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("procps", "lists the processes of a container"),
     ("bzip2", "decompresses archives for containers"),
     ("xz-utils", "compresses the tarball"),
+    ("rpm", "builds and checks the RPM package"),
     ("buildah", "builds images"),
     ("runc", "runs the steps of builds"),
     ("iproute2", "links and addresses of tests"),

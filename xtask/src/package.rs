@@ -1,5 +1,5 @@
 //! `cargo xtask package`: a Debian package, a package with the program's symbols, a bill of
-//! materials, and on request a tarball with the same files and a static program.
+//! materials, and on request a tarball and an RPM with the same files and a static program.
 //!
 //! The result depends only on the sources, on the compiler and on Debian's tools: paths of this
 //! machine are replaced, and all files have the time of the last commit.
@@ -8,6 +8,7 @@ mod check;
 mod cross;
 mod inventory;
 mod program;
+pub(crate) mod rpm;
 mod version;
 
 use crate::{
@@ -70,7 +71,7 @@ pub(crate) struct Given {
     /// Take this program instead of building one
     #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
     pub(crate) program: Option<PathBuf>,
-    /// Pack this one into the tarball [default: that of --program]
+    /// Pack this one into the tarball and the RPM [default: that of --program]
     #[arg(long, value_name = "FILE", requires = "program", value_parser = workspace::existing_file)]
     pub(crate) static_program: Option<PathBuf>,
 }
@@ -114,13 +115,20 @@ pub(crate) fn run(
     if !(tarball || check || given.static_program.is_some()) {
         return Ok(());
     }
+    packages::install(&[Package::new("rpm", "builds the RPM package")])?;
     let tree = packer.empty("static-tree")?;
     let given = given.static_program.as_ref().or(given.program.as_ref());
     fill(&tree, &build(given, Linking::Static)?)?;
     let licences = tree.join(DOCUMENTATION).join("licences-of-libraries");
     write(&licences, &program::licences_of_static_libraries(architecture)?)?;
+    let rpm = rpm::pack(&packer, &tree, rpm::XZ)?;
+    println!("{}", rpm.display());
     println!("{}", packer.pack_tarball(&tree)?.display());
-    if check { check::run(&packer, earlier.as_ref()) } else { Ok(()) }
+    if check {
+        rpm::check(&packer, &tree, &rpm)?;
+        check::run(&packer, earlier.as_ref())?;
+    }
+    Ok(())
 }
 
 /// Prints the bill of materials that [`run`] writes beside the packages.
@@ -147,6 +155,7 @@ pub(crate) fn make_for_trial(
 }
 
 fn prepare(architecture: Architecture) -> anyhow::Result<()> {
+    ensure!(packages::has_apt(), "build the packages on Debian 12, for example in a container");
     packages::install(&[
         Package::new("dpkg-dev", "finds the libraries that the package depends on"),
         Package::new("xz-utils", "compresses the packages"),
@@ -252,7 +261,8 @@ impl Packer {
     fn remove_packages(&self, earlier: Option<&Earlier>) -> anyhow::Result<()> {
         for entry in fs::read_dir(&self.directory).into_iter().flatten() {
             let file = entry?.path();
-            let is_package = file.extension().is_some_and(|end| end == "deb" || end == "xz");
+            let is_package =
+                file.extension().is_some_and(|end| end == "deb" || end == "rpm" || end == "xz");
             if is_package && earlier != Some(&Earlier::Package(file.canonicalize()?)) {
                 fs::remove_file(file)?;
             }

@@ -31,11 +31,13 @@ fn gather(
     let mut names = Vec::new();
     for architecture in Architecture::value_variants() {
         let from = from(*architecture);
-        let end = format!("{}_{}", packed(version, &from)?, architecture.name());
+        let packed = packed(version, &from)?;
+        let end = format!("{packed}_{}", architecture.name());
         let packages = [
             format!("shoal_{end}.deb"),
             format!("shoal-dbgsym_{end}.deb"),
             format!("shoal_{end}.tar.xz"),
+            package::rpm::file_name(&packed, *architecture),
         ];
         let bill = (from.join(package::BILL), format!("shoal_{end}.cdx.json"));
         for (file, name) in packages.map(|name| (from.join(&name), name)).into_iter().chain([bill])
@@ -79,9 +81,11 @@ mod tests {
     fn checked(version: &str, packed: &str, missing: Option<&str>) -> anyhow::Result<String> {
         let own = format!("shoal-assets-{}-{:?}", std::process::id(), std::thread::current().id());
         let root = packages::empty(&std::env::temp_dir().join(own))?;
-        for architecture in ["amd64", "arm64"] {
+        for (architecture, machine) in [("amd64", "x86_64"), ("arm64", "aarch64")] {
             let directory = packages::empty(&root.join(architecture))?;
-            for name in ["shoal_*.deb", "shoal_*.tar.xz", "shoal-dbgsym_*.deb", package::BILL] {
+            let rpm = format!("shoal-{packed}-1.{machine}.rpm");
+            for name in [&rpm, "shoal_*.deb", "shoal_*.tar.xz", "shoal-dbgsym_*.deb", package::BILL]
+            {
                 let name = name.replace('*', &format!("{packed}_{architecture}"));
                 if !missing.is_some_and(|end| name.ends_with(end)) {
                     fs::write(directory.join(&name), name)?;
@@ -99,7 +103,8 @@ mod tests {
 
     #[test]
     fn each_file_of_each_architecture_has_a_name_and_a_checksum_of_its_own() {
-        let expected = "shoal-dbgsym_V_amd64.deb: OK\nshoal-dbgsym_V_arm64.deb: OK\n\
+        let expected = "shoal-V-1.aarch64.rpm: OK\nshoal-V-1.x86_64.rpm: OK\n\
+            shoal-dbgsym_V_amd64.deb: OK\nshoal-dbgsym_V_arm64.deb: OK\n\
             shoal_V_amd64.cdx.json: OK\nshoal_V_amd64.deb: OK\nshoal_V_amd64.tar.xz: OK\n\
             shoal_V_arm64.cdx.json: OK\nshoal_V_arm64.deb: OK\nshoal_V_arm64.tar.xz: OK\n";
         assert_eq!(checked("0.4.0", "0.4.0", None).unwrap(), expected.replace('V', "0.4.0"));
