@@ -12,6 +12,7 @@ mod docs;
 mod durations;
 mod earlier;
 mod examples;
+mod first_steps;
 mod fuzz;
 mod machine;
 mod macos;
@@ -77,6 +78,8 @@ enum Task {
         )]
         earlier: Option<String>,
     },
+    /// Install the last commit with `cargo install --git`, and serve a stack outside the clone
+    FirstSteps(first_steps::Options),
     /// Print the program's bill of materials (CycloneDX), without building it
     Sbom {
         /// For this architecture instead of this machine's
@@ -210,6 +213,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Package { given, arch, tarball, check, earlier } => {
             package::run(&given, Architecture::or_native(arch)?, tarball, check, earlier.as_deref())
         }
+        Task::FirstSteps(options) => first_steps::run(&options),
         Task::Sbom { arch } => package::print_bill(Architecture::or_native(arch)?),
         Task::Docs { source_url } => docs::build(source_url),
         Task::Advisories => advisories::run(),
