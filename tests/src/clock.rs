@@ -46,10 +46,12 @@ impl Clock {
     }
 }
 
-/// Returns the path of Debian's libfaketime for programs with threads.
+/// Returns the path of libfaketime for programs with threads.
 fn library() -> anyhow::Result<PathBuf> {
     let directories = fs::read_dir("/usr/lib")?.filter_map(Result::ok).map(|entry| entry.path());
-    let library = directories.map(|directory| directory.join("faketime/libfaketimeMT.so.1"));
+    let directories = directories.chain(["/usr/lib", "/usr/lib64"].map(PathBuf::from));
+    let names = ["faketime/libfaketimeMT.so.1", "libfaketime/libfaketimeMT.so.1"];
+    let library = directories.flat_map(|directory| names.map(|name| directory.join(name)));
     let found = library.into_iter().find(|path| path.is_file());
     found.context("there is no libfaketime: apt-get install libfaketime")
 }
