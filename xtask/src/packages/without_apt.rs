@@ -56,7 +56,7 @@ pub(super) fn require(wanted: &[Package]) -> anyhow::Result<()> {
     let manager = MANAGERS.iter().find(|manager| process::find(manager.program).is_some());
     ensure!(
         missing.is_empty(),
-        "{} is missing:\n{}",
+        "these packages are missing on {}:\n{}",
         distribution(),
         instructions(&missing, manager)
     );
