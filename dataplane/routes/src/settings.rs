@@ -156,6 +156,12 @@ impl Resolver {
         if self.delay_seconds.max(self.propagation_seconds) > Some(MAX_WAIT) {
             return Err(format!("it can wait {MAX_WAIT} seconds at most"));
         }
+        if let Some(profile) = &self.profile {
+            given(profile, "the name of its profile")?;
+            if self.directory.is_none() {
+                return Err("the internal CA has no profiles".to_owned());
+            }
+        }
         self.directory.iter().try_for_each(url)?;
         self.name_servers.iter().try_for_each(server)?;
         if let Some(email) = self.email.as_ref().filter(|email| !email.contains('@')) {
@@ -249,6 +255,9 @@ pub struct Resolver {
     /// How long records may take to spread after that. With 0 no name server is asked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub propagation_seconds: Option<u32>,
+    /// The ACME profile of its orders. `None`: the CA's default, or `shortlived` for IP addresses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub profile: Option<String>,
 }
 
 /// How a name is proved.

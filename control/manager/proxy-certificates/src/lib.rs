@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod account;
+mod addresses;
 mod authority;
 mod covers;
 mod dns;
@@ -18,6 +19,7 @@ mod needs;
 mod order;
 mod pem;
 mod plan;
+mod profiles;
 mod proofs;
 mod records;
 mod retry;

@@ -45,6 +45,10 @@ pub(crate) fn is_public_ca(directory: &str) -> bool {
     is_at(directory, &PUBLIC_CAS)
 }
 
+pub(crate) fn is_lets_encrypt(directory: &str) -> bool {
+    is_at(directory, &["letsencrypt.org"])
+}
+
 pub(crate) fn needs_external_account(directory: &str) -> bool {
     is_at(directory, &BINDING_CAS)
 }
@@ -55,7 +59,7 @@ fn is_at(directory: &str, domains: &[&str]) -> bool {
     domains.iter().any(|domain| is_within(&host, domain))
 }
 
-/// Whether a public CA could sign this name.
+/// Whether this is a DNS name that a public CA could sign.
 pub(crate) fn is_public(name: &str) -> bool {
     let name = base(name);
     name.contains('.')

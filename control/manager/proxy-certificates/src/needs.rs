@@ -1,6 +1,7 @@
 //! Turns what routes want into the certificates that CAs can be asked for.
 use crate::{
-    Inputs, names,
+    Inputs, addresses, names,
+    profiles::{self, MAX_MODERN_NAMES, MAX_NAMES},
     records::{self, Failure, Issuer, Managed, Stored},
 };
 use shoal_routes::{Challenge, Resolver};
@@ -8,9 +9,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-
-/// Most names in a certificate, as at Let's Encrypt. Further ones get another certificate.
-const MAX_NAMES: usize = 100;
 
 /// The needs, by the keys of their records.
 pub(crate) type Needs = BTreeMap<String, Arc<Need>>;
@@ -89,8 +87,7 @@ pub(crate) fn needs(inputs: &Inputs, known: &Known<'_>) -> Needs {
             settings.directory.is_some() && (!is_public || names::is_public(name))
         });
         let directory = Issuer::Directory(settings.directory.clone().unwrap_or_default());
-        let asked = asked.chunks(MAX_NAMES).map(|names| (names, directory.clone()));
-        for (names, issuer) in asked.chain(own.chunks(MAX_NAMES).map(|n| (n, Issuer::Own))) {
+        let mut add = |key: String, names: &[String], issuer: Issuer| {
             let wildcard = names.iter().find(|name| name.starts_with("*."));
             let error = if found.is_none() {
                 Some(format!("there is no resolver {resolver}"))
@@ -101,7 +98,6 @@ pub(crate) fn needs(inputs: &Inputs, known: &Known<'_>) -> Needs {
             } else {
                 None
             };
-            let key = records::managed_key(resolver, names);
             needs.entry(key.clone()).or_insert_with(|| {
                 Arc::new(Need {
                     key,
@@ -114,6 +110,18 @@ pub(crate) fn needs(inputs: &Inputs, known: &Known<'_>) -> Needs {
                     is_wanted,
                 })
             });
+        };
+        for names in asked.chunks(profiles::max_names(settings)) {
+            add(records::managed_key(resolver, names), names, directory.clone());
+        }
+        // An imported certificate that no route wants is renewed in its existing record.
+        let key_of = if is_wanted { records::address_key } else { records::managed_key };
+        for names in addresses::orderable(settings, &own).chunks(MAX_MODERN_NAMES) {
+            add(key_of(resolver, names), names, directory.clone());
+        }
+        // These include the public addresses, in case a firewall keeps the CA from reaching them.
+        for names in own.chunks(MAX_NAMES) {
+            add(records::managed_key(resolver, names), names, Issuer::Own);
         }
     }
     needs

@@ -6,7 +6,7 @@ use crate::{
     needs::Need,
     pem,
     plan::ORDER_SPAN,
-    proofs,
+    profiles, proofs,
     records::{self, Certificate, Key, Managed},
     retry::Setback,
     store::{Store, now},
@@ -159,6 +159,12 @@ async fn begin(
     let identifier =
         |name: &String| name.parse().map_or_else(|_| Identifier::Dns(name.clone()), Identifier::Ip);
     let identifiers: Vec<_> = need.names.iter().map(identifier).collect();
+    let offered = account.profiles().map(|profile| profile.name).collect();
+    let profile = profiles::choose(&need.settings, &need.names, offered)?;
+    let request = || match profile {
+        Some(profile) => NewOrder::new(&identifiers).profile(profile),
+        None => NewOrder::new(&identifiers),
+    };
 
     // A renewal that names its predecessor is exempt from Let's Encrypt's limits.
     let old = record.certificate.as_ref().filter(|_| need.is_met_by(record));
@@ -168,7 +174,7 @@ async fn begin(
         let (authority_key_identifier, serial) = (authority.into(), serial.into());
         let replaced = CertificateIdentifier { authority_key_identifier, serial };
         // It is refused if another account has ordered the old one, or an order has replaced it.
-        match account.new_order(&NewOrder::new(&identifiers).replaces(replaced)).await {
+        match account.new_order(&request().replaces(replaced)).await {
             Ok(made) => order = Some(made),
             Err(error) => {
                 if let limit @ Setback::Limited(_) = error.into() {
@@ -179,7 +185,7 @@ async fn begin(
     }
     let order = match order {
         Some(order) => order,
-        None => account.new_order(&NewOrder::new(&identifiers)).await?,
+        None => account.new_order(&request()).await?,
     };
     if order.url().len() > MAX_URL {
         return Err(Setback::Refused(format!("the order's URL has more than {MAX_URL} bytes")));

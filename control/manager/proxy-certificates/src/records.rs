@@ -219,6 +219,12 @@ pub(crate) fn managed_key(resolver: &str, names: &[String]) -> String {
     format!("certificate/{}", digest(&(resolver, names)))
 }
 
+/// Key of the record for the public certificate of these IP addresses. The internal CA's certificate
+/// has the usual key, where a 0.4.0 leader would overwrite the public one.
+pub(crate) fn address_key(resolver: &str, addresses: &[String]) -> String {
+    format!("{}-public", managed_key(resolver, addresses))
+}
+
 /// Key of the copy of a secret.
 pub(crate) fn secret_key(name: &str) -> String {
     format!("secret/{}", digest(&name))

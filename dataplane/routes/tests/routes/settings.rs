@@ -21,6 +21,7 @@ fn settings_that_cannot_work_are_refused_with_the_cause() {
         (|s| zone(s).directory = Some("ca.example".into()), "not a URL"),
         (|s| zone(s).name_servers = vec!["192.0.2.1".into()], "ADDRESS:PORT"),
         (|s| zone(s).delay_seconds = Some(86_400), "seconds at most"),
+        (|s| zone(s).profile = Some(String::new()), "the name of its profile"),
         (|s| web(s).refuse_encoded = Some("%2F".into()), "the characters themselves"),
         (|s| s.aliases = [("app".into(), vec!["a@b".into()])].into(), "not a valid DNS name"),
         (|s| s.node_label = Some("=edge".into()), "no key"),

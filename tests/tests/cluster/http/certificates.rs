@@ -45,7 +45,10 @@ fn a_name_is_proved_by_a_handshake() {
     let pebble = Pebble::start(cluster, cluster.node(2).addr());
     shoal(cluster, &format!("http enable --challenge tls-alpn {}", pebble.flags()));
     let mut scene = Scene::on(cluster);
-    scene.begin("shaken", 1, &[LABEL], &[]);
+    // Clients send no server name for an address, and the CA sends its reverse DNS name.
+    let ip = cluster.node(2).addr().to_string();
+    scene.begin("shaken", 1, &[format!("{LABEL},{ip}").as_str()], &[]);
+    served(cluster, &ip, &pebble.root);
     served(cluster, NAME, &pebble.root);
     assert_eq!(pebble.count("Attempting to validate w/ HTTP"), 0);
 }

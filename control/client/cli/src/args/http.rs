@@ -110,6 +110,9 @@ pub struct AuthorityFlags {
     /// ACME challenge type [default: http]
     #[arg(long, value_enum)]
     pub challenge: Option<PortChallenge>,
+    /// ACME certificate profile, such as tlsserver or shortlived; "" to choose automatically
+    #[arg(long, value_name = "NAME")]
+    pub profile: Option<String>,
 }
 
 /// A proof at a port of the proxy.

@@ -56,6 +56,7 @@ fn check_cluster(state: &State, before: &Settings, settings: &Settings) -> Resul
     if let Some(name) = settings.aliases.keys().find(is_unknown) {
         return Err(format!("no network of the cluster with names is called {name}"));
     }
+    check_profiles(state, before, settings)?;
     let is_earlier = |node: &&Node| {
         node.status.state != NodeState::Down
             && node.description.as_ref().is_some_and(|own| own.engine_version.starts_with("0.3."))
@@ -66,6 +67,23 @@ fn check_cluster(state: &State, before: &Settings, settings: &Settings) -> Resul
             Err(format!("node {nodes} has an earlier version, with no key {key}: upgrade it first"))
         }
         None => Ok(()),
+    }
+}
+
+/// Rejects a new profile while a manager could become the leader and order without it.
+fn check_profiles(state: &State, before: &Settings, settings: &Settings) -> Result<(), String> {
+    let has_new = settings.resolvers.iter().any(|(name, resolver)| {
+        resolver.profile.is_some()
+            && before.resolvers.get(name).is_none_or(|old| old.profile != resolver.profile)
+    });
+    let older = state.managers().filter(|node| {
+        node.description.as_ref().is_some_and(|own| own.engine_version.starts_with("0.4."))
+    });
+    match some_of(older.map(|node| node.hostname())) {
+        Some(managers) if has_new => {
+            Err(format!("manager {managers} has a version without ACME profiles: upgrade it first"))
+        }
+        _ => Ok(()),
     }
 }
 

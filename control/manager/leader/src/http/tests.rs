@@ -174,6 +174,23 @@ async fn settings_that_cannot_work_or_that_a_node_would_ignore_are_refused() {
 }
 
 #[tokio::test]
+async fn a_new_profile_is_rejected_while_a_manager_would_ignore_it() {
+    let leader = Leader::start().await;
+    let with = |profile: &str| {
+        let resolver = json!({ "directory": "https://ca.test/", "profile": profile });
+        json!({ "resolvers": { "office": resolver } })
+    };
+    leader.set(with("tlsserver")).await.unwrap();
+    let engine_version = "0.4.0-dev".to_owned();
+    let description =
+        Some(NodeDescription { knows_http: true, engine_version, ..Default::default() });
+    let old = shoal_model::Node { description, role: shoal_model::Role::Manager, ..node("old") };
+    leader.change(Change::Put(Object::Node(Box::new(old)))).await;
+    leader.set(with("tlsserver")).await.unwrap();
+    assert!(leader.set(with("shortlived")).await.unwrap_err().contains("without ACME profiles"));
+}
+
+#[tokio::test]
 async fn settings_name_only_what_exists_and_keep_it() {
     let leader = Leader::start().await;
     let misspelt = json!({ "entry-points": { "web": { "port": 80, "midlewares": ["lock"] } } });

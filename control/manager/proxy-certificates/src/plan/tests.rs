@@ -205,6 +205,50 @@ fn only_a_public_ca_leaves_private_names_to_the_clusters_own() {
 }
 
 #[test]
+fn public_addresses_are_ordered_apart_from_names_if_all_can_be_validated() {
+    let steps = |resolver: &str, names: &str| World::new(&[(resolver, names)]).steps(NOW);
+    assert_eq!(steps("http", "a.org 1.2.3.4 [2A00::1]"), ["order 1.2.3.4 2a00::1", "order a.org"]);
+    assert_eq!(steps("http", "1.2.3.4 10.0.0.1"), ["sign 1.2.3.4 10.0.0.1"]);
+    assert_eq!(steps("dns", "1.2.3.4"), ["sign 1.2.3.4"]);
+}
+
+/// Moves the record of an address to the key of its public certificate.
+fn make_public(world: &mut World, address: &str) {
+    let record = world.records.remove(&records::managed_key("http", &list(address))).unwrap();
+    world.records.insert(records::address_key("http", &list(address)), record);
+}
+
+#[test]
+fn the_internal_ca_signs_a_public_address_whose_orders_keep_failing() {
+    let mut world = World::new(&[("http", "1.2.3.4")]);
+    world.fail("http", "1.2.3.4", PATIENCE, NOW + HOUR);
+    make_public(&mut world, "1.2.3.4");
+    assert_eq!(world.steps(NOW), ["sign 1.2.3.4"]);
+    assert_eq!(world.steps(NOW + HOUR), ["order 1.2.3.4"]);
+}
+
+#[test]
+fn a_six_day_certificate_that_an_older_leader_set_aside_is_reused_and_renewed() {
+    let mut world = World::new(&[("http", "1.2.3.4")]);
+    let public = world.hold("http", "1.2.3.4", 6);
+    public.certificate.as_mut().unwrap().start = NOW;
+    public.unwanted_since = Some(NOW);
+    make_public(&mut world, "1.2.3.4");
+    world.hold("http", "1.2.3.4", 90).issuer = Some(Issuer::Own);
+    assert_eq!(world.steps(NOW), ["adopt 1.2.3.4"]);
+    assert!(world.steps(NOW + 4 * DAY - 1).is_empty());
+    assert_eq!(world.steps(NOW + 4 * DAY), ["order 1.2.3.4"]);
+}
+
+#[test]
+fn a_profile_with_a_lower_limit_splits_the_names() {
+    let names = Vec::from_iter((0..26).map(|number| format!("n{number}.org")));
+    let mut world = World::new(&[("http", names.join(" ").as_str())]);
+    world.resolver("http").profile = Some("tlsserver".to_owned());
+    assert_eq!(world.steps(NOW)[1], "order n25.org");
+}
+
+#[test]
 fn what_cannot_be_ordered_is_an_error_without_an_order() {
     let mut world = World::new(&[("http", "*.a.org"), ("gone", "b.org")]);
     assert_eq!(world.steps(NOW), NOTHING);

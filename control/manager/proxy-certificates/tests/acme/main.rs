@@ -8,4 +8,5 @@ mod host;
 mod limits;
 mod orders;
 mod own;
+mod profiles;
 mod servers;

@@ -20,8 +20,13 @@ pub(super) fn enabled(present: Option<Settings>, flags: &HttpEnable) -> Parsed<S
         Some(file) => whole(&read(file)?).map_err(|e| format!("{}: {e}", file.display()))?,
         None => present.unwrap_or_else(Settings::usual),
     };
-    let AuthorityFlags { email, ca, ca_root, challenge } = &flags.authority;
-    if email.is_some() || ca.is_some() || ca_root.is_some() || challenge.is_some() {
+    let AuthorityFlags { email, ca, ca_root, challenge, profile } = &flags.authority;
+    if email.is_some()
+        || ca.is_some()
+        || ca_root.is_some()
+        || challenge.is_some()
+        || profile.is_some()
+    {
         let resolver = settings.resolvers.entry(DEFAULT_RESOLVER.to_owned());
         set_authority(resolver.or_insert_with(usual_resolver), &flags.authority)?;
     }
@@ -119,8 +124,12 @@ fn set_authority(resolver: &mut Resolver, flags: &AuthorityFlags) -> Parsed<()> 
         if directory != resolver.directory {
             // These belong to the former CA.
             (resolver.roots, resolver.external_account) = (None, None);
+            resolver.profile = None;
         }
         resolver.directory = directory;
+    }
+    if let Some(profile) = &flags.profile {
+        resolver.profile = filled(profile);
     }
     if let Some(file) = &flags.ca_root {
         let roots = read(file)?;
@@ -297,6 +306,15 @@ mod tests {
             assert!(["port", "middlewares", "trusted"].contains(&key.as_str()), "{key}");
         }
         assert_eq!(whole(&sent.to_string()).unwrap(), Settings::usual());
+    }
+
+    #[test]
+    fn a_profile_stays_until_it_is_cleared_or_the_ca_changes() {
+        let set = after(&Settings::usual(), "enable --profile tlsserver").unwrap();
+        let profile = |line: &str| after(&set, line).unwrap().resolvers["default"].profile.clone();
+        assert_eq!(profile("enable --email a@b.test").as_deref(), Some("tlsserver"));
+        assert_eq!(profile("resolver add default --profile ''"), None);
+        assert_eq!(profile("enable --ca own"), None);
     }
 
     #[test]

@@ -76,6 +76,7 @@ impl Reading<'_> {
         let mut resolver = usual_resolver();
         resolver.directory = self.options.text(&key("caserver")).or(resolver.directory);
         resolver.email = self.options.text(&key("email"));
+        resolver.profile = self.options.text(&key("profile"));
         match self.roots(&key("cacertificates")) {
             Ok(roots) => resolver.roots = roots,
             Err(why) => self.stop(format!("resolver {name} would not trust its CA: {why}")),

@@ -67,6 +67,12 @@ fn no_section_hides_a_key_that_matters() {
 }
 
 #[test]
+fn a_resolver_keeps_its_profile() {
+    let plan = of("--certificatesResolvers.le.acme.profile=shortlived", &[]);
+    assert_eq!(plan.settings.resolvers["le"].profile.as_deref(), Some("shortlived"));
+}
+
+#[test]
 fn a_resolver_keeps_its_waits_and_both_tokens() {
     let variables = [
         "CF_DNS_API_TOKEN=a",
