@@ -142,6 +142,15 @@ tests:
         values: "90000x70"
       - series: 'shoal_http_certificate_end_seconds{name="blog.example"}'
         values: "2592000x70"
+      # Six-day certificates: a new one, and one whose renewal is overdue.
+      - series: 'shoal_http_certificate_start_seconds{name="192.0.2.1"}'
+        values: "0x70"
+      - series: 'shoal_http_certificate_end_seconds{name="192.0.2.1"}'
+        values: "576000x70"
+      - series: 'shoal_http_certificate_start_seconds{name="192.0.2.2"}'
+        values: "-486000x70"
+      - series: 'shoal_http_certificate_end_seconds{name="192.0.2.2"}'
+        values: "90000x70"
     alert_rule_test:
       - { alertname: ShoalRequestsFail, eval_time: 4m, exp_alerts: [] }
       - alertname: ShoalRequestsFail
@@ -155,6 +164,10 @@ tests:
       - alertname: ShoalCertificateEnds
         eval_time: 60m
         exp_alerts:
+          - exp_labels: { severity: critical, name: 192.0.2.2 }
+            exp_annotations:
+              summary: "the certificate of 192.0.2.2 ends in 1d 0h 0m 0s"
+              description: "`shoal http certificates` says why it is not renewed."
           - exp_labels: { severity: critical, name: shop.example }
             exp_annotations:
               summary: "the certificate of shop.example ends in 1d 0h 0m 0s"

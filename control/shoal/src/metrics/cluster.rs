@@ -3,6 +3,7 @@ use super::Families;
 use prometheus::Registry;
 use shoal_manager::Manager;
 use shoal_model::{TaskState, backups::BackupOverview, standby::StandbyStatus};
+use shoal_routes::CertificateStatus;
 use std::collections::BTreeMap;
 
 pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Result<()> {
@@ -23,7 +24,7 @@ pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Resu
         ];
         (tasks, nodes, objects)
     });
-    certificates(&Families(registry), manager.certificate_ends())?;
+    certificates(&Families(registry), manager.proxy_certificates())?;
     protections(
         &Families(registry),
         (shoal_standbys::statuses(manager), shoal_backups::overview(manager)),
@@ -31,16 +32,23 @@ pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Resu
     sizes(&Families(registry), tasks, nodes, &objects)
 }
 
-/// The ends of the HTTP proxy's certificates, each with its first name.
+/// The validity of the HTTP proxy's certificates, by first name. For equal names the later end wins.
 pub(super) fn certificates(
     families: &Families<'_>,
-    ends: Vec<(String, i64)>,
+    all: Vec<CertificateStatus>,
 ) -> anyhow::Result<()> {
     let help = "Expiry time of an HTTP proxy certificate, in seconds since the Unix epoch. Only the leader reports this metric.";
-    let by_name = families.gauge("shoal_http_certificate_end_seconds", help, &["name"])?;
-    for (name, end) in ends {
-        let gauge = by_name.with_label_values(&[name]);
-        gauge.set(end.max(gauge.get()));
+    let ends = families.gauge("shoal_http_certificate_end_seconds", help, &["name"])?;
+    let help = "Time from which an HTTP proxy certificate is valid, in seconds since the Unix epoch. Only the leader reports this metric.";
+    let starts = families.gauge("shoal_http_certificate_start_seconds", help, &["name"])?;
+    for certificate in all {
+        let Some(name) = certificate.names.first() else { continue };
+        let Some((start, end)) = certificate.valid else { continue };
+        let latest = ends.with_label_values(&[name]);
+        if end > latest.get() {
+            latest.set(end);
+            starts.with_label_values(&[name]).set(start);
+        }
     }
     Ok(())
 }

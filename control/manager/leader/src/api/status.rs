@@ -11,6 +11,7 @@ use shoal_model::{
     ClusterStatus, ControlError, ErrorKind, Fault, Finding, Node, ObjectKind, ServiceExplanation,
     Severity, State, Timestamp,
 };
+use shoal_routes::CertificateStatus;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -46,12 +47,10 @@ impl Manager {
         cluster_status_at(state, reports, self.store().time(state, wall), wall)
     }
 
-    /// The first name and the end of each certificate of the HTTP proxy, in seconds since 1970. Only the
-    /// leader has them.
-    pub fn certificate_ends(&self) -> Vec<(String, i64)> {
+    /// The certificates of the HTTP proxy. Only the leader has them.
+    pub fn proxy_certificates(&self) -> Vec<CertificateStatus> {
         let Some(term) = self.0.term.borrow().clone() else { return Vec::new() };
-        let all = term.http.overview().certificates.into_iter();
-        all.filter_map(|one| Some((one.names.into_iter().next()?, one.valid?.1))).collect()
+        term.http.overview().certificates
     }
 
     /// The cluster's status, on the leader. With `probe` the nodes first probe their paths.
