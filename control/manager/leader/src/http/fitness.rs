@@ -1,7 +1,7 @@
 //! Whether new settings can work on the cluster's nodes, and with its secrets.
 use super::{Http, findings::finding, stored};
 use shoal_model::{
-    ControlError, ErrorKind, Fault, Finding, Node, NodeState, Severity, State, some_of,
+    ControlError, ErrorKind, Fault, Finding, Node, NodeState, Role, Severity, State, some_of,
 };
 use shoal_proxy_certificates::{Cluster, check_resolver, default_entry};
 use shoal_routes::{Challenge, Resolver, Settings};
@@ -76,8 +76,9 @@ fn check_profiles(state: &State, before: &Settings, settings: &Settings) -> Resu
         resolver.profile.is_some()
             && before.resolvers.get(name).is_none_or(|old| old.profile != resolver.profile)
     });
-    let older = state.managers().filter(|node| {
-        node.description.as_ref().is_some_and(|own| own.engine_version.starts_with("0.4."))
+    let older = state.nodes.values().filter(|node| {
+        node.role == Role::Manager
+            && node.description.as_ref().is_some_and(|own| own.engine_version.starts_with("0.4."))
     });
     match some_of(older.map(|node| node.hostname())) {
         Some(managers) if has_new => {
