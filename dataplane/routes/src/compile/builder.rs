@@ -149,6 +149,7 @@ impl<'a> Builder<'a> {
         let extras = Extras { steps: own.middlewares(service.name), pool: Some(&pool) };
         let redirection = Extras { steps: vec![to_https(secure_point.port)], pool: None };
         let resolver = own.resolver.clone().unwrap_or_else(|| DEFAULT_RESOLVER.to_owned());
+        let first_certificate = self.table.certificates.len();
         for host in &own.hosts {
             let (rule, priority) = own.rule(host);
             let base = Wish { prefix: HTTP_HOST.to_owned(), rule, priority, ..Wish::default() };
@@ -171,6 +172,8 @@ impl<'a> Builder<'a> {
                 self.add_http(source, &wish, &[], &redirection);
             }
         }
+        let wanted = self.table.certificates.split_off(first_certificate);
+        self.table.certificates.extend(certificates::merge_addresses(wanted));
     }
 
     /// A router with none that exist keeps their names, so that it is shown and gets nothing.

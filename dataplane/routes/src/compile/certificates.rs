@@ -1,6 +1,6 @@
 //! Which certificates the routers need.
 use crate::{Challenge, Settings, WantedCertificate, rule::parent};
-use std::collections::HashSet;
+use std::{collections::HashSet, net::IpAddr};
 
 /// Names in one certificate, as Let's Encrypt allows. More are spread over several.
 const MAX_NAMES: usize = 100;
@@ -37,4 +37,17 @@ pub(super) fn needed(settings: &Settings, asked: &[WantedCertificate]) -> Vec<Wa
     }
     needed.sort();
     needed
+}
+
+/// Puts the IP addresses among one resolver's certificates into a single one. Clients send no server
+/// name for an address, so the proxy could not choose between several.
+pub(super) fn merge_addresses(wanted: Vec<WantedCertificate>) -> Vec<WantedCertificate> {
+    let (addresses, mut others): (Vec<_>, Vec<_>) = wanted
+        .into_iter()
+        .partition(|one| one.names.iter().any(|name| name.parse::<IpAddr>().is_ok()));
+    others.extend(addresses.into_iter().reduce(|mut merged, next| {
+        merged.names.extend(next.names);
+        merged
+    }));
+    others
 }

@@ -18,6 +18,12 @@ fn one_label_gives_https_a_certificate_and_a_redirection() {
 }
 
 #[test]
+fn the_addresses_of_one_label_share_a_certificate() {
+    let table = table("[shop]\nshoal.http.host=192.0.2.1,shop.test,2001:db8::1");
+    assert_eq!(certificates(&table), ["default: 192.0.2.1 2001:db8::1", "default: shop.test"]);
+}
+
+#[test]
 fn the_port_is_the_only_target_port_unless_a_label_names_one() {
     for (label, ports, expected) in [
         ("", vec![3000, 3000], "shop:3000"),
