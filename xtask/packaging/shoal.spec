@@ -57,7 +57,12 @@ mv usr/share/zsh/vendor-completions usr/share/zsh/site-functions
 getent group docker >/dev/null || groupadd --system docker
 
 if [ -e /sys/kernel/security/apparmor/profiles ] && command -v apparmor_parser >/dev/null; then
-    apparmor_parser --replace --write-cache /etc/apparmor.d/shoal || true
+    # rpm keeps the file from the tarball of Shoal 0.4.0. Loading it would replace Docker's profile.
+    if grep -qs '^[^#]*docker-default[^,]*\(flags\|{\)' /etc/apparmor.d/shoal; then
+        echo "shoal: /etc/apparmor.d/shoal is not loaded: replace it with shoal.rpmnew" >&2
+    else
+        apparmor_parser --replace --skip-read-cache --write-cache /etc/apparmor.d/shoal || true
+    fi
 fi
 
 # firewalld reads the package's zone at its next reload. That would drop the rules that are not permanent.
