@@ -76,7 +76,10 @@ fn refused(reason: String) -> RuntimeError {
 }
 
 async fn ps<'a>(args: impl Iterator<Item = &'a str>) -> io::Result<Output> {
-    Command::new("ps").args(args).stdin(Stdio::null()).kill_on_drop(true).output().await
+    let mut command = Command::new("ps");
+    // Some languages have spaces in their dates, which would shift the columns.
+    command.env("LC_ALL", "C.UTF-8").env_remove("LANGUAGE");
+    command.args(args).stdin(Stdio::null()).kill_on_drop(true).output().await
 }
 
 /// Refuses another column with the title that process ids have.
