@@ -13,9 +13,11 @@
 //! are listed in [`sysctl`]. The only routes that it adds on the host are those of the host veth.
 mod announce;
 mod children;
+mod description;
 mod device;
 mod egress;
 mod error;
+mod ethtool;
 mod events;
 mod firewall;
 mod floating;
