@@ -3,10 +3,12 @@
 //! A filter here is a list of `tracing` directives. A new process inherits its parent's filter
 //! through [`VARIABLE`], and a running process gets changes through its control socket.
 mod bounded;
+mod recent;
 pub mod remote;
 
+pub use recent::recent_lines;
+
 use parking_lot::Mutex;
-use std::io::stderr;
 use tracing_subscriber::{EnvFilter, fmt::writer::BoxMakeWriter, reload};
 
 /// The environment variable with the filter that a process starts with.
@@ -38,7 +40,7 @@ pub enum Output {
 /// If it is called twice.
 pub fn init(filter: String, output: Output) {
     let writer = match output {
-        Output::Terminal | Output::Plain => BoxMakeWriter::new(stderr),
+        Output::Terminal | Output::Plain => BoxMakeWriter::new(|| recent::RecordedStderr),
         Output::OwnFile => BoxMakeWriter::new(|| bounded::BoundedStderr),
     };
     let subscriber = tracing_subscriber::fmt()
