@@ -33,6 +33,8 @@ pub enum ManagerStart {
     EachTerm(fn(&NewTerm) -> Arc<dyn ManagerPart>),
     /// On every manager, for as long as it runs.
     Always(fn() -> Arc<dyn ManagerPart>),
+    /// The feature has no part on managers.
+    Never,
 }
 
 /// A feature in a manager's configuration.
@@ -89,10 +91,11 @@ pub(crate) enum Installed {
 }
 
 impl Installed {
-    pub(crate) fn new(ManagerFeature { name, start }: ManagerFeature) -> Installed {
+    pub(crate) fn new(ManagerFeature { name, start }: ManagerFeature) -> Option<Installed> {
         match start {
-            ManagerStart::EachTerm(create) => Installed::EachTerm { name, create },
-            ManagerStart::Always(create) => Installed::Always { name, part: create() },
+            ManagerStart::EachTerm(create) => Some(Installed::EachTerm { name, create }),
+            ManagerStart::Always(create) => Some(Installed::Always { name, part: create() }),
+            ManagerStart::Never => None,
         }
     }
 }

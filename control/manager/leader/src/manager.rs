@@ -485,7 +485,7 @@ impl Start {
             peers: self.peers,
             dir: self.config.store_dir(),
             api_host: self.config.api_host,
-            features: self.config.features.into_iter().map(Installed::new).collect(),
+            features: self.config.features.into_iter().filter_map(Installed::new).collect(),
             term: watch::Sender::new(None),
             demoting: tokio::sync::Mutex::default(),
             budget: Mutex::default(),
