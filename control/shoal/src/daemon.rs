@@ -38,6 +38,9 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Runs until SIGTERM or SIGINT.
 pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()> {
     let claim = claim_host(&arguments)?;
+    if let Err(error) = shoal_support_bundle::record_daemon_log(&arguments.exec_root) {
+        tracing::info!(%error, "support bundles may lack the daemon's log");
+    }
     let pulse = presence::early_pulse(&arguments.data_root, &arguments.exec_root);
     crate::supervisor::keeper::start(&arguments)?;
     let mut background = Background::start(&arguments)?;

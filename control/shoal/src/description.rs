@@ -23,7 +23,7 @@ const MAX_ENGINE_ID: usize = 128;
 
 /// Collects the description. The daemon's id is created at the first start and saved in the data
 /// root.
-pub(crate) fn gather(data_root: &Path, settings: DaemonSettings) -> DaemonInfo {
+pub(crate) fn gather(data_root: &Path, exec_root: &Path, settings: DaemonSettings) -> DaemonInfo {
     let uname = uname();
     let text = |s: &std::ffi::CStr| s.to_string_lossy().into_owned();
     let cpus = std::thread::available_parallelism().map_or(1, |n| n.get());
@@ -38,6 +38,7 @@ pub(crate) fn gather(data_root: &Path, settings: DaemonSettings) -> DaemonInfo {
         memory_bytes: memory_bytes(),
         has_ipv6: has_ipv6(),
         data_root: PathBuf::from(data_root),
+        exec_root: PathBuf::from(exec_root),
         settings: Arc::new(RwLock::new(settings)),
         plugins: plugins(has_journal()),
         generic_resources: Vec::new(),

@@ -19,6 +19,7 @@ const FEATURES: &[Feature] = &[
     shoal_floating_addresses::FEATURE,
     shoal_backups::FEATURE,
     shoal_alerts::FEATURE,
+    shoal_support_bundle::FEATURE,
 ];
 
 pub(crate) fn routes() -> Vec<FeatureRoute> {

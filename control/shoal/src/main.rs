@@ -52,6 +52,7 @@ mod roots;
 mod sockets;
 mod spans;
 mod supervisor;
+mod support_bundle;
 mod teardown;
 mod traffic;
 mod version;
@@ -154,6 +155,11 @@ fn main() -> ExitCode {
             }
             Command::Completion { shell } => reference::completion(Cli::command(), shell),
             Command::ManPages { directory } => reference::man_pages(Cli::command(), &directory),
+            Command::Client(shoal_cli::Command::SupportBundle(mut given)) => {
+                given.without_daemon = Some(|given| support_bundle::collect(Cli::command(), given));
+                let command = shoal_cli::Command::SupportBundle(given);
+                return Ok(shoal_cli::run(cli.connection, command, VERSION).await);
+            }
             Command::Client(command) => match command.restore() {
                 Some(arguments) => restore::run(arguments).await,
                 None => return Ok(shoal_cli::run(cli.connection, command, VERSION).await),

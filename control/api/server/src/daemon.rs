@@ -35,6 +35,8 @@ pub struct DaemonInfo {
     pub has_ipv6: bool,
     /// State directory.
     pub data_root: PathBuf,
+    /// Run-time directory.
+    pub exec_root: PathBuf,
     /// Settings, which clones share.
     pub settings: Arc<RwLock<DaemonSettings>>,
     /// Drivers of this daemon.

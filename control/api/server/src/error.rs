@@ -44,7 +44,8 @@ impl ApiError {
         ApiError::new(StatusCode::CONFLICT, message)
     }
 
-    pub(crate) fn internal(message: impl Into<String>) -> ApiError {
+    /// A failure of the daemon itself (500).
+    pub fn internal(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
 

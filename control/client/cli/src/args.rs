@@ -27,6 +27,7 @@ mod service;
 mod service_container;
 mod stack;
 mod status;
+mod support_bundle;
 mod swarm;
 mod system;
 mod volume;
@@ -35,6 +36,7 @@ use clap::{Args, Subcommand};
 
 pub use backup::SwarmRestore;
 pub use connection::Connection;
+pub use support_bundle::SupportBundle;
 
 pub(crate) use access::*;
 pub(crate) use backup::SwarmBackup;
@@ -159,6 +161,8 @@ pub enum Command {
         #[arg(long, conflicts_with = "filter")]
         reset: bool,
     },
+    /// Save diagnostics and logs of all nodes for a bug report, without secrets
+    SupportBundle(SupportBundle),
     /// Block IP addresses from all published ports, on all nodes
     Ban(Ban),
     /// Remove IP bans

@@ -36,7 +36,7 @@ mod tls;
 
 pub(crate) use shoal_common::durations;
 
-pub use args::{Command, Connection, SwarmRestore};
+pub use args::{Command, Connection, SupportBundle, SwarmRestore};
 
 use clap::{ArgAction, builder::BoolishValueParser, error::ErrorKind};
 use futures_util::future::LocalBoxFuture;

@@ -57,7 +57,7 @@ impl ApiSockets {
         settings: DaemonSettings,
         access: &TcpAccess,
     ) -> Result<DaemonInfo> {
-        let mut daemon = description::gather(&arguments.data_root, settings);
+        let mut daemon = description::gather(&arguments.data_root, &arguments.exec_root, settings);
         daemon.generic_resources = generic::parse(&arguments.node_generic_resources)
             .context("could not parse GenericResource")?;
         let served = self.hosts.iter().chain(&arguments.cluster_hosts);

@@ -5,9 +5,9 @@ use crate::{
     pass::pass,
 };
 use axum::{
-    body::{Body, to_bytes},
+    body::{Body, Bytes, to_bytes},
     extract::Request,
-    http::{Extensions, HeaderValue, StatusCode, Version, header},
+    http::{Extensions, HeaderValue, Response, StatusCode, Version, header},
 };
 use hyper::upgrade;
 use hyper_util::rt::TokioIo;
@@ -32,6 +32,26 @@ impl Cluster {
         let request = Request::get(path).body(Body::empty());
         let request = request.map_err(|e| ApiError::bad(e.to_string()))?;
         in_time(node, self.forward(node, request)).await
+    }
+
+    /// `GET` at a node, even one that counts as down. A larger or slower response is an error.
+    #[shoal_common::boxed]
+    pub async fn get_limited(
+        &self,
+        node: &Node,
+        path: &str,
+        max_bytes: usize,
+        limit: Duration,
+    ) -> Result<Response<Bytes>, ApiError> {
+        let request = Request::get(path).body(Body::empty());
+        let request = request.map_err(|e| ApiError::bad(e.to_string()))?;
+        let exchange = async {
+            let (parts, body) = self.forward(node, request).await?.into_parts();
+            let body = to_bytes(body, max_bytes).await.map_err(|e| failure(node, e))?;
+            Ok::<_, ApiError>(Response::from_parts(parts, body))
+        };
+        let response = timeout(limit, exchange).await;
+        response.map_err(|_| failure(node, format!("nothing within {} s", limit.as_secs())))?
     }
 
     async fn json(&self, node: &Node, path: &str) -> NodeAnswer {

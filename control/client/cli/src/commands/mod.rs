@@ -61,6 +61,7 @@ mod stack;
 mod start;
 mod stats;
 mod status;
+mod support_bundle;
 mod swarm;
 mod system;
 mod takeover;
@@ -157,6 +158,7 @@ pub(crate) async fn run(
         Command::Address(command) => address::run(client, command).await?,
         Command::Token(command) => token::run(client, command).await?,
         Command::LogLevel { filter, reset } => log_level::run(client, filter, reset).await?,
+        Command::SupportBundle(args) => support_bundle::run(client, args).await?,
         Command::Audit(args) => audit::run(client, args).await?,
         Command::Ban(args) => ban::ban(client, args).await?,
         Command::Unban(args) => ban::unban(client, args).await?,

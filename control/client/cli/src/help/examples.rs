@@ -116,6 +116,7 @@ pub const OWN_COMMANDS: &[OwnCommand] = &[
     OwnCommand { name: "service stats", examples: &["shoal service stats shop_web"] },
     OwnCommand { name: "stack logs", examples: &["shoal stack logs --follow --since 10m shop"] },
     OwnCommand { name: "status", examples: &["shoal status", "shoal status --probe --all"] },
+    OwnCommand { name: "support-bundle", examples: &["shoal support-bundle -o report.tar.gz"] },
     OwnCommand { name: "swarm backup", examples: &["shoal swarm backup cluster.backup"] },
     OwnCommand { name: "swarm format", examples: &["shoal swarm format"] },
     OwnCommand { name: "swarm restore", examples: &["shoal swarm restore cluster.backup"] },

@@ -74,6 +74,7 @@ pub const GROUPS: &[Group] = &[
             "info",
             "inspect",
             "log-level",
+            "support-bundle",
             "system",
             "version",
         ],
