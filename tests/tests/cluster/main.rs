@@ -83,6 +83,7 @@ mod single;
 mod stacks;
 mod stale;
 mod status;
+mod support_bundle;
 mod traces;
 mod traefik;
 mod transcripts;

@@ -9,6 +9,10 @@ pub(super) fn run(world: &World, dice: &mut Dice) -> anyhow::Result<()> {
     world.wanted.lock().release = release;
     world.insist(&format!("service update -d --env-add RELEASE={release} shop_web"))?;
     world.insist("service update -d --force shop_vault")?;
+    // Like the log level, a bundle may fail but must not disturb traffic.
+    let line = format!("support-bundle -o {}", world.file("support.tar.gz"));
+    let error = world.shoal_at(watched, &line).err().map(|error| error.to_string());
+    world.history.note(format!("support-bundle: {error:?}"));
     change_log_level(world, watched, "--reset");
     Ok(())
 }
