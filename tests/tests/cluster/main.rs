@@ -60,6 +60,7 @@ mod night;
 mod node_local;
 mod observability;
 mod one_host;
+mod over_ssh;
 mod overlay;
 mod plugins;
 mod policies;

@@ -25,6 +25,7 @@ mod resources;
 mod run;
 mod service;
 mod service_container;
+mod setup;
 mod stack;
 mod status;
 mod support_bundle;
@@ -62,6 +63,7 @@ pub(crate) use resources::*;
 pub(crate) use run::*;
 pub(crate) use service::*;
 pub(crate) use service_container::*;
+pub(crate) use setup::*;
 pub(crate) use stack::*;
 pub(crate) use status::*;
 pub(crate) use swarm::*;
@@ -193,10 +195,12 @@ pub enum Command {
     Migrate(Migrate),
     /// Return low-level information on objects
     Inspect(Inspect),
-    /// Check this host and make it the first manager of a new cluster
+    /// Create a cluster on this host, or install Shoal and create one over SSH
     Init(Box<FirstInit>),
     /// Check this host and join it to a cluster
     Join(Box<FirstJoin>),
+    /// Upgrade nodes over SSH, one at a time
+    Upgrade(Box<Upgrade>),
     /// Show the cluster's health, its problems and how to fix them
     Status(Status),
 }

@@ -4,11 +4,11 @@ use crate::{
     contexts::{self, CertificateFiles, Contexts},
     error::{CliError, CliResult},
     settings::{Settings, variable},
-    ssh::SshHost,
     text::at,
     tls,
 };
 use rustls::{ClientConfig, pki_types::ServerName};
+use shoal_setup::SshHost;
 use std::{fs, io, net::SocketAddr, path::PathBuf, sync::Arc};
 use tokio::{
     io::{AsyncRead, AsyncWrite},

@@ -28,7 +28,6 @@ mod sequence;
 mod session;
 mod settings;
 mod signals;
-mod ssh;
 mod table;
 mod terminal;
 mod text;

@@ -1,11 +1,13 @@
 //! `node`.
 
-use super::{Listing, PrettyFlags, TaskListing, TaskStats};
+use super::{Listing, NodeAdd, PrettyFlags, TaskListing, TaskStats};
 use clap::Subcommand;
 
 /// Commands on nodes.
 #[derive(Subcommand, Clone, Debug)]
 pub enum NodeCommand {
+    /// Install Shoal on hosts over SSH and join them to the cluster
+    Add(Box<NodeAdd>),
     /// List nodes in the swarm
     #[command(visible_alias = "list")]
     Ls(Listing),

@@ -1,5 +1,5 @@
 //! Commands that Docker does not have: the cluster's health, and the first use.
-use super::{MemberAddresses, SwarmInit};
+use super::{InstallFlags, MemberAddresses, SwarmInit};
 use clap::Args;
 
 /// `status`.
@@ -19,6 +19,17 @@ pub struct Status {
 /// `init`.
 #[derive(Args, Clone, Debug)]
 pub struct FirstInit {
+    /// Hosts to set up instead of this one (format: `ssh://[USER@]HOST[:PORT]`)
+    pub hosts: Vec<String>,
+    /// Make the first N hosts managers [default: 3, or 1 with fewer than three hosts]
+    #[arg(long, value_name = "N", requires = "hosts")]
+    pub managers: Option<usize>,
+    /// Open the cluster's ports in ufw or firewalld on the hosts
+    #[arg(long, requires = "hosts")]
+    pub open_firewall: bool,
+    /// What to install.
+    #[command(flatten)]
+    pub install: InstallFlags,
     /// Settings of the cluster.
     #[command(flatten)]
     pub swarm: SwarmInit,

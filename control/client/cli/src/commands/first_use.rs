@@ -10,7 +10,7 @@ use serde_json::Value;
 use shoal_model::{ClusterStatus, Severity};
 
 pub(crate) async fn init(client: &Client, init: FirstInit) -> CliResult<()> {
-    let FirstInit { swarm, ignore_findings } = init;
+    let FirstInit { swarm, ignore_findings, .. } = init;
     let (autolock, again) = (swarm.autolock, swarm.force_new_cluster);
     let request = swarm::init_request(swarm)?;
     // With --force-new-cluster the node uses its ports already.

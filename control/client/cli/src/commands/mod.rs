@@ -57,6 +57,7 @@ mod send;
 mod service;
 mod service_logs;
 mod service_spec;
+mod setup;
 mod stack;
 mod start;
 mod stats;
@@ -118,6 +119,9 @@ pub(crate) async fn run(
         Command::Connect { file, no_dns } => {
             return guests::connect(&file, !no_dns).await.map(|()| 0);
         }
+        Command::Init(init) if !init.hosts.is_empty() => {
+            return setup::init(*init).await.map(|()| 0);
+        }
         command => command,
     };
     let client = &Client::new(&connection, settings, version)?;
@@ -172,6 +176,7 @@ pub(crate) async fn run(
         Command::Inspect(names) => inspect::any(client, names).await?,
         Command::Init(init) => first_use::init(client, *init).await?,
         Command::Join(join) => first_use::join(client, *join).await?,
+        Command::Upgrade(args) => setup::upgrade(client, *args).await?,
         Command::Status(args) => status::run(client, args).await?,
     }
     Ok(0)

@@ -1,6 +1,7 @@
 //! `node ls|inspect|update|rm|ps`.
 use super::{
-    current_volumes, each, filters, format_of, inspect, pairs, pretty, stats, task, volume_move,
+    current_volumes, each, filters, format_of, inspect, pairs, pretty, setup, stats, task,
+    volume_move,
 };
 use crate::{
     args::{Listing, NodeCommand},
@@ -15,6 +16,7 @@ use shoal_model::DRAIN_MOVES_LABEL;
 
 pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> {
     match command {
+        NodeCommand::Add(args) => setup::add(client, *args).await,
         NodeCommand::Ls(listing) => ls(client, listing).await,
         NodeCommand::Inspect { nodes, shown } => {
             let mut found = Vec::new();

@@ -55,7 +55,7 @@ async fn data_format(client: &Client, number: Option<u32>) -> CliResult<()> {
     Ok(())
 }
 
-fn addresses(a: &MemberAddresses) -> Value {
+pub(super) fn addresses(a: &MemberAddresses) -> Value {
     json!({
         "ListenAddr": a.listen_addr,
         "AdvertiseAddr": a.advertise_addr,

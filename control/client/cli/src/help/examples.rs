@@ -91,7 +91,14 @@ pub const OWN_COMMANDS: &[OwnCommand] = &[
         ],
     },
     OwnCommand { name: "image send", examples: &["shoal image send shop/web:1.2"] },
-    OwnCommand { name: "init", examples: &["shoal init", "shoal init --advertise-addr 192.0.2.1"] },
+    OwnCommand {
+        name: "init",
+        examples: &[
+            "shoal init",
+            "shoal init --advertise-addr 192.0.2.1",
+            "shoal init ssh://root@node1 ssh://root@node2 ssh://root@node3",
+        ],
+    },
     OwnCommand { name: "join", examples: &["shoal join TOKEN@192.0.2.1:2377"] },
     OwnCommand {
         name: "lb",
@@ -108,6 +115,7 @@ pub const OWN_COMMANDS: &[OwnCommand] = &[
         examples: &["shoal network invite shop_default laptop --for 8h > laptop.conf"],
     },
     OwnCommand { name: "network revoke", examples: &["shoal network revoke laptop"] },
+    OwnCommand { name: "node add", examples: &["shoal node add --role manager ssh://root@node4"] },
     OwnCommand { name: "node stats", examples: &["shoal node stats --no-stream"] },
     OwnCommand { name: "overlay", examples: &["shoal overlay ls", "shoal overlay check --all"] },
     OwnCommand { name: "policy", examples: &["shoal policy suggest shop"] },
@@ -130,6 +138,10 @@ pub const OWN_COMMANDS: &[OwnCommand] = &[
     },
     OwnCommand { name: "top", examples: &["shoal top", "shoal top --requests shop_web"] },
     OwnCommand { name: "unban", examples: &["shoal unban 203.0.113.0/24"] },
+    OwnCommand {
+        name: "upgrade",
+        examples: &["shoal upgrade ssh://root@node1 ssh://root@node2 ssh://root@node3"],
+    },
     OwnCommand {
         name: "volume backup",
         examples: &["shoal volume backup shop_data -o shop_data.tar"],

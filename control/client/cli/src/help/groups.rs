@@ -22,7 +22,7 @@ pub const GROUPS: &[Group] = &[
         heading: "Cluster Commands",
         commands: &[
             "alert", "audit", "backup", "bundle", "config", "deploy", "migrate", "secret", "swarm",
-            "token", "volume",
+            "token", "upgrade", "volume",
         ],
     },
     Group {

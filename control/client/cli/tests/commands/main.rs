@@ -13,5 +13,6 @@ mod recorder;
 mod registry;
 mod same_as_docker;
 mod same_requests;
+mod setup;
 mod status;
 mod two_clients;

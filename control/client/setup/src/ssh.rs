@@ -8,12 +8,12 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    process::{ChildStdin, ChildStdout, Command},
+    process::{Child, ChildStdin, ChildStdout, Command},
 };
 
 /// A host from a URL: `ssh://[USER@]HOST[:PORT][/SOCKET]`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct SshHost {
+pub struct SshHost {
     user: Option<String>,
     name: String,
     port: Option<u16>,
@@ -23,7 +23,7 @@ pub(crate) struct SshHost {
 
 impl SshHost {
     /// Parses what follows `ssh://`.
-    pub(crate) fn parse(text: &str) -> Result<SshHost, String> {
+    pub fn parse(text: &str) -> Result<SshHost, String> {
         let (authority, path) = match text.find('/') {
             Some(slash) => text.split_at(slash),
             None => (text, ""),
@@ -60,39 +60,69 @@ impl SshHost {
         // Without a terminal, and so without questions.
         let options = ["-o", "ConnectTimeout=30", "-o", "BatchMode=yes", "-T"];
         let mut out: Vec<String> = options.map(str::to_owned).to_vec();
+        out.extend(self.destination());
+        let socket = self.socket.as_ref().map(|path| format!(" --host unix://{path}"));
+        let socket = socket.unwrap_or_default();
+        let dial = |program: &str| format!("exec {program}{socket} system dial-stdio");
+        let (own, docker) = (dial("shoal"), dial("docker"));
+        out.push(format!("sh -c 'command -v shoal >/dev/null && {own}; {docker}'"));
+        out
+    }
+
+    /// The last arguments of `ssh` before the remote command.
+    fn destination(&self) -> Vec<String> {
+        let mut out = Vec::new();
         if let Some(user) = &self.user {
             out.extend(["-l".to_owned(), user.clone()]);
         }
         if let Some(port) = self.port {
             out.extend(["-p".to_owned(), port.to_string()]);
         }
-        let socket = self.socket.as_ref().map(|path| format!(" --host unix://{path}"));
-        let socket = socket.unwrap_or_default();
-        let dial = |program: &str| format!("exec {program}{socket} system dial-stdio");
-        let (own, docker) = (dial("shoal"), dial("docker"));
         out.extend(["--".to_owned(), self.name.clone()]);
-        out.push(format!("sh -c 'command -v shoal >/dev/null && {own}; {docker}'"));
         out
     }
 
+    /// The daemon's address on the host. It is explicit, because root may have another context.
+    pub(crate) fn socket_url(&self) -> String {
+        format!("unix://{}", self.socket.as_deref().unwrap_or("/run/shoal/shoal.sock"))
+    }
+
+    /// An `ssh` command that runs a one-line script as root, with sudo if necessary.
+    pub(crate) fn root_command(&self, script: &str) -> Command {
+        let elevate = r#"[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@""#;
+        let mut command = Command::new("ssh");
+        // A host stays idle while others are upgraded, and NAT routers drop silent connections.
+        for option in ["ConnectTimeout=60", "BatchMode=yes", "ServerAliveInterval=45"] {
+            command.args(["-o", option]);
+        }
+        command.arg("-T").args(self.destination());
+        command.arg(shell_words::join(["sh", "-c", elevate, "sh", "sh", "-c", script]));
+        command
+    }
+
     /// Starts `ssh`. Its errors go to standard error.
-    pub(crate) fn connect(&self) -> io::Result<SshStream> {
+    pub fn connect(&self) -> io::Result<SshStream> {
         let mut command = Command::new("ssh");
         // A ctrl-c on the terminal is for the container, and must not end the connection.
         command.args(self.arguments()).process_group(0);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        match (child.stdin.take(), child.stdout.take()) {
-            (to, Some(from)) => Ok(SshStream { from, to }),
-            _ => Err(ErrorKind::BrokenPipe.into()),
-        }
+        SshStream::spawn(&mut command).map(|(_, stream)| stream)
     }
 }
 
 /// The standard streams of a running `ssh`, which ends after its input.
-pub(crate) struct SshStream {
+pub struct SshStream {
     from: ChildStdout,
     /// `None` after the end of the input.
     to: Option<ChildStdin>,
+}
+
+impl SshStream {
+    pub(crate) fn spawn(command: &mut Command) -> io::Result<(Child, SshStream)> {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let from = child.stdout.take().ok_or(ErrorKind::BrokenPipe)?;
+        let to = child.stdin.take();
+        Ok((child, SshStream { from, to }))
+    }
 }
 
 impl AsyncRead for SshStream {

@@ -1,0 +1,150 @@
+//! `shoal init HOST...` and `shoal node add`.
+use super::{
+    Host, Options,
+    join::{create, join},
+    packages::Packages,
+    parse_findings,
+    prepare::Preparation,
+    read_nodes, survey,
+    wait::Wait,
+};
+use crate::{
+    Api, Problem, Role, SetupError,
+    plan::{
+        cluster::{Membership, Node, manager_count},
+        network::Network,
+    },
+    remote::Remote,
+};
+use serde_json::Value;
+use shoal_model::Fault;
+
+/// How hosts join.
+#[derive(Debug)]
+pub struct Joining {
+    /// The body for `/swarm/join`, without the token and the managers.
+    pub addresses: Value,
+    /// Whether to open the cluster's ports in ufw or firewalld.
+    pub open_firewall: bool,
+}
+
+/// Forms a cluster whose first hosts are the managers. `request` is the body for `/swarm/init`.
+pub async fn init(
+    options: &Options,
+    joining: &Joining,
+    managers: Option<usize>,
+    request: &Value,
+) -> Result<(), SetupError> {
+    let managers = manager_count(managers, options.hosts.len())?;
+    let network = Network::new(&joining.addresses, options.hosts.len())?;
+    let hosts = survey(options).await?;
+    let first = &hosts[0];
+    let mut nodes = Vec::new();
+    if first.membership.is_manager() {
+        nodes = read_nodes(&first.remote).await.map_err(|problem| problem.reject(first.url()))?;
+        // An interrupted run leaves no nodes other than the named hosts.
+        let members = hosts.iter().filter(|host| host.membership != Membership::Outside).count();
+        if members < nodes.len() && members < hosts.len() {
+            return Err(Problem::OtherCluster.reject(first.url()));
+        }
+    }
+    let preparation = Preparation {
+        options,
+        hosts: &hosts,
+        nodes: &nodes,
+        packages: Packages::find(options, Some(first))?,
+        ports: network.ports(request),
+        network,
+        open_firewall: joining.open_firewall,
+    };
+    preparation.run().await?;
+    create(options, &first.remote, request).await.map_err(|problem| problem.stop(first.url()))?;
+    join_hosts(options, joining, &hosts, &first.remote, managers).await?;
+    (options.report)(&format!("The cluster is ready. Try `shoal -H {} status`.", first.url()));
+    Ok(())
+}
+
+/// Adds hosts to the cluster of the manager that `client` talks to.
+pub async fn add(
+    options: &Options,
+    joining: &Joining,
+    role: Role,
+    client: &dyn Api,
+) -> Result<(), SetupError> {
+    let network = Network::new(&joining.addresses, options.hosts.len())?;
+    let manager_host = log_in(options, client.url()).await?;
+    let manager: &dyn Api = match &manager_host {
+        Some(host) => &host.remote,
+        None => client,
+    };
+    let no_manager =
+        |problem: Problem| Problem::NoManager(problem.to_string()).reject(client.url());
+    let swarm = manager.read("/swarm").await.map_err(no_manager)?;
+    let nodes = read_nodes(manager).await.map_err(no_manager)?;
+    let hosts = survey(options).await?;
+    let preparation = Preparation {
+        options,
+        hosts: &hosts,
+        nodes: &nodes,
+        packages: Packages::find(options, manager_host.as_ref())?,
+        ports: network.ports(&swarm),
+        network,
+        open_firewall: joining.open_firewall,
+    };
+    preparation.run().await?;
+    let managers = if role == Role::Manager { hosts.len() } else { 0 };
+    join_hosts(options, joining, &hosts, manager, managers).await
+}
+
+/// Logs in to a manager as root, which gives access to its package. Returns `None` if the address
+/// is not an SSH URL or the user lacks sudo; the API alone is enough then.
+async fn log_in(options: &Options, url: &str) -> Result<Option<Host>, SetupError> {
+    let Ok(remote) = Remote::new(url, options.timeout) else { return Ok(None) };
+    match Host::survey(remote).await {
+        Ok(host) => Ok(Some(host)),
+        Err(Problem::NoRoot(_)) => Ok(None),
+        Err(problem) => Err(problem.reject(url)),
+    }
+}
+
+/// Joins one host at a time, because each new manager changes the quorum.
+async fn join_hosts(
+    options: &Options,
+    joining: &Joining,
+    hosts: &[Host],
+    manager: &dyn Api,
+    managers: usize,
+) -> Result<(), SetupError> {
+    let mut joined = Vec::new();
+    for (index, host) in hosts.iter().enumerate() {
+        let role = if index < managers { Role::Manager } else { Role::Worker };
+        let node = join(options, &host.remote, manager, role, &joining.addresses).await;
+        let node = node.map_err(|problem| problem.stop(host.url()))?;
+        let actual = if node.role == Role::Manager { "manager" } else { "worker" };
+        options.say(host.url(), &format!("node {} is ready as a {actual}", node.name));
+        if node.role != role {
+            options.say(host.url(), "to change an existing node's role, use `shoal node update`");
+        }
+        joined.push(node);
+    }
+    if options.ignore_findings {
+        return Ok(());
+    }
+    check_overlay(options, manager, &joined).await.map_err(|problem| problem.stop(manager.url()))
+}
+
+/// Tests the UDP paths of the new nodes, which needs running daemons at both ends.
+async fn check_overlay(options: &Options, manager: &dyn Api, new: &[Node]) -> Result<(), Problem> {
+    (options.report)("Testing the overlay network");
+    let mut wait = Wait::new(options, manager.url());
+    loop {
+        let findings = parse_findings(wait.read(manager, "/shoal/status?probe=1").await?)?;
+        let blocked = findings.iter().filter(|finding| finding.fault == Fault::PortBlocked);
+        let mut lines = blocked.map(|it| format!("{}: {}; {}", it.object, it.what, it.remedy));
+        let is_new = |word: &str| new.iter().any(|node| node.name == word);
+        match lines.find(|line| line.split([' ', ',', ':', ';']).any(is_new)) {
+            Some(line) => wait.retry(line).await?,
+            None => return Ok(()),
+        }
+    }
+}
