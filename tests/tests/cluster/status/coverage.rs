@@ -15,8 +15,9 @@ const WITH_REMEDIES: [&str; 5] = [
     "model/src/firewall.rs",
 ];
 /// The command line only prints findings. The others are no part of the status.
-const OTHERS: [&str; 4] = [
+const OTHERS: [&str; 5] = [
     "client/cli/",
+    "client/setup/",
     "decisions/src/diagnosis/host.rs",
     "decisions/src/diagnosis/explanation.rs",
     "shoal/src/doctor/",
