@@ -23,6 +23,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("iproute2", "links and addresses of tests"),
     ("tcpdump", "captures what crosses the wire between nodes"),
     ("wireguard-go", "another WireGuard, for the overlay to talk to"),
+    ("ethtool", "turns a network card's offloads on and off"),
     ("nftables", "firewalls and routers"),
     ("wireguard-tools", "sets up the other WireGuard"),
     ("tshark", "reads captures of the tunnel with the keys"),

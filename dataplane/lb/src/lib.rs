@@ -37,6 +37,7 @@ mod lb;
 mod loopback;
 mod maps;
 pub mod model;
+pub mod offloads;
 mod options;
 mod plain;
 mod plan;

@@ -47,6 +47,8 @@ pub struct PlainReading {
     pub sent: u64,
     /// Bytes received from it.
     pub received: u64,
+    /// Its version of the protocol, or 0 before its first answer.
+    pub version: u64,
 }
 
 /// Reads and writes these maps. A peer is named by its address on the uplink.
@@ -200,7 +202,13 @@ impl PlainMaps {
             answers: field!(self, index, answers).load(SeqCst),
             sent: field!(self, index, sent).load(SeqCst),
             received: field!(self, index, received).load(SeqCst),
+            version: field!(self, index, version).load(SeqCst),
         })
+    }
+
+    /// The index by which the programs know a peer.
+    pub fn index(&self, peer: IpAddr) -> Option<u32> {
+        self.indexes.get(&peer).copied()
     }
 
     fn set_token(&self, index: u32, token: u64) {

@@ -27,6 +27,19 @@ pub const MESH: u8 = 2;
 pub const PROBE: u8 = 3;
 /// Kind of a probe on its way back.
 pub const ANSWER: u8 = 4;
+/// Kind of the TCP segments that test a network card's offloads. This kind and later ones go to the daemon.
+pub const SEGMENTS: u8 = 5;
+/// Kind of the packet that follows those segments without offloads. It shows whether the daemon responds.
+pub const MARKER: u8 = 6;
+/// Kind of the daemon's response to intact segments or to a marker.
+pub const RECEIPT: u8 = 7;
+
+/// The first version of the protocol with [`SEGMENTS`], which version 1 would count as answers. An
+/// [`ANSWER`] has its sender's version, minus one, in place of a task.
+pub const VERSION: u32 = 2;
+/// Priority of the [`SEGMENTS`] that the daemon sends on the loopback device to have them encapsulated. They
+/// have the peer's index in place of a task.
+pub const SEGMENTS_PRIORITY: u32 = 0xd900_0000;
 
 /// The settings of this node.
 #[repr(C)]
@@ -63,7 +76,9 @@ pub struct PlainPeer {
     /// Bytes of the inner packets sent to it, in the first word.
     pub sent: [u64; 8],
     /// The same for those from it.
-    pub received: [u64; 8],
+    pub received: [u64; 7],
+    /// Its [`VERSION`], or 0 before its first answer.
+    pub version: u64,
 }
 
 /// The inner Ethernet header. Both addresses are local unicast ones.
@@ -101,6 +116,13 @@ impl Header {
     #[inline(always)]
     pub const fn token(&self) -> u64 {
         u64::from_le_bytes(self.token)
+    }
+
+    /// Splits a frame into its header and the inner packet.
+    #[cfg(feature = "user")]
+    pub fn parse(frame: &[u8]) -> Option<(Header, &[u8])> {
+        let (&[kind, a, b, c, token @ .., high, low], inner) = frame.split_first_chunk::<14>()?;
+        Some((Header { kind, task: [a, b, c], token, ethertype: [high, low] }, inner))
     }
 
     /// The payload of the datagram with this header and an inner packet.

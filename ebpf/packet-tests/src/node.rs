@@ -185,7 +185,8 @@ impl Node {
     pub fn plain_device(&mut self, family: Family) {
         let (vni, own) = (shoal_maps::plain::VNI, family.outside(1));
         ip(&format!(
-            "link add shoal-plain up type vxlan id {vni} dstport 4789 local {own} nolearning"
+            "link add shoal-plain up type vxlan id {vni} dstport 4789 local {own} nolearning \
+             udp6zerocsumrx"
         ));
         crate::allow_route_lookups();
         self.links.extend(attach(&mut self.tables, "from_plain", &["shoal-plain"]));

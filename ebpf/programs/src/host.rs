@@ -16,7 +16,7 @@ use crate::{
     flows::{self, Entry},
     masquerade_ports,
     packet::{Packet, TCP},
-    ports,
+    plain, ports,
     rewrite::{self, End},
     route,
 };
@@ -28,6 +28,7 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
         return Ok(action);
     }
     let mut packet = Packet::unread(ctx);
+    plain::send::at_loopback(&packet)?;
     if egress_firewall::is_tagged(ctx) || packet.read_ethernet().is_err() {
         return Err(Refusal::Pass);
     }

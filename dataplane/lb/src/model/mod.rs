@@ -24,7 +24,7 @@ mod container;
 mod destinations;
 mod egress;
 mod flows;
-mod geneve;
+pub(crate) mod geneve;
 mod health;
 mod host;
 mod icmp;

@@ -1,11 +1,13 @@
 //! Plain packets to and from a peer in a trusted subnet.
+mod offloads;
+
 use std::{net::IpAddr, time::Duration};
 
 use shoal_lb::PlainMaps;
 use shoal_maps::{
     DropReason::{BadEncapsulation, Denied, OtherNetwork, SpoofedSource},
     FROM_TASK,
-    plain::{ANSWER, Header, MESH, PROBE, PlainConfig, TASK, overhead, token},
+    plain::{ANSWER, Header, MESH, PROBE, PlainConfig, TASK, VERSION, overhead, token},
 };
 use shoal_packet_tests::{Family, Frame, Node, Port, Tables, in_both_families, ip, load};
 
@@ -192,7 +194,7 @@ in_both_families! {
 
         let probe = from_host(f, 9, payload(PROBE, 0, TOKEN, &good));
         pair.node.send(Port::Outside, &probe);
-        pair.expect_plain(ANSWER, 0, &good);
+        pair.expect_plain(ANSWER, VERSION - 1, &good);
         // With a replaced token the peer's packets are still taken, but its probes get no answer.
         pair.trust(token(2));
         pair.node.send(Port::Outside, &probe);

@@ -40,7 +40,7 @@ pub(crate) fn config() -> Option<&'static PlainConfig> {
 
 #[inline(always)]
 fn peer(index: u32) -> Option<&'static mut PlainPeer> {
-    // SAFETY: whole words, of which the programs only add to counters, atomically.
+    // SAFETY: whole words, of which the programs only set the version and add to counters, atomically.
     PLAIN_PEERS.get_ptr_mut(index).map(|peer| unsafe { &mut *peer })
 }
 

@@ -17,7 +17,7 @@ use crate::{
     Refusal, counters,
     firewall::FOR_THIS_HOST,
     flows, geneve, overlay,
-    packet::{ETHERNET, Packet, UDP},
+    packet::{ETHERNET, ETHERTYPE_V4, Packet, UDP},
     ping, tail_calls,
 };
 
@@ -26,6 +26,8 @@ use crate::{
 const TAG: u32 = 0xd800_0000;
 const TAG_MASK: u32 = 0xff00_0000;
 const SERIAL_MASK: u32 = !TAG_MASK & !(MAX_PEERS - 1);
+/// `PACKET_OTHERHOST`: the daemon's packet socket gets such a frame, and the host's stack drops it.
+const FOR_ANOTHER_HOST: u32 = 3;
 
 /// Serial numbers of the last packet that was passed to the host, and of the last that came out of the
 /// device. The device has a queue, so while they differ no packet may go past it.
@@ -109,6 +111,15 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     let admitted = admit(&packet);
     let (index, kind) = ((admitted >> 8) as u32, admitted as u8);
     let Some(peer) = peer(index) else { return Err(DropReason::SpoofedSource.into()) };
+    if kind >= plain::SEGMENTS {
+        // Not every other protocol of the host looks at the packet's type.
+        if packet.load::<[u8; 2]>(ETHERNET - 2)? != ETHERTYPE_V4 {
+            return Err(DropReason::BadEncapsulation.into());
+        }
+        // SAFETY: the context is valid for the run of the program.
+        unsafe { bpf_skb_change_type(packet.skb(), FOR_ANOTHER_HOST) };
+        return Err(Refusal::Pass);
+    }
     if kind >= plain::PROBE {
         return Err(tail_calls::with_arguments(&packet, TO_PLAIN, send::PROBING, index));
     }

@@ -38,8 +38,22 @@ pub(crate) fn offer(packet: &Packet<'_>, sender: Option<u64>, mesh: Option<(&Add
     tail_calls::with_arguments(packet, TO_PLAIN, node, vni);
 }
 
-/// In place of a node: the packet is a probe or an answer, and the other argument is its peer's index.
+/// In place of a node: the packet tests a path, and the other argument is its peer's index.
 pub(super) const PROBING: u32 = u32::MAX;
+
+/// Passes the daemon's [`plain::SEGMENTS`] to program `to_plain`. Returns `Ok` for any other packet.
+#[inline(always)]
+pub(crate) fn at_loopback(packet: &Packet<'_>) -> Result<(), Refusal> {
+    // SAFETY: the context is valid for the run of the program.
+    unsafe {
+        if (*packet.skb()).priority != plain::SEGMENTS_PRIORITY {
+            return Ok(());
+        }
+        (*packet.skb()).priority = 0;
+    }
+    let header: Header = packet.load(0)?;
+    Err(tail_calls::with_arguments(packet, TO_PLAIN, PROBING, header.task()))
+}
 
 /// Program `to_plain`: a packet that has passed all checks.
 #[inline(always)]
@@ -86,7 +100,7 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     deliver::into_tunnel(config)
 }
 
-/// Returns a probe as packets are sent, or counts an answer. Both need a route for plain packets.
+/// Returns a probe, sends the daemon's segments, or counts an answer. All need a route for plain packets.
 #[inline(always)]
 fn probe(outer: &mut Packet<'_>, index: u32) -> Result<i32, Refusal> {
     const CONSUMED: i32 = aya_ebpf::bindings::TC_ACT_SHOT as i32;
@@ -96,13 +110,21 @@ fn probe(outer: &mut Packet<'_>, index: u32) -> Result<i32, Refusal> {
         return Ok(CONSUMED);
     };
     outer.source_port = config.port;
-    if !has_route(outer, config, peer, outer.context().len() - ETHERNET) {
+    let mut size = outer.context().len() - ETHERNET;
+    let mut kind = plain::ANSWER;
+    if header.kind() == plain::SEGMENTS {
+        outer.source_port = geneve::entropy(outer);
+        size = config.mtu.into();
+        kind = plain::SEGMENTS;
+    }
+    if !has_route(outer, config, peer, size) {
         return Ok(CONSUMED);
     }
-    if header.kind() == plain::PROBE {
-        let answer = Header::new(plain::ANSWER, 0, peer.token, header.ethertype);
-        return Ok(send(outer, answer, 0)?.unwrap_or(CONSUMED));
+    if header.kind() != plain::ANSWER {
+        let inner = Header::new(kind, plain::VERSION - 1, peer.token, header.ethertype);
+        return Ok(send(outer, inner, 0)?.unwrap_or(CONSUMED));
     }
+    peer.version = u64::from(header.task()) + 1;
     // SAFETY: a word of a live entry.
     unsafe { counters::add(&raw mut peer.answers, 1) };
     Ok(CONSUMED)
