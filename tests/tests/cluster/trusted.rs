@@ -77,6 +77,23 @@ fn open_connections_go_on_while_their_path_turns_plain_falls_back_and_is_encrypt
     sh(first, "shoal swarm update --trusted-port 4800");
     expect_plain(true);
 
+    // Like a card that cannot segment VXLAN: a veth passes GSO packets on in one piece.
+    let rule = "udp dport 4800 meta length gt 2000 drop";
+    sh(second, &format!("nft add rule inet own in {rule}"));
+    wait_for("the failed test of the offloads", patiently(), || {
+        // An idle path is tested only once a minute.
+        exchange(&open, "x");
+        let paths = sh(first, "shoal overlay ls");
+        ensure!(paths.contains("large TCP packets inside VXLAN are lost or damaged"), "{paths}");
+        Ok(())
+    })
+    .unwrap();
+    exchange(&open, "past-the-fault");
+    sh_until(first, "shoal status", "tx-udp_tnl-segmentation off");
+    advised(first, "plain-path-closed", "node node1")
+        .follow("ethtool -K * tx-udp_tnl-segmentation off", &[]);
+    expect_plain(true);
+
     advised(first, "plain-paths", "node node1")
         .saying("to node2 are not encrypted")
         .follow("shoal swarm update --trusted-subnet-rm PREFIX", &[("PREFIX", "192.0.2.0/24")]);

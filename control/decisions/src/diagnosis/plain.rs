@@ -18,7 +18,7 @@ pub(super) fn findings(object: &str, health: &PlainHealth) -> Vec<Finding> {
     let closed = (!health.closed.is_empty()).then(|| {
         let nodes = health.closed.join(", ");
         let what = format!(
-            "the node's unencrypted packets to {nodes} get no response, so it uses WireGuard"
+            "the node's unencrypted paths to {nodes} fail their tests, so it uses WireGuard"
         );
         finding(Severity::Notice, Fault::PlainPathClosed, object, what, health.remedy.clone())
     });

@@ -502,7 +502,7 @@ const CASES: &[Case] = &[
         Severity::Notice,
         Fault::PlainPathClosed,
         "node host-c",
-        "host-a get no response",
+        "host-a fail their tests",
     ),
     (
         "a host with a policy of IPsec",

@@ -5,6 +5,7 @@ mod tests;
 use sha2::{Digest as _, Sha256};
 use shoal_lb::{
     PlainReading,
+    offloads::{OffloadCheck, OffloadFault, OffloadState, Receipt, Round},
     plain_packets::{self, Header, PROBE},
 };
 use shoal_model::{NodeTable, TablePeer, TableTrust};
@@ -65,11 +66,105 @@ pub(crate) enum Command {
     ShortProbe,
     /// Send the peer something through the tunnel, whose engine then finds out whether it is alive.
     AskTunnel,
+    /// Send TCP segments whose checksums and segmentation are left to the network card.
+    Segments(Round),
+}
+
+/// Why a path stays closed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Obstacle {
+    /// Probes get no answer.
+    Unreachable,
+    Offloads(OffloadFault),
+}
+
+impl Obstacle {
+    /// The reason and its fix. `size` is that of the longest packet on the uplink.
+    pub(crate) fn remedy(self, uplink: &str, port: u16, size: u32) -> String {
+        let card = |packets: &str, features: &str| {
+            format!(
+                "{packets} inside VXLAN are lost or damaged: run `ethtool -K {uplink} {features}` \
+                 on the sending node, or check the receiver's network card and firewalls in between"
+            )
+        };
+        match self {
+            Obstacle::Unreachable => format!(
+                "probes get no response: allow packets of {size} bytes on {uplink} to port \
+                 {port}/udp in both directions, and upgrade nodes of earlier versions"
+            ),
+            Obstacle::Offloads(OffloadFault::OldPeer) => {
+                "the other node's version cannot verify TCP segments: upgrade it".to_owned()
+            }
+            Obstacle::Offloads(OffloadFault::NoResponse) => {
+                "the other node does not confirm test packets: check that its daemon is running"
+                    .to_owned()
+            }
+            Obstacle::Offloads(OffloadFault::Checksum) => card("TCP segments", "tx off"),
+            Obstacle::Offloads(OffloadFault::Segmentation) => {
+                card("large TCP packets", "tx-udp_tnl-segmentation off")
+            }
+        }
+    }
+}
+
+/// Decides about one path. It opens only while probes are answered and TCP with offloads arrives intact.
+#[derive(Debug, Default)]
+pub(crate) struct PathMonitor {
+    prober: Prober,
+    offloads: OffloadCheck,
+}
+
+impl PathMonitor {
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        match self.offloads.state() {
+            _ if self.prober.has_failed() => Some(Obstacle::Unreachable),
+            OffloadState::Failed(fault) => Some(Obstacle::Offloads(fault)),
+            OffloadState::Untested | OffloadState::Passed => None,
+        }
+    }
+
+    /// The daemon was delayed, so answers may be too old to prove anything.
+    pub(crate) fn handle_delay(&mut self) {
+        self.prober = Prober::default();
+    }
+
+    pub(crate) fn handle_receipt(&mut self, receipt: Receipt) {
+        self.offloads.handle_receipt(receipt);
+    }
+
+    pub(crate) fn handle_tick(&mut self, now: PlainReading, round_trip: Duration) -> Vec<Command> {
+        let before = self.offloads.state();
+        let round = if self.prober.has_failed() {
+            // The peer may come back with another card or version.
+            self.offloads = OffloadCheck::default();
+            None
+        } else {
+            self.offloads.handle_tick(now, distance(round_trip))
+        };
+        let state = self.offloads.state();
+        if state == OffloadState::Passed && state != before {
+            // A new prober sends at once, and its answer opens the path.
+            self.prober = Prober::default();
+        }
+        let mut commands = self.prober.handle_tick(now, round_trip);
+        commands.retain(|command| *command != Command::Open || state == OffloadState::Passed);
+        // An untested path keeps the lease that the previous daemon gave it.
+        if now.is_open && matches!(state, OffloadState::Failed(_)) {
+            commands.push(Command::Close);
+        }
+        commands.extend(round.map(Command::Segments));
+        commands
+    }
+}
+
+/// Ticks in two round trips.
+fn distance(round_trip: Duration) -> u32 {
+    (2 * round_trip.as_millis() / TICK.as_millis()) as u32
 }
 
 /// The probing of one path.
 #[derive(Debug, Default)]
-pub(crate) struct Prober {
+struct Prober {
     last: Option<PlainReading>,
     /// Ticks until the next regular probe, and the bytes that had been sent at the last one.
     due_in: u32,
@@ -80,13 +175,13 @@ pub(crate) struct Prober {
 
 impl Prober {
     /// Whether probes have gone unanswered for seconds.
-    pub(crate) fn has_failed(&self) -> bool {
+    fn has_failed(&self) -> bool {
         self.waited.is_some_and(|ticks| ticks >= REPORT_AFTER)
     }
 
-    pub(crate) fn handle_tick(&mut self, now: PlainReading, round_trip: Duration) -> Vec<Command> {
+    fn handle_tick(&mut self, now: PlainReading, round_trip: Duration) -> Vec<Command> {
         let last = self.last.replace(now).unwrap_or(now);
-        let far = (2 * round_trip.as_millis() / TICK.as_millis()) as u32;
+        let far = distance(round_trip);
         let (mut commands, mut is_open) = (Vec::new(), now.is_open);
         self.waited = self.waited.map(|ticks| ticks.saturating_add(1));
         if now.answers != last.answers {

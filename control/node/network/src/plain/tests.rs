@@ -12,7 +12,7 @@ fn run(is_answered: fn(u32, Command) -> bool, traffic: (u64, u64), ms: u64) -> V
             match command {
                 Open | Close => path.is_open = command == Open,
                 LongProbe | ShortProbe => path.answers += u64::from(is_answered(tick, command)),
-                AskTunnel => {}
+                AskTunnel | Segments(_) => {}
             }
             all.push((tick, command));
         }
@@ -58,6 +58,19 @@ fn a_flow_in_one_direction_and_a_lost_probe_close_nothing() {
 fn a_path_that_begins_to_drop_long_packets_closes_and_stays_closed() {
     let all = run(|tick, probe| tick < 5 || probe == ShortProbe, (1, 1), 0);
     assert_eq!([Open, Close].map(|command| ticks_of(command, &all)), [[1], [13]]);
+}
+
+#[test]
+fn answered_probes_alone_neither_open_a_path_nor_keep_it_open() {
+    for (version, fault) in [(1, OffloadFault::OldPeer), (2, OffloadFault::NoResponse)] {
+        let mut monitor = PathMonitor::default();
+        let commands = Vec::from_iter((0..50).flat_map(|answers| {
+            let path = PlainReading { is_open: true, answers, version, ..Default::default() };
+            monitor.handle_tick(path, Duration::ZERO)
+        }));
+        assert!(commands.contains(&Close) && !commands.contains(&Open));
+        assert_eq!(monitor.obstacle(), Some(Obstacle::Offloads(fault)));
+    }
 }
 
 #[test]

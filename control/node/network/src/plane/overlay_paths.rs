@@ -41,8 +41,8 @@ impl Plane {
             peer.sent_bytes += is.sent;
             peer.received_bytes_per_second += rate(is.received, was.received);
             peer.sent_bytes_per_second += rate(is.sent, was.sent);
-            if let Some(remedy) = path.remedy.as_ref().filter(|_| probe_paths) {
-                let what = "plain packets get no response, so WireGuard is used";
+            if let Some(remedy) = &path.remedy {
+                let what = "WireGuard is used instead of the plain path";
                 peer.problems.push(format!("{what}: {remedy}"));
             }
         }

@@ -1,11 +1,12 @@
 //! Plain paths to the peers in a trusted subnet: their maps, their device and their probes.
 //!
 //! If [`Plane::probe_plain_paths`] is cancelled, this node's packets return to the tunnel within seconds. The
-//! kernel goes on to accept the peers' packets and to answer their probes.
+//! kernel goes on to accept the peers' packets and to answer their probes, until the peers miss the receipts
+//! for their test segments and return to the tunnel too.
 use super::{NET_CHECK_INTERVAL, Plane, witness::send_echoes};
 use crate::{
     input::Input,
-    plain::{Command, Prober, TICK, probe, token, trusted_peers},
+    plain::{Command, PathMonitor, TICK, probe, token, trusted_peers},
 };
 use anyhow::{Context as _, Result, bail};
 use ipnetwork::IpNetwork;
@@ -13,6 +14,7 @@ use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery};
 use shoal_common::boxed;
 use shoal_lb::{
     PlainMaps, PlainReading,
+    offloads::{Message, SegmentSocket, marker},
     plain_packets::{PlainConfig, VNI, overhead},
 };
 use shoal_links::Links;
@@ -35,7 +37,7 @@ pub struct PlainPath {
     pub node: String,
     /// Whether it is open, and what it has carried.
     pub reading: PlainReading,
-    /// What to do, if it stays closed.
+    /// Why it stays closed, and what to do.
     pub remedy: Option<String>,
 }
 
@@ -45,6 +47,8 @@ pub(super) struct PlainState {
     /// What the maps were written from. `None` without trusted peers.
     applied: Option<(Settings, Arc<NodeTable>)>,
     peers: BTreeMap<IpAddr, Peer>,
+    /// Open as long as the device exists, since peers test their paths at any time.
+    segments: Option<SegmentSocket>,
     /// Why there is no device.
     error: Option<String>,
 }
@@ -61,7 +65,7 @@ struct Settings {
 struct Peer {
     node_id: String,
     token: u64,
-    prober: Prober,
+    monitor: PathMonitor,
 }
 
 impl Plane {
@@ -78,6 +82,10 @@ impl Plane {
         maps.retain(|peer| wanted.contains_key(&peer));
         peers.retain(|peer, _| wanted.contains_key(peer));
         let Some(settings) = settings.filter(|_| !wanted.is_empty()) else { return Ok(()) };
+        if before.as_ref().is_none_or(|(known, _)| known.config != settings.config) {
+            // Results for another card, port or MTU prove nothing.
+            peers.clear();
+        }
         let before = before.filter(|(known, _)| *known == settings).map(|(_, table)| table);
         if before.is_none() {
             let subnets = settings.trust.overlays.iter().map(|net| (net.network(), net.prefix()));
@@ -97,7 +105,7 @@ impl Plane {
             maps.trust(address, token, peer.overlay, peer.allowed_ips.iter().map(IpNetwork::ip))?;
             if known.is_none_or(|known| known.token != token) {
                 let node_id = peer.node_id.clone();
-                peers.insert(address, Peer { node_id, token, prober: Prober::default() });
+                peers.insert(address, Peer { node_id, token, monitor: PathMonitor::default() });
             }
         }
         *applied = Some((settings, Arc::clone(&next.table)));
@@ -183,6 +191,8 @@ impl Plane {
         let index = index.context("plain paths need the module vxlan and a free --trusted-port")?;
         if index != known {
             self.with_lb(|lb| lb.attach_plain(Some(PLAIN_DEVICE)))?;
+            let segments = SegmentSocket::open(index).context("open a socket for test segments")?;
+            self.plain.lock().segments = Some(segments);
             *device = Some(index);
         }
         probe_socket(own.ip(), &uplink).map(Some).context("open a socket for probes")
@@ -192,19 +202,35 @@ impl Plane {
     fn tick_plain(&self, socket: &UdpSocket, is_late: bool) {
         let round_trip = self.longest_round_trip();
         let mut state = self.plain.lock();
-        let PlainState { maps: Some(maps), applied: Some((own, table)), peers, .. } = &mut *state
+        let PlainState {
+            maps: Some(maps),
+            applied: Some((own, table)),
+            peers,
+            segments: Some(segments),
+            ..
+        } = &mut *state
         else {
             return;
         };
+        let mut inbox: BTreeMap<u64, Vec<Message>> = BTreeMap::new();
+        for arrival in segments.receive() {
+            inbox.entry(arrival.token).or_default().push(arrival.message);
+        }
         for (&address, peer) in peers {
             let Some(node) = table.peers.get(&peer.node_id) else { continue };
             if is_late {
-                peer.prober = Prober::default();
+                peer.monitor.handle_delay();
             }
             let (reading, token) = (maps.read(address), peer.token);
             // What cannot be sent is not answered, and that is reported.
-            let send = |size| drop(socket.send_to(&probe(token, size), (address, own.own.port())));
-            for command in peer.prober.handle_tick(reading, round_trip) {
+            let send = |bytes: Vec<u8>| drop(socket.send_to(&bytes, (address, own.own.port())));
+            for message in inbox.remove(&token).unwrap_or_default() {
+                match message {
+                    Message::Test(receipt) => send(receipt.datagram(token)),
+                    Message::Response(receipt) => peer.monitor.handle_receipt(receipt),
+                }
+            }
+            for command in peer.monitor.handle_tick(reading, round_trip) {
                 match command {
                     Command::Open | Command::Close => {
                         let plain = command == Command::Open;
@@ -217,8 +243,13 @@ impl Plane {
                             );
                         }
                     }
-                    Command::LongProbe => send(own.config.mtu),
-                    Command::ShortProbe => send(0),
+                    Command::LongProbe => send(probe(token, own.config.mtu)),
+                    Command::ShortProbe => send(probe(token, 0)),
+                    Command::Segments(round) => {
+                        let Some(index) = maps.index(address) else { continue };
+                        drop(segments.send(index, token, own.config.mtu, round));
+                        send(marker(token, round));
+                    }
                     Command::AskTunnel => drop(send_echoes(own.overlay, [node.overlay])),
                 }
             }
@@ -234,6 +265,7 @@ impl Plane {
 
     async fn remove_plain_device(&self) -> Result<()> {
         self.links.remove(PLAIN_DEVICE).await?;
+        self.plain.lock().segments = None;
         self.with_lb(|lb| lb.attach_plain(None))
     }
 
@@ -244,19 +276,11 @@ impl Plane {
             return BTreeMap::new();
         };
         let size = u32::from(own.config.mtu) + overhead(own.own.is_ipv6());
-        let remedy = match &state.error {
-            Some(error) => error.clone(),
-            None => format!(
-                "allow packets of {size} bytes {} to port {}/udp in both directions, and upgrade \
-                 nodes of earlier versions",
-                own.uplink,
-                own.own.port()
-            ),
-        };
         let paths = state.peers.iter().filter_map(|(address, peer)| {
             let node = table.peers.get(&peer.node_id)?;
-            let remedy =
-                (state.error.is_some() || peer.prober.has_failed()).then(|| remedy.clone());
+            let remedy = state.error.clone().or_else(|| {
+                Some(peer.monitor.obstacle()?.remedy(&own.uplink, own.own.port(), size))
+            });
             let path =
                 PlainPath { node: node.hostname.clone(), reading: maps.read(*address), remedy };
             Some((node.public_key.clone(), path))
@@ -268,14 +292,16 @@ impl Plane {
     pub fn plain_health(&self) -> Option<PlainHealth> {
         let (paths, mut health) = (self.plain_paths(), PlainHealth::default());
         let unresponsive = self.desired.lock().unresponsive.clone();
+        let mut remedies = BTreeSet::new();
         for (key, path) in paths {
             if path.reading.is_open {
                 health.open.push(path.node);
             } else if let Some(remedy) = path.remedy.filter(|_| !unresponsive.contains(&key)) {
                 health.closed.push(path.node);
-                health.remedy = remedy;
+                remedies.insert(remedy);
             }
         }
+        health.remedy = Vec::from_iter(remedies).join("; ");
         health.open_count = health.open.len();
         for names in [&mut health.open, &mut health.closed] {
             names.sort();
