@@ -1,6 +1,7 @@
 //! The desired state, in the cluster's terms.
 use crate::{DirectTable, SegmentEntry, ServiceEntry};
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
 };
@@ -83,6 +84,8 @@ pub struct MasqueradeSettings {
     pub egress_interfaces: Vec<EgressInterfaceEntry>,
     /// Routes with another source address than their interface's, the most important first.
     pub sources: Vec<SourceEntry>,
+    /// Destinations of the host's routes, by the index of their interface.
+    pub routes: BTreeMap<u32, Vec<Subnet>>,
     /// The host's routes of type `local`. Published ports answer at their addresses, too.
     pub local: Vec<Subnet>,
     /// Destinations of the host's IPsec policies, and whether it encrypts packets to them.

@@ -35,6 +35,9 @@ pub struct HostRoutes {
     pub local: BTreeSet<(IpAddr, u8)>,
     /// Indexes of the links by which a route of any table leaves, and whether it is IPv4's.
     pub links: BTreeSet<(u32, bool)>,
+    /// Destinations of the routes of any table, by the index of their link. An IPv6 route is left out
+    /// if a better one has another router: the kernel takes that even for packets bound to the link.
+    pub by_link: BTreeMap<u32, Vec<(IpAddr, u8)>>,
     /// Source addresses of routes of any table, the largest destinations first. A route is left out if
     /// it has that of the next larger one on its link.
     pub sources: Vec<RouteSource>,
@@ -214,7 +217,9 @@ fn sort(mut all: Vec<Hop>) -> HostRoutes {
     all.retain(|hop| !matches!(hop.destination.0, IpAddr::V6(v6) if v6.is_unicast_link_local()));
     all.sort_by_key(|hop| (hop.destination.1, hop.priority));
     let mut routes = HostRoutes { sources: sources(&all), ..HostRoutes::default() };
-    for Hop { destination, table, kind, link, .. } in all {
+    let mut best_v6 = BTreeMap::new();
+    for hop in all {
+        let Hop { destination, table, kind, link, .. } = hop;
         let link = match kind {
             RouteType::Unicast if link.is_some() => link,
             RouteType::BlackHole | RouteType::Unreachable | RouteType::Prohibit => None,
@@ -227,6 +232,13 @@ fn sort(mut all: Vec<Hop>) -> HostRoutes {
         routes.links.extend(
             link.filter(|link| *link != LOOPBACK).map(|link| (link, destination.0.is_ipv4())),
         );
+        let is_usable = destination.0.is_ipv4() || {
+            let best = best_v6.entry((table, destination)).or_insert(hop);
+            best.priority == hop.priority || best.gateway == hop.gateway
+        };
+        if is_usable && let Some(link) = link {
+            routes.by_link.entry(link).or_default().push(destination);
+        }
         if table == RouteHeader::RT_TABLE_MAIN {
             routes.main.entry(destination).or_insert(link);
         }
@@ -313,6 +325,25 @@ mod tests {
             "198.51.100.0 198.51.100.1",
         ];
         assert_eq!(Vec::from_iter(sources.iter().map(shown)), expected);
+    }
+
+    #[test]
+    fn a_better_route_hides_a_links_own_only_in_ipv6() {
+        for (any, router, expected) in
+            [("0.0.0.0", "192.0.2.", &[2, 3, 4][..]), ("::", "fe80::", &[2, 3])]
+        {
+            let hop = |link: u32, priority| Hop {
+                destination: (any.parse().unwrap(), 0),
+                table: RouteHeader::RT_TABLE_MAIN,
+                kind: RouteType::Unicast,
+                priority,
+                link: Some(link),
+                gateway: format!("{router}{link}").parse().ok(),
+                source: None,
+            };
+            let routes = sort(vec![hop(4, 200), hop(3, 100), hop(2, 100)]);
+            assert_eq!(Vec::from_iter(routes.by_link.into_keys()), expected);
+        }
     }
 
     #[test]

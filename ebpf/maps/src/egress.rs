@@ -80,6 +80,20 @@ pub const fn source_key(ifindex: u32, destination: &Address) -> [u8; 20] {
     ]
 }
 
+/// Replaces the interface in a [`source_key`] for the routes of a stub, which is an interface without a
+/// default route. The value is no address for destinations that the stub does not reach, and any
+/// address for the others. No real index has the highest bit.
+#[inline(always)]
+pub const fn stub_index(ifindex: u32, v6: bool) -> u32 {
+    1 << 31 | ifindex << 1 | v6 as u32
+}
+
+/// An interface's bit in [`Masquerade::stubs`]. Interfaces may share a bit, which only costs a lookup.
+#[inline(always)]
+pub const fn stub_bit(ifindex: u32, v6: bool) -> u32 {
+    1 << (stub_index(ifindex, v6) % u32::BITS)
+}
+
 /// Map `MASQUERADE` (array of one): settings of the edge between containers and the host.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -96,8 +110,8 @@ pub struct Masquerade {
     pub ports: u16,
     /// [`NO_LINK_LOCAL`], [`ASK_FIREWALL`], [`ASK_FIREWALL_EGRESS`] and [`HAS_IPSEC`], or zero.
     pub flags: u32,
-    /// Zero.
-    pub pad: u32,
+    /// The [`stub_bit`] of each interface that has no default route.
+    pub stubs: u32,
 }
 
 /// Key of map `EGRESS_LINKS` (hash): an egress interface, for one address family.

@@ -410,7 +410,8 @@ impl Node {
 
 /// Another uplink of a node, with the wire to a host.
 pub struct Wire {
-    ifindex: u32,
+    /// The node's end.
+    pub ifindex: u32,
     socket: OwnedFd,
     /// Its end is in there.
     _namespace: Namespace,

@@ -17,7 +17,7 @@ use shoal_maps::{
     FlowKey, GATEWAY, HOST_ROUTE, IngressTask, MAX_BACKENDS, MAX_SUBSETS, Masquerade, NodeConfig,
     OUTBOUND, PortKey, PortSubset, PortTasks, PortTasksKey, PublishedPort, SUBSET_RANGE, Traffic,
     Vip, attempt_index, backend_seal, caller_cache_index, connection_state, port_address,
-    source_key, subnet_id, vip_filter_bit,
+    source_key, stub_bit, stub_index, subnet_id, vip_filter_bit,
 };
 
 use crate::{Frame, Lease, system};
@@ -189,6 +189,17 @@ impl Tables {
         let map = self.object.map_mut("SOURCES").expect("a map");
         let mut map: LpmTrie<_, [u8; 20], Address> = LpmTrie::try_from(map).expect("SOURCES");
         map.insert(&key, Address::from(source), 0).expect("SOURCES");
+    }
+
+    /// Declares that an interface has a route to only one address of that address's family.
+    pub fn stub(&mut self, ifindex: u32, reached: IpAddr) {
+        let index = stub_index(ifindex, reached.is_ipv6());
+        self.source(index, reached, reached);
+        let all = lpm_trie::Key::new(32, source_key(index, &Address::NONE));
+        let map = self.object.map_mut("SOURCES").expect("a map");
+        let mut map: LpmTrie<_, [u8; 20], Address> = LpmTrie::try_from(map).expect("SOURCES");
+        map.insert(&all, Address::NONE, 0).expect("SOURCES");
+        self.change_masquerade(|value| value.stubs |= stub_bit(ifindex, reached.is_ipv6()));
     }
 
     /// Sets the source ports of packets that leave, and the host veth.

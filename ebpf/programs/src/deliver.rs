@@ -12,6 +12,7 @@ use crate::{
     counters::{self, Direction},
     maps::CONFIG,
     packet::{ETHERNET, Packet},
+    route::{self, Route},
 };
 
 /// An Ethernet header (IEEE 802.3).
@@ -49,10 +50,20 @@ pub(crate) fn into_tunnel(config: &NodeConfig) -> Result<i32, Refusal> {
     Ok(unsafe { bpf_redirect(config.overlay_ifindex, 0) } as i32)
 }
 
-/// Sends the packet out of one of the host's interfaces, by the host's routes and neighbours.
+/// Sends a reply out of one of the host's interfaces. If that has no route to the client, the reply
+/// takes the host's route instead.
+///
+/// Use this only on ingress, where packets have no route entry yet. Without a next hop, kernels from
+/// before October 2025 leak that entry.
 #[inline(always)]
 pub(crate) fn out_of(packet: &mut Packet<'_>, ifindex: u32) -> Result<i32, Refusal> {
     put_blank_ethernet(packet)?;
+    if route::may_be_stub(packet, ifindex)
+        && route::is_beyond(packet, ifindex)
+        && route::find_for_reply(packet)
+    {
+        return Ok(Route::current()?.redirect());
+    }
     // SAFETY: without parameters the helper looks up the route itself; the kernel checks the
     // interface.
     Ok(unsafe { bpf_redirect_neigh(ifindex, core::ptr::null_mut(), 0, 0) } as i32)

@@ -8,7 +8,7 @@ use aya_ebpf::{
 };
 use shoal_maps::{
     Address, DropReason, EgressInterface, EgressInterfaceKey, GATEWAY, HAS_IPSEC, IPSEC,
-    LOCAL_ROUTE, LOOPBACK_IFINDEX, source_key,
+    LOCAL_ROUTE, LOOPBACK_IFINDEX, source_key, stub_bit, stub_index,
 };
 
 use crate::{
@@ -158,11 +158,17 @@ impl Route {
     #[inline(always)]
     pub(crate) fn send(&mut self, packet: &mut Packet<'_>) -> Result<i32, Refusal> {
         deliver::put_blank_ethernet(packet)?;
+        Ok(self.redirect())
+    }
+
+    /// As [`Route::send`], for a packet that has a blank Ethernet header.
+    #[inline(always)]
+    pub(crate) fn redirect(&mut self) -> i32 {
         self.next_hop.family = self.query.family.into();
         self.next_hop.address = self.query.destination;
         let (next_hop, length) = ((&raw mut self.next_hop).cast(), size_of::<NextHop>() as i32);
         // SAFETY: the next hop has this length; the kernel checks the interface.
-        Ok(unsafe { bpf_redirect_neigh(self.query.ifindex, next_hop, length, 0) } as i32)
+        unsafe { bpf_redirect_neigh(self.query.ifindex, next_hop, length, 0) as i32 }
     }
 }
 
@@ -205,6 +211,33 @@ fn prefer_source(route: &mut Route, destination: &Address) {
     if let Some(source) = SOURCES.get(&key) {
         route.source = *source;
     }
+}
+
+/// Whether the interface may lack a route to the packet's destination.
+#[inline(always)]
+pub(crate) fn may_be_stub(packet: &Packet<'_>, ifindex: u32) -> bool {
+    MASQUERADE.get(0).is_some_and(|masquerade| masquerade.stubs & stub_bit(ifindex, packet.v6) != 0)
+}
+
+/// Whether the interface has no route to the packet's destination. The daemon supplies the routes,
+/// because the kernel limits a lookup to one interface only if forwarding is enabled there.
+#[inline(never)]
+pub(crate) fn is_beyond(packet: &Packet<'_>, ifindex: u32) -> bool {
+    // A `source_key` built from words. Building it from bytes needs more stack than callers have left.
+    let [a, b, c, d] = words(&packet.destination, true);
+    let key = [32 + 128, stub_index(ifindex, packet.v6), a, b, c, d];
+    // SAFETY: a key is its prefix length followed by its 20 bytes.
+    let key = unsafe { &*key.as_ptr().cast::<lpm_trie::Key<[u8; 20]>>() };
+    SOURCES.get(key).is_some_and(|value| value.halves()[1] == 0)
+}
+
+/// Makes the host's route for a reply the current one. Returns whether it leads out of the host.
+#[inline(never)]
+pub(crate) fn find_for_reply(packet: &Packet<'_>) -> bool {
+    let Ok(route) = Route::current() else { return false };
+    route.by_sender = 1;
+    let result = ask(route, packet, ANY_SIZE, 0);
+    route.interface(result).is_ok_and(|ifindex| egress_interface(ifindex, packet.v6).is_some())
 }
 
 /// Whether the host encrypts its own packets to this address by a policy of IPsec. Redirected packets

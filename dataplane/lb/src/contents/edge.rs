@@ -4,12 +4,20 @@ use crate::{LbTable, MasqueradeSettings, Subnet};
 use shoal_maps::{
     ASK_FIREWALL, ASK_FIREWALL_EGRESS, Address, EgressInterface, EgressInterfaceKey, GATEWAY,
     HAS_IPSEC, IPSEC, LOCAL_ROUTE, MAX_EGRESS_INTERFACES, MAX_SOURCES, Masquerade, NO_LINK_LOCAL,
-    id, subnet_id,
+    id, stub_bit, stub_index, subnet_id,
 };
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+};
 
 /// Bytes of an Ethernet header (IEEE 802.3).
 const ETHERNET_HEADER: u32 = 14;
+/// Every interface reaches these without a route (RFC 3927, RFC 4291).
+const LINK_LOCAL: [Subnet; 2] = [
+    (IpAddr::V4(Ipv4Addr::new(169, 254, 0, 0)), 16),
+    (IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10),
+];
 
 pub(super) fn add(c: &mut Contents, table: &LbTable) {
     for (length, first) in table.subnets.iter().map(prefix) {
@@ -69,7 +77,7 @@ fn add_masquerade(c: &mut Contents, settings: &MasqueradeSettings) {
             | flag(settings.asks_firewall, ASK_FIREWALL)
             | flag(settings.asks_firewall_egress, ASK_FIREWALL_EGRESS)
             | flag(!settings.ipsec.is_empty(), HAS_IPSEC),
-        pad: 0,
+        stubs: 0,
     };
     for interface in &settings.egress_interfaces {
         if c.egress_interfaces.len() == MAX_EGRESS_INTERFACES as usize {
@@ -81,5 +89,62 @@ fn add_masquerade(c: &mut Contents, settings: &MasqueradeSettings) {
         let value = EgressInterface { address: interface.address.into(), link_header, pad: 0 };
         c.egress_interfaces
             .insert(EgressInterfaceKey { ifindex: interface.ifindex, version }, value);
+        if interface.ifindex != settings.host_veth_ifindex {
+            add_stub(c, settings, interface.ifindex, interface.address.is_ipv6());
+        }
+    }
+}
+
+/// Lists the routes of an interface that has no default route, so that replies to other clients take
+/// the host's route. If the list does not fit, all replies stay on the interface.
+fn add_stub(c: &mut Contents, settings: &MasqueradeSettings, ifindex: u32, v6: bool) {
+    let routes = settings.routes.get(&ifindex).into_iter().flatten().chain(&LINK_LOCAL);
+    let routes = routes.filter(|(address, _)| address.is_ipv6() == v6);
+    if routes.clone().any(|(_, length)| *length == 0)
+        || c.sources.len() + routes.clone().count() >= MAX_SOURCES as usize / 2
+    {
+        return;
+    }
+    let index = stub_index(ifindex, v6);
+    let reached = Address([0xff; 16]);
+    c.sources.insert((index, (0, Address::NONE)), Address::NONE);
+    c.sources.extend(routes.map(|to| ((index, prefix(to)), reached)));
+    c.masquerade.stubs |= stub_bit(ifindex, v6);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::EgressInterfaceEntry;
+
+    #[test]
+    fn an_interface_is_a_stub_in_each_family_without_a_default_route() {
+        let ip = |text: &str| text.parse().unwrap();
+        let interface = |ifindex, address| EgressInterfaceEntry {
+            ifindex,
+            address: ip(address),
+            ethernet: true,
+        };
+        let lan = (ip("2001:db8::"), 64);
+        let settings = MasqueradeSettings {
+            egress_interfaces: vec![
+                interface(2, "192.0.2.1"),
+                interface(2, "2001:db8::1"),
+                interface(3, "192.0.2.7"),
+            ],
+            routes: [(2, vec![(ip("0.0.0.0"), 0), (ip("192.0.2.0"), 24), lan])].into(),
+            ..MasqueradeSettings::default()
+        };
+        let mut contents = Contents::default();
+        add_masquerade(&mut contents, &settings);
+        assert_eq!(contents.masquerade.stubs, stub_bit(2, true) | stub_bit(3, false));
+        let expected = [
+            ((stub_index(2, true), (0, Address::NONE)), Address::NONE),
+            ((stub_index(2, true), prefix(&LINK_LOCAL[1])), Address([0xff; 16])),
+            ((stub_index(2, true), prefix(&lan)), Address([0xff; 16])),
+            ((stub_index(3, false), (0, Address::NONE)), Address::NONE),
+            ((stub_index(3, false), prefix(&LINK_LOCAL[0])), Address([0xff; 16])),
+        ];
+        assert_eq!(Vec::from_iter(contents.sources), expected);
     }
 }

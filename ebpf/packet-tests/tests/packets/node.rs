@@ -1,7 +1,7 @@
 //! The packet programs attached to real devices, to test where packets come out.
 use shoal_maps::{DropReason, FROM_TASK, LABELLED_V4, LABELLED_V6, Label, label_key};
 use shoal_packet_tests::{
-    ACK, Family, Frame, Kind, Node, Port, SYN, host_mac, in_both_families, isolated, local_mac,
+    ACK, Family, Frame, Kind, Node, Port, SYN, host_mac, in_both_families, ip, isolated, local_mac,
 };
 use std::{net::IpAddr, time::Duration};
 
@@ -10,6 +10,7 @@ const DB: u64 = 2;
 const INGRESS: u64 = 3;
 const WEB: u64 = 100;
 const TCP: u8 = 6;
+const UDP: u8 = 17;
 
 /// Container A is `app(2)` and `ingress(2)`, task 2; B is `app(3)`, task 3. `app(4)` and `db(5)`
 /// are on another node. Port 8080 is task 2's port 80.
@@ -234,6 +235,43 @@ in_both_families! {
             node.send(port, &answer);
             let got = other.receive();
             assert_eq!((got.source, got.destination), (published.into(), client.into()));
+        }
+    }
+    fn replies_take_the_hosts_route_only_if_their_uplink_has_none(f) {
+        let mut node = node(f);
+        node.masquerade();
+        let [own, router] = elsewhere(f);
+        let other = node.second_uplink(own, router);
+        let unrouted = crate::egress::far(f);
+        // The host prefers its first uplink for this client.
+        let routed = f.outside(8);
+        ip(&format!("route append {}/{} via {router} metric 256", f.outside(0), f.bits()));
+        node.tables.stub(other.ifindex, routed);
+        let published = (own, 8_080);
+        for (task, port) in [(2, Port::ContainerA), (6, Port::Tunnel)] {
+            for (protocol, host) in [(TCP, unrouted), (UDP, unrouted), (TCP, routed), (UDP, routed)] {
+                node.tables.port(8_080, protocol, 80, WEB, &[task]);
+                let client = (host, 40_000 + task as u16);
+                let kind = |flags| match protocol {
+                    TCP => Kind::Tcp { flags, options: vec![] },
+                    _ => Kind::Udp,
+                };
+                other.send(&Frame::new(client, published, kind(SYN)));
+                assert_eq!(node.watch_one().0, port);
+                let reply = match port {
+                    Port::ContainerA => Frame::new((f.ingress(2), 80), client, kind(SYN | ACK)),
+                    _ => geneve(0, &Frame::new(published, client, kind(SYN | ACK))),
+                };
+                node.send(port, &reply);
+                let got = if host == routed {
+                    other.receive()
+                } else {
+                    let (port, got) = node.watch_one();
+                    assert_eq!(port, Port::Outside);
+                    got
+                };
+                assert_eq!((got.source, got.destination), (published.into(), client.into()));
+            }
         }
     }
     fn a_published_port_answers_on_a_vlan(f) {

@@ -266,6 +266,7 @@ impl Plane {
             ports,
             egress_interfaces: interfaces,
             sources: routes.sources.into_iter().map(source).collect(),
+            routes: routes.by_link,
             local: routes.local.into_iter().collect(),
             behind_gateways,
             forbids_link_local: self.edge.forbids_link_local,
