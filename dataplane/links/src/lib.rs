@@ -59,7 +59,7 @@ pub use links::Links;
 pub use neighbours::{AddressWatch, Heard};
 pub use netns::{NetNs, namespaces};
 pub use offload::turn_off_lro;
-pub use routes::{HostRoutes, RouteSource, Routes, is_routed, route_of_host, route_to};
+pub use routes::{HostRoute, HostRoutes, RouteSource, Routes, is_routed, route_of_host, route_to};
 pub use sockets::{
     Connected, Established, Listener, Transport, destroy_sockets, established, listeners,
 };

@@ -11,7 +11,7 @@ use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_route::{
     RouteNetlinkMessage,
-    route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType},
+    route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType, RouteVia},
 };
 use shoal_common::boxed;
 use std::{
@@ -52,6 +52,17 @@ pub struct RouteSource {
     pub destination: (IpAddr, u8),
     /// The source address.
     pub address: IpAddr,
+}
+
+/// How the host's own packets reach a destination.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HostRoute {
+    /// Index of the outgoing link.
+    pub ifindex: u32,
+    /// The source address.
+    pub source: IpAddr,
+    /// The router, or the destination if it is on the link. An IPv4 route may have an IPv6 router.
+    pub next_hop: IpAddr,
 }
 
 /// A route with one of its next hops.
@@ -123,16 +134,20 @@ pub fn route_to(from: IpAddr, to: IpAddr) -> Option<(u32, IpAddr)> {
     Some((hop.link?, hop.source?))
 }
 
-/// The interface and the source address of the host's own packets to `to`. They are from `from`, or
+/// The route of the host's own packets to `to`. They are from `from`, or
 /// from the address that the kernel chooses. Asks in the calling thread's network namespace.
-pub fn route_of_host(from: Option<IpAddr>, to: IpAddr) -> Option<(u32, IpAddr)> {
+pub fn route_of_host(from: Option<IpAddr>, to: IpAddr) -> Option<HostRoute> {
     let alone = if to.is_ipv4() { 32 } else { 128 };
     let mut question = RouteMessageBuilder::<IpAddr>::new().destination_prefix(to, alone).ok()?;
     if let Some(from) = from {
         question = question.source_prefix(from, alone).ok()?;
     }
     let hop = ask(question.build(), to).ok()?;
-    Some((hop.link?, from.or(hop.source)?))
+    Some(HostRoute {
+        ifindex: hop.link?,
+        source: from.or(hop.source)?,
+        next_hop: hop.gateway.unwrap_or(to),
+    })
 }
 
 /// Asks for the route of one packet. The error is the kernel's, if it has one.
@@ -205,6 +220,7 @@ impl Hop {
                 self.destination.0 = ip(to).unwrap_or(self.destination.0)
             }
             RouteAttribute::Gateway(gateway) => self.gateway = ip(gateway),
+            RouteAttribute::Via(RouteVia::Inet6(gateway)) => self.gateway = Some((*gateway).into()),
             RouteAttribute::PrefSource(source) => self.source = ip(source),
             RouteAttribute::Priority(metric) => self.priority = *metric,
             RouteAttribute::Oif(index) => self.link = Some(*index),

@@ -78,6 +78,10 @@ pub struct Fixed {
     pub peer: u32,
     /// The receiver's index of the session.
     pub index: u32,
+    /// The router to which datagrams are sent, or else their destination.
+    pub next_hop: LaneAddress,
+    /// Zero.
+    pub pad: u32,
 }
 
 /// What a [`Session`] counts.

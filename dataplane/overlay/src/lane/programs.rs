@@ -24,7 +24,7 @@ use std::{
     collections::HashMap,
     io,
     mem::offset_of,
-    net::{Ipv4Addr, SocketAddr, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, Ordering::SeqCst},
@@ -44,6 +44,7 @@ pub(super) struct Path {
     pub(super) own: SocketAddr,
     pub(super) peer: SocketAddr,
     pub(super) ifindex: u32,
+    pub(super) next_hop: IpAddr,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -134,6 +135,7 @@ impl Programs {
         session.write(offset_of!(Layout, fixed.destination), address(to.ip()));
         session.write(offset_of!(Layout, fixed.ports), [ports.to_be()]);
         session.write(offset_of!(Layout, fixed.ifindex), [path.ifindex]);
+        session.write(offset_of!(Layout, fixed.next_hop), address(path.next_hop));
         session.write(offset_of!(Layout, fixed.peer), [peer]);
         session.write(offset_of!(Layout, fixed.index), [index]);
         session.word(offset_of!(Layout, handle)).store(handle, SeqCst);

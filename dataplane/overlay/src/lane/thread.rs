@@ -22,6 +22,7 @@ use crate::{
 use parking_lot::Mutex;
 use ring::rand::{SystemRandom, generate};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use shoal_links::{HostRoute, route_of_host};
 use shoal_maps::lane::{Count, INDEX_BIT, MAX_SESSIONS, REJECT_AFTER_NANOS};
 use shoal_wireguard::{INITIATION_LEN, Identity, OneWayHandshake, RESPONSE_LEN};
 use std::{
@@ -344,8 +345,9 @@ impl LaneThread {
 
     fn path_to(&self, peer: &LanePeer) -> Option<Path> {
         let endpoint = peer.record.endpoint()?;
-        let (ifindex, own) = shoal_links::route_of_host(peer.record.source(), endpoint.ip())?;
-        Some(Path { own: SocketAddr::new(own, self.port), peer: endpoint, ifindex })
+        let HostRoute { ifindex, source, next_hop } =
+            route_of_host(peer.record.source(), endpoint.ip())?;
+        Some(Path { own: SocketAddr::new(source, self.port), peer: endpoint, ifindex, next_hop })
     }
 
     fn path_mtu(&self, peer: &LanePeer) -> Option<usize> {

@@ -224,11 +224,18 @@ impl Skb {
         ok(unsafe { helpers::bpf_skb_adjust_room(self.0, bytes, BPF_ADJ_ROOM_MAC, 0) })
     }
 
-    /// Sends it by the host's routes and neighbours, which expect a link header to replace.
+    /// Sends it to a neighbour. The helper expects a link header to replace. Without a next hop, kernels
+    /// from before October 2025 would leak the route entry of each packet of the host.
     #[inline(always)]
-    pub(crate) fn send_out_of(self, ifindex: u32) -> Option<i32> {
+    pub(crate) fn send_out_of(self, ifindex: u32, mut next_hop: LaneAddress) -> Option<i32> {
+        const AF_INET: u32 = 2;
+        const AF_INET6: u32 = 10;
+        // With the family in place of the version, this is a `struct bpf_redir_neigh`.
+        next_hop[0] = if next_hop[0] == 6 { AF_INET6 } else { AF_INET };
+        let next_hop = next_hop.as_mut_ptr().cast();
+        let length = size_of::<LaneAddress>() as i32;
         ok(unsafe { helpers::bpf_skb_change_head(self.0, ETHERNET, 0) })?;
-        Some(unsafe { helpers::bpf_redirect_neigh(ifindex, core::ptr::null_mut(), 0, 0) } as i32)
+        Some(unsafe { helpers::bpf_redirect_neigh(ifindex, next_hop, length, 0) } as i32)
     }
 
     /// Makes it arrive on a device. What the network card has found out about the datagram does not

@@ -129,11 +129,12 @@ fn send(ctx: &TcContext, work: &mut Taken, session: Shared, padded: u32, ecn: u3
     let ip = outer_header(fixed, is_v6, UDP_HEADER + size, ecn);
     // Without a UDP checksum no receiver merges the datagrams (GRO) before its program reads them.
     let udp = [fixed.ports, swap(UDP_HEADER + size), DATA, fixed.index, counter as u32, 0];
+    let next_hop = fixed.next_hop;
     work.state().key = fixed.key;
     (session.still_exists() && counter < REJECT_AFTER_MESSAGES).then_some(())?;
     work.seal(counter, padded);
     let replaced = replace(ctx, work, is_v6, (&ip, &udp), padded);
-    let Some(action) = replaced.and_then(|()| Skb::of(ctx).send_out_of(ifindex)) else {
+    let Some(action) = replaced.and_then(|()| Skb::of(ctx).send_out_of(ifindex, next_hop)) else {
         session.count(Count::Failed, 1);
         return Some(TC_ACT_SHOT);
     };

@@ -19,11 +19,11 @@ use shoal_maps::{
     TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN,
     lane::{INDEX_BIT, MAX_PACKET, REJECT_AFTER_MESSAGES, REJECT_AFTER_NANOS},
 };
-use shoal_test_support::PATIENCE;
+use shoal_test_support::{PATIENCE, eventually};
 use std::{
     collections::BTreeSet,
     io::{IoSlice, Read as _, Write as _},
-    net::{IpAddr, TcpStream},
+    net::TcpStream,
     process::Command,
     thread,
 };
@@ -116,6 +116,7 @@ impl Node {
             own: SocketAddr::new(own.parse().unwrap(), 51_820),
             peer: SocketAddr::new(peer.parse().unwrap(), 4_500),
             ifindex: name_to_index(&tap, "up0").unwrap(),
+            next_hop: peer.parse().unwrap(),
         };
         Node { programs, routes, device, uplink, path, tap, key: [0; 32] }
     }
@@ -446,4 +447,30 @@ fn cpus_at_the_same_time_use_no_counter_twice_and_accept_each_message_once() {
         assert_eq!(counts, [2 * EACH, 2 * EACH * (THREADS - 1)]);
     };
     thread::spawn(test).join().unwrap();
+}
+
+/// Some kernels leak memory if they have to look up the next hop. Here they could not find it.
+#[test]
+fn datagrams_go_to_the_next_hop_of_their_session() {
+    fn sh(script: &str) -> String {
+        let output = Command::new("sh").args(["-ec", script]).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+    on_both_uplinks(|node| {
+        sh("ip link add up1 up type veth peer name router; ip link set router up");
+        let peer = node.path.peer.ip();
+        let routers = [("inet6", "fe80::7"), ("inet", "198.51.100.7")];
+        for (family, router) in &routers[..if peer.is_ipv4() { 2 } else { 1 }] {
+            sh(&format!("ip route add {peer} via {family} {router} dev up1 onlink"));
+            let route = shoal_links::route_of_host(Some(node.path.own.ip()), peer).unwrap();
+            sh(&format!("ip route del {peer}"));
+            node.path = Path { ifindex: route.ifindex, next_hop: route.next_hop, ..node.path };
+            let _session = node.session(Direction::Sending);
+            eventually("the router's address is resolved", || {
+                node.programs.probe(Ipv4Addr::new(10, 0, 0, 2));
+                !sh(&format!("ip neighbour show {router} dev up1")).is_empty()
+            });
+        }
+    });
 }
