@@ -1,6 +1,6 @@
 //! One packet program under `BPF_PROG_TEST_RUN`.
 use parking_lot::{Mutex, MutexGuard};
-use std::fs::File;
+use std::{fs::File, os::fd::AsFd as _};
 
 use aya::{
     Ebpf,
@@ -16,7 +16,8 @@ pub const PASS: i32 = -1;
 pub const SHOT: i32 = 2;
 /// The program sent the packet elsewhere (`TC_ACT_REDIRECT`).
 pub const REDIRECT: i32 = 7;
-/// Offsets of `ifindex` and `gso_size` in `struct __sk_buff`, and the length of that.
+/// Offsets of `priority`, `ifindex` and `gso_size` in `struct __sk_buff`, and the length of that.
+const PRIORITY: usize = 32;
 const IFINDEX: usize = 40;
 const GSO_SIZE: usize = 176;
 const SK_BUFF: usize = 192;
@@ -148,6 +149,25 @@ impl Bench {
     pub fn run_bytes(&mut self, bytes: &[u8]) -> Verdict {
         run(&self.tables.object, self.program, self.ifindex, self.segment, bytes)
             .unwrap_or_else(|error| panic!("test run: {error:?}"))
+    }
+
+    /// Runs the program on a packet with a network card's sum (`CHECKSUM_COMPLETE`), and returns whether
+    /// that sum is still correct. Returns `None` before Linux 6.11, which cannot check it.
+    ///
+    /// # Panics
+    ///
+    /// When the packet is not redirected.
+    pub fn keeps_complete_sum(&mut self, bytes: &[u8], priority: u32) -> Option<bool> {
+        let mut context = [0; SK_BUFF];
+        context[PRIORITY..PRIORITY + 4].copy_from_slice(&priority.to_ne_bytes());
+        context[IFINDEX..IFINDEX + 4].copy_from_slice(&self.ifindex.to_ne_bytes());
+        let program = self.tables.program(self.program).fd().expect("it is loaded");
+        match system::run_with_complete_sum(program.as_fd(), bytes, &context) {
+            Ok(REDIRECT) => Some(true),
+            Err(error) if error.raw_os_error() == Some(libc::EBADMSG) => Some(false),
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => None,
+            other => panic!("not redirected: {other:?}"),
+        }
     }
 
     /// Runs the program on a packet that must be dropped and counted for this reason alone.

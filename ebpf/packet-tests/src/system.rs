@@ -7,7 +7,7 @@ use std::{
     io::{Error, Result},
     mem::size_of,
     net::{IpAddr, TcpListener, UdpSocket},
-    os::fd::{AsFd as _, AsRawFd, FromRawFd, OwnedFd, RawFd},
+    os::fd::{AsFd as _, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd},
     ptr::null_mut,
     time::Duration,
 };
@@ -266,6 +266,7 @@ struct Element {
 const UPDATE: libc::c_long = 2;
 const DELETE: libc::c_long = 3;
 const NEXT_KEY: libc::c_long = 4;
+const TEST_RUN: libc::c_long = 10;
 
 fn element(command: libc::c_long, map: &MapFd, key: u64, value: u64) -> bool {
     let map = map.as_fd().as_raw_fd() as u32;
@@ -305,4 +306,42 @@ pub(crate) fn zero(map: &MapFd, value: usize, count: u32) {
         let written = element(UPDATE, map, &raw const index as u64, zeros.as_ptr() as u64);
         assert!(written, "cannot empty an array: {}", Error::last_os_error());
     }
+}
+
+/// Arguments of `bpf(2)` for a test run.
+#[repr(C)]
+#[derive(Default)]
+struct TestRun {
+    program: u32,
+    verdict: i32,
+    /// Each pair is for input and output.
+    data_sizes: [u32; 2],
+    data: [u64; 2],
+    repeat: u32,
+    duration: u32,
+    context_sizes: [u32; 2],
+    contexts: [u64; 2],
+    flags: u32,
+    rest: [u32; 3],
+}
+
+/// Runs a program with `BPF_F_TEST_SKB_CHECKSUM_COMPLETE`, which aya lacks. Returns the verdict.
+pub(crate) fn run_with_complete_sum(
+    program: BorrowedFd<'_>,
+    frame: &[u8],
+    context: &[u8],
+) -> Result<i32> {
+    let mut run = TestRun {
+        program: program.as_raw_fd() as u32,
+        data_sizes: [frame.len() as u32, 0],
+        data: [frame.as_ptr() as u64, 0],
+        context_sizes: [context.len() as u32, 0],
+        contexts: [context.as_ptr() as u64, 0],
+        flags: 1 << 2,
+        ..TestRun::default()
+    };
+    // SAFETY: both buffers have the given lengths and are only read.
+    let result =
+        unsafe { libc::syscall(libc::SYS_bpf, TEST_RUN, &raw mut run, size_of::<TestRun>()) };
+    if result == 0 { Ok(run.verdict) } else { Err(Error::last_os_error()) }
 }

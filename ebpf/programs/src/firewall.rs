@@ -19,8 +19,8 @@ use shoal_maps::firewall::{
 
 use crate::{
     Refusal,
-    packet::{ETHERNET, Packet},
-    rewrite::check,
+    packet::{ETHERNET, ETHERTYPE_V6, Packet},
+    rewrite::{ONE_HOP_LESS, add_to_complete_sum, check},
     too_big::{self, DONT_FRAGMENT},
 };
 
@@ -80,12 +80,26 @@ pub(crate) fn from_loopback(ctx: &TcContext) -> Result<Option<i32>, Refusal> {
         }
         _ => ADMITTED,
     };
+    correct_complete_sum(&Packet::unread(ctx))?;
     // SAFETY: as above; the kernel checks the interface.
     unsafe {
         (*skb).mark = mark;
         (*skb).priority = 0;
         Ok(Some(bpf_redirect(priority & IFINDEX, BPF_F_INGRESS.into()) as i32))
     }
+}
+
+/// The copy has the network card's sum of the original. The kernel has lowered its hop limit without
+/// updating that sum, and the redirect subtracts an Ethernet header that was never added.
+#[inline(always)]
+fn correct_complete_sum(copy: &Packet<'_>) -> Result<(), Refusal> {
+    let header: [u16; ETHERNET as usize / 2] = copy.load(0)?;
+    add_to_complete_sum(copy, header.iter().map(|word| u32::from(*word)).sum());
+    let [.., ethertype] = header;
+    if ethertype == u16::from_ne_bytes(ETHERTYPE_V6) {
+        add_to_complete_sum(copy, ONE_HOP_LESS);
+    }
+    Ok(())
 }
 
 /// Clears "don't fragment" in an IPv4 packet. The flags are at 6, the checksum at 10 (RFC 791, 3.1).

@@ -12,10 +12,8 @@ use crate::{
     packet::{Packet, TCP_ACKNOWLEDGEMENT, TCP_CHECKSUM, UDP},
 };
 
-/// Flag of Linux 6.16 (`include/uapi/linux/bpf.h`): the pseudo header is that of IPv6. An IPv4
-/// header has a checksum of its own, which cancels a changed address in the sum over the whole
-/// packet. An IPv6 header has none. Older kernels refuse the flag.
-const BPF_F_IPV6: u64 = 1 << 7;
+/// What a decrement of IPv6's hop limit adds to a sum over the packet. The field is at an odd offset.
+pub(crate) const ONE_HOP_LESS: u32 = !(u16::from_ne_bytes([0, 1]) as u32);
 
 /// An end of a packet.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,18 +74,9 @@ fn address_v6(packet: &Packet<'_>, end: End, old: &Address, new: &Address) -> Re
     if let Some(at) = packet.checksum() {
         let flags = u64::from(BPF_F_PSEUDO_HDR) | mangled(packet);
         // SAFETY: the helper checks the offset.
-        let refused = unsafe {
-            bpf_l4_csum_replace(packet.skb(), at, 0, difference as u64, flags | BPF_F_IPV6)
-        };
-        if refused != 0 {
-            // SAFETY: as above.
-            check(unsafe { bpf_l4_csum_replace(packet.skb(), at, 0, difference as u64, flags) })?;
-        }
-    } else {
-        // No checksum cancels the change in the sum that a device may have made over the whole packet.
-        // SAFETY: the helper does nothing if there is no such sum.
-        unsafe { bpf_csum_update(packet.skb(), difference as u32) };
+        check(unsafe { bpf_l4_csum_replace(packet.skb(), at, 0, difference as u64, flags) })?;
     }
+    add_to_complete_sum(packet, difference as u32);
     // RFC 8200, 3.
     let at = if end == End::Source { 8 } else { 24 };
     packet.store_from(packet.base + at, new)
@@ -138,8 +127,19 @@ pub(crate) fn lower_time_to_live(packet: &Packet<'_>) -> Result<(), Refusal> {
         let [from, to] = [old, old - 1].map(|time| u16::from_ne_bytes([time, 0]).into());
         // SAFETY: the helper checks the offset.
         check(unsafe { bpf_l3_csum_replace(packet.skb(), packet.base + 10, from, to, 2) })?;
+    } else {
+        add_to_complete_sum(packet, ONE_HOP_LESS);
     }
     packet.store(time_to_live_at(packet), old - 1)
+}
+
+/// Updates the sum that some network cards compute over the whole packet (`CHECKSUM_COMPLETE`). If it is
+/// wrong, the kernel logs "hw csum failure". Every change of an IPv6 header needs this. In an IPv4
+/// header, the header's checksum cancels the change.
+#[inline(always)]
+pub(crate) fn add_to_complete_sum(packet: &Packet<'_>, difference: u32) {
+    // SAFETY: the helper does nothing if there is no such sum.
+    unsafe { bpf_csum_update(packet.skb(), difference) };
 }
 
 /// Writes a new acknowledgement number. The packet must be TCP.

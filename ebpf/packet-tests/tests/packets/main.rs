@@ -2,6 +2,7 @@
 mod by_address;
 mod choice;
 mod clients;
+mod complete_sum;
 mod connections;
 mod destinations;
 mod direct;
