@@ -33,7 +33,7 @@ use shoal_maps::MAX_WORKERS;
 use shoal_wireguard::Identity;
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     sync::{Arc, atomic::AtomicBool},
     thread::{self, JoinHandle},
     time::Instant,
@@ -113,9 +113,8 @@ pub struct EngineConfig {
 impl EngineConfig {
     /// All offloads that are not to be used.
     pub(crate) fn all_disabled_offloads(&self) -> Vec<Offload> {
-        let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let disabled = self.disabled_offloads.iter().copied();
-        Offload::broken(&release).into_iter().chain(disabled).collect()
+        Offload::broken_here().into_iter().chain(disabled).collect()
     }
 }
 
