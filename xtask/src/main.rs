@@ -110,7 +110,7 @@ enum Task {
     /// Check format and lints, and run the unit tests and the short cluster tests
     Test(test::Options),
     /// Run the tests that depend on the kernel, the demo or the package in a virtual machine
-    #[command(group = ArgGroup::new("whole").args(["demo", "host"]))]
+    #[command(group = ArgGroup::new("whole").args(["demo", "host", "cluster"]))]
     Vm {
         /// Version of one of Debian's cloud kernels
         #[arg(long, value_name = "VERSION", default_value = "6.1")]
@@ -121,13 +121,18 @@ enum Task {
         /// Boot a whole Debian instead, install the package, serve a stack, reboot, serve it again
         #[arg(long, conflicts_with_all = ["filter", "overlay_engine"])]
         host: bool,
-        /// Architecture of that host, if it is not this machine's
+        /// Set up three machines over SSH instead, upgrade them, and check traffic on emulated cards
+        #[arg(long, conflicts_with_all = ["kernel", "arch", "filter", "overlay_engine"])]
+        cluster: bool,
+        #[command(flatten)]
+        cluster_options: vm::cluster::Options,
+        /// Architecture of the host, if it is not this machine's
         #[arg(long, requires = "host", conflicts_with = "demo")]
         arch: Option<Architecture>,
         /// What carries the demo's packets between nodes: auto, kernel or userspace
         #[arg(long, value_name = "ENGINE", requires = "demo")]
         overlay_engine: Option<String>,
-        /// Let the demo's nodes or the host run this program instead of building one
+        /// Let the demo's nodes or the hosts run this program instead of building one
         #[arg(long, value_name = "FILE", requires = "whole", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,
         /// Run only the tests whose name contains this
@@ -221,6 +226,9 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Release(options) => release::run(&options),
         Task::Demo { keep, stop } => demo::demo(keep, stop),
         Task::Test(options) => test::run(&options),
+        Task::Vm { cluster: true, cluster_options, program, .. } => {
+            vm::cluster::run(&cluster_options, program.as_deref())
+        }
         Task::Vm { host: true, kernel, arch, program, .. } => {
             vm::host::run(&kernel, Architecture::or_native(arch)?, program.as_deref())
         }

@@ -18,7 +18,7 @@ use crate::{
     process, workspace,
 };
 use anyhow::{Context as _, ensure};
-pub(crate) use check::debian_root;
+pub(crate) use check::{debian_root, make_earlier_for_trial};
 use inventory::Inventory;
 use program::Linking;
 use std::{

@@ -125,26 +125,30 @@ pub(crate) fn unpack_from(
     packages: &[&str],
     directory: &Path,
 ) -> anyhow::Result<()> {
-    require_apt()?;
-    let format = ["indextargets", "--format", "$(LABEL) $(REPO_URI)"];
-    let sources = process::output(Command::new("apt-get").args(format))?;
-    let archive = sources.lines().find_map(|line| line.strip_prefix("Debian "));
-    let archive = archive.with_context(|| {
-        format!("{} has no source of Debian's packages: {}", distribution(), packages.join(", "))
-    })?;
     let apt = empty(&directory.join("apt"))?;
-    let list = apt.join("sources.list");
-    fs::write(&list, format!("deb {archive} {release} main\n"))?;
     let mut options = own_lists(&apt)?;
-    options.extend([
-        format!("-oDir::Etc::sourcelist={}", list.display()),
-        "-oDir::Etc::sourceparts=/dev/null".to_owned(),
-    ]);
+    options.extend(only_source(release, &apt).with_context(|| packages.join(", "))?);
     process::run(Command::new("apt-get").args(&options).args(["update", "-q"]))?;
     let download = empty(&directory.join("download"))?;
     fetch(packages, &download, &options)?;
     fs::remove_dir_all(&apt)?;
     extract(&download, directory)
+}
+
+/// Returns the options that make a Debian release apt's only source.
+fn only_source(release: &str, apt: &Path) -> anyhow::Result<[String; 2]> {
+    require_apt()?;
+    let format = ["indextargets", "--format", "$(LABEL) $(REPO_URI)"];
+    let sources = process::output(Command::new("apt-get").args(format))?;
+    let archive = sources.lines().find_map(|line| line.strip_prefix("Debian "));
+    let archive = archive
+        .with_context(|| format!("{} has no source of Debian's packages", distribution()))?;
+    let list = apt.join("sources.list");
+    fs::write(&list, format!("deb {archive} {release} main\n"))?;
+    Ok([
+        format!("-oDir::Etc::sourcelist={}", list.display()),
+        "-oDir::Etc::sourceparts=/dev/null".to_owned(),
+    ])
 }
 
 /// What this machine's sources offer for an architecture. The lists are below `target/apt`, and
@@ -156,8 +160,20 @@ pub(crate) struct Lists {
 impl Lists {
     /// Refreshes the lists.
     pub(crate) fn of(architecture: Architecture) -> anyhow::Result<Self> {
+        let options = own_lists(&workspace::root().join("target/apt").join(architecture.name()))?;
+        Ok(Self::refresh(architecture, options))
+    }
+
+    /// The same for one Debian release, whichever this machine has.
+    pub(crate) fn of_release(release: &str, architecture: Architecture) -> anyhow::Result<Self> {
+        let apt = workspace::root().join(format!("target/apt/{release}-{}", architecture.name()));
+        let mut options = own_lists(&apt)?;
+        options.extend(only_source(release, &apt)?);
+        Ok(Self::refresh(architecture, options))
+    }
+
+    fn refresh(architecture: Architecture, mut options: Vec<String>) -> Self {
         let name = architecture.name();
-        let mut options = own_lists(&workspace::root().join("target/apt").join(name))?;
         options.extend([
             format!("-oAPT::Architecture={name}"),
             format!("-oAPT::Architectures={name}"),
@@ -168,7 +184,7 @@ impl Lists {
         {
             println!("{error:#}; continuing with the existing lists.");
         }
-        Ok(Self { options })
+        Self { options }
     }
 
     /// Returns the names of the packages that begin with a prefix.

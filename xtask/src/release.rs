@@ -62,6 +62,8 @@ enum Step {
     Kernel,
     /// The demo on that kernel
     Demo,
+    /// Three virtual machines with network cards, set up and upgraded over SSH
+    Cluster,
     /// The packages of both architectures in one directory, with checksums
     Assets,
 }
@@ -124,6 +126,7 @@ fn arguments(step: Step, options: &Options, program: Option<&Path>) -> Option<Ve
         }
         Step::Kernel => (&["vm", "--kernel", KERNEL], None, None),
         Step::Demo => (&["vm", "--kernel", KERNEL, "--demo"], program, None),
+        Step::Cluster => (&["vm", "--cluster", "--earlier", earlier], program, None),
     };
     let files = [("--program", program), ("--static-program", static_program)];
     let files =
@@ -221,6 +224,7 @@ mod tests {
             "test --clusters=1 --filter upgrade --earlier last-release --program=FILE",
             "vm --kernel 6.1",
             "vm --kernel 6.1 --demo --program=FILE",
+            "vm --cluster --earlier last-release --program=FILE",
         ];
         assert_eq!(lines, expected);
     }

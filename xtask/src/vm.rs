@@ -1,7 +1,9 @@
 //! Runs the kernel-dependent tests, or the demo, on a Debian kernel in a virtual machine without
 //! KVM. The kernel is not installed. All files are below `target/vm`.
 
+pub(crate) mod cluster;
 pub(crate) mod host;
+mod kernel;
 
 use crate::{
     architecture::Architecture,
@@ -12,6 +14,7 @@ use crate::{
     test_runs, workspace,
 };
 use anyhow::{Context as _, bail};
+use kernel::Kernel;
 use std::{
     collections::BTreeSet,
     fs,
@@ -135,63 +138,6 @@ fn prepare(architecture: Architecture) -> anyhow::Result<()> {
         Package::new("cpio", "packs its first file system"),
         Package::new("util-linux", "namespaces for the demo's nodes"),
     ])
-}
-
-/// An unpacked kernel package.
-struct Kernel {
-    directory: PathBuf,
-    release: String,
-    architecture: Architecture,
-}
-
-impl Kernel {
-    /// Downloads and unpacks the newest matching kernel, unless it is there already.
-    fn fetch(
-        version: &str,
-        architecture: Architecture,
-        lists: &Lists,
-        directory: &Path,
-    ) -> anyhow::Result<Self> {
-        let prefix = format!("linux-image-{version}.");
-        let suffix = format!("-cloud-{}", architecture.name());
-        let offered = lists.names(&prefix)?.into_iter().filter(|name| name.ends_with(&suffix));
-        let Some(package) = offered.max_by_key(|name| numbers(name)) else {
-            bail!(
-                "{} offers no package {prefix}*{suffix}: name another version, or add a source \
-                 that has it (6.1 is in Debian 12, 6.12 in its backports)",
-                packages::distribution()
-            );
-        };
-        let unpacked = directory.join(&package);
-        if !unpacked.exists() {
-            println!("Downloading {package}: it is unpacked below target/vm, not installed.");
-            let new = packages::empty(&directory.join("new"))?;
-            lists.unpack(&package, &new)?;
-            fs::rename(&new, &unpacked)?;
-        }
-        let release = package.trim_start_matches("linux-image-").to_owned();
-        Ok(Self { directory: unpacked, release, architecture })
-    }
-
-    fn image(&self) -> PathBuf {
-        self.directory.join("boot").join(format!("vmlinuz-{}", self.release))
-    }
-
-    /// Copies the modules into a root file system.
-    fn copy_modules(&self, root: &Path) -> anyhow::Result<()> {
-        // Debian 13 moved the modules to /usr.
-        let places = ["lib/modules", "usr/lib/modules"].map(|p| self.directory.join(p));
-        let place = places.iter().find(|p| p.is_dir()).unwrap_or(&places[0]);
-        let to = root.join("lib/modules");
-        fs::create_dir_all(&to)?;
-        process::run(Command::new("cp").arg("-a").arg(place.join(&self.release)).arg(to))?;
-        process::run(Command::new("/usr/sbin/depmod").arg("-b").arg(root).arg(&self.release))
-    }
-}
-
-/// Returns the numbers in a package's name, which order its versions.
-fn numbers(name: &str) -> Vec<u64> {
-    name.split(|c: char| !c.is_ascii_digit()).filter_map(|part| part.parse().ok()).collect()
 }
 
 /// The virtual machine's root file system. It has some of the host's programs and their libraries
@@ -390,23 +336,5 @@ fn boot(kernel: &Kernel, processors: &[&str], initrd: &Path, disk: &Path) -> any
         Some(0) => Ok(()),
         Some(n) => bail!("{n} failed on Linux {}", kernel.release),
         None => bail!("the virtual machine ended without a result ({status}): see above"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_newest_kernel_is_the_one_with_the_greatest_numbers() {
-        let mut names = [
-            "linux-image-6.1.0-56-cloud-amd64",
-            "linux-image-6.1.0-9-cloud-amd64",
-            "linux-image-6.1.0-47-cloud-amd64",
-        ];
-        names.sort_by_key(|name| numbers(name));
-        assert_eq!(names[2], "linux-image-6.1.0-56-cloud-amd64");
-        let backports = "linux-image-6.12.117+deb12-cloud-amd64";
-        assert!(numbers(backports) > numbers("linux-image-6.12.9+deb12-cloud-amd64"));
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn run(packer: &Packer, earlier: Option<&Earlier>) -> anyhow::Result<
         Package::new("iproute2", "connects the host with an outside client"),
     ])?;
     let old = match earlier {
-        Some(earlier) => installable(packer, earlier)?,
+        Some(earlier) => installable(packer, earlier, Earlier::program)?,
         None => pack(packer, &packed_program(), &packaging(), "0.0.0")?,
     };
     let docker = docker::client()?;
@@ -42,9 +42,23 @@ pub(super) fn run(packer: &Packer, earlier: Option<&Earlier>) -> anyhow::Result<
     Ok(())
 }
 
+/// Makes the package from which a trial upgrades to `program`, below `directory`.
+pub(crate) fn make_earlier_for_trial(
+    earlier: &Earlier,
+    program: &Path,
+    directory: &Path,
+) -> anyhow::Result<PathBuf> {
+    let packer = Packer::new(program, Architecture::or_native(None)?, directory.to_owned())?;
+    installable(&packer, earlier, Earlier::optimised_program)
+}
+
 /// Returns the package of an earlier version, or its program if it had no package. A commit's
 /// program is packed with that commit's units and scripts, and a given program with today's.
-fn installable(packer: &Packer, earlier: &Earlier) -> anyhow::Result<PathBuf> {
+fn installable(
+    packer: &Packer,
+    earlier: &Earlier,
+    build: fn(&Earlier) -> anyhow::Result<PathBuf>,
+) -> anyhow::Result<PathBuf> {
     let files = match earlier {
         Earlier::Package(package) => return Ok(package.clone()),
         Earlier::Program(_) => Some(packaging()),
@@ -53,7 +67,7 @@ fn installable(packer: &Packer, earlier: &Earlier) -> anyhow::Result<PathBuf> {
             PACKAGING.iter().map(|name| sources.join(name)).find(|files| files.is_dir())
         }
     };
-    let program = earlier.program()?;
+    let program = build(earlier)?;
     let Some(files) = files else { return Ok(program) };
     pack(packer, &program, &files, &version::of_program(Command::new(&program), "0")?)
 }
