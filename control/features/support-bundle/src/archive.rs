@@ -1,5 +1,6 @@
 //! The `.tar.gz` file. All text is redacted here, and no name from a node becomes a path unchecked.
 use crate::{
+    json,
     redactor::Redactor,
     report::{Missing, Report},
 };
@@ -41,8 +42,8 @@ impl Archive {
         self.warnings.push(text.to_owned());
     }
 
-    pub(crate) fn add_file(&mut self, name: &'static str, text: &str) -> io::Result<()> {
-        let text = self.redactor.redact(text);
+    pub(crate) fn add_json(&mut self, name: &'static str, text: &str) -> io::Result<()> {
+        let text = json::redact(&self.redactor, text);
         self.append(name, &text)
     }
 

@@ -5,6 +5,7 @@
 
 mod archive;
 mod host;
+mod json;
 mod logs;
 mod redactor;
 mod report;

@@ -26,11 +26,18 @@ const SHAPES: [&str; 9] = [
     // A webhook's secret is its path or query.
     r#"(?<before>https?://[^\s"/?]+[/?])[^\s"\\]+"#,
     r"(?<before>(?:Bearer|Basic) )[A-Za-z0-9+/=._~-]+",
+    // A named value. `is_secret_name` expects it last.
     r#"(?i)(?<before>(?:password|passwd|secret|token|[_-]key|apikey|cookie)(?:=|\\?": ?))(?:"(?:[^"\\\n]|\\.)*"|\\".*?\\"|[^\s"]+)"#,
 ];
 
 static PATTERNS: LazyLock<[Regex; SHAPES.len()]> =
     LazyLock::new(|| SHAPES.map(|shape| Regex::new(shape).expect("the patterns are valid")));
+
+/// Whether the value of a field with this name is a secret, whatever it looks like.
+pub(crate) fn is_secret_name(name: &str) -> bool {
+    let [.., named_value] = &*PATTERNS;
+    named_value.is_match(&format!("{name}=value"))
+}
 
 /// Replaces known values, and anything that looks like a secret.
 #[derive(Default)]

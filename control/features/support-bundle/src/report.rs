@@ -1,5 +1,5 @@
 //! What one node contributes to a bundle.
-use crate::redactor::Redactor;
+use crate::{json, redactor::Redactor};
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use shoal_api::feature::ApiError;
@@ -64,8 +64,11 @@ impl Report {
     /// Keeps only the listed files, shortened and redacted.
     pub(crate) fn cleaned(mut self, redactor: &Redactor) -> Report {
         self.files.retain(|name, _| FILES.contains(&name.as_str()));
-        for text in self.files.values_mut() {
-            *text = redactor.redact(last_lines(text));
+        for (name, text) in &mut self.files {
+            *text = match name.rsplit_once('.') {
+                Some((_, "json")) => json::redact(redactor, last_lines(text)),
+                _ => redactor.redact(last_lines(text)),
+            };
         }
         self
     }
@@ -83,6 +86,35 @@ fn last_lines(text: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::Value;
+
+    fn cleaned_json(text: Result<String, &str>) -> Value {
+        let mut redactor = Redactor::default();
+        for value in ["123456", "hunter", "terrier", r#""Open": true,"#] {
+            redactor.add(value.as_bytes());
+        }
+        let mut report = Report::default();
+        report.add("overlay.json", text);
+        // First the node redacts it, and then the manager.
+        let report = report.cleaned(&redactor).cleaned(&redactor);
+        serde_json::from_str(&report.files["overlay.json"]).unwrap()
+    }
+
+    #[test]
+    fn a_json_file_stays_valid_and_loses_its_secrets() {
+        let text = r#"{"Open": true, "Bytes": [7, 123456], "Token": ["a"], "hunter": 1,
+            "terrier": 2, "Errors": ["token=\"a b\" c", "-----BEGIN PRIVATE KEY-----\nb"]}"#;
+        let expected = serde_json::json!({
+            "Open": true,
+            "Bytes": [7, "[redacted]"],
+            "Token": "[redacted]",
+            "[redacted]": 1,
+            "[redacted]+5": 2,
+            "Errors": ["token=[redacted] c", "[redacted]"],
+        });
+        assert_eq!(cleaned_json(Ok(text.to_owned())), expected);
+        assert_eq!(cleaned_json(Err("hunter"))["Lines"][0], "not available: [redacted]");
+    }
 
     #[test]
     fn a_long_file_keeps_its_newest_whole_lines() {

@@ -67,7 +67,7 @@ async fn collect(ctx: &ApiContext, cluster: Option<Cluster>) -> io::Result<Bundl
         return archive.finish();
     };
     let list = Value::from_iter(nodes.iter().map(summary));
-    archive.add_file("nodes.json", &format!("{list:#}"))?;
+    archive.add_json("nodes.json", &format!("{list:#}"))?;
     let own_id = ctx.swarm.info().node_id;
     nodes.retain(|node| node.id != own_id);
     // A node that counts as down may still respond, but must not use up the time of the others.
