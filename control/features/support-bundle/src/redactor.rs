@@ -11,10 +11,14 @@ use std::{
 const MIN_VALUE_BYTES: usize = 6;
 /// Longer values are searched for in pieces, which limits the work at each position of a text.
 const MAX_PIECE_BYTES: usize = 128;
+/// A word of this length with both letters and digits may be a credential inside a longer value.
+const MIN_WORD_BYTES: usize = 12;
 
 /// What secrets look like. The groups `before` and `after` are kept.
-const SHAPES: [&str; 9] = [
-    r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*-----|\z)",
+const SHAPES: [&str; 10] = [
+    r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----.*?(?:-----END [A-Z ]*-----|\z)",
+    // The rest of a key whose first lines were cut off with the start of the log.
+    r"\A[A-Za-z0-9+/=\n]+-----END [A-Z ]*PRIVATE KEY[A-Z ]*-----",
     r#"(?:SWMTKN|SWMKEY|SHOALTKN)-[0-9]-[^\s"\\;,]+"#,
     // A WireGuard key, or a line of a PEM file with its padding.
     r"[A-Za-z0-9+/]{43,}=+",
@@ -27,7 +31,7 @@ const SHAPES: [&str; 9] = [
     r#"(?<before>https?://[^\s"/?]+[/?])[^\s"\\]+"#,
     r"(?<before>(?:Bearer|Basic) )[A-Za-z0-9+/=._~-]+",
     // A named value. `is_secret_name` expects it last.
-    r#"(?i)(?<before>(?:password|passwd|secret|token|[_-]key|apikey|cookie)(?:=|\\?": ?))(?:"(?:[^"\\\n]|\\.)*"|\\".*?\\"|[^\s"]+)"#,
+    r#"(?i)(?<before>(?:pass|passphrase|password|passwd|pwd|secret|token|[_-]key|apikey|cookie)(?:=|\\?": ?))(?:"(?:[^"\\\n]|\\.)*"|\\".*?\\"|[^\s"]+)"#,
 ];
 
 static PATTERNS: LazyLock<[Regex; SHAPES.len()]> =
@@ -60,6 +64,7 @@ impl Redactor {
         self.add_exact(&hex::encode(value));
         self.add_exact(&format!("{value:?}"));
         for line in String::from_utf8_lossy(value).lines() {
+            self.add_parts(line);
             let mut form = line.trim().to_owned();
             self.add_exact(&form);
             // An error quotes the value, and a log field or JSON quotes the error.
@@ -79,6 +84,24 @@ impl Redactor {
             text = pattern.replace_all(&text, "${before}[redacted]${after}").into_owned();
         }
         text
+    }
+
+    /// An error may quote only the password of a URL, or one field of a JSON or YAML file.
+    fn add_parts(&mut self, line: &str) {
+        if let Some((_, rest)) = line.split_once("://")
+            && let Some((login, _)) = rest.rsplit_once('@')
+            && let Some((_, password)) = login.split_once(':')
+        {
+            self.add_exact(password);
+        }
+        for word in line.split(|c: char| c.is_whitespace() || "\"'=:,;&@<>".contains(c)) {
+            if word.len() >= MIN_WORD_BYTES
+                && word.contains(char::is_numeric)
+                && word.contains(char::is_alphabetic)
+            {
+                self.add_exact(word);
+            }
+        }
     }
 
     fn add_exact(&mut self, value: &str) {
@@ -144,6 +167,15 @@ mod tests {
     }
 
     #[test]
+    fn credentials_inside_a_known_value_are_removed() {
+        let mut redactor = Redactor::default();
+        redactor.add(b"postgres://me:hunter@database/shop");
+        redactor.add(br#"{"authentication": "0123-4567-abcd"}"#);
+        let redacted = redactor.redact("database authentication hunter 0123-4567-abcd");
+        assert_eq!(redacted, "database authentication [redacted] [redacted]");
+    }
+
+    #[test]
     fn unknown_secrets_are_recognized_by_their_shape() {
         for (text, expected) in [
             ("join SWMTKN-1-ab-cd now", "join [redacted] now"),
@@ -154,6 +186,8 @@ mod tests {
             ("Authorization: Bearer abc", "Authorization: Bearer [redacted]"),
             ("DB_PASSWORD=\"a b\" token=c d", "DB_PASSWORD=[redacted] token=[redacted] d"),
             ("a -----BEGIN PRIVATE KEY-----\nb\n-----END PRIVATE KEY----- c", "a [redacted] c"),
+            ("a\nb\n-----END EC PRIVATE KEY----- c", "[redacted] c"),
+            ("mount user=me,pass=a failed", "mount user=me,pass=[redacted] failed"),
             ("peer AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", "peer [redacted]"),
         ] {
             assert_eq!(Redactor::default().redact(text), expected);
