@@ -13,7 +13,7 @@ use crate::{
     covers::{ByName, Covers},
     names,
     needs::{Known, Need, Needs},
-    records::{Certificate, Issuer, Managed, Secret, Stored},
+    records::{Certificate, Issuer, Managed, Secret, Stored, is_address_key},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -203,8 +203,10 @@ impl<'a> Planner<'a> {
             let is_due = self.is_past(need.due_at(record));
             let is_covered = is_due && !self.is_past(covers.until(need, record));
             let end = record.and_then(|record| record.certificate.as_ref()).map_or(0, |c| c.end);
-            let is_given_up =
-                !need.is_wanted && record.is_some_and(|r| r.is_imported) && self.is_past(end);
+            let is_leftover = !need.is_wanted && record.is_some_and(|r| r.is_imported);
+            // Even when expired, it would outrank the internal CA's. The next plan orders a new one.
+            let has_fallback = end > 0 && is_address_key(key);
+            let is_given_up = (is_leftover || has_fallback) && self.is_past(end);
             let is_pursued = is_due && !is_covered && !is_given_up && need.error.is_none();
             if is_pursued {
                 due.push(need);

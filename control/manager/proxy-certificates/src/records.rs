@@ -225,6 +225,11 @@ pub(crate) fn address_key(resolver: &str, addresses: &[String]) -> String {
     format!("{}-public", managed_key(resolver, addresses))
 }
 
+/// Whether this is an [`address_key`].
+pub(crate) fn is_address_key(key: &str) -> bool {
+    key.ends_with("-public")
+}
+
 /// Key of the copy of a secret.
 pub(crate) fn secret_key(name: &str) -> String {
     format!("secret/{}", digest(&name))

@@ -228,6 +228,21 @@ fn the_internal_ca_signs_a_public_address_whose_orders_keep_failing() {
 }
 
 #[test]
+fn an_expired_public_certificate_of_an_address_gives_way_to_the_internal_one() {
+    let mut world = World::new(&[("http", "1.2.3.4")]);
+    world.hold("http", "1.2.3.4", 1);
+    world.fail("http", "1.2.3.4", PATIENCE, NOW + 2 * DAY);
+    make_public(&mut world, "1.2.3.4");
+    world.hold("http", "1.2.3.4", 90).issuer = Some(Issuer::Own);
+    assert_eq!(world.plan(NOW), Plan { steps: Vec::new(), wake: Some(NOW + DAY) });
+    assert_eq!(world.steps(NOW + DAY), ["forget 1.2.3.4", "order 1.2.3.4"]);
+    assert_eq!(
+        Vec::from_iter(world.records.into_keys()),
+        [records::managed_key("http", &list("1.2.3.4"))]
+    );
+}
+
+#[test]
 fn a_six_day_certificate_that_an_older_leader_set_aside_is_reused_and_renewed() {
     let mut world = World::new(&[("http", "1.2.3.4")]);
     let public = world.hold("http", "1.2.3.4", 6);
