@@ -89,8 +89,9 @@ fn open_connections_go_on_while_their_path_turns_plain_falls_back_and_is_encrypt
     })
     .unwrap();
     exchange(&open, "past-the-fault");
-    sh_until(first, "shoal status", "tx-udp_tnl-segmentation off");
+    // While the peer's daemon stalls, the finding has another remedy.
     advised(first, "plain-path-closed", "node node1")
+        .advising("tx-udp_tnl-segmentation off")
         .follow("ethtool -K * tx-udp_tnl-segmentation off", &[]);
     expect_plain(true);
 

@@ -59,9 +59,20 @@ impl<'a> Advice<'a> {
     /// Waits until the finding has these words. It can appear before its cause is known.
     #[track_caller]
     pub(crate) fn saying(self, words: &str) -> Self {
+        self.with_words("What", words)
+    }
+
+    /// Waits until the remedy has these words.
+    #[track_caller]
+    pub(crate) fn advising(self, words: &str) -> Self {
+        self.with_words("Remedy", words)
+    }
+
+    #[track_caller]
+    fn with_words(self, part: &str, words: &str) -> Self {
         let has_words = |other: &Value| {
             let same = |field: &str| other[field] == self.finding[field];
-            same("Object") && same("Fault") && other["What"].as_str().unwrap().contains(words)
+            same("Object") && same("Fault") && other[part].as_str().unwrap().contains(words)
         };
         if has_words(&self.finding) {
             return self;
