@@ -37,6 +37,11 @@ const SHAPES: [&str; 10] = [
 static PATTERNS: LazyLock<[Regex; SHAPES.len()]> =
     LazyLock::new(|| SHAPES.map(|shape| Regex::new(shape).expect("the patterns are valid")));
 
+/// The log has what a failed `--address-command` printed, which may be a cloud token of any shape.
+static SCRIPT_OUTPUT: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new("(?<before>address-command.*? errors=).*").expect("the pattern is valid")
+});
+
 /// Whether the value of a field with this name is a secret, whatever it looks like.
 pub(crate) fn is_secret_name(name: &str) -> bool {
     let [.., named_value] = &*PATTERNS;
@@ -78,6 +83,8 @@ impl Redactor {
 
     /// Also drops control characters, which could otherwise drive the reader's terminal.
     pub(crate) fn redact(&self, text: &str) -> String {
+        // This comes first, because a known value could hide the words that it looks for.
+        let text = SCRIPT_OUTPUT.replace_all(text, "${before}[redacted]");
         let mut text = self.without_values(text.as_bytes());
         text.retain(|c| !c.is_control() || c == '\n' || c == '\t');
         for pattern in PATTERNS.iter() {
@@ -188,6 +195,10 @@ mod tests {
             ("a -----BEGIN PRIVATE KEY-----\nb\n-----END PRIVATE KEY----- c", "a [redacted] c"),
             ("a\nb\n-----END EC PRIVATE KEY----- c", "[redacted] c"),
             ("mount user=me,pass=a failed", "mount user=me,pass=[redacted] failed"),
+            (
+                "the address-command has failed address=::1 errors=\"+ login abc\"\nnext",
+                "the address-command has failed address=::1 errors=[redacted]\nnext",
+            ),
             ("peer AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", "peer [redacted]"),
         ] {
             assert_eq!(Redactor::default().redact(text), expected);
