@@ -37,9 +37,11 @@ const SHAPES: [&str; 10] = [
 static PATTERNS: LazyLock<[Regex; SHAPES.len()]> =
     LazyLock::new(|| SHAPES.map(|shape| Regex::new(shape).expect("the patterns are valid")));
 
-/// The log has what a failed `--address-command` printed, which may be a cloud token of any shape.
+/// What a failed address or DNS script printed, up to the next log entry. It may have a token that
+/// Shoal does not know.
 static SCRIPT_OUTPUT: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new("(?<before>address-command.*? errors=).*").expect("the pattern is valid")
+    let pattern = r"(?<before>address-command.*? errors=|has failed \((?:exit status|signal): .*?\): )(?s:.*?)(?<after>\n[0-9-]{10}T|\z)";
+    Regex::new(pattern).expect("the pattern is valid")
 });
 
 /// Whether the value of a field with this name is a secret, whatever it looks like.
@@ -84,7 +86,7 @@ impl Redactor {
     /// Also drops control characters, which could otherwise drive the reader's terminal.
     pub(crate) fn redact(&self, text: &str) -> String {
         // This comes first, because a known value could hide the words that it looks for.
-        let text = SCRIPT_OUTPUT.replace_all(text, "${before}[redacted]");
+        let text = SCRIPT_OUTPUT.replace_all(text, "${before}[redacted]${after}");
         let mut text = self.without_values(text.as_bytes());
         text.retain(|c| !c.is_control() || c == '\n' || c == '\t');
         for pattern in PATTERNS.iter() {
@@ -196,8 +198,12 @@ mod tests {
             ("a\nb\n-----END EC PRIVATE KEY----- c", "[redacted] c"),
             ("mount user=me,pass=a failed", "mount user=me,pass=[redacted] failed"),
             (
-                "the address-command has failed address=::1 errors=\"+ login abc\"\nnext",
-                "the address-command has failed address=::1 errors=[redacted]\nnext",
+                "the address-command has failed address=::1 errors=\"+ login abc\"\n2027-01-01T",
+                "the address-command has failed address=::1 errors=[redacted]\n2027-01-01T",
+            ),
+            (
+                "dns has failed (exit status: 1): a\nb",
+                "dns has failed (exit status: 1): [redacted]",
             ),
             ("peer AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", "peer [redacted]"),
         ] {
