@@ -34,11 +34,18 @@ pub(crate) fn of_machine(hostname: String, kernel: &HostProbe, disk: &Path) -> H
         missing: missing.map(|problem| (problem.what, problem.remedy)).collect(),
         missing_controllers: missing_controllers(&enabled_controllers()),
         lacks_landlock: !shoal_confine::has_landlock(),
+        untested_kernel: is_untested(&kernel.release).then(|| kernel.release.clone()),
         subnet_size: SUBNET_SIZE,
         docker: docker_presence(),
         disk: nearly_full_disk(disk, Timestamp::default()),
         ..HostFacts::default()
     }
+}
+
+/// No check loads the eBPF programs on a kernel before 6.1.
+fn is_untested(release: &str) -> bool {
+    let numbers = release.split(['.', '-', '+']).map_while(|part| part.parse::<u32>().ok());
+    numbers.lt([6, 1])
 }
 
 /// Adds the facts for a node with the addresses in `record`.
@@ -138,6 +145,16 @@ mod tests {
         drop((control, data_path));
         // A child process of another test has copies of the sockets until it runs its program.
         eventually("the ports are free", || busy_ports(listen, port).is_empty());
+    }
+
+    #[test]
+    fn kernels_before_6_1_are_untested() {
+        for release in ["5.15.0-91-generic", "5.14.0-427.el9.x86_64", "6.0.19"] {
+            assert!(is_untested(release), "{release}");
+        }
+        for release in ["6.1.0-50-amd64", "6.12.43+deb12-amd64", "6.1-rc1", "7.0.0"] {
+            assert!(!is_untested(release), "{release}");
+        }
     }
 
     #[test]

@@ -69,6 +69,8 @@ pub struct HostFacts {
     pub routes: Vec<(Ipv4Network, String)>,
     /// Whether Docker runs.
     pub docker: DockerPresence,
+    /// The kernel's release, if it is older than any that Shoal is tested on.
+    pub untested_kernel: Option<String>,
     /// Set if the host is a WSL2 virtual machine.
     pub wsl: Option<WslNetwork>,
     /// Managers to join.
@@ -153,6 +155,7 @@ pub fn check_host(facts: &HostFacts, now: Timestamp) -> ClusterStatus {
         );
     }
     found.extend(address_conflicts(&object, facts));
+    found.extend(facts.untested_kernel.as_deref().map(|release| untested_kernel(&object, release)));
     found.extend(facts.wsl.map(|network| wsl(&object, network)));
     found.extend(docker(&object, facts));
     found.extend(managers(&object, facts));
@@ -186,6 +189,12 @@ fn address_conflicts(object: &str, facts: &HostFacts) -> Option<Finding> {
     let other = other.unwrap_or(&"RANGE");
     let remedy = format!("choose another range: `--default-addr-pool {other}`");
     Some(finding(Severity::Critical, Fault::AddressConflict, object, what, remedy))
+}
+
+fn untested_kernel(object: &str, release: &str) -> Finding {
+    let what = format!("Linux {release} is not supported, and may reject Shoal's eBPF programs");
+    let remedy = "boot Linux 6.1 or newer; on Ubuntu 22.04, install linux-generic-hwe-22.04";
+    finding(Severity::Warning, Fault::HostUnsuitable, object, what, remedy.to_owned())
 }
 
 /// WSL forwards only ports that have a socket, and the load balancer needs none.

@@ -19,6 +19,12 @@ type HostCase = (fn(&mut HostFacts), Severity, Fault, &'static str);
 
 const HOST_CASES: &[HostCase] = &[
     (
+        |f| f.untested_kernel = Some("5.15.0-91-generic".to_owned()),
+        Severity::Warning,
+        Fault::HostUnsuitable,
+        "linux-generic-hwe-22.04",
+    ),
+    (
         |f| f.wsl = Some(WslNetwork::Nat([172, 20, 1, 2].into())),
         Severity::Notice,
         Fault::PortBlocked,
