@@ -52,6 +52,8 @@ enum Step {
     Timing,
     /// Installation, upgrade from the earlier release and back, removal
     Packages,
+    /// `cargo install` from the repository, and a first stack without the sources
+    Install,
     /// The packages for arm64
     Arm64,
     /// The client for macOS
@@ -119,6 +121,7 @@ fn arguments(step: Step, options: &Options, program: Option<&Path>) -> Option<Ve
             let static_program = options.given.static_program.as_deref();
             (&["package", "--check", "--earlier", earlier], program, static_program)
         }
+        Step::Install => (&["first-steps"], None, None),
         Step::Arm64 => (&["package", "--arch", "arm64", "--tarball"], None, None),
         Step::Macos => (&["macos"], None, None),
         Step::Mixed => {
@@ -219,6 +222,7 @@ mod tests {
             "test --long --program=FILE",
             "test --timing --earlier last-release --program=FILE",
             "package --check --earlier last-release --program=FILE --static-program=FILE",
+            "first-steps",
             "package --arch arm64 --tarball",
             "macos",
             "test --clusters=1 --filter upgrade --earlier last-release --program=FILE",
