@@ -136,7 +136,7 @@ pub(crate) fn print_bill(architecture: Architecture) -> anyhow::Result<()> {
     Ok(io::stdout().write_all(Inventory::read(architecture)?.bill()?.as_bytes())?)
 }
 
-/// Makes the Debian package alone, uncompressed, in a directory of its own.
+/// Makes the Debian package alone, quickly compressed, in a directory of its own.
 pub(crate) fn make_for_trial(
     program: Option<&Path>,
     architecture: Architecture,
@@ -151,7 +151,7 @@ pub(crate) fn make_for_trial(
     let tree = packer.empty("tree")?;
     program::strip(architecture, &program, &tree)?;
     lay_out(architecture, &tree, &Inventory::read(architecture)?)?;
-    packer.pack(&tree, &packaging(), "none")
+    packer.pack(&tree, &packaging(), "zstd")
 }
 
 fn prepare(architecture: Architecture) -> anyhow::Result<()> {

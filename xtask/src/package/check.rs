@@ -84,7 +84,7 @@ fn pack(packer: &Packer, program: &Path, files: &Path, version: &str) -> anyhow:
     let tree = old.empty("tree")?;
     program::strip(packer.architecture, program, &tree)?;
     copy_files(files, &tree)?;
-    old.pack(&tree, files, "none")
+    old.pack(&tree, files, "zstd")
 }
 
 /// Returns the archive of a bare Debian root with systemd and some packages. It is made once for
