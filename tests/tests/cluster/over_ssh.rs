@@ -64,6 +64,8 @@ impl Hosts {
 #[test]
 fn hosts_become_a_cluster_and_an_interrupted_upgrade_continues() {
     let hosts = Hosts::new(3);
+    // Output of a shell's startup files must not corrupt API responses or a downloaded package.
+    fs::write(hosts.file(0, "ssh.sh"), "echo Welcome; printf 'no newline'").unwrap();
     let init = "init --package packages --autolock --advertise-addr eth0";
     let printed = hosts.run(init, &[0, 1]).ok().unwrap();
     assert!(printed.contains("SWMKEY") && !printed.contains("SWMTKN"), "{printed}");

@@ -64,10 +64,17 @@ pub enum Problem {
     )]
     LoginRejected(String),
     #[error(
-        "cannot become root ({0}). Connect as root, or install sudo and add \
-         `USER ALL=(ALL) NOPASSWD: ALL` with `visudo`."
+        "cannot become root ({0}). Connect as root, or install sudo and add the user to the \
+         `sudo` or `wheel` group."
     )]
     NoRoot(String),
+    #[error(
+        "sudo needs a password. Enter it on a terminal, connect as root, or add \
+         `USER ALL=(ALL) NOPASSWD: ALL` with `visudo`."
+    )]
+    NoPassword,
+    #[error("sudo rejected the password. Check it with `sudo -v` on the host.")]
+    WrongPassword,
     #[error(
         "lost the connection ({0}). Check the network. An installation that has started finishes \
          on the host."

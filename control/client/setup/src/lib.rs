@@ -17,7 +17,7 @@ pub use error::{HostError, Problem, SetupError};
 pub use plan::cluster::Role;
 pub use remote::Api;
 pub use run::{
-    Options,
+    AskPassword, Options,
     form::{Joining, add, init},
     upgrade::upgrade,
 };

@@ -10,7 +10,7 @@ use crate::{
 };
 use daemon::Daemon;
 use futures_util::future::LocalBoxFuture;
-use login::Login;
+use login::{Account, Login};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use shell::Shell;
@@ -35,7 +35,7 @@ pub trait Api {
 /// An operation takes a connection out of its cell, and returns it only after a complete response.
 pub(crate) struct Remote {
     url: String,
-    ssh: SshHost,
+    account: Account,
     timeout: Duration,
     shell: Cell<Option<Shell>>,
     daemon: Cell<Option<Daemon>>,
@@ -58,14 +58,19 @@ impl Remote {
         let Some(address) = url.strip_prefix("ssh://") else {
             return Err(invalid("expected ssh://[USER@]HOST[:PORT]".to_owned()));
         };
-        let ssh = SshHost::parse(address).map_err(invalid)?;
+        let host = SshHost::parse(address).map_err(invalid)?;
         Ok(Remote {
             url: url.to_owned(),
-            ssh,
+            account: Account { host, sudo_password: None },
             timeout,
             shell: Cell::new(None),
             daemon: Cell::new(None),
         })
+    }
+
+    pub(crate) fn with_sudo_password(mut self, password: &str) -> Remote {
+        self.account.sudo_password = Some(password.to_owned());
+        self
     }
 
     pub(crate) async fn membership(&self) -> Result<Membership, Problem> {
@@ -85,10 +90,10 @@ impl Remote {
         let work = async {
             let mut shell = match self.shell.take() {
                 Some(shell) => shell,
-                None => Shell::open(&self.ssh).await?,
+                None => Shell::open(&self.account).await?,
             };
             let Ok(reply) = shell.call(words).await else {
-                return Err(shell.close(Problem::ConnectionLost).await);
+                return Err(shell.close().await);
             };
             self.shell.set(Some(shell));
             let output = reply.output;
@@ -98,7 +103,7 @@ impl Remote {
     }
 
     pub(crate) async fn back_up(&self, file: &str) -> Result<(), Problem> {
-        let socket = self.ssh.socket_url();
+        let socket = self.account.host.socket_url();
         self.call("back up the cluster's state", &["back_up", &socket, file]).await?;
         Ok(())
     }
@@ -140,7 +145,7 @@ impl Remote {
         input: &[u8],
     ) -> Result<Vec<u8>, Problem> {
         let work = async {
-            let (login, mut stream) = Login::start(&self.ssh, script)?;
+            let (login, mut stream) = Login::start(&self.account, script).await?;
             let written = stream.write_all(input).await;
             let closed = stream.shutdown().await;
             let mut content = Vec::new();
@@ -158,7 +163,7 @@ impl Remote {
         let work = async {
             let mut daemon = match self.daemon.take() {
                 Some(daemon) if daemon.is_open() => daemon,
-                _ => Daemon::open(&self.ssh).await?,
+                _ => Daemon::open(&self.account).await?,
             };
             let Ok(response) = daemon.send(path, body).await else {
                 return Err(daemon.close().await);

@@ -3,6 +3,7 @@ pub(crate) mod form;
 mod join;
 mod packages;
 mod prepare;
+mod sudo;
 pub(crate) mod upgrade;
 mod wait;
 
@@ -14,10 +15,14 @@ use crate::{
     },
     remote::Remote,
 };
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 use serde_json::Value;
 use shoal_model::{ClusterStatus, Finding};
 use std::{path::PathBuf, time::Duration};
+
+/// Shows a prompt and reads one line without echo. Returns `None` if there is no terminal, or the
+/// line is empty.
+pub type AskPassword = fn(String) -> LocalBoxFuture<'static, Option<String>>;
 
 /// What all commands take.
 #[derive(Debug)]
@@ -32,6 +37,8 @@ pub struct Options {
     pub ignore_findings: bool,
     /// Prints a line of progress.
     pub report: fn(&str),
+    /// Asks for a sudo password.
+    pub ask_password: AskPassword,
 }
 
 impl Options {
@@ -69,14 +76,28 @@ impl Host {
 
 /// Surveys all hosts in parallel, and reports all failures together.
 async fn survey(options: &Options) -> Result<Vec<Host>, SetupError> {
+    require_all(options, survey_each(options, &options.hosts).await?)
+}
+
+/// The outcome of one host's survey.
+type Surveyed = Result<Host, Problem>;
+
+async fn survey_each(options: &Options, urls: &[String]) -> Result<Vec<Surveyed>, SetupError> {
     let mut surveys = Vec::new();
-    for url in &options.hosts {
+    for url in urls {
         surveys.push(Host::survey(Remote::new(url, options.timeout)?));
     }
-    (options.report)(&format!("Checking {}", options.hosts.join(", ")));
+    (options.report)(&format!("Checking {}", urls.join(", ")));
+    let mut results = join_all(surveys).await;
+    sudo::retry_with_passwords(options, urls, &mut results).await?;
+    Ok(results)
+}
+
+/// `results` are in the order of `options.hosts`.
+fn require_all(options: &Options, results: Vec<Surveyed>) -> Result<Vec<Host>, SetupError> {
     let mut hosts: Vec<Host> = Vec::new();
     let mut errors = Vec::new();
-    for (url, result) in options.hosts.iter().zip(join_all(surveys).await) {
+    for (url, result) in options.hosts.iter().zip(results) {
         match result {
             Ok(host) => {
                 if let Some(twin) = hosts.iter().find(|it| it.facts.identity == host.facts.identity)

@@ -87,16 +87,26 @@ impl SshHost {
         format!("unix://{}", self.socket.as_deref().unwrap_or("/run/shoal/shoal.sock"))
     }
 
-    /// An `ssh` command that runs a one-line script as root, with sudo if necessary.
-    pub(crate) fn root_command(&self, script: &str) -> Command {
-        let elevate = r#"[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@""#;
+    /// An `ssh` command that runs a script as root, with sudo if necessary. The login shell may be
+    /// csh or fish, so the script must not contain a newline, `!` or a backslash.
+    pub(crate) fn root_command(&self, sudo_flags: &str, script: &str) -> Command {
+        let elevate = format!(
+            r#"[ "$(id -u)" = 0 ] || set -- sudo {sudo_flags} "$@"; export LC_ALL=C; exec "$@""#
+        );
         let mut command = Command::new("ssh");
-        // A host stays idle while others are upgraded, and NAT routers drop silent connections.
-        for option in ["ConnectTimeout=60", "BatchMode=yes", "ServerAliveInterval=45"] {
+        for option in [
+            "ConnectTimeout=60",
+            "BatchMode=yes",
+            // A host stays idle while others are upgraded, and NAT routers drop silent connections.
+            "ServerAliveInterval=45",
+            // These settings for interactive logins would make ssh fail.
+            "RemoteCommand=none",
+            "ClearAllForwardings=yes",
+        ] {
             command.args(["-o", option]);
         }
         command.arg("-T").args(self.destination());
-        command.arg(shell_words::join(["sh", "-c", elevate, "sh", "sh", "-c", script]));
+        command.arg(shell_words::join(["sh", "-c", elevate.as_str(), "sh", "sh", "-c", script]));
         command
     }
 

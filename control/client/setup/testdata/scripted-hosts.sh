@@ -3,7 +3,7 @@
 #
 # A host is the directory DIR/HOST. Its PATH has only harmless tools, and links to this script in
 # place of the system's programs. A test replaces PROGRAM on one host by writing shell commands to
-# DIR/HOST/PROGRAM.sh. Calls are logged in DIR/HOST/calls.
+# DIR/HOST/PROGRAM.sh. Calls are logged in DIR/HOST/calls. sudo asks for DIR/HOST/password if it exists.
 program=${0##*/}
 root=${SHOAL_SETUP_ROOT-}
 
@@ -41,7 +41,19 @@ echo "$program $*" >>"$root/calls"
 case "$program $1" in
 ssh*) exec "$@" ;;
 id*) if [ "$USER" = root ]; then echo 0; else echo 1000; fi ;;
-sudo*) shift && exec "$@" ;;
+sudo*)
+    if [ -e "$root/password" ]; then
+        [ "$2" = -S ] || { echo 'sudo: a password is required' >&2 && exit 1; }
+        typed=
+        until [ "$typed" = "$(cat "$root/password")" ]; do
+            # shellcheck disable=SC2059
+            printf "$4" >&2
+            read -r typed || exit 1
+        done
+    fi
+    while [ "$1" != sh ]; do shift; done
+    exec "$@"
+    ;;
 'uname -s') echo Linux ;;
 'uname -r') echo 6.1.0-40-amd64 ;;
 'uname -n') echo "${root##*/}" ;;

@@ -21,7 +21,7 @@ use tokio::{signal::ctrl_c, sync::mpsc::Receiver};
 /// Width of the description column of `search`.
 const DESCRIPTION_WIDTH: usize = 45;
 /// A shell's exit code for a program that SIGINT (2) ended.
-const INTERRUPTED: u8 = 128 + 2;
+pub(super) const INTERRUPTED: u8 = 128 + 2;
 
 /// Docker's checks of a name, for `pull` and `push`.
 fn named(text: &str, all_tags: bool, quiet: bool) -> CliResult<ImageName> {

@@ -1,7 +1,12 @@
 //! `init` and `upgrade` with bad input. The real host scripts run on scripted hosts.
 use crate::fixture::{SHOAL, text};
 use shoal_api::testserver::run;
-use std::{env, fs, path::PathBuf, process::Command};
+use std::{
+    env, fs,
+    io::{Read, Write},
+    path::PathBuf,
+    process::{Command, Stdio},
+};
 use tempfile::TempDir;
 
 const SCRIPTED_HOSTS: &str =
@@ -37,13 +42,40 @@ impl Hosts {
         fs::read_to_string(self.path(file)).unwrap()
     }
 
+    fn command(&self, program: &str) -> Command {
+        let path = format!("{}:{}", self.path("client").display(), env::var("PATH").unwrap());
+        let mut command = Command::new(program);
+        command.current_dir(self.0.path()).env("PATH", path).env("DOCKER_CONFIG", self.0.path());
+        command.env("SHOAL_HOST", "unix:///nonexistent.sock");
+        command
+    }
+
+    /// Runs a command on a terminal, types one password at each prompt, and returns the screen.
+    fn type_passwords(&self, line: &str, passwords: &[&str]) -> String {
+        let mut command = self.command("script");
+        command.env("SHELL", "/bin/sh").arg("-qec").arg(format!("'{SHOAL}' {line}"));
+        command.arg("/dev/null").stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let mut keyboard = child.stdin.take().unwrap();
+        let mut output = child.stdout.take().unwrap();
+        let mut passwords = passwords.iter().copied();
+        let mut screen = String::new();
+        let mut byte = [0_u8];
+        while output.read_exact(&mut byte).is_ok() {
+            screen.push(char::from(byte[0]));
+            if screen.ends_with("sudo password for") {
+                writeln!(keyboard, "{}", passwords.next().unwrap_or_default()).unwrap();
+            }
+        }
+        child.wait().unwrap();
+        screen
+    }
+
     /// Runs a command that must fail with all these words in its output.
     #[track_caller]
     fn fails(&self, line: &str, expected: &[&str]) {
-        let path = format!("{}:{}", self.path("client").display(), env::var("PATH").unwrap());
-        let mut command = Command::new(SHOAL);
-        command.current_dir(self.0.path()).env("PATH", path).env("DOCKER_CONFIG", self.0.path());
-        command.env("SHOAL_HOST", "unix:///nonexistent.sock").args(line.split(' '));
+        let mut command = self.command(SHOAL);
+        command.args(line.split(' '));
         let output = run(command, b"").unwrap();
         let printed = text(&output.stdout) + &text(&output.stderr);
         assert!(!output.status.success(), "{line}: {printed}");
@@ -167,4 +199,25 @@ fn a_tarball_keeps_edited_settings() {
     hosts.fails("init --package . ssh://a", &["is version \"0.5.0\" after the installation"]);
     assert_eq!(hosts.read("a/etc/shoal/daemon.json"), "edited");
     assert_eq!(hosts.read("a/etc/shoal/other"), "default");
+}
+
+#[test]
+fn a_sudo_password_is_reused_until_a_host_rejects_it_and_is_never_shown() {
+    let first = "hunter2 '$(x)";
+    for typed in [vec![first], vec!["hunter2 typo", first, "hunter2 other"]] {
+        let hosts = Hosts::new();
+        hosts.write("a/password", first);
+        hosts.write("b/password", typed.last().unwrap());
+        // sudo does not prompt for this upload, so the password must not be sent.
+        hosts.write("b/ssh.sh", "case $3 in *upload*) rm \"$root/password\";; esac");
+        let line = "init --package . ssh://admin@a ssh://admin@b";
+        hosts.rejects(line, &["ssh://admin@a: sudo needs a password"]);
+        let screen = hosts.type_passwords(line, &typed);
+        assert!(screen.contains("admin@a (will also be tried on ssh://admin@b)"), "{screen}");
+        assert_eq!(screen.matches("sudo password for").count(), typed.len(), "{screen}");
+        assert_eq!(screen.matches("installed Shoal 0.5.0").count(), 2, "{screen}");
+        for log in [screen, hosts.read("a/calls"), hosts.read("b/calls")] {
+            assert!(!log.contains("hunter2"), "{log}");
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! A connection to a host's API. Join tokens and unlock keys travel only in its bodies, so they
 //! appear in no command line.
-use super::login::Login;
-use crate::{Problem, SshHost};
+use super::login::{Account, Login};
+use crate::Problem;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, client::conn::http1::SendRequest, header};
@@ -23,9 +23,9 @@ pub(super) struct Response {
 }
 
 impl Daemon {
-    pub(super) async fn open(host: &SshHost) -> Result<Daemon, Problem> {
-        let script = format!("exec shoal --host {} system dial-stdio", host.socket_url());
-        let (login, stream) = Login::start(host, &script)?;
+    pub(super) async fn open(account: &Account) -> Result<Daemon, Problem> {
+        let script = format!("exec shoal --host {} system dial-stdio", account.host.socket_url());
+        let (login, stream) = Login::start(account, &script).await?;
         match http1::open(stream).await {
             Ok(sender) => Ok(Daemon { login, sender }),
             Err(_) => Err(login.wait().await.problem(Problem::DaemonDown)),

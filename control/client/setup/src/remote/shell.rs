@@ -1,6 +1,6 @@
 //! A root shell on a host, in which the functions of `host.sh` are called one after another.
-use super::login::Login;
-use crate::{Problem, SshHost, SshStream};
+use super::login::{Account, Login};
+use crate::{Problem, SshStream};
 use std::io;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
@@ -21,11 +21,11 @@ pub(super) struct Reply {
 }
 
 impl Shell {
-    pub(super) async fn open(host: &SshHost) -> Result<Shell, Problem> {
-        let (login, stream) = Login::start(host, "exec sh")?;
+    pub(super) async fn open(account: &Account) -> Result<Shell, Problem> {
+        let (login, stream) = Login::start(account, "exec sh").await?;
         let mut shell = Shell { login, stream: BufReader::new(stream) };
         if shell.exchange(FUNCTIONS).await.is_err() {
-            return Err(shell.close(Problem::NoRoot).await);
+            return Err(shell.close().await);
         }
         Ok(shell)
     }
@@ -36,9 +36,9 @@ impl Shell {
     }
 
     /// Explains why the shell has failed.
-    pub(super) async fn close(self, other: fn(String) -> Problem) -> Problem {
+    pub(super) async fn close(self) -> Problem {
         drop(self.stream);
-        self.login.wait().await.problem(other)
+        self.login.wait().await.problem(Problem::ConnectionLost)
     }
 
     async fn exchange(&mut self, script: &str) -> io::Result<Reply> {

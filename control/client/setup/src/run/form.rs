@@ -5,7 +5,7 @@ use super::{
     packages::Packages,
     parse_findings,
     prepare::Preparation,
-    read_nodes, survey,
+    read_nodes, require_all, survey, survey_each,
     wait::Wait,
 };
 use crate::{
@@ -14,7 +14,6 @@ use crate::{
         cluster::{Membership, Node, manager_count},
         network::Network,
     },
-    remote::Remote,
 };
 use serde_json::Value;
 use shoal_model::Fault;
@@ -72,7 +71,17 @@ pub async fn add(
     client: &dyn Api,
 ) -> Result<(), SetupError> {
     let network = Network::new(&joining.addresses, options.hosts.len())?;
-    let manager_host = log_in(options, client.url()).await?;
+    let mut urls = options.hosts.clone();
+    if client.url().starts_with("ssh://") {
+        urls.push(client.url().to_owned());
+    }
+    let mut results = survey_each(options, &urls).await?;
+    // Root on the manager gives access to its package. Without sudo, the API alone is enough.
+    let manager_host = match results.split_off(options.hosts.len()).pop() {
+        Some(Ok(host)) => Some(host),
+        None | Some(Err(Problem::NoRoot(_) | Problem::NoPassword)) => None,
+        Some(Err(problem)) => return Err(problem.reject(client.url())),
+    };
     let manager: &dyn Api = match &manager_host {
         Some(host) => &host.remote,
         None => client,
@@ -81,7 +90,7 @@ pub async fn add(
         |problem: Problem| Problem::NoManager(problem.to_string()).reject(client.url());
     let swarm = manager.read("/swarm").await.map_err(no_manager)?;
     let nodes = read_nodes(manager).await.map_err(no_manager)?;
-    let hosts = survey(options).await?;
+    let hosts = require_all(options, results)?;
     let preparation = Preparation {
         options,
         hosts: &hosts,
@@ -94,17 +103,6 @@ pub async fn add(
     preparation.run().await?;
     let managers = if role == Role::Manager { hosts.len() } else { 0 };
     join_hosts(options, joining, &hosts, manager, managers).await
-}
-
-/// Logs in to a manager as root, which gives access to its package. Returns `None` if the address
-/// is not an SSH URL or the user lacks sudo; the API alone is enough then.
-async fn log_in(options: &Options, url: &str) -> Result<Option<Host>, SetupError> {
-    let Ok(remote) = Remote::new(url, options.timeout) else { return Ok(None) };
-    match Host::survey(remote).await {
-        Ok(host) => Ok(Some(host)),
-        Err(Problem::NoRoot(_)) => Ok(None),
-        Err(problem) => Err(problem.reject(url)),
-    }
 }
 
 /// Joins one host at a time, because each new manager changes the quorum.
