@@ -103,6 +103,12 @@ pub enum Problem {
     #[error("interface {0:?} has no address. Choose an interface from `ip address`.")]
     NoInterface(String),
     #[error(
+        "cannot choose among several addresses ({0}). Pass --advertise-addr with an interface \
+         that has one address. To pass an IP address, set up this host alone, then add the others \
+         with `shoal node add`."
+    )]
+    AmbiguousAddress(String),
+    #[error(
         "the firewall blocks the cluster's ports. Add --open-firewall, or run `{0}` on the host."
     )]
     Firewall(String),
@@ -171,6 +177,6 @@ impl Problem {
 
     /// Whether `--ignore-findings` overrides it, because the check can be wrong.
     pub(crate) fn is_ignorable(&self) -> bool {
-        matches!(self, Problem::Kernel(_) | Problem::Firewall(_))
+        matches!(self, Problem::Kernel(_) | Problem::Firewall(_) | Problem::AmbiguousAddress(_))
     }
 }

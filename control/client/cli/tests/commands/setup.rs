@@ -4,6 +4,7 @@ use shoal_api::testserver::run;
 use std::{
     env, fs,
     io::{Read, Write},
+    os::unix::fs::symlink,
     path::PathBuf,
     process::{Command, Stdio},
 };
@@ -220,4 +221,15 @@ fn a_sudo_password_is_reused_until_a_host_rejects_it_and_is_never_shown() {
             assert!(!log.contains("hunter2"), "{log}");
         }
     }
+}
+
+#[test]
+fn ambiguous_addresses_and_hostnames_are_reported_before_any_change() {
+    let hosts = Hosts::new();
+    hosts.write("a/ip.sh", "echo 2: eth0 inet 192.0.2.1/24; echo 3: eth1 inet 10.0.0.1/24");
+    // The second host has the first one's name, but another identity.
+    hosts.write("b/uname.sh", "[ $1 != -n ] || { echo a; exit; }");
+    hosts.write("b/readlink.sh", "echo other");
+    symlink(SCRIPTED_HOSTS, hosts.path("b/usr/bin/readlink")).unwrap();
+    hosts.rejects(INIT, &["192.0.2.1 on eth0, 10.0.0.1 on eth1", "also named \"a\""]);
 }

@@ -14,6 +14,9 @@ const RESERVE_MIB: u64 = 200;
 pub(crate) struct Facts {
     /// Differs between hosts, even if they are clones of one image.
     pub(crate) identity: String,
+    pub(crate) hostname: String,
+    /// The login user, if it cannot use the daemon's socket without sudo.
+    pub(crate) user_without_access: Option<String>,
     system: String,
     kernel: String,
     pub(crate) machine: String,
@@ -42,6 +45,8 @@ struct Disk {
 pub(crate) struct Address {
     pub(crate) interface: String,
     pub(crate) ip: IpAddr,
+    pub(crate) is_physical: bool,
+    pub(crate) is_up: bool,
 }
 
 impl Facts {
@@ -53,12 +58,19 @@ impl Facts {
             Some(Disk { path: path.to_owned(), free_mib: kib.parse::<u64>().ok()? / 1024 })
         });
         let addresses = pairs("address").filter_map(|(interface, ip)| {
-            Some(Address { interface: interface.to_owned(), ip: ip.parse().ok()? })
+            Some(Address {
+                interface: interface.to_owned(),
+                ip: ip.parse().ok()?,
+                is_physical: values(report, "physical").contains(&interface),
+                is_up: !values(report, "down").contains(&interface),
+            })
         });
         let kept = pairs("kept")
             .filter_map(|(name, bytes)| Package::parse(name, bytes.parse().ok()?, Source::Manager));
         Facts {
             identity: one("identity").to_owned(),
+            hostname: one("hostname").to_owned(),
+            user_without_access: values(report, "user_without_access").pop().map(str::to_owned),
             system: one("system").to_owned(),
             kernel: one("kernel").to_owned(),
             machine: one("machine").to_owned(),

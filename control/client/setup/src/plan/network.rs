@@ -1,5 +1,9 @@
 //! The addresses and ports that joining hosts will use.
-use super::{facts::Facts, firewall::Port, text};
+use super::{
+    facts::{Address, Facts},
+    firewall::Port,
+    text,
+};
 use crate::{Problem, SetupError};
 use serde_json::Value;
 use std::net::{IpAddr, SocketAddr};
@@ -92,6 +96,29 @@ impl Network {
         Ok(())
     }
 
+    /// Checks that each interface in a flag stands for one address.
+    pub(crate) fn check_named_addresses(&self, host: &Facts) -> Result<(), Problem> {
+        for flag in [&self.advertise, &self.listen, &self.data_path] {
+            let Some(name) = &flag.interface else { continue };
+            check_single(host.addresses.iter().filter(|it| it.interface == *name).collect())?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the first node's daemon can choose an address. The other nodes use their
+    /// route to a manager.
+    pub(crate) fn check_default_address(&self, host: &Facts) -> Result<(), Problem> {
+        let is_set = |flag: &AddressFlag| {
+            flag.interface.is_some() || flag.ip.is_some_and(|ip| !ip.is_unspecified())
+        };
+        if is_set(&self.advertise) || is_set(&self.listen) {
+            return Ok(());
+        }
+        let usable =
+            host.addresses.iter().filter(|it| it.is_up && !it.interface.starts_with("shoal"));
+        check_single(usable.collect())
+    }
+
     /// The addresses that the host's daemon may choose to advertise.
     pub(crate) fn candidates(&self, host: &Facts) -> Vec<SocketAddr> {
         let port = self.advertise.port.unwrap_or(self.control_port());
@@ -101,4 +128,17 @@ impl Network {
         });
         usable.map(|address| SocketAddr::new(address.ip, port)).collect()
     }
+}
+
+/// Like the daemon, prefers physical interfaces and then IPv4, and fails on a tie.
+fn check_single(mut addresses: Vec<&Address>) -> Result<(), Problem> {
+    if addresses.iter().any(|it| it.is_physical) {
+        addresses.retain(|it| it.is_physical);
+    }
+    if addresses.iter().any(|it| it.ip.is_ipv4()) {
+        addresses.retain(|it| it.ip.is_ipv4());
+    }
+    let tied: Vec<String> =
+        addresses.iter().map(|it| format!("{} on {}", it.ip, it.interface)).collect();
+    if tied.len() > 1 { Err(Problem::AmbiguousAddress(tied.join(", "))) } else { Ok(()) }
 }

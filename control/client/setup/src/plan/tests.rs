@@ -181,3 +181,17 @@ fn only_tolerated_problems_let_an_upgrade_continue() {
         assert_eq!(broken.regression(&broken), None);
     }
 }
+
+#[test]
+fn an_address_is_ambiguous_only_if_the_daemon_has_no_preference() {
+    let is_clear = |flag: &str, more: &str| {
+        let host = Facts::parse(&format!(
+            "address=eth0 192.0.2.1\naddress=eth0 fd00::1\naddress=eth1 10.0.0.1\n{more}"
+        ));
+        let network = Network::new(&json!({ "AdvertiseAddr": flag }), 2).unwrap();
+        network.check_default_address(&host).and(network.check_named_addresses(&host)).is_ok()
+    };
+    assert!(is_clear("", "physical=eth0") && is_clear("", "down=eth1") && is_clear("eth0", ""));
+    assert!(!is_clear("", "physical=eth0\nphysical=eth1"));
+    assert!(!is_clear("eth1", "address=eth1 10.0.0.2"));
+}

@@ -51,6 +51,10 @@ survey() {
     wait_for_installation
     echo
     echo "identity=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net) $(uname -n)"
+    echo "hostname=$(uname -n)"
+    if [ -n "${SUDO_USER-}" ]; then
+        case " $(id -Gn "$SUDO_USER") " in *' docker '*) ;; *) echo "user_without_access=$SUDO_USER" ;; esac
+    fi
     echo "system=$(uname -s)"
     echo "kernel=$(uname -r)"
     # A Raspberry Pi can have a 64-bit kernel and 32-bit packages.
@@ -64,6 +68,9 @@ survey() {
     done
     ip -o address show scope global | while read -r _ interface _ address _; do
         echo "address=$interface ${address%/*}"
+        link=$root/sys/class/net/$interface
+        [ ! -e "$link/device" ] || echo "physical=$interface"
+        [ ! -e "$link" ] || grep -qsx 1 "$link/carrier" || echo "down=$interface"
     done
     ufw status verbose 2>/dev/null | sed 's/^/ufw=/'
     for zone in $(firewalld_zones); do

@@ -60,6 +60,12 @@ pub async fn init(
     create(options, &first.remote, request).await.map_err(|problem| problem.stop(first.url()))?;
     join_hosts(options, joining, &hosts, &first.remote, managers).await?;
     (options.report)(&format!("The cluster is ready. Try `shoal -H {} status`.", first.url()));
+    if let Some(user) = &first.facts.user_without_access {
+        (options.report)(&format!(
+            "First run `sudo usermod -aG docker {user}` on that host, because other commands do \
+             not use sudo. The group is equivalent to root."
+        ));
+    }
     Ok(())
 }
 

@@ -73,12 +73,19 @@ impl Preparation<'_> {
         let has_peers = self.hosts.len() > 1 || !self.nodes.is_empty();
         let mut installations = Vec::new();
         let mut errors = Vec::new();
-        for host in self.hosts {
+        for (index, host) in self.hosts.iter().enumerate() {
             let facts = &host.facts;
             let is_outside = host.membership == Membership::Outside;
             let mut problems: Vec<Problem> = Vec::new();
             problems.extend(host.membership.check_joinable(self.nodes).err());
             problems.extend(self.network.check_interfaces(facts).err());
+            if is_outside {
+                problems.extend(self.network.check_named_addresses(facts).err());
+                if index == 0 && self.nodes.is_empty() {
+                    problems.extend(self.network.check_default_address(facts).err());
+                }
+                self.warn_of_shared_hostname(host);
+            }
             if has_peers
                 && is_outside
                 && !self.open_firewall
@@ -110,6 +117,19 @@ impl Preparation<'_> {
         }
         none_of(errors)?;
         Ok(installations)
+    }
+
+    /// Clones of one image often share a hostname. They work, but commands then need node IDs.
+    fn warn_of_shared_hostname(&self, host: &Host) {
+        let name = &host.facts.hostname;
+        let count = self.hosts.iter().filter(|other| other.facts.hostname == *name).count();
+        if count > 1 || self.nodes.iter().any(|node| node.name == *name) {
+            let warning = format!(
+                "warning: another node is also named {name:?}. Rename this host with \
+                 `hostnamectl set-hostname`, then restart Shoal on it."
+            );
+            self.options.say(host.url(), &warning);
+        }
     }
 
     async fn check_paths(&self, peers: &[Peer]) -> Result<(), Vec<HostError>> {
