@@ -17,7 +17,7 @@ if [ "$program" = scripted-hosts.sh ]; then
         sleep sort tail tar wc xz; do
         if path=$(command -v $tool); then ln -s "$path" tools; fi
     done
-    for tool in apt-get df dpkg dpkg-query id ip journalctl sudo systemctl systemd-run timeout ufw uname; do
+    for tool in apt-get df dpkg dpkg-query groupadd id ip journalctl sudo systemctl systemd-run timeout ufw uname; do
         ln -s "$0" tools/$tool
     done
     for host; do mkdir -p "$host/run/systemd/system" "$host/usr/bin"; done

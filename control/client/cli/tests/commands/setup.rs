@@ -200,6 +200,7 @@ fn a_tarball_keeps_edited_settings() {
     hosts.fails("init --package . ssh://a", &["is version \"0.5.0\" after the installation"]);
     assert_eq!(hosts.read("a/etc/shoal/daemon.json"), "edited");
     assert_eq!(hosts.read("a/etc/shoal/other"), "default");
+    assert!(hosts.read("a/calls").contains("groupadd --system docker"));
 }
 
 #[test]
@@ -232,4 +233,16 @@ fn ambiguous_addresses_and_hostnames_are_reported_before_any_change() {
     hosts.write("b/readlink.sh", "echo other");
     symlink(SCRIPTED_HOSTS, hosts.path("b/usr/bin/readlink")).unwrap();
     hosts.rejects(INIT, &["192.0.2.1 on eth0, 10.0.0.1 on eth1", "also named \"a\""]);
+}
+
+#[test]
+fn the_previous_version_is_restored_if_the_new_daemon_does_not_start() {
+    let hosts = Hosts::new();
+    hosts.fails("init --package . ssh://a", &["installed Shoal 0.5.0"]);
+    hosts.write("new/shoal_0.6.0_amd64.deb", &PROGRAM.replace("0.5.0", "0.6.0"));
+    hosts.write("a/systemctl.sh", "[ $1 != restart ] || shoal --version | grep -q 0.5.0 || exit 1");
+    // This makes `init` install over the old version, as `upgrade` does in a cluster.
+    hosts.write("a/var/cache/shoal/unfinished", "");
+    hosts.fails("init --package new ssh://a", &["Restored shoal 0.5.0"]);
+    assert_eq!(hosts.read("a/usr/bin/shoal"), PROGRAM);
 }

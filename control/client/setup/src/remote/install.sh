@@ -8,10 +8,11 @@ root=${cache%/var/cache/shoal}
 package=$cache/$1
 seconds=$2
 exec >"$cache/install.log" 2>&1 </dev/null
-trap 'rm -rf "$package" "$cache/tree"' EXIT
+upload=$package
+trap 'rm -rf "$upload" "$cache/tree"' EXIT
 
 apt_install() {
-    apt-get install --yes --reinstall --no-remove -o "DPkg::Lock::Timeout=$seconds" \
+    apt-get install --yes --reinstall --allow-downgrades --no-remove -o "DPkg::Lock::Timeout=$seconds" \
         -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold "$@" "$package"
 }
 
@@ -43,6 +44,7 @@ is_edited() {
 
 # Copies all files before it replaces any, so that a full disk leaves the old version complete.
 install_xz() {
+    files=
     rm -rf "$cache/tree"
     mkdir "$cache/tree" && tar -xJf "$package" -C "$cache/tree" || return
     for file in $(cd "$cache/tree" && find . ! -type d); do
@@ -57,7 +59,15 @@ install_xz() {
         mv -f "$root/$file.shoal-new" "$root/$file" || return
         case $file in ./etc/*) echo "$(sha256sum <"$root/$file") $file" >>"$cache/checksums" ;; esac
     done
+    configure_host
     systemctl daemon-reload
+}
+
+# A tarball has no installation script. The daemon also starts if these steps fail.
+configure_host() {
+    getent group docker >/dev/null || groupadd --system docker
+    "$root/usr/lib/systemd/systemd-sysctl" "$root/usr/lib/sysctl.d/60-shoal.conf"
+    if systemctl --quiet is-active systemd-networkd.service; then networkctl reload; fi
 }
 
 remove_xz() {
@@ -78,9 +88,20 @@ start_daemon() {
     return 1
 }
 
+# Reinstalls the kept package, unless another version has been installed manually since.
+restore() {
+    [ "$(cat "$cache/kept-version")" = "$old_version" ] || return
+    set -- "$cache"/packages/*."$format"
+    package=$1
+    [ -f "$package" ] && "install_$format" || return
+    systemctl reset-failed shoal.service
+    systemctl restart shoal.service
+}
+
 files=
 format=${package##*.}
 old_binary=$(command -v shoal)
+old_version=$(shoal --version 2>/dev/null)
 old_pid=$(daemon_pid)
 
 if ! "install_$format" || ! start_daemon; then
@@ -88,6 +109,12 @@ if ! "install_$format" || ! start_daemon; then
         systemctl stop shoal.service shoal-containers.service >/dev/null 2>&1
         systemctl disable shoal.service >/dev/null 2>&1
         "remove_$format" >/dev/null && echo "The incomplete installation was removed."
+    elif [ "$(shoal --version)" != "$old_version" ]; then
+        if restore >"$cache/restore.log" 2>&1; then
+            echo "Restored $old_version."
+        else
+            echo "Could not restore $old_version. Install its package manually on the host."
+        fi
     fi
     exit 1
 fi
@@ -95,4 +122,5 @@ fi
 # `shoal node add` installs this copy on new hosts.
 rm -rf "$cache/packages"
 mkdir "$cache/packages" && mv "$package" "$cache/packages"
+shoal --version >"$cache/kept-version"
 rm "$cache/unfinished"
