@@ -25,8 +25,6 @@ const INDEX: (&str, &str) = ("index", "off");
 /// With this the overlay syncs nothing. Without it the kernel writes the whole disk's pending data
 /// before each unmount.
 const VOLATILE: &str = "volatile";
-/// A directory that does not exist.
-const NOWHERE: &str = "/proc/self/fd/none";
 
 /// Mounts `lowers` (bottom first) below `upper` at a directory. `syncs`: whether what is written
 /// there may have to survive a power cut.
@@ -38,7 +36,7 @@ pub(crate) fn mount(
     syncs: bool,
 ) -> Result<(), ImageError> {
     static LAYER_BY_LAYER: OnceLock<bool> = OnceLock::new();
-    let one_by_one = *LAYER_BY_LAYER.get_or_init(takes_layers_one_by_one);
+    let one_by_one = *LAYER_BY_LAYER.get_or_init(|| takes_layers_one_by_one(upper));
     mount_by(one_by_one, lowers, upper, work, at, syncs)
 }
 
@@ -61,13 +59,15 @@ fn mount_by(
     mounted.at("mount an overlay at", at)
 }
 
-/// Whether the kernel supports `lowerdir+`. A kernel that does looks for the directory at once and
-/// returns that it does not exist. Linux 6.5 does not know the key, and older kernels check no key
-/// before the mount.
-fn takes_layers_one_by_one() -> bool {
-    let result = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)
-        .and_then(|fs| fsconfig_set_string(fs.as_fd(), "lowerdir+", NOWHERE));
-    matches!(result, Err(rustix::io::Errno::NOENT))
+/// Whether the kernel supports `lowerdir+`. Linux 6.5 does not know the key, and older kernels
+/// accept any key until the mount. `directory` must exist, or the kernel logs an error.
+fn takes_layers_one_by_one(directory: &Path) -> bool {
+    let accepts = |key: &str| {
+        fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)
+            .and_then(|fs| fsconfig_set_string(fs.as_fd(), key, directory))
+            .is_ok()
+    };
+    accepts("lowerdir+") && !accepts("no-such-key")
 }
 
 fn layer_by_layer(
@@ -190,7 +190,11 @@ mod tests {
     fn a_missing_layer_is_reported_in_both_modes() {
         let mut bench = Bench::new(2);
         bench.lowers.push(bench.path("none"));
-        let modes = if takes_layers_one_by_one() { vec![false, true] } else { vec![false] };
+        let modes = if takes_layers_one_by_one(&std::env::temp_dir()) {
+            vec![false, true]
+        } else {
+            vec![false]
+        };
         for one_by_one in modes {
             let error = bench.mount(one_by_one).unwrap_err();
             assert!(error.starts_with("cannot mount an overlay at "), "{error}");
@@ -209,7 +213,7 @@ mod tests {
                 bench.path("merged").display()
             )
         );
-        if takes_layers_one_by_one() {
+        if takes_layers_one_by_one(&std::env::temp_dir()) {
             bench.mount(true).unwrap();
         }
     }
