@@ -4,7 +4,7 @@
 #
 #   SLOWDOWN=N KEEP=true|false check.sh FILES CLIENT OLD.deb NEW.deb
 #
-# FILES has root.tar, the kernels in old/ and new/, and an empty directory logs/.
+# FILES has root.tar, a directory for each kernel, and an empty directory logs/.
 # shellcheck source-path=SCRIPTDIR
 set -euo pipefail
 

@@ -82,7 +82,7 @@ check_upgraded_host() {
     on c 'grep -q edited /etc/shoal/daemon.json' || fail "the upgrade replaced the settings"
     expect "Docker's AppArmor profile" "$(cat "$work/docker-profile")" "$(docker_profile_hash)"
     expect "a new container's profile" 'shoal-default (enforce)' \
-        "$(shoal -H ssh://root@a run --rm --network none web:1 busybox cat /proc/self/attr/current)"
+        "$(shoal -H ssh://root@c run --rm --network none web:1 busybox cat /proc/self/attr/current)"
     # The task's shim still runs the old program.
     on c 'needrestart -b -l -r l' >"$work/needrestart"
     ! grep shoal "$work/needrestart" || fail "needrestart would restart the daemon"

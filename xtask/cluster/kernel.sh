@@ -4,9 +4,9 @@
 # KiB by which a kernel's memory may differ, because of its caches of free objects.
 MEMORY_TOLERANCE=4096
 # A leak of small objects takes hours to show in that sum, so these are also counted. The machines boot with
-# `slab_nomerge` for this.
-NETWORK_OBJECTS='ip_dst_cache ip6_dst_cache skbuff_head_cache'
-OBJECT_TOLERANCE=500
+# `slab_nomerge` for this. The first two names are the same cache in different kernels.
+NETWORK_OBJECTS='ip_dst_cache rtable ip6_dst_cache skbuff_head_cache'
+OBJECT_TOLERANCE=150
 
 # Prints a line for each figure: its name, its value and its tolerance.
 kernel_memory() {
@@ -37,6 +37,10 @@ kernel_complaints() {
 # What a kernel says before Shoal is installed is about the emulated hardware, and repeats at each boot.
 record_boot_complaints() {
     kernel_complaints "$1" >"$work/$1.boot"
+}
+
+clear_kernel_log() {
+    on "$1" 'dmesg --clear'
 }
 
 check_kernel_log() {

@@ -4,8 +4,8 @@
 
 MACHINES=(a b c)
 declare -A NUMBER=([a]=1 [b]=2 [c]=3)
-# Two machines need the new kernel, because the eBPF fast path needs Linux 6.6 at both ends.
-declare -A KERNEL=([a]=old [b]=new [c]=new)
+# The eBPF fast path needs Linux 6.6 at both ends, so it runs between b and c.
+declare -A KERNEL=([a]=old [b]=new [c]=unpatched)
 declare -A FIRST_CARD=([a]=virtio-net-pci [b]=e1000e [c]=virtio-net-pci)
 declare -A SECOND_CARD=([a]=e1000e [b]=virtio-net-pci [c]=virtio-net-pci)
 declare -A MANAGER=([a]=systemd-networkd [b]=NetworkManager [c]=systemd-networkd)

@@ -22,6 +22,8 @@ set_up() {
 
 upgrade_under_load() {
     personalise_host
+    # Only the new version has to keep the log clean.
+    each clear_kernel_log
     start_load
     upgrade_with_interruption
     stop_load

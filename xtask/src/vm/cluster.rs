@@ -1,7 +1,11 @@
 //! `cargo xtask vm --cluster`: three virtual machines with emulated network cards become a cluster.
 //! This module gathers kernels and packages. `xtask/cluster/check.sh` has the steps.
 
-use super::{initrd, kernel::Kernel, prepare};
+use super::{
+    initrd,
+    kernel::{Age, Kernel},
+    prepare,
+};
 use crate::{
     architecture::Architecture,
     earlier::Earlier,
@@ -15,8 +19,6 @@ use std::{fs, os::unix::fs::symlink, path::Path};
 const ARCHITECTURE: Architecture = Architecture::Amd64;
 /// The release of the machines' programs, and of the old kernel.
 const RELEASE: &str = "bookworm";
-/// The release with Debian's newest kernel.
-const NEWEST_RELEASE: &str = "sid";
 /// What the machines have besides systemd.
 const PACKAGES: [&str; 14] = [
     "apparmor",
@@ -64,8 +66,10 @@ pub(crate) fn run(options: &Options, program: Option<&Path>) -> anyhow::Result<(
     ])?;
 
     let directory = workspace::root().join("target/vm/cluster");
-    provide_kernel(RELEASE, &directory.join("old"))?;
-    provide_kernel(NEWEST_RELEASE, &directory.join("new"))?;
+    provide_kernel(RELEASE, Age::Newest, &directory.join("old"))?;
+    // Many hosts lack recent fixes, such as the one for a leak in `bpf_redirect_neigh`.
+    provide_kernel("bookworm-backports", Age::Oldest, &directory.join("unpatched"))?;
+    provide_kernel("sid", Age::Newest, &directory.join("new"))?;
     let root = package::debian_root("cluster", RELEASE, ARCHITECTURE, &PACKAGES)?;
     link(&root, &directory.join("root.tar"))?;
     packages::empty(&directory.join("logs"))?;
@@ -83,9 +87,9 @@ pub(crate) fn run(options: &Options, program: Option<&Path>) -> anyhow::Result<(
 }
 
 /// Puts `vmlinuz`, `initrd` and the modules of a release's kernel into a directory.
-fn provide_kernel(release: &str, directory: &Path) -> anyhow::Result<()> {
+fn provide_kernel(release: &str, age: Age, directory: &Path) -> anyhow::Result<()> {
     let lists = Lists::of_release(release, ARCHITECTURE)?;
-    let kernel = Kernel::fetch_with_all_drivers(ARCHITECTURE, &lists, directory)?;
+    let kernel = Kernel::fetch_with_all_drivers(age, ARCHITECTURE, &lists, directory)?;
     kernel.copy_modules(&packages::empty(&directory.join("root"))?)?;
     let busybox = process::find("busybox").context("there is no busybox")?;
     initrd(&kernel, &busybox, directory)?;

@@ -12,6 +12,13 @@ use std::{
     process::Command,
 };
 
+/// Which of the offered kernels is taken.
+#[derive(Clone, Copy)]
+pub(super) enum Age {
+    Oldest,
+    Newest,
+}
+
 /// An unpacked kernel package.
 pub(super) struct Kernel {
     directory: PathBuf,
@@ -40,19 +47,21 @@ impl Kernel {
         Self::unpack(&package, architecture, lists, directory)
     }
 
-    /// The same for the newest kernel for physical hosts. Cloud kernels lack most cards' drivers.
+    /// The same for a kernel for physical hosts. Cloud kernels lack most cards' drivers.
     pub(super) fn fetch_with_all_drivers(
+        age: Age,
         architecture: Architecture,
         lists: &Lists,
         directory: &Path,
     ) -> anyhow::Result<Self> {
-        let package = lists
-            .names("linux-image-")?
-            .into_iter()
-            .filter(|name| has_no_flavour(name, architecture))
-            .max_by_key(|name| numbers(name))
-            .context("the package lists have no kernel")?;
-        Self::unpack(&package, architecture, lists, directory)
+        let names = lists.names("linux-image-")?;
+        let offered = names.iter().filter(|name| has_no_flavour(name, architecture));
+        let package = match age {
+            Age::Oldest => offered.min_by_key(|name| numbers(name)),
+            Age::Newest => offered.max_by_key(|name| numbers(name)),
+        };
+        let package = package.context("the package lists have no kernel")?;
+        Self::unpack(package, architecture, lists, directory)
     }
 
     fn unpack(
