@@ -53,6 +53,7 @@ switch_to_kernel_wireguard() {
     use_kernel_wireguard b
     reboot_machine b
     wait_for has_engine b wireguard
+    on b 'nmcli --terse device | grep -q ^shoal0:.*:unmanaged' || fail "NetworkManager manages the tunnel"
     wait_for has_engine a tun
     wait_for has_engine c tun
     check_traffic "after a reboot, the kernel's WireGuard against Shoal's" "$SECOND_LINK"

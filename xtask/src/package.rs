@@ -34,7 +34,7 @@ pub(crate) use version::is_build_of;
 const SETTINGS: &str = "etc/shoal/daemon.json";
 
 /// Files in `xtask/packaging/`, and where they are installed.
-const FILES: [(&str, &str); 11] = [
+const FILES: [(&str, &str); 12] = [
     ("apparmor.profile", "etc/apparmor.d/shoal"),
     ("daemon.json", SETTINGS),
     ("firewalls/etc/fail2ban/action.d/shoal.conf", "etc/fail2ban/action.d/shoal.conf"),
@@ -47,6 +47,7 @@ const FILES: [(&str, &str); 11] = [
     ("shoal.network", "usr/lib/systemd/network/05-shoal.network"),
     ("shoal.service", "usr/lib/systemd/system/shoal.service"),
     ("sysctl.conf", "usr/lib/sysctl.d/60-shoal.conf"),
+    ("udev.rules", "usr/lib/udev/rules.d/85-shoal.rules"),
 ];
 
 /// Shells, and where their completions are installed.
