@@ -66,6 +66,12 @@ pub async fn upgrade(options: &Options, client: &dyn Api) -> Result<(), SetupErr
     {
         host.remote.back_up(BACKUP).await.map_err(stop)?;
         options.say(host.url(), &format!("saved the cluster's state in {BACKUP}"));
+    } else if !steps.is_empty() {
+        let reason = match manager_host {
+            Some(_) => "some of these nodes are already upgraded",
+            None => "none of these nodes is a manager",
+        };
+        (options.report)(&format!("Not taking a new backup, because {reason}."));
     }
     for step in &steps {
         nodes = rollout.run(step, &nodes).await.map_err(|problem| problem.stop(step.host.url()))?;
