@@ -93,6 +93,11 @@ fn open_connections_go_on_while_their_path_turns_plain_falls_back_and_is_encrypt
     advised(first, "plain-path-closed", "node node1")
         .advising("tx-udp_tnl-segmentation off")
         .follow("ethtool -K * tx-udp_tnl-segmentation off", &[]);
+    sh_until(first, "shoal overlay check --all", "node1 to node2: plain");
+    exchange(&open, "without-the-offload");
+    // A capture buffers 256 packets, which is too few for an exchange in single segments.
+    sh(second, "nft delete table inet own");
+    sh(first, "ethtool -K eth0 tx-udp_tnl-segmentation on");
     expect_plain(true);
 
     advised(first, "plain-paths", "node node1")
