@@ -67,7 +67,7 @@ END
 # request LINK MACHINE SERVER PATH CURL_OPTION...: the client calls SERVER's published port on MACHINE.
 request() {
     curl -fsS --noproxy '*' --interface "$CLIENT" --connect-timeout $((5 * slowdown)) --max-time "$PATIENCE" \
-        "${@:5}" "http://$1.${NUMBER[$2]}:808${NUMBER[$3]}/$4"
+        --speed-time $((20 * slowdown)) "${@:5}" "http://$1.${NUMBER[$2]}:808${NUMBER[$3]}/$4"
 }
 
 all_ports_respond() {
