@@ -2,7 +2,7 @@
 use aya_ebpf::{
     bindings::BPF_F_INGRESS,
     helpers::generated::{
-        bpf_redirect, bpf_redirect_neigh, bpf_redirect_peer, bpf_skb_change_head,
+        bpf_redirect, bpf_redirect_neigh, bpf_redirect_peer, bpf_skb_change_head, bpf_skb_pull_data,
     },
 };
 use shoal_maps::{DropReason, Endpoint, HOST_VETH_MACS, NodeConfig};
@@ -64,9 +64,23 @@ pub(crate) fn out_of(packet: &mut Packet<'_>, ifindex: u32) -> Result<i32, Refus
     {
         return Ok(Route::current()?.redirect());
     }
+    pull_ip_header(packet)?;
     // SAFETY: without parameters the helper looks up the route itself; the kernel checks the
     // interface.
     Ok(unsafe { bpf_redirect_neigh(ifindex, core::ptr::null_mut(), 0, 0) } as i32)
+}
+
+/// `bpf_redirect_neigh` reads the destination from the buffer's linear part without checking that
+/// it is there. Many drivers put only the outer headers in that part, so an unwrapped packet's IP
+/// header may still be in a page.
+#[inline(always)]
+fn pull_ip_header(packet: &Packet<'_>) -> Result<(), Refusal> {
+    /// Enough for both IP versions.
+    const HEADERS: u32 = ETHERNET + 40;
+    let skb = packet.skb();
+    // SAFETY: the context is valid for the run of the program, and the helper checks the length.
+    let refused = unsafe { bpf_skb_pull_data(skb, (*skb).len.min(HEADERS)) };
+    if refused == 0 { Ok(()) } else { Err(DropReason::Helper.into()) }
 }
 
 /// Makes the packet arrive on an interface. The interface's programs get it first, then the host's

@@ -9,7 +9,9 @@ use shoal_maps::{
     FROM_TASK,
     plain::{ANSWER, Header, MESH, PROBE, PlainConfig, TASK, VERSION, overhead, token},
 };
-use shoal_packet_tests::{Family, Frame, Node, Port, Tables, in_both_families, ip, load};
+use shoal_packet_tests::{
+    ACK, Family, Frame, Kind, Node, Port, SYN, Tables, in_both_families, ip, load, local_mac,
+};
 
 const TOKEN: u64 = token(0x1122_3344_5566_7788);
 const PORT: u16 = 4_789;
@@ -150,6 +152,29 @@ in_both_families! {
         pair.open();
         pair.maps.retain(|_| false);
         pair.expect_tunnel(&frame);
+    }
+
+    fn a_reply_whose_ip_header_is_in_a_page_is_addressed_to_its_client(f) {
+        let mut pair = Pair::new(f);
+        ip("link set uplink mtu 9000");
+        pair.node.run(Port::Outside, || ip("link set eth0 mtu 9000"));
+        pair.node.tables.node_address(f.outside(1));
+        pair.node.tables.ingress_task(6, Some(Node::other_node()), f.ingress(6), 6);
+        pair.node.tables.port(8_080, 6, 80, 100, &[6]);
+        let client = (f.outside(8), 40_000);
+        let published = (f.outside(1), 8_080);
+        pair.node.send(Port::Outside, &Frame::syn(client, published, 1_200));
+        pair.next(Port::Tunnel);
+
+        let accepted = Frame::new(published, client, Kind::Tcp { flags: SYN | ACK, options: vec![] });
+        // Like a card's driver, a packet socket puts most of a frame of this size into pages.
+        let paged = Frame { payload: vec![0; 5_000], ..Frame::tcp(published, client) };
+        for reply in [accepted, paged] {
+            pair.node.send(Port::Outside, &from_host(f, 9, payload(MESH, FROM_TASK | 6, TOKEN, &reply)));
+            let sent = pair.next(Port::Outside);
+            assert_eq!(sent[..6], local_mac(pair.node.uplink));
+            assert_eq!(sent[14..], reply.ip());
+        }
     }
 
     fn a_plain_packet_is_taken_only_from_its_peer_on_the_uplink_with_all_checks(f) {
