@@ -27,6 +27,7 @@ mod repeated_errors;
 mod sizes;
 mod supervised;
 mod tasks;
+mod ticks;
 mod timers;
 #[cfg(feature = "tls")]
 pub mod tls;
@@ -51,6 +52,7 @@ pub use shoal_boxed::boxed;
 pub use sizes::parse_size;
 pub use supervised::supervised;
 pub use tasks::{Boxed, Work, boxed, spawn, spawn_blocking, spawn_to_end};
+pub use ticks::{align_ticks, next_tick, tick};
 pub use timers::timer;
 pub use trees::{remove_directories, remove_tree};
 pub use yaml::yaml_limit;
