@@ -1,6 +1,7 @@
 //! How a feature in `control/features` plugs into a manager.
 pub use crate::{
     leader::polls::{Polls, Reports, Subject},
+    pacer::Pacer,
     sessions::images::image_name,
 };
 

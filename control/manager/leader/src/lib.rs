@@ -34,6 +34,7 @@ pub mod feature;
 mod http;
 mod leader;
 mod manager;
+mod pacer;
 mod raft;
 mod requests;
 mod restore;

@@ -8,6 +8,7 @@ mod mover;
 use crate::{
     clock, edit,
     error::{chain, from_store, refuse},
+    pacer::Pacer,
 };
 use mover::Mover;
 use parking_lot::Mutex;
@@ -21,15 +22,12 @@ use shoal_model::{
 use shoal_rpc::{VolumeDiscard, volumes_client::VolumesClient};
 use shoal_store::Store;
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
-use tokio::{
-    sync::{Notify, watch},
-    time::sleep,
-};
+use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::{Status, transport::Channel};
 use tracing::Instrument as _;
 
-/// Time between two looks at the nodes, if no call comes.
+/// Time between two rounds while there is work or the state changes.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 fn all(state: &State) -> impl Iterator<Item = (&Node, &VolumeMove)> {
@@ -56,10 +54,11 @@ impl Moves {
     /// Runs until `stop`.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut movers: BTreeMap<MoveKey, AbortOnDropHandle<()>> = BTreeMap::new();
+        let mut pacer = Pacer::new(self.store.watch());
         loop {
-            if let Err(error) =
-                edit::all(&self.store, |state| moves::drain(state, clock::now())).await
-            {
+            let drained = edit::all(&self.store, |state| moves::drain(state, clock::now())).await;
+            let is_stored = drained.is_ok();
+            if let Err(error) = drained {
                 tracing::warn!(error = %chain(&error), "cannot move the volumes of drained nodes");
             }
             let wanted = self.store.read(MoveKey::under_way);
@@ -75,7 +74,7 @@ impl Moves {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.called.notified() => {}
-                () = sleep(INTERVAL) => {}
+                () = pacer.next_round(INTERVAL, is_stored && movers.is_empty()) => {}
             }
         }
     }

@@ -1,12 +1,12 @@
 //! Tells the nodes the generations of their copies, and stops tasks on outdated ones.
 use super::{INTERVAL, Moves};
-use crate::{clock, edit, error::chain};
+use crate::{clock, edit, error::chain, pacer::Pacer};
 use futures_util::{StreamExt as _, stream};
 use shoal_decisions::generations::{self, DueMark};
 use shoal_model::{CopyStanding, State};
 use shoal_rpc::{VolumeMark, volume_mark::Standing};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
@@ -20,12 +20,13 @@ impl Moves {
     pub(crate) async fn keep_marks(self: Arc<Self>, stop: CancellationToken) {
         let rounds = async {
             let mut settled = None;
+            let mut pacer = Pacer::new(self.store.watch());
             loop {
                 let version = Some(self.store.read(State::nodes_version));
                 if settled != version && self.mark_all().await {
                     settled = version;
                 }
-                sleep(INTERVAL).await;
+                pacer.next_round(INTERVAL, settled == version).await;
             }
         };
         stop.run_until_cancelled(rounds).await;
