@@ -16,7 +16,7 @@ const DEBOUNCE: Duration = Duration::from_millis(50);
 /// Pause after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Longest time between two rounds.
+/// Longest time between two rounds of a rotation.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
 
 /// The task that rotates the root CA while the cluster object has a rotation.
@@ -59,7 +59,7 @@ impl RootRotator {
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(sleep) => {}
+                () = tokio::time::sleep(sleep), if root.is_some() => {}
                 changed = versions.changed() => if changed.is_err() { return },
             }
         }

@@ -7,13 +7,14 @@ use crate::{
     traffic::{NodeTraffic, Reports},
 };
 use parking_lot::Mutex;
+use shoal_common::next_tick;
 use shoal_decisions::{RequestLoad, SCALE_INTERVAL, Scaler, Sight};
 use shoal_model::{Change, Finding, Object, ServiceExplanation, State, replicas_of};
 use shoal_store::{Store, StoreError};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::broadcast::error::RecvError,
-    time::{MissedTickBehavior, interval},
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -52,8 +53,10 @@ impl ScalerTask {
 
     /// Runs until `stop`.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let (mut reports, mut ticks) = (self.traffic.subscribe(), interval(SCALE_INTERVAL));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut reports = self.traffic.subscribe();
+        let mut versions = self.store.watch();
+        let mut due = Instant::now();
+        let mut is_idle = false;
         // An earlier run may have panicked.
         *self.core.lock() = Scaler::default();
         let mut last_tick = self.uptime.now();
@@ -68,13 +71,23 @@ impl ScalerTask {
                     }
                     Err(RecvError::Closed) => return,
                 },
-                _ = ticks.tick() => {
+                Ok(()) = versions.changed(), if is_idle => {
+                    is_idle = false;
+                    due = next_tick(SCALE_INTERVAL);
+                    last_tick = self.uptime.now();
+                    continue;
+                }
+                () = sleep_until(due), if !is_idle => {
+                    due = next_tick(SCALE_INTERVAL);
+                    versions.mark_unchanged();
                     // A leader that was held up has not read the reports of that time yet.
                     let now = self.uptime.now();
                     if now.since(std::mem::replace(&mut last_tick, now)) > 2 * SCALE_INTERVAL {
                         self.core.lock().handle_loss(now);
                     }
-                    self.scale()
+                    let changes = self.scale();
+                    is_idle = self.core.lock().is_idle();
+                    changes
                 }
             };
             self.propose(changes).await;
