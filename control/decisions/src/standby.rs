@@ -26,7 +26,7 @@ mod policy;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use directions::{directed_nodes, directions};
+pub use directions::{directed_nodes, directions, is_settled};
 pub use findings::{findings, statuses};
 pub(crate) use former::is_leaving;
 pub use former::is_replaced;

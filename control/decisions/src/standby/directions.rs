@@ -12,7 +12,7 @@ use shoal_model::{
     binds::is_host_path,
     bugs::{self, Bug},
     protection::PROTECTIONS,
-    standby::{Directions, Duty},
+    standby::{Directions, Duty, Report},
 };
 use std::{
     cell::LazyCell,
@@ -35,6 +35,14 @@ pub fn directed_nodes(state: &State, reports: &Reports) -> BTreeSet<String> {
         all.extend([pair.writer, pair.standby]);
     }
     all
+}
+
+/// Whether the nodes only have volumes to protect from pruning. Unlike leases and copies, that
+/// duty needs no regular calls.
+pub fn is_settled(state: &State, reports: &Reports) -> bool {
+    let is_quiet =
+        |it: &Report| it.leased.is_empty() && it.copies.is_empty() && it.error.is_empty();
+    reports.values().flatten().all(is_quiet) && live_pairs(state).is_empty()
 }
 
 fn protected_by_node(state: &State) -> BTreeMap<&str, BTreeSet<String>> {

@@ -119,6 +119,21 @@ fn a_host_that_was_shut_down_gets_ten_minutes_to_come_back() {
 }
 
 #[test]
+fn calls_pause_only_without_pairs_copies_leases_and_errors() {
+    let (mut world, pair, with_copy) = paired(AUTOMATIC);
+    let only = |report: Report| Reports::from([(pair.writer.clone(), Ok(report))]);
+    assert!(!is_settled(&world.state, &only(Report::default())));
+    let removal = PAIRS.remove(&world.state, &pair.id.to_string());
+    world.apply(removal);
+    assert!(is_settled(&world.state, &only(Report::default())));
+    let leased = Report { leased: ["data".to_owned()].into(), ..Report::default() };
+    let failed = Report { error: "the disk is full".to_owned(), ..Report::default() };
+    for reports in [with_copy, only(leased), only(failed)] {
+        assert!(!is_settled(&world.state, &reports), "{reports:?}");
+    }
+}
+
+#[test]
 fn no_lease_depends_on_the_only_manager() {
     let (mut world, pair, reports) = paired(AUTOMATIC);
     world.set_node(&pair.standby, |node| node.role = Role::Manager);

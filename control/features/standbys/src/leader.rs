@@ -65,6 +65,10 @@ impl Subject for Standby {
         standby::directions(state, reports, node)
     }
 
+    fn is_settled(state: &State, reports: &Reports) -> bool {
+        standby::is_settled(state, reports)
+    }
+
     fn call(channel: Channel, orders: Json) -> Boxed<'static, Result<Response<Json>, Status>> {
         boxed(async { StandbyClient::new(channel).direct(orders).await })
     }

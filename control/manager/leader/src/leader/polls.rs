@@ -2,10 +2,15 @@
 //!
 //! Each node has a tokio task, so that one that hangs holds up no other. The leader confirms its quorum
 //! between a node's report and the next orders. So a deposed leader gives none.
-use crate::{edit, error::chain};
+//!
+//! While the subject is settled, plans and calls pause until the state changes.
+mod schedule;
+
+use crate::{edit, error::chain, pacer::Pacer};
 use parking_lot::Mutex;
+use schedule::{Call, Schedule};
 use serde::{Serialize, de::DeserializeOwned};
-use shoal_common::{Boxed, spawn};
+use shoal_common::{Boxed, next_tick, spawn, tick};
 use shoal_identity::{
     CONNECT_TIMEOUT, IdentityError, NodeCertificate, connect_for_streams, node_config,
 };
@@ -20,7 +25,7 @@ use std::{
 };
 use tokio::{
     sync::{Notify, watch},
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout, timeout_at},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::{Response, Status, transport::Channel};
@@ -50,6 +55,11 @@ pub trait Subject: Sized + Send + Sync + 'static {
     fn nodes(state: &State, reports: &Reports<Self>) -> BTreeSet<String>;
     /// The orders for one node.
     fn orders(state: &State, reports: &Reports<Self>, node: &str) -> Self::Orders;
+    /// Whether nodes that have their orders need no more calls until the state changes. After such
+    /// a pause, a node's first orders are computed without any reports.
+    fn is_settled(_state: &State, _reports: &Reports<Self>) -> bool {
+        false
+    }
     /// Sends orders to a node.
     fn call(channel: Channel, orders: Json) -> Boxed<'static, Result<Response<Json>, Status>>;
 }
@@ -62,6 +72,7 @@ pub struct Polls<T: Subject> {
     /// Locked after the state.
     reports: Mutex<Reports<T>>,
     planned: Notify,
+    reported: Notify,
 }
 
 impl<T: Subject> Polls<T> {
@@ -76,6 +87,7 @@ impl<T: Subject> Polls<T> {
             certificate,
             reports: Mutex::default(),
             planned: Notify::new(),
+            reported: Notify::new(),
         })
     }
 
@@ -92,6 +104,7 @@ impl<T: Subject> Polls<T> {
     /// Runs until `stop`.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut polls: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
+        let mut pacer = Pacer::new(self.store.watch());
         loop {
             let mut has_changed = false;
             let planned = edit::change(&self.store, |state| {
@@ -114,41 +127,70 @@ impl<T: Subject> Polls<T> {
                 polls.entry(node).or_insert_with(|| AbortOnDropHandle::new(spawn(poll)));
             }
             let pause = if polls.is_empty() { INTERVAL } else { PLAN_INTERVAL };
-            if stop.run_until_cancelled(sleep(pause)).await.is_none() {
-                return;
+            let is_idle = !has_changed && (polls.is_empty() || self.read(T::is_settled));
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = pacer.next_round(pause, is_idle) => {}
+                () = self.reported.notified(), if is_idle => tick(PLAN_INTERVAL).await,
             }
         }
     }
 
     async fn poll(self: Arc<Self>, node: String) {
         let (mut channel, mut answered) = (None, Instant::now());
+        let mut schedule = Schedule::default();
         loop {
             let planned = self.planned.notified();
-            let report = timeout(TIMEOUT, self.ask(&node, &mut channel)).await;
+            let call = self.read(|state, reports| {
+                schedule.poll_call(state.version, T::is_settled(state, reports), Instant::now())
+            });
+            let Some(call) = call else {
+                // An open connection would be pinged. A pause does not count as a missing response.
+                channel = None;
+                answered = Instant::now();
+                let _ = timeout_at(next_tick(INTERVAL), planned).await;
+                continue;
+            };
+            let report = timeout(TIMEOUT, self.ask(&node, call, &mut channel)).await;
             let report =
                 report.unwrap_or_else(|_| Err(Status::unavailable("it does not respond in time")));
             if report.is_ok() {
                 answered = Instant::now();
+                schedule.handle_success();
+            } else {
+                schedule.handle_failure();
             }
+            let is_refreshed = call == Call::Refresh && report.is_ok();
             if report.is_ok() || answered.elapsed() > PATIENCE {
                 self.reports
                     .lock()
                     .insert(node.clone(), report.map_err(|it| it.message().to_owned()));
+                self.reported.notify_one();
             }
-            // Both are reasons for the next call.
-            let _ = timeout(INTERVAL, planned).await;
+            if !is_refreshed {
+                // Both are reasons for the next call.
+                let _ = timeout_at(next_tick(INTERVAL), planned).await;
+            }
         }
     }
 
     /// The connection is kept only after a success.
-    async fn ask(&self, node: &str, kept: &mut Option<Channel>) -> Result<T::Report, Status> {
+    async fn ask(
+        &self,
+        node: &str,
+        call: Call,
+        kept: &mut Option<Channel>,
+    ) -> Result<T::Report, Status> {
         let channel = match kept.take() {
             Some(channel) => channel,
             None => connect(&self.store, &self.certificate, node).await?.0,
         };
         self.store.barrier().await.map_err(|error| Status::unavailable(chain(&error)))?;
         let unreadable = |error: serde_json::Error| Status::internal(error.to_string());
-        let json = serde_json::to_vec(&self.read(|state, reports| T::orders(state, reports, node)));
+        let json = serde_json::to_vec(&self.read(|state, reports| match call {
+            Call::Orders => T::orders(state, reports, node),
+            Call::Refresh => T::orders(state, &BTreeMap::new(), node),
+        }));
         let report = T::call(channel.clone(), Json { json: json.map_err(unreadable)? }).await?;
         *kept = Some(channel);
         serde_json::from_slice(&report.get_ref().json).map_err(unreadable)
