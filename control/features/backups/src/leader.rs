@@ -13,7 +13,7 @@ use shoal_common::{boxed, chain, spawn};
 use shoal_decisions::backups::{self, Series, Work};
 use shoal_manager::{
     Manager, clock, edit,
-    feature::{ManagerPart, NewTerm, Reply},
+    feature::{ManagerPart, NewTerm, Pacer, Reply},
 };
 use shoal_model::{
     ControlCall, ControlError, ErrorKind, Finding, State, Timestamp,
@@ -22,7 +22,6 @@ use shoal_model::{
     },
 };
 use std::{collections::VecDeque, sync::Arc, time::Duration};
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use work::{Failure, Runner, Shown};
 
@@ -78,8 +77,10 @@ impl Backups {
     /// Runs until `stop`.
     async fn follow_schedules(&self, manager: Manager, stop: CancellationToken) {
         let rounds = async {
+            let mut pacer = Pacer::new(manager.store().watch());
             loop {
-                sleep(INTERVAL).await;
+                let is_idle = !manager.store().read(has_work_soon);
+                pacer.next_round(INTERVAL, is_idle).await;
                 let _turn = self.turn.lock().await;
                 let present = self.present.lock().clone();
                 let Ok(runner) = Runner::new(&manager, Shown::default()) else { continue };
@@ -195,6 +196,13 @@ impl Backups {
         }
         Ok(results.join("\n"))
     }
+}
+
+/// Whether work is due before an idle task's next round.
+fn has_work_soon(state: &State) -> bool {
+    let now = clock::now();
+    // After the clock was set back, work can be due now but not later.
+    [now.after(Pacer::MAX_IDLE), now].into_iter().any(|time| backups::due(state, time).is_some())
 }
 
 /// The series that a user means by this name.
