@@ -11,7 +11,7 @@ use shoal_common::{JsonFile, OnDamage, boxed};
 use shoal_decisions::quorum_lost;
 use shoal_manager::{
     Manager, clock, edit,
-    feature::{ManagerPart, Reply},
+    feature::{ManagerPart, Pacer, Reply},
 };
 use shoal_model::{
     ClusterStatus, ControlCall, Fault, Finding, Severity, Timestamp,
@@ -87,9 +87,17 @@ struct Sight {
 async fn run(sender: Sender, stop: CancellationToken) {
     let rounds = async {
         let (mut channels, mut looked) = (BTreeMap::<String, Channel>::new(), Instant::now());
+        let mut pacer = Pacer::new(sender.manager.store().watch());
+        let mut is_idle = false;
         loop {
-            sleep(INTERVALS[0]).await;
+            if is_idle {
+                pacer.next_round(INTERVALS[0], is_idle).await;
+            } else {
+                // The delays below need whole intervals, and a shared tick can come sooner.
+                sleep(INTERVALS[0]).await;
+            }
             let receivers = sender.receivers();
+            is_idle = receivers.is_empty();
             channels = receivers
                 .keys()
                 .map(|it| (it.clone(), channels.remove(it).unwrap_or_default()))
