@@ -8,7 +8,9 @@ mod handover;
 
 use address::Address;
 use futures_util::future::join_all;
-use shoal_common::{Boxed, Durability, JsonFile, OnDamage, boxed, chain, replace_file, spawn};
+use shoal_common::{
+    Boxed, Durability, JsonFile, OnDamage, boxed, chain, replace_file, spawn, tick,
+};
 use shoal_feature_registration::{Contact, NodeContext, NodePart, Opened};
 use shoal_links::Links;
 use shoal_model::floating::{AddressOrders, AddressReport, Fitness};
@@ -122,6 +124,7 @@ impl Holder {
     #[boxed]
     pub async fn run(self: Arc<Self>, contact: Box<dyn Fn() -> Contact + Send + Sync>) {
         let mut in_session_since = Instant::now();
+        let mut heard = self.heard.subscribe();
         loop {
             let (mut held, contact) = (self.held.lock().await, contact());
             if contact != Contact::Session {
@@ -131,8 +134,18 @@ impl Holder {
                 self.adopt(&mut held, AddressOrders::default()).await;
             }
             self.tend(&mut held).await;
+            let is_idle = held.orders == AddressOrders::default();
+            // Orders arrive under the same lock, so none are missed.
+            heard.mark_unchanged();
             drop(held);
-            sleep(INTERVAL).await;
+            if is_idle {
+                // This cannot fail, since `self` has the sender.
+                let _ = heard.changed().await;
+                in_session_since = Instant::now();
+                tick(INTERVAL).await;
+            } else {
+                sleep(INTERVAL).await;
+            }
         }
     }
 

@@ -12,7 +12,9 @@ pub use renewal::renew_saved_leases;
 use keeper::{Keeper, Purpose};
 use link::{Link, Outgoing, Word};
 use parking_lot::Mutex;
-use shoal_common::{Boxed, Durability, JsonFile, OnDamage, boxed, replace_file, spawn_blocking};
+use shoal_common::{
+    Boxed, Durability, JsonFile, OnDamage, boxed, next_tick, replace_file, spawn_blocking, tick,
+};
 use shoal_containers::{Runtime, RuntimeError, uptime};
 use shoal_decisions::standby::StandbyNode;
 use shoal_feature_registration::{NodeContext, NodePart, Opened};
@@ -28,13 +30,18 @@ use shoal_rpc::{
 };
 use shoal_volume_copies::{Member, content_id, refused, writers};
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Request, Response, Status, Streaming, service::Routes};
 
 const DUTIES: &str = "duties.json";
 /// How often a standby makes sure of a task's image, which may have been pruned, and after a failure.
 const IMAGE_INTERVALS: [Duration; 2] = [Duration::from_secs(3_600), Duration::from_secs(60)];
+/// How often a node without duties checks for leftover files.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The standby copies on this node, and its volumes that have one elsewhere.
 struct Standbys {
@@ -47,6 +54,8 @@ struct Standbys {
     /// Dropping one ends the rounds that this node sends.
     senders: Mutex<BTreeMap<PairId, DropGuard>>,
     tasks: Mutex<Vec<AssignedTask>>,
+    /// Wakes the idle loops after the node has followed directions.
+    directed: watch::Sender<()>,
     started: Timestamp,
 }
 
@@ -75,6 +84,7 @@ impl Standbys {
             keepers,
             senders,
             tasks,
+            directed: watch::Sender::default(),
             started,
         }))
     }
@@ -84,10 +94,14 @@ impl Standbys {
     async fn run(self: Arc<Self>) {
         let leases = self.runtime.leases();
         let chores = async {
+            let mut directed = self.directed.subscribe();
             loop {
                 let own = Arc::clone(&self);
-                drop(spawn_blocking(move || own.tend()).await);
-                sleep(renewal::INTERVAL).await;
+                let is_idle = spawn_blocking(move || own.tend()).await.unwrap_or(false);
+                if is_idle {
+                    let _ = timeout_at(next_tick(IDLE_INTERVAL), directed.changed()).await;
+                }
+                tick(renewal::INTERVAL).await;
             }
         };
         tokio::join!(
@@ -97,7 +111,8 @@ impl Standbys {
         );
     }
 
-    fn tend(&self) {
+    /// Returns whether the node has no duties and no copies.
+    fn tend(&self) -> bool {
         let mut keepers = self.keepers.lock();
         let mut directions = Directions::default();
         if self.member.has_left() {
@@ -107,15 +122,22 @@ impl Standbys {
             }
         }
         self.keep(&mut keepers, &directions);
+        let has_duties = *self.node.lock().duties() != Duties::default();
+        !has_duties && keepers.is_empty() && !self.runtime.volumes().standby_directory().exists()
     }
 
     async fn fetch_images(&self) {
         let mut due: BTreeMap<String, Instant> = BTreeMap::new();
+        let mut directed = self.directed.subscribe();
         loop {
             let tasks = self.tasks.lock().clone();
             due.retain(|id, at| Instant::now() < *at && tasks.iter().any(|it| it.task.id == *id));
             let Some(next) = tasks.iter().find(|it| !due.contains_key(&it.task.id)) else {
-                sleep(renewal::INTERVAL).await;
+                if tasks.is_empty() {
+                    // This cannot fail, since `self` has the sender.
+                    let _ = directed.changed().await;
+                }
+                tick(renewal::INTERVAL).await;
                 continue;
             };
             let provided = self.member.provide_image(next).await.inspect_err(|error| {
@@ -141,6 +163,7 @@ impl Standbys {
                 Ok(()) => self.keep(&mut keepers, &directions),
                 Err(error) => report.error = format!("it cannot save its duties: {error}"),
             }
+            self.directed.send_replace(());
         }
         for id in self.copies().into_iter().chain(keepers.keys().copied()) {
             let round = keeper::last_round(&self.runtime, id);

@@ -2,13 +2,13 @@
 use super::{link, saved_duties};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use shoal_common::boxed;
+use shoal_common::{boxed, tick};
 use shoal_containers::{Leases, uptime};
 use shoal_decisions::standby::{LEASE, StandbyNode};
 use shoal_identity::NodeCertificate;
 use shoal_rpc::LeaseRequest;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -52,6 +52,6 @@ pub(super) async fn run(
         });
         let renewals = join_all(renewals);
         clients = renewals.await.into_iter().flatten().flatten().collect();
-        sleep(INTERVAL).await;
+        tick(INTERVAL).await;
     }
 }
