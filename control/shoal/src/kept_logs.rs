@@ -1,9 +1,8 @@
 //! Bounds the logs that outlive their tasks.
 use clap::Args;
-use shoal_common::{parse_size, spawn_blocking};
+use shoal_common::{parse_size, spawn_blocking, tick};
 use shoal_containers::{KeptLogs, Runtime};
 use std::time::Duration;
-use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_secs(30);
 
@@ -34,6 +33,6 @@ pub(crate) async fn trim(runtime: Runtime) {
     loop {
         let runtime = runtime.clone();
         drop(spawn_blocking(move || runtime.trim_kept_logs()).await);
-        sleep(INTERVAL).await;
+        tick(INTERVAL).await;
     }
 }

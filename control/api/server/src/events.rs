@@ -14,7 +14,7 @@ mod of_node;
 use crate::backend::{Swarm, read};
 use change_detector::ChangeDetector;
 use parking_lot::Mutex;
-use shoal_common::has_panicked;
+use shoal_common::{has_panicked, tick};
 use shoal_model::Timestamp;
 use std::{
     collections::VecDeque,
@@ -22,10 +22,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use tokio::{
-    sync::broadcast,
-    time::{sleep, timeout},
-};
+use tokio::{sync::broadcast, time::sleep};
 
 pub(crate) use event::{Event, EventFilter};
 pub(crate) use of_node::follow as follow_node;
@@ -122,7 +119,7 @@ pub(crate) async fn follow(events: Events, swarm: Arc<dyn Swarm>) {
                 // Fails without subscribers.
                 let _ = events.0.subscribers.send(Notice::Demoted);
             }
-            sleep(CHECK_INTERVAL).await;
+            tick(CHECK_INTERVAL).await;
             continue;
         };
         let version = *versions.borrow_and_update();
@@ -144,9 +141,12 @@ pub(crate) async fn follow(events: Events, swarm: Arc<dyn Swarm>) {
             for event in new.unwrap_or_default() {
                 events.publish(event);
             }
+            sleep(MIN_INTERVAL).await;
         }
-        sleep(MIN_INTERVAL).await;
-        let _ = timeout(CHECK_INTERVAL, versions.changed()).await;
+        tokio::select! {
+            changed = versions.changed() => if changed.is_err() { sleep(MIN_INTERVAL).await },
+            () = tick(CHECK_INTERVAL) => {}
+        }
     }
 }
 

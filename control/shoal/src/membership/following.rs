@@ -12,20 +12,20 @@ use crate::{
     record::{Origin, Record},
 };
 use shoal_agent::Farewell;
+use shoal_common::tick;
 use shoal_model::Role;
 use std::{
     net::{IpAddr, SocketAddr, UdpSocket},
     sync::Weak,
     time::Duration,
 };
-use tokio::time::sleep;
 
 /// Time between two looks at the host's address. A silent node is down after three seconds.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(membership: Weak<Membership>) {
     loop {
-        sleep(INTERVAL).await;
+        tick(INTERVAL).await;
         let Some(membership) = membership.upgrade() else { return };
         membership.follow_address().await;
     }

@@ -2,6 +2,7 @@
 //! functions of the state ("cores"), and proposes the changes that they return.
 use crate::{clock, edit, error::chain};
 use parking_lot::Mutex;
+use shoal_common::tick;
 use shoal_decisions::{Allocator, Orchestrator, Scheduler, StrayAddresses, next_release};
 use shoal_identity::id;
 use shoal_model::{Change, State, Timestamp};
@@ -92,6 +93,7 @@ pub(crate) async fn run((store, strays): (Store, Strays), stop: CancellationToke
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(sleep) => {}
+            () = tick(MAX_SLEEP) => {}
             changed = versions.changed() => if changed.is_err() { return },
         }
     }
