@@ -45,8 +45,12 @@ struct Orders {
 /// `command` is the whole program's. It is built late, so that waiting takes little memory.
 pub(crate) fn run(command: fn() -> clap::Command) -> Result<()> {
     let orders: Orders = serde_json::from_str(&io::read_to_string(io::stdin())?)?;
-    thread::sleep(DELAY);
     let arguments = Configuration::of_flags(command(), orders.command_line)?;
+    // The daemon may have removed the data plane just before it exited.
+    if !NodePlane::exists_in(&arguments.exec_root) {
+        return Ok(());
+    }
+    thread::sleep(DELAY);
     let Some(turn) = Turn::take(&arguments.data_root, &arguments.exec_root, orders.lock)? else {
         return Ok(());
     };

@@ -3,6 +3,10 @@
 use super::{Orders, turn::Stamp};
 use crate::arguments::DaemonArguments;
 use anyhow::{Context, Result};
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    process::{Pid, PidfdFlags, pidfd_open},
+};
 use shoal_common::RepeatedErrors;
 use shoal_network::NodePlane;
 use shoal_processes::spawn_detached;
@@ -15,8 +19,10 @@ use std::{
     time::Duration,
 };
 
-/// How often the thread looks whether a supervisor is needed, and runs.
+/// How often the thread checks whether a supervisor is needed, while there is none.
 const INTERVAL: Duration = Duration::from_millis(250);
+/// How often it checks whether a running supervisor is still needed.
+const RUNNING_INTERVAL: Timespec = Timespec { tv_sec: 2, tv_nsec: 0 };
 
 struct Keeper {
     exec_root: PathBuf,
@@ -39,11 +45,20 @@ pub(crate) fn start(arguments: &DaemonArguments) -> Result<()> {
     keeper.look();
     thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
         loop {
-            thread::sleep(INTERVAL);
+            if !keeper.child.as_ref().is_some_and(outlasts_interval) {
+                thread::sleep(INTERVAL);
+            }
             keeper.look();
         }
     })?;
     Ok(())
+}
+
+/// Blocks for [`RUNNING_INTERVAL`]. Returns `false` early if the child exits or cannot be watched.
+fn outlasts_interval(child: &Child) -> bool {
+    let Ok(process) = pidfd_open(Pid::from_child(child), PidfdFlags::empty()) else { return false };
+    let mut polled = [PollFd::new(&process, PollFlags::IN)];
+    poll(&mut polled, Some(&RUNNING_INTERVAL)) == Ok(0)
 }
 
 impl Keeper {
