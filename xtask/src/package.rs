@@ -72,7 +72,7 @@ pub(crate) struct Given {
     /// Take this program instead of building one
     #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
     pub(crate) program: Option<PathBuf>,
-    /// Pack this one into the tarball and the RPM [default: that of --program]
+    /// Pack this one into the tarball and the RPM [default: the same as --program]
     #[arg(long, value_name = "FILE", requires = "program", value_parser = workspace::existing_file)]
     pub(crate) static_program: Option<PathBuf>,
 }

@@ -64,7 +64,8 @@ impl SshHost {
         let socket = self.socket.as_ref().map(|path| format!(" --host unix://{path}"));
         let socket = socket.unwrap_or_default();
         let dial = |program: &str| format!("exec {program}{socket} system dial-stdio");
-        let (own, docker) = (dial("shoal"), dial("docker"));
+        let own = dial("shoal");
+        let docker = dial("docker");
         out.push(format!("sh -c 'command -v shoal >/dev/null && {own}; {docker}'"));
         out
     }

@@ -79,7 +79,7 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
-    /// The reason and its fix. `size` is that of the longest packet on the uplink.
+    /// The reason and its fix. `size` is the length of the uplink's longest packet.
     pub(crate) fn remedy(self, uplink: &str, port: u16, size: u32) -> String {
         let card = |packets: &str, features: &str| {
             format!(

@@ -1,7 +1,7 @@
 //! Plain paths to the peers in a trusted subnet: their maps, their device and their probes.
 //!
 //! If [`Plane::probe_plain_paths`] is cancelled, this node's packets return to the tunnel within seconds. The
-//! kernel goes on to accept the peers' packets and to answer their probes, until the peers miss the receipts
+//! kernel still accepts the peers' packets and answers their probes, until the peers miss the receipts
 //! for their test segments and return to the tunnel too.
 use super::{NET_CHECK_INTERVAL, Plane, witness::send_echoes};
 use crate::{
