@@ -69,6 +69,7 @@ pub use error::{LbError, TableError};
 pub use events::{Event, EventSource, Events, monotonic_now};
 pub use firewall::{has_kill_switch, probe_firewall};
 pub use flows::{FlowSettings, FlowSweeper, FlowTimeout, FlowUsage, parse_flows};
+pub use heap::trim_heap;
 pub use host::{Hook, HostProbe, Problem, cgroup_root, check_host, probe_host, problems};
 pub use incremental::incremental;
 pub use lb::{Lb, LbConfig, Seen};
