@@ -6,7 +6,7 @@
 //!
 //! - Until it ends: the server of metrics, the reload of the configuration at SIGHUP, the sender of spans, and
 //!   those that delete unused images, old logs and the remains of moves, and those for standby copies and
-//!   floating addresses.
+//!   floating addresses. Another releases unused memory (`memory::idle`).
 //! - Once after its start: loading the BPF programs, and starting containers by their restart policy.
 //! - For a membership: one that follows role and certificate (`role`), one while the node joins
 //!   (`membership::join_task`), and one while it cannot be resumed (`membership::resume`).

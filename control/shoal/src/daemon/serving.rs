@@ -1,8 +1,8 @@
 //! The last steps of the start, the API, and the shutdown.
 use super::{api_sockets::ApiSockets, background::Background, engine::Engine, node::Node};
 use crate::{
-    arguments::DaemonArguments, features, image_gc::ImageGc, image_source::OtherNodes, metrics,
-    reload::Reload,
+    arguments::DaemonArguments, features, image_gc::ImageGc, image_source::OtherNodes, memory,
+    metrics, reload::Reload,
 };
 use axum::Router;
 use shoal_api::{
@@ -83,6 +83,7 @@ pub(super) fn start_maintenance(
     let directory = arguments.data_root.join("images");
     let image_gc = ImageGc { settings: arguments.image_gc, directory, ctx: ctx.clone() };
     background.chores.spawn(boxed(image_gc.run()));
+    background.chores.spawn(boxed(memory::idle::release_unused()));
     let swarm = Arc::clone(&ctx.swarm);
     let has_left = move || swarm.info().local_state == LocalState::Inactive;
     background.chores.spawn(boxed(Arc::clone(&node.guests).run(has_left)));
