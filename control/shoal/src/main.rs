@@ -105,6 +105,7 @@ fn main() -> ExitCode {
     }
     #[cfg(target_env = "gnu")]
     memory::return_large_blocks();
+    shoal_common::align_ticks();
     // Before any thread exists: the shim must not have threads, and the proxy gives up its privileges.
     let mut args = std::env::args_os().skip(1);
     match args.next().as_deref().and_then(OsStr::to_str) {

@@ -7,7 +7,7 @@ use crate::{
 };
 use link::Link;
 use parking_lot::Mutex;
-use shoal_common::{Backoff, boxed};
+use shoal_common::{Backoff, boxed, tick};
 use shoal_routes::{Backends, Caller, Entries, Mesh, MeshService, ServiceTasks, Traffic};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -349,7 +349,8 @@ impl Proxy {
             self.status.send_if_modified(|old| std::mem::replace(old, status.clone()) != status);
             self.applied.send_replace(Some(state.version));
             tokio::select! {
-                _ = timeout(PING, wanted.changed()) => {}
+                _ = wanted.changed() => {}
+                () = tick(PING) => {}
                 () = link.process.ended() => {}
             }
         }

@@ -37,8 +37,11 @@ pub struct OomKills {
 pub(crate) async fn watch(shared: Weak<Shared>) {
     let (mut known, mut readings) = (None, 0);
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        shoal_common::tick(INTERVAL).await;
         let Some(shared) = shared.upgrade() else { return };
+        if !shared.table.all().iter().any(|container| container.running()) {
+            continue;
+        }
         let of_host = fs::read_to_string("/proc/vmstat").ok().and_then(|text| oom_count(&text));
         // A kernel may have been built without this counter.
         if of_host.is_none() || of_host != known {

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Weak;
 use std::time::Duration;
 
-use shoal_common::spawn_blocking;
+use shoal_common::{spawn_blocking, tick};
 use tokio::sync::watch;
 
 use crate::error::{IoContext, RuntimeError};
@@ -31,12 +31,15 @@ pub struct HostResolvers {
 impl HostResolvers {
     /// Reads the files.
     pub async fn read() -> HostResolvers {
+        spawn_blocking(HostResolvers::read_here).await.unwrap_or_default()
+    }
+
+    fn read_here() -> HostResolvers {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let both = move || HostResolvers {
+        HostResolvers {
             file: read("/etc/resolv.conf"),
             behind_resolved: read("/run/systemd/resolve/resolv.conf"),
-        };
-        spawn_blocking(both).await.unwrap_or_default()
+        }
     }
 
     /// Whether the host has a resolver. It has none while it changes its network.
@@ -88,8 +91,9 @@ impl Runtime {
 pub(crate) async fn watch(shared: Weak<Shared>) {
     let mut known = HostResolvers::read().await;
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let present = HostResolvers::read().await;
+        tick(POLL_INTERVAL).await;
+        // Waking another thread would cost more than reading two cached files.
+        let present = HostResolvers::read_here();
         let Some(shared) = shared.upgrade() else { return };
         if present != known {
             known = present;

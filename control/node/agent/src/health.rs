@@ -122,7 +122,7 @@ impl HealthMonitor {
             }
             let next = Instant::now() + interval;
             while before != NodeHealth::default() && Instant::now() + RECHECK_INTERVAL < next {
-                sleep(RECHECK_INTERVAL).await;
+                shoal_common::tick(RECHECK_INTERVAL).await;
                 block_in_place(|| self.remove_ended(&mut before));
                 self.health.send_if_modified(|report| withdraw(report, &before));
             }

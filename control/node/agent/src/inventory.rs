@@ -3,7 +3,7 @@
 //!
 //! The agent reports a new volume to the managers at once, so that a restarted task is placed where
 //! its data is. A node without volumes and plugins sends nothing after its first message.
-use shoal_common::spawn_blocking;
+use shoal_common::{next_tick, spawn_blocking};
 use shoal_model::{
     CopyMark, CopyStanding, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, NETWORK_DRIVERS,
     NodeDescription, Plugin, PluginKind,
@@ -102,12 +102,12 @@ pub(crate) async fn follow(
             if let Ok(points) = spawn_blocking(|| MountTable::read().shared_points()).await {
                 description.send_if_modified(|d| replace(&mut d.network_mounts, points));
             }
-            next_poll = Instant::now() + PLUGIN_POLL_INTERVAL;
+            next_poll = next_tick(PLUGIN_POLL_INTERVAL);
         }
-        sleep(MIN_UPDATE_INTERVAL).await;
+        let earliest = Instant::now() + MIN_UPDATE_INTERVAL;
         tokio::select! {
             // Cannot fail: `volumes` holds the sender.
-            _ = changes.changed() => {}
+            _ = changes.changed() => sleep_until(earliest).await,
             () = sleep_until(next_poll) => {}
         }
     }

@@ -2,6 +2,7 @@
 //! it runs within the session's tokio task. What happens without a session is not reported.
 use crate::{bans::is_of_earlier_version, container::task_of, runner::RunnerContext};
 use prost::Message as _;
+use shoal_common::tick;
 use shoal_model::{NodeAssignment, SCALE_CPU_LABEL};
 use shoal_routes::Traffic;
 use shoal_rpc::{MAX_TRAFFIC_REPORT, TrafficReport, dispatcher_client::DispatcherClient};
@@ -78,7 +79,7 @@ async fn admit_gaps(context: &RunnerContext, reports: &mpsc::Sender<TrafficRepor
         if is_down() || context.plane.requests_error().is_some() {
             reports.send(incomplete()).await.ok()?;
         }
-        sleep(GAP_PERIOD).await;
+        tick(GAP_PERIOD).await;
     }
 }
 

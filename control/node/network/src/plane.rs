@@ -55,7 +55,7 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use ipnetwork::{IpNetwork, Ipv4Network};
 use parking_lot::Mutex;
-use shoal_common::{JsonFile, OnDamage, RepeatedErrors, boxed};
+use shoal_common::{JsonFile, OnDamage, RepeatedErrors, boxed, next_tick};
 use shoal_lb::{Counters, FlowUsage, Lb, LbConfig, LbError};
 use shoal_links::Links;
 use shoal_model::{ClientPolicy, NetAddresses, NodeTable, PortKey, is_proxy};
@@ -480,7 +480,7 @@ impl Plane {
         let mut requested = self.requested.subscribe();
         let (mut failed, mut ticks) = (false, 0_u64);
         let mut host = host_events::HostEvents::subscribe();
-        let mut tick = Instant::now() + NET_CHECK_INTERVAL;
+        let mut tick = next_tick(NET_CHECK_INTERVAL);
         let mut others_seen = 0;
         loop {
             let (desired, others) = {
@@ -512,7 +512,7 @@ impl Plane {
                 changed = requested.changed(), if !failed => if changed.is_err() { return },
                 change = host.changed() => host.follow(&self, change).await,
                 () = sleep_until(tick) => {
-                    tick = Instant::now() + NET_CHECK_INTERVAL;
+                    tick = next_tick(NET_CHECK_INTERVAL);
                     self.check_net().await;
                     ticks += 1;
                     if ticks % HOST_CHECK_EVERY == 0 {

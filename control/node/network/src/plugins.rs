@@ -22,7 +22,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use shoal_common::{boxed, chain};
+use shoal_common::{boxed, chain, tick};
 use shoal_links::{Links, NetNs};
 use shoal_volumes::PluginDirectories;
 
@@ -81,7 +81,7 @@ impl NetworkPlugins {
     pub async fn run(self: Arc<Self>) {
         loop {
             self.sweep().await;
-            tokio::time::sleep(SETTLE_INTERVAL).await;
+            tick(SETTLE_INTERVAL).await;
         }
     }
 

@@ -1,6 +1,7 @@
 //! Starts the `shoal net` process, adopts a running one, and restarts it when it ends. A running
 //! process of another version is replaced without interrupting traffic.
 use futures_util::{FutureExt as _, future::BoxFuture};
+use shoal_common::tick;
 use shoal_net::{NetClient, NetClientError, NetStatus, NetTable};
 use shoal_processes::{Exit, Process, StartLimit, Starting, Startup, log::remote};
 use std::{
@@ -13,7 +14,7 @@ use std::{
 };
 use tokio::{
     sync::Mutex,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep},
 };
 
 /// Number of polls within which a started process must listen on its socket. On a busy machine, as
@@ -249,7 +250,10 @@ async fn hangs(client: &mut NetClient) -> bool {
     while unanswered < MAX_UNANSWERED {
         let next = Instant::now() + PING_INTERVAL;
         match client.ping(PING_INTERVAL).await {
-            Ok(()) => unanswered = 0,
+            Ok(()) => {
+                unanswered = 0;
+                tick(PING_INTERVAL).await;
+            }
             // The daemon itself was delayed, so `shoal net` may have been delayed for the same
             // reason. This ping does not count. Earlier ones do, or a process that hangs would stay
             // for as long as the machine is busy.
@@ -257,7 +261,6 @@ async fn hangs(client: &mut NetClient) -> bool {
             Err(NetClientError::Timeout) => unanswered += 1,
             Err(_) => return false,
         }
-        sleep_until(next).await;
     }
     true
 }

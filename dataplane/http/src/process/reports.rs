@@ -1,6 +1,7 @@
 //! The reports of traffic, for which the daemon asks again and again.
 use super::Process;
 use crate::{ledger, worker::Order};
+use shoal_common::{next_tick, tick};
 use shoal_routes::Traffic;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -16,8 +17,9 @@ impl Process {
     /// Waits until one is due.
     pub(super) async fn next_report(&self) -> Traffic {
         let last = self.reported.get();
+        let due = next_tick(INTERVAL.0).min(last + INTERVAL.0);
+        let _ = timeout_at(due, self.shared.report_now.notified()).await;
         sleep_until(last + INTERVAL.1).await;
-        let _ = timeout_at(last + INTERVAL.0, self.shared.report_now.notified()).await;
         self.report().await
     }
 
@@ -35,7 +37,7 @@ impl Process {
     /// Never returns.
     pub(super) async fn tidy(&self) {
         loop {
-            sleep(INTERVAL.0).await;
+            tick(INTERVAL.0).await;
             if self.reported.get().elapsed() >= UNCOLLECTED {
                 self.report().await;
             }

@@ -85,7 +85,7 @@ impl RunnerContext {
         let superseded = async {
             let is_newer = |newest: ContainerInfo| newest.created > owner.created;
             while !self.newest_owner(&assigned.task.id, shared).is_some_and(is_newer) {
-                sleep(FOLLOW_INTERVAL).await;
+                shoal_common::tick(FOLLOW_INTERVAL).await;
             }
         };
         tokio::select! {

@@ -3,7 +3,7 @@
 use super::Plane;
 use crate::inspect;
 use anyhow::Result;
-use shoal_common::boxed;
+use shoal_common::{boxed, tick};
 use shoal_model::Overlay;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -60,7 +60,7 @@ impl Plane {
     #[boxed]
     pub async fn log_path_problems(self: Arc<Plane>, node: String) {
         while self.net_status().peers.is_empty() {
-            sleep(SETTLE_TIME).await;
+            tick(SETTLE_TIME).await;
         }
         sleep(SETTLE_TIME).await;
         match self.overlay(&node, true).await {

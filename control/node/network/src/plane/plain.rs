@@ -152,7 +152,7 @@ impl Plane {
             }
             self.plain.lock().error = error;
             let Ok(Some(socket)) = socket else {
-                sleep(NET_CHECK_INTERVAL).await;
+                shoal_common::tick(NET_CHECK_INTERVAL).await;
                 continue;
             };
             for _ in 0..NET_CHECK_INTERVAL.as_millis() / TICK.as_millis() {

@@ -10,7 +10,7 @@ use crate::{
 use anyhow::{Context as _, Result, bail};
 use ipnetwork::{IpNetwork, Ipv6Network};
 use parking_lot::Mutex;
-use shoal_common::{boxed, spawn_blocking};
+use shoal_common::{boxed, spawn_blocking, tick};
 use shoal_dns::NAME_SERVER;
 use shoal_http::{Launch, Proxy};
 use shoal_links::{Attachment, Links, NetNs, Reach};
@@ -294,7 +294,7 @@ impl Plane {
                 _ = applied.changed() => {}
                 _ = bans.changed() => self.give_bans().await,
                 Some(()) = process_changed => {}
-                () = sleep(RETRY), if wanted.is_some() => {}
+                () = tick(RETRY), if wanted.is_some() => {}
             }
         }
     }
