@@ -21,7 +21,7 @@ use rustix::{
     fs::{FlockOperation, flock},
     net::listen as listen_again,
 };
-use shoal_common::spawn;
+use shoal_common::{spawn, tick};
 use shoal_dns::{DomainResolver, Forwarder, NameServerState};
 use shoal_links::Links;
 use shoal_overlay::{EngineConfig, Offload, PrivateKey};
@@ -47,8 +47,8 @@ use zeroize::Zeroizing;
 /// Connections that may wait to be accepted; the standard library's value.
 const BACKLOG: i32 = 128;
 
-/// How often the engine is checked.
-const LIFE_CHECK: Duration = Duration::from_millis(500);
+/// How often the engine and the host's resolvers are checked.
+const LIFE_CHECK: Duration = Duration::from_secs(1);
 
 /// Arguments of the process.
 #[derive(Clone, Debug)]
@@ -260,7 +260,7 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
     loop {
         tokio::select! {
             () = process.stop.notified() => break,
-            () = tokio::time::sleep(LIFE_CHECK) => {
+            () = tick(LIFE_CHECK) => {
                 if !process.engine.is_running() {
                     return Err(NetError::EngineEnded(process.device.clone()));
                 }
