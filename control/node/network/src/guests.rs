@@ -10,7 +10,7 @@ use ipnetwork::Ipv4Network;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use shoal_common::{Durability, JsonFile, JsonFileError, OnDamage, boxed, replace_file};
+use shoal_common::{Durability, JsonFile, JsonFileError, OnDamage, boxed, replace_file, tick};
 use shoal_dns::NAME_SERVER;
 use shoal_guests::{Gateway, Key, Place, Visit};
 use shoal_model::{GUEST_PREFIX, GUEST_SUFFIX, Guest, GuestRequest, Timestamp, is_guest};
@@ -23,13 +23,15 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use tokio::time::sleep;
+use tokio::sync::Notify;
 use zeroize::Zeroizing;
 
 /// Most guests of a node.
 const MAX_GUESTS: usize = 250;
 /// Time between two looks at the ends of invitations, and at guests that have no place.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// Time between two searches for leftover endpoints while there are no guests.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// Files in the directory.
 const KEY: &str = "guests.key";
 const RECORDS: &str = "guests.json";
@@ -43,6 +45,8 @@ pub struct Guests {
     all: Mutex<BTreeMap<String, Record>>,
     /// Open while there are guests. Held while one is attached or detached.
     gateway: tokio::sync::Mutex<Option<Gateway>>,
+    /// Wakes [`Guests::run`]. Notified while `gateway` is held, so that it waits for the new record.
+    inviting: Notify,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -66,7 +70,14 @@ impl Guests {
         let on_damage = OnDamage::SetAside { consequence: "invite the guests again" };
         let records = JsonFile::new(directory.join(RECORDS), on_damage).read()?;
         let all = Mutex::new(records.unwrap_or_default());
-        Ok(Arc::new(Guests { plane, directory, port, all, gateway: Default::default() }))
+        Ok(Arc::new(Guests {
+            plane,
+            directory,
+            port,
+            all,
+            gateway: Default::default(),
+            inviting: Notify::new(),
+        }))
     }
 
     /// The guests, by name.
@@ -99,6 +110,7 @@ impl Guests {
         let network =
             found.with_context(|| format!("the swarm has no overlay network {network}"))?;
         let mut gateway = self.gateway.lock().await;
+        self.inviting.notify_one();
         let others = self.list();
         ensure!(
             others.len() < MAX_GUESTS,
@@ -144,6 +156,17 @@ impl Guests {
     /// Admits the recorded guests and ends those that have expired, or all once `has_left` says that
     /// the node is in no cluster. Never returns.
     pub async fn run(self: Arc<Self>, has_left: impl Fn() -> bool) {
+        loop {
+            self.run_until_empty(&has_left).await;
+            tokio::select! {
+                () = self.inviting.notified() => {}
+                () = tick(IDLE_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Returns when there are no guests and their endpoints are removed.
+    async fn run_until_empty(&self, has_left: &impl Fn() -> bool) {
         let expire = async {
             loop {
                 if let Err(error) =
@@ -151,16 +174,23 @@ impl Guests {
                 {
                     tracing::warn!("{error:#}");
                 }
-                sleep(INTERVAL).await;
+                tick(INTERVAL).await;
             }
         };
         let settle = async {
             loop {
-                sleep(INTERVAL).await;
+                tick(INTERVAL).await;
+                let was_empty = self.all.lock().is_empty();
                 self.settle().await;
+                if was_empty && self.all.lock().is_empty() {
+                    break;
+                }
             }
         };
-        tokio::join!(expire, settle);
+        tokio::select! {
+            () = expire => {}
+            () = settle => {}
+        }
     }
 
     fn end(&self, is_over: impl Fn(&Guest) -> bool) -> Result<bool> {
