@@ -199,8 +199,12 @@ impl Agent {
         ));
         tasks.spawn(supervised(
             "the host's networks",
-            (Arc::clone(&config.plane), session_config.description.clone()),
-            |(plane, description)| inventory::follow_host(plane, description),
+            (
+                context.runtime.clone(),
+                Arc::clone(&config.plane),
+                session_config.description.clone(),
+            ),
+            |(runtime, plane, description)| inventory::follow_host(runtime, plane, description),
         ));
         tasks.spawn(supervised("health", Arc::clone(&health), HealthMonitor::run));
         let named = (plane.clone(), hostname);

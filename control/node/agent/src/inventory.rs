@@ -3,7 +3,8 @@
 //!
 //! The agent reports a new volume to the managers at once, so that a restarted task is placed where
 //! its data is. A node without volumes and plugins sends nothing after its first message.
-use shoal_common::{next_tick, spawn_blocking};
+use shoal_common::{next_tick, spawn_blocking, tick};
+use shoal_links::Events;
 use shoal_model::{
     CopyMark, CopyStanding, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, NETWORK_DRIVERS,
     NodeDescription, Plugin, PluginKind,
@@ -21,7 +22,11 @@ const PLUGIN_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Shortest time between two updates. Each is an entry of the managers' Raft log.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// Shortest time between two readings of the host's routes.
-const ROUTES_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const MIN_ROUTES_PAUSE: Duration = Duration::from_secs(1);
+/// The routes are read this often without a notification, in case one was missed.
+const ROUTES_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// The kernel announces that a link is down before it has silently removed the link's IPv4 routes.
+const ROUTES_SETTLE_TIME: Duration = Duration::from_millis(100);
 /// The pause is at least this many times as long as a reading, for a router with very many.
 const ROUTES_PAUSE_FACTOR: u32 = 50;
 /// Maximum length of the names of disposable volumes together, so that the managers accept the
@@ -115,20 +120,31 @@ pub(crate) async fn follow(
 
 /// Follows the host's routes and resolvers. Never returns.
 pub(crate) async fn follow_host(
+    runtime: shoal_containers::Runtime,
     plane: Arc<NodePlane>,
     description: watch::Sender<NodeDescription>,
 ) {
-    let mut pause = ROUTES_POLL_INTERVAL;
+    let events = Events::of_network().ok();
+    let mut resolvers = runtime.resolver_changes();
     loop {
-        sleep(pause).await;
         let began = Instant::now();
-        match plane.host_networks().await {
+        let reading = plane.host_networks().await;
+        let is_current = reading.is_ok();
+        match reading {
             Ok(read) => {
                 description.send_if_modified(|d| replace(&mut d.host_networks, read));
             }
             Err(error) => tracing::debug!("the managers do not learn the host's routes: {error:#}"),
         }
-        pause = ROUTES_POLL_INTERVAL.max(began.elapsed() * ROUTES_PAUSE_FACTOR);
+        sleep(MIN_ROUTES_PAUSE.max(began.elapsed() * ROUTES_PAUSE_FACTOR)).await;
+        if is_current && let Some(events) = &events {
+            tokio::select! {
+                () = events.changed() => sleep(ROUTES_SETTLE_TIME).await,
+                // Cannot fail: `runtime` holds the sender.
+                _ = resolvers.changed() => {}
+                () = tick(ROUTES_REFRESH_INTERVAL) => {}
+            }
+        }
     }
 }
 
