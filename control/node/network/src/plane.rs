@@ -80,8 +80,7 @@ use tokio::{
 pub(crate) const OVERLAY: &str = "shoal0";
 /// How often the `shoal net` process is checked. Also the delay after an error.
 const NET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The host's network is read once in this many checks, for settings of which the kernel gives no
-/// notice.
+/// The host's settings, of which the kernel gives no notice, are read once in this many checks.
 const HOST_CHECK_EVERY: u64 = 5;
 /// How long a new container waits until the data plane contains its addresses. Then its task is
 /// rejected.
@@ -489,6 +488,7 @@ impl Plane {
             };
             if *self.completed.borrow() < desired {
                 let reads_host = std::mem::replace(&mut others_seen, others) != others || failed;
+                host.expect_changes();
                 match self.apply_desired(reads_host).await {
                     Ok(generation) => {
                         // `applied` is set first. As soon as `completed` is set,
@@ -516,7 +516,7 @@ impl Plane {
                     self.check_net().await;
                     ticks += 1;
                     if ticks % HOST_CHECK_EVERY == 0 {
-                        host.follow(&self, host_events::Change::Network).await;
+                        host.check(&self).await;
                         if self.requests_error().is_some() {
                             self.balance_requests(None).await;
                         }

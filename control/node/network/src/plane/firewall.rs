@@ -44,6 +44,13 @@ pub(super) struct FirewallState {
     pub(super) egress: EgressState,
 }
 
+impl FirewallState {
+    /// Whether one of Shoal's rules could not be added.
+    pub(super) fn has_error(&self) -> bool {
+        self.error.is_some() || self.egress.error.is_some()
+    }
+}
+
 struct Probed {
     at: Instant,
     published: Vec<PortRange>,

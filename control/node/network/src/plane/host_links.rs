@@ -300,6 +300,16 @@ impl Plane {
         }
     }
 
+    /// Restores the loopback device's settings. Returns `false` if that fails, if the host's port
+    /// range has changed, or if a firewall rule is missing.
+    pub(super) fn check_host_settings(&self) -> bool {
+        let known =
+            self.desired.lock().node.masquerade.as_ref().map(|of| (of.first_port, of.ports));
+        self.links.open_loopback().is_ok()
+            && known == Some(local_ports())
+            && !self.firewall.lock().has_error()
+    }
+
     /// Requests an update if the host's addresses or routes, or the uplink's MTU, have changed.
     pub(super) async fn follow_host(&self) -> Result<()> {
         let known = {
