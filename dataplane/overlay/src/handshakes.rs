@@ -9,7 +9,7 @@ use crate::{
     handover::relay::{MAX_MESSAGE, Relay, RelayClosed, RelayState},
     peers::set::{PeerSet, WorkerMessage},
     worker::{
-        INITIATION, MAX_PASS_PACKETS, TICK,
+        INITIATION, MAX_PASS_PACKETS,
         batch::Batch,
         channel::{Message, MessageReceiver, MessageSender},
         udp::{MAX_MESSAGES, ReceiveBuffer, Socket},
@@ -18,7 +18,7 @@ use crate::{
 };
 use demux::HandshakeDemux;
 use parking_lot::{Mutex, MutexGuard};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::{PollFd, PollFlags, poll};
 use std::{
     sync::{Arc, mpsc::Sender},
     time::Instant,
@@ -68,8 +68,9 @@ impl HandshakeThread {
         }
         // For datagrams that another engine relays.
         let mut relayed = Vec::new();
-        let mut next_tick = Instant::now();
         loop {
+            // The limits matter only when a handshake arrives, so this thread needs no timer.
+            self.demux.tick(Instant::now());
             let mut any = false;
             // Bounded, so that the socket is read, too: workers may send messages as fast as this
             // thread reads them.
@@ -113,11 +114,6 @@ impl HandshakeThread {
                 datagrams.for_each(|(from, message)| self.handle_datagram(from, message, &mut out));
             }
             self.socket.send(&mut out, &self.drops);
-            let now = Instant::now();
-            if now >= next_tick {
-                next_tick = now + TICK;
-                self.demux.tick(now);
-            }
             if !has_received && !any {
                 self.wait();
             }
@@ -199,13 +195,12 @@ impl HandshakeThread {
     }
 
     fn wait(&self) {
-        let timeout = Timespec { tv_sec: 0, tv_nsec: TICK.subsec_nanos().into() };
         let RelayState { is_reading, relay, .. } = &self.relay_state;
         let mut fds = vec![PollFd::new(&self.messages, PollFlags::IN)];
         fds.extend(is_reading.then(|| PollFd::new(&self.socket, PollFlags::IN)));
         fds.extend(relay.as_ref().map(|relay| PollFd::new(relay, PollFlags::IN)));
-        // An error (a signal) has the effect of a timeout.
-        let _ = poll(&mut fds, Some(&timeout));
+        // After an error (a signal) the caller checks all sources and waits again.
+        let _ = poll(&mut fds, None);
         if fds[0].revents().contains(PollFlags::IN) {
             self.messages.clear_wakeup();
         }

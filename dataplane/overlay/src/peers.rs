@@ -17,7 +17,7 @@ use crate::{
     address::OuterHeader,
     drops::{DropReason, Drops},
     packet::{ecn, mss, omitted::Checksums},
-    worker::batch::Batch,
+    worker::{TICK, batch::Batch},
 };
 use echo::OverlayAddresses;
 use routes::{LastRoute, Routes, destination};
@@ -28,7 +28,7 @@ use std::{
     collections::{HashMap, HashSet},
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 /// Handshake messages per second and worker that are handled without a cookie, the proof of the
@@ -40,6 +40,9 @@ const IDLE_TICKS: u32 = 4;
 
 /// Ticks after which this node's own address is checked: five seconds.
 const SOURCE_TICKS: u32 = 20;
+
+/// Time between two ticks of a worker without sessions, which has no timers to run.
+const UNUSED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The whole set of peers, with the changes since the previous set.
 pub(crate) struct PeerTableUpdate {
@@ -91,6 +94,7 @@ pub(crate) struct PeerTable {
     /// Peers that announced their workers' keys.
     announced: Vec<(u32, Vec<[u8; 32]>)>,
     ticks: u32,
+    last_tick: Instant,
     /// Whether another engine replaces this one. It begins all new sessions.
     hands_over: bool,
     drops: Arc<Drops>,
@@ -119,6 +123,7 @@ impl PeerTable {
             last_source: None,
             announced: Vec::new(),
             ticks: 0,
+            last_tick: Instant::now(),
             hands_over: false,
             drops,
         }
@@ -375,8 +380,19 @@ impl PeerTable {
         result.unwrap_or_else(|reason| self.drops.count(reason, 1));
     }
 
-    /// Runs the timers of all sessions. Call it every 250 ms. `flush` is called when a batch is
-    /// full. Datagrams in `unfragmented` must be sent with DF set.
+    /// How long the next tick can wait if the table gets no input meanwhile.
+    pub(crate) fn tick_interval(&self) -> Duration {
+        if self.sessions.is_empty() {
+            UNUSED_INTERVAL
+        } else if self.sessions.values().all(PeerSession::is_idle) {
+            TICK * IDLE_TICKS
+        } else {
+            TICK
+        }
+    }
+
+    /// Runs the timers of all sessions. Call it every 250 ms, or after [`Self::tick_interval`].
+    /// `flush` is called when a batch is full. Datagrams in `unfragmented` must be sent with DF set.
     pub(crate) fn tick(
         &mut self,
         out: &mut Batch,
@@ -385,12 +401,16 @@ impl PeerTable {
         mut flush: impl FnMut(&mut Batch, &mut Batch),
     ) {
         self.limiter.tick(now);
-        self.ticks = self.ticks.wrapping_add(1);
-        if self.is_first && self.ticks.is_multiple_of(SOURCE_TICKS) {
+        // This call also stands for the ticks that the worker has slept through.
+        let passed = now.saturating_duration_since(self.last_tick);
+        let steps = (passed.div_duration_f64(TICK) as u32).max(1);
+        self.last_tick = now;
+        self.ticks = self.ticks.wrapping_add(steps);
+        if self.is_first && self.ticks % SOURCE_TICKS < steps {
             self.check_source();
         }
         for (number, session) in &mut self.sessions {
-            let idle_tick = number.wrapping_add(self.ticks).is_multiple_of(IDLE_TICKS);
+            let idle_tick = number.wrapping_add(self.ticks) % IDLE_TICKS < steps;
             if !idle_tick && session.is_idle() {
                 continue;
             }

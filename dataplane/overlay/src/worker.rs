@@ -92,6 +92,8 @@ pub(crate) struct WorkerContext {
 pub(crate) struct Worker {
     context: WorkerContext,
     next_tick: Instant,
+    /// Until when the next tick can wait. None if there was any input since the last one.
+    idle_until: Option<Instant>,
     /// Time of the next liveness check. None while no response is missing.
     next_liveness_check: Option<Instant>,
     /// The epoll(7) instance.
@@ -166,6 +168,7 @@ impl Worker {
         epoll::add(&events, &timer, Event::Timer.data(), epoll::EventFlags::IN)?;
         let worker = Worker {
             next_tick: Instant::now(),
+            idle_until: None,
             next_liveness_check: None,
             events,
             timer,
@@ -223,6 +226,9 @@ impl Worker {
             if sent != Moved::None && self.next_liveness_check.is_none() {
                 self.next_liveness_check = Some(now + CHECK_INTERVAL);
             }
+            if read || received != Moved::None || self.next_liveness_check.is_some() {
+                self.idle_until = None;
+            }
             let max_idle = if ready.after_pause { Moved::One } else { Moved::None };
             ready = if read || received.max(sent) > max_idle {
                 now = Instant::now();
@@ -238,13 +244,20 @@ impl Worker {
     /// Handles messages from other threads. Returns whether there were any, or none if the engine
     /// has ended.
     fn handle_messages(&mut self, now: Instant) -> Option<bool> {
-        let Worker { context, data_path, next_liveness_check, .. } = self;
+        let Worker { context, data_path, next_liveness_check, next_tick, idle_until, .. } = self;
         let (mut any, was_reading) = (false, context.relay_state.is_reading);
         for _ in 0..MAX_PASS_PACKETS {
             let Some(message) = context.messages.try_receive() else { break };
             any = true;
             match message {
-                WorkerMessage::SetPeers(update) => context.peers.apply(update),
+                WorkerMessage::SetPeers(update) => {
+                    // A new peer drops a handshake that arrives before its own table does. So the
+                    // overdue tick of an idle worker must not start one immediately.
+                    if idle_until.take().is_some() && *next_tick <= now {
+                        *next_tick = now + TICK;
+                    }
+                    context.peers.apply(update);
+                }
                 WorkerMessage::SetRoutes(routes) => context.peers.set_routes(routes),
                 WorkerMessage::SetMtu(mtu) => {
                     context.device_mtu = mtu.into();
@@ -323,6 +336,7 @@ impl Worker {
     fn tick(&mut self, now: Instant) {
         if now >= self.next_tick {
             self.next_tick = now + TICK;
+            self.idle_until = None;
             self.data_path.tick();
             if self.context.relay_state.hands_over {
                 return;
@@ -335,6 +349,7 @@ impl Worker {
             };
             peers.tick(out, unfragmented, now, send);
             send(out, unfragmented);
+            self.idle_until = Some(now + peers.tick_interval());
         }
     }
 
@@ -432,8 +447,8 @@ impl Worker {
 
     /// Waits for a packet, a message or the timer. None when the device was deleted.
     fn wait(&mut self, now: &mut Instant) -> Option<Ready> {
-        let next =
-            self.next_liveness_check.map_or(self.next_tick, |check| check.min(self.next_tick));
+        let tick = self.idle_until.unwrap_or(self.next_tick);
+        let next = self.next_liveness_check.map_or(tick, |check| check.min(tick));
         if let Err(error) = self.timer.set(next, *now) {
             tracing::error!(
                 %error,

@@ -63,7 +63,7 @@ impl HandshakeDemux {
         Ok((number, read.ok_or(DropReason::NotAuthentic)?))
     }
 
-    /// Call it every 250 ms.
+    /// Renews the limits and cookie secrets that have expired. Call it before handshakes are admitted.
     pub(crate) fn tick(&mut self, now: Instant) {
         self.workers.iter_mut().for_each(|worker| worker.limiter.tick(now));
     }

@@ -78,6 +78,28 @@ fn after_idle_minutes_the_next_packet_begins_a_session() {
     }
 }
 
+#[test]
+fn an_idle_worker_ticks_once_a_second_and_misses_no_timer() {
+    // Each offset puts the session's turn at another one of the skipped ticks.
+    for offset in 0..4 {
+        let (mut a, mut b) = pair();
+        a.send(&ping(0));
+        assert_eq!(a.peers.tick_interval(), TICK, "a handshake is in progress");
+        exchange(&mut a, &mut b);
+        let start = Instant::now();
+        let mut now = start + TICK * offset;
+        let mut ticks = 0;
+        // WireGuard answers a packet with a keepalive after ten seconds.
+        while b.datagrams().is_empty() {
+            assert!(ticks <= 12, "no keepalive after {:?}", now - start);
+            b.peers.tick(&mut b.out, &mut Batch::new(), now, |_, _| {});
+            now += b.peers.tick_interval();
+            ticks += 1;
+        }
+        assert!(now - start <= TICK * 48, "the keepalive is late: {:?}", now - start);
+    }
+}
+
 /// Two nodes with overlay addresses, which send each other keepalives.
 fn pair_with_keepalives() -> (Node, Node) {
     let (mut a, mut b) = pair();
