@@ -4,6 +4,7 @@ pub(crate) mod bans;
 pub(crate) mod choice;
 pub(crate) mod grpc;
 pub(crate) mod headers;
+pub(crate) mod idleness;
 pub(crate) mod notices;
 pub(crate) mod passwords;
 pub(crate) mod preview;

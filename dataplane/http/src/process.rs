@@ -15,7 +15,7 @@ mod targets;
 
 use crate::{
     Tuning,
-    cores::admission::Admission,
+    cores::{admission::Admission, idleness::Idleness},
     meters::Counts,
     protocol::{self, Config, Reply, Request},
     spool::Spool,
@@ -153,6 +153,8 @@ fn run(config: &str, mut tuning: Tuning) -> Result<(), StartError> {
         listeners: RefCell::new(Listeners::new(shared, workers.clone(), inherited)),
         callers: keeper.map(|keeper| Callers::new(shared, workers.clone(), keeper).into()),
         reported: Cell::new(tokio::time::Instant::now()),
+        idle_reports: Idleness::default(),
+        idle_pings: Idleness::default(),
         workers,
         builder: Mutex::new(Some(builder)),
         snapshot: RefCell::new(snapshot),
@@ -177,6 +179,9 @@ struct Process {
     callers: Option<RefCell<Callers>>,
     /// The time of the last report.
     reported: Cell<tokio::time::Instant>,
+    idle_reports: Idleness,
+    /// The daemon pings with an empty change, which also shows that no worker hangs.
+    idle_pings: Idleness,
 }
 
 impl Process {
@@ -261,6 +266,7 @@ impl Process {
                 Ok(Request::Apply { entries, backends, mesh, callers, bans }) => {
                     if let (Some(all), Some(ids)) = (&self.callers, callers) {
                         all.borrow_mut().keep(&ids);
+                        self.handle_change();
                     }
                     let is_empty =
                         entries.is_none() && backends.is_none() && mesh.is_none() && bans.is_none();
@@ -305,6 +311,11 @@ impl Process {
         }
     }
 
+    fn handle_change(&self) {
+        self.idle_pings.handle_activity();
+        self.idle_reports.handle_activity();
+    }
+
     async fn apply(&self, change: Option<impl FnOnce(&mut Builder) + Send + 'static>) -> Reply {
         let mut slot = self.builder.lock().await;
         let mut builder = slot.take().unwrap_or_else(|| fatal("the tables are lost"));
@@ -318,9 +329,13 @@ impl Process {
             self.snapshot.replace(builder.snapshot());
             self.shared.admission.lock().handle_fronts(builder.snapshot().routes.fronts.clone());
             self.checks.borrow_mut().follow(&builder.snapshot());
+            self.handle_change();
         }
         let snapshot = builder.snapshot();
-        self.ask_workers(|done| Order::Use(snapshot.clone(), done)).await;
+        let is_idle = self.idle_pings.poll_skip(&self.shared.admission.lock());
+        if !is_idle {
+            self.ask_workers(|done| Order::Use(snapshot.clone(), done)).await;
+        }
         let (ports, error) = if builder.has_settings() && !self.shared.finishing.is_cancelled() {
             self.listeners.borrow_mut().follow(snapshot.routes.entry_points.keys().copied())
         } else {

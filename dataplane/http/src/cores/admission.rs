@@ -22,13 +22,14 @@ pub(crate) struct Admission {
     by_port: BTreeMap<u16, usize>,
     by_client: HashMap<IpAddr, usize>,
     fronts: Fronts,
+    admitted: u64,
 }
 
 impl Admission {
     pub(crate) fn new(limit: usize, workers: usize) -> Admission {
         let by_worker = vec![0; workers];
         let (by_port, by_client, fronts) = Default::default();
-        Admission { limit, by_worker, by_port, by_client, fronts }
+        Admission { limit, by_worker, by_port, by_client, fronts, admitted: 0 }
     }
 
     /// These clients bring the connections of many visitors, so no share limits them.
@@ -42,6 +43,7 @@ impl Admission {
         }
         let client = host(client);
         let worker = (0..self.by_worker.len()).min_by_key(|worker| self.by_worker[*worker])?;
+        self.admitted += 1;
         self.by_worker[worker] += 1;
         *self.by_port.entry(port).or_default() += 1;
         *self.by_client.entry(client).or_default() += 1;
@@ -76,6 +78,11 @@ impl Admission {
 
     pub(crate) fn all(&self) -> usize {
         self.by_worker.iter().sum()
+    }
+
+    /// The number of connections so far, if all of them have ended.
+    pub(crate) fn idle_after(&self) -> Option<u64> {
+        (self.all() == 0).then_some(self.admitted)
     }
 
     pub(crate) fn at(&self, port: u16) -> usize {

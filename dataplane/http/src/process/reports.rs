@@ -27,10 +27,17 @@ impl Process {
         let now = Instant::now();
         let micros = (now - self.reported.replace(now)).as_micros() as u64;
         let mut all = Traffic { micros, ..Traffic::default() };
+        if self.idle_reports.poll_skip(&self.shared.admission.lock()) {
+            return all;
+        }
         self.ask_workers(Order::Report)
             .await
             .into_iter()
             .for_each(|one| ledger::add(&mut all, one));
+        // A request can outlast its client's connection.
+        if all.has_counts() {
+            self.idle_reports.handle_activity();
+        }
         all
     }
 
