@@ -6,16 +6,24 @@ use crate::{
     runner::{NetworkOwners, Order, RunnerContext, run},
     saved::SavedAssignment,
 };
-use shoal_common::boxed;
+use shoal_common::{boxed, tick};
 use shoal_model::NodeAssignment;
 use std::{
     cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::Arc,
+    time::Duration,
 };
-use tokio::{sync::watch, task::JoinSet};
+use tokio::{sync::watch, task::JoinSet, time::Instant};
 use tracing::Instrument as _;
+
+/// How often the assignment is applied again after a change, and while a task is being removed. This
+/// drops the policies of tasks that have stopped, and retries failed removals.
+const RECHECK: Duration = Duration::from_secs(1);
+
+/// Replaces [`RECHECK`] once nothing has happened for this long.
+const IDLE_RECHECK: Duration = Duration::from_secs(10);
 
 /// The order for each task: for the assigned tasks, and for tasks that have left a container or a
 /// veth pair on this node.
@@ -41,6 +49,7 @@ pub(crate) async fn dispatch(
     let mut running = JoinSet::new();
     let mut applied = crate::saved::load_assignment(&file);
     let mut saved = SavedAssignment::new(file);
+    let mut last_activity = Instant::now();
     loop {
         while running.try_join_next().is_some() {}
         // A runner that is still removing its task stays in the map, so that no second one is
@@ -63,6 +72,9 @@ pub(crate) async fn dispatch(
             *context.network_owners.lock() = NetworkOwners::of(&assignment);
             let leftovers = leftovers(&context).into_iter().chain(runners.keys().cloned());
             for (task, order) in orders(&assignment, leftovers) {
+                if order == Order::Remove {
+                    last_activity = Instant::now();
+                }
                 match runners.get(&task) {
                     Some(runner) => {
                         runner.send_if_modified(|present| {
@@ -85,8 +97,16 @@ pub(crate) async fn dispatch(
                 }
             }
         }
+        let recheck = if last_activity.elapsed() < IDLE_RECHECK { RECHECK } else { IDLE_RECHECK };
         tokio::select! {
-            changed = assignments.changed() => if changed.is_err() { return },
+            changed = assignments.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                last_activity = Instant::now();
+            }
+            // Each round retries a failed write, so a full disk sets the pace.
+            () = tick(recheck), if !saved.needs_sync() => {}
             () = saved.due() => {
                 applied.iter().for_each(|assignment| saved.sync(assignment));
             }

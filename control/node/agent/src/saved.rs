@@ -107,8 +107,12 @@ impl SavedAssignment {
         }
     }
 
-    /// Saves an assignment: at once if that is cheap or its tasks have changed, else after [`SAVE_DELAY`].
+    /// Saves an assignment if it has changed: immediately if that is cheap or its tasks have changed,
+    /// otherwise after [`SAVE_DELAY`].
     pub(crate) fn update(&mut self, assignment: &Arc<NodeAssignment>) {
+        if self.is_written(assignment) {
+            return;
+        }
         let saved = self.assignment.as_deref();
         if self.spent < WRITE_BUDGET || saved.is_none_or(|saved| saved.tasks != assignment.tasks) {
             let (began, due) = (Instant::now(), self.due);
@@ -123,7 +127,7 @@ impl SavedAssignment {
     /// Saves the newest assignment if it is not saved yet, and flushes the file to the disk.
     pub(crate) fn sync(&mut self, newest: &Arc<NodeAssignment>) {
         (self.due, self.spent) = (None, Duration::ZERO);
-        if !self.assignment.as_ref().is_some_and(|saved| Arc::ptr_eq(saved, newest)) {
+        if !self.is_written(newest) {
             self.write(newest);
         }
         let is_written = self.due.is_none();
@@ -137,6 +141,15 @@ impl SavedAssignment {
                 }
             });
         }
+    }
+
+    fn is_written(&self, new: &Arc<NodeAssignment>) -> bool {
+        self.assignment.as_ref().is_some_and(|saved| Arc::ptr_eq(saved, new) || saved == new)
+    }
+
+    /// Whether [`SavedAssignment::sync`] has work to do.
+    pub(crate) fn needs_sync(&self) -> bool {
+        self.due.is_some()
     }
 
     fn write(&mut self, assignment: &Arc<NodeAssignment>) {
@@ -200,6 +213,25 @@ mod tests {
             saved.update(&Arc::new(NodeAssignment { generation, ..NodeAssignment::default() }));
             assert_eq!(load_assignment(&file).unwrap().generation, expected);
         }
+    }
+
+    #[tokio::test]
+    async fn an_unchanged_assignment_is_written_and_synced_only_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join(ASSIGNMENT_FILE);
+        let mut saved = SavedAssignment::new(file.clone());
+        saved.update(&Arc::default());
+        saved.update(&Arc::default());
+        assert!(saved.needs_sync());
+        fs::remove_file(&file).unwrap();
+        saved.sync(&Arc::default());
+        saved.update(&Arc::default());
+        assert!(!saved.needs_sync());
+        assert!(!file.exists());
+
+        saved.update(&Arc::new(NodeAssignment { generation: 1, ..NodeAssignment::default() }));
+        assert!(saved.needs_sync());
+        assert_eq!(load_assignment(&file).unwrap().generation, 1);
     }
 
     #[test]
