@@ -6,6 +6,7 @@
 use crate::session::{SessionConfig, call_leader};
 use parking_lot::Mutex;
 use rustix::{process::setpriority_process, thread::gettid};
+use shoal_common::tick;
 use shoal_rpc::{Announcement, AnnouncementAck, announcement::News};
 use std::{
     sync::{Arc, Weak},
@@ -15,10 +16,12 @@ use std::{
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
 
-/// How often the session's task shows that it runs, and how often the thread looks.
-const TICK: Duration = Duration::from_millis(250);
+/// How often the session's task shows that it runs.
+const TICK: Duration = Duration::from_millis(500);
+/// Pause before the thread checks again on a session that is held up.
+const RETRY: Duration = Duration::from_millis(250);
 /// A session that has not run for this time is held up. Its node is down after three seconds.
-const HELD_UP: Duration = Duration::from_millis(750);
+const HELD_UP: Duration = Duration::from_secs(1);
 /// A daemon that is held up for this time hangs, and its tasks had better move.
 const MAX_HELD_UP: Duration = Duration::from_secs(300);
 /// Time between two heartbeats.
@@ -46,7 +49,7 @@ impl Pulse {
     pub(crate) async fn stand_by(config: SessionConfig) {
         let pulse = Pulse::since(Instant::now(), config);
         loop {
-            sleep(TICK).await;
+            tick(TICK).await;
             *pulse.ran.lock() = Instant::now();
         }
     }
@@ -88,6 +91,7 @@ async fn run(config: &SessionConfig, ran: &Weak<Mutex<Instant>>) {
                 tracing::debug!("heartbeats beside the session were interrupted: {error:#}");
             }
         }
-        sleep(TICK).await;
+        let until_held_up = ran.upgrade().and_then(|ran| HELD_UP.checked_sub(ran.lock().elapsed()));
+        sleep(until_held_up.unwrap_or(RETRY)).await;
     }
 }
