@@ -9,10 +9,13 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// How often the lateness is measured.
 const PERIOD: Duration = Duration::from_millis(20);
+
+/// Measuring stops after this many periods in a row in which no permit was in use.
+const UNUSED_PERIODS: u32 = 50;
 
 /// Lateness above which the number of permits is reduced. Half of it is the resolution of tokio's
 /// clock.
@@ -33,6 +36,8 @@ pub struct AdaptiveSemaphore {
     permits: Arc<Semaphore>,
     count: Mutex<Count>,
     max: usize,
+    /// Notified when a permit is taken.
+    used: Notify,
 }
 
 struct Count {
@@ -53,7 +58,12 @@ impl AdaptiveSemaphore {
     /// Creates a semaphore with `max` permits. It never has more.
     pub fn new(max: usize) -> Arc<AdaptiveSemaphore> {
         let count = Mutex::new(Count { present: max, wanted: max });
-        Arc::new(AdaptiveSemaphore { permits: Arc::new(Semaphore::new(max)), count, max })
+        Arc::new(AdaptiveSemaphore {
+            permits: Arc::new(Semaphore::new(max)),
+            count,
+            max,
+            used: Notify::new(),
+        })
     }
 
     /// The underlying semaphore. Pass its permits to [`AdaptiveSemaphore::track`].
@@ -63,13 +73,19 @@ impl AdaptiveSemaphore {
 
     /// Wraps a permit of [`AdaptiveSemaphore::queue`], so that it is counted when it is returned.
     pub fn track(self: &Arc<Self>, permit: OwnedSemaphorePermit) -> AdaptivePermit {
+        self.used.notify_one();
         AdaptivePermit { semaphore: Arc::clone(self), permit: Some(permit) }
     }
 
     /// Adapts the number of permits to how late this process's tasks run.
     fn record_lateness(&self, late: Duration) {
+        let wanted = self.count.lock().wanted;
+        self.resize(next_count(wanted, late, self.max));
+    }
+
+    fn resize(&self, wanted: usize) {
         let mut count = self.count.lock();
-        count.wanted = next_count(count.wanted, late, self.max);
+        count.wanted = wanted;
         let missing = count.wanted.saturating_sub(count.present);
         self.permits.add_permits(missing);
         count.present += missing;
@@ -77,14 +93,26 @@ impl AdaptiveSemaphore {
         count.present -= self.permits.forget_permits(excess);
     }
 
-    /// Measures the lateness of this process's tasks until the future is dropped.
+    /// Measures the lateness of this process's tasks whenever permits are in use. Never returns.
     #[boxed]
     pub async fn watch(&self) {
         loop {
+            self.used.notified().await;
+            self.adapt_while_used().await;
+        }
+    }
+
+    async fn adapt_while_used(&self) {
+        let mut unused_periods = 0;
+        while unused_periods < UNUSED_PERIODS {
             let before = Instant::now();
             tokio::time::sleep(PERIOD).await;
             self.record_lateness(before.elapsed().saturating_sub(PERIOD));
+            let is_used = self.permits.available_permits() < self.count.lock().present;
+            unused_periods = if is_used { 0 } else { unused_periods + 1 };
         }
+        // The measurements will be outdated at the next use.
+        self.resize(self.max);
     }
 }
 
@@ -117,6 +145,25 @@ mod tests {
         }
         assert_eq!(permits, 256);
         assert_eq!(next_count(4, 30 * MS, 4), 4, "never fewer than the configured maximum");
+    }
+
+    #[tokio::test]
+    async fn measuring_starts_with_a_permit_and_ends_with_all_permits_restored() {
+        let semaphore = AdaptiveSemaphore::new(1_000);
+        semaphore.resize(1);
+        tokio::time::timeout(3 * PERIOD, semaphore.watch()).await.unwrap_err();
+        assert_eq!(semaphore.permits.available_permits(), 1, "any measurement adds permits");
+
+        drop(semaphore.track(semaphore.queue().acquire_owned().await.unwrap()));
+        let restored = async {
+            while semaphore.permits.available_permits() < 1_000 {
+                tokio::time::sleep(PERIOD).await;
+            }
+        };
+        tokio::select! {
+            () = semaphore.watch() => unreachable!(),
+            restored = tokio::time::timeout(Duration::from_secs(120), restored) => restored.unwrap(),
+        }
     }
 
     #[tokio::test]
