@@ -7,6 +7,7 @@
 mod elections;
 mod fixture;
 mod formats;
+mod idle;
 mod lost_logs;
 mod membership;
 mod replication;

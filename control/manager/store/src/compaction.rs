@@ -5,7 +5,12 @@
 //! the same time. So each manager has an offset of its own within the interval: while one makes a
 //! snapshot, the others answer at full speed.
 
-use crate::{leadership::Metrics, machine::Replica, types::Raft};
+use crate::{
+    idle::{Idleness, LONG_PAUSE},
+    leadership::Metrics,
+    machine::Replica,
+    types::Raft,
+};
 use openraft::LogIdOptionExt as _;
 use shoal_model::State;
 use std::{sync::Arc, time::Duration};
@@ -80,6 +85,7 @@ pub(crate) async fn run(
     raft: Raft,
     replica: Arc<Replica>,
     default: CompactionConfig,
+    idleness: Idleness,
     mut dropped: watch::Receiver<()>,
 ) {
     let mut metrics = raft.metrics();
@@ -115,7 +121,7 @@ pub(crate) async fn run(
         }
         tokio::select! {
             _ = dropped.changed() => return,
-            () = tokio::time::sleep(PAUSE) => {}
+            () = idleness.sleep(PAUSE, LONG_PAUSE) => {}
         }
         tokio::select! {
             _ = dropped.changed() => return,

@@ -15,19 +15,23 @@
 //!   its leadership. It also sends them to followers that do not answer openraft because their own
 //!   disks are slow. A follower refuses them once its disk has hung for [`MAX_DISK_STALL`], so
 //!   there is no leader while most disks hang.
+//!
+//! An idle store ([`crate::idle`]) uses [`IDLE_HEARTBEAT`], with the same timeouts.
 
 use crate::{
     environment::random,
+    idle::{Idleness, LONG_PAUSE},
     join_index::JoinIndex,
     leadership::Metrics,
     network::Network,
-    pace::{HEARTBEAT, MIN_LEASE, Pace},
+    pace::{HEARTBEAT, IDLE_HEARTBEAT, MIN_LEASE, OVERDUE, Pace},
     transport::RaftCall,
     types::{LogId, ManagerId, Raft, Vote},
     wire,
 };
 use openraft::ServerState;
 use serde::{Deserialize, Serialize};
+use shoal_common::next_tick;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::atomic::Ordering,
@@ -202,6 +206,7 @@ pub(crate) struct Elector {
     pub(crate) join_index: JoinIndex,
     pub(crate) raft: Raft,
     pub(crate) network: Network,
+    pub(crate) idleness: Idleness,
 }
 
 impl Elector {
@@ -225,7 +230,7 @@ impl Elector {
     }
 
     async fn elect_and_lead(&self) {
-        let metrics = self.raft.metrics();
+        let mut metrics = self.raft.metrics();
         let mut timer = Timer::new(Instant::now(), random());
         // The metrics have the stored term only when openraft's task has begun.
         let stored = self.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await;
@@ -240,11 +245,7 @@ impl Elector {
                 timer = Timer::new(Instant::now(), random());
                 continue;
             }
-            let check = Instant::now() + POLL_INTERVAL;
-            tokio::time::sleep_until(check).await;
-            if check.elapsed() > MAX_LATENESS {
-                timer.skip(check.elapsed());
-            }
+            timer.skip(self.wait_for_check(&mut metrics).await);
             let voters = now.membership_config.membership().voter_ids().collect::<BTreeSet<_>>();
             if !voters.contains(&now.id) || !self.join_index.is_reached(now.last_log_index) {
                 timer.reset(Instant::now());
@@ -269,6 +270,25 @@ impl Elector {
                 timer.retry(Instant::now(), vote_write, pace, random());
             }
         }
+    }
+
+    /// Waits until the election timeout must be checked. Returns how long this process may have been
+    /// stalled meanwhile.
+    async fn wait_for_check(&self, metrics: &mut watch::Receiver<Metrics>) -> Duration {
+        let began = Instant::now();
+        if self.idleness.is_idle()
+            && let Some(contact) = self.network.contacts.last_leader_contact()
+            && began < contact + OVERDUE
+        {
+            // Each heartbeat changes the metrics, so this timer fires only if one is late.
+            let check = contact + OVERDUE;
+            let _ = tokio::time::timeout_at(check, metrics.changed()).await;
+            // A stall may have started at any time during this long wait.
+            return if check.elapsed() > MAX_LATENESS { began.elapsed() } else { Duration::ZERO };
+        }
+        let check = began + POLL_INTERVAL;
+        tokio::time::sleep_until(check).await;
+        if check.elapsed() > MAX_LATENESS { check.elapsed() } else { Duration::ZERO }
     }
 
     /// Sends a pre-vote to the other voters. Returns whether enough of them grant it.
@@ -350,10 +370,17 @@ impl Elector {
                     if !triggered {
                         return;
                     }
+                    if self.idleness.is_idle() && self.is_only_member() {
+                        self.idleness.sleep(HEARTBEAT, LONG_PAUSE).await;
+                    }
                     answered = Instant::now();
+                    let mut max_silence = 2 * HEARTBEAT;
+                    if self.idleness.is_idle() {
+                        max_silence = OVERDUE;
+                        interval.reset_at(next_tick(IDLE_HEARTBEAT));
+                    }
                     // openraft's heartbeats are answered only after the followers' disk operations.
-                    let is_reached =
-                        |id| self.network.contacts.answered_within(id, 2 * HEARTBEAT);
+                    let is_reached = |id| self.network.contacts.answered_within(id, max_silence);
                     self.send_heartbeats(&mut calls, vote, is_reached);
                     interval.tick().await;
                 }
@@ -364,6 +391,11 @@ impl Elector {
                 }
             }
         }
+    }
+
+    fn is_only_member(&self) -> bool {
+        let members = self.raft.metrics().borrow().membership_config.clone();
+        members.membership().nodes().count() == 1
     }
 
     /// Sends heartbeats without openraft, which waits for this manager's disk or for a follower's.

@@ -6,6 +6,7 @@
 
 use crate::{
     error::StoreError,
+    idle::IdleDetector,
     network::Contacts,
     pace::MIN_CONTACT_TIMEOUT,
     tasks::{self, Failure},
@@ -13,13 +14,17 @@ use crate::{
 };
 use openraft::{RaftMetrics, ServerState, error::Fatal};
 use std::{sync::Arc, time::Duration};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 /// How long a pending call may still be answered after the leadership was lost.
 const LATE_ANSWER_WAIT: Duration = Duration::from_millis(100);
 
 /// How often the leadership is evaluated when the metrics do not change.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The same for an idle store. openraft's tick changes the metrics sooner, and a store that loses
+/// contact stops being idle well before [`MIN_CONTACT_TIMEOUT`].
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(800);
 
 pub(crate) type Metrics = RaftMetrics<ManagerId, Peer>;
 
@@ -39,13 +44,14 @@ pub struct Leadership {
 pub(crate) fn start(
     metrics: watch::Receiver<Metrics>,
     contacts: Arc<Contacts>,
+    detector: IdleDetector,
     failed: &Failure,
 ) -> watch::Receiver<Leadership> {
     let (leadership, seen) = watch::channel(Leadership::default());
     tasks::spawn(
         failed,
         "leadership",
-        watch_metrics(metrics, contacts, leadership, failed.clone()),
+        watch_metrics(metrics, contacts, detector, leadership, failed.clone()),
     );
     seen
 }
@@ -53,15 +59,18 @@ pub(crate) fn start(
 async fn watch_metrics(
     mut metrics: watch::Receiver<Metrics>,
     contacts: Arc<Contacts>,
+    mut detector: IdleDetector,
     leadership: watch::Sender<Leadership>,
     failed: Failure,
 ) {
     loop {
         let (now, running) = {
             let metrics = metrics.borrow_and_update();
+            detector.update(&metrics, &contacts, Instant::now());
             (evaluate(&metrics, &contacts), metrics.running_state.clone())
         };
-        let running = match tokio::time::timeout(POLL_INTERVAL, metrics.changed()).await {
+        let interval = if detector.is_idle() { IDLE_POLL_INTERVAL } else { POLL_INTERVAL };
+        let running = match tokio::time::timeout(interval, metrics.changed()).await {
             Ok(Err(_)) if running.is_ok() => Err("the log's task ended unexpectedly".to_owned()),
             _ => match running {
                 Ok(()) => Ok(()),

@@ -33,6 +33,7 @@ mod environment;
 pub mod environment;
 mod error;
 mod format;
+mod idle;
 mod join_index;
 mod keys;
 mod leadership;
@@ -116,6 +117,7 @@ struct Inner {
     join_index: join_index::JoinIndex,
     disk: Weak<Disk>,
     leadership: watch::Receiver<Leadership>,
+    idleness: idle::Idleness,
     failed: Failure,
     /// Held during a membership change.
     membership: Mutex<()>,
@@ -190,6 +192,13 @@ impl Store {
     /// The measured round trip to the farthest other manager, a second at most. Zero without one.
     pub fn round_trip(&self) -> Duration {
         self.contacts().round_trips.farthest().round_trip
+    }
+
+    /// Sleeps for `busy`. If the store has been idle for a few seconds, sleeps for `idle` instead, or
+    /// until the next write, election or late heartbeat.
+    #[boxed]
+    pub async fn sleep(&self, busy: Duration, idle: Duration) {
+        self.0.idleness.sleep(busy, idle).await;
     }
 
     /// Whether this manager leads and accepts proposals.

@@ -7,6 +7,7 @@ use crate::{
     elector::Elector,
     environment,
     error::{DiskError, StoreError},
+    idle::IdleDetector,
     leadership,
     log::Log,
     machine::Machine,
@@ -28,7 +29,10 @@ use std::{
     pin::Pin,
     sync::Arc,
 };
-use tokio::sync::{Mutex, watch};
+use tokio::{
+    sync::{Mutex, watch},
+    time::Instant,
+};
 
 /// openraft's heartbeat interval in milliseconds. It only sets its tick: its timers for heartbeats
 /// and elections are off (see [`crate::elector`]), and so are the timeouts that it derives from
@@ -169,17 +173,26 @@ impl Store {
         let compaction_config =
             CompactionConfig { interval: config.snapshot_interval, keep: config.snapshot_keep };
         let failed = Failure::default();
-        let compaction =
-            compaction::run(raft.clone(), replica.clone(), compaction_config, seen.clone());
+        let detector = IdleDetector::new(Instant::now());
+        let idleness = detector.subscribe();
+        let compaction = compaction::run(
+            raft.clone(),
+            replica.clone(),
+            compaction_config,
+            idleness.clone(),
+            seen.clone(),
+        );
         tasks::spawn(&failed, "snapshots", compaction);
         let elector = Elector {
             raft: raft.clone(),
             network: network.clone(),
             join_index: join_index.clone(),
+            idleness: idleness.clone(),
         };
         tasks::spawn(&failed, "elections", elector.run(seen, failed.subscribe()));
-        tasks::spawn(&failed, "round trips", round_trips::measure(network.clone(), raft.metrics()));
-        let leadership = leadership::start(raft.metrics(), contacts.clone(), &failed);
+        let pings = round_trips::measure(network.clone(), raft.metrics(), idleness.clone());
+        tasks::spawn(&failed, "round trips", pings);
+        let leadership = leadership::start(raft.metrics(), contacts.clone(), detector, &failed);
         let proposals = Proposals::start(raft.clone(), leadership.clone(), contacts, &failed);
         let membership = Mutex::new(());
         Ok(Store(Arc::new(Inner {
@@ -192,6 +205,7 @@ impl Store {
             join_index,
             disk: weak_disk,
             leadership,
+            idleness,
             failed,
             membership,
             disk_closed,

@@ -8,6 +8,12 @@ use std::time::Duration;
 /// Interval between a leader's heartbeats.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 
+/// Replaces [`HEARTBEAT`] while the store is idle (see [`crate::idle`]).
+pub(crate) const IDLE_HEARTBEAT: Duration = Duration::from_millis(200);
+
+/// After this much silence a heartbeat is late, even in an idle store. Shorter than any timeout.
+pub(crate) const OVERDUE: Duration = Duration::from_millis(300);
+
 /// How long openraft refuses votes after a message from the leader. It is fixed at the start, and
 /// the lower bound of [`Pace::lease`].
 pub(crate) const MIN_LEASE: Duration = Duration::from_millis(402);
@@ -30,6 +36,12 @@ impl Pace {
     /// sent when the last one is answered, and TCP may have to send it twice more.
     pub(crate) fn lease(self) -> Duration {
         MIN_LEASE.max(HEARTBEAT + self.round_trip * 5)
+    }
+
+    /// Whether the shortest lease leaves [`IDLE_HEARTBEAT`] as many round trips as [`Pace::lease`]
+    /// requires.
+    pub(crate) fn allows_idle_heartbeat(self) -> bool {
+        IDLE_HEARTBEAT + self.round_trip * 5 <= MIN_LEASE
     }
 
     /// How long a follower waits for its leader before it becomes a candidate: a little longer than

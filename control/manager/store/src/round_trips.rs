@@ -1,10 +1,11 @@
 //! Measures the round trip to each other manager.
 //!
-//! One task, which ends with openraft's, and one for each other manager, which calls it twice a
-//! second ([`RaftCall::Ping`]). Followers call each other, too. So the transport has its
+//! One task, which ends with openraft's, and one for each other manager, which calls it
+//! regularly ([`RaftCall::Ping`]). Followers call each other, too. So the transport has its
 //! connections open before an election needs them.
 
 use crate::{
+    idle::{Idleness, LONG_PAUSE},
     leadership::Metrics,
     network::Network,
     pace::Pace,
@@ -26,6 +27,10 @@ use tokio::{
 
 /// Pause between two pings.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The same while the store is idle. A link that gets slower delays a heartbeat or a ping, and either
+/// restores the short pause. It ends just before the other manager's second HTTP/2 ping.
+const IDLE_PING_INTERVAL: Duration = Duration::from_secs(28);
 
 /// Timeout for a ping, which may have to open the connection.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,7 +86,11 @@ impl Samples {
 }
 
 /// Pings the other managers until openraft has ended.
-pub(crate) async fn measure(network: Network, metrics: watch::Receiver<Metrics>) {
+pub(crate) async fn measure(
+    network: Network,
+    metrics: watch::Receiver<Metrics>,
+    idleness: Idleness,
+) {
     let mut tasks = JoinSet::new();
     let mut pinged: BTreeMap<ManagerId, (String, AbortHandle)> = BTreeMap::new();
     while metrics.has_changed().is_ok() {
@@ -101,19 +110,17 @@ pub(crate) async fn measure(network: Network, metrics: watch::Receiver<Metrics>)
         while tasks.try_join_next().is_some() {}
         for (id, peer) in members.nodes().filter(|(id, _)| **id != own) {
             pinged.entry(*id).or_insert_with(|| {
-                (
-                    peer.addr.clone(),
-                    tasks.spawn(boxed(ping(network.clone(), own, *id, peer.addr.clone()))),
-                )
+                let pings = ping(network.clone(), idleness.clone(), own, *id, peer.addr.clone());
+                (peer.addr.clone(), tasks.spawn(boxed(pings)))
             });
         }
-        sleep(POLL_INTERVAL).await;
+        idleness.sleep(POLL_INTERVAL, LONG_PAUSE).await;
     }
 }
 
 /// Pings one manager, and logs when it stops and begins to answer. An answer does not make it
 /// reachable: it says nothing about its store.
-async fn ping(network: Network, own: ManagerId, id: ManagerId, addr: String) {
+async fn ping(network: Network, idleness: Idleness, own: ManagerId, id: ManagerId, addr: String) {
     let Ok(request) = wire::encode(&own) else { return };
     let (node, mut answers, mut answering) = (id.to_string(), 0_u32, true);
     loop {
@@ -135,7 +142,13 @@ async fn ping(network: Network, own: ManagerId, id: ManagerId, addr: String) {
             network.contacts.round_trips.0.lock().entry(id).or_default().add(sent.elapsed());
             answers = answers.saturating_add(1);
         }
-        if !answering || answers >= FIRST_PINGS {
+        if answering && answers < FIRST_PINGS {
+            continue;
+        }
+        let pace = Pace { round_trip: sent.elapsed() };
+        if answering && pace.allows_idle_heartbeat() {
+            idleness.sleep(PING_INTERVAL, IDLE_PING_INTERVAL).await;
+        } else {
             sleep(PING_INTERVAL).await;
         }
     }
