@@ -46,7 +46,7 @@ pub use tls::{client_config, node_config, peer_config, raft_client_config, serve
 pub use token::{JoinToken, RootDigest, TokenError};
 pub use transport::{
     CLIENT_KEEPALIVE_TIMEOUT, CONNECT_TIMEOUT, MAX_CONNECTIONS, MAX_STREAMS, RaftListener, chain,
-    connect, connect_for_bulk, connect_for_streams, connect_measured, connect_within,
-    fetch_clock_offset, fetch_root, serve,
+    connect, connect_for_bulk, connect_for_streams, connect_measured, connect_quietly,
+    connect_within, fetch_clock_offset, fetch_root, serve,
 };
 pub use trust::Trust;

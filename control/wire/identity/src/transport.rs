@@ -9,7 +9,7 @@ mod server;
 pub use acceptor::MAX_CONNECTIONS;
 pub use client::{
     CLIENT_KEEPALIVE_TIMEOUT, connect, connect_for_bulk, connect_for_streams, connect_measured,
-    connect_within, fetch_clock_offset, fetch_root,
+    connect_quietly, connect_within, fetch_clock_offset, fetch_root,
 };
 pub use server::{RaftListener, serve};
 

@@ -26,6 +26,13 @@ pub(crate) enum Appended {
 }
 
 impl AppendStream {
+    /// Closes the stream unless a message is waiting for its response.
+    pub(crate) fn close_if_unused(&self) {
+        if let Ok(mut open) = self.0.try_lock() {
+            *open = None;
+        }
+    }
+
     pub(crate) async fn call(&self, channel: Channel, body: Vec<u8>) -> Result<Appended, Status> {
         let Ok(mut open) = self.0.try_lock() else { return Ok(Appended::Busy(body)) };
         // Taken out of the lock, so that the stream is closed if this future is dropped. Otherwise

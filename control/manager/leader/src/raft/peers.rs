@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{boxed, spawn};
 use shoal_identity::{
-    CLIENT_KEEPALIVE_TIMEOUT, NodeCertificate, connect_for_streams, connect_within, peer_config,
+    CLIENT_KEEPALIVE_TIMEOUT, NodeCertificate, connect_for_streams, connect_quietly, peer_config,
     raft_client_config,
 };
 use shoal_rpc::{
@@ -23,11 +23,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::{
-    runtime::Handle,
-    sync::watch,
-    time::{sleep, timeout},
-};
+use tokio::{runtime::Handle, sync::watch, time::timeout};
 use tonic::{Status, transport::Channel};
 
 /// Timeout for connecting to a manager, to which its round trips are added. The next attempt follows
@@ -40,6 +36,10 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Pause between two calls that keep a connection open, and the timeout of one.
 const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Replaces [`KEEP_OPEN_INTERVAL`] while the store is idle. An election or a write ends
+/// this pause. Otherwise it ends just before the other manager's fourth HTTP/2 ping.
+const IDLE_KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(58);
 
 /// Largest Raft message, bytes: the largest that the store sends, with its frame.
 pub(crate) const MAX_RAFT_MESSAGE: usize = MAX_CALL_BYTES + 1024;
@@ -237,7 +237,19 @@ impl Peers {
                 })
             });
             join_all(calls).await;
-            sleep(KEEP_OPEN_INTERVAL).await;
+            if !store.is_leader() {
+                self.close_append_streams();
+            }
+            store.sleep(KEEP_OPEN_INTERVAL, IDLE_KEEP_OPEN_INTERVAL).await;
+        }
+    }
+
+    /// Closes a former leader's streams. Each would cause an HTTP/2 ping every second.
+    fn close_append_streams(&self) {
+        for peer in self.known().values() {
+            if let Some(connection) = peer.connections.get(&ChannelKind::Raft) {
+                connection.appends.close_if_unused();
+            }
         }
     }
 
@@ -356,7 +368,7 @@ async fn connect(
             connect_for_streams(CONNECT_TIMEOUT, keepalive_timeout, addr, tls).await
         }
         ChannelKind::Raft | ChannelKind::Control => {
-            connect_within(CONNECT_TIMEOUT, keepalive_timeout, addr, tls).await
+            connect_quietly(CONNECT_TIMEOUT, keepalive_timeout, addr, tls).await
         }
     };
     connected.map_err(|e| e.to_string())

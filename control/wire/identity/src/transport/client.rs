@@ -75,7 +75,20 @@ pub async fn connect_within(
     addr: SocketAddr,
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, IdentityError> {
-    let endpoint = Endpoint::from_static(PLACEHOLDER_URL);
+    let endpoint = Endpoint::from_static(PLACEHOLDER_URL).keep_alive_while_idle(true);
+    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr, tls).await?.0)
+}
+
+/// Like [`connect_within`], but pings only during calls. For a connection that is kept open and
+/// rarely used.
+#[boxed]
+pub async fn connect_quietly(
+    limit: Duration,
+    keepalive_timeout: Option<Duration>,
+    addr: SocketAddr,
+    tls: Arc<ClientConfig>,
+) -> Result<Channel, IdentityError> {
+    let endpoint = Endpoint::from_static(PLACEHOLDER_URL).keep_alive_while_idle(false);
     Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr, tls).await?.0)
 }
 
@@ -99,6 +112,7 @@ pub async fn connect_for_streams(
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, IdentityError> {
     let endpoint = Endpoint::from_static(PLACEHOLDER_URL)
+        .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
     Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr, tls).await?.0)
@@ -138,8 +152,7 @@ async fn dial(
     if let Some(keepalive_timeout) = keepalive_timeout {
         endpoint = endpoint
             .http2_keep_alive_interval(CLIENT_KEEPALIVE)
-            .keep_alive_timeout(keepalive_timeout + spare)
-            .keep_alive_while_idle(true);
+            .keep_alive_timeout(keepalive_timeout + spare);
     }
     let round_trip = round_trip(first.get_ref().0.get_ref()).unwrap_or(spare / SPARE_ROUND_TRIPS);
     let mut first = Some(first);
