@@ -2,7 +2,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `peers`, `appends` | connections to the other managers |
+//! | `peers`, `appends`, `repeats` | connections to the other managers |
 //! | `threads` | the thread that runs Raft |
 //! | `managers` | adding and removing managers; the list of managers for nodes |
 //!
@@ -11,10 +11,12 @@
 mod appends;
 pub(crate) mod managers;
 pub(crate) mod peers;
+mod repeats;
 pub(crate) mod threads;
 
 use crate::{error::chain, manager::Shared};
 use futures_util::stream::{BoxStream, StreamExt as _, try_unfold};
+use repeats::LastMessage;
 use shoal_common::boxed;
 use shoal_identity::{Identity, Peer, authorize};
 use shoal_rpc::{
@@ -23,7 +25,7 @@ use shoal_rpc::{
 };
 use shoal_store::{RaftCall, Store};
 use std::{sync::Arc, time::Duration};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming, metadata::MetadataValue};
 
 const APPENDS: &str = "/shoal.v1.Raft/Appends";
 
@@ -80,7 +82,8 @@ impl Raft for RaftService {
     ) -> Result<Response<Self::AppendsStream>, Status> {
         let from = Peer::of(&request)?.node()?.clone();
         let caller = Arc::new(Caller { shared: self.0.clone(), from });
-        let answers = try_unfold(request.into_inner(), move |mut requests| {
+        let start = (request.into_inner(), LastMessage::default());
+        let answers = try_unfold(start, move |(mut requests, mut last)| {
             let caller = caller.clone();
             async move {
                 let request = tokio::select! {
@@ -88,10 +91,13 @@ impl Raft for RaftService {
                     () = caller.shared.stop.cancelled() => None,
                 };
                 let Some(request) = request else { return Ok(None) };
-                Ok(Some((caller.append(&request.body).await?, requests)))
+                let body = last.expand(request.body);
+                Ok(Some((caller.append(&body).await?, (requests, last))))
             }
         });
-        Ok(Response::new(answers.boxed()))
+        let mut response: Response<Self::AppendsStream> = Response::new(answers.boxed());
+        response.metadata_mut().insert(repeats::HEADER, MetadataValue::from_static("1"));
+        Ok(response)
     }
 }
 

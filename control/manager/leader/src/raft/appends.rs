@@ -6,7 +6,10 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming, transport::Channel};
 
-use crate::raft::peers::MAX_RAFT_MESSAGE;
+use crate::raft::{
+    peers::MAX_RAFT_MESSAGE,
+    repeats::{self, LastMessage},
+};
 
 /// The stream of one connection. The first message opens it.
 #[derive(Default)]
@@ -15,6 +18,8 @@ pub(crate) struct AppendStream(Mutex<Option<Stream>>);
 struct Stream {
     requests: mpsc::Sender<RaftAppend>,
     answers: Streaming<RaftAppendReply>,
+    /// `None` if the other manager needs every message in full.
+    last: Option<LastMessage>,
 }
 
 /// The result of a message.
@@ -38,7 +43,11 @@ impl AppendStream {
         // Taken out of the lock, so that the stream is closed if this future is dropped. Otherwise
         // the next message would get the answer to this one.
         let mut stream = match open.take() {
-            Some(stream) => {
+            Some(mut stream) => {
+                let body = match &mut stream.last {
+                    Some(last) => last.shorten(body),
+                    None => body,
+                };
                 // If the stream has ended, `answers` has the reason.
                 let _ = stream.requests.send(RaftAppend { body }).await;
                 stream
@@ -59,8 +68,9 @@ impl Stream {
         let _ = requests.try_send(RaftAppend { body });
         let client = RaftClient::new(channel).max_decoding_message_size(MAX_RAFT_MESSAGE);
         let mut client = client.max_encoding_message_size(MAX_RAFT_MESSAGE);
-        let answers = client.appends(ReceiverStream::new(waiting)).await?.into_inner();
-        Ok(Stream { requests, answers })
+        let response = client.appends(ReceiverStream::new(waiting)).await?;
+        let last = response.metadata().contains_key(repeats::HEADER).then(LastMessage::default);
+        Ok(Stream { requests, answers: response.into_inner(), last })
     }
 
     async fn answer(&mut self) -> Result<Answer, Status> {

@@ -3,7 +3,7 @@
 
 use crate::support::*;
 use futures_util::future::join_all;
-use shoal_identity::{NodeCertificate, client_config, connect, raft_client_config};
+use shoal_identity::{NodeCertificate, client_config, connect, connect_within, raft_client_config};
 use shoal_manager::{InitRequest, Manager, ManagerConfig};
 use shoal_model::{ControlError, ErrorKind, NodeState, Role, Rotations, docker};
 use shoal_rpc::{
@@ -204,6 +204,24 @@ async fn another_manager_leads_soon_after_the_leader_stops_and_no_node_is_down()
     })
     .await;
     leader.shutdown().await;
+    managers.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_message_repeats_the_previous_one_on_a_stream_of_entries() {
+    let managers = Managers::start(2).await;
+    let [first, second] = &managers.all[..] else { panic!() };
+    let tls = raft_client_config(&second.certificate(), first.node_id()).unwrap();
+    let channel = connect_within(PATIENCE, None, first.listening(), tls).await.unwrap();
+    // The store rejects an unknown protocol version, and quotes it.
+    let messages = [RaftAppend { body: vec![77] }, RaftAppend { body: Vec::new() }];
+    let response = RaftClient::new(channel).appends(tokio_stream::iter(messages)).await.unwrap();
+    assert!(response.metadata().contains_key("shoal-repeats"));
+    let mut stream = response.into_inner();
+    for _ in 0..2 {
+        let answer = stream.message().await.unwrap().unwrap().answer.unwrap();
+        assert!(matches!(&answer, Answer::Refused(why) if why.contains("(77)")), "{answer:?}");
+    }
     managers.end().await;
 }
 
