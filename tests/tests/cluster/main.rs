@@ -41,6 +41,7 @@ mod harness;
 mod host_access;
 mod host_ports;
 mod http;
+mod idle;
 mod images;
 mod ingress;
 mod killed;
