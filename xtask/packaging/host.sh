@@ -9,6 +9,8 @@ set -eu
 
 # shellcheck source=steps.sh
 . "$(dirname "$0")/steps.sh"
+# shellcheck source=small.sh
+. "$(dirname "$0")/small.sh"
 
 make_disk() {
     root=$(mktemp -d)
@@ -16,7 +18,7 @@ make_disk() {
     chmod 755 "$root"
     tar -xpf "$1" -C "$root"
     tar -C "$2" -c . | tar -x -C "$root" --keep-directory-symlink --no-same-owner --no-overwrite-dir
-    cp "$(dirname "$0")"/{host,steps}.sh "$root"
+    cp "$(dirname "$0")"/{host,small,steps}.sh "$root"
     ln -s sbin/init "$root/init"
     echo node >"$root/etc/hostname"
     echo '127.0.0.1 localhost node' >"$root/etc/hosts"
@@ -150,7 +152,13 @@ check() {
     began=$(($(date +%s%N) - $(cut -d. -f1 /proc/uptime) * 1000000000))
     node systemctl is-system-running --quiet --wait || fail "$(node systemctl --failed)"
     step "$(sed -n 's/^PRETTY_NAME="\(.*\)"/\1/p' /etc/os-release) runs on $(uname -m)"
-    if [ -e /rebooted ]; then second_boot; else first_boot; fi
+    if [ -e /small ]; then
+        check_small_host
+    elif [ -e /rebooted ]; then
+        second_boot
+    else
+        first_boot
+    fi
 }
 
 case ${1-} in

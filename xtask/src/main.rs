@@ -121,6 +121,9 @@ enum Task {
         /// Boot a whole Debian instead, install the package, serve a stack, reboot, serve it again
         #[arg(long, conflicts_with_all = ["filter", "overlay_engine"])]
         host: bool,
+        /// Give that host 512 MB, and run a manager with the proxy and ten services on it instead
+        #[arg(long, requires = "host", conflicts_with_all = ["demo", "cluster", "filter"])]
+        small: bool,
         /// Set up three machines over SSH instead, upgrade them, and check traffic on emulated cards
         #[arg(long, conflicts_with_all = ["kernel", "arch", "filter", "overlay_engine"])]
         cluster: bool,
@@ -229,8 +232,9 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Vm { cluster: true, cluster_options, program, .. } => {
             vm::cluster::run(&cluster_options, program.as_deref())
         }
-        Task::Vm { host: true, kernel, arch, program, .. } => {
-            vm::host::run(&kernel, Architecture::or_native(arch)?, program.as_deref())
+        Task::Vm { host: true, small, kernel, arch, program, .. } => {
+            let check = if small { vm::host::Check::Small } else { vm::host::Check::Installation };
+            vm::host::run(check, &kernel, Architecture::or_native(arch)?, program.as_deref())
         }
         Task::Vm { kernel, demo, overlay_engine, program, filter, .. } => {
             let engine = overlay_engine.as_deref().unwrap_or("auto");

@@ -64,6 +64,8 @@ enum Step {
     Kernel,
     /// The demo on that kernel
     Demo,
+    /// A manager with the proxy and ten services, in 512 MB and on one core
+    Small,
     /// Three virtual machines with network cards, set up and upgraded over SSH
     Cluster,
     /// The packages of both architectures in one directory, with checksums
@@ -129,6 +131,7 @@ fn arguments(step: Step, options: &Options, program: Option<&Path>) -> Option<Ve
         }
         Step::Kernel => (&["vm", "--kernel", KERNEL], None, None),
         Step::Demo => (&["vm", "--kernel", KERNEL, "--demo"], program, None),
+        Step::Small => (&["vm", "--kernel", KERNEL, "--host", "--small"], program, None),
         Step::Cluster => (&["vm", "--cluster", "--earlier", earlier], program, None),
     };
     let files = [("--program", program), ("--static-program", static_program)];
@@ -228,6 +231,7 @@ mod tests {
             "test --clusters=1 --filter upgrade --earlier last-release --program=FILE",
             "vm --kernel 6.1",
             "vm --kernel 6.1 --demo --program=FILE",
+            "vm --kernel 6.1 --host --small --program=FILE",
             "vm --cluster --earlier last-release --program=FILE",
         ];
         assert_eq!(lines, expected);

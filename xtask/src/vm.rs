@@ -123,7 +123,7 @@ pub(crate) fn run(
     )?;
     let busybox = process::find("busybox").context("there is no busybox")?;
     let initrd = initrd(&kernel, &busybox, &directory)?;
-    boot(&kernel, &TWO_PROCESSORS, &initrd, &disk)
+    boot(&kernel, &TWO_PROCESSORS, MEMORY, &initrd, &disk)
 }
 
 fn prepare(architecture: Architecture) -> anyhow::Result<()> {
@@ -297,7 +297,13 @@ fn pack(root: &Path, packed: &Path) -> anyhow::Result<()> {
 }
 
 /// Runs the virtual machine, prints its output, and reads the result from the last line.
-fn boot(kernel: &Kernel, processors: &[&str], initrd: &Path, disk: &Path) -> anyhow::Result<()> {
+fn boot(
+    kernel: &Kernel,
+    processors: &[&str],
+    memory: &str,
+    initrd: &Path,
+    disk: &Path,
+) -> anyhow::Result<()> {
     let (board, console): (&[&str], _) = match kernel.architecture {
         Architecture::Amd64 => (&["-cpu", "max"], "ttyS0"),
         // The processor of a Raspberry Pi 4.
@@ -307,7 +313,7 @@ fn boot(kernel: &Kernel, processors: &[&str], initrd: &Path, disk: &Path) -> any
     qemu.args(["--foreground", LIMIT, &format!("qemu-system-{}", kernel.architecture.machine())])
         .args(board)
         .args(processors)
-        .args(["-m", MEMORY])
+        .args(["-m", memory])
         .args(["-display", "none", "-monitor", "none", "-serial", "stdio", "-nic", "none"])
         .args([
             "-no-reboot",

@@ -1,7 +1,8 @@
 //! `cargo xtask vm --host`: installs the package in a whole Debian, serves a stack, reboots, and
-//! serves it again. `xtask/packaging/host.sh` has the steps.
+//! serves it again. `xtask/packaging/host.sh` has the steps. With `--small` it runs the steps of
+//! `small.sh` instead.
 
-use super::{DISK, Kernel, boot, initrd, prepare};
+use super::{DISK, Kernel, MEMORY, boot, initrd, prepare};
 use crate::{
     architecture::Architecture,
     package,
@@ -31,8 +32,37 @@ const PACKAGES: [&str; 11] = [
 /// small board by its own clock, however slow the emulation is, and no heartbeat is late.
 const PROCESSOR: [&str; 4] = ["-accel", "tcg", "-icount", "shift=0"];
 
+/// What is checked on the host.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Check {
+    /// The package works with ufw and AppArmor, and survives a reboot.
+    Installation,
+    /// A manager with the proxy and ten services fits into a small host.
+    Small,
+}
+
+impl Check {
+    fn memory(self) -> &'static str {
+        match self {
+            Check::Installation => MEMORY,
+            Check::Small => "512M",
+        }
+    }
+
+    /// What happens in each boot.
+    fn boots(self) -> &'static [&'static str] {
+        match self {
+            Check::Installation => {
+                &["first boot, installation, stack, shutdown", "second boot, stack, shutdown"]
+            }
+            Check::Small => &["boot, installation, proxy, ten services, shutdown"],
+        }
+    }
+}
+
 /// `version` is that of the kernel. Without a `program` one is built as for a release.
 pub(crate) fn run(
+    check: Check,
     version: &str,
     architecture: Architecture,
     program: Option<&Path>,
@@ -48,6 +78,10 @@ pub(crate) fn run(
     let added = packages::empty(&directory.join("root"))?;
     kernel.copy_modules(&added)?;
     fs::rename(package, added.join("new.deb"))?;
+    if check == Check::Small {
+        // host.sh looks for this file.
+        fs::write(added.join("small"), "")?;
+    }
     let disk = directory.join("disk");
     // The file is this user's, though root fills it.
     fs::write(&disk, "")?;
@@ -63,9 +97,9 @@ pub(crate) fn run(
 
     let mut times = vec![("preparation", began.elapsed())];
     // qemu ends when the host reboots.
-    for what in ["first boot, installation, stack, shutdown", "second boot, stack, shutdown"] {
+    for &what in check.boots() {
         let began = Instant::now();
-        boot(&kernel, &PROCESSOR, &initrd, &disk)?;
+        boot(&kernel, &PROCESSOR, check.memory(), &initrd, &disk)?;
         times.push((what, began.elapsed()));
     }
     println!("\n{}, Linux {}: passed", architecture.name(), kernel.release);
