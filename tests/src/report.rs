@@ -60,6 +60,11 @@ impl From<f64> for Measured {
 }
 
 impl Measured {
+    /// Takes the mean instead of the median, for rare events that most runs miss.
+    pub fn mean(runs: Vec<f64>) -> Measured {
+        Measured { value: runs.iter().sum::<f64>() / runs.len() as f64, runs }
+    }
+
     /// Divides the medians, and each run by the peer's run that was made next to it.
     pub fn ratio_to(&self, peer: &Measured) -> Measured {
         let runs = self.runs.iter().zip(&peer.runs).map(|(ours, peer)| ours / peer);

@@ -1,6 +1,9 @@
 //! CPU time and memory of processes, as reported by the kernel in `/proc`.
 
-use anyhow::Context as _;
+mod ebpf;
+
+use anyhow::{Context as _, ensure};
+pub use ebpf::ebpf_mib;
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
 /// Ticks per second in `/proc/PID/stat`: the kernel's `USER_HZ`, 100 on all supported machines.
@@ -9,6 +12,23 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// Returns the CPU time of a process in seconds.
 pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     cpu_times(&fs::read_to_string(format!("/proc/{pid}/stat"))?, 14)
+}
+
+/// Returns the exact CPU time of a process in seconds, including threads that have ended. Children
+/// that have ended are added in whole ticks.
+#[expect(unsafe_code, reason = "rustix cannot read another process's CPU clock")]
+pub fn cpu_seconds_with_children(pid: u32) -> anyhow::Result<f64> {
+    let pid = i32::try_from(pid)?;
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: each call only writes to the local variable that it is given.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(pid, &raw mut clock) == 0
+            && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    ensure!(is_read, "cannot read the CPU clock of process {pid}");
+    let children = cpu_times(&fs::read_to_string(format!("/proc/{pid}/stat"))?, 16)?;
+    Ok(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9 + children)
 }
 
 /// The CPU time of each thread of some processes, in nanoseconds. Ticks are too coarse for short turns.
@@ -45,9 +65,10 @@ pub fn private_mib(pid: u32) -> anyhow::Result<f64> {
     Ok(mib(&rollup, "Private_Clean:")? + mib(&rollup, "Private_Dirty:")?)
 }
 
-/// Returns the MiB of memory of a process. A page that several processes share counts in parts.
-pub fn proportional_mib(pid: u32) -> anyhow::Result<f64> {
-    mib(&fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))?, "Pss:")
+/// Parses a line of `/proc/PID/status` or `/proc/PID/io` that has no unit.
+pub fn counter(text: &str, name: &str) -> anyhow::Result<u64> {
+    let count = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
+    count.with_context(|| format!("the kernel does not report {name}"))
 }
 
 /// Parses a line of `/proc/PID/status` or `/proc/PID/smaps_rollup`, whose unit is KiB.

@@ -5,7 +5,7 @@ use crate::{
     toolchain, workspace,
 };
 use anyhow::{Context as _, ensure};
-use std::{os::unix::process::CommandExt as _, process::Command};
+use std::{env, os::unix::process::CommandExt as _, path::Path, process::Command};
 
 pub(crate) fn demo(keep: bool, stop: bool) -> anyhow::Result<()> {
     if !packages::has_apt() {
@@ -23,6 +23,7 @@ pub(crate) fn bench(
     name: &str,
     part: Option<String>,
     earlier: Option<&str>,
+    prebuilt: Option<&Path>,
     values: &[(&str, Option<String>)],
     flags: &[(bool, &str)],
 ) -> anyhow::Result<()> {
@@ -32,6 +33,7 @@ pub(crate) fn bench(
         earlier.is_none() || runs_kernel("nodes") || ["scale", "change"].contains(&name),
         "only `kernel nodes`, `scale` and `change` take --earlier"
     );
+    ensure!(prebuilt.is_none() || name == "footprint", "only `footprint` takes --program");
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.
     let alone = name == "placement";
@@ -46,7 +48,16 @@ pub(crate) fn bench(
             setup::other_wireguards()?;
             setup::build_program("shoal-tests", "shoal-bench")?;
         }
-        _ => setup::build(setup::Purpose::Bench, true)?,
+        // With a prebuilt program nothing needs optimising, because `footprint` only reads counters.
+        _ => setup::build(setup::Purpose::Bench, prebuilt.is_none())?,
+    }
+    if name == "footprint" {
+        packages::install(&[packages::Package::new("bpftool", "lists eBPF maps and programs")])?;
+        let dockerd = docker::newest_daemon().context("there is no Docker to compare with")?;
+        environment.push(("SHOAL_DOCKERD", dockerd.display().to_string()));
+        environment.extend(prebuilt.map(|file| ("SHOAL_PROGRAM", file.display().to_string())));
+        // Writes count only on a disk, and /tmp is often in memory.
+        environment.push(("TMPDIR", env::var("TMPDIR").unwrap_or_else(|_| "/var/tmp".to_owned())));
     }
     if name == "lb" {
         // Builds the baseline programs for the comparison.
@@ -96,7 +107,7 @@ pub(crate) fn bench(
         values.iter().filter_map(|(flag, value)| Some(format!("{flag}={}", value.as_ref()?))),
     );
     args.extend(flags.iter().filter(|(given, _)| *given).map(|(_, flag)| (*flag).to_owned()));
-    let program = "release/shoal-bench";
+    let program = if prebuilt.is_some() { "debug/shoal-bench" } else { "release/shoal-bench" };
     if alone {
         let program = workspace::target().join(program);
         let error = Command::new(&program).args(args).exec();

@@ -164,7 +164,7 @@ enum Task {
         /// images and containers, `dns` the name server of a container, `http` the HTTP proxy, `mesh`
         /// requests between services, `kernel` compares every path with the kernel's own, `change`
         /// measures what one more task costs a node, `failover` standby copies and floating addresses,
-        /// `tokens` a list with a token,
+        /// `tokens` a list with a token, `footprint` what an idle node costs,
         /// `egress` traffic to the outside with a list of allowed names
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
@@ -195,6 +195,9 @@ enum Task {
         /// or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
+        /// Of `footprint`: measure this program instead of building one
+        #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
+        program: Option<PathBuf>,
     },
 }
 
@@ -245,10 +248,10 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Simulate { arguments } => simulate::run(&arguments),
         Task::Projects(options) => projects::run(&options),
         Task::Soak(options) => soak::run(&options),
-        Task::Bench { name, part, json, check, quick, full, only, sides, earlier } => {
+        Task::Bench { name, part, json, check, quick, full, only, sides, earlier, program } => {
             let flags = [(check, "--check"), (quick, "--quick"), (full, "--full")];
             let values = [("--json", json), ("--only", only), ("--sides", sides)];
-            demo::bench(&name, part, earlier.as_deref(), &values, &flags)
+            demo::bench(&name, part, earlier.as_deref(), program.as_deref(), &values, &flags)
         }
     }
 }

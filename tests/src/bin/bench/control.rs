@@ -9,7 +9,7 @@ mod services;
 mod writes;
 
 use crate::report::Row;
-pub(crate) use fleet::until;
+pub(crate) use fleet::{join, leader, post, until, whole};
 pub(crate) use peers::{directory, docker, swarm};
 pub(crate) use routes::route_change;
 

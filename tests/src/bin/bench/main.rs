@@ -6,6 +6,7 @@ mod control;
 mod dns;
 mod egress;
 mod failover;
+mod footprint;
 mod http;
 mod kernel;
 mod lb;
@@ -68,6 +69,9 @@ enum Bench {
         /// Run only this part
         part: Option<failover::Part>,
     },
+    /// Memory, CPU time, disk writes and traffic of idle nodes, compared with Docker Swarm
+    /// (directory: SHOAL_DOCKERD)
+    Footprint,
     /// The HTTP proxy, compared with nginx and HAProxy (directory: SHOAL_PEERS) and with Traefik
     /// (program: SHOAL_TRAEFIK)
     Http,
@@ -197,6 +201,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::Dns => dns::run(options.quick)?,
         Bench::Egress => egress::run(options.quick)?,
         Bench::Failover { part } => failover::run(part, options.quick)?,
+        Bench::Footprint => footprint::run(options.quick)?,
         Bench::Http => http::run(options.quick)?,
         Bench::HttpProxy { config } if http::serve(&config) == ExitCode::SUCCESS => return Ok(()),
         Bench::HttpProxy { .. } => bail!("the proxy has failed"),

@@ -31,7 +31,7 @@ pub(crate) enum Part {
     Bundle,
     /// Containers run by `docker run`, and many at once
     Run,
-    /// Memory of daemons and shims
+    /// Memory of a container's shim
     Memory,
     /// Volumes move to another node
     Move,
@@ -64,7 +64,7 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
         rows.extend(run::rows(runs)?);
     }
     if wanted(Part::Memory) {
-        rows.extend(memory::rows(runs)?);
+        rows.push(memory::row(runs)?);
     }
     if wanted(Part::Move) {
         rows.extend(moves::rows(runs)?);

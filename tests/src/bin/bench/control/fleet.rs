@@ -16,6 +16,14 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Starts managers and workers with a network called `bench` and the image, and an outside host.
 pub(super) fn cluster(managers: usize, workers: usize) -> anyhow::Result<Cluster> {
     let cluster = Cluster::builder().nodes(managers + workers).clients(1).start()?;
+    join(&cluster, managers)?;
+    cluster.load_image(&web_image()?)?;
+    cluster.node(0).docker(&["network", "create", "-d", "overlay", "bench"])?.ok()?;
+    Ok(cluster)
+}
+
+/// Forms a swarm of all nodes, whether they run Shoal or Docker. The first ones become managers.
+pub(crate) fn join(cluster: &Cluster, managers: usize) -> anyhow::Result<()> {
     let first = cluster.node(0);
     let addr = first.addr().to_string();
     first.docker(&["swarm", "init", "--advertise-addr", &addr])?.ok()?;
@@ -24,14 +32,11 @@ pub(super) fn cluster(managers: usize, workers: usize) -> anyhow::Result<Cluster
         let token = first.docker(&["swarm", "join-token", "-q", role])?.ok()?;
         node.docker(&["swarm", "join", "--token", &token, &format!("{addr}:2377")])?.ok()?;
     }
-    cluster.load_image(&web_image()?)?;
-    whole(&cluster, managers)?;
-    first.docker(&["network", "create", "-d", "overlay", "bench"])?.ok()?;
-    Ok(cluster)
+    whole(cluster, managers)
 }
 
 /// Waits until the first manager sees all nodes as ready and all managers as reachable.
-pub(super) fn whole(cluster: &Cluster, managers: usize) -> anyhow::Result<()> {
+pub(crate) fn whole(cluster: &Cluster, managers: usize) -> anyhow::Result<()> {
     let format = "{{.Status}}|{{.ManagerStatus}}";
     wait_for("a whole cluster", patiently(), || {
         let listing = cluster.node(0).docker(&["node", "ls", "--format", format])?.ok()?;
@@ -44,7 +49,7 @@ pub(super) fn whole(cluster: &Cluster, managers: usize) -> anyhow::Result<()> {
 }
 
 /// Returns the leader's index.
-pub(super) fn leader(cluster: &Cluster, seen_by: usize) -> anyhow::Result<usize> {
+pub(crate) fn leader(cluster: &Cluster, seen_by: usize) -> anyhow::Result<usize> {
     let args = ["node", "ls", "--format", "{{.Hostname}}|{{.ManagerStatus}}"];
     let listing = cluster.node(seen_by).docker(&args)?.ok()?;
     let name = listing.lines().find_map(|line| line.strip_suffix("|Leader"));
@@ -76,7 +81,7 @@ pub(crate) fn until(
 }
 
 /// Sends a `POST`, which must succeed.
-pub(super) fn post(cluster: &Cluster, node: usize, path: &str, body: &Value) -> anyhow::Result<()> {
+pub(crate) fn post(cluster: &Cluster, node: usize, path: &str, body: &Value) -> anyhow::Result<()> {
     let answer = cluster.node(node).api("POST", path, &body.to_string())?;
     match answer.status {
         200 | 201 => Ok(()),

@@ -54,19 +54,7 @@ pub(crate) fn swarm(hosts: usize) -> anyhow::Result<(Cluster, Vec<PathBuf>)> {
     for node in cluster.nodes() {
         node.start_dockerd(&programs, &["--iptables=false", "--bridge=none"])?;
     }
-    let docker = |index: usize, args: &[&str]| cluster.node(index).docker(args)?.ok();
-    let addr = cluster.node(0).addr().to_string();
-    docker(0, &["swarm", "init", "--advertise-addr", &addr])?;
-    let token = docker(0, &["swarm", "join-token", "-q", "manager"])?;
-    for index in 1..hosts {
-        docker(index, &["swarm", "join", "--token", &token, &format!("{addr}:2377")])?;
-    }
-    wait_for("all managers", patiently(), || {
-        let listing = docker(0, &["node", "ls", "--format", "{{.ManagerStatus}}"])?;
-        let managers = listing.lines().filter(|line| *line == "Leader" || *line == "Reachable");
-        ensure!(managers.count() == hosts, "{listing}");
-        Ok(())
-    })?;
+    super::join(&cluster, hosts)?;
     let sockets = cluster.nodes().iter().map(Node::api_socket).collect();
     Ok((cluster, sockets))
 }
