@@ -13,12 +13,15 @@ use aya::{
 };
 use parking_lot::Mutex;
 use shoal_lb::attach_to_loopback;
-use shoal_maps::{NameAnswer, NameKey};
-use std::{fmt, io, net::UdpSocket, sync::Once};
+use shoal_maps::{MAX_NAME_ANSWERS, NameAnswer, NameKey};
+use std::{collections::VecDeque, fmt, io, net::UdpSocket, sync::Once};
 
 /// Flag of `bpf(2)`: adds an entry, but replaces none. The program drops a response if its entry
 /// changes in between.
 const BPF_NOEXIST: u64 = 1;
+/// Answers from earlier tables are removed only beyond this many entries, so that the program has
+/// long finished with them.
+const KEPT_ANSWERS: usize = 128;
 /// The number of no name table.
 const NO_TABLE: u64 = u64::MAX;
 
@@ -36,6 +39,8 @@ struct KernelMaps {
     /// Ids of the networks of each container, by the socket of its name server.
     servers: SkStorage<MapData, u64>,
     answers: HashMap<MapData, NameKey, NameAnswer>,
+    /// The keys of `answers`, oldest first.
+    stored: VecDeque<NameKey>,
     table: Array<MapData, u64>,
 }
 
@@ -61,6 +66,7 @@ impl KernelAnswers {
         let maps = KernelMaps {
             servers: take(&mut ebpf, "NAME_SERVERS")?,
             answers: take(&mut ebpf, "NAME_ANSWERS")?,
+            stored: VecDeque::new(),
             table: take(&mut ebpf, "NAME_TABLE")?,
         };
         let count = take(&mut ebpf, "NAME_COUNT")?;
@@ -134,14 +140,34 @@ impl KernelAnswers {
         let Some((key, answer)) = entry::entry(table, server.networks, query, found) else {
             return;
         };
+        let mut maps = self.maps.lock();
+        maps.make_room(table);
         // An error says that the answer is there already, or that the name server has to continue
         // answering.
-        let _ = self.maps.lock().answers.insert(key, answer, BPF_NOEXIST);
+        if maps.answers.insert(key, answer, BPF_NOEXIST).is_ok() {
+            maps.stored.push_back(key);
+        }
     }
 
     /// Number of queries that the kernel has answered.
     pub(crate) fn count(&self) -> u64 {
         self.count.get(&0, 0).map_or(0, |by_cpu| by_cpu.iter().sum())
+    }
+}
+
+impl KernelMaps {
+    /// Removes the oldest answer from a full map, and answers from other tables than this one.
+    fn make_room(&mut self, table: u64) {
+        // Two for each new answer, so that the map shrinks and no query waits long.
+        for _ in 0..2 {
+            let Some(oldest) = self.stored.front() else { return };
+            let is_stale = oldest.table != table && self.stored.len() > KEPT_ANSWERS;
+            if is_stale || self.stored.len() >= MAX_NAME_ANSWERS as usize {
+                // Fails only if the entry is gone.
+                let _ = self.answers.remove(oldest);
+                self.stored.pop_front();
+            }
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use crate::{
     LbError, bpffs,
     destinations::RESOLVED,
     maps::{entries, failed, put},
+    sizes::Machine,
 };
 use aya::{
     Pod,
@@ -51,6 +52,7 @@ impl AnswerMaps {
             if path.exists() {
                 return Ok(());
             }
+            let size = Machine::this().size(name, size).first;
             let pinned = create::<K, V>(name, size)?.pin(&path).map_err(io::Error::other);
             pinned.map_err(bpffs::failed("pin a map at", &path))
         }

@@ -106,8 +106,7 @@ const TAIL_CALLED: [(u32, &str); 13] = [
     (shoal_maps::FROM_PLAIN, FROM_PLAIN),
 ];
 
-/// Loads all programs into the kernel. From then on, tail calls of programs that are already
-/// attached lead to the new programs.
+/// Loads all programs into the kernel.
 pub(crate) fn load(ebpf: &mut Ebpf) -> Result<(), LbError> {
     let tail_called = TAIL_CALLED.map(|(_, name)| name);
     let names: Vec<&'static str> =
@@ -117,7 +116,11 @@ pub(crate) fn load(ebpf: &mut Ebpf) -> Result<(), LbError> {
     }
     let known = |name: &str| names.iter().copied().find(|known| *known == name);
     let waiting = ebpf.programs_mut().filter_map(|(name, program)| Some((known(name)?, program)));
-    load_all(waiting.collect())?;
+    load_all(waiting.collect())
+}
+
+/// Makes all tail calls lead to the loaded programs, also those of programs that are attached.
+pub(crate) fn set_tail_calls(ebpf: &mut Ebpf) -> Result<(), LbError> {
     for (index, name) in TAIL_CALLED {
         let refused = |e| LbError::Program { program: name, source: Box::new(e) };
         let program = program(ebpf, name)?.fd().and_then(|fd| Ok(fd.try_clone()?));
@@ -323,6 +326,13 @@ pub(crate) fn remove(dir: &Path, pin: &str, successor: Option<&Path>) -> Result<
         None if pin.starts_with(LINK) => unpin_link(&path),
         None => unpin(&path),
     }
+}
+
+/// Whether a program is attached to any interface.
+pub(crate) fn has_interfaces(dir: &Path) -> Result<bool, LbError> {
+    let is_at_cgroup =
+        |pin: &str| pin.strip_prefix(LINK).is_some_and(|name| AT_CGROUP.contains(&name));
+    Ok(pins(dir)?.iter().any(|pin| is_attachment(pin) && !is_at_cgroup(pin)))
 }
 
 /// Whether a pin stands for an attachment.

@@ -4,7 +4,7 @@ use aya::{
     Ebpf,
     maps::{Map, MapError},
 };
-use shoal_maps::{Attempt, AttemptEntry, FlowKey, MAX_ATTEMPTS, attempt_index};
+use shoal_maps::{Attempt, AttemptEntry, FlowKey, attempt_index};
 use std::{collections::BTreeMap, os::fd::AsFd as _};
 
 const NAME: &str = "ATTEMPTS";
@@ -17,7 +17,8 @@ impl Attempts {
         let Some(Map::Array(map)) = ebpf.take_map(NAME) else {
             return Err(LbError::Missing { kind: "map", name: NAME });
         };
-        let memory = TableMemory::new(map.fd().as_fd(), MAX_ATTEMPTS as usize);
+        let entries = map.info().map_err(failed("look at", NAME))?.max_entries();
+        let memory = TableMemory::new(map.fd().as_fd(), entries as usize);
         memory.map(Attempts).map_err(MapError::IoError).map_err(failed("use", NAME))
     }
 
@@ -29,11 +30,11 @@ impl Attempts {
 
     /// Records a SYN at the same index as the programs.
     pub fn insert(&mut self, key: FlowKey, attempt: Attempt) {
-        self.0.replace(attempt_index(&key), AttemptEntry { key, attempt });
+        self.0.replace(attempt_index(&key) % self.0.entries(), AttemptEntry { key, attempt });
     }
 
     /// Removes all recorded SYNs.
     pub fn clear(&mut self) {
-        (0..MAX_ATTEMPTS).for_each(|index| self.0.replace(index, AttemptEntry::default()));
+        (0..self.0.entries()).for_each(|index| self.0.replace(index, AttemptEntry::default()));
     }
 }

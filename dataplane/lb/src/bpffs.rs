@@ -13,6 +13,11 @@ use std::{
 const BPF_FS_MAGIC: u64 = 0xcafe_4a11;
 const CGROUP2_MAGIC: u64 = 0x6367_7270;
 
+/// The layout that differs from this one only in the sizes of maps. Its pins are adopted. The reverse
+/// is not possible, because its daemon rejects other sizes.
+const COMPATIBLE_LAYOUT: &str = "v8";
+const _: () = assert!(LAYOUT_VERSION == 9, "is that layout still compatible?");
+
 /// Mounts a BPF file system at `root` unless there is one, and creates this layout's directory in
 /// it.
 pub(crate) fn prepare(root: &Path) -> Result<PathBuf, LbError> {
@@ -22,6 +27,10 @@ pub(crate) fn prepare(root: &Path) -> Result<PathBuf, LbError> {
             .map_err(failed("mount a BPF file system at", root))?;
     }
     let dir = layout(root);
+    let compatible = root.join(COMPATIBLE_LAYOUT);
+    if !dir.exists() && compatible.exists() {
+        rename(&compatible, &dir)?;
+    }
     make(&dir)?;
     Ok(dir)
 }
@@ -60,6 +69,11 @@ pub(crate) fn unpin_link(path: &Path) -> Result<(), LbError> {
         let _ = kernel::detach(link.as_fd());
     }
     unpin(path)
+}
+
+/// Renames a pin or a directory. An existing pin is replaced atomically.
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), LbError> {
+    fs::rename(from, to).map_err(failed("rename", from))
 }
 
 /// Removes a pin. Succeeds if there is none.

@@ -1,29 +1,21 @@
 //! The connection table: size, timeouts, usage.
 //!
-//! The table is pinned, so that connections outlive the daemon. A map cannot be resized, so another
-//! size needs another map:
-//!
-//! ```text
-//! [rename_resized] FLOWS becomes FLOWS-old     the attached programs continue to use it
-//! (load)           a new FLOWS is pinned
-//! [copy_old]       FLOWS-old ─▶ FLOWS          once before the programs are replaced, once after
-//! [unpin_old]      FLOWS-old is unpinned
-//! ```
-//!
-//! If a daemon ends in between, `FLOWS-old` is left. The next daemon completes the copy first.
+//! The table is pinned, so that connections outlive the daemon. [`moving`] changes its size.
 mod former;
+mod moving;
 mod sweeper;
 
 pub(crate) use former::{add_interfaces, keep_for_earlier, share};
+pub(crate) use moving::{Step, provide};
 pub use sweeper::FlowSweeper;
 
-use crate::{LbError, bpffs, kernel, maps::failed};
-use aya::maps::{HashMap, Map, MapData, MapError, MapInfo};
+use crate::{LbError, kernel, maps::failed};
+use aya::maps::{HashMap, Map, MapData};
 use shoal_maps::{
     Address, CONNECTION_STATES, ConnectionState, Flow, FlowAction, FlowKey, MAX_FLOWS,
     MAX_HALF_OPEN, connection_state,
 };
-use std::{collections::BTreeMap, fs, path::Path, str::FromStr};
+use std::{collections::BTreeMap, path::Path, str::FromStr};
 
 /// Names of the maps.
 const FLOWS: &str = "FLOWS";
@@ -31,14 +23,10 @@ const HALF_OPEN: &str = "HALF_OPEN";
 /// The order in which to read both. The programs move flows from the first to the second, so that
 /// a reader would miss some in the other order.
 const TABLES: [&str; 2] = [HALF_OPEN, FLOWS];
-const OLD: &str = "FLOWS-old";
-/// Smallest table: the kernel assigns entries to CPUs in batches. In a smaller table one CPU would
-/// evict the entries of another.
+/// Smallest table: eviction compares entries in groups, and needs many of them.
 const MIN_FLOWS: u32 = 1_024;
 /// Largest table: with keys and the kernel's overhead, about 2.5 GiB.
 const MAX_MAX_FLOWS: u32 = 1 << 24;
-/// `BPF_NOEXIST`.
-const NO_EXIST: u64 = 1;
 const TCP: u8 = 6;
 const SECOND: u64 = 1_000_000_000;
 
@@ -160,7 +148,7 @@ pub(crate) fn end(dir: &Path, flows: impl Iterator<Item = (FlowKey, Flow)>) -> R
 /// Opens a pinned table for changes.
 fn open(path: &Path, name: &'static str) -> Result<HashMap<MapData, FlowKey, Flow>, LbError> {
     let map = MapData::from_pin(path).map_err(failed("open", name))?;
-    Map::LruHashMap(map).try_into().map_err(failed("use", name))
+    Map::HashMap(map).try_into().map_err(failed("use", name))
 }
 
 /// Usage of the connection table.
@@ -183,54 +171,6 @@ pub(crate) fn set_timeouts(ebpf: &mut aya::Ebpf, settings: &FlowSettings) -> Res
         map.set(index, timeout, 0).map_err(failed("write", name))?;
     }
     Ok(())
-}
-
-/// Renames the pinned table if it has another size.
-pub(crate) fn rename_resized(dir: &Path, size: u32) -> Result<(), LbError> {
-    let (flows, old) = (dir.join(FLOWS), dir.join(OLD));
-    if old.exists() {
-        if flows.exists() {
-            copy_old(dir)?;
-            unpin_old(dir)?;
-        } else {
-            fs::rename(&old, &flows).map_err(bpffs::failed("rename", &old))?;
-        }
-    }
-    if !flows.exists() {
-        return Ok(());
-    }
-    let info = MapInfo::from_pin(&flows).map_err(failed("look at", FLOWS))?;
-    // `check_shapes` refuses entries of another kind later, with the other maps.
-    let same_kind = info.key_size() as usize == size_of::<FlowKey>()
-        && info.value_size() as usize == size_of::<Flow>();
-    if same_kind && info.max_entries() != size {
-        fs::rename(&flows, &old).map_err(bpffs::failed("rename", &flows))?;
-    }
-    Ok(())
-}
-
-/// Copies the entries that only the renamed table has. The most recently used ones are copied last,
-/// so that a smaller table keeps them.
-pub(crate) fn copy_old(dir: &Path) -> Result<(), LbError> {
-    if !dir.join(OLD).exists() {
-        return Ok(());
-    }
-    let mut all: Vec<(FlowKey, Flow)> = Vec::new();
-    visit(&dir.join(OLD), OLD, |key, flow| all.push((*key, *flow)))?;
-    all.sort_by_key(|(_, flow)| flow.seen);
-    let mut new = open(&dir.join(FLOWS), FLOWS)?;
-    for (key, flow) in all {
-        match new.insert(key, flow, NO_EXIST) {
-            Err(MapError::SyscallError(e)) if e.io_error.raw_os_error() == Some(libc::EEXIST) => {}
-            other => other.map_err(failed("write", FLOWS))?,
-        }
-    }
-    Ok(())
-}
-
-/// Unpins the renamed table.
-pub(crate) fn unpin_old(dir: &Path) -> Result<(), LbError> {
-    bpffs::unpin(&dir.join(OLD))
 }
 
 /// Reads the usage of the tables. Takes about 0.1 µs for each entry.

@@ -19,7 +19,7 @@ const OBJ_GET_INFO_BY_FD: libc::c_long = 15;
 /// `BPF_MAP_LOOKUP_AND_DELETE_ELEM`.
 const MAP_LOOKUP_AND_DELETE: libc::c_long = 21;
 /// `BPF_MAP_LOOKUP_BATCH`.
-const MAP_LOOKUP_BATCH: libc::c_long = 24;
+pub(crate) const MAP_LOOKUP_BATCH: libc::c_long = 24;
 /// `BPF_MAP_UPDATE_BATCH`.
 const MAP_UPDATE_BATCH: libc::c_long = 26;
 /// `BPF_LINK_UPDATE`.
@@ -132,16 +132,16 @@ pub(crate) fn detach(link: BorrowedFd<'_>) -> io::Result<()> {
 
 /// Arguments of the batch commands.
 #[repr(C)]
-struct Batch {
-    from: u64,
-    next: u64,
-    keys: u64,
-    values: u64,
+pub(crate) struct Batch {
+    pub(crate) from: u64,
+    pub(crate) next: u64,
+    pub(crate) keys: u64,
+    pub(crate) values: u64,
     /// The kernel writes the number of processed entries here.
-    count: Cell<u32>,
-    map: u32,
-    element_flags: u64,
-    flags: u64,
+    pub(crate) count: Cell<u32>,
+    pub(crate) map: u32,
+    pub(crate) element_flags: u64,
+    pub(crate) flags: u64,
 }
 
 /// Inserts or replaces entries of a hash map. If the kernel refuses an entry, those before it are
@@ -214,7 +214,7 @@ pub(crate) fn in_empty_namespace<T: Send>(job: impl FnOnce() -> T + Send) -> Opt
 }
 
 /// Number of hash map entries read by one call.
-const BATCH: usize = 4_096;
+const BATCH: usize = 512;
 
 /// Calls a function for every entry of a hash map. Entries that change meanwhile may be missed or
 /// seen twice.

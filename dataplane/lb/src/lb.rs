@@ -2,6 +2,7 @@
 mod clients;
 mod destinations;
 mod release;
+mod resizing;
 
 pub use destinations::Seen;
 
@@ -10,19 +11,20 @@ use crate::{
     Hop, LbError, LbTable, PlainMaps, XdpUplink, attach, batch, bpffs, contents,
     counters::{forget_ended_tasks, read_ejections},
     direct::XdpContents,
-    flows,
+    flows::{self, Step},
     incremental::{incremental, replace},
     kernel,
-    maps::{self, Maps, SHAPES, Shape},
+    maps::{self, Maps},
     model::Memory,
+    plain::Owners,
     plan::{plan, removed_addresses},
     port_shares::{PortShares, port_shares},
     probe_host, problems,
     programs::{Programs, are_pinned, stamp},
+    resize::{Resize, Sizes, catch_up, oversized},
+    sizes::{Machine, largest_table},
     xdp::{self, XdpProgram},
 };
-use aya::EbpfLoader;
-use shoal_objects::SHOAL as OBJECT;
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
@@ -39,7 +41,8 @@ pub struct LbConfig {
     /// Directory of a cgroup v2 group. The socket programs are attached to it, so they serve the
     /// processes of this group and of all groups below it. Created if missing.
     pub cgroup: PathBuf,
-    /// The connection table. If its size differs from the pinned one's, connections are copied.
+    /// The connection table. If its size differs from the pinned one's, connections are moved
+    /// ([`Lb::plan_resize`]).
     pub flows: FlowSettings,
 }
 
@@ -47,9 +50,16 @@ pub struct LbConfig {
 ///
 /// `attach_*`, `detach_*` and [`Lb::apply`] change the kernel's state. [`Lb::counters`] and
 /// [`Lb::attached_containers`] only read it. All block during their system calls, for some
-/// milliseconds.
+/// milliseconds. An update that outgrows the small tables takes seconds, once.
 pub struct Lb {
     programs: Programs,
+    stamp: u64,
+    /// How the attached programs use the connection tables. `None` after a failed resize.
+    step: Option<Step>,
+    /// Whether the cluster tables are known to have their full size.
+    has_large_tables: bool,
+    machine: Machine,
+    cgroup: PathBuf,
     maps: Maps,
     hook: Hook,
     dir: PathBuf,
@@ -58,6 +68,7 @@ pub struct Lb {
     /// `None` once taken.
     events: Option<Events>,
     plain: Option<PlainMaps>,
+    plain_owners: Owners,
     /// Contents of the maps. `None` at first and after a failed write.
     current: Option<Contents>,
     /// Addresses of removed tasks since the last [`Lb::take_removed_addresses`].
@@ -112,30 +123,35 @@ impl Lb {
         let cgroup = bpffs::open_cgroup(&config.cgroup)?;
         let former = bpffs::former_layouts(&config.bpf_root, &dir)?;
         flows::share(&former, &dir)?;
-        flows::rename_resized(&dir, config.flows.size)?;
-        let stamp = stamp(OBJECT, config.flows.size);
-        let adopted = are_pinned(&dir, stamp);
-        let has_set_retval = u32::from(crate::host::has_set_retval());
-        let mut loader = EbpfLoader::new();
-        loader.override_global("HAS_SET_RETVAL", &has_set_retval, true);
-        loader.map_max_entries("FLOWS", config.flows.size);
-        for Shape { name, .. } in SHAPES {
-            loader.map_pin_path(name, dir.join(name));
-        }
-        let mut ebpf = crate::heap::load_and_trim(loader, OBJECT)?;
-        maps::check_shapes(&dir, config.flows.size)?;
+        maps::check_shapes(&dir)?;
+        let in_use = !former.is_empty() || attach::has_interfaces(&dir)?;
+        flows::provide(&dir, config.flows.size, in_use)?;
+        let machine = Machine::this();
+        let replaces = stamp(&dir, Step::Settled)?;
+        let adopted = are_pinned(&dir, replaces);
+        // Maps shrink only when the programs must be loaded anyway, and no others use the maps.
+        let sizes =
+            if adopted || !former.is_empty() { Sizes::new() } else { oversized(&dir, machine)? };
+        let resize = Resize { dir: dir.clone(), machine, sizes, step: Step::Settled, replaces };
+        let mut ebpf = resize.open_maps()?;
         flows::set_timeouts(&mut ebpf, &config.flows)?;
-        flows::copy_old(&dir)?;
-        let mut programs = match adopted {
-            true => Programs::adopt(&dir, stamp)?,
-            false => Programs::load(&mut ebpf, &dir, stamp)?,
+        if !adopted {
+            attach::load(&mut ebpf)?;
+        }
+        let replaced = resize.replace_pins(&ebpf)?;
+        let stamp = stamp(&dir, Step::Settled)?;
+        let mut programs = if adopted {
+            Programs::adopt(&dir, stamp)?
+        } else {
+            Programs::pin(&mut ebpf, &dir, stamp)?
         };
         let maps = Maps::take(&mut ebpf)?;
         let events = Some(Events::take(&mut ebpf)?);
-        attach::adopt_attachments(&mut programs, &dir)?;
+        let plain = PlainMaps::take(&mut ebpf)?;
+        catch_up(&replaced)?;
         attach::at_cgroup(&mut programs, &dir, &config.cgroup, &cgroup)?;
-        flows::copy_old(&dir)?;
-        flows::unpin_old(&dir)?;
+        attach::adopt_attachments(&mut programs, &dir)?;
+        catch_up(&replaced)?;
         let mut pending = BTreeSet::new();
         for other in &former {
             // An interface takes only one XDP program. Until the new one is attached, packets take
@@ -147,6 +163,11 @@ impl Lb {
         info!(?hook, adopted, "load balancer open");
         Ok(Lb {
             programs,
+            stamp,
+            step: Some(Step::Settled),
+            has_large_tables: false,
+            machine,
+            cgroup: config.cgroup.clone(),
             maps,
             hook,
             dir,
@@ -154,7 +175,8 @@ impl Lb {
             flows: config.flows.clone(),
             current: None,
             events,
-            plain: Some(PlainMaps::take(&mut ebpf)?),
+            plain_owners: plain.owners(),
+            plain: Some(plain),
             removed_addresses: BTreeSet::new(),
             direct: None,
             former,
@@ -429,6 +451,7 @@ impl Lb {
                 return Err(refused.into());
             }
         };
+        self.reserve(largest_table(&old).max(largest_table(&new)))?;
         let changes = plan(&old, &new);
         batch::write(&mut self.maps, &changes)?;
         debug!(changes = changes.len(), "load balancer's tables changed");
@@ -459,6 +482,7 @@ impl Lb {
             self.current = Some(current);
             return Ok(None);
         };
+        self.reserve(largest_table(&current) + largest_table(&new))?;
         let changes = plan(&old, &new);
         batch::write(&mut self.maps, &changes)?;
         self.removed_addresses.extend(removed_addresses(&old, &new));

@@ -45,11 +45,14 @@ mod port_shares;
 mod port_tasks;
 mod program_maps;
 mod programs;
+mod raw_map;
 mod requests;
+mod resize;
 mod segment_maps;
 mod segments;
 mod services;
 mod shares;
+mod sizes;
 mod stats_memory;
 mod table;
 mod table_memory;
@@ -82,6 +85,7 @@ pub use port_shares::PortShares;
 pub use port_tasks::port_task;
 pub use program_maps::ProgramMaps;
 pub use requests::{HttpPorts, RequestMaps};
+pub use resize::{LoadedResize, Resize};
 pub use segments::{SegmentChange, SegmentEntry, SegmentKind, Segments};
 pub use table::{
     BackendEntry, Caller, EgressInterfaceEntry, EndpointEntry, HostPortEntry, IngressTaskEntry,

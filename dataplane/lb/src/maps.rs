@@ -2,7 +2,7 @@
 use crate::{
     Change, Contents, Counters, DestinationMaps, DirectTable, LbError, RequestMaps,
     callers::Callers, clients::ClientMaps, kernel, model::Memory, program_maps::ProgramMaps,
-    segment_maps::SegmentMaps, stats_memory::StatsMemory, vips::Vips, xdp,
+    segment_maps::SegmentMaps, sizes::Machine, stats_memory::StatsMemory, vips::Vips, xdp,
 };
 use aya::{
     Ebpf,
@@ -58,7 +58,7 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 65] = [
+pub(crate) const SHAPES: [Shape; 66] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
     shape::<CallerKey, Caller>("CALLERS", MAX_CALLERS),
@@ -82,6 +82,7 @@ pub(crate) const SHAPES: [Shape; 65] = [
     shape::<Address, u8>("NODE_ADDRESSES", MAX_NODE_ADDRESSES),
     shape::<FlowKey, Flow>("FLOWS", MAX_FLOWS),
     shape::<FlowKey, Flow>("HALF_OPEN", MAX_HALF_OPEN),
+    shape::<u32, u32>("ANY_MASKED", 1),
     shape::<u32, u32>("PROGRAMS", MAX_PROGRAMS),
     shape::<u32, AttemptEntry>("ATTEMPTS", MAX_ATTEMPTS),
     shape::<EjectedKey, Ejection>("EJECTIONS", MAX_EJECTED),
@@ -127,12 +128,16 @@ pub(crate) const SHAPES: [Shape; 65] = [
 ];
 
 /// Refuses pinned maps of another shape. They may come from a build whose sources differ although
-/// its layout version is the same. `flows` is the size of the connection table.
-pub(crate) fn check_shapes(dir: &Path, flows: u32) -> Result<(), LbError> {
+/// its layout version is the same.
+pub(crate) fn check_shapes(dir: &Path) -> Result<(), LbError> {
     for Shape { name, key, value, entries } in SHAPES {
-        let entries = if name == "FLOWS" { flows } else { entries };
+        if !dir.join(name).exists() {
+            continue;
+        }
         let info = MapInfo::from_pin(dir.join(name)).map_err(failed("look at", name))?;
         let found = (info.key_size(), info.value_size(), info.max_entries());
+        let is_sized = name == "FLOWS" || Machine::SMALLEST.size(name, entries).first < entries;
+        let entries = if is_sized { info.max_entries() } else { entries };
         if found != (key, value, entries) {
             let describe = |(k, v, n)| format!("{n} entries of {k} and {v} bytes");
             return Err(LbError::Shape {

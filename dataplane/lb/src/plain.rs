@@ -11,6 +11,7 @@ use aya::{
     Ebpf,
     maps::{Array, HashMap, LpmTrie, Map, MapData, MapError, lpm_trie::Key},
 };
+use parking_lot::Mutex;
 use shoal_maps::{
     Address,
     plain::{MAX_PEERS, PlainConfig, PlainPeer},
@@ -20,14 +21,17 @@ use std::{
     mem::offset_of,
     net::{IpAddr, Ipv4Addr},
     os::fd::AsFd as _,
-    sync::atomic::{AtomicU64, Ordering::SeqCst},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
 const CONFIG: &str = "PLAIN_CONFIG";
 const PEERS: &str = "PLAIN_PEERS";
 const NODES: &str = "PLAIN_NODES";
-const OWNERS: &str = "PLAIN_OWNERS";
+pub(crate) const OWNERS: &str = "PLAIN_OWNERS";
 const SUBNETS: &str = "PLAIN_SUBNETS";
 
 /// How long a path stays open after an answer. So it closes by itself when no daemon probes it.
@@ -35,6 +39,9 @@ const LEASE: Duration = Duration::from_secs(3);
 /// How long a replaced token is accepted. Its probes get no answers, so the peer's lease ends before.
 const GRACE: Duration = Duration::from_secs(5);
 const WORDS: usize = size_of::<PlainPeer>() / 8;
+
+/// `PLAIN_OWNERS`, which the [`crate::Lb`] replaces when it grows.
+pub(crate) type Owners = Arc<Mutex<HashMap<MapData, Address, u32>>>;
 
 /// A peer's state in the kernel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -56,7 +63,7 @@ pub struct PlainMaps {
     config: Array<MapData, PlainConfig>,
     peers: TableMemory<AtomicU64>,
     nodes: HashMap<MapData, Address, u32>,
-    owners: HashMap<MapData, Address, u32>,
+    owners: Owners,
     subnets: LpmTrie<MapData, [u8; 16], u32>,
     /// Contents of `nodes`, and of `owners` by the peer's index.
     indexes: BTreeMap<IpAddr, u32>,
@@ -83,7 +90,7 @@ impl PlainMaps {
             config: take(ebpf, CONFIG)?,
             peers: peers.map_err(MapError::IoError).map_err(failed("use", PEERS))?,
             nodes: take(ebpf, NODES)?,
-            owners: take(ebpf, OWNERS)?,
+            owners: Arc::new(Mutex::new(take(ebpf, OWNERS)?)),
             subnets: take(ebpf, SUBNETS)?,
             indexes: BTreeMap::new(),
             owned: BTreeMap::new(),
@@ -92,11 +99,15 @@ impl PlainMaps {
             let (peer, index) = entry.map_err(failed("read", NODES))?;
             maps.indexes.insert(peer.into(), index);
         }
-        for entry in maps.owners.iter() {
+        for entry in maps.owners.lock().iter() {
             let (address, index) = entry.map_err(failed("read", OWNERS))?;
             maps.owned.entry(index).or_default().insert(address);
         }
         Ok(maps)
+    }
+
+    pub(crate) fn owners(&self) -> Owners {
+        Arc::clone(&self.owners)
     }
 
     /// Whether there is no peer, not even one whose last packets are still accepted.
@@ -224,12 +235,13 @@ impl PlainMaps {
     fn set_owned(&mut self, index: u32, wanted: BTreeSet<Address>) -> Result<(), LbError> {
         let present = self.owned.entry(index).or_default();
         for address in &*present - &wanted {
-            missing_is_fine(self.owners.remove(&address)).map_err(failed("write", OWNERS))?;
+            missing_is_fine(self.owners.lock().remove(&address))
+                .map_err(failed("write", OWNERS))?;
             present.remove(&address);
         }
         for address in &wanted - &*present {
-            let before = self.owners.get(&address, 0);
-            self.owners.insert(address, index, 0).map_err(failed("write", OWNERS))?;
+            let before = self.owners.lock().get(&address, 0);
+            self.owners.lock().insert(address, index, 0).map_err(failed("write", OWNERS))?;
             if let Ok(other) = before {
                 self.owned.entry(other).or_default().remove(&address);
             }

@@ -5,7 +5,9 @@ use crate::{
     LbError,
     attach::{self, AT_CGROUP, AT_INTERFACES},
     bpffs::{failed, pins, unpin},
+    flows::Step,
     maps::SHAPES,
+    raw_map::RawMap,
 };
 use aya::{
     Ebpf,
@@ -27,28 +29,31 @@ const PIN: &str = "program-";
 /// Attached programs, by name.
 pub(crate) struct Programs(BTreeMap<&'static str, Program>);
 
-/// Identifies programs: a hash of their object and of their other load parameters.
-pub(crate) fn stamp(object: &[u8], flows: u32) -> u64 {
-    object.chunks(8).fold(u64::from(flows), |hash, chunk| {
+/// Identifies programs: a hash of their object, of the pinned maps and of how they use them.
+pub(crate) fn stamp(dir: &Path, step: Step) -> Result<u64, LbError> {
+    let mut maps = mix(step as u64);
+    for shape in SHAPES.iter().filter(|shape| dir.join(shape.name).exists()) {
+        maps = mix(maps ^ u64::from(RawMap::open(&dir.join(shape.name), shape.name)?.id()));
+    }
+    Ok(shoal_objects::SHOAL.chunks(8).fold(maps, |hash, chunk| {
         let mut word = [0; 8];
         word[..chunk.len()].copy_from_slice(chunk);
         mix(hash ^ u64::from_le_bytes(word))
-    })
+    }))
 }
 
-/// Whether an earlier run left these programs, with all maps they use.
+/// Whether an earlier run left these programs.
 pub(crate) fn are_pinned(dir: &Path, stamp: u64) -> bool {
-    SHAPES.iter().all(|shape| dir.join(shape.name).exists())
-        && names().all(|name| path(dir, stamp, name).exists())
+    names().all(|name| path(dir, stamp, name).exists())
 }
 
 impl Programs {
-    /// Loads the programs and pins them in place of earlier ones.
-    pub(crate) fn load(ebpf: &mut Ebpf, dir: &Path, stamp: u64) -> Result<Programs, LbError> {
-        attach::load(ebpf)?;
+    /// Pins the loaded programs in place of earlier ones.
+    pub(crate) fn pin(ebpf: &mut Ebpf, dir: &Path, stamp: u64) -> Result<Programs, LbError> {
         for pin in pins(dir)?.into_iter().filter(|pin| pin.starts_with(PIN)) {
             unpin(&dir.join(pin))?;
         }
+        attach::set_tail_calls(ebpf)?;
         for name in names() {
             let program =
                 ebpf.program_mut(name).ok_or(LbError::Missing { kind: "program", name })?;

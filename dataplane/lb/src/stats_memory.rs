@@ -4,7 +4,7 @@ use aya::{
     Ebpf,
     maps::{Map, MapError},
 };
-use shoal_maps::{BackendStats, CountedTask, MAX_BACKENDS};
+use shoal_maps::{BackendStats, CountedTask};
 use std::{
     mem::{offset_of, size_of},
     os::fd::AsFd as _,
@@ -31,7 +31,8 @@ impl StatsMemory {
         let Some(Map::Array(map)) = ebpf.take_map(NAME) else {
             return Err(LbError::Missing { kind: "map", name: NAME });
         };
-        let memory = TableMemory::new(map.fd().as_fd(), MAX_BACKENDS as usize * WORDS);
+        let entries = map.info().map_err(failed("look at", NAME))?.max_entries();
+        let memory = TableMemory::new(map.fd().as_fd(), entries as usize * WORDS);
         memory.map(StatsMemory).map_err(MapError::IoError).map_err(failed("use", NAME))
     }
 

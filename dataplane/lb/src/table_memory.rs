@@ -63,6 +63,10 @@ impl<A: Word> TableMemory<A> {
 }
 
 impl<A: Record> TableMemory<A> {
+    pub(crate) fn entries(&self) -> u32 {
+        self.entries as u32
+    }
+
     /// Copies of all entries. One that is being changed may be a mixture of old and new.
     pub(crate) fn copies(&self) -> impl Iterator<Item = A> {
         (0..self.entries as u32).filter_map(|entry| self.copy(entry))

@@ -1,4 +1,5 @@
 //! The index of each task in `BACKEND_STATS`. Pure.
+use crate::sizes::SMALL_CLUSTER;
 use shoal_maps::MAX_BACKENDS;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -15,7 +16,7 @@ impl TaskIndexes {
     /// at a number derived from the task's id. So a freed index is rarely reused soon, and a change
     /// of few tasks concerns few indexes.
     ///
-    /// At most [`MAX_BACKENDS`] tasks get an index.
+    /// At most [`MAX_BACKENDS`] tasks get an index. In a small cluster new indexes fit the small map.
     pub(crate) fn new(tasks: &BTreeSet<u64>, previous: &TaskIndexes) -> TaskIndexes {
         // Both maps are collected from lists, because a hundred thousand insertions take long.
         let mut counted = Vec::with_capacity(tasks.len());
@@ -30,11 +31,13 @@ impl TaskIndexes {
                 counted.push((*task, index));
             }
         }
+        let is_small = tasks.len().max(previous.len()) <= SMALL_CLUSTER as usize;
+        let range = if is_small { 2 * SMALL_CLUSTER } else { MAX_BACKENDS };
         let room = previous.len() + new.len() <= taken.len();
         for task in new.into_iter().take(taken.len() - counted.len()) {
-            let mut index = task as u32 % MAX_BACKENDS;
+            let mut index = task as u32 % range;
             while taken[index as usize] || room && previous.tasks.contains_key(&index) {
-                index = (index + 1) % MAX_BACKENDS;
+                index = (index + 1) % range;
             }
             taken[index as usize] = true;
             counted.push((task, index));

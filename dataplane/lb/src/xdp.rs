@@ -56,6 +56,8 @@ pub(crate) struct XdpProgram {
     dir: PathBuf,
     /// Contents of its maps; empty at first.
     written: XdpContents,
+    /// Where it is attached.
+    uplink: Option<XdpUplink>,
 }
 
 /// The interface that the program is attached to.
@@ -84,12 +86,24 @@ impl XdpProgram {
         xdp(&mut ebpf)?
             .load()
             .map_err(|e| LbError::Program { program: PROGRAM, source: Box::new(e) })?;
-        Ok(XdpProgram { ebpf, dir: dir.into(), written: XdpContents::default() })
+        Ok(XdpProgram { ebpf, dir: dir.into(), written: XdpContents::default(), uplink: None })
+    }
+
+    /// Replaces the program by one that uses the maps that are pinned now.
+    pub(crate) fn reload(&mut self) -> Result<(), LbError> {
+        let mut new = XdpProgram::open(&self.dir)?;
+        new.apply(std::mem::take(&mut self.written))?;
+        if let Some(uplink) = &self.uplink {
+            new.attach(uplink)?;
+        }
+        *self = new;
+        Ok(())
     }
 
     /// Attaches to the uplink, in the driver if possible. A program that is already attached is
     /// replaced atomically.
     pub(crate) fn attach(&mut self, uplink: &XdpUplink) -> Result<(), LbError> {
+        self.uplink = Some(uplink.clone());
         let mut config: Array<_, XdpConfig> = array(&mut self.ebpf, "XDP_CONFIG")?;
         let seed = match config.get(&0, 0).map_err(failed("read", "XDP_CONFIG"))?.seed {
             // The standard library has no other source of random numbers.

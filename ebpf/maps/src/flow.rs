@@ -1,7 +1,7 @@
 //! Tracked flows of the per-packet path and of unconnected UDP sockets.
 use crate::{Address, masked_port};
 
-/// Key of maps `FLOWS` and `HALF_OPEN` (LRU hashes): one direction of a flow, with the addresses
+/// Key of maps `FLOWS` and `HALF_OPEN` (hashes): one direction of a flow, with the addresses
 /// and ports that its packets have at the hook that looks it up. A flow is in `HALF_OPEN` until its
 /// client has shown that it receives the answers. Any host can create such flows, so they take no
 /// room in `FLOWS`.

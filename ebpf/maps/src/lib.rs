@@ -110,7 +110,7 @@ pub use xdp::{
 
 /// Layout version of this crate. It is part of the pin directory's name, so that maps of another
 /// layout are never used.
-pub const LAYOUT_VERSION: u32 = 8;
+pub const LAYOUT_VERSION: u32 = 9;
 
 /// [`Endpoint`]s a node can know: local containers and the remote ones of its networks.
 pub const MAX_ENDPOINTS: u32 = 131_072;
@@ -126,7 +126,7 @@ pub const MAX_BACKEND_GROUPS: u32 = MAX_BACKENDS / BACKEND_GROUP;
 pub const MAX_CALLERS: u32 = 16_384;
 /// Entries of `CALLER_CACHE`: far more than a node has containers, so that collisions are rare.
 pub const MAX_CACHED_CALLERS: u32 = 8_192;
-/// Entries of `SOCKET_CACHE`. Further connected sockets need socket storage, which costs more.
+/// Most entries of `SOCKET_CACHE`. Further connected sockets need socket storage, which costs more.
 pub const MAX_CACHED_SOCKETS: u32 = 32_768;
 /// Published ports of the cluster: all of TCP and UDP.
 pub const MAX_PORTS: u32 = 2 * 65_535;
@@ -141,8 +141,8 @@ pub const FROM_TASK: u32 = 1 << 23;
 /// First key of `INGRESS_TASKS` for ports that are published on this node alone; those of the mesh
 /// are smaller.
 pub const FIRST_HOST_PORT: u32 = 1 << 24;
-/// Default size of `FLOWS`; most connections take two entries. At the bound the least recently used
-/// one is evicted.
+/// Default size of `FLOWS`; most connections take two entries. At the bound closed connections are
+/// evicted first, then the least recently used.
 pub const MAX_FLOWS: u32 = 262_144;
 /// Flows whose client has not yet shown that it receives the answers. The least recently used one
 /// is evicted.

@@ -8,7 +8,7 @@ pub const MAX_ANSWERED_NAME: usize = 96;
 /// Maximum number of bytes of an answer's records. A response without EDNS has no room for more
 /// (RFC 1035, section 2.3.4).
 pub const MAX_ANSWER_RECORDS: usize = 512;
-/// Entries of `NAME_ANSWERS`, which take 5 MiB. The least recently used one is evicted.
+/// Entries of `NAME_ANSWERS`, each allocated when it is added. The name server removes the oldest.
 pub const MAX_NAME_ANSWERS: u32 = 4_096;
 /// Length of an OPT record without options, bytes (RFC 6891, section 6.1.2).
 pub const OPT_LENGTH: usize = 11;
@@ -34,7 +34,7 @@ pub struct NameKey {
     pub name: [u64; MAX_ANSWERED_NAME / 8],
 }
 
-/// Value of map `NAME_ANSWERS` (LRU hash): the response after its question.
+/// Value of map `NAME_ANSWERS` (hash): the response after its question.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NameAnswer {

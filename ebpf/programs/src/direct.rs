@@ -15,14 +15,14 @@ use shoal_maps::{Address, MAX_DIRECT_NODES, XDP_PORT_WORDS, xdp_port_bit};
 use crate::{
     Refusal,
     geneve::{self, Inner},
-    maps::NODE_ADDRESSES,
+    maps::{NODE_ADDRESSES, SPARSE},
     overlay,
     packet::Packet,
 };
 
 /// Addresses of the cluster's nodes on their uplinks.
 #[map]
-static DIRECT_NODES: HashMap<Address, u8> = HashMap::with_max_entries(MAX_DIRECT_NODES, 0);
+static DIRECT_NODES: HashMap<Address, u8> = HashMap::with_max_entries(MAX_DIRECT_NODES, SPARSE);
 /// Ports of the services with this transport.
 #[map]
 static XDP_PORTS: Array<u64> = Array::with_max_entries(XDP_PORT_WORDS, 0);

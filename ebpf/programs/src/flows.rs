@@ -23,6 +23,7 @@ use shoal_maps::{
 
 use crate::{
     Refusal,
+    flow_tables::{Table, has_mirrors},
     maps::{FLOW_TIMEOUTS, FLOWS, HALF_OPEN},
     packet::{Packet, TCP, TCP_ACKNOWLEDGEMENT, TCP_SEQUENCE},
 };
@@ -178,36 +179,24 @@ impl Entry {
         mask_of(shoal_flow_port_mask(0))
     }
 
-    /// Inserts or replaces the flow. The table evicts the least recently used one. An insertion
-    /// fails only without memory. Then the flow's next packet causes another attempt. A flow
+    /// Inserts or replaces the flow. A full table evicts others. An insertion can fail, as
+    /// without memory. Then the flow's next packet causes another attempt. A flow
     /// without state flags counts as open.
     #[inline(always)]
     pub(crate) fn put(&mut self) {
-        self.stamp();
-        let _ = FLOWS.insert(&self.key, &self.flow, 0);
+        shoal_flow_put(0);
     }
 
     /// Inserts the flow unless there is one; returns whether it did.
     #[inline(always)]
     pub(crate) fn put_new(&mut self) -> bool {
-        self.stamp();
-        FLOWS.insert(&self.key, &self.flow, u64::from(BPF_NOEXIST)).is_ok()
-    }
-
-    #[inline(always)]
-    fn stamp(&mut self) {
-        self.flow.seen = now();
-        if self.flow.state_flags == 0 {
-            self.flow.state_flags = state_flags::OPEN;
-        }
+        shoal_flow_put(BPF_NOEXIST) != 0
     }
 
     /// Inserts the flow into `HALF_OPEN`.
     #[inline(always)]
     pub(crate) fn put_half_open(&mut self) {
-        self.flow.seen = now();
-        self.flow.state_flags = state_flags::FIRST;
-        let _ = HALF_OPEN.insert(&self.key, &self.flow, 0);
+        shoal_flow_put_half_open(0);
     }
 
     /// Inserts a container's flow at its first packet. A UDP flow goes to `FLOWS` at once.
@@ -234,15 +223,14 @@ impl Entry {
     /// Removes the flow.
     #[inline(always)]
     pub(crate) fn remove(&self) {
-        // Fails only when it is already gone.
-        let _ = FLOWS.remove(&self.key);
+        Table::Flows.remove(&self.key);
     }
 
     /// Removes the flow from both tables.
     #[inline(always)]
     pub(crate) fn remove_everywhere(&self) {
         self.remove();
-        let _ = HALF_OPEN.remove(&self.key);
+        Table::HalfOpen.remove(&self.key);
     }
 
     /// Records that the client has retransmitted its SYN, for [`FlowAction::Retried`].
@@ -251,7 +239,9 @@ impl Entry {
         if let Some(slot) = FLOWS.get_ptr_mut(&self.key) {
             // SAFETY: one byte of a plain value; writing to an entry that is evicted meanwhile is
             // harmless.
-            unsafe { (*slot).established = 1 }
+            let flow = unsafe { &mut *slot };
+            flow.established = 1;
+            Table::Flows.mirror(&self.key, flow);
         }
     }
 
@@ -273,13 +263,6 @@ pub(crate) fn scratch() -> Option<&'static mut Entry> {
 pub(crate) fn has_expired(flow: &Flow, protocol: u8) -> bool {
     let limit = FLOW_TIMEOUTS.get(connection_state(protocol == TCP, flow.state_flags) as u32);
     limit.is_some_and(|limit| *limit != 0 && now().saturating_sub(flow.seen) > *limit)
-}
-
-/// The table of a flow.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Table {
-    Flows = 0,
-    HalfOpen = 1,
 }
 
 /// Marks the flow that was found for the current entry as used, and returns it unless it has
@@ -394,9 +377,41 @@ fn lookup_reverse(entry: &Entry, flow: &Flow, table: Table) -> Option<&'static m
     if reverse_key(&entry.key, flow, key) { lookup(key, table) } else { None }
 }
 
+/// Mirrors a change of the flow that [`lookup_reverse`] has returned.
+#[inline(always)]
+fn mirror_reverse(flow: &Flow, table: Table) {
+    if has_mirrors()
+        && let Some(key) = SCRATCH_REVERSE.get(0)
+    {
+        table.mirror(key, flow);
+    }
+}
+
 // Work that is done once a second, or a few times for each connection, is in global functions. The
 // verifier checks each of them once for all callers. They use the current entry and take only
 // numbers. Linux 6.1 requires that they return a number.
+
+/// Inserts the current entry into `FLOWS`. Returns 0 if it did not.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_flow_put(flags: u32) -> i32 {
+    let Some(Entry { key, flow }) = scratch() else { return 0 };
+    flow.seen = now();
+    if flow.state_flags == 0 {
+        flow.state_flags = state_flags::OPEN;
+    }
+    Table::Flows.insert(key, flow, flags).into()
+}
+
+/// Inserts the current entry into `HALF_OPEN`. Returns 0 if it did not.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_flow_put_half_open(flags: u32) -> i32 {
+    let Some(Entry { key, flow }) = scratch() else { return 0 };
+    flow.seen = now();
+    flow.state_flags = state_flags::FIRST;
+    Table::HalfOpen.insert(key, flow, flags).into()
+}
 
 /// Marks the flow as used, with its opposite direction. Returns 0 if it has expired.
 #[unsafe(no_mangle)]
@@ -429,7 +444,9 @@ extern "C" fn shoal_flow_advance(flags: u32, client: u32) -> i32 {
     flow.state_flags = next_state_flags(flow.state_flags, client != 0, flags as u8);
     if let Some(other) = lookup_reverse(entry, flow, Table::Flows) {
         other.state_flags = flow.state_flags;
+        mirror_reverse(other, Table::Flows);
     }
+    Table::Flows.mirror(&entry.key, flow);
     1
 }
 
@@ -443,6 +460,7 @@ pub(crate) extern "C" fn shoal_flow_admit(ifindex: u32) -> i32 {
     let Some(flow) = lookup_reverse(entry, answers, Table::Flows) else { return 0 };
     if is(flow, FlowAction::Masquerade) && flow.ingress_task == ifindex {
         flow.sequence = 0;
+        mirror_reverse(flow, Table::Flows);
     }
     1
 }
@@ -461,12 +479,14 @@ extern "C" fn shoal_flow_answered(sequence: u32, flags: u32) -> i32 {
     if let Some(other) = lookup_reverse(entry, flow, Table::HalfOpen) {
         other.sequence = flow.sequence;
         other.state_flags = flow.state_flags;
+        mirror_reverse(other, Table::HalfOpen);
     }
+    Table::HalfOpen.mirror(&entry.key, flow);
     1
 }
 
 /// Moves a flow from `HALF_OPEN` to `FLOWS`. Its opposite direction goes first, so that a packet
-/// which another CPU finds open has its answer's flow.
+/// which another CPU finds open has its answer's flow. After a failure the next packet tries again.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn shoal_flow_promote(_: u32) -> i32 {
@@ -478,12 +498,16 @@ extern "C" fn shoal_flow_promote(_: u32) -> i32 {
         other.state_flags |= state_flags::OPEN;
         // SAFETY: this CPU's own, written by the look-up.
         let key = unsafe { &*key };
-        let _ = FLOWS.insert(key, other, 0);
-        let _ = HALF_OPEN.remove(key);
+        if !Table::Flows.insert(key, other, 0) {
+            return 0;
+        }
+        Table::HalfOpen.remove(key);
     }
     flow.state_flags |= state_flags::OPEN;
-    let _ = FLOWS.insert(&entry.key, flow, 0);
-    let _ = HALF_OPEN.remove(&entry.key);
+    if !Table::Flows.insert(&entry.key, flow, 0) {
+        return 0;
+    }
+    Table::HalfOpen.remove(&entry.key);
     1
 }
 

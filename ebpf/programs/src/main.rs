@@ -41,6 +41,7 @@ mod events;
 mod firewall;
 mod floating;
 mod flood;
+mod flow_tables;
 mod flows;
 mod fragments;
 mod geneve;

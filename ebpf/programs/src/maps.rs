@@ -65,10 +65,10 @@ pub(crate) static INGRESS_TASKS: HashMap<u32, IngressTask> =
 pub(crate) static NODE_ADDRESSES: HashMap<Address, u8> =
     HashMap::with_max_entries(MAX_NODE_ADDRESSES, SPARSE);
 #[map]
-pub(crate) static FLOWS: LruHashMap<FlowKey, Flow> = LruHashMap::with_max_entries(MAX_FLOWS, 0);
+pub(crate) static FLOWS: HashMap<FlowKey, Flow> = HashMap::with_max_entries(MAX_FLOWS, SPARSE);
 #[map]
-pub(crate) static HALF_OPEN: LruHashMap<FlowKey, Flow> =
-    LruHashMap::with_max_entries(MAX_HALF_OPEN, 0);
+pub(crate) static HALF_OPEN: HashMap<FlowKey, Flow> =
+    HashMap::with_max_entries(MAX_HALF_OPEN, SPARSE);
 #[map]
 pub(crate) static PROGRAMS: ProgramArray = ProgramArray::with_max_entries(MAX_PROGRAMS, 0);
 /// Idle timeout of a flow, ns, by its `ConnectionState`; 0: none.
@@ -124,6 +124,19 @@ pub(crate) static SOCKET_CACHE: Array<CachedSocket> =
 /// Freed with the socket: no bound, no eviction.
 #[btf_map]
 pub(crate) static SOCKETS: SkStorage<SocketVip> = SkStorage::new();
+
+/// Highest indexes of `ATTEMPTS` and `SOCKET_CACHE`. The loader chooses their sizes, powers of two.
+#[unsafe(no_mangle)]
+pub(crate) static LAST_ATTEMPT: u32 = MAX_ATTEMPTS - 1;
+#[unsafe(no_mangle)]
+pub(crate) static LAST_CACHED_SOCKET: u32 = MAX_CACHED_SOCKETS - 1;
+
+/// Wraps an index around the end of an array.
+#[inline(always)]
+pub(crate) fn wrap(index: u32, last: &'static u32) -> u32 {
+    // SAFETY: a constant. The read is volatile, so that the compiler does not assume its value.
+    index & unsafe { core::ptr::read_volatile(last) }
+}
 
 /// Looks up a value in a hash map. The kernel keeps its memory for the run of the program. As in
 /// every BPF program, an entry that is being replaced may be seen half changed.

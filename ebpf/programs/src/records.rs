@@ -14,11 +14,11 @@ use aya_ebpf::{
     bindings::BPF_SK_STORAGE_GET_F_CREATE,
     helpers::generated::{bpf_get_socket_cookie, bpf_sk_storage_get},
 };
-use shoal_maps::{CachedSocket, MAX_CACHED_SOCKETS, SocketVip};
+use shoal_maps::{CachedSocket, SocketVip};
 
 use crate::{
     counters,
-    maps::{SOCKET_CACHE, SOCKETS},
+    maps::{LAST_CACHED_SOCKET, SOCKET_CACHE, SOCKETS, wrap},
 };
 
 /// Finds the record of a socket. The arguments are the program's context and a pointer to the
@@ -81,7 +81,7 @@ pub(crate) fn release(ctx: *mut c_void) {
 fn entry(ctx: *mut c_void) -> Option<(u64, *mut CachedSocket)> {
     // SAFETY: the context is valid for the run of the program.
     let cookie = unsafe { bpf_get_socket_cookie(ctx) };
-    Some((cookie, SOCKET_CACHE.get_ptr_mut(cookie as u32 % MAX_CACHED_SOCKETS)?))
+    Some((cookie, SOCKET_CACHE.get_ptr_mut(wrap(cookie as u32, &LAST_CACHED_SOCKET))?))
 }
 
 #[inline(always)]

@@ -6,7 +6,7 @@
 //! power, there is no answer. Then the client retransmits its SYN.
 //!
 //! ```text
-//! SYN to a backend ─> recorded in ATTEMPTS, until it is accepted
+//! SYN to a backend ─> recorded in ATTEMPTS, LAST_ATTEMPT, wrap, until it is accepted
 //! reset that answers it ─> the backend is ejected, another one chosen; the client gets a reset that it must
 //!                          ignore, and retransmits its SYN
 //! SYN retransmitted after half a second or more ─> the backend is ejected, another one chosen
@@ -33,7 +33,7 @@ use crate::{
     counters, events,
     flows::{self, Entry},
     health::{self, Failure},
-    maps::{ATTEMPTS, found},
+    maps::{ATTEMPTS, LAST_ATTEMPT, found, wrap},
     packet::{Packet, Syn, TCP, TCP_SEQUENCE, Verdict},
     random, records,
     rewrite::{self, End},
@@ -327,7 +327,9 @@ pub(crate) fn reply(packet: &mut Packet<'_>, flow: &Flow) -> Result<(), Refusal>
 /// retransmission.
 #[inline(never)]
 fn insert_attempt(key: &FlowKey, attempt: &Attempt) -> u64 {
-    let Some(entry) = ATTEMPTS.get_ptr_mut(attempt_index(key)) else { return 1 };
+    let Some(entry) = ATTEMPTS.get_ptr_mut(wrap(attempt_index(key), &LAST_ATTEMPT)) else {
+        return 1;
+    };
     // SAFETY: plain integers of an array's entry. If two CPUs write it at once, the result may be a
     // mixture of two flows. Its sequence number then belongs to neither.
     let known = unsafe { &mut *entry };
@@ -349,7 +351,9 @@ fn attempt(key: &FlowKey) -> Option<*mut Attempt> {
 /// bytes.
 #[inline(never)]
 fn find_attempt(key: &FlowKey) -> *mut Attempt {
-    let Some(entry) = ATTEMPTS.get_ptr_mut(attempt_index(key)) else { return null_mut() };
+    let Some(entry) = ATTEMPTS.get_ptr_mut(wrap(attempt_index(key), &LAST_ATTEMPT)) else {
+        return null_mut();
+    };
     // SAFETY: plain integers of an array's entry.
     unsafe { if (*entry).key == *key { &raw mut (*entry).attempt } else { null_mut() } }
 }

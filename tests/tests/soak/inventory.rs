@@ -82,14 +82,16 @@ pub(crate) fn members(cgroup: &Path) -> Vec<u32> {
     list.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
-/// Counts the entries of the pinned maps. Arrays have a fixed size, and LRU maps fill up on purpose.
+/// Counts the entries of the pinned maps. Arrays have a fixed size, LRU maps fill up on purpose,
+/// and the connection tables follow the traffic.
 pub(crate) fn maps(node: &Node) -> anyhow::Result<Vec<(String, u64)>> {
     let (mut all, mut paths) = (Vec::new(), vec![node.bpf_root()]);
     while let Some(path) = paths.pop() {
         paths.extend(entries(&path));
         let called = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let has_connections = called.starts_with("FLOWS") || called.starts_with("HALF_OPEN");
         // Programs and links are pinned there too, under names in lower case.
-        if path.is_file() && called.starts_with(char::is_uppercase) {
+        if path.is_file() && called.starts_with(char::is_uppercase) && !has_connections {
             let map = MapInfo::from_pin(&path)?;
             if matches!(
                 map.map_type()?,
@@ -101,6 +103,15 @@ pub(crate) fn maps(node: &Node) -> anyhow::Result<Vec<(String, u64)>> {
     }
     anyhow::ensure!(!all.is_empty(), "{} has no maps", node.name());
     Ok(all)
+}
+
+/// Returns how many entries `ENDPOINTS` can hold. It grows only in a far larger cluster than this.
+pub(crate) fn endpoint_capacity(node: &Node) -> Option<u64> {
+    let layouts = entries(&node.bpf_root());
+    let map = layouts.iter().find_map(|dir| MapInfo::from_pin(dir.join("ENDPOINTS")).ok())?;
+    // An earlier release has no such pin, and maps of the full size.
+    let is_sized = layouts.iter().all(|dir| dir.join("ANY_MASKED").exists());
+    is_sized.then(|| map.max_entries().into())
 }
 
 /// Counts the files below a directory. A volume's content and a container's root count as one.

@@ -29,8 +29,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(250);
 /// Sweeping a large table uses about this fraction (1/n) of one CPU's time.
 const CPU_SHARE: u32 = 100;
 
-/// Removes ended connections, so that the table never becomes full of them. From a full table the
-/// kernel evicts the least recently used entry, even if its connection is open.
+/// Removes ended connections, so that the table never becomes full of them. This frees their memory,
+/// and spares the programs the scan with which they make room in a full table.
 #[derive(Clone, Debug)]
 pub struct FlowSweeper {
     dir: PathBuf,

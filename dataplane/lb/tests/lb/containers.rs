@@ -1,4 +1,6 @@
 //! Real containers' network namespaces and veths with the programs between them.
+mod growth;
+
 use crate::bench::{Bench, bench_each};
 use shoal_lb::{BackendEntry, Caller, EndpointEntry, Hook, Lb, LbTable, LocalVeth, VipEntry, id};
 use shoal_links::{Attachment, Links, NetNs, VethSpec, host_ifname};

@@ -547,7 +547,7 @@ fn a_pinned_map_of_another_shape_is_refused_with_the_remedy() {
         fs::rename(dir.join("CALLERS"), dir.join("away")).unwrap();
         fs::rename(dir.join("VIPS"), dir.join("CALLERS")).unwrap();
         let error = Lb::open(&bench.config).unwrap_err().to_string();
-        assert!(error.starts_with("map CALLERS has 16384 entries of 16 and "), "{error}");
+        assert!(error.starts_with("map CALLERS has 4096 entries of 16 and "), "{error}");
         assert!(error.contains(&format!("remove {}", dir.display())), "{error}");
     });
 }

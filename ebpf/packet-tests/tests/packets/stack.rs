@@ -80,6 +80,13 @@ fn functions(bytes: &[u8]) -> BTreeMap<FunctionKey, Function> {
                 };
                 function.calls.push(target);
             }
+            // A function whose address is loaded is a callback, which counts like a call.
+            if code[0] == LOAD_CONSTANT
+                && let Some((section, start)) = targets.get(&at)
+                && file.section_by_name(".text").is_some_and(|text| text.index().0 == *section)
+            {
+                function.calls.push((*section, start + constant as u64));
+            }
             at += if code[0] == LOAD_CONSTANT { 2 * WIDTH } else { WIDTH };
         }
         functions.insert((index.0, symbol.address()), function);

@@ -18,13 +18,13 @@ mod message;
 mod port;
 
 use aya_ebpf::{
-    bindings::{__sk_buff, BPF_F_CURRENT_NETNS, TC_ACT_SHOT, TC_ACT_UNSPEC},
+    bindings::{__sk_buff, BPF_F_CURRENT_NETNS, BPF_F_NO_PREALLOC, TC_ACT_SHOT, TC_ACT_UNSPEC},
     btf_maps::SkStorage,
     helpers::generated::{
         bpf_sk_lookup_udp, bpf_sk_release, bpf_sk_storage_get, bpf_skb_change_tail,
     },
     macros::{btf_map, classifier, map},
-    maps::{Array, LruHashMap, PerCpuArray},
+    maps::{Array, HashMap, PerCpuArray},
     programs::TcContext,
 };
 use message::{
@@ -44,8 +44,8 @@ static NAME_SERVERS: SkStorage<u64> = SkStorage::new();
 #[map]
 static NAME_TABLE: Array<u64> = Array::with_max_entries(1, 0);
 #[map]
-static NAME_ANSWERS: LruHashMap<NameKey, NameAnswer> =
-    LruHashMap::with_max_entries(MAX_NAME_ANSWERS, 0);
+static NAME_ANSWERS: HashMap<NameKey, NameAnswer> =
+    HashMap::with_max_entries(MAX_NAME_ANSWERS, BPF_F_NO_PREALLOC);
 /// Number of answered queries.
 #[map]
 static NAME_COUNT: PerCpuArray<u64> = PerCpuArray::with_max_entries(1, 0);
@@ -115,7 +115,7 @@ fn handle(skb: *mut __sk_buff) -> Option<i32> {
     headers.answer(end, answer, opt_length != 0);
     // From here on the packet is no query any more. If something fails, the client repeats it.
     let written = write(skb, &headers, answer, records, opt, opt_length, opt_flags);
-    // The kernel reuses an evicted entry at once. Then the answer may be that of another name.
+    // The kernel reuses a removed entry at once. Then the answer may be that of another name.
     // SAFETY: as above.
     let same = unsafe { NAME_ANSWERS.get(&key) }.is_some_and(|now| core::ptr::eq(now, answer));
     if written.is_none() || !same {

@@ -4,7 +4,7 @@ use core::arch::asm;
 use aya_ebpf::{
     bindings::{BPF_F_MMAPABLE, BPF_F_NO_PREALLOC},
     macros::map,
-    maps::{Array, HashMap, LruHashMap, PerCpuArray},
+    maps::{Array, HashMap, PerCpuArray},
 };
 use shoal_maps::{
     Address, CountedTask, DropReason, Endpoint, Flow, FlowKey, MAX_BACKENDS, MAX_DROP_REASONS,
@@ -39,7 +39,7 @@ pub(crate) static PORTS: HashMap<PortKey, PublishedPort> =
 pub(crate) static PORT_TASKS: HashMap<PortTasksKey, PortTasks> =
     HashMap::with_max_entries(MAX_PORT_TASKS, SPARSE);
 #[map]
-pub(crate) static FLOWS: LruHashMap<FlowKey, Flow> = LruHashMap::with_max_entries(MAX_FLOWS, 0);
+pub(crate) static FLOWS: HashMap<FlowKey, Flow> = HashMap::with_max_entries(MAX_FLOWS, SPARSE);
 #[map]
 static BACKEND_STATS: Array<CountedTask> = Array::with_max_entries(MAX_BACKENDS, BPF_F_MMAPABLE);
 #[map]

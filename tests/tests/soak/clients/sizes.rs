@@ -3,7 +3,7 @@
 use crate::{
     disk,
     history::Event,
-    inventory::{entries, files, maps, processes},
+    inventory::{endpoint_capacity, entries, files, maps, processes},
     world::{NODES, World, name},
 };
 use shoal_tests::usage::mib;
@@ -31,6 +31,9 @@ fn measure(world: &World, index: usize) -> anyhow::Result<()> {
         if count > 0 || !map.starts_with("PLAIN_") {
             add(format!("entries of {map}"), count, SLACK_ENTRIES);
         }
+    }
+    if let Some(capacity) = endpoint_capacity(&node) {
+        add("capacity of ENDPOINTS".to_owned(), capacity, 0);
     }
     let running = processes(&node)?;
     let has_daemon = running.iter().any(|process| process.1 == "daemon");

@@ -1,12 +1,14 @@
-//! Keeps the load balancer's tables free of ended connections, and of UDP flows to ended tasks.
+//! Keeps the load balancer's tables free of ended connections, and of UDP flows to ended tasks, and
+//! resizes them.
 
 use super::Plane;
-use shoal_common::{boxed, spawn_blocking};
+use shoal_common::{boxed, spawn_blocking, tick};
 use shoal_lb::{FlowSweeper, LbError};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::time::{Instant, interval, sleep};
+use tokio::time::{Instant, sleep};
 
-/// How often the loads that other nodes have reported are reduced, and ended tasks forgotten.
+/// How often the loads that other nodes have reported are reduced, ended tasks are forgotten, and
+/// the sizes of the maps are checked.
 const AGE_INTERVAL: Duration = Duration::from_secs(10);
 /// While many tasks end, looking for their flows uses about this fraction (1/n) of one CPU's time.
 const CPU_SHARE: u32 = 10;
@@ -21,13 +23,14 @@ impl Plane {
             _ = self.remove_ended_connections() => {}
             _ = self.remove_flows_to_ended_tasks() => {}
             () = self.age_loads() => {}
+            () = self.resize_maps() => {}
         }
     }
 
     async fn remove_ended_connections(&self) -> Option<()> {
         loop {
             let (sweeper, took) = self.remove_flows(FlowSweeper::sweep).await?;
-            sleep(sweeper.pause(took)).await;
+            tick(sweeper.pause(took)).await;
         }
     }
 
@@ -63,8 +66,6 @@ impl Plane {
     }
 
     async fn age_loads(&self) {
-        let mut ticks = interval(AGE_INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let age = |lb: &mut shoal_lb::Lb| {
             lb.age_loads();
             if let Err(error) = lb.forget_ended_tasks() {
@@ -72,11 +73,31 @@ impl Plane {
             }
             Ok(())
         };
+        while self.with_lb(age).is_ok() {
+            tick(AGE_INTERVAL).await;
+        }
+    }
+
+    async fn resize_maps(self: &Arc<Self>) {
         loop {
-            ticks.tick().await;
-            if self.with_lb(age).is_err() {
-                return;
+            match self.resize_once().await {
+                Ok(true) => {}
+                Ok(false) => tick(AGE_INTERVAL).await,
+                Err(_) if self.with_lb(|_| Ok(())).is_err() => return,
+                Err(error) => {
+                    tracing::warn!(error = format!("{error:#}"), "BPF maps were not resized");
+                    sleep(AGE_INTERVAL).await;
+                }
             }
         }
+    }
+
+    /// Returns whether there was anything to resize. Updates continue while the programs are loaded.
+    async fn resize_once(self: &Arc<Self>) -> anyhow::Result<bool> {
+        let Some(plan) = self.with_lb(|lb| lb.plan_resize())? else { return Ok(false) };
+        let loaded = spawn_blocking(move || plan.load()).await??;
+        let plane = Arc::clone(self);
+        spawn_blocking(move || plane.with_lb(|lb| lb.finish_resize(loaded))).await??;
+        Ok(true)
     }
 }
