@@ -1,9 +1,10 @@
 //! Writes to `FLOWS` and `HALF_OPEN`.
 //!
-//! The kernel allocates each entry when it is inserted, so the tables grow without the daemon. The
-//! kernel does not evict from such a map, so the program that finds a table full makes room.
+//! The kernel allocates each entry of `FLOWS` when it is inserted, so the table grows without the
+//! daemon. The kernel does not evict from such a map, so the program that finds it full makes room.
+//! Anyone can fill `HALF_OPEN`, so it is preallocated: a SYN flood causes no allocation and no scan.
 //!
-//! While the daemon replaces a table, each write is repeated in a second map, the mirror. Programs
+//! While the daemon replaces `FLOWS`, each write is repeated in a second map, the mirror. Programs
 //! that read either map then see the same connections.
 use core::{ffi::c_void, ptr};
 
@@ -23,15 +24,15 @@ use crate::{
 const FULL: i64 = -7;
 /// Groups in the sample of an [`Eviction`].
 const GROUPS: u32 = 4;
+/// Entries of each group.
+const GROUP_SIZE: u32 = 64;
 
-/// Whether the mirrors are in use. The loader sets this, and the verifier removes the code that it
+/// Whether the mirror is in use. The loader sets this, and the verifier removes the code that it
 /// rules out.
 #[unsafe(no_mangle)]
-static HAS_MIRRORS: u32 = 0;
+static HAS_MIRROR: u32 = 0;
 #[map]
 static FLOWS_MIRROR: HashMap<FlowKey, Flow> = HashMap::with_max_entries(1, SPARSE);
-#[map]
-static HALF_OPEN_MIRROR: HashMap<FlowKey, Flow> = HashMap::with_max_entries(1, SPARSE);
 #[map]
 static EVICTION: PerCpuArray<Eviction> = PerCpuArray::with_max_entries(1, 0);
 /// Whether a CPU is evicting from `FLOWS`. A second one would find no closed connections behind the
@@ -41,7 +42,7 @@ static IS_EVICTING: Array<u32> = Array::with_max_entries(1, 0);
 
 /// Eviction from a full table. Entries come in the order of their hash, so the first ones are a
 /// random sample. It sets the rank up to which entries are evicted: on average two for each
-/// `group_size` entries, and only closed connections if each group has one.
+/// [`GROUP_SIZE`] entries, and only closed connections if each group has one.
 #[repr(C)]
 struct Eviction {
     /// The highest among the lowest ranks of the groups.
@@ -50,8 +51,6 @@ struct Eviction {
     lowest: u64,
     /// Entries of the sample so far.
     visited: u32,
-    /// A power of two.
-    group_size: u32,
 }
 
 /// The table of a flow.
@@ -65,13 +64,16 @@ impl Table {
     /// Inserts a flow, with the flags of `bpf_map_update_elem`. Returns whether it did.
     #[inline(always)]
     pub(crate) fn insert(self, key: &FlowKey, flow: &Flow, flags: u32) -> bool {
-        let mut result = update(self.map(), key, flow, flags);
+        if self == Table::HalfOpen {
+            return HALF_OPEN.insert(key, flow, flags.into()).is_ok();
+        }
+        let mut result = update(&FLOWS, key, flow, flags);
         if result == FULL {
-            self.make_room();
-            result = update(self.map(), key, flow, flags);
+            make_room();
+            result = update(&FLOWS, key, flow, flags);
         }
         if result == 0 {
-            self.mirror(key, flow);
+            mirror(key, flow);
         }
         result == 0
     }
@@ -79,61 +81,38 @@ impl Table {
     /// Removes a flow, if it exists.
     #[inline(always)]
     pub(crate) fn remove(self, key: &FlowKey) {
-        let _ = self.map().remove(key);
-        if has_mirrors() {
-            let _ = self.mirror_map().remove(key);
-        }
-    }
-
-    /// Call this after changing a flow in place.
-    #[inline(always)]
-    pub(crate) fn mirror(self, key: &FlowKey, flow: &Flow) {
-        if has_mirrors() {
-            update(self.mirror_map(), key, flow, 0);
-        }
-    }
-
-    #[inline(always)]
-    fn make_room(self) {
         if self == Table::HalfOpen {
-            // A flood fills this table again and again, so a pass frees much: about an eighth.
-            return self.evict(16);
+            let _ = HALF_OPEN.remove(key);
+            return;
         }
-        let Some(is_evicting) = IS_EVICTING.get_ptr_mut(0) else { return };
-        // SAFETY: a plain integer. If two CPUs pass the check together, both evict.
-        unsafe {
-            if is_evicting.read_volatile() == 0 {
-                is_evicting.write_volatile(1);
-                self.evict(64);
-                is_evicting.write_volatile(0);
-            }
+        let _ = FLOWS.remove(key);
+        if has_mirror() {
+            let _ = FLOWS_MIRROR.remove(key);
         }
     }
+}
 
-    #[inline(always)]
-    fn evict(self, group_size: u32) {
-        let Some(pass) = EVICTION.get_ptr_mut(0) else { return };
-        // SAFETY: this CPU's own entry. The callbacks have the signature that the helper requires.
-        unsafe {
-            *pass = Eviction { threshold: 0, lowest: u64::MAX, visited: 0, group_size };
-            bpf_for_each_map_elem(raw(self.map()), sample as *mut c_void, ptr::null_mut(), 0);
-            bpf_for_each_map_elem(raw(self.map()), evict as *mut c_void, ptr::null_mut(), 0);
-        }
+/// Call this after changing an entry of `FLOWS` in place.
+#[inline(always)]
+pub(crate) fn mirror(key: &FlowKey, flow: &Flow) {
+    if has_mirror() {
+        update(&FLOWS_MIRROR, key, flow, 0);
     }
+}
 
-    #[inline(always)]
-    fn map(self) -> &'static HashMap<FlowKey, Flow> {
-        match self {
-            Table::Flows => &FLOWS,
-            Table::HalfOpen => &HALF_OPEN,
-        }
-    }
-
-    #[inline(always)]
-    fn mirror_map(self) -> &'static HashMap<FlowKey, Flow> {
-        match self {
-            Table::Flows => &FLOWS_MIRROR,
-            Table::HalfOpen => &HALF_OPEN_MIRROR,
+#[inline(always)]
+fn make_room() {
+    let Some(is_evicting) = IS_EVICTING.get_ptr_mut(0) else { return };
+    let Some(pass) = EVICTION.get_ptr_mut(0) else { return };
+    // SAFETY: the flag is a plain integer; if two CPUs pass the check together, both evict. `pass`
+    // is this CPU's own entry. The callbacks have the signature that the helper requires.
+    unsafe {
+        if is_evicting.read_volatile() == 0 {
+            is_evicting.write_volatile(1);
+            *pass = Eviction { threshold: 0, lowest: u64::MAX, visited: 0 };
+            bpf_for_each_map_elem(raw(&FLOWS), sample as *mut c_void, ptr::null_mut(), 0);
+            bpf_for_each_map_elem(raw(&FLOWS), evict as *mut c_void, ptr::null_mut(), 0);
+            is_evicting.write_volatile(0);
         }
     }
 }
@@ -146,11 +125,11 @@ extern "C" fn sample(_: *mut c_void, key: &FlowKey, flow: &Flow, _: *mut c_void)
     let pass = unsafe { &mut *pass };
     pass.lowest = pass.lowest.min(rank);
     pass.visited += 1;
-    if pass.visited & (pass.group_size - 1) == 0 {
+    if pass.visited.is_multiple_of(GROUP_SIZE) {
         pass.threshold = pass.threshold.max(pass.lowest);
         pass.lowest = u64::MAX;
     }
-    (pass.visited >= GROUPS * pass.group_size).into()
+    (pass.visited >= GROUPS * GROUP_SIZE).into()
 }
 
 /// Removes an entry unless it ranks above the threshold. Returns 0 to continue.
@@ -191,7 +170,7 @@ fn raw(map: &HashMap<FlowKey, Flow>) -> *mut c_void {
 }
 
 #[inline(always)]
-pub(crate) fn has_mirrors() -> bool {
+pub(crate) fn has_mirror() -> bool {
     // SAFETY: a constant. The read is volatile, so that the compiler does not assume its value.
-    unsafe { (&raw const HAS_MIRRORS).read_volatile() != 0 }
+    unsafe { (&raw const HAS_MIRROR).read_volatile() != 0 }
 }

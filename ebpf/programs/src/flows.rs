@@ -23,7 +23,7 @@ use shoal_maps::{
 
 use crate::{
     Refusal,
-    flow_tables::{Table, has_mirrors},
+    flow_tables::{Table, has_mirror, mirror},
     maps::{FLOW_TIMEOUTS, FLOWS, HALF_OPEN},
     packet::{Packet, TCP, TCP_ACKNOWLEDGEMENT, TCP_SEQUENCE},
 };
@@ -241,7 +241,7 @@ impl Entry {
             // harmless.
             let flow = unsafe { &mut *slot };
             flow.established = 1;
-            Table::Flows.mirror(&self.key, flow);
+            mirror(&self.key, flow);
         }
     }
 
@@ -379,11 +379,11 @@ fn lookup_reverse(entry: &Entry, flow: &Flow, table: Table) -> Option<&'static m
 
 /// Mirrors a change of the flow that [`lookup_reverse`] has returned.
 #[inline(always)]
-fn mirror_reverse(flow: &Flow, table: Table) {
-    if has_mirrors()
+fn mirror_reverse(flow: &Flow) {
+    if has_mirror()
         && let Some(key) = SCRATCH_REVERSE.get(0)
     {
-        table.mirror(key, flow);
+        mirror(key, flow);
     }
 }
 
@@ -444,9 +444,9 @@ extern "C" fn shoal_flow_advance(flags: u32, client: u32) -> i32 {
     flow.state_flags = next_state_flags(flow.state_flags, client != 0, flags as u8);
     if let Some(other) = lookup_reverse(entry, flow, Table::Flows) {
         other.state_flags = flow.state_flags;
-        mirror_reverse(other, Table::Flows);
+        mirror_reverse(other);
     }
-    Table::Flows.mirror(&entry.key, flow);
+    mirror(&entry.key, flow);
     1
 }
 
@@ -460,7 +460,7 @@ pub(crate) extern "C" fn shoal_flow_admit(ifindex: u32) -> i32 {
     let Some(flow) = lookup_reverse(entry, answers, Table::Flows) else { return 0 };
     if is(flow, FlowAction::Masquerade) && flow.ingress_task == ifindex {
         flow.sequence = 0;
-        mirror_reverse(flow, Table::Flows);
+        mirror_reverse(flow);
     }
     1
 }
@@ -479,9 +479,7 @@ extern "C" fn shoal_flow_answered(sequence: u32, flags: u32) -> i32 {
     if let Some(other) = lookup_reverse(entry, flow, Table::HalfOpen) {
         other.sequence = flow.sequence;
         other.state_flags = flow.state_flags;
-        mirror_reverse(other, Table::HalfOpen);
     }
-    Table::HalfOpen.mirror(&entry.key, flow);
     1
 }
 

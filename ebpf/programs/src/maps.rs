@@ -67,8 +67,8 @@ pub(crate) static NODE_ADDRESSES: HashMap<Address, u8> =
 #[map]
 pub(crate) static FLOWS: HashMap<FlowKey, Flow> = HashMap::with_max_entries(MAX_FLOWS, SPARSE);
 #[map]
-pub(crate) static HALF_OPEN: HashMap<FlowKey, Flow> =
-    HashMap::with_max_entries(MAX_HALF_OPEN, SPARSE);
+pub(crate) static HALF_OPEN: LruHashMap<FlowKey, Flow> =
+    LruHashMap::with_max_entries(MAX_HALF_OPEN, 0);
 #[map]
 pub(crate) static PROGRAMS: ProgramArray = ProgramArray::with_max_entries(MAX_PROGRAMS, 0);
 /// Idle timeout of a flow, ns, by its `ConnectionState`; 0: none.

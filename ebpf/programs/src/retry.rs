@@ -6,7 +6,7 @@
 //! power, there is no answer. Then the client retransmits its SYN.
 //!
 //! ```text
-//! SYN to a backend ─> recorded in ATTEMPTS, LAST_ATTEMPT, wrap, until it is accepted
+//! SYN to a backend ─> recorded in ATTEMPTS, until it is accepted
 //! reset that answers it ─> the backend is ejected, another one chosen; the client gets a reset that it must
 //!                          ignore, and retransmits its SYN
 //! SYN retransmitted after half a second or more ─> the backend is ejected, another one chosen

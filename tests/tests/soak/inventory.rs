@@ -83,13 +83,13 @@ pub(crate) fn members(cgroup: &Path) -> Vec<u32> {
 }
 
 /// Counts the entries of the pinned maps. Arrays have a fixed size, LRU maps fill up on purpose,
-/// and the connection tables follow the traffic.
+/// and the connection table follows the traffic.
 pub(crate) fn maps(node: &Node) -> anyhow::Result<Vec<(String, u64)>> {
     let (mut all, mut paths) = (Vec::new(), vec![node.bpf_root()]);
     while let Some(path) = paths.pop() {
         paths.extend(entries(&path));
         let called = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let has_connections = called.starts_with("FLOWS") || called.starts_with("HALF_OPEN");
+        let has_connections = called.starts_with("FLOWS");
         // Programs and links are pinned there too, under names in lower case.
         if path.is_file() && called.starts_with(char::is_uppercase) && !has_connections {
             let map = MapInfo::from_pin(&path)?;

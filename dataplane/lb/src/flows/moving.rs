@@ -1,4 +1,4 @@
-//! Replaces the connection tables by maps of another size or type, without losing a connection.
+//! Replaces `FLOWS` by a map of another size or type, without losing a connection.
 //!
 //! Each [`Step`] loads the programs again. They read one map and repeat each write in a mirror, so
 //! the programs of two successive steps can run side by side.
@@ -12,7 +12,7 @@
 //!
 //! The map that is pinned as `FLOWS` is always complete. So after a crash the next daemon removes
 //! `FLOWS-next` and starts again.
-use super::{FLOWS, TABLES, open, visit};
+use super::{FLOWS, open, visit};
 use crate::{
     LbError, bpffs,
     maps::{NO_EXIST, existing_is_fine, failed, put},
@@ -22,7 +22,7 @@ use aya::{
     EbpfLoader,
     maps::{MapError, MapType},
 };
-use shoal_maps::{Flow, FlowKey, MAX_HALF_OPEN};
+use shoal_maps::{Flow, FlowKey};
 use std::{cmp::Reverse, path::Path};
 
 /// Largest table that allocates entries on demand. A program that finds such a table full scans all
@@ -30,10 +30,10 @@ use std::{cmp::Reverse, path::Path};
 const MAX_SPARSE: u32 = 1 << 20;
 /// `BPF_F_NO_PREALLOC`.
 const SPARSE: u32 = 1;
-/// The programs' names for the mirrors of [`TABLES`].
-const MIRRORS: [&str; 2] = ["HALF_OPEN_MIRROR", "FLOWS_MIRROR"];
+/// The programs' name for the mirror.
+const MIRROR: &str = "FLOWS_MIRROR";
 
-/// How the programs use the connection tables.
+/// How the programs use the connection table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     Settled,
@@ -42,15 +42,13 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Returns the next step towards tables of this size, and creates the maps that it needs.
+    /// Returns the next step towards a table of this size, and creates the map that it needs.
     pub(crate) fn prepare_next(self, dir: &Path, size: u32) -> Result<Step, LbError> {
         match self {
             Step::Settled if must_move(dir, size)? => {
-                for name in TABLES {
-                    // An earlier plan may be loading its programs with this map.
-                    if !next_pin(dir, name).exists() {
-                        RawMap::create(name, definition(name, size))?.pin(&next_pin(dir, name))?;
-                    }
+                // An earlier plan may be loading its programs with this map.
+                if !next_pin(dir, FLOWS).exists() {
+                    RawMap::create(FLOWS, definition(size))?.pin(&next_pin(dir, FLOWS))?;
                 }
                 Ok(Step::Fill)
             }
@@ -61,46 +59,40 @@ impl Step {
 
     /// Tells the loader which maps the programs of this step use.
     pub(crate) fn configure(self, loader: &mut EbpfLoader<'_>, dir: &Path) {
-        for (name, mirror) in TABLES.into_iter().zip(MIRRORS) {
-            let (for_old, for_new) = match self {
-                Step::Settled => return,
-                Step::Fill => (name, mirror),
-                Step::Switch => (mirror, name),
-            };
-            loader.map_pin_path(for_old, dir.join(name));
-            loader.map_pin_path(for_new, next_pin(dir, name));
-        }
-        loader.override_global("HAS_MIRRORS", &1_u32, true);
+        let (for_old, for_new) = match self {
+            Step::Settled => return,
+            Step::Fill => (FLOWS, MIRROR),
+            Step::Switch => (MIRROR, FLOWS),
+        };
+        loader.map_pin_path(for_old, dir.join(FLOWS));
+        loader.map_pin_path(for_new, next_pin(dir, FLOWS));
+        loader.override_global("HAS_MIRROR", &1_u32, true);
     }
 
     /// Call this before the programs of this step are attached.
     pub(crate) fn begin(self, dir: &Path) -> Result<(), LbError> {
         if self == Step::Switch {
-            for name in TABLES {
-                copy(&dir.join(name), &next_pin(dir, name), name)?;
-                remove_surplus(&dir.join(name), &next_pin(dir, name), name)?;
-            }
-            for name in TABLES {
-                bpffs::rename(&next_pin(dir, name), &dir.join(name))?;
-            }
+            let table = dir.join(FLOWS);
+            let next = next_pin(dir, FLOWS);
+            copy(&table, &next)?;
+            remove_surplus(&table, &next)?;
+            bpffs::rename(&next, &table)?;
         }
         Ok(())
     }
 }
 
-/// Creates missing tables, and cleans up after an interrupted move. Tables that are not `in_use` by
-/// any attached program get their size at once.
+/// Creates the table if it is missing, and cleans up after an interrupted move. A table that is not
+/// `in_use` by any attached program gets its size immediately.
 pub(crate) fn provide(dir: &Path, size: u32, in_use: bool) -> Result<(), LbError> {
-    for name in TABLES {
-        bpffs::unpin(&next_pin(dir, name))?;
-        if !dir.join(name).exists() {
-            RawMap::create(name, definition(name, size))?.pin(&dir.join(name))?;
-        }
+    bpffs::unpin(&next_pin(dir, FLOWS))?;
+    if !dir.join(FLOWS).exists() {
+        RawMap::create(FLOWS, definition(size))?.pin(&dir.join(FLOWS))?;
     }
     // A daemon of version 0.4 leaves this pin if it ends during a move.
     let old = dir.join("FLOWS-old");
     if old.exists() {
-        copy(&old, &dir.join(FLOWS), FLOWS)?;
+        copy(&old, &dir.join(FLOWS))?;
         bpffs::unpin(&old)?;
     }
     if !in_use && Step::Settled.prepare_next(dir, size)? == Step::Fill {
@@ -109,12 +101,12 @@ pub(crate) fn provide(dir: &Path, size: u32, in_use: bool) -> Result<(), LbError
     Ok(())
 }
 
-fn definition(name: &str, size: u32) -> Definition {
+fn definition(size: u32) -> Definition {
     let sparse = Definition {
         kind: MapType::Hash as u32,
         key_bytes: size_of::<FlowKey>() as u32,
         value_bytes: size_of::<Flow>() as u32,
-        entries: if name == FLOWS { size } else { MAX_HALF_OPEN },
+        entries: size,
         flags: SPARSE,
     };
     if sparse.entries > MAX_SPARSE {
@@ -124,40 +116,35 @@ fn definition(name: &str, size: u32) -> Definition {
 }
 
 fn must_move(dir: &Path, size: u32) -> Result<bool, LbError> {
-    for name in TABLES {
-        if RawMap::open(&dir.join(name), name)?.definition() != definition(name, size) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    Ok(RawMap::open(&dir.join(FLOWS), FLOWS)?.definition() != definition(size))
 }
 
 /// Copies the entries that the target lacks. A smaller one gets the most recently used.
-fn copy(from: &Path, to: &Path, name: &'static str) -> Result<(), LbError> {
+fn copy(from: &Path, to: &Path) -> Result<(), LbError> {
     let mut all: Vec<(FlowKey, Flow)> = Vec::new();
-    visit(from, name, |key, flow| all.push((*key, *flow)))?;
+    visit(from, FLOWS, |key, flow| all.push((*key, *flow)))?;
     all.sort_unstable_by_key(|(_, flow)| Reverse(flow.seen));
-    all.truncate(RawMap::open(to, name)?.definition().entries as usize);
-    let mut target = open(to, name)?;
+    all.truncate(RawMap::open(to, FLOWS)?.definition().entries as usize);
+    let mut target = open(to, FLOWS)?;
     for (key, flow) in all {
         match existing_is_fine(target.insert(key, flow, NO_EXIST)) {
             Err(MapError::SyscallError(e)) if e.io_error.raw_os_error() == Some(libc::E2BIG) => {
                 break;
             }
-            other => other.map_err(failed("write", name))?,
+            other => other.map_err(failed("write", FLOWS))?,
         }
     }
     Ok(())
 }
 
 /// Removes what only the mirror has: evictions and the daemon's removals are not mirrored.
-fn remove_surplus(table: &Path, mirror: &Path, name: &'static str) -> Result<(), LbError> {
-    let table = open(table, name)?;
+fn remove_surplus(table: &Path, mirror: &Path) -> Result<(), LbError> {
+    let table = open(table, FLOWS)?;
     let mut keys = Vec::new();
-    visit(mirror, name, |key, _| keys.push(*key))?;
-    let mut mirror = open(mirror, name)?;
+    visit(mirror, FLOWS, |key, _| keys.push(*key))?;
+    let mut mirror = open(mirror, FLOWS)?;
     for key in keys.into_iter().filter(|key| table.get(key, 0).is_err()) {
-        put(&mut mirror, name, key, None)?;
+        put(&mut mirror, FLOWS, key, None)?;
         // A connection may have begun meanwhile. This fails if a program has written it again.
         if let Ok(flow) = table.get(&key, 0) {
             let _ = mirror.insert(key, flow, NO_EXIST);

@@ -1,7 +1,7 @@
 //! Packets from outside, under `BPF_PROG_TEST_RUN`.
 use std::{collections::BTreeSet, net::IpAddr};
 
-use shoal_maps::{Address, DropReason, Flow, FlowKey, flow_hash};
+use shoal_maps::{Address, DropReason, flow_hash};
 use shoal_packet_tests::{
     ACK, Bench, Family, Frame, Kind, RST, host_mac, in_both_families, isolated, local_mac,
 };
@@ -129,21 +129,6 @@ in_both_families! {
         assert_eq!(bench.run(&Frame::tcp(client, port)).redirected().inner().0, 8);
         let anew = Frame { numbers: [7_000, 0], ..Frame::syn(client, port, 1_460) };
         assert_eq!(bench.run(&anew).redirected().inner().0, 9);
-    }
-    fn a_syn_flood_evicts_old_handshakes_and_leaves_room_for_new_ones(f) {
-        let mut bench = bench(f, &[8]);
-        let port = (f.outside(1), 8_080);
-        // In these tests the tables have 1,024 entries.
-        for client in 1..=4_000 {
-            bench.run(&Frame::syn((f.outside(9), client), port, 1_460)).redirected();
-            if client % 200 == 0 {
-                bench.tables.age_all("HALF_OPEN", 1);
-            }
-        }
-        let flows = bench.tables.hash::<FlowKey, Flow>("HALF_OPEN");
-        let clients = Vec::from_iter(flows.keys().map(|key| u16::from_be_bytes(key.unwrap().source_port)));
-        let count = |range: std::ops::Range<u16>| clients.iter().filter(|client| range.contains(client)).count();
-        assert_eq!([count(1..2_000), count(3_901..4_001)], [0, 100]);
     }
     fn the_same_flow_reaches_the_same_task_through_any_node(f) {
         let mut bench = bench(f, &[7, 8, 9]);

@@ -5,7 +5,7 @@ use aya::maps::{MapInfo, MapType};
 use shoal_tests::{Cluster, patiently, wait_for};
 use std::fs;
 
-/// No preallocated cache or connection table of a small cluster has this many entries.
+/// In a small cluster, only `HALF_OPEN` is preallocated with this many entries.
 const LARGE: u32 = 65_536;
 
 /// Returns the ids of the nodes' large preallocated maps.
@@ -14,7 +14,7 @@ pub(super) fn large(cluster: &Cluster) -> anyhow::Result<Vec<u32>> {
     for node in cluster.nodes() {
         let pins = fs::read_dir(node.bpf_root())?.flatten().map(|pin| pin.path());
         for layout in pins.filter(|pin| pin.is_dir()) {
-            for name in ["FLOWS", "HALF_OPEN", "UDP_FORWARD", "AFFINITIES", "EJECTIONS"] {
+            for name in ["FLOWS", "UDP_FORWARD", "AFFINITIES", "EJECTIONS"] {
                 let map = MapInfo::from_pin(layout.join(name))?;
                 if map.map_type()? == MapType::LruHash && map.max_entries() >= LARGE {
                     ids.push(map.id());

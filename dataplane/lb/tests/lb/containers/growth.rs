@@ -153,7 +153,8 @@ fn a_node_that_starts_small_holds_200_000_connections_without_its_daemon() {
         let scene = Scene::new(bench, &mut lb);
         if let Some(bytes) = pinned_bytes(bench) {
             let cpus = aya::util::online_cpus().unwrap().len() as u64;
-            assert!(bytes < 21 * MIB + cpus * MIB / 2, "{bytes}");
+            // A third of this is `HALF_OPEN`, which is preallocated for SYN floods.
+            assert!(bytes < 31 * MIB + cpus * MIB / 2, "{bytes}");
         }
         drop(lb);
         let fill = || {
