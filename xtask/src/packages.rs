@@ -1,9 +1,11 @@
 //! Checks for missing Debian packages and installs them.
 
+mod extraction;
 mod without_apt;
 
 use crate::{architecture::Architecture, process, workspace};
 use anyhow::{Context as _, bail, ensure};
+use extraction::extract;
 use std::{
     collections::HashSet,
     fs,
@@ -234,16 +236,6 @@ fn fetch(packages: &[&str], download: &Path, options: &[String]) -> anyhow::Resu
     let mut apt = Command::new("apt-get");
     apt.current_dir(download).args(options).args(["download", "-q"]);
     process::run(apt.args(packages))
-}
-
-/// Unpacks the packages in `download` and removes that directory.
-fn extract(download: &Path, directory: &Path) -> anyhow::Result<()> {
-    for package in fs::read_dir(download)? {
-        let package = package?.path();
-        process::run(Command::new("dpkg").arg("-x").arg(&package).arg(directory))?;
-    }
-    fs::remove_dir_all(download)?;
-    Ok(())
 }
 
 /// Whether apt offers an installable version of this package.
