@@ -119,7 +119,7 @@ pub(crate) fn load(ebpf: &mut Ebpf) -> Result<(), LbError> {
     load_all(waiting.collect())
 }
 
-/// Makes all tail calls lead to the loaded programs, also those of programs that are attached.
+/// Points all tail calls at the newly loaded programs. This also affects attached programs.
 pub(crate) fn set_tail_calls(ebpf: &mut Ebpf) -> Result<(), LbError> {
     for (index, name) in TAIL_CALLED {
         let refused = |e| LbError::Program { program: name, source: Box::new(e) };

@@ -42,7 +42,7 @@ pub struct LoadedResize {
     pub(crate) ebpf: Ebpf,
 }
 
-/// A map whose pin has gone to another.
+/// A replaced map and its replacement.
 pub(crate) struct Replaced {
     old: RawMap,
     new: RawMap,

@@ -35,7 +35,7 @@ const SHARED: [(&str, usize, usize); 6] = [
     ("EXPECTED_REPLY", size_of::<ExpectedReplyKey>(), size_of::<u64>()),
 ];
 
-/// Further maps that the version before takes over, since it would not fill them again at once.
+/// Other maps that the previous version reuses, because it would not refill them immediately.
 const ALSO_KEPT: [&str; 16] = [
     "ANSWERS",
     "BANS",
