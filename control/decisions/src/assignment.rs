@@ -49,6 +49,7 @@ pub fn assignment(state: &State, node_id: &str) -> NodeAssignment {
     let table = NodeTable {
         overlay: node.overlay.address,
         data_path_port: data_path_port(state, node),
+        no_relay: no_relay(node),
         networks: networks(state, &joined).into(),
         peers: peers(state, node_id, &joined, uses_routing_mesh).into(),
         services: services(state, &joined).into(),
@@ -69,6 +70,24 @@ pub(crate) fn data_path_port(state: &State, node: &shoal_model::Node) -> u16 {
 /// See [`TablePeer::drain_addr`].
 pub(crate) fn drain_addr(node: &shoal_model::Node) -> Option<SocketAddr> {
     node.description.as_ref().filter(|said| said.knows_drains)?.control_addr
+}
+
+/// See [`TablePeer::other_endpoints`]. No router translates this address, so its port is the cluster's.
+pub(crate) fn other_endpoints(state: &State, node: &shoal_model::Node) -> Vec<SocketAddr> {
+    let addr = node.description.as_ref().and_then(|description| description.other_addr);
+    let Some((addr, cluster)) = addr.zip(state.cluster.as_ref()) else { return Vec::new() };
+    vec![SocketAddr::new(addr.ip(), cluster.data_path_port)]
+}
+
+/// See [`TablePeer::control_port`].
+pub(crate) fn control_port(node: &shoal_model::Node) -> Option<u16> {
+    let addr: SocketAddr = node.manager_addr.as_ref()?.parse().ok()?;
+    Some(addr.port())
+}
+
+/// See [`TablePeer::no_relay`].
+pub(crate) fn no_relay(node: &shoal_model::Node) -> bool {
+    node.labels.get(shoal_labels::RELAY).is_some_and(|value| shoal_labels::word(value) == "false")
 }
 
 /// Whether the task has a node and may have a container there.
@@ -290,6 +309,9 @@ fn peers(state: &State, node_id: &str, joined: &BTreeSet<&str>, all: bool) -> Ve
             overlay,
             accepts_aes: n.description.as_ref().is_some_and(|of_node| of_node.accepts_aes),
             drain_addr: drain_addr(n),
+            other_endpoints: other_endpoints(state, n),
+            control_port: control_port(n),
+            no_relay: no_relay(n),
             allowed_ips,
         })
     };

@@ -90,6 +90,9 @@ pub struct NodeTable {
     pub overlay: Option<Ipv4Addr>,
     /// UDP port of the overlay on this node.
     pub data_path_port: u16,
+    /// Whether a label forbids this node to relay other nodes' packets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_relay: bool,
     /// Networks with a task on this node, and the ingress network.
     pub networks: TableList<TableNetwork>,
     /// The other nodes.
@@ -152,6 +155,15 @@ pub struct TablePeer {
     /// Where it tells which connections are its proxy's. `None`: it or the leader has an earlier version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_addr: Option<SocketAddr>,
+    /// Its WireGuard in the other address family, if the host has both.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_endpoints: Vec<SocketAddr>,
+    /// Its advertised control port, if it is a manager.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub control_port: Option<u16>,
+    /// Whether a label forbids it to relay other nodes' packets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_relay: bool,
     /// Source addresses it may use: its overlay address and those of its tasks.
     pub allowed_ips: Vec<IpNetwork>,
 }

@@ -211,6 +211,12 @@ pub struct NodeDescription {
     /// The port that it is bound to, if that is not the one of `control_addr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listen_port: Option<u16>,
+    /// Its control port in the other address family, if the host has both.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_addr: Option<SocketAddr>,
+    /// Whether it calls back when another node cannot connect to it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_call_backs: bool,
     /// Whether its tunnel accepts AES-256-GCM beside WireGuard's own cipher.
     #[serde(default)]
     pub accepts_aes: bool,

@@ -65,6 +65,9 @@ pub enum Row {
         overlay: Option<Ipv4Addr>,
         /// UDP port of the overlay on this node.
         data_path_port: u16,
+        /// Whether a label forbids this node to relay other nodes' packets.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        no_relay: bool,
     },
     /// A peer.
     Peer(PeerRow),
@@ -106,6 +109,15 @@ pub struct PeerRow {
     /// Where it tells which connections are its proxy's. `None`: it or the leader has an earlier version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_addr: Option<SocketAddr>,
+    /// Its WireGuard in the other address family, if the host has both.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_endpoints: Vec<SocketAddr>,
+    /// Its advertised control port, if it is a manager.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub control_port: Option<u16>,
+    /// Whether a label forbids it to relay other nodes' packets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_relay: bool,
 }
 
 /// A service on a network.
@@ -356,9 +368,13 @@ mod tests {
                 overlay: [10, 0, 0, host].into(),
                 accepts_aes: true,
                 drain_addr: None,
+                other_endpoints: Vec::new(),
+                control_port: None,
+                no_relay: false,
             })
         };
-        let own = Row::Node { overlay: Some([10, 0, 0, 1].into()), data_path_port: 7 };
+        let own =
+            Row::Node { overlay: Some([10, 0, 0, 1].into()), data_path_port: 7, no_relay: false };
         let mut all = vec![own, peer("a", "n1", 1), peer("a", "n2", 2), peer("b", "n2", 2)];
         all.extend(["a", "b"].map(service));
         all.extend(["a", "b"].map(|network| member(network, "t", "n2")));

@@ -89,6 +89,8 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         knows_bans: true,
         knows_sharing: true,
         knows_drains: true,
+        other_addr: None,
+        knows_call_backs: false,
         knows_http: true,
         knows_moves: true,
         knows_failover: true,

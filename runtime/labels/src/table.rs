@@ -207,6 +207,8 @@ labels! {
             "the UDP port of those packets";
         DRAIN_MOVES "shoal.drain.move-volumes" [Node] PLAIN FLAG, "`false`",
             "a drain [moves its volumes](../operate/maintenance.md#reboot-or-drain-a-host)";
+        RELAY "shoal.relay" [Node] PLAIN FLAG, "`true`",
+            "the node may relay overlay packets between nodes that cannot reach each other";
         MULTICAST "shoal.multicast" [Network] PLAIN FLAG, "`false`",
             "[multicast and broadcast](../network/overlay-and-dns.md#multicast-and-broadcast) cross the nodes of an overlay";
         MULTICAST_RATE "shoal.multicast.rate" [Network] PLAIN Form("`1` to `1000000`"), "`1000`",

@@ -87,7 +87,7 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
             LabelClass::Kept
         }
         DEVICES | GPUS | PRIVILEGED | PID | IPC | TRUSTED_SUBNETS | TRUSTED_PORT | DRAIN_MOVES
-        | MULTICAST_RATE | CERTIFICATE | NODE | MIGRATE_UNFINISHED | MIGRATE_REPLICAS
+        | RELAY | MULTICAST_RATE | CERTIFICATE | NODE | MIGRATE_UNFINISHED | MIGRATE_REPLICAS
         | MIGRATE_TASKS | POLICY_LIMITED | DNS_NETWORKS | PROXY_REACHES => LabelClass::Admin,
         _ => return None,
     })

@@ -1,8 +1,8 @@
 //! Updates rows after changes of networks, nodes, services and tasks.
 use super::{OwnRow, Tables, TaskEntry, decrement, versioned_rows::write};
 use crate::assignment::{
-    data_path_port, digest, drain_addr, host_names, is_announced, is_backend, may_have_container,
-    network, ports_and_options,
+    control_port, data_path_port, digest, drain_addr, host_names, is_announced, is_backend,
+    may_have_container, network, no_relay, other_endpoints, ports_and_options,
 };
 use shoal_model::{
     ALL_NODES, ContainerAttachment, MemberRow, NetAddresses, NodeState, PeerRow, Row, RowKey,
@@ -94,6 +94,9 @@ impl Tables {
                 overlay: node.overlay.address?,
                 accepts_aes: node.description.as_ref().is_some_and(|of_node| of_node.accepts_aes),
                 drain_addr: drain_addr(node),
+                other_endpoints: other_endpoints(state, node),
+                control_port: control_port(node),
+                no_relay: no_relay(node),
             })
         });
         if self.node(id).peer != peer {
@@ -108,6 +111,7 @@ impl Tables {
         let row = present.map(|node| Row::Node {
             overlay: node.overlay.address,
             data_path_port: data_path_port(state, node),
+            no_relay: no_relay(node),
         });
         let own = self.node(id);
         // A node without a key never had a session, and has no data plane.

@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     fn row(port: u16) -> EncodedRows {
-        write(&Row::Node { overlay: None, data_path_port: port })
+        write(&Row::Node { overlay: None, data_path_port: port, no_relay: false })
     }
 
     fn changed(rows: &VersionedRows, version: u64) -> Option<Vec<bool>> {

@@ -75,10 +75,17 @@ impl TableBuilder {
 
     pub(super) fn update(&mut self, all: &ByKey) {
         let table = &mut self.table;
-        (table.overlay, table.data_path_port) = match all.get(&RowKey::Node).map(|row| &**row) {
-            Some(Row::Node { overlay, data_path_port }) => (*overlay, *data_path_port),
-            _ => (None, 0),
-        };
+        if let Some(Row::Node { overlay, data_path_port, no_relay }) =
+            all.get(&RowKey::Node).map(|row| &**row)
+        {
+            table.overlay = *overlay;
+            table.data_path_port = *data_path_port;
+            table.no_relay = *no_relay;
+        } else {
+            table.overlay = None;
+            table.data_path_port = 0;
+            table.no_relay = false;
+        }
         for id in mem::take(&mut self.services.changed) {
             table.services.set(&id, service(&self.services.rows(&id)));
         }
@@ -142,6 +149,9 @@ fn of_peer(peer: &PeerRow) -> TablePeer {
         overlay: peer.overlay,
         accepts_aes: peer.accepts_aes,
         drain_addr: peer.drain_addr,
+        other_endpoints: peer.other_endpoints.clone(),
+        control_port: peer.control_port,
+        no_relay: peer.no_relay,
         allowed_ips: vec![IpNetwork::from(IpAddr::from(peer.overlay))],
     }
 }

@@ -91,6 +91,12 @@ struct Peer {
     accepts_aes: bool,
     #[prost(string, optional, tag = "8")]
     drain_addr: Option<String>,
+    #[prost(string, repeated, tag = "9")]
+    other_endpoints: Vec<String>,
+    #[prost(uint32, optional, tag = "10")]
+    control_port: Option<u32>,
+    #[prost(bool, tag = "11")]
+    no_relay: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -246,6 +252,9 @@ impl From<&PeerRow> for Peer {
             endpoint: row.endpoint.to_string(),
             overlay: row.overlay.into(),
             drain_addr: row.drain_addr.map(|addr| addr.to_string()),
+            other_endpoints: row.other_endpoints.iter().map(ToString::to_string).collect(),
+            control_port: row.control_port.map(u32::from),
+            no_relay: row.no_relay,
             accepts_aes: row.accepts_aes,
         }
     }
@@ -255,10 +264,14 @@ impl TryFrom<Peer> for PeerRow {
     type Error = UnreadableRow;
 
     fn try_from(row: Peer) -> Result<PeerRow, UnreadableRow> {
+        let other_endpoints = row.other_endpoints.iter().map(|endpoint| endpoint.parse());
         Ok(PeerRow {
             endpoint: row.endpoint.parse()?,
             overlay: Ipv4Addr::from(row.overlay),
             drain_addr: row.drain_addr.map(|addr| addr.parse()).transpose()?,
+            other_endpoints: other_endpoints.collect::<Result<_, _>>()?,
+            control_port: row.control_port.map(u16::try_from).transpose()?,
+            no_relay: row.no_relay,
             accepts_aes: row.accepts_aes,
             network_id: row.network_id,
             node_id: row.node_id,

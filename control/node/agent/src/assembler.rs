@@ -99,6 +99,9 @@ mod tests {
             overlay: [10, 0, 0, 2].into(),
             accepts_aes: true,
             drain_addr: None,
+            other_endpoints: Vec::new(),
+            control_port: None,
+            no_relay: false,
         });
         row.write().into()
     }

@@ -61,6 +61,9 @@ mod tests {
             overlay: [10, 0, 0, overlay].into(),
             accepts_aes: true,
             drain_addr: None,
+            other_endpoints: Vec::new(),
+            control_port: None,
+            no_relay: false,
             allowed_ips: vec![],
         };
         let table = NodeTable {

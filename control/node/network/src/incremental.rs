@@ -104,7 +104,7 @@ struct Change<'a> {
 impl<'a> Change<'a> {
     fn has_same_node(self) -> bool {
         let of = |Input { generation, table, node, unresponsive, lost, address, .. }: &'a Input| {
-            let own = (table.overlay, table.data_path_port, &table.networks);
+            let own = (table.overlay, table.data_path_port, table.no_relay, &table.networks);
             (*generation == 0, own, node, unresponsive, lost, address)
         };
         of(self.old) == of(self.new)

@@ -32,6 +32,9 @@ fn peer(network: u16, node: u16) -> Vec<u8> {
         overlay: u32::from(node).into(),
         accepts_aes: true,
         drain_addr: None,
+        other_endpoints: Vec::new(),
+        control_port: None,
+        no_relay: false,
     };
     Row::Peer(row).write()
 }

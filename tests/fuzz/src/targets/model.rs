@@ -53,7 +53,7 @@ fn row_seeds() -> Vec<Vec<u8>> {
         aliases: vec![name()],
     };
     let all = [
-        Row::Node { overlay: Some(v4), data_path_port: 4_789 },
+        Row::Node { overlay: Some(v4), data_path_port: 4_789, no_relay: true },
         Row::Peer(PeerRow {
             network_id: name(),
             node_id: name(),
@@ -63,6 +63,9 @@ fn row_seeds() -> Vec<Vec<u8>> {
             overlay: v4,
             accepts_aes: true,
             drain_addr: Some((v4, 2).into()),
+            other_endpoints: vec![(v4, 3).into()],
+            control_port: Some(2),
+            no_relay: true,
         }),
         Row::Service(ServiceRow {
             network_id: name(),

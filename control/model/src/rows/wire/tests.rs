@@ -31,6 +31,9 @@ fn peer() -> impl Strategy<Value = Row> {
                 overlay,
                 accepts_aes,
                 drain_addr: accepts_aes.then_some(endpoint),
+                other_endpoints: Vec::from_iter(accepts_aes.then_some(endpoint)),
+                control_port: accepts_aes.then_some(endpoint.port()),
+                no_relay: accepts_aes,
             })
         },
     )

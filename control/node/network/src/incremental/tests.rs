@@ -76,6 +76,9 @@ fn peer(id: &str, host: u8) -> TablePeer {
         overlay: [10, 0, 0, host].into(),
         accepts_aes: true,
         drain_addr: None,
+        other_endpoints: Vec::new(),
+        control_port: None,
+        no_relay: false,
         allowed_ips: vec![],
     }
 }

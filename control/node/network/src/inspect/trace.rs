@@ -538,6 +538,7 @@ mod tests {
         let table = NodeTable {
             overlay: Some([10, 0, 0, 2].into()),
             data_path_port: 51820,
+            no_relay: false,
             networks: vec![
                 network("app", "10.0.1.0/24"),
                 network("db", "10.0.2.0/24"),
@@ -552,6 +553,9 @@ mod tests {
                 overlay: [10, 0, 0, 3].into(),
                 accepts_aes: true,
                 drain_addr: None,
+                other_endpoints: Vec::new(),
+                control_port: None,
+                no_relay: false,
                 allowed_ips: vec![],
             }]
             .into(),

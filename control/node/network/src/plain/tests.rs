@@ -83,6 +83,9 @@ fn only_peers_with_an_address_of_their_own_in_the_subnet_are_trusted() {
         overlay: [10, 0, 0, host].into(),
         accepts_aes: true,
         drain_addr: None,
+        other_endpoints: Vec::new(),
+        control_port: None,
+        no_relay: false,
         allowed_ips: vec![],
     };
     let table =

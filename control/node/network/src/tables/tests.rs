@@ -35,6 +35,7 @@ pub(crate) fn table(tasks: Vec<TableTask>) -> NodeTable {
     NodeTable {
         overlay: Some([10, 0, 0, 2].into()),
         data_path_port: 51820,
+        no_relay: false,
         networks: vec![network("app", "10.0.1.0/24"), network("ing", "10.0.0.0/24")].into(),
         peers: vec![TablePeer {
             node_id: "n2".into(),
@@ -44,6 +45,9 @@ pub(crate) fn table(tasks: Vec<TableTask>) -> NodeTable {
             overlay: [10, 0, 0, 3].into(),
             accepts_aes: true,
             drain_addr: None,
+            other_endpoints: Vec::new(),
+            control_port: None,
+            no_relay: false,
             allowed_ips: vec![],
         }]
         .into(),
